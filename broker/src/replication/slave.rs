@@ -1,7 +1,7 @@
 //! The slave's side of replication: connects to the master, reports where the local log ends, and passes the received
-//! data to the writer to append. The next piece is received while the previous one is being written, and an offset
-//! report follows each piece. Any error closes the connection, and the next connection resumes from the end of the log
-//! at that time.
+//! data to the writer to append. The next piece is received while the previous one is being written, and a full
+//! piece is passed on without waiting for that write. An offset report follows each piece. Any error closes the
+//! connection, and the next connection resumes from the end of the log at that time.
 //!
 //! A report covers data written with direct I/O (and made durable, under SYNC_FLUSH). Apache's slave reports data that
 //! has reached its page cache.
@@ -24,6 +24,7 @@ use crate::shard::Shard;
 use crate::writer::{Writer, copy};
 use futures_lite::future;
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -51,6 +52,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 256 * 1024;
 /// With less free space than this in the current batch, socket reads pause until the writer has taken the batch.
 const ROOM_BYTES_MIN: usize = 4096;
+/// The writer gets no further piece while it has this many batches' worth of bytes to append.
+const BATCHES_AHEAD_MAX: u64 = 8;
 
 /// The status of a slave's connection to its master, as reported to operators.
 #[derive(Default)]
@@ -506,9 +509,25 @@ async fn register_topics(shard: Rc<Shard>, needs: Needs) {
     control::adopt_topics(&shard, needs.topics).await;
 }
 
-/// Passes validated records to the writer, and reports the new end offset to the master. Repeats the report as a
+/// A piece that the writer is appending.
+struct Appending {
+    end: u64,
+    bytes: u64,
+    result: flume::Receiver<Result<PhyOffset, StoreError>>,
+}
+
+/// Whether to pass the received piece to the writer now. While a write is in flight, a piece first grows to a full batch,
+/// because each write costs CPU time.
+fn is_piece_due(received_bytes: usize, appending_bytes: u64, batch_bytes: usize) -> bool {
+    let is_full = batch_bytes.saturating_sub(received_bytes) < ROOM_BYTES_MIN;
+    appending_bytes == 0 || (is_full && appending_bytes < BATCHES_AHEAD_MAX * batch_bytes as u64)
+}
+
+/// Passes validated records to the writer, and reports each new end offset to the master. Repeats the report as a
 /// heartbeat while idle.
 async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
+    let batch_bytes = shard.config().batch_bytes_max;
+    let mut appending = VecDeque::<Appending>::new();
     let mut last_quiet = None;
     loop {
         apply_frame_metadata(shard, intake).await?;
@@ -518,46 +537,76 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
         if intake.has_qualified.get() {
             return Ok(());
         }
-        if !intake.received.borrow().has_piece() {
-            let heartbeat = shard.config.borrow().ha_heartbeat();
-            let quiet = intake.last_report.get().elapsed();
-            if quiet >= heartbeat {
-                // A master that sends only heartbeats has sent all its records in full. If the last record is still
-                // incomplete, its size field is corrupt.
-                let next = intake.next.get();
-                let read_ms = following(shard).last_read_ms.get();
-                let partial = intake.received.borrow().bytes.len() as u64;
-                let is_stuck = last_quiet.is_some_and(|(last_next, last_ms)| last_next == next && last_ms != read_ms);
-                last_quiet = Some((next, read_ms));
-                if let Some(next) = next.filter(|_| is_stuck && partial > 0) {
-                    return Err(StoreError::Corrupt {
-                        at: PhyOffset(next - partial),
-                        what: "its size exceeds the master's log",
-                    }
-                    .into());
-                }
-                report(shard, link, intake).await?;
-                continue;
-            }
-            timeout(heartbeat - quiet, intake.filled.wait()).await;
+        let is_due = {
+            let received = intake.received.borrow();
+            let appending_bytes = appending.iter().map(|piece| piece.bytes).sum();
+            received.has_piece() && is_piece_due(received.bytes.len(), appending_bytes, batch_bytes)
+        };
+        if is_due {
+            appending.push_back(submit_piece(shard, intake).await?);
             continue;
         }
-        let next = intake.next.get().expect("received bytes have a log offset");
-        let spare = || shard.appends.buffer(shard.config.borrow().batch_bytes_max);
-        let piece = intake.received.borrow_mut().take(next, spare);
-        let names_users = std::mem::take(&mut intake.received.borrow_mut().names_users);
-        if names_users && shard.config().security.authentication {
-            // Use a detached task, because this future is cancelled when the connection ends.
-            let fetched = shard.run_on(0, |s| spawn_local(users::fetch(s)).detach());
-            fetched.await.flatten().ok_or(Ended::Stopping)?.map_err(Ended::Users)?;
-        }
-        let appended = copy::submit(shard, piece);
-        intake.emptied.set();
-        let end = appended.recv_async().await.map_err(|_| Ended::Stopping)??;
-        assert!(end.0 <= next, "a slave reports only bytes that it has received");
+        let Some(oldest) = appending.front() else {
+            wait_while_idle(shard, link, intake, &mut last_quiet).await?;
+            continue;
+        };
+        let more_data = async {
+            intake.filled.wait().await;
+            None
+        };
+        let Some(result) = future::or(async { Some(oldest.result.recv_async().await) }, more_data).await else {
+            continue;
+        };
+        let end = result.map_err(|_| Ended::Stopping)??;
+        assert!(end.0 == oldest.end, "a slave reports only bytes that it has received");
+        appending.pop_front();
         intake.end.set(end.0);
         report(shard, link, intake).await?;
     }
+}
+
+async fn submit_piece(shard: &Rc<Shard>, intake: &Intake) -> Result<Appending, Ended> {
+    let next = intake.next.get().expect("received bytes have a log offset");
+    let spare = || shard.appends.buffer(shard.config.borrow().batch_bytes_max);
+    let piece = intake.received.borrow_mut().take(next, spare);
+    let names_users = std::mem::take(&mut intake.received.borrow_mut().names_users);
+    if names_users && shard.config().security.authentication {
+        // Use a detached task, because this future is cancelled when the connection ends.
+        let fetched = shard.run_on(0, |s| spawn_local(users::fetch(s)).detach());
+        fetched.await.flatten().ok_or(Ended::Stopping)?.map_err(Ended::Users)?;
+    }
+    let bytes = piece.bytes.len() as u64;
+    let appending = Appending { end: piece.at.0 + bytes, bytes, result: copy::submit(shard, piece) };
+    intake.emptied.set();
+    Ok(appending)
+}
+
+/// Waits for data, or sends a heartbeat if one is due. `last_quiet` holds the next offset and the time of the last read,
+/// as of the previous heartbeat.
+async fn wait_while_idle(
+    shard: &Shard,
+    link: &Link,
+    intake: &Intake,
+    last_quiet: &mut Option<(Option<u64>, i64)>,
+) -> Result<(), Ended> {
+    let heartbeat = shard.config.borrow().ha_heartbeat();
+    let quiet = intake.last_report.get().elapsed();
+    if quiet < heartbeat {
+        timeout(heartbeat - quiet, intake.filled.wait()).await;
+        return Ok(());
+    }
+    // A master that sends only heartbeats has sent all its records in full. If the last record is still incomplete, its
+    // size field is corrupt.
+    let next = intake.next.get();
+    let read_ms = following(shard).last_read_ms.get();
+    let partial = intake.received.borrow().bytes.len() as u64;
+    let is_stuck = last_quiet.is_some_and(|(last_next, last_ms)| last_next == next && last_ms != read_ms);
+    *last_quiet = Some((next, read_ms));
+    if let Some(next) = next.filter(|_| is_stuck && partial > 0) {
+        let at = PhyOffset(next - partial);
+        return Err(StoreError::Corrupt { at, what: "its size exceeds the master's log" }.into());
+    }
+    report(shard, link, intake).await
 }
 
 /// Incremental decoder for the master's HA frames.
@@ -627,6 +676,15 @@ mod tests {
         let one =
             |(at, body): &(u64, &[u8])| [&TransferHead { at: *at, body_bytes: body.len() }.encode()[..], body].concat();
         frames.iter().flat_map(one).collect()
+    }
+
+    #[test]
+    fn only_full_pieces_go_ahead_of_a_write_and_only_up_to_a_limit() {
+        const BATCH: usize = 512_000;
+        assert!(is_piece_due(100, 0, BATCH));
+        assert!(!is_piece_due(BATCH / 2, 100, BATCH));
+        assert!(is_piece_due(BATCH - 100, 100, BATCH) && is_piece_due(8 * BATCH, 100, BATCH));
+        assert!(!is_piece_due(BATCH, BATCHES_AHEAD_MAX * BATCH as u64, BATCH));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Appends replicated data to a slave's commit log. The master's bytes are written unchanged, with the same direct
-//! writes that a master uses, and the shards are notified as for any batch. [`crate::replication::slave`] passes in one
-//! chunk of whole records at a time.
+//! writes that a master uses, and the shards are notified as for any batch. [`crate::replication::slave`] passes in
+//! chunks of whole records, and [`pipeline`] writes them.
+mod pipeline;
+
 use super::marks;
 use crate::Log;
 use crate::config::FlushDiskType;
@@ -10,29 +12,65 @@ use crate::shard::mesh::Msg;
 use crate::writer::memory::{SharedLog, WriteBehind};
 use crate::writer::unconfirmed::bound;
 use crate::writer::{Writer, await_checkpoint, notify_all, sync};
+use pipeline::Pipeline;
 use smallvec::smallvec;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
+use uringmq_base::wake::Event;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::spawn_unboxed;
 use uringmq_store::StoreError;
 use uringmq_store::turn::AsyncLock;
 
 pub struct Copier {
-    /// Holds `None` while a chunk is being written, and after the copier is closed.
+    /// Holds `None` while chunks are being written, and after the copier is closed.
     log: SharedLog,
     lock: AsyncLock,
+    /// The chunks that wait for the log, in its order. The replication link limits their size.
+    inbox: RefCell<VecDeque<Job>>,
+    arrived: Event,
+    /// Whether a task is appending the chunks of the inbox, or waits for the lock to do so.
+    is_draining: Cell<bool>,
+}
+
+/// A chunk, and the channel for its result.
+struct Job {
+    piece: Piece,
+    done: flume::Sender<Result<PhyOffset, StoreError>>,
+}
+
+impl Job {
+    /// Publishes the chunk if it was appended, and reports the result.
+    async fn finish(self, shard: &Rc<Shard>, appended: Result<(), StoreError>) {
+        let end = self.piece.end();
+        let outcome = match appended {
+            Ok(()) => announce(shard, self.piece).await.map(|()| end),
+            Err(error) => Err(error),
+        };
+        let _ = self.done.send(outcome); // fails only if the replication connection has already closed
+    }
 }
 
 impl Copier {
     pub fn new(log: Log) -> Self {
-        Copier { log: Rc::new(RefCell::new(Some(log))), lock: AsyncLock::default() }
+        Copier {
+            log: Rc::new(RefCell::new(Some(log))),
+            lock: AsyncLock::default(),
+            inbox: RefCell::default(),
+            arrived: Event::default(),
+            is_draining: Cell::new(false),
+        }
     }
 
-    /// Waits for any append in progress, then returns the log's end offset. Returns `None` if the copier is closed.
+    fn of(shard: &Shard) -> &Self {
+        let copier = shard.try_get::<Writer>().and_then(|writer| writer.copier.as_ref());
+        copier.expect("chunks are sent only to a slave's writer")
+    }
+
+    /// Waits for all submitted chunks, then returns the log's end offset. Returns `None` if the copier is closed.
     pub async fn end(&self) -> Option<PhyOffset> {
         let _turn = self.lock.take().await;
         self.log.borrow().as_ref().map(|log| log.written() + log.unwritten())
@@ -58,69 +96,64 @@ impl Copier {
         self.log.take();
     }
 
-    /// Appends a replicated chunk, and returns the log's new end offset. The data is then written or in the
-    /// shared-memory ring, and durable under `SYNC_FLUSH`. An empty log starts at the offset of its first chunk.
-    ///
-    /// Fails with `OutOfRange` if the chunk does not start at the log's end. After a write error, no part of the chunk
-    /// counts as appended.
-    async fn append(&self, shard: &Rc<Shard>, piece: Piece) -> Result<PhyOffset, StoreError> {
+    /// Appends the chunks in the inbox, including those that arrive meanwhile.
+    async fn drain(&self, shard: &Rc<Shard>) {
         assert!(shard.is_slave(), "only a slave copies another log");
         let _turn = self.lock.take().await;
+        while let Some(job) = self.next_job() {
+            match self.keep_in_ring(shard, &job.piece).await {
+                Ok(true) => {
+                    marks::advance_written(&shard.marks, job.piece.end());
+                    job.finish(shard, Ok(())).await;
+                }
+                Ok(false) => {
+                    let mut log = self.log.take().expect("the log is open and this task has the lock");
+                    Pipeline::new(shard, self, &mut log).run(job).await;
+                    self.log.replace(Some(log));
+                }
+                Err(error) => job.finish(shard, Err(error)).await,
+            }
+        }
+        self.is_draining.set(false);
+    }
+
+    fn next_job(&self) -> Option<Job> {
+        self.inbox.borrow_mut().pop_front()
+    }
+
+    /// Copies a chunk into the shared-memory ring. Returns false if there is no ring, or if the chunk must bypass it.
+    async fn keep_in_ring(&self, shard: &Shard, piece: &Piece) -> Result<bool, StoreError> {
         if self.log.borrow().is_none() {
             return Err(StoreError::Poisoned { op: "append while stopping", at: piece.at });
         }
-        if shard.get::<Writer>().is_reserve_spent.get() {
-            return Err(StoreError::DiskFull);
-        }
-        let to = match self.keep_in_ring(shard, &piece).await? {
-            Some(to) => to,
-            None => {
-                let mut log = self.log.take().expect("the log is open and this task has the lock");
-                let written = write(shard, &mut log, &piece).await;
-                self.log.replace(Some(log));
-                written?
-            }
-        };
-        announce(shard, piece, to).await?;
-        Ok(to)
-    }
-
-    /// Copies a chunk into the shared-memory ring, and returns the log's new end offset. Returns `None` if there is no
-    /// ring, or if the chunk must bypass it.
-    async fn keep_in_ring(&self, shard: &Shard, piece: &Piece) -> Result<Option<PhyOffset>, StoreError> {
-        let Some(behind) = shard.get::<Writer>().behind.get() else { return Ok(None) };
+        let Some(behind) = shard.get::<Writer>().behind.get() else { return Ok(false) };
+        check_space(shard)?;
         if !behind.await_room(shard, piece.bytes.len()).await? {
-            return Ok(None);
+            return Ok(false);
         }
         let mut log = self.log.borrow_mut();
         let log = log.as_mut().expect("the log is open and this task has the lock");
         log.place_copy(piece.at, &piece.bytes)?;
-        Ok(Some(behind.keep(log).map_or(piece.at, |kept| kept.to)))
+        behind.keep(log);
+        Ok(true)
     }
 }
 
-async fn write(shard: &Rc<Shard>, log: &mut Log, piece: &Piece) -> Result<PhyOffset, StoreError> {
-    let _pending = shard.on_disk.watch.begin();
-    let (marks, from) = (&shard.marks, piece.at);
-    if log.written() == PhyOffset(0) && from != PhyOffset(0) {
-        log.start_at(from).await?;
-        marks::start_at(marks, from);
-        shard.on_disk.to.fetch_max(from.0, Ordering::AcqRel);
-    }
-    log.place_copy(from, &piece.bytes)?;
-    let to = log.write(false).await?.to;
-    shard.on_disk.to.fetch_max(to.0, Ordering::AcqRel);
-    shard.get::<Writer>().grown(shard, from, to);
-    Ok(to)
+fn check_space(shard: &Shard) -> Result<(), StoreError> {
+    if shard.get::<Writer>().is_reserve_spent.get() { Err(StoreError::DiskFull) } else { Ok(()) }
 }
 
-/// Publishes an appended chunk to the shards, after syncing it under `SYNC_FLUSH`. If it needs the master's
+fn is_sync_flush(shard: &Shard) -> bool {
+    shard.config.borrow().flush_disk_type == FlushDiskType::SyncFlush
+}
+
+/// Publishes an appended chunk to the shards, once it is durable under `SYNC_FLUSH`. If it needs the master's
 /// confirmation, it is held until then.
-async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), StoreError> {
+async fn announce(shard: &Rc<Shard>, piece: Piece) -> Result<(), StoreError> {
     let (marks, writer) = (&shard.marks, shard.get::<Writer>());
+    let to = piece.end();
     let Piece { at: from, bytes, entries, hashes } = piece;
-    marks::advance_written(marks, to);
-    if shard.config().flush_disk_type == FlushDiskType::SyncFlush {
+    if is_sync_flush(shard) && marks.durable() < to {
         sync(shard).await?;
     }
     let spans = smallvec![Span { phy: from, at: 0, bytes: bytes.len() as u32, buffer: Arc::new(bytes) }];
@@ -136,18 +169,21 @@ async fn announce(shard: &Rc<Shard>, piece: Piece, to: PhyOffset) -> Result<(), 
     Ok(())
 }
 
-/// Sends a chunk to the writer shard, from any shard. The returned channel yields the result. The append completes even
-/// if the receiver is dropped.
+/// Sends a chunk to the writer shard, from any shard. An empty log starts at the offset of its first chunk. The append
+/// completes even if the receiver is dropped, and further chunks may be submitted meanwhile.
+///
+/// The returned channel yields the chunk's end offset once it is written or in the shared-memory ring, and durable under
+/// `SYNC_FLUSH`. It yields `OutOfRange` if the chunk does not continue the log. After a write error, the log may end at
+/// any record of the chunk.
 pub fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffset, StoreError>> {
     let (done, answer) = flume::bounded(1);
     let job = move |shard: Rc<Shard>| {
-        spawn_unboxed(async move {
-            let copier = shard.try_get::<Writer>().and_then(|writer| writer.copier.as_ref());
-            let copier = copier.expect("chunks are sent only to a slave's writer");
-            // Sending fails only if the replication connection has already closed.
-            let _ = done.send(copier.append(&shard, piece).await);
-        })
-        .detach();
+        let copier = Copier::of(&shard);
+        copier.inbox.borrow_mut().push_back(Job { piece, done });
+        if copier.is_draining.replace(true) {
+            return copier.arrived.set();
+        }
+        spawn_unboxed(async move { Copier::of(&shard).drain(&shard).await }).detach();
     };
     shard.mesh.push(shard.writer_shard, Msg::Run(Box::new(job)));
     answer
@@ -161,4 +197,10 @@ pub struct Piece {
     pub entries: Vec<Entry>,
     /// The hashes of the entries' index keys.
     pub hashes: Vec<u32>,
+}
+
+impl Piece {
+    fn end(&self) -> PhyOffset {
+        self.at + self.bytes.len() as u64
+    }
 }

@@ -2,7 +2,7 @@
 //! its write or, under SYNC_FLUSH, its sync. The tests inspect the real process under load: its open files and what its
 //! writer recorded.
 use crate::common::state::log_offset;
-use crate::common::{Client, Server, props, test_dir};
+use crate::common::{Client, Pair, Server, props, test_dir, wait_for};
 use std::collections::HashMap;
 use std::path::Path;
 
@@ -171,6 +171,32 @@ fn sync_flush_answers_after_the_sync() {
 #[test]
 fn sync_flush_answers_after_the_sync_on_one_shard() {
     acknowledgements_follow_their_writes("SYNC_FLUSH", 1);
+}
+
+#[test]
+fn a_sync_flush_slave_has_several_synchronous_writes_in_flight() {
+    let log = test_dir("durability-log-slave").join("operations");
+    let both = format!("mappedFileSizeCommitLog={SEGMENT_BYTES}");
+    let mut pair = Pair::start_master("durability-slave", &both, "");
+    let mut client = pair.master.client_with_topic(TOPIC, 1);
+    for _ in 0..1000 {
+        client.sent(TOPIC, 0, "", &[b'd'; 3000]);
+    }
+    let end = client.log_range().end;
+    let own = format!("flushDiskType=SYNC_FLUSH\nbatchBytesMax=16384\noperationLogPath={}", log.display());
+    pair.slave.set("brokerId=1", &format!("brokerId=1\n{own}"));
+    pair.slave.start();
+    wait_for("the slave's copy of the log", || pair.slave.client().log_range().end >= end);
+    assert!(pair.slave.stop().success());
+
+    let segment = |store: &Path| std::fs::read(store.join(format!("commitlog/{:020}", 0))).expect("a segment");
+    assert!(segment(&pair.master.store())[..end as usize] == segment(&pair.slave.store())[..end as usize]);
+    let operations = operations(&log);
+    assert!(count_concurrent_writes(&operations) > 0, "one write at a time");
+    // Only the first write of a segment is followed by a sync of its own.
+    let is_synchronous = |ops: &[Op]| ops[1].kind == "SyncStart" && ops[2].kind == "SyncEnd";
+    let later_writes = operations.windows(3).filter(|ops| ops[0].kind == "WriteEnd").skip(1);
+    assert_eq!(later_writes.filter(|ops| !is_synchronous(ops)).count(), 0);
 }
 
 #[test]
