@@ -2,8 +2,8 @@
 # All tests of the repository; docs/internals/development.md describes the tiers and the stages.
 #   ./test.sh                    nearly all Rust tests. It needs only the build's tools and Python, and installs nothing.
 #   ./test.sh clients-and-tools  the linters, and a short run of each outside client and tool. `.ci/run` calls both.
-#   ./test.sh long [PART...]     everything, or these of LONG_PARTS, after the checks and builds that all need.
-#   ./test.sh STAGE...           these stages, one by one. `epoll:STAGE` runs one on epoll.
+#   ./test.sh long [PART...]     nearly everything, or these of LONG_PARTS, after the checks and builds that all need.
+#   ./test.sh STAGE...           these stages, one by one; none may be skipped. `epoll:STAGE` runs one on epoll.
 # The second and the third install missing tools if this user may. What still lacks a tool or a right is skipped, or fails with FORBID_SKIPS=1.
 # No stage starts after one has failed, except that KEEP_GOING=1 goes on after a failure among stages that run side by side.
 # Ends with the time of each stage, the skips and "N passed, M failed".
@@ -13,14 +13,20 @@ cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 . scripts/stages.sh
 
 CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/uringmq-interop}
-LOGS=$(mktemp -d "${TMPDIR:-/tmp}/uringmq-test.XXXXXX")
+LOGS=$(mktemp -d "${TMPDIR:-/tmp}/uringmq-test.XXXXXX") || exit 1
 trap 'rm -rf "$LOGS"' EXIT
+# With it, some tests rewrite the files that they should check.
+unset UPDATE
 if [ -n "${CI:-}" ]; then export CARGO_INCREMENTAL=0; fi
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 CARGO_TEST=(python3 -B scripts/rust_tests.py)
 
 if ! has cargo; then
   echo "cargo is missing: install Rust with rustup (stable, with rustfmt and clippy)"
+  fail
+fi
+if ! command -v python3 >/dev/null; then
+  echo "python3 is missing: install Python 3.11 or newer"
   fail
 fi
 
@@ -142,20 +148,21 @@ kill_loop() (
   . "$HERE/target.sh"
   bin=$(server_binary)
   dir=$LOGS/kill-$1-${3:-}
+  conf=$dir/broker.conf
   mkdir -p "$dir/store"
   read -r namesrv_port broker_port <<<"$(free_ports)"
-  write_conf "$dir/broker.conf" "$dir/store" "$namesrv_port" "$broker_port"
-  echo flushConsumerOffsetInterval=100 >>"$dir/broker.conf" # two saves before most kills, for what they saved is judged
+  write_conf "$conf" "$dir/store" "$namesrv_port" "$broker_port"
+  echo flushConsumerOffsetInterval=100 >>"$conf" # two saves before most kills, for what they saved is judged
   what=(kill)
   if [ "${3:-}" = memory ]; then
     rings=$(mktemp -d /dev/shm/uringmq-test.XXXXXX)
     trap 'rm -rf "$rings"' EXIT
-    printf 'asyncFlushAck=MEMORY\nasyncFlushRingDir=%s\n' "$rings" >>"$dir/broker.conf"
+    printf 'asyncFlushAck=MEMORY\nasyncFlushRingDir=%s\n' "$rings" >>"$conf"
     what=(kill --min-ms 100 --max-ms 800)
   fi
   if [ "${3:-}" = chaos ]; then what=(chaos --store "$dir/store" --min-ms 100 --max-ms 800); fi
-  if timeout $((900 + 5 * $2)) "$bin" bench "${what[@]}" --start "$bin standalone -c $dir/broker.conf" --broker "127.0.0.1:$broker_port" --rounds "$2" 2>&1 | tee "$dir/report" \
-    && ! grep -q 'offsets were not verified' "$dir/report" && "$bin" store check "$dir/store"; then
+  if timeout $((900 + 5 * $2)) "$bin" bench "${what[@]}" --start "${bin@Q} standalone -c ${conf@Q}" --broker "127.0.0.1:$broker_port" --rounds "$2" 2>&1 | tee "$dir/report" \
+    && grep -q "^$2 kills, seed " "$dir/report" && ! grep -q 'offsets were not verified' "$dir/report" && "$bin" store check "$dir/store"; then
     rm -rf "$dir"
     echo "1 passed, 0 failed"
   else
@@ -170,8 +177,9 @@ kill_loop() (
 cluster() (
   bin=$(server_binary)
   dir=${TMPDIR:-/tmp}/uringmq-cluster-$1
+  report=$LOGS/cluster-$1.report
   if as_root env URINGMQ_IO_BACKEND="${URINGMQ_IO_BACKEND:-}" timeout $(($2 + 900)) "$bin" bench cluster --dir "$dir" --prefix "uq$1" --subnet "$(printf '10.231.%d' "'$1")" \
-    --seconds "$2" --nemesis "$3" ${SEED:+--seed "$SEED"} "${@:4}"; then
+    --seconds "$2" --nemesis "$3" ${SEED:+--seed "$SEED"} "${@:4}" | tee "$report" && grep -qx '0 violations' "$report"; then
     as_root rm -rf "$dir"
     echo "1 passed, 0 failed"
   else
@@ -421,8 +429,12 @@ if [ "${1:-}" = --captured ]; then
 fi
 
 if has cc; then choose_backend >"$LOGS/backend.log"; fi
-case ${1:-} in
-  '') one_by_one "${DEFAULT[@]}" ;;
+case ${1---default} in
+  --default) one_by_one "${DEFAULT[@]}" ;;
+  -h | --help)
+    sed -n '2,/^set /s/^# //p' test.sh
+    exit
+    ;;
   clients-and-tools)
     if [ $# -gt 1 ]; then
       echo "clients-and-tools takes no arguments"
@@ -445,7 +457,7 @@ case ${1:-} in
     one_by_one format tree "${FIRST[@]}" clippy api release
     for part in "$@"; do long_part "$part"; done
     ;;
-  *) one_by_one "$@" ;;
+  *) STAGES_ARE_NAMED=1 one_by_one "$@" ;;
 esac
 if [ -n "$HAS_FAILED" ]; then fail; fi
 summary

@@ -27,15 +27,16 @@ def stray_blocks(page: str, sources: Sequence[str]) -> Iterator[int]:
             yield page.count("\n", 0, block.start()) + 1
 
 
-def tracked(*patterns: str) -> dict[str, str]:
-    names = subprocess.run(["git", "ls-files", *patterns], check=True, capture_output=True, text=True).stdout.splitlines()
+def files_matching(*patterns: str) -> dict[str, str]:
+    command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", *patterns]
+    names = subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()
     return {name: Path(name).read_text(encoding="utf-8") for name in names if Path(name).exists()}
 
 
 def main() -> int:
     # No test runs the code in a Markdown file, so it is not a source.
-    sources = list(tracked("examples", ":!*.md").values())
-    pages = tracked("docs/develop/*.md")
+    sources = list(files_matching("examples", ":!*.md").values())
+    pages = files_matching("docs/develop/*.md")
     faults = [
         f"{name}:{line}: this code block is not an excerpt of a file in examples/"
         for name, page in pages.items()

@@ -53,8 +53,8 @@ def files_from_git(*words: str) -> list[Path]:
 
 
 def main() -> int:
-    pages = files_from_git("ls-files", "*.md")
-    sources = files_from_git("grep", "-Il", "docs/", "--", ":!*.md", f":!{SCRIPT_TESTS}")
+    pages = files_from_git("ls-files", "--cached", "--others", "--exclude-standard", "*.md")
+    sources = files_from_git("grep", "--untracked", "-Il", "docs/", "--", ":!*.md", f":!{SCRIPT_TESTS}")
     faults = [fault for page in pages for fault in faults_of(page)]
     faults += [fault for source in sources for fault in faults_of_source(source, Path())]
     if not pages:

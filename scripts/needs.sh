@@ -12,7 +12,7 @@ needs_of() {
     tools | build | release | campaign* | deny | unit* | bulk | consume-rate | model* | million-timers | large-tables | small-files) ;;
     format) echo rustfmt ;;
     clippy) echo clippy ;;
-    tree) echo python3 git ;;
+    tree) echo python3 git checkout ;;
     api) echo python3 rustdoc ;;
     lint) echo python3 venv shellcheck npm ;;
     workflow) echo actionlint shellcheck ;;
@@ -80,6 +80,7 @@ has() {
     root) as_root true ;;
     namespaces) unshare --net true || unshare --net --map-root-user true ;;
     io_uring) io_uring_is_allowed && { ! locked_memory_is_limited || [ "$(ulimit -Hl)" -ge "$LOCKED_KIB" ]; } ;;
+    checkout) git ls-files --error-unmatch test.sh ;;
     rustfmt) cargo fmt --version ;;
     clippy) cargo clippy --version ;;
     rustdoc) rustdoc_format_is_known ;;
@@ -106,6 +107,7 @@ can_run() {
     case $need in
       root) lack=rights need='root or sudo without a password' ;;
       namespaces) lack=rights need='the right to create namespaces' ;;
+      checkout) need='a git clone' ;;
       python3) need='Python 3.11' ;;
       venv) need="Python's venv" ;;
       rustdoc) need='a rustdoc whose format scripts/api/rustdoc.py reads, such as that of Rust 1.95' ;;

@@ -32,8 +32,10 @@ check_outcome() {
   local reason
   if grep -qaE '^[0-9]+ passed, [1-9][0-9]* failed$' "$2"; then
     reason='the stage counted a failure, but its exit code hid it'
-  elif [ -n "${FORBID_SKIPS:-}" ] && grep -qaE '^skip  .*\[(rights|tool)\]$' "$2"; then
+  elif [ "${FORBID_SKIPS:-0}" != 0 ] && grep -qaE '^skip  .*\[(rights|tool)\]$' "$2"; then
     reason='FORBID_SKIPS allows no skip for lack of rights or tools'
+  elif [ -n "${STAGES_ARE_NAMED:-}" ] && grep -qa '^skip  stage ' "$2"; then
+    reason='a stage that was asked for by name did not run'
   elif [ "$3" -eq 0 ] && [[ " ${UNCOUNTED[*]} " != *" $1 "* ]] && ! grep -qa '^skip  ' "$2"; then
     reason='the stage ran no test'
   else

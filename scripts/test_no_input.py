@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import subprocess
 import tempfile
 import unittest
 from pathlib import Path
@@ -38,6 +39,17 @@ class NoInput(unittest.TestCase):
     def test_tree_needs_a_rust_source(self) -> None:
         self.assertEqual(status_of(tree, {"a/src/lib.rs": ""}), 0)
         self.assertEqual(status_of(tree, {"README.md": ""}), 1)
+
+    def test_files_that_are_not_yet_added_are_checked(self) -> None:
+        with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+            subprocess.run(["git", "init", "--quiet"], check=True)
+            Path("a/src").mkdir(parents=True)
+            Path("a/src/orphan.rs").write_text("// See docs/gone.md\n")
+            Path("page.md").write_text("[link](missing.md)\n")
+            with contextlib.redirect_stdout(io.StringIO()) as output:
+                self.assertEqual((tree.main(), links.main()), (1, 1))
+        for fault in ("orphan.rs: no mod line", "missing.md", "gone.md"):
+            self.assertIn(fault, output.getvalue())
 
     def test_a_reworded_comment_does_not_turn_off_the_layers(self) -> None:
         files = dict.fromkeys(layers.MUST_BE_LAYERED, f"//! Layers, {layers.LAYERED}.")

@@ -67,11 +67,28 @@ class Stages(unittest.TestCase):
             code, lines = self.run_script(".ci/run", "unit", ONLY=test)
             self.assertEqual((code, lines[-1]), (failed, f"0 passed, {failed} failed"), test)
 
-    def test_a_stage_without_its_tool_is_skipped_except_in_ci(self):
-        listed = "stage clippy: needs clippy [tool]"
-        for script, failed in (("./test.sh", 0), (".ci/run", 1)):
-            code, lines = self.run_script(script, "clippy")
-            self.assertEqual((code, lines[-2:]), (failed, [listed, f"0 passed, {failed} failed"]))
+    def test_a_named_stage_without_its_tool_fails(self):
+        outcome = self.run_script("./test.sh", "clippy")
+        self.assert_fails(outcome, "FAILED: a stage that was asked for by name did not run")
+        self.assertEqual(outcome[1][-2], "stage clippy: needs clippy [tool]")
+
+    def test_a_stage_of_a_list_is_skipped_without_its_tool_except_in_ci(self):
+        for forbid, failed in (("", 0), ("0", 0), ("1", 1)):
+            with tempfile.TemporaryDirectory() as logs:
+                code, lines = self.run_script("./test.sh", "--captured", logs, "clippy", FORBID_SKIPS=forbid)
+            self.assertEqual((code, lines[-1]), (failed, f"0 passed, {failed} failed"))
+            self.assertIn("skip  stage clippy: needs clippy [tool]", lines)
+
+    def test_an_empty_argument_is_no_stage(self):
+        code, lines = self.run_script("./test.sh", "", "unit")
+        self.assertTrue(code == 2 and lines[0].startswith("unknown stage ''"), (code, lines))
+
+    def test_nothing_runs_without_a_directory_for_the_logs(self):
+        self.assertEqual(self.run_script(".ci/run", "clippy", TMPDIR=str(self.crate / "missing")), (1, []))
+
+    def test_a_kill_stage_needs_the_report_of_its_kills(self):
+        code, lines = self.run_script("./test.sh", "kill", URINGMQ_BIN=self.program("silent", "true"))
+        self.assertEqual((code, lines[-1]), (1, "0 passed, 1 failed"))
 
     def test_a_stage_whose_test_was_renamed_fails(self):
         self.assert_fails(self.run_script("./test.sh", "bulk"), "FAILED: the filter a_hundred_thousand_ selects no test")

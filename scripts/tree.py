@@ -1,4 +1,4 @@
-"""Checks the tracked files for faults that no compiler reports. Run from the repository's root.
+"""Checks the files that git does not ignore for faults that no compiler reports. Run from the repository's root.
 
 It finds Rust files that no `mod` line names, a crate's second integration-test binary, leftovers, overlong sources,
 examples in doc comments, and commit hashes in Markdown.
@@ -92,8 +92,9 @@ def faults_of(files: Files) -> list[str]:
 
 
 def main() -> int:
-    tracked = subprocess.run(["git", "ls-files"], check=True, capture_output=True, text=True).stdout.splitlines()
-    paths = [Path(name) for name in tracked if name.endswith(SUFFIXES)]
+    command = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
+    names = subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()
+    paths = [Path(name) for name in names if name.endswith(SUFFIXES)]
     # Git still lists a file whose deletion is not staged.
     files = {str(path): path.read_text(encoding="utf-8") for path in paths if path.exists()}
     faults = faults_of(files)
