@@ -516,11 +516,11 @@ struct Appending {
     result: flume::Receiver<Result<PhyOffset, StoreError>>,
 }
 
-/// Whether to pass the received piece to the writer now. While a write is in flight, a piece first grows to a full batch,
-/// because each write costs CPU time.
-fn is_piece_due(received_bytes: usize, appending_bytes: u64, batch_bytes: usize) -> bool {
-    let is_full = batch_bytes.saturating_sub(received_bytes) < ROOM_BYTES_MIN;
-    appending_bytes == 0 || (is_full && appending_bytes < BATCHES_AHEAD_MAX * batch_bytes as u64)
+/// Whether to pass the received piece to the writer while it still appends earlier ones. A smaller piece first grows to a
+/// full batch, because each write costs CPU time. The fetch of users that a piece may need would delay the others' reports.
+fn may_go_ahead(received: &Received, appending_bytes: u64, batch_bytes: usize) -> bool {
+    let is_full = batch_bytes.saturating_sub(received.bytes.len()) < ROOM_BYTES_MIN;
+    is_full && !received.names_users && appending_bytes < BATCHES_AHEAD_MAX * batch_bytes as u64
 }
 
 /// Passes validated records to the writer, and reports each new end offset to the master. Repeats the report as a
@@ -528,6 +528,8 @@ fn is_piece_due(received_bytes: usize, appending_bytes: u64, batch_bytes: usize)
 async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
     let batch_bytes = shard.config().batch_bytes_max;
     let mut appending = VecDeque::<Appending>::new();
+    // The first piece goes alone. If it failed, an empty log would start at a later one.
+    let mut has_appended = false;
     let mut last_quiet = None;
     loop {
         apply_frame_metadata(shard, intake).await?;
@@ -540,7 +542,8 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
         let is_due = {
             let received = intake.received.borrow();
             let appending_bytes = appending.iter().map(|piece| piece.bytes).sum();
-            received.has_piece() && is_piece_due(received.bytes.len(), appending_bytes, batch_bytes)
+            let goes_ahead = has_appended && may_go_ahead(&received, appending_bytes, batch_bytes);
+            received.has_piece() && (appending.is_empty() || goes_ahead)
         };
         if is_due {
             appending.push_back(submit_piece(shard, intake).await?);
@@ -560,6 +563,7 @@ async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> R
         let end = result.map_err(|_| Ended::Stopping)??;
         assert!(end.0 == oldest.end, "a slave reports only bytes that it has received");
         appending.pop_front();
+        has_appended = true;
         intake.end.set(end.0);
         report(shard, link, intake).await?;
     }
@@ -681,10 +685,16 @@ mod tests {
     #[test]
     fn only_full_pieces_go_ahead_of_a_write_and_only_up_to_a_limit() {
         const BATCH: usize = 512_000;
-        assert!(is_piece_due(100, 0, BATCH));
-        assert!(!is_piece_due(BATCH / 2, 100, BATCH));
-        assert!(is_piece_due(BATCH - 100, 100, BATCH) && is_piece_due(8 * BATCH, 100, BATCH));
-        assert!(!is_piece_due(BATCH, BATCHES_AHEAD_MAX * BATCH as u64, BATCH));
+        let piece = |bytes: usize, names_users: bool| {
+            let mut received = Received::default();
+            (received.bytes, received.names_users) = (vec![0; bytes], names_users);
+            received
+        };
+        assert!(may_go_ahead(&piece(BATCH - 100, false), 100, BATCH));
+        assert!(may_go_ahead(&piece(8 * BATCH, false), 100, BATCH));
+        assert!(!may_go_ahead(&piece(BATCH / 2, false), 100, BATCH));
+        assert!(!may_go_ahead(&piece(BATCH, true), 100, BATCH));
+        assert!(!may_go_ahead(&piece(BATCH, false), BATCHES_AHEAD_MAX * BATCH as u64, BATCH));
     }
 
     #[test]
