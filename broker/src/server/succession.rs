@@ -4,6 +4,7 @@ use crate::base::error::BrokerError;
 use crate::base::poll;
 use crate::base::stop_signal::StopHandle;
 use crate::control::{self, Control, confirm, registration};
+use crate::delivery::pop::Pop;
 use crate::delivery::transaction;
 use crate::handlers::replicas;
 use crate::handlers::request::Request;
@@ -44,8 +45,9 @@ async fn quiesce(shard: &Rc<Shard>) -> u64 {
         let shard = &master;
         pops::finish_all(shard, POPS_MAX).await;
         shard.barrier().await;
-        let appended =
-            |s: Rc<Shard>| async move { poll::until(APPENDS_MAX, || s.appends.in_flight_bytes() == 0).await };
+        let appended = |s: Rc<Shard>| async move {
+            poll::until(APPENDS_MAX, || s.appends.in_flight_bytes() == 0 && !s.get::<Pop>().is_storing_acks()).await
+        };
         shard.run_on_all(appended).await;
         // Errors are ignored, because the handover is then still as safe as an unplanned failover.
         let _ = transaction::flush_ops(shard).await;

@@ -76,6 +76,12 @@ type CheckPointId = (QueueKey, Arc<str>, i64, i64);
 #[derive(Default)]
 pub(super) struct Records(RefCell<HashMap<CheckPointId, Rc<Record>>>);
 
+impl Records {
+    pub fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
+    }
+}
+
 /// Removes the leases of `acked`, and returns the record that will store it.
 pub(super) fn add(owner: &Rc<Shard>, key: QueueKey, acked: Acked) -> Rc<Record> {
     let pop = owner.get::<Pop>();

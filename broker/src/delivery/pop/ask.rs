@@ -223,14 +223,13 @@ impl Job {
         }
     }
 
-    pub(super) async fn run_with(&self, shard: &Rc<Shard>, mut permit: Permit) -> Result<Outcome, BrokerError> {
+    pub(super) async fn run_with(&self, shard: &Rc<Shard>, permit: Permit) -> Result<Outcome, BrokerError> {
         let until_ms = self.until_ms.max(shard.steady_ms() + SCAN_MS);
         loop {
-            let pass = self.take(shard, &mut permit).await?;
+            let pass = self.take(shard, &permit).await?;
             let may_go_on = || shard.steady_ms() < until_ms && !pause::applies_to(shard, self.origin.conn);
             if !pass.is_scanning || !may_go_on() {
-                drop(permit);
-                return self.answer(shard, pass).await;
+                return self.answer(shard, pass, permit).await;
             }
             yield_to_io().await;
             self.refresh(shard)?;
@@ -244,7 +243,7 @@ impl Job {
 
     /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step waits neither
     /// for the replicas nor for a slow client. With an empty permit, it only sets a new group's offsets.
-    pub(super) async fn take(&self, shard: &Rc<Shard>, permit: &mut Permit) -> Result<Pass, BrokerError> {
+    pub(super) async fn take(&self, shard: &Rc<Shard>, permit: &Permit) -> Result<Pass, BrokerError> {
         let reader =
             || (self.topic.borrow().id, self.group.name.clone(), self.queue_id.max(-1), self.mode == Mode::Peek);
         let wanted = permit.messages();
@@ -272,7 +271,6 @@ impl Job {
         let groups = if ranked || repeats { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
         let (mut claim, progress) = take_all(shard, &attempt, groups, wanted).await;
         let taken = &mut claim.taken;
-        permit.spend(taken.count());
         if wanted > 0 && progress.wanted == 0 && taken.parts.iter().all(|part| part.source != Source::Topic) {
             shard.get::<Pop>().rotations.give_back(&reader());
         }
@@ -302,10 +300,17 @@ impl Job {
     }
 
     /// Waits until the replicas have confirmed a pass, and builds its response. Releases the messages that cannot be
-    /// sent.
-    pub(super) async fn answer(&self, shard: &Rc<Shard>, pass: Pass) -> Result<Outcome, BrokerError> {
+    /// sent. Only confirmed messages use up `permit`.
+    pub(super) async fn answer(
+        &self,
+        shard: &Rc<Shard>,
+        pass: Pass,
+        mut permit: Permit,
+    ) -> Result<Outcome, BrokerError> {
         let Pass { attempt, claim, .. } = pass;
         let Confirmed { mut taken, withheld } = claim.confirm(shard, &attempt).await;
+        permit.spend(taken.count());
+        drop(permit);
         self.release(shard, &attempt, &withheld).await;
         taken.fail_if_empty()?;
         let outcome = self.read(shard, &attempt, &taken).await;

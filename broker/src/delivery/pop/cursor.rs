@@ -10,6 +10,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
 
+/// The most pops that a group has in flight on one queue. It limits how many messages a stalled replica can hide.
+const IN_FLIGHT_MAX: usize = 32;
+
 type QueueOfGroup = (QueueKey, Arc<str>);
 
 struct Cursor {
@@ -59,6 +62,11 @@ impl Cursors {
     /// Whether checkpoints in flight are about to advance the group's offset.
     pub fn has_pops_in_flight(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> bool {
         self.with(offsets, &(key, group.clone()), |_| ()).is_some()
+    }
+
+    /// Whether the group's next pop of this queue must wait for one of those in flight.
+    pub fn is_full(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> bool {
+        self.with(offsets, &(key, group.clone()), |cursor| cursor.in_flight >= IN_FLIGHT_MAX) == Some(true)
     }
 
     /// Passes the messages before `next`, which the group must not receive.
@@ -158,6 +166,20 @@ mod tests {
         assert_eq!(queue.offset_and_position(), (Some(64), Some(70)));
         queue.store(third);
         assert_eq!((queue.offset_and_position(), queue.has_cursor()), ((Some(70), Some(70)), false));
+    }
+
+    #[test]
+    fn a_queue_has_a_limited_number_of_pops_in_flight() {
+        let queue = Queue::new();
+        let is_full = || queue.cursors.is_full(&queue.offsets, KEY, &queue.group);
+        let mut pops = Vec::new();
+        for next in 1..=IN_FLIGHT_MAX as i64 {
+            assert!(!is_full());
+            pops.push(queue.pop_to(next));
+        }
+        assert!(is_full());
+        queue.store(pops.remove(0));
+        assert!(!is_full());
     }
 
     #[test]

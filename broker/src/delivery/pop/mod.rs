@@ -128,6 +128,11 @@ impl Pop {
         (turn % queues.max(1)) as i32
     }
 
+    /// Whether acknowledgements are in flight, or wait to join an append group.
+    pub(crate) fn is_storing_acks(&self) -> bool {
+        !self.acks.is_empty()
+    }
+
     pub fn note_acked(&self, messages: usize) {
         count(&self.acked, messages);
     }

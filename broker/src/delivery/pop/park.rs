@@ -14,7 +14,7 @@ use crate::delivery::pop::take::{self, Mode, Target};
 pub use crate::delivery::pop::wake::notify_queue_changed;
 use crate::delivery::pop::{Pop, pause, position};
 use crate::shard::Shard;
-use crate::shard::consume_rate::Demand;
+use crate::shard::consume_rate::{Demand, Permit};
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use futures_lite::future;
@@ -56,10 +56,13 @@ impl Waiter {
     async fn expired(&self, shard: &Rc<Shard>, stops: bool) -> Reply {
         match self {
             Waiter::Pop(job) if stops || job.refresh(shard).is_err() => Reply::Ready(job.nothing(shard)),
-            Waiter::Pop(job) => match job.take(shard, &mut job.permit_now(shard).await).await {
-                Ok(pass) => Reply::Taken(pass),
-                Err(e) => Reply::Ready(refused(&e)),
-            },
+            Waiter::Pop(job) => {
+                let permit = job.permit_now(shard).await;
+                match job.take(shard, &permit).await {
+                    Ok(pass) => Reply::Taken(pass, permit),
+                    Err(e) => Reply::Ready(refused(&e)),
+                }
+            }
             Waiter::Notify(_) => Reply::Ready(notified(false, false)),
         }
     }
@@ -68,7 +71,7 @@ impl Waiter {
 enum Reply {
     Ready(Response),
     /// Messages were taken from the queues, but are neither confirmed nor read yet.
-    Taken(Pass),
+    Taken(Pass, Permit),
 }
 
 pub fn notified(has_message: bool, full: bool) -> Response {
@@ -230,19 +233,19 @@ async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
         Waiter::Pop(job) => match job.refresh(shard) {
             Err(e) => Some(Reply::Ready(refused(&e))),
             Ok(()) => {
-                let mut permit = job.permit_now(shard).await;
+                let permit = job.permit_now(shard).await;
                 if permit.is_empty() && can_pop(shard, job).await {
                     list.waiting.borrow_mut().pop_front();
                     unpark(shard, job);
                     start(shard, job.clone(), 0);
                     return true;
                 }
-                match job.take(shard, &mut permit).await {
+                match job.take(shard, &permit).await {
                     Ok(pass) if pass.is_scanning => {
                         yield_to_io().await;
                         return true;
                     }
-                    Ok(pass) => (!pass.is_empty()).then_some(Reply::Taken(pass)),
+                    Ok(pass) => (!pass.is_empty()).then_some(Reply::Taken(pass, permit)),
                     Err(e) => Some(Reply::Ready(refused(&e))),
                 }
             }
@@ -442,14 +445,16 @@ fn unpark(shard: &Shard, job: &Job) {
 /// block the wait list.
 fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
     unpark(shard, waiter.job());
-    let pass = match reply {
+    let (pass, permit) = match reply {
         Reply::Ready(response) => return shard.respond(waiter.job().origin, response),
-        Reply::Taken(pass) => pass,
+        Reply::Taken(pass, permit) => (pass, permit),
     };
+    let charge = shard.memory.task(waiter.job().bytes());
     let shard = shard.clone();
     spawn_local(async move {
         let _counted = pause::count_task(&shard);
-        let outcome = waiter.job().answer(&shard, pass).await;
+        let outcome = waiter.job().answer(&shard, pass, permit).await;
+        drop(charge);
         shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
     })
     .detach();

@@ -107,12 +107,16 @@ fn settle(owner: &Shard, popped: Popped, reservation: Reservation, outcome: Resu
     let Popped { key, grant, offsets, count: found, .. } = popped;
     let pop = owner.get::<Pop>();
     pop.chain.remove(outcome.err());
+    let was_full = pop.cursors.is_full(&owner.offsets, key, &grant.group);
     pop.cursors.settle(&owner.offsets, reservation, outcome.is_ok());
     let needs_replicas = owner.config.borrow().all_in_sync() || !owner.holds_lease() || owner.stopping.is_closed();
     let verdict = match outcome {
         Ok(receipt) if receipt.replicated || !needs_replicas => {
             count(&pop.popped, offsets.len());
             owner.count_found(key.topic, Some(&grant.group), found);
+            if was_full {
+                wake::notify_queue_changed(owner, key);
+            }
             return Verdict::Deliver;
         }
         Ok(_) => Verdict::Release,

@@ -323,6 +323,9 @@ async fn take_one(
     match attempt.mode {
         Mode::Ordered if blocked(shard, attempt, key).is_some() => return Ok(0),
         Mode::Pop if pop_full_to_ms(shard, key, group).is_some() => return Ok(remaining(shard, key, offset)),
+        Mode::Pop if shard.get::<Pop>().cursors.is_full(&shard.offsets, key, group) => {
+            return Ok(remaining(shard, key, offset));
+        }
         Mode::Pop | Mode::Ordered | Mode::Peek => {}
     }
     let next_batch = match attempt.mode {
