@@ -7,7 +7,7 @@ use crate::base::{check, outgoing};
 use crate::clients::client::Client;
 use crate::clients::client::handle::{Handle, Subject};
 use crate::clients::client::receives::Receive;
-use crate::clients::client::renewal;
+use crate::clients::client::{prefetch, renewal};
 use crate::cluster::link::{Frame, Request};
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -30,6 +30,8 @@ const LATE_MAX: Duration = Duration::from_secs(10);
 const TOO_LATE: &str = "is timeout too much";
 /// How long a stopping gateway delays its empty response, because clients repeat the call at once.
 const STOPPING_PAUSE: Duration = Duration::from_millis(50);
+/// How long a push consumer's receive waits if the broker holds no more pops.
+const POLLING_FULL_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPT_ID_BYTES_MAX: usize = 255;
 const PIECE_BYTES: usize = 64 * 1024;
 /// The estimated memory of a waiting call, excluding its filter.
@@ -184,7 +186,13 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         (false, false) => ClientType::SimpleConsumer,
     };
     session::subscribe(&client, kind, group_name, &filter).await;
-    let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, request.batch_size.min(BATCH_MAX));
+    let is_concurrent_push = kind == ClientType::PushConsumer && !group.is_ordered;
+    let batch_size = if is_concurrent_push {
+        prefetch::pace(&client, request.batch_size, Duration::from_millis(poll_ms(call, request)? as u64)).await
+    } else {
+        request.batch_size
+    };
+    let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, batch_size.min(BATCH_MAX));
     // A UringMQ broker treats 0 as its own current time, so clock skew does not matter.
     let born_ms = 0;
     let lite = PopLiteMessage {
@@ -225,6 +233,12 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     }
     if asked.as_ref().is_ok_and(|frame| matches!(frame.head.code, response::POLLING_TIMEOUT | response::PULL_NOT_FOUND))
     {
+        return refuse(Code::MessageNotFound, "no new message");
+    }
+    // A large group's assignments can exceed `popPollingSize`. The pops that do wait get its messages.
+    if is_concurrent_push && asked.as_ref().is_ok_and(|frame| frame.head.code == response::POLLING_FULL) {
+        drop(receive);
+        Box::pin(tokio::time::sleep(POLLING_FULL_PAUSE.min(Duration::from_millis(poll_ms as u64)))).await;
         return refuse(Code::MessageNotFound, "no new message");
     }
     let frame =

@@ -1,6 +1,7 @@
 //! Handles `QueryRoute` and `QueryAssignment`. Every broker is advertised under the endpoints in the client's request,
 //! because this gateway proxies all brokers. The client therefore needs no other address, even behind NAT or a load
 //! balancer.
+use super::receive::BATCH_MAX;
 use super::{Call, Reply};
 use crate::api::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType, Permission,
@@ -22,6 +23,9 @@ const ASSIGNMENTS_MAX: usize = CALLS_MAX / 2;
 /// The maximum number of assignments per topic and broker. The open receives of all group members count against the
 /// broker's `popPollingSize`.
 const ASSIGNMENTS_OF_BROKER_MAX: usize = 64;
+/// The receives that a concurrent push consumer keeps open, if it has fewer topics and brokers. Each waits for the
+/// replicas, so one alone would limit it to one batch a round.
+const RECEIVES_WANTED: usize = 8;
 /// The message types that all client versions know. Older clients fail on a route that lists an unknown type.
 const KNOWN_TO_ALL: [MessageType; 4] =
     [MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction];
@@ -122,14 +126,21 @@ pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> O
     withdraw_if_cut_off(call, &route, &mut endpoints);
     let first = route.readable("").inspect_err(|_| call.cluster.invalidate_route(topic))?;
     let group = call.cluster.group(first.address, group, false).await?;
-    let topics = call.client()?.role().map_or(1, |role| role.subscriptions.len().max(1));
-    let share = (ASSIGNMENTS_MAX / topics / route.groups.len()).clamp(1, ASSIGNMENTS_OF_BROKER_MAX);
+    let client = call.client()?;
+    let sources = client.role().map_or(1, |role| role.subscriptions.len().max(1)) * route.groups.len();
     let mut queues = Vec::new();
     for (brokers, _) in route.masters().filter(|(brokers, _)| brokers.read_queues > 0) {
-        // A client processes each assignment's ordered messages sequentially, so ordered groups get several assignments
-        // for parallelism.
-        let (id, count) =
-            if group.is_ordered && group.lite_parent.is_none() { (0, brokers.read_queues.min(share)) } else { (-1, 1) };
+        let (id, count) = if group.lite_parent.is_some() {
+            (-1, 1)
+        } else if group.is_ordered {
+            // A client processes each assignment's ordered messages sequentially.
+            (0, (ASSIGNMENTS_MAX / sources).clamp(1, ASSIGNMENTS_OF_BROKER_MAX).min(brokers.read_queues))
+        } else if client.prefetch.is_smaller_than(BATCH_MAX) {
+            // A client holds at least one message for each assignment, however small it has set its cache.
+            (-1, 1)
+        } else {
+            (-1, (RECEIVES_WANTED / sources).max(1))
+        };
         let any = queue_of(&request.topic, brokers, 0, &endpoints);
         extend(&mut queues, MessageQueue { id, permission: Permission::Read.into(), ..any }, count)?;
     }

@@ -3,6 +3,7 @@ mod acks;
 pub mod commands;
 mod expiry;
 pub mod handle;
+pub mod prefetch;
 mod presence;
 pub mod receives;
 pub mod renewal;
@@ -19,6 +20,7 @@ use crate::cluster::route::Route;
 use acks::Acks;
 use commands::Commands;
 use futures_util::FutureExt;
+use prefetch::Prefetch;
 use presence::Presence;
 use receives::Receives;
 use renewal::Renewals;
@@ -68,6 +70,7 @@ pub struct Client {
     pub address: SocketAddr,
     pub cluster: Arc<Cluster>,
     pub links: Links,
+    pub prefetch: Prefetch,
     pub receives: Receives,
     pub renewals: Renewals,
     pub commands: Commands,
@@ -100,6 +103,7 @@ impl Client {
                     Some(listener),
                 ),
                 cluster: cluster.clone(),
+                prefetch: Prefetch::default(),
                 receives: Receives::default(),
                 renewals: Renewals::default(),
                 commands: Commands::default(),

@@ -23,8 +23,7 @@ fn settings_come_back_with_the_groups_order_and_retry_policy() {
     assert!(matches!(settings.pub_sub, Some(PubSub::Subscription(Subscription { fifo: Some(true), .. }))));
     assert_eq!(grpc.status("Heartbeat", &HeartbeatRequest::default()), Status::ok());
 
-    let assigned = |group| Vec::from_iter(grpc.assignments(group, "t").iter().map(|queue| queue.id));
-    assert_eq!((assigned("o"), assigned("g")), (vec![0, 1], vec![-1]));
+    assert_eq!(Vec::from_iter(grpc.assignments("o", "t").iter().map(|queue| queue.id)), [0, 1]);
 
     let members = || server.client().call(203, &[("consumerGroup", "o")], b"");
     assert!(eventually(|| members().code == 0));

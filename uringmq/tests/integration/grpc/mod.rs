@@ -6,6 +6,7 @@ mod consuming;
 mod guards;
 mod messages;
 mod port;
+mod prefetch;
 pub mod relay;
 mod renewal;
 mod telemetry;
