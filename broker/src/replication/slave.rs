@@ -579,8 +579,8 @@ async fn submit_piece(shard: &Rc<Shard>, intake: &Intake) -> Result<Appending, E
         let fetched = shard.run_on(0, |s| spawn_local(users::fetch(s)).detach());
         fetched.await.flatten().ok_or(Ended::Stopping)?.map_err(Ended::Users)?;
     }
-    let bytes = piece.bytes.len() as u64;
-    let appending = Appending { end: piece.at.0 + bytes, bytes, result: copy::submit(shard, piece) };
+    let appending =
+        Appending { end: piece.end().0, bytes: piece.bytes.len() as u64, result: copy::submit(shard, piece) };
     intake.emptied.set();
     Ok(appending)
 }
@@ -606,7 +606,10 @@ async fn wait_while_idle(
     let partial = intake.received.borrow().bytes.len() as u64;
     let is_stuck = last_quiet.is_some_and(|(last_next, last_ms)| last_next == next && last_ms != read_ms);
     *last_quiet = Some((next, read_ms));
-    if let Some(next) = next.filter(|_| is_stuck && partial > 0) {
+    if is_stuck
+        && partial > 0
+        && let Some(next) = next
+    {
         let at = PhyOffset(next - partial);
         return Err(StoreError::Corrupt { at, what: "its size exceeds the master's log" }.into());
     }

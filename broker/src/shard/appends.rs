@@ -552,15 +552,21 @@ impl Shard {
         lights: &[QueueKey],
         is_checked: bool,
     ) -> Result<Gathered, StoreError> {
-        self.gather_run(m, lights, if is_checked { CHECKED } else { 0 })
+        self.gather_run(m, lights, is_checked, None)
     }
 
     /// Like `gather_in`, for a message that is part of this shard's chain.
     pub(crate) fn gather_linked(&self, m: &NewMessage<'_>, link: Link) -> Result<Gathered, StoreError> {
-        self.gather_run(m, &[], link.token_bit())
+        self.gather_run(m, &[], false, Some(link))
     }
 
-    fn gather_run(&self, m: &NewMessage<'_>, lights: &[QueueKey], token_bits: u32) -> Result<Gathered, StoreError> {
+    fn gather_run(
+        &self,
+        m: &NewMessage<'_>,
+        lights: &[QueueKey],
+        is_checked: bool,
+        link: Option<Link>,
+    ) -> Result<Gathered, StoreError> {
         let key = QueueKey { topic: m.topic.id, queue: m.queue };
         // A copied message must not keep the original's light queue offsets. The writer assigns new ones if needed.
         let has_offsets = m.properties.contains(prop::INNER_MULTI_QUEUE_OFFSET);
@@ -584,7 +590,8 @@ impl Shard {
         let messages = dispatch::inner_count(m.sys_flag, m.properties).filter(|_| m.topic.form() == QueueType::Batch);
         let (tx, rx) = flume::bounded(1);
         let mut run = RunBuilder::new(self, key);
-        run.start.token |= token_bits;
+        run.check_if(is_checked);
+        run.start.token |= link.map_or(0, Link::token_bit);
         run.record_late(&record, &keys, messages.unwrap_or(0), lights).map_err(|_| StoreError::TooLarge {
             bytes: properties.len() + m.topic.name.len(),
             max: record::PROPERTIES_BYTES_MAX,

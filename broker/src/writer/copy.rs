@@ -200,7 +200,7 @@ pub struct Piece {
 }
 
 impl Piece {
-    fn end(&self) -> PhyOffset {
+    pub(crate) fn end(&self) -> PhyOffset {
         self.at + self.bytes.len() as u64
     }
 }

@@ -264,7 +264,8 @@ impl PendingBatch {
                 (true, 0) => record_count as u64,
                 (true, messages) => messages as u64,
             };
-            let outcome = match chains.check(from, run.link()).or(refused.filter(|_| !is_state_log(shard, run.key))) {
+            let refusal = if refused.is_some() && is_state_log(shard, run.key) { None } else { refused };
+            let outcome = match chains.check(from, run.link()).or(refusal) {
                 Some(refusal) => Err(refusal),
                 None => log.place_stamped((run.key, count), records, lens).map_err(|e| Refusal::of(&e)),
             };

@@ -24,7 +24,7 @@ const LINGER: Duration = Duration::from_millis(1);
 const OFFSETS_ENOUGH: usize = 256;
 
 /// Acknowledged messages of one checkpoint, with the leases that they had. Those are restored if the write fails.
-pub(super) struct Acked {
+pub(super) struct Acknowledged {
     pub grant: Arc<Grant>,
     pub offsets: Vec<i64>,
     pub leases: Vec<Lease>,
@@ -33,19 +33,19 @@ pub(super) struct Acked {
 /// One record of acknowledgements, from its first request until it has a result.
 pub(super) struct Record {
     /// `None` once the record has gone to the writer.
-    open: RefCell<Option<Acked>>,
+    open: RefCell<Option<Acknowledged>>,
     /// An error is kept as a response, of which each request can have a copy.
     outcome: OnceCell<Result<(), Response>>,
     waiting: WaitQueue,
 }
 
 impl Record {
-    fn new(acked: Acked) -> Self {
+    fn new(acked: Acknowledged) -> Self {
         Record { open: RefCell::new(Some(acked)), outcome: OnceCell::new(), waiting: WaitQueue::default() }
     }
 
     /// Adds `more` to this record, or returns it if it cannot join.
-    fn merge(&self, more: Acked) -> Option<Acked> {
+    fn merge(&self, more: Acknowledged) -> Option<Acknowledged> {
         match &mut *self.open.borrow_mut() {
             Some(acked) if acked.grant == more.grant && acked.offsets.len() < OFFSETS_ENOUGH => {
                 acked.offsets.extend(more.offsets);
@@ -83,7 +83,7 @@ impl Records {
 }
 
 /// Removes the leases of `acked`, and returns the record that will store it.
-pub(super) fn add(owner: &Rc<Shard>, key: QueueKey, acked: Acked) -> Rc<Record> {
+pub(super) fn add(owner: &Rc<Shard>, key: QueueKey, acked: Acknowledged) -> Rc<Record> {
     let pop = owner.get::<Pop>();
     for lease in &acked.leases {
         pop.leases.remove(key, lease);
@@ -119,8 +119,8 @@ async fn store(owner: Rc<Shard>, id: CheckPointId, record: Rc<Record>, previous:
     record.waiting.wake_all();
 }
 
-async fn apply(owner: &Shard, key: QueueKey, acked: Acked) -> Result<(), BrokerError> {
-    let Acked { grant, offsets, leases } = acked;
+async fn apply(owner: &Shard, key: QueueKey, acked: Acknowledged) -> Result<(), BrokerError> {
+    let Acknowledged { grant, offsets, leases } = acked;
     let pop = owner.get::<Pop>();
     let receipt = write(owner, &grant, &offsets).await.inspect_err(|_| {
         for lease in leases {

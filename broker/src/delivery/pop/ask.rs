@@ -66,6 +66,7 @@ pub struct Outcome {
 pub(super) struct Pass {
     attempt: Arc<Attempt>,
     claim: Claim,
+    permit: Permit,
     /// Nothing was found, but more messages wait behind those that were skipped. Each pass skips a limited number and
     /// has its own pop time, so a long scan neither blocks the shard nor uses up the invisible time.
     pub is_scanning: bool,
@@ -223,14 +224,15 @@ impl Job {
         }
     }
 
-    pub(super) async fn run_with(&self, shard: &Rc<Shard>, permit: Permit) -> Result<Outcome, BrokerError> {
+    pub(super) async fn run_with(&self, shard: &Rc<Shard>, mut permit: Permit) -> Result<Outcome, BrokerError> {
         let until_ms = self.until_ms.max(shard.steady_ms() + SCAN_MS);
         loop {
-            let pass = self.take(shard, &permit).await?;
+            let pass = self.take(shard, permit).await?;
             let may_go_on = || shard.steady_ms() < until_ms && !pause::applies_to(shard, self.origin.conn);
             if !pass.is_scanning || !may_go_on() {
-                return self.answer(shard, pass, permit).await;
+                return self.answer(shard, pass).await;
             }
+            permit = pass.permit;
             yield_to_io().await;
             self.refresh(shard)?;
         }
@@ -243,7 +245,7 @@ impl Job {
 
     /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step waits neither
     /// for the replicas nor for a slow client. With an empty permit, it only sets a new group's offsets.
-    pub(super) async fn take(&self, shard: &Rc<Shard>, permit: &Permit) -> Result<Pass, BrokerError> {
+    pub(super) async fn take(&self, shard: &Rc<Shard>, permit: Permit) -> Result<Pass, BrokerError> {
         let reader =
             || (self.topic.borrow().id, self.group.name.clone(), self.queue_id.max(-1), self.mode == Mode::Peek);
         let wanted = permit.messages();
@@ -276,7 +278,7 @@ impl Job {
         }
         let is_scanning = progress.is_scanning && taken.parts.is_empty() && self.mode != Mode::Peek;
         taken.fail_if_empty()?;
-        Ok(Pass { attempt, claim, is_scanning })
+        Ok(Pass { attempt, claim, permit, is_scanning })
     }
 
     /// Moves the queues that hold a batch under this pop's attempt id to the front, and returns whether there are any.
@@ -300,14 +302,9 @@ impl Job {
     }
 
     /// Waits until the replicas have confirmed a pass, and builds its response. Releases the messages that cannot be
-    /// sent. Only confirmed messages use up `permit`.
-    pub(super) async fn answer(
-        &self,
-        shard: &Rc<Shard>,
-        pass: Pass,
-        mut permit: Permit,
-    ) -> Result<Outcome, BrokerError> {
-        let Pass { attempt, claim, .. } = pass;
+    /// sent. Only confirmed messages use up its permit.
+    pub(super) async fn answer(&self, shard: &Rc<Shard>, pass: Pass) -> Result<Outcome, BrokerError> {
+        let Pass { attempt, claim, mut permit, .. } = pass;
         let Confirmed { mut taken, withheld } = claim.confirm(shard, &attempt).await;
         permit.spend(taken.count());
         drop(permit);

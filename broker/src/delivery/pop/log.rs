@@ -271,7 +271,7 @@ pub(super) fn check_point_record(
     c: &CheckPoint,
     terms: Terms,
     mut properties: String,
-) -> Result<NewRecord, BrokerError> {
+) -> Result<ReviveRecord, BrokerError> {
     let id = Key::of_check_point(c).check_point_id();
     let visible_ms = terms.popped_ms.saturating_add(c.invisible_ms);
     let delay_ms = route.delay_ms(shard, visible_ms.saturating_sub(LEAD_MS));
@@ -309,14 +309,14 @@ pub(super) fn gather_ack_after(
 }
 
 /// A record for a revive queue, addressed to that queue or to the timer service.
-pub(super) struct NewRecord {
+pub(super) struct ReviveRecord {
     topic: Arc<Topic>,
     queue: u32,
     properties: String,
     body: Vec<u8>,
 }
 
-impl NewRecord {
+impl ReviveRecord {
     fn gather(&self, shard: &Shard) -> Result<Gathered, StoreError> {
         gather_in(shard, &self.topic, self.queue, &self.properties, &self.body)
     }
@@ -334,7 +334,7 @@ fn new_record(
     delay_ms: i64,
     body: Vec<u8>,
     mut text: String,
-) -> Result<NewRecord, BrokerError> {
+) -> Result<ReviveRecord, BrokerError> {
     let config = shard.config();
     let now = put::Now::of(shard);
     let revive = names::revive_topic(&config.cluster_name);
@@ -367,7 +367,7 @@ fn new_record(
         }
     };
     let topic = shard.topic(&place.0).ok_or(BrokerError::NoTopic(place.0))?;
-    Ok(NewRecord { topic, queue: place.1, properties: text, body })
+    Ok(ReviveRecord { topic, queue: place.1, properties: text, body })
 }
 
 fn gather_in(

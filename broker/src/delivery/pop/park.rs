@@ -14,7 +14,7 @@ use crate::delivery::pop::take::{self, Mode, Target};
 pub use crate::delivery::pop::wake::notify_queue_changed;
 use crate::delivery::pop::{Pop, pause, position};
 use crate::shard::Shard;
-use crate::shard::consume_rate::{Demand, Permit};
+use crate::shard::consume_rate::Demand;
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use futures_lite::future;
@@ -56,13 +56,10 @@ impl Waiter {
     async fn expired(&self, shard: &Rc<Shard>, stops: bool) -> Reply {
         match self {
             Waiter::Pop(job) if stops || job.refresh(shard).is_err() => Reply::Ready(job.nothing(shard)),
-            Waiter::Pop(job) => {
-                let permit = job.permit_now(shard).await;
-                match job.take(shard, &permit).await {
-                    Ok(pass) => Reply::Taken(pass, permit),
-                    Err(e) => Reply::Ready(refused(&e)),
-                }
-            }
+            Waiter::Pop(job) => match job.take(shard, job.permit_now(shard).await).await {
+                Ok(pass) => Reply::Taken(pass),
+                Err(e) => Reply::Ready(refused(&e)),
+            },
             Waiter::Notify(_) => Reply::Ready(notified(false, false)),
         }
     }
@@ -71,7 +68,7 @@ impl Waiter {
 enum Reply {
     Ready(Response),
     /// Messages were taken from the queues, but are neither confirmed nor read yet.
-    Taken(Pass, Permit),
+    Taken(Pass),
 }
 
 pub fn notified(has_message: bool, full: bool) -> Response {
@@ -240,12 +237,12 @@ async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
                     start(shard, job.clone(), 0);
                     return true;
                 }
-                match job.take(shard, &permit).await {
+                match job.take(shard, permit).await {
                     Ok(pass) if pass.is_scanning => {
                         yield_to_io().await;
                         return true;
                     }
-                    Ok(pass) => (!pass.is_empty()).then_some(Reply::Taken(pass, permit)),
+                    Ok(pass) => (!pass.is_empty()).then_some(Reply::Taken(pass)),
                     Err(e) => Some(Reply::Ready(refused(&e))),
                 }
             }
@@ -445,15 +442,15 @@ fn unpark(shard: &Shard, job: &Job) {
 /// block the wait list.
 fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
     unpark(shard, waiter.job());
-    let (pass, permit) = match reply {
+    let pass = match reply {
         Reply::Ready(response) => return shard.respond(waiter.job().origin, response),
-        Reply::Taken(pass, permit) => (pass, permit),
+        Reply::Taken(pass) => pass,
     };
     let charge = shard.memory.task(waiter.job().bytes());
     let shard = shard.clone();
     spawn_local(async move {
         let _counted = pause::count_task(&shard);
-        let outcome = waiter.job().answer(&shard, pass, permit).await;
+        let outcome = waiter.job().answer(&shard, pass).await;
         drop(charge);
         shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
     })

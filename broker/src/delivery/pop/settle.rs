@@ -76,13 +76,13 @@ pub(crate) async fn acknowledge(owner: &Rc<Shard>, acks: &[(Handle, Vec<i64>)]) 
 
 /// Groups the offsets by their current checkpoint, and adds the record that acknowledges each group to `records`.
 fn ack_unordered(owner: &Rc<Shard>, handle: &Handle, offsets: &[i64], records: &mut Vec<Rc<Record>>) {
-    let mut groups = Vec::<acks::Acked>::new();
+    let mut groups = Vec::<acks::Acknowledged>::new();
     for offset in offsets {
         let lease = handle.lease(owner, *offset);
         let grant = lease.as_ref().map_or(&handle.grant, |lease| &lease.grant);
         let at = groups.iter().position(|acked| acked.grant == *grant).unwrap_or(groups.len());
         if at == groups.len() {
-            groups.push(acks::Acked { grant: grant.clone(), offsets: Vec::new(), leases: Vec::new() });
+            groups.push(acks::Acknowledged { grant: grant.clone(), offsets: Vec::new(), leases: Vec::new() });
         }
         groups[at].offsets.push(*offset);
         groups[at].leases.extend(lease);
