@@ -41,7 +41,7 @@ pub(crate) mod undeleted;
 mod users;
 pub(crate) mod whole_log;
 
-use crate::base::placement::ShardId;
+use crate::base::placement::{self, ShardId};
 use crate::base::stop_signal::StopHandle;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
@@ -58,6 +58,9 @@ use uringmq_proto::in_sync::ALONE;
 /// Chooses the replication shard. Avoids the writer's shard if there are at least two, and also shard 0 if there are at
 /// least three.
 pub fn shard_of(shards: u16, writer: ShardId) -> ShardId {
+    if let Some(dedicated) = placement::dedicated_replication(shards).filter(|shard| *shard != writer) {
+        return dedicated;
+    }
     let others = (0..shards).rev().filter(|shard| *shard != writer);
     others.clone().find(|shard| *shard != 0).or(others.clone().next()).unwrap_or(writer)
 }
@@ -263,6 +266,7 @@ mod tests {
     fn replication_avoids_the_writer_shard_if_possible() {
         let at = |shards, writer| shard_of(shards, writer);
         assert_eq!([at(1, 0), at(2, 0), at(2, 1), at(3, 2), at(3, 0), at(8, 3)], [0, 1, 0, 1, 2, 7]);
+        assert_eq!([at(15, 1), at(16, 1), at(16, 3)], [14, 3, 15]);
     }
 
     #[test]
