@@ -31,9 +31,9 @@ fn the_manual_is_generated_from_the_tables() {
     let namesrv = without_repeats(&chapter::<NamesrvConfig>("NameServer"), &broker);
     let controller = without_repeats(&chapter::<ControllerConfig>("Controller"), &broker);
     let wanted = format!("{introduction}{MARK}\n{broker}\n{namesrv}\n{controller}");
-    match std::env::var_os("UPDATE") {
-        Some(_) => std::fs::write(&path, wanted).unwrap(),
-        None => assert!(text == wanted, "docs/reference/configuration.md is out of date: {MARK}"),
+    match std::env::var("UPDATE").as_deref() {
+        Ok("1") => std::fs::write(&path, wanted).unwrap(),
+        _ => assert!(text == wanted, "docs/reference/configuration.md is out of date: {MARK}"),
     }
 }
 

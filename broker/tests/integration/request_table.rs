@@ -30,7 +30,7 @@ fn manual_lists_what_is_served() {
     let manual = std::fs::read_to_string(path).expect("the page is there");
     let (before, rest) = manual.split_once(BEGIN).expect("the table's begin");
     let (listed, after) = rest.split_once(END).expect("the table's end");
-    if std::env::var_os("UPDATE").is_some() {
+    if std::env::var("UPDATE").as_deref() == Ok("1") {
         std::fs::write(path, format!("{before}{BEGIN}{}{END}{after}", table())).expect("written");
         return;
     }

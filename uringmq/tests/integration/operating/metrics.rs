@@ -178,8 +178,8 @@ fn the_manual_lists_the_metrics() {
         text.split_once(MARK).unwrap().0,
         String::from_iter(rows)
     );
-    match std::env::var_os("UPDATE") {
-        Some(_) => std::fs::write(path, wanted).unwrap(),
-        None => assert!(text == wanted, "docs/reference/monitoring.md is out of date: {MARK}"),
+    match std::env::var("UPDATE").as_deref() {
+        Ok("1") => std::fs::write(path, wanted).unwrap(),
+        _ => assert!(text == wanted, "docs/reference/monitoring.md is out of date: {MARK}"),
     }
 }
