@@ -6,10 +6,12 @@ use crate::base::fault::{Fault, Outcome, refuse};
 use crate::base::{check, outgoing};
 use crate::clients::client::Client;
 use crate::clients::client::handle::{Handle, Subject};
+use crate::clients::client::prefetch::{self, FULL_BATCH};
 use crate::clients::client::receives::Receive;
-use crate::clients::client::{prefetch, renewal};
+use crate::clients::client::renewal;
 use crate::cluster::link::{Frame, Request};
 use futures_util::future::join_all;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -19,8 +21,6 @@ use uringmq_proto::headers::lite::PopLiteMessage;
 use uringmq_proto::headers::pop::PopMessage;
 use uringmq_proto::message::{self, prop};
 
-/// The maximum number of messages per pop, limited by the POP checkpoint's bitmap of one bit per message.
-pub const BATCH_MAX: i32 = 32;
 pub const POLL_MS_MAX: i64 = 20_000;
 /// A long poll ends this long before the call's deadline, or halfway to the deadline if that is later.
 const POLL_MARGIN_MS: i64 = 1000;
@@ -186,13 +186,20 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         (false, false) => ClientType::SimpleConsumer,
     };
     session::subscribe(&client, kind, group_name, &filter).await;
-    let is_concurrent_push = kind == ClientType::PushConsumer && !group.is_ordered;
-    let batch_size = if is_concurrent_push {
-        prefetch::pace(&client, request.batch_size, Duration::from_millis(poll_ms(call, request)? as u64)).await
-    } else {
-        request.batch_size
+    let poll = Duration::from_millis(poll_ms(call, request)? as u64);
+    let Some(mut receive) = Receive::begin(&client) else {
+        Box::pin(tokio::time::sleep(STOPPING_PAUSE)).await;
+        return no_new_message();
     };
-    let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, batch_size.min(BATCH_MAX));
+    let is_concurrent_push = kind == ClientType::PushConsumer && !group.is_ordered;
+    let admitted = if is_concurrent_push {
+        prefetch::admit(&client, &receive, queue.id, request.batch_size, poll).await
+    } else {
+        Some(request.batch_size)
+    };
+    let Some(batch_size) = admitted else { return no_new_message() };
+    // The wait may have used up some of the call's time.
+    let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, batch_size.min(FULL_BATCH));
     // A UringMQ broker treats 0 as its own current time, so clock skew does not matter.
     let born_ms = 0;
     let lite = PopLiteMessage {
@@ -219,10 +226,6 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         order: group.is_ordered,
         attempt_id,
     };
-    let Some(mut receive) = Receive::begin(&client) else {
-        Box::pin(tokio::time::sleep(STOPPING_PAUSE)).await;
-        return refuse(Code::MessageNotFound, "no new message");
-    };
     let (code, mut ext) =
         if is_lite { (request::POP_LITE_MESSAGE, lite.ext()) } else { (request::POP_MESSAGE, plain.ext()) };
     let timeout = Duration::from_millis(poll_ms as u64) + LATE_MAX;
@@ -231,15 +234,14 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         ext.iter_mut().filter(|field| field.0 == "bornTime").for_each(|field| field.1 = now_ms().into());
         asked = receive.pop(&client, target.address, group_name, Request::new(code, &ext, timeout)).await;
     }
-    if asked.as_ref().is_ok_and(|frame| matches!(frame.head.code, response::POLLING_TIMEOUT | response::PULL_NOT_FOUND))
-    {
-        return refuse(Code::MessageNotFound, "no new message");
-    }
-    // A large group's assignments can exceed `popPollingSize`. The pops that do wait get its messages.
-    if is_concurrent_push && asked.as_ref().is_ok_and(|frame| frame.head.code == response::POLLING_FULL) {
-        drop(receive);
-        Box::pin(tokio::time::sleep(POLLING_FULL_PAUSE.min(Duration::from_millis(poll_ms as u64)))).await;
-        return refuse(Code::MessageNotFound, "no new message");
+    match asked.as_ref().map(|frame| frame.head.code) {
+        Ok(response::POLLING_TIMEOUT | response::PULL_NOT_FOUND) => return no_new_message(),
+        // A large group's assignments can exceed `popPollingSize`. The pops that do wait get its messages.
+        Ok(response::POLLING_FULL) if is_concurrent_push => {
+            Box::pin(receive.wait(poll.min(POLLING_FULL_PAUSE), pending())).await;
+            return no_new_message();
+        }
+        _ => {}
     }
     let frame =
         asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.record_fault(topic, target.address, fault))?;
@@ -261,8 +263,13 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         });
         renewal::begin(&client, handles, &call.caller.peer, attempt_id);
     }
+    client.prefetch.record_response(frame.body.len());
     call.caller.peer.record_delivery();
     Ok(Delivery::new(Reply::ok(), Some(Batch { client, messages, frame, receive })))
+}
+
+fn no_new_message() -> Outcome<Delivery> {
+    refuse(Code::MessageNotFound, "no new message")
 }
 
 /// Returns the messages to deliver. Messages that have exhausted their attempts are dead-lettered, and messages that

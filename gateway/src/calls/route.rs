@@ -1,7 +1,6 @@
 //! Handles `QueryRoute` and `QueryAssignment`. Every broker is advertised under the endpoints in the client's request,
 //! because this gateway proxies all brokers. The client therefore needs no other address, even behind NAT or a load
 //! balancer.
-use super::receive::BATCH_MAX;
 use super::{Call, Reply};
 use crate::api::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType, Permission,
@@ -10,6 +9,7 @@ use crate::api::{
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse};
 use crate::base::peer::CALLS_MAX;
+use crate::clients::client::prefetch::MAIN_ID;
 use crate::cluster::route::{BrokerGroup, Route};
 use prost::Message;
 use uringmq_security::acl::Actions;
@@ -23,9 +23,8 @@ const ASSIGNMENTS_MAX: usize = CALLS_MAX / 2;
 /// The maximum number of assignments per topic and broker. The open receives of all group members count against the
 /// broker's `popPollingSize`.
 const ASSIGNMENTS_OF_BROKER_MAX: usize = 64;
-/// The receives that a concurrent push consumer keeps open, if it has fewer topics and brokers. Each waits for the
-/// replicas, so one alone would limit it to one batch a round.
-const RECEIVES_WANTED: usize = 8;
+/// The assignments that a concurrent push consumer's topics and brokers share, once it gets extra ones.
+const CONCURRENT_ASSIGNMENTS: usize = 8;
 /// The message types that all client versions know. Older clients fail on a route that lists an unknown type.
 const KNOWN_TO_ALL: [MessageType; 4] =
     [MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction];
@@ -115,8 +114,8 @@ pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Rep
     Ok(Reply::of(Status::ok(), |status| QueryRouteResponse { status, message_queues }))
 }
 
-/// Returns the same assignments to all members of a group. A pop reads from any queue of its broker, regardless of the
-/// queue that the client names.
+/// The members of a group share all queues. A pop reads from any queue of its broker, regardless of the queue that the
+/// client names.
 pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> Outcome<Reply> {
     let topic = check::topic(&request.topic)?;
     let group = check::group(&request.group)?;
@@ -128,18 +127,17 @@ pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> O
     let group = call.cluster.group(first.address, group, false).await?;
     let client = call.client()?;
     let sources = client.role().map_or(1, |role| role.subscriptions.len().max(1)) * route.groups.len();
+    let gets_extras = client.prefetch.record_query() && group.lite_parent.is_none();
+    let extras = if gets_extras { (CONCURRENT_ASSIGNMENTS / sources).saturating_sub(1) } else { 0 };
+    let share = (ASSIGNMENTS_MAX / sources).clamp(1, ASSIGNMENTS_OF_BROKER_MAX);
     let mut queues = Vec::new();
     for (brokers, _) in route.masters().filter(|(brokers, _)| brokers.read_queues > 0) {
-        let (id, count) = if group.lite_parent.is_some() {
-            (-1, 1)
-        } else if group.is_ordered {
-            // A client processes each assignment's ordered messages sequentially.
-            (0, (ASSIGNMENTS_MAX / sources).clamp(1, ASSIGNMENTS_OF_BROKER_MAX).min(brokers.read_queues))
-        } else if client.prefetch.is_smaller_than(BATCH_MAX) {
-            // A client holds at least one message for each assignment, however small it has set its cache.
-            (-1, 1)
+        // A client processes each assignment's ordered messages sequentially, so ordered groups get several assignments
+        // for parallelism.
+        let (id, count) = if group.is_ordered && group.lite_parent.is_none() {
+            (0, brokers.read_queues.min(share))
         } else {
-            (-1, (RECEIVES_WANTED / sources).max(1))
+            (MAIN_ID - extras as i32, extras + 1)
         };
         let any = queue_of(&request.topic, brokers, 0, &endpoints);
         extend(&mut queues, MessageQueue { id, permission: Permission::Read.into(), ..any }, count)?;

@@ -43,7 +43,7 @@ pub async fn ack_message(call: &Call, request: AckMessageRequest) -> Outcome<Rep
 async fn acknowledge(client: &Arc<Client>, subject: Arc<Subject>, entry: &AckMessageEntry) -> Outcome<()> {
     let claim = client.renewals.claim(handle_of(subject, &entry.receipt_handle, &entry.lite_topic)?).await;
     let outcome = claim.handle().acknowledge(client).await;
-    claim.settle(outcome)
+    claim.settle(outcome).inspect(|()| client.prefetch.record_acknowledgement())
 }
 
 /// Changes a message's invisible time. A failed response echoes the request's receipt handle, because clients adopt the

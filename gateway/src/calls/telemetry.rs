@@ -8,6 +8,7 @@ use crate::api::{
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse};
 use crate::clients::client::commands::{self, Stream};
+use crate::clients::client::prefetch::FULL_BATCH;
 use crate::clients::client::{Client, Role};
 use crate::cluster::group::Group;
 use std::sync::{Arc, Weak};
@@ -146,7 +147,7 @@ async fn group_of(call: &Call, role: &Role) -> Outcome<Arc<Group>> {
 
 fn complete_consumer(subscription: &mut Subscription, group: &Group) {
     subscription.fifo = Some(group.is_ordered);
-    subscription.receive_batch_size = Some(receive::BATCH_MAX);
+    subscription.receive_batch_size = Some(FULL_BATCH);
     subscription.long_polling_timeout = Some(Duration::of_ms(receive::POLL_MS_MAX));
     subscription.lite_subscription_quota = Some(group.lite_quota);
     subscription.max_lite_topic_size = Some(check::LITE_TOPIC_BYTES_MAX as i32);

@@ -126,8 +126,9 @@ impl Client {
         lock(&self.presence).expect_stream();
     }
 
-    /// Advances the client's liveness timers. Must be called once per second.
+    /// Advances the client's timers. Must be called once per second.
     pub fn tick(&self) {
+        self.prefetch.tick();
         let stream = self.commands.peer();
         lock(&self.presence).tick(&self.id, stream.as_deref());
     }

@@ -1,62 +1,211 @@
-//! Paces a push consumer's receives, so that its cache never becomes full. Apache's clients divide their cache among
-//! their assignments, ask for no more messages than an assignment has room for, and sleep for a second when it has none.
-//! A consumer that is only a little slower than the broker would therefore get one cache of messages a second.
+//! Decides how many receives a concurrent push consumer has in flight. Each waits for the replicas, so one alone limits
+//! it to one batch a round. It therefore gets extra assignments, with ids below -1.
+//!
+//! Apache's clients divide their cache among their assignments, but fill each share with at least one whole response.
+//! That would overrun a cache that was made small for long jobs or large messages. So the extra assignments deliver
+//! nothing until the consumer has *qualified*, by consuming small messages quickly. It stays qualified, because a client
+//! may discard the messages of an assignment that it loses.
 use super::Client;
-use std::sync::atomic::{AtomicI32, Ordering};
+use super::receives::Receive;
+use crate::base::lock;
+use std::sync::Mutex;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::sync::Notify;
 
-/// The longest wait for room. The client would sleep for as long.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The id of the assignment that every concurrent consumer has.
+pub const MAIN_ID: i32 = -1;
+/// The batch size that clients are told to ask for, and the most that a pop gives: its checkpoint has a bitmap of 32 bits.
+/// Clients ask for less if their cache has less room.
+pub const FULL_BATCH: i32 = 32;
+/// A consumer that acknowledges this many messages in a second is busy.
+const BUSY_PER_SECOND: u32 = 100;
+/// A larger response shows that bytes, not rounds, limit the consumer.
+const SMALL_RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// How long Apache's clients sleep when an assignment's share of the cache is full.
+const CLIENT_SLEEP: Duration = Duration::from_secs(1);
 
-/// What a client's receives have shown about its cache.
+/// What a consumer's calls have shown about it.
+#[derive(Default)]
+struct Observed {
+    has_queried: bool,
+    has_received: bool,
+    has_asked_full_batch: bool,
+    was_last_response_large: bool,
+    acknowledged_this_second: u32,
+    acknowledged_last_second: u32,
+    is_qualified: bool,
+}
+
+/// How to serve a receive.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Pop(i32),
+    /// Wait for room in the cache, and then pop one message.
+    AwaitRoom,
+    /// Wait until the consumer qualifies, and respond without messages: it may have lost the assignment meanwhile.
+    AwaitQualification,
+}
+
+impl Observed {
+    fn is_busy(&self) -> bool {
+        self.acknowledged_this_second.max(self.acknowledged_last_second) >= BUSY_PER_SECOND
+    }
+
+    /// A new consumer gets the extra assignments on trial, so that it need not wait for its next query to use them.
+    fn query(&mut self) -> bool {
+        self.has_queried = true;
+        self.is_qualified || !self.has_received
+    }
+
+    fn receive(&mut self, queue_id: i32, batch_size: i32) -> Step {
+        let is_extra = queue_id < MAIN_ID;
+        self.has_received = true;
+        self.has_asked_full_batch |= batch_size >= FULL_BATCH;
+        // It has its assignments from another gateway, or from before a restart.
+        self.is_qualified |= is_extra && !self.has_queried && batch_size > 1;
+        match (self.is_qualified, self.is_busy()) {
+            (false, _) if is_extra => Step::AwaitQualification,
+            // One place stays free, or the client would sleep.
+            (true, true) if batch_size == 1 => Step::AwaitRoom,
+            (true, true) => Step::Pop(batch_size - 1),
+            _ => Step::Pop(batch_size),
+        }
+    }
+
+    fn acknowledge(&mut self) {
+        self.acknowledged_this_second += 1;
+        self.is_qualified |= self.is_busy() && self.has_asked_full_batch && !self.was_last_response_large;
+    }
+
+    fn tick(&mut self) {
+        self.acknowledged_last_second = std::mem::take(&mut self.acknowledged_this_second);
+    }
+}
+
 #[derive(Default)]
 pub struct Prefetch {
-    /// The largest batch size that it has asked for, or 0 before its first receive.
-    largest_batch: AtomicI32,
+    observed: Mutex<Observed>,
+    acknowledged: Notify,
 }
 
 impl Prefetch {
-    /// Whether the client has shown that an assignment has no room for `batch_size` messages.
-    pub fn is_smaller_than(&self, batch_size: i32) -> bool {
-        (1..batch_size).contains(&self.largest_batch.load(Ordering::Relaxed))
+    /// Notes a query for assignments, and returns whether the consumer gets the extra ones.
+    pub fn record_query(&self) -> bool {
+        lock(&self.observed).query()
     }
 
-    /// Notes a receive, and returns whether it asks for the last free place. A client that always asks for one message
-    /// shows nothing about its cache.
-    fn is_last_place(&self, batch_size: i32) -> bool {
-        self.largest_batch.fetch_max(batch_size, Ordering::Relaxed) > 1 && batch_size == 1
+    pub fn record_response(&self, bytes: usize) {
+        lock(&self.observed).was_last_response_large = bytes > SMALL_RESPONSE_BYTES_MAX;
+    }
+
+    pub fn record_acknowledgement(&self) {
+        lock(&self.observed).acknowledge();
+        self.acknowledged.notify_waiters();
+    }
+
+    /// Must be called once per second.
+    pub fn tick(&self) {
+        lock(&self.observed).tick();
+    }
+
+    /// Waits for a condition that is checked after each acknowledgement.
+    async fn until(&self, holds: impl Fn() -> bool) {
+        loop {
+            let acknowledged = self.acknowledged.notified();
+            if holds() {
+                return;
+            }
+            acknowledged.await;
+        }
     }
 }
 
-/// Returns how many messages to pop for a receive of `batch_size`: one fewer, which leaves a place free. For the last
-/// place, waits at most `limit` until the client has settled half of its messages.
-pub async fn pace(client: &Client, batch_size: i32, limit: Duration) -> i32 {
-    if client.prefetch.is_last_place(batch_size) {
-        let half_settled = client.renewals.until_at_most(client.renewals.count() / 2);
-        let _ = Box::pin(timeout(limit.min(WAIT_MAX), half_settled)).await; // A slow consumer can afford to sleep.
+/// Waits until a receive may pop, for at most `poll`. Returns how many messages it may take, or `None` if it gets none.
+pub async fn admit(client: &Client, receive: &Receive, queue_id: i32, batch_size: i32, poll: Duration) -> Option<i32> {
+    let prefetch = &client.prefetch;
+    let step = lock(&prefetch.observed).receive(queue_id, batch_size);
+    match step {
+        Step::Pop(count) => Some(count),
+        Step::AwaitRoom => {
+            let half = client.renewals.count() / 2;
+            let has_room = prefetch.until(|| client.renewals.count() <= half);
+            Box::pin(receive.wait(poll.min(CLIENT_SLEEP), has_room)).await;
+            (!receive.must_end()).then_some(1)
+        }
+        Step::AwaitQualification => {
+            Box::pin(receive.wait(poll, prefetch.until(|| lock(&prefetch.observed).is_qualified))).await;
+            None
+        }
     }
-    (batch_size - 1).max(1)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_batch_of_one_is_the_last_place_only_after_a_larger_one() {
-        let prefetch = Prefetch::default();
-        assert_eq!([1, 1, 32, 2, 1].map(|size| prefetch.is_last_place(size)), [false, false, false, false, true]);
+    const EXTRA_ID: i32 = -2;
+
+    /// A consumer that has its first assignments, and has made one receive.
+    fn on_trial(batch_size: i32) -> Observed {
+        let mut observed = Observed::default();
+        assert!(observed.query());
+        assert_eq!(observed.receive(MAIN_ID, batch_size), Step::Pop(batch_size));
+        observed
+    }
+
+    fn acknowledge(observed: &mut Observed, count: u32) {
+        for _ in 0..count {
+            observed.acknowledge();
+        }
+    }
+
+    fn has_extras(observed: &mut Observed) -> bool {
+        let is_served = observed.receive(EXTRA_ID, 4) != Step::AwaitQualification;
+        assert_eq!(observed.query(), is_served);
+        is_served
     }
 
     #[test]
-    fn a_cache_is_small_from_its_first_receive_until_a_full_batch() {
-        let prefetch = Prefetch::default();
-        assert!(!prefetch.is_smaller_than(32));
-        let is_small_after = |size| {
-            prefetch.is_last_place(size);
-            prefetch.is_smaller_than(32)
-        };
-        assert_eq!([12, 31, 32, 12].map(is_small_after), [true, true, false, false]);
+    fn a_consumer_qualifies_in_its_first_busy_second_and_stays_qualified() {
+        let mut observed = on_trial(FULL_BATCH);
+        for _ in 0..3 {
+            observed.tick();
+            acknowledge(&mut observed, BUSY_PER_SECOND - 1);
+            assert!(!has_extras(&mut observed));
+        }
+        observed.acknowledge();
+        assert!(has_extras(&mut observed));
+        observed.tick();
+        observed.tick();
+        assert!(has_extras(&mut observed));
+    }
+
+    #[test]
+    fn a_small_cache_or_large_messages_do_not_qualify() {
+        let large = Observed { was_last_response_large: true, ..on_trial(FULL_BATCH) };
+        for mut observed in [on_trial(FULL_BATCH - 1), large] {
+            acknowledge(&mut observed, BUSY_PER_SECOND);
+            assert!(!has_extras(&mut observed));
+            assert_eq!(observed.receive(MAIN_ID, 1), Step::Pop(1));
+        }
+    }
+
+    #[test]
+    fn a_place_stays_free_only_while_the_consumer_is_busy() {
+        let mut observed = on_trial(FULL_BATCH);
+        acknowledge(&mut observed, BUSY_PER_SECOND);
+        observed.tick();
+        assert_eq!(
+            [32, 2, 1].map(|size| observed.receive(MAIN_ID, size)),
+            [Step::Pop(31), Step::Pop(1), Step::AwaitRoom]
+        );
+        observed.tick();
+        assert_eq!([32, 2, 1].map(|size| observed.receive(MAIN_ID, size)), [32, 2, 1].map(Step::Pop));
+    }
+
+    #[test]
+    fn a_consumer_from_another_gateway_keeps_its_assignments_unless_its_cache_is_tiny() {
+        assert_eq!(Observed::default().receive(EXTRA_ID, 2), Step::Pop(2));
+        assert_eq!(Observed::default().receive(EXTRA_ID, 1), Step::AwaitQualification);
     }
 }

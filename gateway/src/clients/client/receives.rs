@@ -37,6 +37,19 @@ impl Receive {
         may_begin.then_some(Receive(must_end))
     }
 
+    pub fn must_end(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    /// Waits until `event` happens, `limit` has passed or the receive must end.
+    pub async fn wait(&self, limit: Duration, event: impl Future<Output = ()>) {
+        let mut must_end = self.0.clone();
+        tokio::select! {
+            _ = timeout(limit, event) => {}
+            _ = must_end.changed() => {}
+        }
+    }
+
     /// Sends a pop and awaits its response. Asks the broker to respond early if the receive must end.
     pub async fn pop(&mut self, client: &Client, address: &str, group: &str, pop: Request<'_>) -> Outcome<Frame> {
         let mut response = pin!(client.ask(address, pop));

@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::sync::OwnedMutexGuard;
 use tracing::debug;
 
 const BYTES_EACH: usize = 768;
@@ -63,7 +63,6 @@ pub struct Renewals {
     by_first_handle: Mutex<HashMap<String, Held>>,
     /// The messages of each receive, by its attempt id.
     by_attempt: Mutex<HashMap<String, Vec<Weak<Slot>>>>,
-    settled: Notify,
 }
 
 /// Exclusive access to a message's current receipt handle. The handle is not renewed while the claim exists.
@@ -84,7 +83,6 @@ impl Claim<'_> {
         if let Some(slot) = self.slot.as_mut().filter(|_| is_final) {
             **slot = None;
             lock(&self.renewals.by_first_handle).remove(&self.given.text);
-            self.renewals.settled.notify_waiters();
         }
         outcome
     }
@@ -93,17 +91,6 @@ impl Claim<'_> {
 impl Renewals {
     pub fn count(&self) -> usize {
         lock(&self.by_first_handle).len()
-    }
-
-    /// Waits until the client has settled all but `count` messages.
-    pub async fn until_at_most(&self, count: usize) {
-        loop {
-            let settled = self.settled.notified();
-            if self.count() <= count {
-                return;
-            }
-            settled.await;
-        }
     }
 
     pub async fn claim(&self, given: Handle) -> Claim<'_> {
