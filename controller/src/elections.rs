@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
 
-/// Longest wait for the heartbeat of a new group's first master. Brokers wait 3 s for the response to an election.
+/// Longest wait for a broker's first heartbeat. Brokers wait 3 s for the response to an election.
 const FIRST_HEARTBEAT_MAX: Duration = Duration::from_secs(2);
 const FIRST_HEARTBEAT_POLL: Duration = Duration::from_millis(10);
 
@@ -109,15 +109,20 @@ impl Controller {
         substitute.is_some()
     }
 
-    /// Waits for the heartbeat of broker `id`, if its group has never had a master.
+    /// Waits for a heartbeat that the election request of broker `id` may have overtaken.
     ///
-    /// A group's first epoch must be above those in its master's log, which only a heartbeat reports. A broker sends
-    /// one just before it asks for the election, but from another thread or on another connection, so the request may
-    /// overtake it.
+    /// - In a group that has never had a master, that is its own. The first epoch must be above those in the master's
+    ///   log, which only a heartbeat reports. A broker sends one just before it asks, but on another connection.
+    /// - Otherwise it is the master's, if this controller has just started. A leader that restarts quickly still leads,
+    ///   and would depose a sound master that has not yet connected again.
     async fn await_first_heartbeat(&self, name: &str, id: i64) {
-        let is_awaited = || {
-            let is_candidate = self.group(name).is_some_and(|group| group.is_new() && group.brokers.contains_key(&id));
-            is_candidate && !self.alive_ids_of(name).contains(&id)
+        let has_just_started = self.now_ms() < DEFAULT_TIMEOUT_MS;
+        let is_awaited = || match self.group(name) {
+            Some(group) if group.is_new() => group.brokers.contains_key(&id) && !self.alive_ids_of(name).contains(&id),
+            Some(Group { master: Some(master), cluster, .. }) if has_just_started => {
+                !self.live().has_heard(&cluster, name, master)
+            }
+            _ => false,
         };
         let until = Instant::now() + FIRST_HEARTBEAT_MAX;
         while is_awaited() && Instant::now() < until {

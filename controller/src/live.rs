@@ -126,6 +126,11 @@ impl Live {
         }
     }
 
+    /// Whether the broker has sent a heartbeat, even if it is dead by now.
+    pub(crate) fn has_heard(&self, cluster: &str, group: &str, id: i64) -> bool {
+        self.entry(cluster, group, id).is_some()
+    }
+
     pub(crate) fn is_heard_after(&self, cluster: &str, group: &str, id: i64, after_ms: i64) -> bool {
         matches!(self.entry(cluster, group, id), Some(Liveness::Heard { at_ms, .. }) if *at_ms > after_ms)
     }

@@ -4,6 +4,7 @@ use crate::common::{Client, Node, Process, assert_remark, stays, test_dir, wait_
 use std::io::Read;
 use std::net::TcpListener;
 use std::time::Duration;
+use uringmq_proto::codes::response::CONTROLLER_MASTER_STILL_EXIST;
 use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::frame::{self, Split};
 
@@ -209,4 +210,32 @@ fn an_invalid_request_gets_a_remark_that_names_the_cause() {
     assert_eq!(broken.receive(), None, "another protocol is closed");
     client.ok(1005, &[], b"");
     assert!(!alone.log().contains("panic"));
+}
+
+#[test]
+fn a_restarted_leader_waits_for_the_masters_heartbeat_before_a_requested_election() {
+    let mut node = super::start_all(&test_dir("controller-restarted-leader"), 1, "").remove(0);
+    let connect = |addr| {
+        await_leader(&[addr]);
+        [1, 2].map(|_| Client::connect(addr))
+    };
+    let [mut master, mut slave] = connect(node.addr);
+    for (client, id) in [(&mut master, 1), (&mut slave, 2)] {
+        apply_id(client, GROUP, id, &format!("127.0.0.1:{id}"));
+        beat(client, GROUP, id, LONG_MS, 100);
+    }
+    assert_eq!(elect(&mut master, GROUP, 1), 0);
+    assert_eq!(alter(&mut master, GROUP, 1, (1, 1), &[1, 2]), 0);
+
+    node.kill();
+    node.start();
+    let [mut master, mut slave] = connect(node.addr);
+    beat(&mut slave, GROUP, 2, LONG_MS, 100);
+    let code = std::thread::scope(|scope| {
+        let asked = scope.spawn(|| elect(&mut slave, GROUP, 2));
+        std::thread::sleep(Duration::from_millis(200));
+        beat(&mut master, GROUP, 1, LONG_MS, 100);
+        asked.join().unwrap()
+    });
+    assert_eq!((code, view(&mut master, GROUP)), (CONTROLLER_MASTER_STILL_EXIST, (Some(1), 1, vec![1, 2], 2)));
 }
