@@ -220,6 +220,7 @@ async fn add_log(table: &mut Table, shard: &Shard) {
     let max = shard.marks.readable();
     put(table, "commitLogMinOffset", min);
     put(table, "commitLogMaxOffset", max);
+    put(table, "storeBytesRead", uringmq_base::store_reads::total_bytes());
     // Shows `doctor` that this release checks for resends.
     put(table, "dedupWindowMaxSeconds", DEDUP_WINDOW_S_MAX);
     put(table, "dispatchBehindBytes", max.0.saturating_sub(shard.dispatch.at().0));

@@ -32,6 +32,7 @@ use std::rc::Rc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
+use uringmq_base::store_reads;
 use uringmq_runtime::ring::{self, on_glommio};
 use uringmq_runtime::{Backend, blocking};
 
@@ -452,7 +453,7 @@ impl File for GlommioFile {
     }
 
     async fn read_at(&self, at: u64, bytes: usize) -> io::Result<GlommioBuf> {
-        Ok(GlommioBuf(match &self.kind {
+        let read = GlommioBuf(match &self.kind {
             Kind::Direct(file) if ring::is_present() => {
                 Memory::Pages(on_ring::read_direct(file.as_raw_fd(), at, bytes).await?)
             }
@@ -463,13 +464,17 @@ impl File for GlommioFile {
             Kind::Buffered(file) => Memory::Read(file.read_at(at, bytes).await.map_err(os_error)?),
             Kind::Plain(file) if file.is_direct => Memory::Pages(file.read_direct(at, bytes).await?),
             Kind::Plain(file) => Memory::Bytes(file.read_buffered(at, bytes).await?),
-        }))
+        });
+        store_reads::count(read.as_ref().len());
+        Ok(read)
     }
 
     /// Appends nothing on a filesystem that lacks `RWF_NOWAIT`.
     fn read_cached(&self, ranges: &[(u64, usize)], out: &mut Vec<u8>) {
         if !self.kind.is_direct() {
+            let before = out.len();
             super::cached_reads::append(self.kind.descriptor(), ranges, out);
+            store_reads::count(out.len() - before);
         }
     }
 

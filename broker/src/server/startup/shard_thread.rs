@@ -28,6 +28,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_base::store_reads;
 use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_remoting::stop::Gate;
@@ -279,7 +280,8 @@ async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroCon
     };
     match opened {
         Ok(addr) => {
-            info!(%addr, ms = started.elapsed().as_millis() as u64, "broker is accepting requests");
+            let ms = started.elapsed().as_millis() as u64;
+            info!(%addr, ms, read_bytes = store_reads::total_bytes(), "broker is accepting requests");
             ready(addr);
         }
         Err(error) => {
