@@ -65,8 +65,8 @@ use uringmq_proto::settings::listed::{ByCores, Fault, Listed, Settings};
 use uringmq_proto::settings::reader::{Loaded, Reader};
 use uringmq_proto::settings::refused::Refused;
 use uringmq_proto::settings::update::{Changes, Update};
-use uringmq_store::Extensions;
 use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::{Extensions, store_files};
 
 /// The keys that the `-m` flag prints.
 const IMPORTANT: [&str; 15] = [
@@ -123,7 +123,7 @@ impl Settings for BrokerConfig {
 
     fn has_data(&self) -> bool {
         // The Apache broker creates the commit log directory only with the first message, so check `config` too.
-        let is_inside = self.commit_log_dir == self.store_root.join("commitlog");
+        let is_inside = self.commit_log_dir == store_files::COMMIT_LOG.path(&self.store_root);
         self.log_dirs().all().iter().any(|dir| file::has_entries(dir))
             || (is_inside && file::has_entries(&self.store_root.join("config")))
     }

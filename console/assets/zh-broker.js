@@ -9,7 +9,6 @@ export const FINDINGS = {
   "this needs a super user.": "需要超级用户。",
   "only a super user can read the broker's internal topics.": "只有超级用户能读取 Broker 的内部主题。",
   "it needs {} on the message's topic.": "需要该消息所属主题的 {} 权限。",
-  "checksum mismatch": "校验和不匹配",
   "{}={} at {} waits for the same edit at {}, so it is still {}":
     "{2} 上的 {0}={1} 正在等待 {3} 做相同的修改，目前仍为 {4}",
   "the configuration of {}": "{} 的配置",

@@ -31,6 +31,7 @@ pub mod refusal_log;
 mod relaxed_json;
 pub mod settings;
 pub mod sharding;
+pub mod small_file;
 pub mod standing;
 pub mod typed;
 pub mod types;

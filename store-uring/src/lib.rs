@@ -3,6 +3,8 @@
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
+pub mod store_files;
+
 pub mod io;
 
 mod state;
@@ -93,7 +95,7 @@ fn file_failed(op: &'static str, path: &std::path::Path, source: std::io::Error)
 pub(crate) const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// The directory of the consume queue extensions, relative to the store root.
-pub const EXTENSION_DIR: &str = "consumequeue_ext";
+pub const EXTENSION_DIR: &str = store_files::QUEUE_EXTENSIONS.name();
 
 /// How the store uses consume queue extensions (`consumequeue_ext`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,9 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use uringmq_base::atomic_file::AtomicFile;
+use uringmq_store::store_files;
 
 /// In the store's root, so that it stays with the log when `config/` is replaced.
-const FILE: &str = "tierMember";
+const FILE: &str = store_files::TIER_MEMBER.name();
 
 /// Identifies a directory. A copy of its files has another inode and creation time. A copy of its volume has the same,
 /// but is on another device or host.

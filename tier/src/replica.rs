@@ -18,10 +18,11 @@ use tracing::{error, info, warn};
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_proto::body::tier::{TierStatus, TierVerification};
 use uringmq_proto::record;
+use uringmq_store::store_files;
 
 /// The path of the manifest state's local copy, relative to the store's root. It lets the broker restart while the
 /// bucket is unreachable.
-pub(crate) const SAVED: &str = "config/tierState";
+pub(crate) const SAVED: &str = store_files::TIER_STATE.relative;
 const ROUND_BYTES_MAX: usize = 64 << 20;
 /// The length of a record's prefix that is read to get its store time.
 const RECORD_HEAD_BYTES: u64 = 84;

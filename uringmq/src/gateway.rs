@@ -7,6 +7,7 @@ use uringmq_broker::config::{BrokerConfig, HostPort};
 use uringmq_broker::server::embedded::{EmbeddedService, Host};
 use uringmq_gateway::{Broker, Settings};
 use uringmq_monitor::Watch;
+use uringmq_store::store_files;
 
 /// A gRPC gateway that is started together with its broker.
 #[derive(Clone)]
@@ -50,7 +51,7 @@ impl Broker for Hosted {
     }
 
     fn holders_path(&self) -> Option<PathBuf> {
-        Some(self.0.config.load().store_root.join("config/grpcHolders.json"))
+        Some(store_files::GRPC_HOLDERS.path(&self.0.config.load().store_root))
     }
 
     fn on_gateway_stopped(&self) {

@@ -24,17 +24,11 @@ fn without_repeats(chapter: &str, broker: &str) -> String {
 
 #[test]
 fn the_manual_is_generated_from_the_tables() {
-    let path = Path::new(ROOT).join("docs/reference/configuration.md");
-    let text = std::fs::read_to_string(&path).unwrap();
-    let (introduction, _) = text.split_once(MARK).expect("the mark");
     let broker = chapter::<BrokerConfig>("Broker");
     let namesrv = without_repeats(&chapter::<NamesrvConfig>("NameServer"), &broker);
     let controller = without_repeats(&chapter::<ControllerConfig>("Controller"), &broker);
-    let wanted = format!("{introduction}{MARK}\n{broker}\n{namesrv}\n{controller}");
-    match std::env::var("UPDATE").as_deref() {
-        Ok("1") => std::fs::write(&path, wanted).unwrap(),
-        _ => assert!(text == wanted, "docs/reference/configuration.md is out of date: {MARK}"),
-    }
+    let wanted = format!("\n{broker}\n{namesrv}\n{controller}");
+    crate::generated::check_part("docs/reference/configuration.md", MARK, &wanted);
 }
 
 /// Returns the code of a source file or directory, without tests, comments and `config/rules.rs`, which only completes

@@ -5,6 +5,9 @@ mod cli;
 mod doctor;
 mod gateway;
 #[cfg(test)]
+#[path = "../tests/integration/common/generated.rs"]
+mod generated;
+#[cfg(test)]
 mod key_tables;
 mod node;
 mod reference;

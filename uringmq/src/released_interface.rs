@@ -80,12 +80,7 @@ fn subcommands_flags_keys_and_metrics_only_grow() {
     let released = released();
     let now = interface(Cli::command());
     assert_eq!(breaks(&released, &now), [""; 0], "scripts that were written against a release would fail");
-    if std::env::var("UPDATE").as_deref() == Ok("1") {
-        std::fs::write(SNAPSHOT, released.union(&now).fold(String::new(), |text, line| text + line + "\n")).unwrap();
-        return;
-    }
-    let new: Vec<&String> = now.difference(&released).collect();
-    assert!(new.is_empty(), "not in the snapshot; add them with `UPDATE=1 cargo test --bins only_grow`: {new:#?}");
+    crate::generated::check_file(SNAPSHOT, &released.union(&now).fold(String::new(), |text, line| text + line + "\n"));
 }
 
 #[test]

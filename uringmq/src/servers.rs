@@ -22,6 +22,7 @@ use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_proto::settings::reader::{self, Loaded, Reader};
 use uringmq_proto::settings::{ConfigError, ValueSource, file};
+use uringmq_store::store_files;
 
 /// The configuration of `standalone` if no file is given: all data in one directory, and a NameServer on the default
 /// port.
@@ -31,7 +32,7 @@ const STANDALONE: &str = "storePathRootDir=uringmq-data\nnamesrvAddr=127.0.0.1:9
 pub const BROKER_READY: &str = "uringmq ready: broker";
 
 /// The file that marks the directory of `uringmq node`.
-pub const NODE_FILE: &str = "node.json";
+pub const NODE_FILE: &str = store_files::NODE_CARD.name();
 
 /// A server's exit status, or why it cannot start.
 type Exit = Result<i32, Box<dyn std::error::Error>>;
@@ -314,7 +315,7 @@ fn namesrv_config(broker: &BrokerConfig) -> NamesrvConfig {
         Some(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
         _ => Ipv4Addr::UNSPECIFIED.into(),
     };
-    let dir: PathBuf = broker.store_root.join("namesrv");
+    let dir: PathBuf = store_files::NAMESRV.path(&broker.store_root);
     let store_path = dir.join("namesrv.properties");
     let saved = saved_namesrv_config(&store_path);
     let mut config =

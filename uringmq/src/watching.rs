@@ -7,6 +7,7 @@ use uringmq_broker::config::BrokerConfig;
 use uringmq_broker::stop_signal::{self, StopHandle};
 use uringmq_console::{Password, Settings};
 use uringmq_monitor::{ConsoleConfig, MonitorConfig, Watch, logs};
+use uringmq_store::store_files;
 
 /// Sets up logging, and logs the configuration warnings.
 pub fn start_log(config: &MonitorConfig, warnings: &[String]) {
@@ -31,7 +32,7 @@ pub fn http<'a>(monitor: &'a MonitorConfig, bind_address: &str, inside: impl Int
 pub fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<Item = &'a Watch>) -> Http {
     let password = Password {
         configured: config.console.password.clone(),
-        file: config.store_root.join("config/consolePassword"),
+        file: store_files::CONSOLE_PASSWORD.path(&config.store_root),
     };
     let settings = Settings {
         console: Some(password).filter(|_| config.console.is_enabled),

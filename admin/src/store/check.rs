@@ -21,7 +21,7 @@ use std::io::{self, ErrorKind};
 use uringmq_proto::record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::checkpoint::Checkpoint;
-use uringmq_store::dispatch;
+use uringmq_store::{dispatch, store_files};
 
 const CHECKPOINT_BYTES: u64 = 4096;
 
@@ -130,7 +130,7 @@ fn log_fault(log: &SegmentFiles, at: u64, what: String) -> Fault {
 }
 
 fn read_shutdown_state(store: &LockedStore, report: &mut Report) -> Result<ShutdownState, ToolError> {
-    let path = store.root.join("checkpoint");
+    let path = store_files::CHECKPOINT.path(&store.root);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == ErrorKind::NotFound => {
@@ -143,7 +143,7 @@ fn read_shutdown_state(store: &LockedStore, report: &mut Report) -> Result<Shutd
         report.remark(format!("checkpoint: has {} bytes instead of {CHECKPOINT_BYTES}", bytes.len()));
     }
     let checkpoint = Checkpoint::decode(&bytes);
-    let clean = !store.root.join("abort").exists();
+    let clean = !store_files::ABORT.exists(&store.root);
     let settled_below = if clean { u64::MAX } else { checkpoint.logics_phy.0 };
     Ok(ShutdownState { clean, checkpoint, settled_below })
 }

@@ -10,9 +10,9 @@ use uringmq_proto::body;
 use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::names::LMQ_PREFIX;
 use uringmq_store::consume_queue::QueueType;
-use uringmq_store::journal;
 use uringmq_store::lock;
 use uringmq_store::segment::Contents;
+use uringmq_store::{journal, store_files};
 
 /// The size of each read while scanning a whole file.
 const PIECE_BYTES: usize = 1 << 20;
@@ -202,7 +202,7 @@ impl SegmentFiles {
 
 /// Returns the consume queue kind of each topic in `topics.json`, or `None` if the file is missing or invalid.
 pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, QueueType>>, ToolError> {
-    let path = root.join("config").join("topics.json");
+    let path = store_files::TOPICS.path(root);
     let text = match fs::read(&path) {
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(ToolError::io("read", &path)(e)),
         text => text.ok(),

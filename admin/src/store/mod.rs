@@ -27,7 +27,7 @@ use thiserror::Error;
 use uringmq_runtime::Executor;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::{known_dirs, ring};
-use uringmq_store::{StoreConfig, StoreError, late_writes, lock};
+use uringmq_store::{StoreConfig, StoreError, late_writes, lock, store_files};
 
 /// Inspect the store of a stopped broker, or rebuild its consume queues and key index
 #[derive(Args, Debug)]
@@ -158,7 +158,9 @@ struct LockedStore {
 
 impl LockedStore {
     fn log_dirs(&self) -> LogDirs {
-        self.config.as_ref().map_or_else(|| LogDirs::new([self.root.join("commitlog")], []), StoreConfig::log_dirs)
+        self.config
+            .as_ref()
+            .map_or_else(|| LogDirs::new([store_files::COMMIT_LOG.path(&self.root)], []), StoreConfig::log_dirs)
     }
 
     fn log(&self) -> Result<SegmentFiles, ToolError> {

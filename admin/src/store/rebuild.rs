@@ -18,15 +18,8 @@ use uringmq_store::commit_log::known_dirs;
 use uringmq_store::consume_queue::QueueType;
 use uringmq_store::io::glommio::GlommioIo;
 use uringmq_store::open::Opened;
-use uringmq_store::{EXTENSION_DIR, StoreConfig, open};
-
-/// The staging directory for the new files. Leftovers of an interrupted rebuild are removed first.
-const STAGING_DIR: &str = "rebuild.new";
-/// The directory that holds the replaced files until they are deleted.
-const OLD: &str = "rebuild.old";
-/// The directories that a rebuild replaces. `consumequeue_ext` is removed but not rebuilt; without it, filters are
-/// evaluated on the records themselves.
-const DERIVED: [&str; 4] = [QueueType::Plain.dir(), EXTENSION_DIR, QueueType::Batch.dir(), "index"];
+use uringmq_store::store_files::{self, Follows};
+use uringmq_store::{StoreConfig, open};
 
 #[derive(Args, Debug)]
 pub(crate) struct RebuildArgs {
@@ -80,7 +73,7 @@ fn config(store: &LockedStore, log: &SegmentFiles, read_config: ReadConfig) -> R
         config.topic_forms.entry(topic).or_insert(QueueType::Batch); // The topic may have been deleted.
     }
     config.commit_log_dir = store.log_dirs().pack();
-    config.root = store.root.join(STAGING_DIR);
+    config.root = store_files::REBUILD_NEW.path(&store.root);
     config.segment_bytes = log.file_bytes;
     Ok(config)
 }
@@ -120,8 +113,8 @@ fn last_record(log: &SegmentFiles) -> Result<Option<u64>, ToolError> {
 
 async fn rebuild(store: &LockedStore, config: StoreConfig, last: Option<u64>) -> Result<Opened, ToolError> {
     let root = &store.root;
-    let staging = store.root.join(STAGING_DIR);
-    let old = store.root.join(OLD);
+    let staging = store_files::REBUILD_NEW.path(&store.root);
+    let old = store_files::REBUILD_OLD.path(&store.root);
     for dir in [&staging, &old] {
         remove_dir(dir)?;
         fs::create_dir(dir).map_err(ToolError::io("create", dir))?;
@@ -146,10 +139,13 @@ async fn rebuild(store: &LockedStore, config: StoreConfig, last: Option<u64>) ->
     let final_checkpoint = checkpoint::read_or_nothing(&io, if clean { &staging } else { root }).await?;
     checkpoint::mark_running(&io, root).await?;
     checkpoint::write(&io, root, &Checkpoint::default()).await?;
-    let kinds = DERIVED.iter().filter(|kind| **kind != "index" || config.index_enabled);
-    for kind in kinds {
-        move_dir(&root.join(kind), &old.join(kind))?;
-        move_dir(&staging.join(kind), &root.join(kind))?;
+    // `consumequeue_ext` is removed but not rebuilt; without it, filters are evaluated on the records themselves.
+    for folder in store_files::following(Follows::Records) {
+        if *folder == store_files::INDEX && !config.index_enabled {
+            continue;
+        }
+        move_dir(&folder.path(root), &folder.path(&old))?;
+        move_dir(&folder.path(&staging), &folder.path(root))?;
     }
     for dir in [&staging, &old, root] {
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(ToolError::io("sync", dir))?;

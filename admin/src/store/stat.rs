@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::EXTENSION_DIR;
 use uringmq_store::consume_queue::QueueType;
 use uringmq_store::dispatch::{self, Dispatch};
+use uringmq_store::{EXTENSION_DIR, store_files};
 
 #[derive(Args, Debug)]
 pub(crate) struct StatArgs {
@@ -105,11 +105,11 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
     let store = args.place.lock_to_read(read_config)?;
     let log = store.log()?;
     let mut stat = Stat {
-        clean: !store.root.join("abort").exists(),
+        clean: !store_files::ABORT.exists(&store.root),
         segments: log.parts.len(),
         segment_bytes: log.file_bytes,
         min_offset: log.first(),
-        index_files: names(&store.root.join("index"))?.len(),
+        index_files: names(&store_files::INDEX.path(&store.root))?.len(),
         extension_files: extension_files(&store.root.join(EXTENSION_DIR))?,
         ..Stat::default()
     };

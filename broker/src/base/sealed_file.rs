@@ -6,14 +6,11 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
-use uringmq_proto::record::body_crc;
+use uringmq_proto::small_file::Envelope;
 
 /// Returns `None` if the file is missing or damaged.
 pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    let value = std::fs::read_to_string(path).and_then(|text| {
-        let json = text.lines().next().filter(|json| seal(json) == text);
-        Ok(serde_json::from_str(json.ok_or_else(|| io::Error::other("checksum mismatch"))?)?)
-    });
+    let value = std::fs::read(path).and_then(|file| Envelope::LastLine.open::<T>(&file));
     if let Some(error) = value.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
         warn!(path = %path.display(), %error, "ignoring a damaged file");
     }
@@ -21,11 +18,7 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
 }
 
 pub fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
-    let text = seal(&serde_json::to_string(value)?);
-    AtomicFile::new(path, path.with_extension("tmp")).create_dir()?.write(text.as_bytes())?;
+    let text = Envelope::LastLine.seal(value)?;
+    AtomicFile::new(path, path.with_extension("tmp")).create_dir()?.write(&text)?;
     Ok(())
-}
-
-fn seal(json: &str) -> String {
-    format!("{json}\n{:08x}\n", body_crc(json.as_bytes()))
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use uringmq_filter::bloom::Bloom;
 use uringmq_proto::settings::listed::Fault;
 use uringmq_store::consume_queue::extension;
+use uringmq_store::store_files;
 
 /// The maximum file size. Apache's formats keep file offsets in a Java `int`.
 const FILE_BYTES_MAX: u64 = i32::MAX as u64;
@@ -31,7 +32,7 @@ impl BrokerConfig {
                 let why = "contains a comma, which would split the default of storePathCommitLog; set that key";
                 return Err(("storePathRootDir", why.to_owned()));
             }
-            self.commit_log_dir = self.store_root.join("commitlog");
+            self.commit_log_dir = store_files::COMMIT_LOG.path(&self.store_root);
         }
         if !self.read_only_log_dirs.as_os_str().is_empty() && !self.commit_log_dir.to_string_lossy().contains(',') {
             warnings.push(

@@ -1,12 +1,11 @@
 //! The identity of this broker's group: the files that hold its id, and the check of a connection to another replica.
-use super::table_file;
 use crate::base::findings::{Findings, Level};
 use crate::base::off_shard::run_off_shard;
 use crate::base::sealed_file;
 use crate::config::{BrokerConfig, BrokerRole, GroupIds};
 use crate::shard::Shard;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
@@ -15,29 +14,31 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::properties;
 use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_store::StoreError;
+use uringmq_store::store_files::GROUP_ID;
 
 pub(crate) const FINDING: &str = "groupIdentity";
-pub(crate) const FILE: &str = "groupId";
-
-/// Two equal copies, because a lone broker has nobody to learn its id from. The one in the root stays with the log when
-/// `config/` is replaced.
-fn paths(root: &Path) -> [PathBuf; 2] {
-    [table_file::path(root, FILE), root.join(FILE)]
-}
+pub(crate) const FILE: &str = GROUP_ID.name();
 
 /// Reads the group's id, and repairs a lost copy. Refuses a `config/` of another group. Blocks.
+///
+/// There are two copies, because a lone broker has nobody to learn its id from. The second is in the root, so it stays
+/// with the log when `config/` is replaced.
 pub(crate) fn load(config: &BrokerConfig) -> Result<(), StoreError> {
-    let [first, second] = paths(&config.store_root).map(|path| sealed_file::read::<RandomId>(&path));
-    if let Some((theirs, own)) = first.zip(second).filter(|_| first != second) {
+    let Some(chosen) = GROUP_ID.read_newer::<RandomId>(&config.store_root, |_, _| true) else {
+        config.group_ids.in_store.replace(None);
+        return Ok(());
+    };
+    let own = chosen.value;
+    if let Some(theirs) = chosen.other.filter(|other| *other != own) {
         let what = format!(
             "config/ is from the group with the id {theirs}, but this store belongs to {own}; put its own config/ back, or \
              remove this file to go on with those tables and users"
         );
-        return Err(StoreError::Refused { path: table_file::path(&config.store_root, FILE), what });
+        return Err(StoreError::Refused { path: GROUP_ID.path(&config.store_root), what });
     }
-    config.group_ids.in_store.replace(first.or(second));
-    if let Some(id) = first.or(second).filter(|_| first != second) {
-        save(&config.store_root, id);
+    config.group_ids.in_store.replace(Some(own));
+    if chosen.other.is_none() {
+        save(&config.store_root, own);
     }
     Ok(())
 }
@@ -68,7 +69,7 @@ pub(crate) async fn adopt(shard: &Shard, id: RandomId) {
 /// A failure does not stop the broker, because replicas also recognize each other by their logs.
 #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 fn save(root: &Path, id: RandomId) {
-    let paths = paths(root);
+    let paths = GROUP_ID.copies(root);
     // A crash between the two writes must not leave two different ids.
     let has_other = sealed_file::read::<RandomId>(&paths[1]).is_some_and(|stored| stored != id);
     let cleared =

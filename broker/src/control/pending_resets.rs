@@ -9,9 +9,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::StoreError;
+use uringmq_store::{StoreError, store_files};
 
-const FILE: &str = "pendingResets.json";
+const FILE: &str = store_files::PENDING_RESETS.name();
 
 #[derive(Default)]
 pub(super) struct PendingResetsFile {

@@ -8,9 +8,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use uringmq_store::StoreError;
+use uringmq_store::{StoreError, store_files};
 
-const FILE: &str = "offsetResets.json";
+const FILE: &str = store_files::OFFSET_RESETS.name();
 /// How long a reset is kept while a slave is connected. An Apache slave copies offsets every 60 s.
 const KEPT: Duration = Duration::from_secs(120);
 /// The maximum number of recorded resets. Beyond it, the oldest is dropped.

@@ -10,9 +10,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::StoreError;
+use uringmq_store::{StoreError, store_files};
 
-const FILE: &str = "slaveCommits.json";
+const FILE: &str = store_files::SLAVE_COMMITS.name();
 
 /// A group's consumer offset on one queue, as stored on a slave.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -7,21 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use uringmq_store::StoreError;
 use uringmq_store::json_table::{self, Condition, Stamp};
+use uringmq_store::store_files::{self, Follows, StoreFile};
 
-pub(crate) const TOPICS: &str = "topics.json";
-pub(crate) const MAPPINGS: &str = "topicQueueMapping.json";
-pub(crate) const GROUPS: &str = "subscriptionGroup.json";
-pub(crate) const MODES: &str = "messageRequestMode.json";
-pub(crate) const OFFSETS: &str = "consumerOffset.json";
+pub(crate) const TOPICS: &str = store_files::TOPICS.name();
+pub(crate) const MAPPINGS: &str = store_files::MAPPINGS.name();
+pub(crate) const GROUPS: &str = store_files::GROUPS.name();
+pub(crate) const MODES: &str = store_files::REQUEST_MODES.name();
+pub(crate) const OFFSETS: &str = store_files::OFFSETS.name();
 /// Replaces `OFFSETS` when light queues are enabled, and also holds the offsets of their groups.
-pub(crate) const LIGHT_OFFSETS: &str = "lmqConsumerOffset.json";
-pub(crate) const DELAYS: &str = "delayOffset.json";
-pub(crate) const POSITION: &str = "stateLog.json";
-pub(super) const FILTERS: &str = "consumerFilter.json";
+pub(crate) const LIGHT_OFFSETS: &str = store_files::LIGHT_OFFSETS.name();
+pub(crate) const DELAYS: &str = store_files::DELAY_OFFSETS.name();
+pub(crate) const POSITION: &str = store_files::STATE_LOG_POSITION.name();
+pub(super) const FILTERS: &str = store_files::FILTERS.name();
 
-/// The files whose rows the state log holds: those in Apache's formats, and UringMQ's own.
-const SHARED: [&str; 8] = [TOPICS, MAPPINGS, GROUPS, MODES, OFFSETS, LIGHT_OFFSETS, "consumerOrderInfo.json", DELAYS];
-const PRIVATE: [&str; 2] = ["generations.json", "pendingResets.json"];
+/// The order of the stored [`Counters`].
 const JOURNALED: [&str; 2] = [TOPICS, GROUPS];
 
 /// The counters of the data versions of [`JOURNALED`], with their journals. `None` stands for a damaged journal.
@@ -29,11 +28,11 @@ pub(crate) type Counters = [Option<i64>; 2];
 
 /// Whether operators or Apache's broker may write the file.
 pub(super) fn is_editable(file: &str) -> bool {
-    SHARED.contains(&file) || file == FILTERS
+    store_files::ALL.iter().any(|row| row.name() == file && row.is_editable())
 }
 
 fn logged_files() -> impl Iterator<Item = &'static str> {
-    SHARED.into_iter().chain(PRIVATE)
+    store_files::following(Follows::StateLog).map(StoreFile::name)
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

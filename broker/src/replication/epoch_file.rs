@@ -11,6 +11,8 @@ use thiserror::Error;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_proto::epochs::Epochs;
+use uringmq_proto::small_file::{Chosen, choose};
+use uringmq_store::store_files::EPOCHS;
 use uringmq_store::{StoreError, json_table};
 
 #[derive(Debug, Error)]
@@ -27,11 +29,11 @@ pub enum EpochFileError {
 }
 
 pub fn path(root: &Path) -> PathBuf {
-    root.join("epochFileCheckpoint")
+    EPOCHS.path(root)
 }
 
 fn backup_path(root: &Path) -> PathBuf {
-    path(root).with_extension("bak")
+    root.join(const { EPOCHS.second.expect("the row has a second copy") })
 }
 
 /// Reads the epoch file with blocking I/O. If it is unreadable or ends in an earlier epoch than its backup, restores it
@@ -51,8 +53,9 @@ pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
     };
     let first = one(&path).map(Option::unwrap_or_default);
     let newest = |epochs: &Epochs| epochs.last().map(|last| last.epoch);
-    let is_better = |backup: &Epochs| !first.as_ref().is_ok_and(|first| newest(first) >= newest(backup));
-    let Some(backup) = one(&backup_path(root)).ok().flatten().filter(is_better) else { return first };
+    let backup = one(&backup_path(root)).ok().flatten();
+    let chosen = choose(first.as_ref().ok().cloned(), backup, |first, backup| newest(backup) > newest(first));
+    let Some(Chosen { value: backup, is_second: true, .. }) = chosen else { return first };
     warn!("the epoch file is damaged or outdated; using its backup");
     if let Err(step) = AtomicFile::new(&path, path.with_extension("tmp")).write(backup.to_text().as_bytes()) {
         warn!(error = %step.source, "failed to restore the epoch file");

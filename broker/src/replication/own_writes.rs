@@ -2,27 +2,25 @@
 //! records must be compared with the next master's.
 use super::epoch_file;
 use crate::Io;
-use crate::control::table_file;
 use std::path::Path;
+use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
-use uringmq_store::{StoreError, json_table};
-
-const FILE: &str = "ledWithoutController";
+use uringmq_store::store_files::LED_WITHOUT_CONTROLLER as MARKER;
 
 /// Call it at the start of a master without a controller.
 pub(crate) async fn mark(io: &Io, root: &Path) -> Result<(), StoreError> {
     if io.metadata(&epoch_file::path(root)).await.is_err() || may_exist(io, root).await {
         return Ok(());
     }
-    let saved = json_table::save_without_backup(io, &table_file::path(root, FILE), b"true").await;
+    let saved = MARKER.save(io, root, &true).await;
     saved.or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
 }
 
 pub(super) async fn may_exist(io: &Io, root: &Path) -> bool {
-    io.metadata(&table_file::path(root, FILE)).await.is_ok()
+    io.metadata(&MARKER.path(root)).await.is_ok()
 }
 
 /// Call it once the log is that of the group's master. A mark that stays only causes another comparison.
 pub(crate) async fn forget(io: &Io, root: &Path) {
-    let _ = io.remove(&table_file::path(root, FILE)).await;
+    let _ = io.remove(&MARKER.path(root)).await;
 }

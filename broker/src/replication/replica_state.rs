@@ -1,18 +1,15 @@
 //! Controller mode: what a replica knows about its own copy of the commit log, kept in `config/replicaState.json`. It
 //! decides whether the replica may be elected, and how far its log may be truncated.
-use crate::control::table_file;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::Path;
 use tracing::warn;
 use uringmq_proto::epochs::Epochs;
-use uringmq_proto::record;
+use uringmq_store::StoreError;
+use uringmq_store::store_files::REPLICA_STATE as FILE;
 use uringmq_store::turn::AsyncLock;
-use uringmq_store::{StoreError, json_table};
-
-const FILE: &str = "replicaState.json";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -28,39 +25,16 @@ pub(crate) struct ReplicaState {
     pub lacks_history: bool,
 }
 
-/// The contents of the file.
-#[derive(Serialize, Deserialize)]
-struct Stored {
-    #[serde(flatten)]
-    state: ReplicaState,
-    /// Absent in the files of earlier releases.
-    crc: Option<u32>,
-}
-
 impl ReplicaState {
-    fn crc(&self) -> u32 {
-        record::body_crc(&serde_json::to_vec(self).expect("serializable"))
-    }
-
-    fn encode(self) -> Vec<u8> {
-        serde_json::to_vec(&Stored { state: self, crc: Some(self.crc()) }).expect("serializable")
-    }
-
-    fn decode(text: &[u8]) -> io::Result<Self> {
-        let Stored { state, crc } = serde_json::from_slice(text)?;
-        if crc.is_some_and(|crc| crc != state.crc()) { Err(io::Error::other("checksum mismatch")) } else { Ok(state) }
-    }
-
     /// Loads the saved state and reconciles it with a log that ends at offset `end`. An unreadable file counts as an
     /// unclean stop.
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     pub(crate) fn read(root: &Path, epochs: &Epochs, end: u64, stopped_clean: bool) -> Self {
-        let text = std::fs::read(table_file::path(root, FILE));
-        let mut state = match text.and_then(|text| Self::decode(&text)) {
+        let mut state = match FILE.read_copy::<Self>(&FILE.path(root)) {
             Ok(stored) => stored,
             Err(error) if error.kind() == ErrorKind::NotFound => ReplicaState::default(),
             Err(error) => {
-                warn!(file = FILE, %error, "failed to read the replica's state; its log counts as unverified");
+                warn!(file = FILE.name(), %error, "failed to read the replica's state; its log counts as unverified");
                 ReplicaState { unverified: true, ..ReplicaState::default() }
             }
         };
@@ -114,9 +88,7 @@ impl ReplicaStateFile {
         let _turn = self.saving.take().await;
         let state = self.get();
         if self.saved.get() != Some(state) {
-            let text = state.encode();
-            json_table::save_without_backup(&shard.io, &table_file::path(&shard.config().store_root, FILE), &text)
-                .await?;
+            FILE.save(&shard.io, &shard.config().store_root, &state).await?;
             self.saved.set(Some(state));
         }
         Ok(())
@@ -131,11 +103,11 @@ mod tests {
     #[test]
     fn no_flipped_bit_changes_the_state() {
         let state = ReplicaState { confirmed: 90, confirmed_epoch: 1, unverified: true, lacks_history: false };
-        assert_eq!(ReplicaState::decode(&state.encode()).unwrap(), state);
-        for bit in 0..8 * state.encode().len() {
-            let mut text = state.encode();
+        assert_eq!(FILE.decode::<ReplicaState>(&FILE.encode(&state).unwrap()).unwrap(), state);
+        for bit in 0..8 * FILE.encode(&state).unwrap().len() {
+            let mut text = FILE.encode(&state).unwrap();
             text[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(ReplicaState::decode(&text).unwrap_or(state), state, "bit {bit}");
+            assert_eq!(FILE.decode::<ReplicaState>(&text).unwrap_or(state), state, "bit {bit}");
         }
     }
 
@@ -144,7 +116,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("config")).unwrap();
         let text = r#"{"confirmed":90,"confirmedEpoch":1,"unverified":true,"lacksHistory":true}"#;
-        std::fs::write(table_file::path(root.path(), FILE), text).unwrap();
+        std::fs::write(FILE.path(root.path()), text).unwrap();
         let read = |start, end| {
             let epochs = Epochs::new([Epoch { epoch: 1, start: 0 }, Epoch { epoch: 2, start }]).unwrap();
             ReplicaState::read(root.path(), &epochs, end, true)

@@ -3,31 +3,27 @@
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 use crate::config::{BrokerConfig, BrokerRole};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use uringmq_store::store_files::{COMMIT_LOG, READ_ONLY};
 
 pub(super) const NOTICE: &str = "this store is from `store restore --read-only`: it never writes to the tier, has no \
      controller or master, and registers only with readOnlyNamesrvAddr or the NameServer of `standalone`";
 
-/// Either file marks the store, whatever it holds.
-fn markers(root: &Path) -> [PathBuf; 2] {
-    [root.join("readOnly"), root.join("config/readOnly")]
-}
-
 pub fn is_read_only_store(root: &Path) -> bool {
-    markers(root).iter().any(|path| path.exists())
+    READ_ONLY.exists(root)
 }
 
 pub(super) fn mark(root: &Path) -> io::Result<()> {
-    markers(root).iter().try_for_each(|path| std::fs::write(path, format!("{NOTICE}\n")))
+    READ_ONLY.copies(root).iter().try_for_each(|path| std::fs::write(path, format!("{NOTICE}\n")))
 }
 
 pub(super) fn unmark(root: &Path) -> io::Result<()> {
-    markers(root).iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file)
+    READ_ONLY.copies(root).iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file)
 }
 
 /// Keeps the commit log inside the store, because the configured directories are production's.
 pub(super) fn use_own_log(config: &mut BrokerConfig) {
-    config.commit_log_dir = config.store_root.join("commitlog");
+    config.commit_log_dir = COMMIT_LOG.path(&config.store_root);
     config.read_only_log_dirs.clear();
 }
 

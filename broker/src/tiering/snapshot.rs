@@ -21,28 +21,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_store::store_files::{self, Backup};
 use uringmq_tier::{QueueId, Snapshot};
 
-pub(super) const OFFSETS: [&str; 2] = ["consumerOffset.json", "lmqConsumerOffset.json"];
-pub(super) const GENERATIONS: &str = "generations.json";
-/// The files of `config/` that a snapshot includes, in reading order. A journal is read before its table, so that no
-/// change is missed if the journal is merged into the table between the two reads.
-pub(super) const TABLES: [&str; 14] = [
-    "topics.json.journal",
-    "topics.json",
-    "subscriptionGroup.json.journal",
-    "subscriptionGroup.json",
-    OFFSETS[0],
-    OFFSETS[1],
-    "pendingResets.json",
-    "consumerOrderInfo.json",
-    "messageRequestMode.json",
-    "topicQueueMapping.json",
-    "consumerFilter.json",
-    GENERATIONS,
-    "clock.json",
-    "groupId",
-];
+pub(super) const OFFSETS: [&str; 2] = [store_files::OFFSETS.name(), store_files::LIGHT_OFFSETS.name()];
+pub(super) const GENERATIONS: &str = store_files::GENERATIONS.name();
 /// The name of [`Positions`] among the snapshot's files.
 pub(super) const POSITIONS: &str = "positions";
 
@@ -98,15 +81,21 @@ pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
     Ok(Begun { root: shard.config().store_root.clone(), log_min, positions, generations, settings })
 }
 
+/// The files of `config/` that a snapshot includes, in reading order. A journal is read before its table, so that no
+/// change is missed if the journal is merged into the table between the two reads.
+pub(super) fn table_names() -> impl Iterator<Item = String> {
+    let rows = store_files::ALL.iter().filter(|row| row.backup == Backup::Yes);
+    rows.flat_map(|row| row.journal().into_iter().chain([row.name().to_owned()]))
+}
+
 #[expect(clippy::disallowed_methods, reason = "runs on a thread of the tier")]
 pub(super) fn read_tables(begun: &Begun) -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut tables = Vec::new();
-    for name in TABLES {
-        // Fall back to the backup, because a concurrent save renames the file to `.bak` before the new file is in
-        // place.
-        for path in [name.to_owned(), format!("{name}.bak")] {
+    for name in table_names() {
+        // A start that finds a table lost or damaged uses its backup, which is the only file until the next save.
+        for path in [name.clone(), format!("{name}.bak")] {
             match std::fs::read(persist::path(&begun.root, &path)) {
-                Ok(text) => tables.push((name.to_owned(), text)),
+                Ok(text) => tables.push((name.clone(), text)),
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => return Err(io::Error::new(error.kind(), format!("{path}: {error}"))),
             }

@@ -5,7 +5,6 @@ use uringmq_broker::requests::{Home, ROWS};
 use uringmq_broker::server::requests::RULES;
 
 const BEGIN: &str = "<!-- broker requests -->\n";
-const END: &str = "<!-- end -->";
 
 fn table() -> String {
     let mut text = String::from("| code | name | handled by | fast port | needs |\n| --- | --- | --- | --- | --- |\n");
@@ -26,15 +25,7 @@ fn table() -> String {
 
 #[test]
 fn manual_lists_what_is_served() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/compatibility.md");
-    let manual = std::fs::read_to_string(path).expect("the page is there");
-    let (before, rest) = manual.split_once(BEGIN).expect("the table's begin");
-    let (listed, after) = rest.split_once(END).expect("the table's end");
-    if std::env::var("UPDATE").as_deref() == Ok("1") {
-        std::fs::write(path, format!("{before}{BEGIN}{}{END}{after}", table())).expect("written");
-        return;
-    }
-    assert_eq!(listed, table(), "run it with UPDATE=1");
+    crate::generated::check_part("docs/reference/compatibility.md", BEGIN, &table());
 }
 
 #[test]

@@ -12,8 +12,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use tracing::warn;
-use uringmq_proto::record::body_crc;
+use uringmq_proto::small_file::{Chosen, Envelope, choose};
 
+/// As in the store's table of files, which this crate cannot import.
 const FILE_NAME: &str = "accessControl.json";
 const FORMAT: u32 = 1;
 /// Limits the stored table so that the user list and the policy list each fit in one response frame.
@@ -29,14 +30,6 @@ struct Stored {
     acls: Vec<AclInfo>,
     #[serde(default, rename = "firstUsers", skip_serializing_if = "Vec::is_empty")]
     first_users: Vec<String>,
-}
-
-fn head_for(rest: &[u8]) -> String {
-    format!(r#"{{"checksum":"{:08x}","#, body_crc(rest))
-}
-
-fn is_intact(bytes: &[u8]) -> bool {
-    bytes.split_at_checked(head_for(b"").len()).is_some_and(|(head, rest)| head == head_for(rest).as_bytes())
 }
 
 /// What a start has found in the files of users and policies.
@@ -77,7 +70,7 @@ fn read(file: &Path) -> Result<Option<Version>, AclError> {
     let stored: Stored = serde_json::from_slice(&bytes).map_err(|error| damaged(error.line(), error.column()))?;
     let seal = match (stored.checksum, stored.revision) {
         (None, None) => Seal::Absent,
-        _ if is_intact(&bytes) => Seal::Intact,
+        _ if Envelope::FirstField.is_intact(&bytes) => Seal::Intact,
         _ => Seal::Broken,
     };
     if stored.format != FORMAT {
@@ -135,16 +128,21 @@ impl UserFiles {
         let second_modified = second.as_ref().and_then(|second| second.modified);
         let may_be_edit = |main: &Version| main.seal == Seal::Intact || main.modified > second_modified;
         let has_existed = self.all().any(|path| path.exists() || path.with_extension("reserve").exists());
-        match (read(&self.main), second) {
-            (Err(error @ AclError::UnknownFormat { .. }), _) => Err(error),
-            (Ok(Some(main)), _) if is_current(&main) => Ok(using(main, StoredUsers::Intact)),
-            (Ok(Some(main)), _) if !self.is_shared && may_be_edit(&main) => Ok(using(main, StoredUsers::Edited)),
-            (_, Some(second)) => {
+        let is_usable = |main: &Version| is_current(main) || (!self.is_shared && may_be_edit(main));
+        let (main, failure) = match read(&self.main) {
+            Err(error @ AclError::UnknownFormat { .. }) => return Err(error),
+            Err(error) => (None, Some(error)),
+            Ok(main) => (main, None),
+        };
+        match choose(main, second, |main, _| !is_usable(main)) {
+            Some(Chosen { value, is_second: true, .. }) => {
                 self.keep_broken();
-                Ok(using(second, StoredUsers::Restored))
+                Ok(using(value, StoredUsers::Restored))
             }
+            Some(main) if is_current(&main.value) => Ok(using(main.value, StoredUsers::Intact)),
             _ if self.is_shared && can_fetch && has_existed => Ok(empty(StoredUsers::Lost)),
-            (main, None) => Ok(main?.map_or(empty(StoredUsers::Intact), |main| using(main, StoredUsers::Edited))),
+            Some(main) => Ok(using(main.value, StoredUsers::Edited)),
+            None => failure.map_or(Ok(empty(StoredUsers::Intact)), Err),
         }
     }
 
@@ -162,8 +160,7 @@ impl UserFiles {
         let users = users.iter().map(|user| user.info(true)).collect();
         let first_users = table.first_users.clone();
         let stored = Stored { checksum: None, revision: Some(revision), format: FORMAT, users, acls, first_users };
-        let rest = &serde_json::to_vec(&stored).expect("texts and lists")[1..];
-        let bytes = [head_for(rest).as_bytes(), rest].concat();
+        let bytes = Envelope::FirstField.seal(&stored).expect("texts and lists");
         if bytes.len() > FILE_BYTES_MAX {
             return Err(AclError::TooLarge { bytes: bytes.len(), limit: FILE_BYTES_MAX });
         }

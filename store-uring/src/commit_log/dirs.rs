@@ -1,4 +1,5 @@
 //! The list of the commit log's directories. The segments of all of them form one log.
+use crate::store_files::COMMIT_LOG;
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
@@ -57,7 +58,7 @@ impl LogDirs {
     /// The directories after the store has moved from the root `from` to `to`. Only the default directory moves with
     /// it.
     pub fn moved(&self, from: &Path, to: &Path) -> LogDirs {
-        let moved = |dir: &PathBuf| if *dir == from.join("commitlog") { to.join("commitlog") } else { dir.clone() };
+        let moved = |dir: &PathBuf| if *dir == COMMIT_LOG.path(from) { COMMIT_LOG.path(to) } else { dir.clone() };
         LogDirs::new(self.writable().iter().map(moved), self.read_only().iter().map(moved))
     }
 

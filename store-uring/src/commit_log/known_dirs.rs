@@ -8,7 +8,7 @@ use crate::commit_log::dirs::LogDirs;
 use crate::commit_log::segment::parse_name;
 use crate::io::Io;
 use crate::state::json_table;
-use crate::{StoreError, file_failed as failed};
+use crate::{StoreError, file_failed as failed, store_files};
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::io::{self, ErrorKind};
@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 
 /// The file that lists each commit log directory and the marker subdirectory that identifies it. The path is relative
 /// to the store root.
-pub const RECORD: &str = "config/commitLogDirs.json";
+pub const RECORD: &str = store_files::LOG_DIRS.relative;
 /// A flag file, relative to the store root. The operator creates it to start the broker despite lost segments, and that
 /// startup removes it.
-pub const ACCEPT_LOSS: &str = "config/acceptMissingSegments";
+pub const ACCEPT_LOSS: &str = store_files::ACCEPT_MISSING_SEGMENTS.relative;
 /// Name prefix of the empty subdirectory that identifies a commit log directory. It must sort before segment names,
 /// because the Apache broker removes an empty segment file only if its name sorts last across all log directories.
 const MARKER_PREFIX: &str = "0-uringmq-dir-";

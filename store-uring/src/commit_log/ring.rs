@@ -21,7 +21,7 @@ use crate::io::Io;
 use crate::io::seeded::{Bug, bug};
 use crate::io::shared::{Region, SharedMemory};
 use crate::state::json_table;
-use crate::{StoreConfig, StoreError, file_failed};
+use crate::{StoreConfig, StoreError, file_failed, store_files};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::BLANK_BYTES_MIN;
@@ -45,7 +45,7 @@ pub(super) struct Marker {
 /// Returns the path of `config/ring.json`, which names the shared-memory ring that buffers acknowledged records. The
 /// file exists from the ring's creation until a clean shutdown, or until the next startup has replayed the ring.
 pub fn marker_path(root: &Path) -> PathBuf {
-    root.join("config").join("ring.json")
+    store_files::RING.path(root)
 }
 
 pub struct Ring {

@@ -18,7 +18,7 @@ mod tests;
 use crate::derived::consume_queue::{Entry, QueueType};
 use crate::io::Io;
 use crate::io::turn::AsyncLock;
-use crate::{StoreError, file_failed};
+use crate::{StoreError, file_failed, store_files};
 use run::{Block, Run};
 pub use run::{Draft, empty_run, is_run, records_of};
 use std::cell::{Cell, RefCell};
@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// The directory of compacted messages, relative to the store root.
-pub const DIR: &str = "compacted";
+pub const DIR: &str = store_files::COMPACTED.name();
 /// Size limit for the cached block. Only a block that contains a large message exceeds it.
 const CACHED_BYTES_MAX: usize = 4 * run::BLOCK_BYTES;
 

@@ -20,9 +20,9 @@ pub use checks::Summary;
 pub use entry::{BATCH_COUNT_MAX, BATCH_ENTRY_BYTES, Bounds, ENTRY_BYTES, Entry, QueueType};
 pub use source::Source;
 
-use crate::StoreError;
 use crate::io::turn::AsyncLock;
 use crate::io::{Access, File, Io, Open, write_all};
+use crate::{StoreError, store_files};
 use extension::{Extension, Unit};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -32,7 +32,7 @@ use std::rc::Rc;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 /// The directory of the queues' checksums and of their inventory, relative to the store root.
-pub(crate) const SUMS_DIR: &str = "queuesums";
+pub(crate) const SUMS_DIR: &str = store_files::QUEUE_SUMS.name();
 /// Maximum number of entries that a queue keeps in memory after a flush.
 const RECENT_MAX: usize = 1024;
 /// A buffer of entries that has grown beyond this capacity during a slow flush is shrunk afterwards.

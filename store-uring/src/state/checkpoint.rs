@@ -15,7 +15,7 @@
 //!
 //! All non-zero bytes lie in one sector, so writing the checkpoint is atomic.
 use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
-use crate::{StoreError, file_failed as failed};
+use crate::{StoreError, file_failed as failed, store_files};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
@@ -24,8 +24,6 @@ use uringmq_proto::types::PhyOffset;
 const FILE_BYTES: usize = 4096;
 const FIELDS: usize = 7;
 const CRC_AT: Range<usize> = 508..512;
-/// The files that exist while a broker runs. Apache's broker knows only `abort`; the other covers its loss.
-const RUNNING: [&str; 2] = ["abort.copy", "abort"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint {
@@ -87,7 +85,7 @@ impl Checkpoint {
 /// Reads `<root>/checkpoint`. A missing, empty or short file reads as if padded with zeros. A read error is returned
 /// rather than ignored, because a running store writes back the values that it read.
 pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, StoreError> {
-    let path = root.join("checkpoint");
+    let path = store_files::CHECKPOINT.path(root);
     let file = match io.open(&path, Open { access: Access::Read, direct: false }).await {
         Ok(file) => file,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Checkpoint::default()),
@@ -129,7 +127,7 @@ pub async fn read_or_nothing<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, S
 
 /// Overwrites the 4096-byte checkpoint file and syncs it. The update is atomic, because all fields lie in one sector.
 pub async fn write<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Result<(), StoreError> {
-    let path = root.join("checkpoint");
+    let path = store_files::CHECKPOINT.path(root);
     let mut text = [0; FILE_BYTES];
     checkpoint.encode(&mut text);
     write_in_place(io, root, &path, &text).await
@@ -138,11 +136,14 @@ pub async fn write<I: Io>(io: &I, root: &Path, checkpoint: &Checkpoint) -> Resul
 /// Durably creates the `abort` file, which must exist before the first append. On a full disk it may stay empty, since
 /// only its existence matters.
 pub async fn mark_running<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
-    let [copy, path] = RUNNING.map(|name| root.join(name));
-    match io.open(&copy, Open { access: Access::Create, direct: false }).await.map_err(|e| failed("open", &copy, e)) {
-        Err(e) if !e.is_no_space() => return Err(e),
-        _ => {}
+    // Apache's broker knows only the main copy; the second covers its loss.
+    for copy in &store_files::ABORT.copies(root)[1..] {
+        match io.open(copy, Open { access: Access::Create, direct: false }).await.map_err(|e| failed("open", copy, e)) {
+            Err(e) if !e.is_no_space() => return Err(e),
+            _ => {}
+        }
     }
+    let path = store_files::ABORT.path(root);
     match write_in_place(io, root, &path, std::process::id().to_string().as_bytes()).await {
         Err(e) if e.is_no_space() && exists(io, &path).await? => {
             io.sync_dir(root).await.map_err(|e| failed("sync", root, e))
@@ -153,8 +154,12 @@ pub async fn mark_running<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> 
 
 /// Whether the store was not stopped cleanly (or is running).
 pub async fn is_marked_running<I: Io>(io: &I, root: &Path) -> Result<bool, StoreError> {
-    let [copy, path] = RUNNING.map(|name| root.join(name));
-    Ok(exists(io, &path).await? || exists(io, &copy).await?)
+    for copy in store_files::ABORT.copies(root) {
+        if exists(io, &copy).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn exists<I: Io>(io: &I, path: &Path) -> Result<bool, StoreError> {
@@ -167,7 +172,7 @@ async fn exists<I: Io>(io: &I, path: &Path) -> Result<bool, StoreError> {
 
 /// Deletes the `abort` file, as the last step of a clean shutdown.
 pub async fn mark_clean<I: Io>(io: &I, root: &Path) -> Result<(), StoreError> {
-    for path in RUNNING.map(|name| root.join(name)) {
+    for path in store_files::ABORT.copies(root).into_iter().rev() {
         match io.remove(&path).await {
             Err(e) if e.kind() != ErrorKind::NotFound => return Err(failed("remove", &path, e)),
             _ => {}

@@ -8,7 +8,7 @@
 //! directory. While the process lives, the Apache broker sees a file of the wrong length and stops. Once the process
 //! exits or is killed, the link dangles and the Apache broker removes it as an empty last file.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start and after they stop")]
-use crate::StoreError;
+use crate::{StoreError, store_files};
 use nix::sys::resource::{Resource, getrlimit};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -104,7 +104,7 @@ impl Drop for StoreLock {
 /// Takes the store's exclusive lock. Uses blocking I/O, so call it before any shard runs. Fails with `Refused` if
 /// another process holds the lock, naming its pid if known.
 pub fn lock(root: &Path) -> Result<StoreLock, StoreError> {
-    let path = root.join("lock");
+    let path = store_files::LOCK.path(root);
     let failed = |op| {
         let path = path.clone();
         move |source| StoreError::File { op, path, source }
@@ -129,7 +129,7 @@ pub fn lock(root: &Path) -> Result<StoreLock, StoreError> {
 /// Takes a shared lock for read-only tools, which conflicts only with a broker's lock. Writes nothing. Returns `None`
 /// if the store has no lock file, meaning that no broker is running on it.
 pub fn lock_to_read(root: &Path) -> Result<Option<StoreLock>, StoreError> {
-    let path = root.join("lock");
+    let path = store_files::LOCK.path(root);
     let failed = |op| {
         let path = path.clone();
         move |source| StoreError::File { op, path, source }

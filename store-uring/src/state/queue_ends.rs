@@ -4,10 +4,10 @@
 //!
 //! `<root>/config/queueEnds.json` holds the queue ends and the checkpoint they belong to. It is ignored if the
 //! checkpoint differs.
-use crate::StoreError;
 use crate::io::Io;
 use crate::state::checkpoint::Checkpoint;
 use crate::state::json_table::{self, Broken};
+use crate::{StoreError, store_files};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ struct SavedQueueEnds {
 }
 
 fn path(root: &Path) -> PathBuf {
-    root.join("config").join("queueEnds.json")
+    store_files::QUEUE_ENDS.path(root)
 }
 
 /// Saves the queue ends during a clean shutdown, after the last checkpoint and before `abort` is deleted. `queues`

@@ -1,6 +1,6 @@
 //! Detects a store whose topics, groups and offsets the Apache broker kept in RocksDB. UringMQ would otherwise start
 //! without them.
-use crate::StoreError;
+use crate::{StoreError, store_files};
 use std::path::Path;
 
 pub const ADVICE: &str = "tables are read from JSON files, not from RocksDB. Export them while the Apache broker runs: with \
@@ -8,11 +8,11 @@ pub const ADVICE: &str = "tables are read from JSON files, not from RocksDB. Exp
 
 /// Pairs each RocksDB directory in `config/` with the JSON file that must have been exported from it.
 const TABLES: [(&str, &str); 5] = [
-    ("rdb", "topics.json"),
-    ("metadata", "topics.json"),
-    ("topics", "topics.json"),
-    ("subscriptionGroups", "subscriptionGroup.json"),
-    ("consumerOffsets", "consumerOffset.json"),
+    ("rdb", store_files::TOPICS.name()),
+    ("metadata", store_files::TOPICS.name()),
+    ("topics", store_files::TOPICS.name()),
+    ("subscriptionGroups", store_files::GROUPS.name()),
+    ("consumerOffsets", store_files::OFFSETS.name()),
 ];
 
 /// Checks that metadata kept in RocksDB has been exported to JSON. Uses blocking I/O.
@@ -25,9 +25,11 @@ pub fn check(root: &Path) -> Result<(), StoreError> {
     let is_there = |file: &str| config.join(file).exists() || config.join(format!("{file}.bak")).exists();
     // `rdb` and `metadata` each hold topics, groups and offsets. An export from `configManagerVersion=v2` has no
     // offsets, so a missing group or offset file only causes a warning.
-    if let Some(dir) = ["rdb", "metadata"].into_iter().find(|dir| config.join(dir).is_dir() && is_there("topics.json"))
+    if let Some(dir) =
+        ["rdb", "metadata"].into_iter().find(|dir| config.join(dir).is_dir() && is_there(store_files::TOPICS.name()))
     {
-        for file in ["subscriptionGroup.json", "consumerOffset.json"].into_iter().filter(|file| !is_there(file)) {
+        for file in [store_files::GROUPS.name(), store_files::OFFSETS.name()].into_iter().filter(|file| !is_there(file))
+        {
             tracing::warn!(
                 "{}: there is no {file} beside it, so that table starts empty: {ADVICE}",
                 config.join(dir).display()

@@ -13,6 +13,7 @@ use uringmq_broker::replication::controller::identity::{Files, Identity};
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_proto::{fastjson, names};
+use uringmq_store::store_files;
 
 /// What a node's store holds. An empty one counts as such until it has first been in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -131,7 +132,7 @@ impl Card {
             self.cluster.get_or_insert(identity.cluster);
         } else if self.store == Store::Lone {
             // Only the names of its system topics reveal them.
-            let file = fs::read(root.join("config/topics.json")).unwrap_or_default();
+            let file = fs::read(store_files::TOPICS.path(root)).unwrap_or_default();
             let topics: TopicConfigSerializeWrapper = fastjson::from_slice(&file).unwrap_or_default();
             let only_name_after = |prefix: &str| {
                 let mut found = topics.topic_config_table.keys().filter_map(|topic| topic.strip_prefix(prefix));
@@ -145,7 +146,7 @@ impl Card {
 }
 
 pub(super) fn has_registration(config: &BrokerConfig) -> bool {
-    config.store_root.join("config/registration").exists()
+    store_files::REGISTRATION.path(&config.store_root).exists()
 }
 
 impl Store {

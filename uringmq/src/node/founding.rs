@@ -17,8 +17,9 @@ use uringmq_broker::config::BrokerConfig;
 use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::record::body_crc;
 use uringmq_security::Transport;
+use uringmq_store::store_files;
 
-pub(super) const CONSENT_FILE: &str = "acceptLoss";
+pub(super) const CONSENT_FILE: &str = store_files::ACCEPT_LOSS.name();
 
 pub(super) fn find_group(roster: &Roster, transport: &Arc<Transport>, stop: &StopHandle) -> Step<Group> {
     let own = roster.card();

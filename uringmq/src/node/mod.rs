@@ -34,6 +34,7 @@ use uringmq_broker::replication::controller::identity::{self, Files, Identity};
 use uringmq_broker::server::{kept_config, start_checks};
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_security::Transport;
+use uringmq_store::store_files;
 use waiting::{Setback, Step, fail, until};
 
 /// How long a start waits for the processes of a killed node to end.
@@ -158,7 +159,7 @@ fn check_exposure(args: &NodeArgs, settings: &NodeSettings, ip: IpAddr) -> Step<
 }
 
 fn lock(dir: &Path, stop: &StopHandle) -> Step<File> {
-    let opened = fs::create_dir_all(dir).and_then(|()| File::create(dir.join("node.lock")));
+    let opened = fs::create_dir_all(dir).and_then(|()| File::create(store_files::NODE_LOCK.path(dir)));
     let file = opened.map_err(|error| fail(format!("--dir {}: {error}", dir.display())))?;
     let begun = Instant::now();
     until(stop, || {

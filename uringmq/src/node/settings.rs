@@ -14,9 +14,10 @@ use uringmq_proto::properties;
 use uringmq_proto::settings::listed::{Listed, Settings};
 use uringmq_proto::settings::reader::{self, Loaded, Reader};
 use uringmq_proto::settings::{ConfigError, ValueSource, file};
+use uringmq_store::store_files;
 
 /// The file from which the broker learns the NameServers of other groups.
-pub(super) const NAME_SERVERS_FILE: &str = "nameServers";
+pub(super) const NAME_SERVERS_FILE: &str = store_files::NAME_SERVERS.name();
 
 const DEFAULTS: [(&str, &str); 6] = [
     ("allAckInSyncStateSet", "true"),
@@ -72,7 +73,7 @@ pub(super) struct NodeSettings {
 
 impl NodeSettings {
     pub fn load(args: &NodeArgs, assignment: &Assignment) -> Result<Self, ConfigError> {
-        let path = args.config_file.clone().unwrap_or_else(|| args.dir.join("node.conf"));
+        let path = args.config_file.clone().unwrap_or_else(|| store_files::NODE_CONF.path(&args.dir));
         let text = match file::read(&path) {
             Err(ConfigError::Read { source, .. })
                 if source.kind() == ErrorKind::NotFound && args.config_file.is_none() =>
@@ -126,7 +127,7 @@ impl NodeSettings {
     pub fn namesrv(&self, ip: IpAddr) -> Result<NamesrvConfig, ConfigError> {
         let broker = &self.broker.config;
         let mut reader = self.reader::<NamesrvConfig>(ip, NAMESRV_PORT)?;
-        let kv_path = broker.store_root.join("namesrv/kvConfig.json");
+        let kv_path = store_files::NAMESRV.path(&broker.store_root).join("kvConfig.json");
         set_default(&mut reader, "kvConfigPath", &kv_path.to_string_lossy(), ValueSource::Flag("--dir"))?;
         let config = reader.config();
         config.security = broker.security.clone();
@@ -140,7 +141,7 @@ impl NodeSettings {
     /// The caller completes the Raft group's name and directory.
     pub fn controller(&self, args: &NodeArgs, ip: IpAddr) -> Result<ControllerConfig, ConfigError> {
         let mut reader = self.reader::<ControllerConfig>(ip, CONTROLLER_PORT)?;
-        let dir = args.dir.join("controller");
+        let dir = store_files::CONTROLLER.path(&args.dir);
         set_default(&mut reader, "controllerStorePath", &dir.to_string_lossy(), ValueSource::Flag("--dir"))?;
         let number = args.peers.iter().position(|host| *host == args.address).expect("the flags were checked");
         let peers = args.peers.iter().enumerate().map(|(n, host)| format!("n{n}-{}", endpoint(host, CONTROLLER_PORT)));

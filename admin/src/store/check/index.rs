@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::path::PathBuf;
 use uringmq_store::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, SLOT_BYTES};
+use uringmq_store::store_files;
 
 const DEFAULT_SLOTS: u32 = 5_000_000;
 const DEFAULT_ITEMS: u32 = 20_000_000;
@@ -108,7 +109,7 @@ fn layout_of(store: &LockedStore, bytes: u64) -> Option<Layout> {
 
 /// Returns the layout of the newest index file, or `None` if there is no file or its layout is unknown.
 pub(crate) fn index_layout(store: &LockedStore) -> Result<Option<Layout>, ToolError> {
-    let dir = store.root.join("index");
+    let dir = store_files::INDEX.path(&store.root);
     let Some(name) = names(&dir)?.pop() else { return Ok(None) };
     let path = dir.join(&name);
     let bytes = std::fs::metadata(&path).map_err(ToolError::io("stat", &path))?.len();
@@ -122,7 +123,7 @@ impl IndexCheck {
         settled: u64,
         report: &mut Report,
     ) -> Result<Self, ToolError> {
-        let dir = store.root.join("index");
+        let dir = store_files::INDEX.path(&store.root);
         let mut waiting = Vec::new();
         for name in names(&dir)? {
             if name.len() != 17 || !name.bytes().all(|b| b.is_ascii_digit()) {

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use uringmq_proto::names::SCHEDULE_TOPIC;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::EXTENSION_DIR;
 use uringmq_store::consume_queue::extension::place_of;
 use uringmq_store::consume_queue::{Entry, QueueType};
 use uringmq_store::dispatch::{self, Dispatch};
+use uringmq_store::{EXTENSION_DIR, store_files};
 
 /// The number of entries per read while comparing a queue with the log.
 const WINDOW: u64 = 204;
@@ -230,7 +230,7 @@ impl Queues {
         let mut batch: HashSet<String> = names(&root.join(QueueType::Batch.dir()))?.into_iter().collect();
         batch.extend(forms.into_iter().flatten().filter(|(_, form)| *form == QueueType::Batch).map(|(name, _)| name));
         let lights = has_light_queues(root)?;
-        let deleted = std::fs::read(root.join("config").join("deletedTopics.json")).unwrap_or_default();
+        let deleted = std::fs::read(store_files::DELETED_TOPICS.path(root)).unwrap_or_default();
         let mut deleted: HashMap<String, u64> = serde_json::from_slice(&deleted).unwrap_or_default();
         deleted.retain(|name, _| topics.as_ref().is_some_and(|known| known.contains(name)));
         let by_topic = BTreeMap::new();

@@ -6,15 +6,13 @@
 use super::members::{Member, Own};
 use super::table::Table;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
-use tracing::warn;
+use std::io::{self, Write};
+use std::path::Path;
 use uringmq_proto::body::identity::RandomId;
-use uringmq_proto::record::body_crc;
+use uringmq_store::store_files::GROUP_SETTINGS;
 
-pub(crate) const NAME: &str = "groupSettings.json";
+pub(crate) const NAME: &str = GROUP_SETTINGS.name();
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -29,52 +27,32 @@ pub(crate) struct Stored {
     pub others: Vec<Member>,
 }
 
-fn dirs(root: &Path) -> [PathBuf; 2] {
-    [root.join("config"), root.to_owned()]
-}
-
-fn checksum(content: &Value) -> Value {
-    body_crc(content.to_string().as_bytes()).into()
-}
-
-fn read(path: &Path) -> io::Result<Stored> {
-    let file: Value = serde_json::from_slice(&fs::read(path)?)?;
-    if file["crc"] != checksum(&file["content"]) {
-        return Err(io::Error::other("checksum mismatch"));
-    }
-    Ok(Stored::deserialize(&file["content"])?)
-}
-
 /// Returns the newer intact copy, and whether the other one equals it.
 pub(crate) fn load(root: &Path) -> (Stored, bool) {
-    let mut copies = dirs(root).map(|dir| match read(&dir.join(NAME)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            warn!(dir = %dir.display(), %error, "a copy of {NAME} is unreadable, and will be written again");
-            None
-        }
-        outcome => outcome.ok(),
-    });
-    let are_equal = copies[0] == copies[1];
-    let own = copies[1].as_ref().and_then(|in_root| in_root.store);
-    copies[0].take_if(|copy| own.is_some() && copy.store != own);
-    (copies.into_iter().flatten().max_by_key(|copy| copy.sequence).unwrap_or_default(), are_equal)
+    let prefers_root = |in_config: &Stored, in_root: &Stored| {
+        let is_foreign = in_root.store.is_some() && in_config.store != in_root.store;
+        is_foreign || in_root.sequence >= in_config.sequence
+    };
+    let Some(chosen) = GROUP_SETTINGS.read_newer(root, prefers_root) else { return (Stored::default(), true) };
+    let are_equal = chosen.other.as_ref() == Some(&chosen.value);
+    (chosen.value, are_equal)
 }
 
 pub(crate) fn save(root: &Path, stored: &Stored) -> io::Result<()> {
-    let content = json!(stored);
-    let text = json!({ "crc": checksum(&content), "content": content }).to_string();
+    let text = GROUP_SETTINGS.encode(stored)?;
     // Write the worse copy first, so that a crash never damages the only good one.
-    let mut dirs = dirs(root);
-    dirs.sort_by_cached_key(|dir| read(&dir.join(NAME)).ok().map(|copy| copy.sequence));
-    for dir in dirs {
-        fs::create_dir_all(&dir)?;
-        let is_new = !dir.join(NAME).exists();
-        let mut file = File::options().write(true).create(true).truncate(false).open(dir.join(NAME))?;
-        file.write_all(text.as_bytes())?;
+    let mut copies = GROUP_SETTINGS.copies(root);
+    copies.sort_by_cached_key(|path| GROUP_SETTINGS.read_copy::<Stored>(path).ok().map(|copy| copy.sequence));
+    for path in copies {
+        let dir = path.parent().unwrap_or(root);
+        fs::create_dir_all(dir)?;
+        let is_new = !path.exists();
+        let mut file = File::options().write(true).create(true).truncate(false).open(&path)?;
+        file.write_all(&text)?;
         file.set_len(text.len() as u64)?;
         file.sync_data()?;
         if is_new {
-            File::open(&dir)?.sync_all()?;
+            File::open(dir)?.sync_all()?;
         }
     }
     Ok(())

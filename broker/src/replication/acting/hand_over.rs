@@ -24,12 +24,12 @@ use tracing::{info, warn};
 use uringmq_proto::codes::request;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::StoreError;
+use uringmq_store::{StoreError, store_files};
 
 /// The `GET_ALL_DELAY_OFFSET` header field by which a starting master asks a slave for the work that the slave did
 /// while acting as master.
 pub const FIELD: &str = "handOver";
-const FILE: &str = "escaped.json";
+const FILE: &str = store_files::ESCAPED.name();
 /// How long a starting master waits for a NameServer, and then for each slave's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest wait for in-flight sends to finish, or for written records to become readable.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
+use uringmq_store::store_files;
 
 /// A broker's identity, stored as `cluster#broker#id`. The temporary file appends `#registerCheckCode`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +57,7 @@ pub struct Files {
 
 impl Files {
     pub fn of(root: &Path) -> Self {
-        Files { kept: root.join("brokerIdentity"), asking: root.join("brokerIdentity-temp") }
+        Files { kept: store_files::BROKER_IDENTITY.path(root), asking: store_files::REQUESTED_IDENTITY.path(root) }
     }
 }
 

@@ -1,14 +1,12 @@
 //! `config/lastMaster.json`: the master that a slave last knew, for a restart while the controllers are down. It is only a
 //! hint, which that master must confirm, so a lost, old or damaged file at worst makes the start wait for a controller.
 use super::View;
-use crate::control::table_file;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
-use uringmq_store::{StoreError, json_table};
-
-const FILE: &str = "lastMaster.json";
+use uringmq_store::StoreError;
+use uringmq_store::store_files::LAST_MASTER;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -36,11 +34,10 @@ impl LastMaster {
 
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     pub fn read(root: &Path) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(table_file::path(root, FILE)).ok()?).ok()
+        LAST_MASTER.read_copy(&LAST_MASTER.path(root)).ok()
     }
 
     pub async fn save(&self, shard: &Shard) -> Result<(), StoreError> {
-        let text = serde_json::to_vec(self).expect("serializable");
-        json_table::save_without_backup(&shard.io, &table_file::path(&shard.config().store_root, FILE), &text).await
+        LAST_MASTER.save(&shard.io, &shard.config().store_root, self).await
     }
 }

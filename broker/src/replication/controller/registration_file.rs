@@ -2,7 +2,6 @@
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use crate::base::sealed_file;
 use crate::config::BrokerConfig;
-use crate::control::table_file;
 use flume::RecvTimeoutError;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -10,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::body::identity::GroupRecord;
+use uringmq_store::store_files;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -31,7 +31,7 @@ pub(super) struct RegistrationFile {
 
 impl RegistrationFile {
     pub fn open(config: &BrokerConfig) -> Self {
-        let path = table_file::path(&config.store_root, "registration");
+        let path = store_files::REGISTRATION.path(&config.store_root);
         let is_own = |saved: &Registration| saved.cluster == config.cluster_name && saved.name == config.broker_name;
         RegistrationFile { saved: sealed_file::read(&path).filter(is_own), path, saving: None }
     }

@@ -18,6 +18,7 @@ use thiserror::Error;
 use tracing::{info, warn};
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
+use uringmq_store::store_files;
 
 /// The most addresses in a list. Replacing a controller briefly adds one to a full group.
 const LISTED_MAX: usize = CONTROLLERS_MAX + 1;
@@ -44,7 +45,7 @@ impl Roster {
             configured: config.controller_addr.0.clone(),
             lookups: None,
             members: Vec::new(),
-            path: config.store_root.join("controllerMembers"),
+            path: store_files::CONTROLLER_MEMBERS.path(&config.store_root),
             published: Arc::default(),
             is_saved: true,
         };

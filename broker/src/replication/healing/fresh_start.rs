@@ -4,27 +4,19 @@
 //! The running broker writes a marker file and restarts. Startup then moves the log, and repeats the move after a
 //! crash.
 use crate::config::BrokerConfig;
-use crate::control::table_file;
-use crate::replication::{Replication, epoch_file};
+use crate::replication::Replication;
 use crate::shard::Shard;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use tracing::warn;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
-use uringmq_store::{EXTENSION_DIR, StoreError, derived, json_table};
+use uringmq_store::store_files::{self, FRESH_START, Follows, Format, StoreFile};
 
-/// The marker file that requests a fresh start. It holds the end offset of the old log.
-const MARKER: &str = "freshStart.json";
 /// The name prefix of the subdirectory that receives the old segments in each commit log directory. It sorts before
 /// every segment, as Apache's broker requires.
 const PREFIX: &str = "0-set-aside-";
-/// Directories under the store root whose contents were built from the old log.
-const DERIVED_DIRS: [&str; 6] =
-    [QueueType::Plain.dir(), QueueType::Batch.dir(), EXTENSION_DIR, "queuesums", "index", "timerlog"];
-const DERIVED_FILES: [&str; 5] =
-    ["checkpoint", "timerwheel", "config/queueEnds.json", "config/keptQueueEnds.json", "config/ring.json"];
 
 /// Writes the marker file for a log that ends at `end`, and requests a restart. Runs on the replication shard.
 pub(in crate::replication) async fn order(shard: &Shard, end: u64) -> Result<(), StoreError> {
@@ -38,8 +30,7 @@ pub(in crate::replication) async fn write_order(
     config: &BrokerConfig,
     end: u64,
 ) -> Result<(), StoreError> {
-    let path = table_file::path(&config.store_root, MARKER);
-    json_table::save_without_backup(io, &path, end.to_string().as_bytes()).await
+    FRESH_START.save(io, &config.store_root, &end).await
 }
 
 /// Counts the logs that were moved aside and not yet deleted.
@@ -53,8 +44,8 @@ pub(super) async fn count(shard: &Shard) -> u64 {
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub(crate) fn carry_out(config: &BrokerConfig) -> Result<(), StoreError> {
     let root = &config.store_root;
-    let order = table_file::path(&config.store_root, MARKER);
-    let Some(end) = fs::read_to_string(&order).ok().and_then(|text| text.parse::<u64>().ok()) else { return Ok(()) };
+    let order = FRESH_START.path(root);
+    let Ok(end) = FRESH_START.read_copy::<u64>(&order) else { return Ok(()) };
     let name = format!("{PREFIX}{end}");
     // A log that has grown beyond the segment allocated ahead shows that the marker is an old one, which was restored.
     let files = config.log_dirs().all().iter().flat_map(|dir| entries(dir).unwrap_or_default()).collect::<Vec<_>>();
@@ -73,13 +64,8 @@ pub(crate) fn carry_out(config: &BrokerConfig) -> Result<(), StoreError> {
             }
             sync(&aside).and_then(|()| sync(dir))?;
         }
-        for dir in DERIVED_DIRS.into_iter().chain([derived::compaction::DIR]).map(|dir| root.join(dir)) {
-            let remove = |path: PathBuf| if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-            entries(&dir)?.into_iter().try_for_each(remove).and_then(|()| sync(&dir))?;
-        }
-        let epochs = [epoch_file::path(root), epoch_file::path(root).with_extension("bak")];
-        for file in DERIVED_FILES.map(|file| root.join(file)).iter().chain(&epochs) {
-            if_present(fs::remove_file(file))?;
+        for file in store_files::following(Follows::Records).chain(store_files::following(Follows::Log)) {
+            clear(root, file)?;
         }
         sync(root).and_then(|()| sync(&root.join("config")))?;
         fs::remove_file(&order).and_then(|()| sync(&root.join("config")))
@@ -87,6 +73,18 @@ pub(crate) fn carry_out(config: &BrokerConfig) -> Result<(), StoreError> {
     done.map_err(|source| StoreError::File { op: "carry out", path: order, source })?;
     warn!(directory = name, "starting with an empty commit log; delete the old one once this replica is in sync");
     Ok(())
+}
+
+/// Deletes a file with its backup, which would stand in for it. A folder is only emptied, since it may be a mount point.
+#[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
+fn clear(root: &Path, file: &StoreFile) -> io::Result<()> {
+    let remove = |path: PathBuf| if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    if file.format != Format::Folder {
+        return file.with_companions(root).into_iter().try_for_each(|path| if_present(remove(path)));
+    }
+    let dir = file.path(root);
+    entries(&dir)?.into_iter().try_for_each(remove)?;
+    sync(&dir)
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]

@@ -2,14 +2,11 @@
 //! has never had a peer has no such file. Without it, the log is taken as it is until a peer says more.
 use crate::Io;
 use crate::config::BrokerConfig;
-use crate::control::table_file;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use uringmq_store::io::{Access, File, Io as _, Open};
-use uringmq_store::{StoreError, json_table};
-
-const FILE_BYTES_MAX: u64 = 256 * 1024;
+use uringmq_store::StoreError;
+use uringmq_store::store_files::LOG_EXTENT;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -33,7 +30,7 @@ pub(super) struct Extent {
 }
 
 pub(super) fn path(config: &BrokerConfig) -> PathBuf {
-    table_file::path(&config.store_root, "logExtent.json")
+    LOG_EXTENT.path(&config.store_root)
 }
 
 fn layout(config: &BrokerConfig) -> String {
@@ -48,10 +45,8 @@ impl Extent {
 
     /// Returns `None` if the file is missing, damaged, or describes another log.
     pub async fn load(io: &Io, config: &BrokerConfig) -> Option<Self> {
-        let file = io.open(&path(config), Open { access: Access::Read, direct: false }).await.ok()?;
-        let text = file.read_at(0, file.len().await.ok()?.min(FILE_BYTES_MAX) as usize).await.ok()?;
-        let extent: Extent = serde_json::from_slice(text.as_ref()).ok()?;
-        // A changed digit moves an offset away from the start of a segment.
+        let extent: Extent = LOG_EXTENT.load(io, &config.store_root).await.ok()??;
+        // The file of an earlier release has no checksum, but a changed digit moves an offset off a segment's start.
         let offsets = [extent.start, extent.expired, extent.indexed_from, extent.suspect.unwrap_or(0)];
         let is_intact = offsets.iter().chain(&extent.unindexed).all(|at| at.is_multiple_of(config.segment_bytes));
         (is_intact && extent.layout == layout(config)).then_some(extent)
@@ -61,7 +56,7 @@ impl Extent {
         if self.peers.is_empty() {
             return Ok(());
         }
-        json_table::save_without_backup(io, &path(config), &serde_json::to_vec(self).expect("serializable")).await
+        LOG_EXTENT.save(io, &config.store_root, self).await
     }
 
     pub fn expire(&mut self, to: u64) {

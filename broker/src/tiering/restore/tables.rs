@@ -4,7 +4,7 @@ use super::{RestoreError, at};
 use crate::control::{generations, persist};
 use crate::metadata::attributes::{self, RESERVE_TIME};
 use crate::metadata::generations::Generations;
-use crate::tiering::snapshot::{GENERATIONS, OFFSETS, POSITIONS, Positions, TABLES};
+use crate::tiering::snapshot::{GENERATIONS, OFFSETS, POSITIONS, Positions, table_names};
 use hashbrown::HashSet;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -142,7 +142,7 @@ impl Tables {
     /// Writes `config/`, and returns the numbers of topics and groups.
     pub fn write(mut self, root: &Path) -> Result<(usize, usize), RestoreError> {
         // The file names come from the bucket and are not trusted, so write only known tables.
-        self.files.retain(|name, _| TABLES.contains(&name.as_str()));
+        self.files.retain(|name, _| table_names().any(|known| known == *name));
         self.files.extend(self.offsets.iter().map(|(name, table)| (name.to_string(), fastjson::to_vec_pretty(table))));
         self.files.insert(TopicConfigSerializeWrapper::FILE.into(), fastjson::to_vec_pretty(&self.topics));
         self.files.insert(SubscriptionGroupWrapper::FILE.into(), fastjson::to_vec_pretty(&self.groups));

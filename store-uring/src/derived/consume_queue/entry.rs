@@ -14,6 +14,7 @@
 //! | 36 | 2     | `count`     |
 //! | 38 | 8     | -1 (4 bytes), 0 |
 use super::extension::is_address;
+use crate::store_files;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 /// Size of an entry in a plain (`SimpleCQ`) queue.
@@ -45,8 +46,8 @@ impl QueueType {
     /// The directory of all queues of this kind, below the store's root.
     pub const fn dir(self) -> &'static str {
         match self {
-            QueueType::Plain => "consumequeue",
-            QueueType::Batch => "batchconsumequeue",
+            QueueType::Plain => store_files::QUEUES.name(),
+            QueueType::Batch => store_files::BATCH_QUEUES.name(),
         }
     }
     /// Decodes the entry in `slot`. Returns `None` if its size, offsets or message count are invalid, as in an

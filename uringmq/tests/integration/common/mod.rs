@@ -5,6 +5,7 @@ mod client;
 mod fields;
 pub mod files;
 pub mod findings;
+pub mod generated;
 pub mod halves;
 mod launch;
 pub mod lite;

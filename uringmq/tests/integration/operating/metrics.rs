@@ -168,18 +168,10 @@ fn a_port_in_use_only_warns() {
 #[test]
 fn the_manual_lists_the_metrics() {
     const MARK: &str = "<!-- The rest is generated: UPDATE=1 cargo test --test integration lists_the_metrics -->\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/monitoring.md");
-    let text = std::fs::read_to_string(path).unwrap();
     let rows = names::ALL.iter().map(|metric| {
         format!("| `{}` | {:?} | {} | {} |\n", metric.name, metric.kind, metric.labels.join(", "), metric.help)
     });
-    let wanted = format!(
-        "{}{MARK}\n| Name | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n{}",
-        text.split_once(MARK).unwrap().0,
-        String::from_iter(rows)
-    );
-    match std::env::var("UPDATE").as_deref() {
-        Ok("1") => std::fs::write(path, wanted).unwrap(),
-        _ => assert!(text == wanted, "docs/reference/monitoring.md is out of date: {MARK}"),
-    }
+    let wanted =
+        format!("\n| Name | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n{}", String::from_iter(rows));
+    crate::common::generated::check_part("docs/reference/monitoring.md", MARK, &wanted);
 }

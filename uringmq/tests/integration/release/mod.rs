@@ -8,6 +8,7 @@ mod carried;
 mod controller;
 mod dedup;
 mod features;
+mod files;
 mod member;
 mod names;
 mod renamed_enums;

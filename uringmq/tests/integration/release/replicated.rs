@@ -62,7 +62,10 @@ fn verify(slave: &mut Node) {
 fn readdress_peer(pair: &Pair) {
     let path = pair.slave.table("logExtent.json");
     if path.exists() {
-        edit_json(&path, |extent| extent["peers"] = json!([pair.master.addr]));
+        edit_json(&path, |extent| {
+            extent["peers"] = json!([pair.master.addr]);
+            extent.as_object_mut().unwrap().remove("crc");
+        });
     }
 }
 
