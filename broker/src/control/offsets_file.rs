@@ -12,6 +12,8 @@ pub struct OffsetsFile {
     pub(super) version: Cell<DataVersion>,
     /// The version that the file had at startup.
     pub(super) stored_version: Cell<DataVersion>,
+    /// The modification time of the file that the start took the offsets from; `None` if it used a backup or no file.
+    pub(super) stored_ms: Cell<Option<i64>>,
     /// Whether the file had the `stateLog` marker at startup, meaning that a broker using the state log saved it last.
     pub(super) was_marked: Cell<bool>,
     /// The number of offset commits already accounted for in `version`.

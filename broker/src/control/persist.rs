@@ -34,6 +34,7 @@ use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
+use uringmq_store::io::Io as _;
 
 /// The interval at which a failed save is retried, and at which a table file is checked for outside modification.
 pub(super) const RETRY: Duration = Duration::from_secs(5);
@@ -45,6 +46,9 @@ const START_ROWS_MAX: usize = 4096;
 const START_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The minimum pause before an early save of the offsets, as a multiple of the last save's duration.
 const PAUSE_FACTOR: u32 = 20;
+/// A master without the state log saves even unchanged offsets once its log has grown by this much. A start after a
+/// kill searches for pops back to the last save, which would otherwise be arbitrarily old.
+const RENEWAL_BYTES: u64 = 256 * 1024;
 
 /// The first bytes of the offsets file on a broker that uses the state log. Other brokers drop this field when they
 /// save the file, which tells the next startup that its saved state log position is no longer valid.
@@ -177,10 +181,18 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let own = table_file::load(&shard.io, &config, name, parse_own).await?;
     // Light queues may have been enabled or disabled since the last save, so read both offset files.
     let other_name = other_offsets_file(&config);
-    let stored = match own {
-        None => table_file::load(&shard.io, &config, other_name, parse_own).await?.unwrap_or_default(),
-        Some(own) => newer(own, table_file::load_if_readable(&shard.io, &config, other_name, parse).await?),
+    let (source, stored) = match own {
+        None => (other_name, table_file::load(&shard.io, &config, other_name, parse_own).await?.unwrap_or_default()),
+        Some(own) => match table_file::load_if_readable(&shard.io, &config, other_name, parse).await? {
+            // Each startup updates the timestamp.
+            Some(other) if other.data_version.timestamp > own.data_version.timestamp => {
+                (other_name, with_light_offsets(other, own))
+            }
+            _ => (name, own),
+        },
     };
+    let found = shard.io.metadata(&path(&config.store_root, source)).await;
+    file.stored_ms.set(found.ok().map(|found| found.modified_ms));
     file.table.note(shard, name).await;
     file.stored_version.set(stored.data_version);
     file.version.set(stored.data_version);
@@ -209,15 +221,17 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     slave_commits::load(shard).await
 }
 
-/// Returns the more recently written table; each startup updates the timestamp. Light queue offsets that only `own` has
-/// are kept.
-fn newer(own: ConsumerOffsetTable, other: Option<ConsumerOffsetTable>) -> ConsumerOffsetTable {
-    let Some(mut other) = other.filter(|other| other.data_version.timestamp > own.data_version.timestamp) else {
-        return own;
-    };
-    let light = own.lmq_offset_table.into_iter().filter(|(name, _)| !other.offset_table.contains_key(name));
-    other.lmq_offset_table.extend(light);
-    other
+/// Adds the light queue offsets that only `older` has.
+fn with_light_offsets(mut newer: ConsumerOffsetTable, older: ConsumerOffsetTable) -> ConsumerOffsetTable {
+    let light = older.lmq_offset_table.into_iter().filter(|(name, _)| !newer.offset_table.contains_key(name));
+    newer.lmq_offset_table.extend(light);
+    newer
+}
+
+/// The steady time at which the offsets that this start has loaded were saved, if that is known.
+pub(crate) fn offsets_saved_ms(shard: &Shard) -> Option<i64> {
+    let modified_ms = shard.get::<Control>().offsets_file.stored_ms.get()?;
+    Some(shard.clock.steady_of_file(modified_ms, shard.marks.readable()))
 }
 
 /// Saves the consumer offsets of all shards if any changed. A call first waits for a save in progress, so every offset
@@ -358,6 +372,7 @@ pub async fn save_offsets_periodically(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1));
     let mut shortest = Duration::ZERO;
     let mut longest = OFFSETS_FIRST.min(period);
+    let mut renewed_at = 0;
     loop {
         let early = async {
             sleep(shortest).await;
@@ -370,6 +385,11 @@ pub async fn save_offsets_periodically(shard: Rc<Shard>) {
         let begun = Instant::now();
         generations::follow_clock(&shard).await;
         if !shard.has_state_log.get() {
+            let log_end = shard.marks.readable().0;
+            if !shard.is_slave() && log_end >= renewed_at + RENEWAL_BYTES {
+                shard.get::<Control>().offsets_file.table.mark_changed();
+                renewed_at = log_end;
+            }
             save_or_warn(&shard).await;
         }
         (shortest, longest) = (begun.elapsed() * PAUSE_FACTOR, period);

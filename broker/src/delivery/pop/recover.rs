@@ -13,7 +13,6 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{message, names};
 use uringmq_store::StoreError;
-use uringmq_store::io::Io as _;
 
 /// The scan for checkpoints reaches back this much further than the last save of the consumer offsets, because the
 /// offsets are collected some time before their file is written.
@@ -26,9 +25,7 @@ type Popped = HashMap<(String, String, u32), i64>;
 /// Advances consumer offsets past the messages popped since the last save. Call on shard 0, after every shard has
 /// loaded its queues and offsets.
 pub async fn restore(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let saved = shard.io.metadata(&persist::path(&shard.config().store_root, "consumerOffset.json")).await;
-    let saved_ms = saved.map_or(0, |meta| shard.clock.steady_of_file(meta.modified_ms, shard.marks.readable()));
-    restore_since(shard, saved_ms).await
+    restore_since(shard, persist::offsets_saved_ms(shard).unwrap_or(0)).await
 }
 
 /// Like [`restore`], for offsets that were saved, or written to the state log, at the steady time `saved_ms`.
@@ -80,19 +77,21 @@ async fn scan(
     let (min, mut to) = at.ok_or_else(stopping)?;
     while to > min {
         let from = to.saturating_sub(CHUNK).max(min);
-        let mut before = false;
-        for entry in log::entries(shard, key, from..to).await? {
+        for (index, entry) in log::entries(shard, key, from..to).await?.into_iter().rev().enumerate() {
+            // The timer topic also has the users' timers. One of them in each chunk is enough to tell the time.
+            if index > 0 && !log::is_own_tag(entry.tags_code) {
+                continue;
+            }
             let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await? else { continue };
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-            before |= shard.steady_of(record.store_timestamp_ms, entry.phy) < since_ms;
+            if shard.steady_of(record.store_timestamp_ms, entry.phy) < since_ms {
+                return Ok(());
+            }
             let Some(check_point) = check_point_in(&record) else { continue };
             let moved_ms = shard.generations.borrow().moved_before_ms(&check_point.topic, &check_point.group);
             if log::Terms::of(shard, &record, &check_point).popped_ms >= since_ms.max(moved_ms) {
                 add_popped(popped, &check_point);
             }
-        }
-        if before {
-            return Ok(());
         }
         to = from;
     }
