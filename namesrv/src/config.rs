@@ -89,7 +89,7 @@ listed_config! {
     "readinessNeedsRoutes" => readiness_needs_routes: bool = false, AtOnce;
     /// See `needWaitForService`.
     "waitSecondsForService" => wait_seconds: u64 = 45, AtOnce;
-    /// A registration removes the broker from the routes of topics that it no longer lists.
+    /// Removes the routes that a registration no longer lists, also for Apache's brokers and releases up to 0.1.1.
     "deleteTopicWithBrokerRegistration" => delete_topic_with_broker_registration: bool = false, AtOnce;
     /// More keys, separated by `;`, that a request may not change.
     "configBlackList" => config_black_list: String = "configBlackList;configStorePath;kvConfigPath".to_owned(), Restart;

@@ -4,7 +4,7 @@ use crate::route_table::{HasAddresses, Registration, UnitTopics, keep_zone};
 use crate::{Answer, Namesrv, NamesrvError, Request};
 use tracing::{debug, info};
 use uringmq_proto::body;
-use uringmq_proto::body::register::{Part, RegisterBrokerBody};
+use uringmq_proto::body::register::{Coverage, Part, RegisterBrokerBody};
 use uringmq_proto::body::route::{BrokerMemberGroupBody, TopicRouteData};
 use uringmq_proto::body::stats::{KvTable, TopicList};
 use uringmq_proto::body::topic::DataVersion;
@@ -110,9 +110,11 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Reque
         conn: req.conn.id(),
     };
     let part = req.cmd.ext.get(Part::FIELD).map(Part::of);
+    let coverage = req.cmd.ext.get(Coverage::FIELD).map(Coverage::of);
     let is_repeated = req.cmd.ext.get(REPEATED).is_some();
     server.known.borrow_mut().restore(&mut server.table.borrow_mut(), header.broker_addr, is_repeated);
-    let registered = server.table.borrow_mut().register_part(&registration, part, server.now_ms());
+    let registered =
+        server.table.borrow_mut().register_covering(&registration, part, coverage.as_ref(), server.now_ms());
     let forwarding = req.cmd.ext.get(FORWARDING);
     server.table.borrow_mut().set_forwarding(header.cluster_name, header.broker_addr, forwarding);
     let outside = req.cmd.ext.get(OUTSIDE_ADDRESS).filter(|address| !address.is_empty());
@@ -125,6 +127,10 @@ pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Reque
         server.warm_up.end(server);
     }
     let mut response = Response::ok();
+    if coverage.is_some() {
+        let is_wanted = server.table.borrow().wants_whole_table(header.cluster_name, header.broker_addr);
+        response = response.with(WANTS_WHOLE_TABLE, is_wanted);
+    }
     if forwarding.is_some() {
         let forwards = |addr| server.table.borrow().forwarding(header.cluster_name, addr).is_some();
         response =

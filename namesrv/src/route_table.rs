@@ -8,8 +8,10 @@
 //!   broker has registered a different number of topics, so a broker that queries first still sends its full table.
 //! - An unregistration is ignored if a newer registration has replaced its connection or its broker id.
 //! - Write permission wiped from a broker stays wiped until it is added again or the broker is removed.
+//! - A UringMQ broker's registrations also remove routes (`coverage.rs`).
 mod absent_queues;
 mod aliases;
+mod coverage;
 mod lookup;
 mod missing;
 mod outside;
@@ -21,7 +23,7 @@ pub(crate) use outside::HasAddresses;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use uringmq_proto::body::mapping::TopicQueueMappingInfo;
-use uringmq_proto::body::register::{Part, RegisterBrokerBody};
+use uringmq_proto::body::register::{Coverage, Part, RegisterBrokerBody};
 use uringmq_proto::body::route::{BrokerData, QueueData, TopicRouteData};
 use uringmq_proto::body::topic::{DataVersion, TopicConfig};
 use uringmq_proto::names::perm;
@@ -57,8 +59,10 @@ struct BrokerLiveInfo {
     /// The connection of the previous registration, while it may still be open. A late unregistration on it is ignored.
     former: Option<ConnId>,
     ha_addr: String,
-    /// The broker has sent only single-topic registrations so far, so the route table may lack some of its topics.
+    /// The routes may differ from the broker's topics until it sends its whole table.
     partial: bool,
+    /// Whether the latest registration had a [`Coverage`].
+    states_coverage: bool,
     /// The ids in the field `FORWARDING` of the latest registration.
     forwarding: Option<Vec<i64>>,
 }
@@ -132,7 +136,7 @@ pub struct RouteTable {
     /// The names of brokers whose write permission has been wiped and not yet restored.
     wiped: BTreeSet<String>,
     /// The topics received so far of a multi-part registration, by broker name. Used only with
-    /// `deleteTopicWithBrokerRegistration`.
+    /// `deleteTopicWithBrokerRegistration`, for brokers that state no [`Coverage`].
     gathered: HashMap<String, BTreeSet<String>>,
     missing: missing::Missing,
     absent: absent_queues::AbsentQueues,
@@ -162,19 +166,46 @@ impl RouteTable {
     /// Like `register`. `part` identifies the request as an incremental update or as one part of a multi-part
     /// registration.
     pub fn register_part(&mut self, reg: &Registration<'_>, part: Option<Part>, now_ms: i64) -> Registered {
+        self.register_covering(reg, part, None, now_ms)
+    }
+
+    /// Like `register_part`, and removes the group's routes that `coverage` includes but the registration lacks.
+    pub(crate) fn register_covering(
+        &mut self,
+        reg: &Registration<'_>,
+        part: Option<Part>,
+        coverage: Option<&Coverage>,
+        now_ms: i64,
+    ) -> Registered {
         let key = BrokerKey::new(reg.cluster, reg.addr);
+        if coverage.is_some() && self.is_overtaken(reg, &key) {
+            self.heartbeat(reg.cluster, reg.addr, now_ms);
+            return Registered::default();
+        }
         let version = reg.body.topic_config_serialize_wrapper.data_version;
         if self.is_outdated(reg, version) {
             self.live.remove(&key);
             return Registered::default();
         }
         let group = self.join(reg);
-        self.write_topics(reg, part, &key, &group);
+        // Only a master, or the lowest-id slave of a group without a master, may change topics.
+        if reg.id == MASTER_ID || group.prime_slave {
+            match coverage {
+                Some(coverage) => self.remove_unlisted(reg, coverage),
+                None => self.drop_absent_topics(reg, part),
+            }
+            self.write_topics(reg, &key, &group);
+        }
         if reg.id == MASTER_ID && matches!(part, None | Some(Part::Last)) {
             self.absent.forget(reg.name);
         }
         let former = self.live.get(&key);
-        let topics = reg.body.topic_config_serialize_wrapper.topic_config_table.len();
+        let was_partial = group.first || former.is_none_or(|live| live.partial);
+        let partial = match (coverage, part) {
+            (None, _) => was_partial && reg.body.topic_config_serialize_wrapper.topic_config_table.len() == 1,
+            (Some(_), None | Some(Part::First)) => false,
+            (Some(_), Some(_)) => was_partial || group.displaces,
+        };
         let live = BrokerLiveInfo {
             name: reg.name.to_owned(),
             seen_ms: now_ms,
@@ -183,7 +214,8 @@ impl RouteTable {
             conn: reg.conn,
             former: former.and_then(|live| if live.conn == reg.conn { live.former } else { Some(live.conn) }),
             ha_addr: reg.ha_addr.to_owned(),
-            partial: topics == 1 && (group.first || former.is_none_or(|live| live.partial)),
+            partial,
+            states_coverage: coverage.is_some(),
             forwarding: None,
         };
         self.live.insert(key.clone(), live);
@@ -234,26 +266,19 @@ impl RouteTable {
         let min_now = broker.broker_addrs.keys().next().copied();
         GroupStatus {
             first: !known || replaced.is_none(),
+            displaces: replaced.is_some_and(|old| old != reg.addr),
             min_changed: reg.id < min_before,
             prime_slave: reg.acting_master.is_some() && reg.id != MASTER_ID && min_now == Some(reg.id),
             acting: broker.enable_acting_master,
         }
     }
 
-    /// Stores the topics of a registration. Only a master, or the lowest-id slave of a group without a master, may
-    /// change topics.
-    fn write_topics(&mut self, reg: &Registration<'_>, part: Option<Part>, key: &BrokerKey, group: &GroupStatus) {
-        if reg.id != MASTER_ID && !group.prime_slave {
-            return;
-        }
+    /// Stores the topics of a registration.
+    fn write_topics(&mut self, reg: &Registration<'_>, key: &BrokerKey, group: &GroupStatus) {
         let wrapper = &reg.body.topic_config_serialize_wrapper;
-        let mappings = wrapper.topic_queue_mapping_info_map.as_ref().filter(|map| !map.is_empty());
-        let changed = self.live.get(key).is_none_or(|live| live.data_version != wrapper.data_version) || group.first;
-        if !self.rules.delete_topic_with_broker_registration || mappings.is_some() {
-            self.gathered.remove(reg.name);
-        } else if let Some(all) = self.gather(reg.name, part, &wrapper.topic_config_table) {
-            self.drop_absent_topics(reg.name, &all);
-        }
+        let is_behind =
+            |live: &BrokerLiveInfo| live.data_version != wrapper.data_version || (live.states_coverage && live.partial);
+        let changed = group.first || self.live.get(key).is_none_or(is_behind);
         let no_write = (group.prime_slave && group.acting) || self.wiped.contains(reg.name);
         for (name, topic) in &wrapper.topic_config_table {
             let known = self.topics.get(name).is_some_and(|brokers| brokers.contains_key(reg.name));
@@ -262,9 +287,9 @@ impl RouteTable {
                 self.aliased.set(name, reg.name, topic.has_aliases());
             }
         }
-        if changed {
-            for (topic, info) in mappings.into_iter().flatten() {
-                let brokers = self.mappings.entry(topic.clone()).or_default();
+        for (topic, info) in wrapper.topic_queue_mapping_info_map.iter().flatten() {
+            let brokers = self.mappings.entry(topic.clone()).or_default();
+            if changed || !brokers.contains_key(&info.bname) {
                 brokers.insert(info.bname.clone(), info.clone());
             }
         }
@@ -289,13 +314,20 @@ impl RouteTable {
         (part == Some(Part::Last)).then(|| self.gathered.remove(broker))?
     }
 
-    fn drop_absent_topics(&mut self, broker: &str, all: &BTreeSet<String>) {
-        self.topics.retain(|topic, brokers| {
-            if !all.contains(topic) {
-                brokers.remove(broker);
-            }
-            !brokers.is_empty()
-        });
+    /// Applies `deleteTopicWithBrokerRegistration`, which spares a broker with static topics, as Apache's does.
+    fn drop_absent_topics(&mut self, reg: &Registration<'_>, part: Option<Part>) {
+        let wrapper = &reg.body.topic_config_serialize_wrapper;
+        let has_static_topics = wrapper.topic_queue_mapping_info_map.as_ref().is_some_and(|map| !map.is_empty());
+        if !self.rules.delete_topic_with_broker_registration || has_static_topics {
+            self.gathered.remove(reg.name);
+            return;
+        }
+        let Some(all) = self.gather(reg.name, part, &wrapper.topic_config_table) else { return };
+        let absent =
+            self.topics.iter().filter(|(topic, groups)| groups.contains_key(reg.name) && !all.contains(*topic));
+        for topic in Vec::from_iter(absent.map(|(topic, _)| topic.clone())) {
+            self.remove_route(&topic, reg.name);
+        }
     }
 
     fn put_queue_data(&mut self, topic: &str, data: QueueData) {
@@ -462,24 +494,24 @@ impl RouteTable {
             if self.wiped.contains(&data.broker_name) {
                 data.perm &= !perm::WRITE;
             }
+            self.want_whole_table(&data.broker_name);
             self.put_queue_data(topic, data);
         }
     }
 
-    /// Deletes a topic's routes: only those on the brokers of `cluster` if it is given, otherwise all.
+    /// Deletes a topic's routes: only those on the brokers of `cluster` if it is given, otherwise all. A broker that
+    /// still has the topic restores its route with its next whole table.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         self.missing.delete_topic(topic);
         self.absent.delete_topic(topic);
-        let Some(cluster) = cluster else {
-            self.topics.remove(topic);
-            self.mappings.remove(topic);
-            return;
-        };
-        let (Some(brokers), Some(names)) = (self.topics.get_mut(topic), self.clusters.get(cluster)) else { return };
-        brokers.retain(|name, _| !names.contains(name));
-        if brokers.is_empty() {
-            self.topics.remove(topic);
-            self.mappings.remove(topic);
+        let Some(groups) = self.topics.get(topic) else { return };
+        let mut groups = Vec::from_iter(groups.keys().cloned());
+        if let Some(cluster) = cluster {
+            groups.retain(|group| self.clusters.get(cluster).is_some_and(|names| names.contains(group)));
+        }
+        for group in &groups {
+            self.remove_route(topic, group);
+            self.want_whole_table(group);
         }
     }
 
@@ -512,6 +544,8 @@ impl RouteTable {
 struct GroupStatus {
     /// The broker name, or this id under that name, was not registered before.
     first: bool,
+    /// Another address had this id.
+    displaces: bool,
     min_changed: bool,
     /// The broker is the lowest-id slave of a group without a master, and its registration has the `enableActingMaster`
     /// field.

@@ -9,6 +9,8 @@ use uringmq_monitor::metrics::{Metrics, names};
 
 /// The kind of finding that reports damage to the consume queues or the key index.
 pub(crate) const DERIVED_SCRUB: &str = "derivedScrub";
+/// The kind of finding that reports tables which may differ from those of the group.
+pub(crate) const TABLES: &str = "tables";
 
 /// The level and text of each kind of finding. Kinds are constants, which bounds the table.
 type Table = BTreeMap<&'static str, (Level, String)>;

@@ -291,7 +291,18 @@ impl Control {
         Change { saved: self.topics_file.want(), announced: self.registration.announce(names) }
     }
 
-    /// As [`Control::topics_changed`], for deleted topics. The whole table is registered with the NameServers.
+    /// As [`Control::topics_changed`], for deleted topics.
+    pub(crate) fn topics_removed(&self, shard: &Shard, removed: &[Arc<str>]) -> Change {
+        let mut routed = removed.to_vec();
+        if shard.config().light_queues() {
+            routed.retain(|name| !names::is_light_queue(name));
+        }
+        self.publish_topics(shard);
+        Change { saved: self.topics_file.want(), announced: self.registration.announce(&routed) }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "registers the whole table; `topics_changed` also takes the names of deleted topics")]
     pub fn topics_deleted(&self, shard: &Shard) -> Change {
         self.publish_topics(shard);
         Change { saved: self.topics_file.want(), announced: self.registration.announce_all() }

@@ -4,6 +4,9 @@
 //! Each NameServer has its own task ([`server`]), so an unreachable NameServer delays neither the others nor any
 //! client. Changes are sent incrementally. A NameServer that missed a change, because it was down or rejected it, gets
 //! the full table next time. A NameServer in the same process is contacted by its address like any other.
+//!
+//! Each request states the names that it covers, so that a UringMQ NameServer also removes the routes of the topics
+//! that this broker no longer has.
 mod address_server;
 mod aliases;
 pub(crate) mod discovery;
@@ -15,13 +18,13 @@ pub(crate) mod slaves;
 
 use crate::base::findings::Level;
 use crate::config::BrokerConfig;
-use crate::control::{Control, is_stopping};
+use crate::control::{Control, REGISTRATION_WAIT_MAX, is_stopping};
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use discovery::Discovery;
 use futures_lite::future;
 use hashbrown::HashMap;
-use payload::{PART_TOPICS, Parts};
+use payload::{PART_TOPICS, Parts, Payload};
 use server::{Health, LinkError, PendingChanges, Server};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,14 +33,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
-use uringmq_proto::body::register::Part;
+use uringmq_proto::body::register::{Coverage, Part};
 use uringmq_proto::body::route::{BrokerMemberGroup, BrokerMemberGroupBody, ClusterInfo, TopicRouteData};
 use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
-use uringmq_proto::headers::route::{FORWARDING, NO_ALIASES, OUTSIDE_ADDRESS, OUTSIDE_CONFLICT, REPEATED};
-use uringmq_proto::{fastjson, record};
+use uringmq_proto::headers::route::{
+    FORWARDING, NO_ALIASES, OUTSIDE_ADDRESS, OUTSIDE_CONFLICT, REPEATED, WANTS_WHOLE_TABLE,
+};
+use uringmq_proto::{fastjson, names, record};
 use uringmq_remoting::Limits;
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_runtime::{Timer, spawn_local, timeout};
@@ -347,6 +352,14 @@ pub fn permission_changed(shard: &Rc<Shard>) {
     shard.get::<Control>().registration.announce_all();
 }
 
+/// Adds or removes the route of the template of new topics, after a change of `autoCreateTopicEnable`.
+pub(crate) async fn auto_creation_changed(shard: &Shard) {
+    let control = shard.get::<Control>();
+    control.topics.borrow_mut().step_version(shard.now_ms());
+    let ticket = control.registration.announce(&[names::AUTO_CREATE_TOPIC.into()]);
+    control.registration.settled(ticket, REGISTRATION_WAIT_MAX).await;
+}
+
 /// Reports a master's SyncStateSet to the NameServers, if a topic has aliases. Can be called on any shard.
 pub(crate) fn report_members(shard: &Shard, members: BTreeSet<i64>) {
     let report = move |shard: Rc<Shard>| {
@@ -467,8 +480,8 @@ async fn keep_alive(shard: Rc<Shard>, server: Rc<Server>) {
     }
 }
 
-/// Registers pending changes with one NameServer. If it rejects an incremental registration, as it does for an unknown
-/// broker, the whole table is sent.
+/// Registers pending changes with one NameServer. The whole table is sent if it asks for that, or rejects an
+/// incremental registration, as Apache's does for an unknown broker.
 async fn register_pending(shard: &Rc<Shard>, server: &Rc<Server>, pending: PendingChanges) -> Result<(), LinkError> {
     let config = shard.config();
     let registration = &shard.get::<Control>().registration;
@@ -485,11 +498,14 @@ async fn register_pending(shard: &Rc<Shard>, server: &Rc<Server>, pending: Pendi
     }
     server.address.replace(address);
     let is_incremental = matches!(pending, PendingChanges::Topics(_));
-    if let PendingChanges::Topics(topics) = pending {
+    if let PendingChanges::Topics(topics) = pending
+        && takes_changes(shard, server, &topics)
+    {
         match register(shard, server, &conn, Parts::new(shard, Some(topics)), timeout).await {
             Err(LinkError::Refused { code, remark }) => {
                 debug!(namesrv = %server.at, code, remark, "incremental registration rejected; sending all topics");
             }
+            Ok(()) if server.wants_whole_table.get() == Some(true) => {}
             other => return other,
         }
     }
@@ -506,6 +522,17 @@ async fn register_pending(shard: &Rc<Shard>, server: &Rc<Server>, pending: Pendi
     }
 }
 
+/// Whether a registration of only `names` brings `server` up to date. A NameServer that ignores coverage can notice a
+/// deletion only in a whole table (`deleteTopicWithBrokerRegistration`).
+fn takes_changes(shard: &Shard, server: &Server, names: &BTreeSet<Arc<str>>) -> bool {
+    if server.wants_whole_table.get().is_some() {
+        return true;
+    }
+    let config = shard.config();
+    let topics = shard.get::<Control>().topics.borrow();
+    !names.is_empty() && names.iter().all(|name| payload::routed(&topics, &config, name).is_some())
+}
+
 async fn register(
     shard: &Rc<Shard>,
     server: &Server,
@@ -514,8 +541,10 @@ async fn register(
     timeout: Duration,
 ) -> Result<(), LinkError> {
     // Stop sending parts of the topic table at shutdown, because they would undo `UNREGISTER_BROKER`.
-    while let Some((body, part)) = parts.next(shard).filter(|_| !is_stopping(shard)) {
-        register_part(shard, server, conn, (&body, part), timeout).await?;
+    while !is_stopping(shard)
+        && let Some(payload) = parts.next(shard)
+    {
+        register_part(shard, server, conn, &payload, timeout).await?;
     }
     Ok(())
 }
@@ -524,7 +553,7 @@ async fn register_part(
     shard: &Rc<Shard>,
     server: &Server,
     conn: &Conn,
-    (body, part): (&[u8], Option<Part>),
+    Payload { body, part, coverage }: &Payload,
     timeout: Duration,
 ) -> Result<(), LinkError> {
     let config = shard.config();
@@ -534,6 +563,7 @@ async fn register_part(
         ("enableActingMaster", Value::from(config.slave_acting_master)),
         ("compressed", Value::from(config.compressed_register)),
         ("bodyCrc32", Value::from(record::body_crc(body))),
+        (Coverage::FIELD, Value::from(coverage.encode())),
     ]);
     ext.extend(part.map(|part| (Part::FIELD, Value::from(part.name()))));
     ext.extend(shard.get::<Control>().registration.has_registered.get().then(|| (REPEATED, Value::from(true))));
@@ -545,6 +575,7 @@ async fn register_part(
         ext.push((OUTSIDE_ADDRESS, Value::from(config.outside_address.clone())));
     }
     let answer = expect_ok(conn.call(request::REGISTER_BROKER, &ext, body, timeout).await?)?;
+    server.wants_whole_table.set(answer.get(WANTS_WHOLE_TABLE).map(|wanted| wanted == "true"));
     server.outside_address.replace(config.outside_address.clone());
     server.alias_obstacle.set(aliases::obstacle(&config, answer.get(FORWARDING)));
     report_conflict(shard, &config.outside_address, answer.get(OUTSIDE_CONFLICT));

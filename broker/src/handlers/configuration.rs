@@ -141,6 +141,9 @@ async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<(Response, Replic
         update_template(shard, &old, &new).await;
     }
     shard.barrier().await;
+    if new.auto_create_topic != old.auto_create_topic {
+        registration::auto_creation_changed(shard).await;
+    }
     let moved = update_routes(shard, &old).await;
     info!(?keys, "configuration updated");
     let is_saved = settings::save(shard).await;

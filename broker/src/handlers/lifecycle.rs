@@ -159,7 +159,7 @@ async fn remove_topics(
             return Ok(gone);
         }
         let were_static = control.mappings.borrow_mut().remove(gone.iter().map(|name| &**name), shard.now_ms());
-        let change = control.topics_deleted(shard);
+        let change = control.topics_removed(shard, &gone);
         let unmapped = if were_static { control.mappings_changed(shard).await } else { Ok(()) };
         let remember = move |table: &mut Generations| {
             for (topic, group) in former_consumers {

@@ -19,8 +19,16 @@ impl AliasedTopics {
     pub fn set(&mut self, topic: &str, group: &str, has_aliases: bool) {
         if has_aliases {
             self.0.entry(topic.to_owned()).or_default().insert(group.to_owned());
-        } else if let Some(groups) = self.0.get_mut(topic) {
-            groups.remove(group);
+        } else {
+            self.remove(topic, group);
+        }
+    }
+
+    pub fn remove(&mut self, topic: &str, group: &str) {
+        let Some(groups) = self.0.get_mut(topic) else { return };
+        groups.remove(group);
+        if groups.is_empty() {
+            self.0.remove(topic);
         }
     }
 

@@ -1,3 +1,5 @@
+mod coverage;
+
 use super::*;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 

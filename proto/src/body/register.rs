@@ -57,6 +57,33 @@ impl Part {
     }
 }
 
+/// The topic names that a registration speaks for, besides those that it lists: the broker has none of the others.
+/// UringMQ only. It is sent as JSON in the header field [`Coverage::FIELD`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Coverage {
+    Names(Vec<String>),
+    /// All names above `after` and up to `through`, in byte order. `None` leaves that end open.
+    Range {
+        after: Option<String>,
+        through: Option<String>,
+    },
+}
+
+impl Coverage {
+    pub const FIELD: &str = "topicsCovered";
+
+    pub fn encode(&self) -> String {
+        serde_json::to_string(self).expect("only strings")
+    }
+
+    /// Parses the header field. An unknown form, as from a newer broker, covers no names.
+    pub fn of(field: &str) -> Coverage {
+        serde_json::from_str(field).unwrap_or(Coverage::Names(Vec::new()))
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RegisterBrokerBody {

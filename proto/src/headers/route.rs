@@ -8,6 +8,9 @@ pub const ABSENT_QUEUES: &str = "absentQueues";
 pub const UPTIME_MS: &str = "uptimeMs";
 /// UringMQ only. A field of `REGISTER_BROKER`: the broker has registered before, since it started.
 pub const REPEATED: &str = "repeated";
+/// UringMQ only. The response to a registration's [`Coverage`](crate::body::register::Coverage), from a NameServer that
+/// applies it: whether that NameServer needs the broker's whole table.
+pub const WANTS_WHOLE_TABLE: &str = "wantsWholeTable";
 /// UringMQ only. A field of `REGISTER_BROKER`: the address for clients of the NameServer's outside port.
 pub const OUTSIDE_ADDRESS: &str = "outsideAddress";
 /// The response to [`OUTSIDE_ADDRESS`]: another broker with the same outside address, or an empty text.

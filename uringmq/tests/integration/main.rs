@@ -1,5 +1,6 @@
 //! Tests of the `uringmq` binary: each starts its own server processes. They form one binary, so that shared code is
 //! compiled and linked once.
+mod aged;
 mod cluster;
 mod commands;
 mod common;

@@ -31,6 +31,13 @@ impl Aliases {
         self.topics.borrow_mut().extend(aliased.map(|topic| topic.topic_name.as_str().into()));
     }
 
+    pub fn forget_topics(&self, deleted: &[String]) {
+        let mut topics = self.topics.borrow_mut();
+        for name in deleted {
+            topics.remove(name.as_str());
+        }
+    }
+
     fn any_topic(&self, shard: &Shard) -> Option<Arc<str>> {
         let mut topics = self.topics.borrow_mut();
         while !shard.topic(topics.first()?).is_some_and(|topic| topic.config.has_aliases()) {

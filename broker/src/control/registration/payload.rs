@@ -1,5 +1,7 @@
 //! Builds the bodies of registration requests. A large table is sent in parts, so that no frame is too large and
 //! neither side stalls. Topic permissions are limited to the broker's own permissions.
+use crate::base::findings::{self, Level};
+use crate::config::BrokerConfig;
 use crate::control::Control;
 use crate::metadata::snapshot::Topic;
 use crate::metadata::topics::Topics;
@@ -7,10 +9,10 @@ use crate::shard::Shard;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
-use uringmq_proto::body::register::{Part, RegisterBrokerBody};
+use uringmq_proto::body::register::{Coverage, Part, RegisterBrokerBody};
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::command;
-use uringmq_proto::names::perm;
+use uringmq_proto::names::{AUTO_CREATE_TOPIC, perm};
 
 pub(super) const PART_TOPICS: usize = 1000;
 
@@ -20,6 +22,17 @@ struct Form {
     permission: i32,
     compressed: bool,
 }
+
+/// What one `REGISTER_BROKER` request says about the topics.
+pub(super) struct Payload {
+    pub body: Vec<u8>,
+    /// `None` for a whole table.
+    pub part: Option<Part>,
+    pub coverage: Coverage,
+}
+
+/// A [`Payload`] before its body is encoded.
+type Page = (TopicConfigSerializeWrapper, Option<Part>, Coverage);
 
 /// Splits one registration into requests, each built just before it is sent. A topic that changes in the meantime is
 /// registered again.
@@ -42,34 +55,40 @@ impl Parts {
         Parts { names, version, is_new: true, built: 0, after: None }
     }
 
-    /// Returns the next `REGISTER_BROKER` body, or `None` after the last. `Part` says whether the body holds only
-    /// changed topics, or the first, a middle or the last part of the table. It is absent for a whole table.
-    pub(super) fn next(&mut self, shard: &Shard) -> Option<(Vec<u8>, Option<Part>)> {
-        let (wrapper, part) = self.next_table(&shard.get::<Control>().topics.borrow())?;
-        shard.get::<Control>().registration.aliases.record_topics(&wrapper, part);
+    /// Returns the next request, or `None` after the last.
+    pub(super) fn next(&mut self, shard: &Shard) -> Option<Payload> {
+        let control = shard.get::<Control>();
         let config = shard.config();
+        let (wrapper, part, mut coverage) = self.next_table(&control.topics.borrow(), &config)?;
+        control.registration.aliases.record_topics(&wrapper, part);
+        if let Coverage::Names(deleted) = &coverage {
+            control.registration.aliases.forget_topics(deleted);
+        } else if may_lack_topics(shard) {
+            coverage = Coverage::Names(Vec::new());
+        }
         let withheld = if shard.is_draining.get() { perm::WRITE } else { 0 };
         let form =
             Form { permission: config.broker_permission as i32 & !withheld, compressed: config.compressed_register };
-        Some((encode(with_mappings(wrapper, shard), form), part))
+        Some(Payload { body: encode(with_mappings(wrapper, shard), form), part, coverage })
     }
 
-    fn next_table(&mut self, topics: &Topics) -> Option<(TopicConfigSerializeWrapper, Option<Part>)> {
+    fn next_table(&mut self, topics: &Topics, config: &BrokerConfig) -> Option<Page> {
         if self.built > 0 && self.after.is_none() {
             return None;
         }
         let after = self.after.take();
-        let mut page: Vec<&Arc<Topic>> = match &self.names {
-            None => topics.after(after.as_deref()).take(PART_TOPICS + 1).collect(),
+        let mut page: Vec<&Arc<str>> = match &self.names {
+            None => topics.after(after.as_deref()).map(|topic| &topic.name).take(PART_TOPICS + 1).collect(),
             Some(names) => {
                 let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-                let names = names.range::<str, _>((from, Bound::Unbounded));
-                names.filter_map(|name| topics.get(name)).take(PART_TOPICS + 1).collect()
+                names.range::<str, _>((from, Bound::Unbounded)).take(PART_TOPICS + 1).collect()
             }
         };
         let is_last = page.len() <= PART_TOPICS;
-        page.truncate(PART_TOPICS);
-        self.after = page.last().filter(|_| !is_last).map(|topic| topic.name.clone());
+        if !is_last {
+            page.truncate(PART_TOPICS);
+            self.after = page.last().copied().cloned();
+        }
         self.built += 1;
         let back = if self.is_new && !is_last { self.built } else { 0 };
         let data_version = DataVersion { timestamp: self.version.timestamp.wrapping_sub(back), ..self.version };
@@ -80,8 +99,33 @@ impl Parts {
             (false, false) => Some(Part::Middle),
             (false, true) => Some(Part::Last),
         };
-        Some((TopicConfigSerializeWrapper { data_version, ..topics.wrapper(page.into_iter()) }, part))
+        let coverage = if self.names.is_some() {
+            let deleted = page.iter().filter(|name| routed(topics, config, name).is_none());
+            Coverage::Names(deleted.map(|name| name.to_string()).collect())
+        } else {
+            Coverage::Range {
+                after: after.as_deref().map(str::to_owned),
+                through: self.after.as_deref().map(str::to_owned),
+            }
+        };
+        let table = topics.wrapper(page.iter().filter_map(|name| routed(topics, config, name)));
+        Some((TopicConfigSerializeWrapper { data_version, ..table }, part, coverage))
     }
+}
+
+/// Returns the topic `name` if clients should be routed to it. The route of the template tells producers where a send
+/// creates its topic. The table keeps the template also without `autoCreateTopicEnable`, because replicas share it.
+pub(super) fn routed<'a>(topics: &'a Topics, config: &BrokerConfig, name: &str) -> Option<&'a Arc<Topic>> {
+    if name == AUTO_CREATE_TOPIC && !config.auto_create_topic {
+        return None;
+    }
+    topics.get(name)
+}
+
+/// Whether another replica may have topics that this broker lacks. It then removes only the routes of topics whose
+/// deletion it has seen.
+fn may_lack_topics(shard: &Shard) -> bool {
+    shard.is_slave() || matches!(shard.findings.level(findings::TABLES), Some(Level::Incomplete | Level::Fault))
 }
 
 /// Adds the queue mappings of the static topics in `wrapper`.
@@ -118,27 +162,42 @@ mod tests {
         Form { permission, compressed }
     }
 
-    fn parts(
-        topics: &Topics,
-        names: Option<BTreeSet<Arc<str>>>,
-        is_new: bool,
-    ) -> Vec<(TopicConfigSerializeWrapper, Option<Part>)> {
+    fn parts(topics: &Topics, names: Option<BTreeSet<Arc<str>>>, is_new: bool) -> Vec<Page> {
         let mut parts = Parts { names, version: topics.version(), is_new, built: 0, after: None };
-        std::iter::from_fn(|| parts.next_table(topics)).collect()
+        std::iter::from_fn(|| parts.next_table(topics, &BrokerConfig::default())).collect()
     }
 
     #[test]
     fn a_large_table_goes_in_parts_of_which_the_last_has_its_version() {
         let mut topics = topics();
-        assert_eq!(parts(&topics, None, true), [(topics.wrapper(topics.all()), None)]);
+        let everything = Coverage::Range { after: None, through: None };
+        assert_eq!(parts(&topics, None, true), [(topics.wrapper(topics.all()), None, everything)]);
         (0..2 * PART_TOPICS).for_each(|n| drop(topics.ensure(&format!("T{n}"), 1, 0, None, 5)));
         for (is_new, timestamps) in [(true, [4, 3, 5]), (false, [5, 5, 5])] {
             let parts = parts(&topics, None, is_new);
-            let sent: Vec<_> = parts.iter().map(|(table, part)| (table.data_version.timestamp, *part)).collect();
+            let sent: Vec<_> = parts.iter().map(|(table, part, _)| (table.data_version.timestamp, *part)).collect();
             assert!(sent.into_iter().eq(timestamps.into_iter().zip([Part::First, Part::Middle, Part::Last].map(Some))));
-            let names = parts.iter().flat_map(|(table, _)| table.topic_config_table.keys().map(String::as_str));
+            let names = parts.iter().flat_map(|(table, ..)| table.topic_config_table.keys().map(String::as_str));
             assert!(names.eq(topics.all().map(|topic| &*topic.name)));
         }
+    }
+
+    #[test]
+    fn the_parts_of_a_table_cover_every_name_once() {
+        let mut topics = topics();
+        (2..=2 * PART_TOPICS).for_each(|n| drop(topics.ensure(&format!("T{n:04}"), 1, 0, None, 5)));
+        let covered = Vec::from_iter(parts(&topics, None, true).into_iter().map(|(.., coverage)| coverage));
+        let ends = [None, Some("T0999".to_owned()), Some("T1999".to_owned()), None];
+        let ranges = ends.windows(2).map(|ends| Coverage::Range { after: ends[0].clone(), through: ends[1].clone() });
+        assert_eq!(covered, Vec::from_iter(ranges));
+    }
+
+    #[test]
+    fn many_deletions_go_in_parts() {
+        let names = Vec::from_iter((0..=PART_TOPICS).map(|n| format!("gone{n:04}")));
+        let parts = parts(&topics(), Some(names.iter().map(|name| name.as_str().into()).collect()), true);
+        let covered = parts.into_iter().map(|(.., coverage)| coverage);
+        assert!(covered.eq(names.chunks(PART_TOPICS).map(|names| Coverage::Names(names.to_vec()))));
     }
 
     #[test]
@@ -158,8 +217,9 @@ mod tests {
     #[test]
     fn a_change_carries_its_topics_and_the_version_of_all() {
         let topics = topics();
-        let (table, part) = parts(&topics, Some(["B", "gone"].map(Arc::from).into()), true).remove(0);
+        let (table, part, coverage) = parts(&topics, Some(["B", "gone"].map(Arc::from).into()), true).remove(0);
         assert_eq!(part, Some(Part::Changed));
+        assert_eq!(coverage, Coverage::Names(vec!["gone".to_owned()]));
         for compressed in [false, true] {
             let bytes = encode(table.clone(), form(6, compressed));
             let body = if compressed {

@@ -27,7 +27,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 pub enum PendingChanges {
     #[default]
     Nothing,
-    /// Topics created or updated since the last registration.
+    /// Topics created, updated or deleted since the last registration.
     Topics(BTreeSet<Arc<str>>),
     /// The whole topic table must be registered.
     Everything,
@@ -64,6 +64,8 @@ pub struct Server {
     pub(super) outside_address: RefCell<String>,
     /// Why this NameServer lists no aliases of this group, by its last response.
     pub(super) alias_obstacle: Cell<Option<&'static str>>,
+    /// The field `WANTS_WHOLE_TABLE` of the last response; `None` if this NameServer ignores a registration's coverage.
+    pub(super) wants_whole_table: Cell<Option<bool>>,
     conn: RefCell<Option<Rc<Conn>>>,
     pending: RefCell<PendingChanges>,
     wakeup: Event,
@@ -101,6 +103,7 @@ impl Server {
             address: RefCell::default(),
             outside_address: RefCell::default(),
             alias_obstacle: Cell::new(None),
+            wants_whole_table: Cell::new(None),
             conn: RefCell::default(),
             pending: RefCell::new(PendingChanges::Everything),
             wakeup: Event::default(),

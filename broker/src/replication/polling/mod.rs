@@ -331,7 +331,7 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
         // Remove the deleted topics' static mappings explicitly. If only this slave still had a topic, the master's
         // mapping version does not change, so the copy below would not remove its mapping.
         control.mappings.borrow_mut().remove(deleted.iter().map(|name| &**name), shard.now_ms());
-        let change = control.topics_deleted(shard);
+        let change = control.topics_removed(shard, &[&deleted[..], &changed[..]].concat());
         if let Err(e) = making::finish_deletion(shard, deleting, &deleted, Some(change), |_| Some(stored)).await {
             warn!(error = %e, "failed to save topics synced from master");
         }

@@ -87,7 +87,7 @@ pub(super) async fn unlist(shard: &Rc<Shard>, topics: &[Arc<str>]) {
     let unlisted: Vec<_> = topics.iter().filter(|name| control.topics.borrow_mut().unlist(name, now_ms)).collect();
     if !unlisted.is_empty() {
         info!(topics = ?unlisted, "applied the deletion of topics");
-        let _ = control.topics_deleted(shard);
+        let _ = control.topics_removed(shard, topics);
     }
     // Also drop the offsets that were loaded without a matching topic. They exist if, before a restart, the topic file
     // was saved after the deletion but the offset file was not.

@@ -1,11 +1,11 @@
 //! Reports whether this broker's tables are known to be right.
 use super::StateLog;
-use crate::base::findings::Level;
+use crate::base::findings::{self, Level};
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(super) const FINDING: &str = "tables";
+pub(super) const FINDING: &str = findings::TABLES;
 /// How long a master with doubtful tables expects a complete member to replace it.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(60);
 

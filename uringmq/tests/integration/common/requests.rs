@@ -89,6 +89,12 @@ impl Client {
         self.call(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)], b"").code == 0
     }
 
+    /// The topics that the NameServer lists.
+    pub fn routed_topics(&mut self) -> Vec<String> {
+        let mut list = self.json(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[]);
+        serde_json::from_value(list["topicList"].take()).expect("a list of names")
+    }
+
     /// Waits until the NameServer has the route. The creation of a topic waits at most 1 s for it.
     pub fn await_route(&mut self, topic: &str) {
         wait_for(&format!("a route of {topic}"), || self.has_route(topic));

@@ -22,6 +22,12 @@ pub fn free_port() -> u16 {
     uringmq_bench::free_port().expect("a free port")
 }
 
+/// A memory size from `/proc/PID/status`, such as `VmRSS`.
+pub fn memory_kib(pid: u32, field: &str) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
+    status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1)?.parse().ok()).expect(field)
+}
+
 /// Creates an empty directory for one test. Panics if another test uses the same name.
 pub fn test_dir(name: &str) -> PathBuf {
     static OWNERS: Mutex<BTreeMap<String, ThreadId>> = Mutex::new(BTreeMap::new());
@@ -129,10 +135,8 @@ impl Process {
         clock
     }
 
-    /// A memory size from `/proc/PID/status`, such as `VmRSS`.
     pub fn memory_kib(&self, field: &str) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("its status");
-        status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1)?.parse().ok()).expect(field)
+        memory_kib(self.pid(), field)
     }
 
     pub fn pid(&self) -> u32 {

@@ -1,7 +1,7 @@
 //! Tests runtime changes of the controller's keys. A simulated broker is a connection that sends heartbeats, plus a
 //! socket that receives notifications.
-use super::tap::commands;
 use super::{goes_idle, stays};
+use crate::common::tap::commands;
 use crate::common::{Client, Node, eventually, test_dir, until};
 use crate::controllers::alone;
 use crate::controllers::{apply_id, beat, elect, state};

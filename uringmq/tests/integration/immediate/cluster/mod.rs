@@ -4,7 +4,6 @@ mod namesrv;
 mod reads;
 mod registration;
 mod replication;
-mod tap;
 
 use crate::common::{pause, stays};
 

@@ -1,6 +1,6 @@
 //! Tests runtime changes of the keys for a broker's requests to its NameServers.
-use super::tap::Tap;
 use super::{goes_idle, stays};
+use crate::common::tap::Tap;
 use crate::common::{Node, eventually, free_port, test_dir};
 use crate::immediate::Key;
 use crate::several::{brokers_of, master, name_server, name_servers, routed};

@@ -1,7 +1,6 @@
 //! Records the requests that a broker sends to a real NameServer.
-use crate::several::silent::accepting;
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::frame::{self, Split};
@@ -14,7 +13,7 @@ pub struct Tap {
 
 impl Tap {
     pub fn to(server: SocketAddr) -> Tap {
-        let listener = accepting();
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let tap = Tap { addr: listener.local_addr().expect("its address"), sent: Arc::default() };
         let sent = tap.sent.clone();
         std::thread::spawn(move || {

@@ -1,0 +1,2 @@
+//! An old store costs no more than a new one. These tests count bytes, rows and requests, never time.
+mod routes;
