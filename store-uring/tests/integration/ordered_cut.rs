@@ -100,7 +100,9 @@ async fn check(io: &SimIo, kept: &Model, what: &str) {
         store.put(topic, queue, std::slice::from_ref(&body), n % 4 == 0).await.unwrap();
         bodies.push(body);
     }
-    assert!(store.read_all().await == more, "{what}: others are stored there");
+    let mut found = store.read_all().await;
+    found.retain(|_, bodies| !bodies.is_empty());
+    assert!(found == more, "{what}: others are stored there");
     store.stop().await.unwrap();
     let again = Store::open(io.clone(), config()).await.unwrap_or_else(|e| panic!("{what}, again: {e}"));
     let mut found = again.read_all().await;
