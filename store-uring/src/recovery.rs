@@ -15,6 +15,7 @@ pub mod cut;
 mod finish;
 mod kept_ends;
 pub(crate) mod log_scan;
+mod long_scan;
 mod lost_queues;
 pub mod open;
 pub(crate) mod queue_scan;
@@ -29,6 +30,7 @@ use crate::derived::index::{Index, IndexDamage};
 use crate::io::Io;
 use crate::io::seeded::{Bug, bug};
 use crate::recovery::log_scan::{At, Cursor, Segments};
+use crate::recovery::long_scan::{Ends, Reporter, Scan};
 use crate::recovery::open::{Opened, Progress, RepairReport};
 use crate::recovery::queue_scan::{QueueFound, Trust};
 use crate::state::checkpoint::{self, Checkpoint};
@@ -39,8 +41,6 @@ use uringmq_proto::types::PhyOffset;
 
 /// Log bytes scanned between flushes of rebuilt entries.
 const FLUSH_EVERY_BYTES: u64 = 32 << 20;
-/// Log bytes scanned between checks for a due progress report.
-const CHECK_EVERY_BYTES: u64 = 1 << 20;
 /// Queues flushed between checks for a due progress report. Their files are closed before the next group is flushed.
 const QUEUES_PER_FLUSH: usize = 500;
 /// Interval between progress reports during a long recovery.
@@ -67,8 +67,9 @@ pub(crate) struct Recovery<'a, I: Io> {
     deleted: Deleted,
     /// Commit log offset at which the current scan started.
     walk_from: u64,
-    /// The earlier offset to rescan from, if the current scan found gaps in a queue.
-    rescan_from: Option<u64>,
+    /// The scan that the damage found so far needs. It moves before `walk_from` if a scan finds gaps in a queue.
+    next_scan: Scan,
+    listing: Listing,
     last_record: Option<(u64, i64)>,
     reported_ms: i64,
     /// Whether the disk is full. Rebuilt entries then stay in memory and are handed to the shards that own the queues.
@@ -76,6 +77,16 @@ pub(crate) struct Recovery<'a, I: Io> {
     has_kept_ends: bool,
     /// Whether recovery has synced the log, which a killed process may have left unsynced.
     log_synced: bool,
+}
+
+/// How well the inventory describes the consume queues.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listing {
+    /// It lists every queue that had an entry at the checkpoint.
+    Complete,
+    /// The checkpoint or the log has changed since it was saved.
+    Outdated,
+    Missing,
 }
 
 struct Queue<I: Io> {
@@ -130,7 +141,8 @@ impl<'a, I: Io> Recovery<'a, I> {
             checkpoint: Checkpoint::default(),
             deleted: Deleted::default(),
             walk_from: 0,
-            rescan_from: None,
+            next_scan: Scan::default(),
+            listing: Listing::Missing,
             last_record: None,
             reported_ms: 0,
             full: false,
@@ -152,23 +164,38 @@ impl<'a, I: Io> Recovery<'a, I> {
         self.load_kept_ends().await?;
         self.compare_queue_ends().await?;
         let start = self.refine_start(start).await?;
-        let mut from = self.damaged_queues(start.at).await?;
-        if !self.has_queue_of_last_synced().await? {
-            from = self.segments.min();
-        }
-        from = self.open_index(&start, from).await?;
+        self.next_scan = Scan { from: start.at, cause: self.cause_of(&start).to_owned() };
+        self.include_damaged_queues(&mut progress).await?;
+        self.open_index(&start).await?;
         let end = loop {
-            self.walk_from = from;
-            self.lower_checkpoint(from, start.synced_to).await?;
+            self.walk_from = self.next_scan.from;
+            self.lower_checkpoint(self.walk_from, start.synced_to).await?;
             self.cut_index().await?;
-            let end = self.walk(from, start.synced_to, &mut progress).await?;
-            match self.rescan_from.take() {
-                Some(rescan_from) if rescan_from < from => from = rescan_from,
-                _ => break end,
+            let end = self.walk(self.walk_from, start.synced_to, &mut progress).await?;
+            if self.next_scan.from == self.walk_from {
+                break end;
             }
             self.queues.iter_mut().for_each(|q| q.waiting = false);
         };
         self.finish(end).await
+    }
+
+    fn cause_of(&self, start: &Start) -> &'static str {
+        if self.was_interrupted() {
+            "a rebuild was ordered or interrupted"
+        } else if start.at > 0 && start.at == self.checkpoint.logics_phy.0 {
+            "these records were written after the last checkpoint"
+        } else {
+            "the checkpoint is missing, or points to no record"
+        }
+    }
+
+    /// Reports damage, and makes the next scan begin at `from` or earlier.
+    fn scan_from(&mut self, from: u64, cause: String) {
+        self.report.note(cause.clone());
+        if from < self.next_scan.from {
+            self.next_scan = Scan { from, cause };
+        }
     }
 
     /// Finishes recovery of a store without log segments. Fails if any consume queue has entries.
@@ -301,12 +328,17 @@ impl<'a, I: Io> Recovery<'a, I> {
         let files = self.config.queue(io, found.form, &found.topic, found.queue, Bounds::default(), &[]);
         files.destroy().await?;
         let form = if found.form == QueueType::Plain { QueueType::Batch } else { QueueType::Plain };
-        if self.by_name.get(&found.topic).is_none_or(|queues| !queues.contains_key(&found.queue)) {
+        if self.index_of(&found.topic, found.queue).is_none() {
             let QueueFound { topic, queue, .. } = found;
             let damage = Some("its files had the wrong queue.type");
             self.add_queue(QueueFound { form, topic, queue, damage, ..QueueFound::default() });
         }
         Ok(())
+    }
+
+    /// Returns the position of a queue in `queues`.
+    fn index_of(&self, topic: &str, queue: u32) -> Option<usize> {
+        self.by_name.get(topic)?.get(&queue).copied()
     }
 
     fn add_queue(&mut self, found: QueueFound) -> usize {
@@ -348,9 +380,9 @@ impl<'a, I: Io> Recovery<'a, I> {
         Ok(Start { at, synced_to, ..start })
     }
 
-    async fn open_index(&mut self, start: &Start, from: u64) -> Result<u64, StoreError> {
+    async fn open_index(&mut self, start: &Start) -> Result<(), StoreError> {
         if !self.config.index_enabled {
-            return Ok(from);
+            return Ok(());
         }
         let (index, IndexDamage { replay_from, notes }) = Index::open_checked(self.io.clone(), self.config).await?;
         for note in notes {
@@ -359,13 +391,13 @@ impl<'a, I: Io> Recovery<'a, I> {
         self.index = Some(index);
         self.index_from = start.at;
         let replay_from = replay_from.into_iter().chain(self.index_lacks_from).min();
-        let Some(PhyOffset(lost_from)) = replay_from else { return Ok(from) };
+        let Some(PhyOffset(lost_from)) = replay_from else { return Ok(()) };
         let lost_from = lost_from.max(self.segments.min());
         if lost_from < self.index_from {
-            self.report.note(format!("index: rebuilding from log offset {lost_from}"));
+            self.scan_from(lost_from, format!("index: rebuilding from log offset {lost_from}"));
             self.index_from = lost_from;
         }
-        Ok(from.min(self.index_from))
+        Ok(())
     }
 
     async fn cut_index(&mut self) -> Result<(), StoreError> {
@@ -421,8 +453,9 @@ impl<'a, I: Io> Recovery<'a, I> {
     ) -> Result<u64, StoreError> {
         let segments = self.segments;
         let mut cursor = Cursor::new(self.io.clone(), segments, from);
-        let (mut flushed, mut checked_at) = (from, from);
-        let mut reported_at = from;
+        let mut flushed = from;
+        let ends = Ends { at_least: synced_to.max(self.checkpoint.lowered_from.0), at_most: segments.limit() };
+        let mut reporter = Reporter::begin(&self.io, self.next_scan.clone(), ends, progress);
         self.report.scanned_from = from;
         self.report.records = 0;
         self.report.damaged.clear();
@@ -477,17 +510,7 @@ impl<'a, I: Io> Recovery<'a, I> {
                 flushed = at;
                 self.flush().await?;
             }
-            if at - checked_at >= CHECK_EVERY_BYTES {
-                checked_at = at;
-                let passed_ms = self.progress_due();
-                if let Some(passed_ms) = passed_ms {
-                    let bytes_per_s = (at - reported_at) * 1000 / passed_ms;
-                    reported_at = at;
-                    let from = PhyOffset(from);
-                    let to = PhyOffset(segments.limit());
-                    progress(Progress { at: PhyOffset(at), from, to, bytes_per_s });
-                }
-            }
+            reporter.reached(at);
         }
         self.report.scanned_bytes = cursor.at() - from;
         self.settle_renumbered().await?;
@@ -501,14 +524,14 @@ impl<'a, I: Io> Recovery<'a, I> {
         Ok(synced && !bug(Bug::DamageEndsLog) && cursor.find_next().await?)
     }
 
-    /// If a progress report is due, returns the ms since the previous report and restarts the interval.
-    fn progress_due(&mut self) -> Option<u64> {
+    /// Whether a report on the writing of queues is due. If so, restarts the interval.
+    fn progress_due(&mut self) -> bool {
         let now_ms = self.io.now_ms();
-        let passed_ms = now_ms - self.reported_ms;
-        (passed_ms >= REPORT_EVERY_MS).then(|| {
+        let is_due = now_ms - self.reported_ms >= REPORT_EVERY_MS;
+        if is_due {
             self.reported_ms = now_ms;
-            passed_ms as u64
-        })
+        }
+        is_due
     }
 
     fn report_ordered_cut(&mut self) {

@@ -23,7 +23,7 @@ impl<I: Io> Recovery<'_, I> {
         self.has_kept_ends = true;
         for (topic, queues) in serde_json::from_slice::<Ends>(&text).unwrap_or_default() {
             for (queue, end) in queues {
-                let known = self.by_name.get(&topic).and_then(|queues| queues.get(&queue)).copied();
+                let known = self.index_of(&topic, queue);
                 let form = self.form_of(&topic, false);
                 let missing = || QueueFound { form, topic: topic.clone(), queue, ..QueueFound::default() };
                 let i = known.unwrap_or_else(|| self.add_queue(missing()));

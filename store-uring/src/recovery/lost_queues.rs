@@ -2,7 +2,9 @@
 //! checkpoint and the start of the log. Determines where the log scan must begin in order to rebuild them.
 mod listed;
 
-use super::{Queue, Recovery};
+use super::long_scan::{Ends, Reporter, Scan};
+use super::open::Progress;
+use super::{Listing, Queue, Recovery};
 use crate::StoreError;
 use crate::derived::consume_queue::{Bounds, QueueType};
 use crate::derived::dispatch::{self, Dispatch};
@@ -23,6 +25,7 @@ impl<I: Io> Queue<I> {
     fn forget_entries(&mut self, why: &'static str) {
         self.found.damage = Some(why);
         self.found.tail = true;
+        self.found.lacks_front = false;
         self.bounds = Bounds::default();
         (self.max, self.last_phy) = (0, None);
     }
@@ -31,8 +34,7 @@ impl<I: Io> Queue<I> {
 impl<I: Io> Recovery<'_, I> {
     /// Returns the index of a queue, which is added if it has no files.
     fn queue_named(&mut self, topic: &str, queue: u32) -> usize {
-        let known = self.by_name.get(topic).and_then(|queues| queues.get(&queue)).copied();
-        known.unwrap_or_else(|| {
+        self.index_of(topic, queue).unwrap_or_else(|| {
             let form = self.form_of(topic, false);
             self.add_queue(QueueFound { form, topic: topic.to_owned(), queue, ..QueueFound::default() })
         })
@@ -48,6 +50,9 @@ impl<I: Io> Recovery<'_, I> {
         for (topic, queues) in saved_ends {
             for (queue, max) in queues {
                 let i = self.queue_named(&topic, queue);
+                if self.had_no_entries(i) {
+                    continue;
+                }
                 let q = &mut self.queues[i];
                 if q.max < max && q.found.damage.is_none() {
                     q.mark_short();
@@ -57,78 +62,78 @@ impl<I: Io> Recovery<'_, I> {
         Ok(())
     }
 
-    /// Returns the log offset from which to scan in order to rebuild the damaged queues, at most `at`.
-    pub(super) async fn damaged_queues(&mut self, at: u64) -> Result<u64, StoreError> {
-        let min = self.segments.min();
-        let mut from = at;
-        let mut notes = Vec::new();
-        for q in &self.queues {
-            if let Some(damage) = q.found.damage {
-                let good_to = q.last_phy.unwrap_or(min).max(min);
-                notes.push(format!("{}: {damage}; rebuilding from log offset {good_to}", q.found.name()));
-                from = from.min(good_to);
-            }
-        }
-        // A queue whose first file does not start at offset 0 may have lost older files. To find out, search the log
-        // for records of that queue before its first entry, or before `at` if it has no valid entry.
-        let front_to = |q: &Queue<I>| if q.found.later_start { q.found.min_phy.unwrap_or(at) } else { 0 };
-        let to = self.queues.iter().map(front_to).filter(|to| *to > min).max();
-        if let Some(to) = to {
-            let lost = self.queues_missing_oldest_entries(min, to.min(self.segments.limit()), front_to).await?;
-            for i in lost {
-                let q = &mut self.queues[i];
-                notes.push(format!("{}: its oldest entries are missing; rebuilding it", q.found.name()));
-                from = min;
-                q.forget_entries("oldest entries are missing");
-            }
-        }
-        for note in notes {
-            self.report.note(note);
-        }
-        Ok(from)
+    /// Whether the inventory shows that queue `i` had no entry at the checkpoint. Its offsets need not begin at 0: an
+    /// undeleted queue continues after its messages in the tier, and has no files until its next message.
+    pub(super) fn had_no_entries(&self, i: usize) -> bool {
+        let q = &self.queues[i];
+        self.listing == Listing::Complete && q.found.listed.is_none() && q.last_phy.is_none()
     }
 
-    /// Whether the consume queue of the last checkpointed record exists. That queue was synced, so its absence means
-    /// that queue files were lost. The caller then scans the whole log, because other lost queues may have no recent
-    /// records.
-    pub(super) async fn has_queue_of_last_synced(&mut self) -> Result<bool, StoreError> {
+    /// Moves the start of the scan back as far as the damaged queues need.
+    pub(super) async fn include_damaged_queues(
+        &mut self,
+        progress: &mut impl FnMut(Progress),
+    ) -> Result<(), StoreError> {
+        let min = self.segments.min();
+        for i in self.queues_missing_oldest_entries(progress).await? {
+            self.queues[i].forget_entries("its oldest entries are missing");
+        }
+        for i in 0..self.queues.len() {
+            let q = &self.queues[i];
+            if let Some(damage) = q.found.damage {
+                let good_to = q.last_phy.unwrap_or(min).max(min);
+                self.scan_from(good_to, format!("{}: {damage}; rebuilding from log offset {good_to}", q.found.name()));
+            }
+        }
+        if let Some(loss) = self.loss_of_unlisted_queues().await? {
+            self.scan_from(min, format!("{loss}; rebuilding all queues"));
+        }
+        Ok(())
+    }
+
+    /// Without a complete inventory, looks for a sign that whole queues were lost, and describes it. The queue of the
+    /// last checkpointed record was synced, so it must exist. Other lost queues may have no recent records.
+    async fn loss_of_unlisted_queues(&self) -> Result<Option<String>, StoreError> {
         let known = self.checkpoint.logics_phy.0;
-        if self.clean || known == 0 || known < self.segments.min() || known >= self.segments.limit() {
-            return Ok(true);
+        let has_record = known > 0 && (self.segments.min()..self.segments.limit()).contains(&known);
+        if self.clean || self.listing == Listing::Complete || !has_record {
+            return Ok(None);
         }
         for form in QueueType::ALL {
-            let expected = form == QueueType::Plain || self.config.topic_forms.values().any(|of| *of == form);
+            // A topic of batch queues may never have had a message, so it counts only if the inventory is lost too.
+            let is_configured = self.config.topic_forms.values().any(|of| *of == form);
+            let expected = form == QueueType::Plain || (is_configured && self.listing == Listing::Missing);
             if expected && self.queues.iter().all(|q| q.found.form != form) {
-                self.report.note(format!("{}: no queue is left; rebuilding all queues", form.dir()));
-                return Ok(false);
+                return Ok(Some(format!("{}: no queue is left", form.dir())));
             }
         }
         let mut cursor = Cursor::new(self.io.clone(), self.segments, known);
-        let At::Record(_) = cursor.look().await? else { return Ok(true) };
+        let At::Record(_) = cursor.look().await? else { return Ok(None) };
         let d = dispatch::of_record(&cursor.record(), PhyOffset(cursor.at()), &self.config.delay_levels_ms);
-        if !d.queued
-            || self.is_of_deleted_topic(&d)
-            || self.by_name.get(d.topic).is_some_and(|q| q.contains_key(&d.queue))
-        {
-            return Ok(true);
+        if !d.queued || self.is_of_deleted_topic(&d) || self.index_of(d.topic, d.queue).is_some() {
+            return Ok(None);
         }
         let dir = self.form_of(d.topic, d.count.is_some()).dir();
-        self.report
-            .note(format!("{dir}/{}/{}: missing, though it was synced; rebuilding all queues", d.topic, d.queue));
-        Ok(false)
+        Ok(Some(format!("{dir}/{}/{}: missing, though it was synced", d.topic, d.queue)))
     }
 
-    /// Scans the log range `from..to` and returns the indexes of the queues that lost their oldest entries. Such a
-    /// queue has a record before log offset `front_to(queue)` whose queue offset is below the queue's minimum.
+    /// Of the queues that lack their oldest files, returns those for which the log still has a record below their
+    /// minimum offset. Searches the log up to their first entries, or up to the start of the scan if they have none.
     async fn queues_missing_oldest_entries(
         &self,
-        from: u64,
-        to: u64,
-        front_to: impl Fn(&Queue<I>) -> u64,
+        progress: &mut impl FnMut(Progress),
     ) -> Result<Vec<usize>, StoreError> {
+        let front_to =
+            |q: &Queue<I>| if q.found.lacks_front { q.found.min_phy.unwrap_or(self.next_scan.from) } else { 0 };
         let mut lost = Vec::new();
-        let mut cursor = Cursor::new(self.io.clone(), self.segments, from);
+        let Some(furthest) = self.queues.iter().max_by_key(|q| front_to(q)) else { return Ok(lost) };
+        let to = front_to(furthest).min(self.segments.limit());
+        let cause = format!("{}: its oldest files are missing or damaged", furthest.found.name());
+        let scan = Scan { from: self.segments.min(), cause };
+        let mut cursor = Cursor::new(self.io.clone(), self.segments, scan.from);
+        let mut reporter = Reporter::begin(&self.io, scan, Ends { at_least: to, at_most: to }, progress);
         while cursor.at() < to {
+            reporter.reached(cursor.at());
             let bytes = match cursor.look().await? {
                 At::Record(bytes) => bytes,
                 At::Bad(_) if cursor.find_next().await? => continue,
@@ -137,7 +142,7 @@ impl<I: Io> Recovery<'_, I> {
             let at = cursor.at();
             let d = dispatch::of_record(&cursor.record(), PhyOffset(at), &self.config.delay_levels_ms);
             let mut look = |d: Dispatch<'_>| {
-                if let Some(&i) = self.by_name.get(d.topic).and_then(|queues| queues.get(&d.queue)) {
+                if let Some(i) = self.index_of(d.topic, d.queue) {
                     let q = &self.queues[i];
                     let before = d.queued && at < front_to(q) && d.queue_offset < q.bounds.min.0;
                     if before && !self.is_of_deleted_topic(&d) && !lost.contains(&i) {

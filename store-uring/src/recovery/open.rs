@@ -90,7 +90,7 @@ pub struct Progress {
     pub at: PhyOffset,
     pub from: PhyOffset,
     pub to: PhyOffset,
-    /// Scan rate since the previous report, about a second earlier.
+    /// Scan rate since the previous report, about a second earlier; 0 in a report that precedes the scan.
     pub bytes_per_s: u64,
 }
 

@@ -21,8 +21,8 @@ pub(crate) struct QueueFound {
     pub last_phy: Option<u64>,
     /// Commit log offset of the first unexpired entry's record.
     pub min_phy: Option<u64>,
-    /// Whether the oldest file starts after entry 0, so earlier files may have expired or been lost.
-    pub later_start: bool,
+    /// Whether the files start after entry 0, and nothing shows that the earlier entries have expired.
+    pub lacks_front: bool,
     /// Whether the files have data after the last entry that is known to be synced. Recovery must truncate that data.
     pub tail: bool,
     /// The reason that entries are missing, if any are. `bad_files` must then be deleted before the rebuild.
@@ -254,7 +254,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
             form: self.form,
             topic: topic.to_owned(),
             queue,
-            later_start: self.first() > 0,
+            lacks_front: self.first() > 0,
             damage: self.damage,
             bad_files: self.bad_files.clone(),
             ..QueueFound::default()
@@ -300,8 +300,22 @@ impl<'a, I: Io> QueueFiles<'a, I> {
         if min < max {
             found.min_phy = self.entry(min).await?.map(|e| e.phy.0);
         }
+        if found.lacks_front && self.has_expired_entries_before(min, trust).await? {
+            found.lacks_front = false;
+        }
         found.bounds = self.bounds(min, max).await?;
         Ok(found)
+    }
+    /// Whether the files show that everything before `slot` has expired. Entries are sorted by log offset, so one
+    /// expired entry shows that. A second is consulted if there is one, because a damaged entry can look expired.
+    async fn has_expired_entries_before(&mut self, slot: u64, trust: Trust) -> Result<bool, StoreError> {
+        for earlier in slot.saturating_sub(2).max(self.first())..slot {
+            let entry = self.entry(earlier).await?;
+            if entry.is_none() || trust.stored(&entry) {
+                return Ok(false);
+            }
+        }
+        Ok(slot > self.first())
     }
     /// Converts the slot range `first..end` to queue bounds. For a batch queue, this reads the offsets from the
     /// entries.

@@ -64,7 +64,7 @@ impl<I: Io> Recovery<'_, I> {
     }
 
     fn position(&mut self, d: &Dispatch<'_>) -> Option<usize> {
-        if let Some(&i) = self.by_name.get(d.topic).and_then(|queues| queues.get(&d.queue)) {
+        if let Some(i) = self.index_of(d.topic, d.queue) {
             return Some(i);
         }
         let name_ok = !d.topic.is_empty() && d.topic != "." && d.topic != ".." && !d.topic.contains(['/', '\0']);
@@ -98,14 +98,13 @@ impl<I: Io> Recovery<'_, I> {
     /// restarts the queue at `at`, or fills the gap with holes.
     async fn gap(&mut self, i: usize, at: u64, entry: Entry) -> Result<(), StoreError> {
         let min = self.segments.min();
-        let q = &mut self.queues[i];
+        let q = &self.queues[i];
         let name = q.found.name();
         let known_to = q.last_phy.filter(|last| *last >= min);
         let reach = known_to.unwrap_or(min);
-        if reach < self.walk_from {
-            q.waiting = true;
-            self.rescan_from = Some(self.rescan_from.map_or(reach, |d| d.min(reach)));
-            self.report.note(format!("{name}: entries before {at} are missing; rescanning the log from {reach}"));
+        if reach < self.walk_from && !self.had_no_entries(i) {
+            self.queues[i].waiting = true;
+            self.scan_from(reach, format!("{name}: entries before {at} are missing; rescanning the log from {reach}"));
             return Ok(());
         }
         if known_to.is_none() && !self.restart_before_damage(i, at).await? {
@@ -260,7 +259,7 @@ impl<I: Io> Recovery<'_, I> {
             for queue in &open {
                 queue.close_idle();
             }
-            if self.progress_due().is_some() {
+            if self.progress_due() {
                 tracing::info!(
                     written = n * QUEUES_PER_FLUSH + piece.len(),
                     of = dirty.len(),

@@ -71,13 +71,21 @@ impl<I: Io> ConsumeQueue<I> {
         if !has_risen && !has_wrong_base {
             return Ok(());
         }
-        let first_byte = saved.bounds.first * self.form.entry_bytes() as u64;
-        if self.file_starts().await?.first().is_none_or(|start| *start > first_byte) {
-            return Ok(());
+        let Some(first_byte) = self.file_starts().await?.first().copied() else { return Ok(()) };
+        let first_stored = first_byte / self.form.entry_bytes() as u64;
+        let mut lowest = (saved.bounds.first, saved.bounds.min.0);
+        if first_stored > saved.bounds.first {
+            // Retention has deleted files since the summary was saved.
+            match self.entry_of_file(first_stored).await? {
+                Some(entry) if first_stored < bounds.first && entry.base < bounds.min.0 => {
+                    lowest = (first_stored, entry.base);
+                }
+                _ => return Ok(()),
+            }
         }
         {
             let mut s = self.state.borrow_mut();
-            (s.min, s.min_offset) = (saved.bounds.first, saved.bounds.min.0);
+            (s.min, s.min_offset) = lowest;
         }
         self.trim(checks.source.log_min()).await
     }

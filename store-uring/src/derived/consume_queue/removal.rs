@@ -10,7 +10,7 @@ use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 impl<I: Io> ConsumeQueue<I> {
     /// Drops the entries that point below `log_min`, the commit log's new start: raises the queue's minimum offset and
-    /// deletes the files that hold only such entries.
+    /// deletes the files before the last such entry. That entry shows the next start that no earlier file is missing.
     pub async fn trim(&self, log_min: PhyOffset) -> Result<(), StoreError> {
         let low = self.partition(|entry| entry.phy < log_min).await?;
         let first = if low < self.bounds().end { self.entry(low).await? } else { None };
@@ -28,7 +28,7 @@ impl<I: Io> ConsumeQueue<I> {
         let expired_bytes = low.min(self.state.borrow().written) * self.form.entry_bytes() as u64;
         let mut starts = self.file_starts().await?;
         starts.pop(); // The last file stays, because it records where the queue ends.
-        for start in starts.into_iter().take_while(|start| start + self.file_bytes <= expired_bytes) {
+        for start in starts.into_iter().take_while(|start| start + self.file_bytes < expired_bytes) {
             self.remove_file(start).await?;
         }
         if let (Some(extension), Some(first)) = (&self.extension, first.filter(|first| first.unit != 0)) {

@@ -183,8 +183,9 @@ fn trimming_removes_whole_files_and_raises_the_minimum() {
     };
     assert_eq!(trim(0), (0, 4));
     assert_eq!(trim(1), (1, 4));
-    assert_eq!(trim(950), (10, 3));
-    assert_eq!(trim(900), (10, 3), "never lowered");
+    assert_eq!(trim(950), (10, 4), "the last expired entry stays");
+    assert_eq!(trim(1050), (11, 3));
+    assert_eq!(trim(900), (11, 3), "never lowered");
     assert_eq!(trim(2500), (25, 2));
     assert_eq!(trim(1_000_000), (35, 1), "the last file stays, the offset too");
     fill(&q, 35..37);

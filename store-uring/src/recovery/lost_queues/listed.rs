@@ -3,33 +3,51 @@
 use crate::StoreError;
 use crate::derived::consume_queue::Summary;
 use crate::derived::index::FileSum;
-use crate::derived::inventory;
+use crate::derived::inventory::{self, Inventory};
 use crate::io::Io;
-use crate::recovery::Recovery;
+use crate::recovery::{Listing, Recovery};
 use std::cmp::Ordering::{Equal, Greater, Less};
 
 impl<I: Io> Recovery<'_, I> {
     pub(super) async fn compare_inventory(&mut self) -> Result<(), StoreError> {
-        let listed = inventory::load(&self.io, &self.config.root).await;
-        let is_current = |listed: &inventory::Inventory| listed.covered >= self.checkpoint.logics_phy.0;
-        let Some(mut listed) = listed.filter(is_current) else { return Ok(()) };
+        let Some(mut listed) = inventory::load(&self.io, &self.config.root).await else { return Ok(()) };
         let min = self.segments.min();
         let has_older_segments = min < listed.log_min;
+        listed
+            .queues
+            .retain(|(topic, _, summary)| self.deleted.get(topic).is_none_or(|below| summary.last_phy >= *below));
+        if !has_older_segments {
+            self.accept_listed_fronts(&listed);
+        }
+        if listed.covered < self.checkpoint.logics_phy.0 {
+            self.listing = Listing::Outdated;
+            return Ok(());
+        }
+        self.listing = if has_older_segments { Listing::Outdated } else { Listing::Complete };
         if self.config.index_enabled {
             listed.index.retain(|file| file.header.end_phy >= min);
             listed.index.iter_mut().for_each(|file| file.is_damaged |= has_older_segments);
             self.index_lacks_from = FileSum::compare_files(&listed.index, &self.io, self.config).await?;
         }
         for (topic, queue, summary) in listed.queues {
-            if self.deleted.get(&topic).is_none_or(|below| summary.last_phy >= *below) {
-                let i = self.queue_named(&topic, queue);
-                self.compare_queue(i, summary);
-            }
+            let i = self.queue_named(&topic, queue);
+            self.compare_queue(i, summary);
         }
         if has_older_segments {
             self.queues.iter_mut().for_each(|q| q.forget_entries("the commit log has gained older segments"));
         }
         Ok(())
+    }
+
+    /// A queue that begins where it was listed has lost no older entries. Even an outdated inventory shows that.
+    fn accept_listed_fronts(&mut self, listed: &Inventory) {
+        for (topic, queue, summary) in &listed.queues {
+            if let Some(i) = self.index_of(topic, *queue)
+                && self.queues[i].bounds.min == summary.bounds.min
+            {
+                self.queues[i].found.lacks_front = false;
+            }
+        }
     }
 
     fn compare_queue(&mut self, i: usize, listed: Summary) {
