@@ -5,6 +5,7 @@ mod damage;
 pub(crate) mod fresh_start;
 mod mend;
 mod peer_wait;
+mod queue_fronts;
 mod repair;
 mod scrub;
 mod upkeep;

@@ -7,6 +7,7 @@ use crate::control::{Control, confirm};
 use crate::replication::calls;
 use crate::shard::Shard;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -43,9 +44,17 @@ pub(super) struct Outcome {
     pub unsealed: u64,
     /// Whether every expected replica, and at least one, returned its copy of the range.
     is_complete: bool,
+    /// The log offsets from the first record up to any damage that remains.
+    intact: Range<u64>,
 }
 
 impl Outcome {
+    /// The checked records, up to any damage that remains.
+    pub fn intact_records(&self) -> &[u8] {
+        let position = |at: u64| self.window.own.len().min((at - self.window.from) as usize);
+        &self.window.own[position(self.intact.start)..position(self.intact.end)]
+    }
+
     fn has_copy(&self) -> bool {
         !self.window.others.is_empty()
     }
@@ -104,7 +113,8 @@ pub(super) async fn window(shard: &Rc<Shard>, at: u64, start: Start, mut bytes: 
         }
         findings.repaired.extend(replaced);
         report(shard, if start == Start::Known { at } else { at + 1 }, &findings);
-        return Ok(Outcome { window, next: findings.next, unsealed: findings.unsealed, is_complete });
+        let intact = at..findings.unrepaired.iter().copied().min().unwrap_or(findings.next);
+        return Ok(Outcome { window, next: findings.next, unsealed: findings.unsealed, is_complete, intact });
     }
 }
 

@@ -1,4 +1,5 @@
 //! Verifies the whole log now and then, so that damage is reported early, and repaired while good copies exist.
+use super::queue_fronts::QueueFronts;
 use super::repair::{self, Start, WINDOW_BYTES};
 use super::{Healing, copies};
 use crate::base::findings::Level;
@@ -8,6 +9,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_proto::types::PhyOffset;
 
 /// Retention removes a file before the start of the log moves, so a failed read counts as damage only after this time.
 const EXPIRY_WAIT: Duration = Duration::from_secs(1);
@@ -26,7 +28,9 @@ async fn pass(shard: &Rc<Shard>) -> Option<()> {
     let chosen = fastrand::u64(min..=end.max(min));
     let before = healing.repaired.get();
     let first = chosen - chosen % shard.config().segment_bytes;
-    let unsealed = scrub(shard, first..end).await? + scrub(shard, min..first).await?;
+    let mut fronts = QueueFronts::default();
+    let unsealed = scrub(shard, first..end, &mut fronts).await? + scrub(shard, min..first, &mut fronts).await?;
+    fronts.finish(shard);
     let repaired = healing.repaired.get() - before;
     let unrepaired = healing.damage.count();
     info!(from = min, to = end, repaired, unrepaired, "scrubbed the commit log");
@@ -38,12 +42,16 @@ async fn pass(shard: &Rc<Shard>) -> Option<()> {
 }
 
 /// Returns the number of records that could be verified only in part.
-async fn scrub(shard: &Rc<Shard>, range: Range<u64>) -> Option<u64> {
+async fn scrub(shard: &Rc<Shard>, range: Range<u64>, fronts: &mut QueueFronts) -> Option<u64> {
     let (mut next, mut unsealed) = (range.start, 0);
     while let Some(at) = Some(next.max(shard.marks.min().0)).filter(|at| *at < range.end) {
         let rate = Some(shard.config().scrub_bytes_per_s).filter(|rate| *rate > 0 && !shard.stopping.is_closed())?;
         match repair::window(shard, at, Start::Known, WINDOW_BYTES).await {
-            Ok(outcome) => (next, unsealed) = (outcome.next, unsealed + outcome.unsealed),
+            Ok(outcome) => {
+                fronts.check(shard, PhyOffset(at), outcome.intact_records()).await;
+                next = outcome.next;
+                unsealed += outcome.unsealed;
+            }
             Err(error) => {
                 shard.sleep(EXPIRY_WAIT).await;
                 if at >= shard.marks.min().0 {
