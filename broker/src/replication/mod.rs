@@ -30,6 +30,7 @@ pub mod pre_online;
 pub(crate) mod probe;
 mod qualify;
 mod queue_ends;
+mod record_start;
 pub(crate) mod replica_state;
 mod scrub_schedule;
 pub mod slave;

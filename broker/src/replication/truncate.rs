@@ -129,7 +129,7 @@ pub async fn cut_at(shard: &Rc<Shard>, own: u64, point: u64, why: &str) -> Resul
     if replication.truncation.refused.get() == Some((own, point, limit)) {
         return Err(refusal());
     }
-    let Some(divergence) = LocalLog::new(shard, own).divergence_at(point).await? else { return Ok(own) };
+    let Some(divergence) = LocalLog::new(shard, own).divergence_at(shard, point).await? else { return Ok(own) };
     let confirmed = replication.switch.as_ref().map_or(0, |switch| switch.replica_state.get().confirmed);
     if divergence.first.is_some_and(|first| first < confirmed) && own.saturating_sub(point) > limit {
         replication.truncation.refused.set(Some((own, point, limit)));
@@ -246,12 +246,14 @@ impl LocalLog {
 
     /// Finds the record boundary to truncate at, so that nothing after `point` remains. Returns `None` if no record
     /// would remain.
-    async fn divergence_at(&self, point: u64) -> Result<Option<Divergence>, StoreError> {
+    async fn divergence_at(&self, shard: &Rc<Shard>, point: u64) -> Result<Option<Divergence>, StoreError> {
         let mut divergence = Divergence { last: 0, at: 0, records: 0, first: None };
         let before = point.min(self.own.max).saturating_sub(1);
         let mut begin = self.own.min.max(before - before % self.segment_bytes);
         loop {
-            self.tally(&mut divergence, begin, |record| record.end <= point).await?;
+            let kept = begin..point.min(self.own.max).min(begin + self.segment_bytes);
+            let from = super::record_start::near_end_of(shard, &self.reader, kept).await;
+            self.tally(&mut divergence, from, |record| record.end <= point).await?;
             if divergence.at > 0 {
                 return Ok(Some(divergence));
             }
