@@ -155,7 +155,7 @@ fn try_run(
     if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards + WRITE_BUFFERS_BYTES) {
         info!(error = %e, "no huge pages for the write buffers and the block cache");
     }
-    let (listeners, connections) =
+    let (listeners, mut connections) =
         inherited::take_over().into_iter().partition(|socket| matches!(socket.kind, Kind::Listener(_)));
     let mut ports = Ports { inherited: listeners, restart_tx: config.controller_mode.then(|| restart_tx.clone()) };
     let bound = bind(&mut ports, &config, config.listen_addr(), "listenPort")?;
@@ -170,8 +170,9 @@ fn try_run(
     let root = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let in_store = |error| RunError::OpenStore { root, source: Box::new(error) };
     let reserve = Reserve::for_rings(shards + 1);
+    let on_long_scan = || close_inherited(&mut ports, &mut connections);
     let (opened, timers, timeline, log_end) =
-        open_store(&config, &store, findings.clone(), users.clone(), cpus[0]).map_err(in_store)?;
+        open_store(&config, &store, findings.clone(), users.clone(), cpus[0], on_long_scan).map_err(in_store)?;
     (config.timer_precision_ms, config.timer_log_file_bytes) = (timers.precision_ms, timers.log_file_bytes);
     let cores = Cores::place(&config, &cpus, shards);
     let spare_cpus = embedded::cpus_beside(cores.cpus[usize::from(cores.writer)], &cpus);
@@ -240,6 +241,18 @@ fn try_run(
     // Keep the controller session until here. On a restart it is passed on, so the controller still sees the broker as
     // alive.
     Ok(replicas.map(|(replicas, _)| replicas.end()).unwrap_or_default())
+}
+
+/// Closes the sockets that were kept across a restart, so that nobody waits for this broker. The controllers then count
+/// it as down and elect a ready one, the NameServers drop its routes, and clients try another broker.
+fn close_inherited(ports: &mut Ports, connections: &mut Vec<Socket>) {
+    let heartbeats = HeartbeatSockets::take_over();
+    if !heartbeats.0.is_empty() {
+        warn!("this broker cannot be master until its store is recovered; disconnecting from the controllers");
+    }
+    drop(heartbeats);
+    ports.inherited.clear();
+    connections.clear();
 }
 
 /// Locks the store, and loads the identity, the settings and the users that recovery needs.

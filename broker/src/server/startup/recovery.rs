@@ -21,25 +21,29 @@ use uringmq_store::open::{self, Opened, Progress};
 use uringmq_store::timer::TimerFiles;
 use uringmq_store::{StoreConfig, StoreError, checkpoint, cut};
 
-/// Recovers the store on a temporary executor, and blocks until that is done.
+/// Recovers the store on a temporary executor, and blocks until that is done. Calls `on_long_scan` as soon as it is
+/// known that this will take long.
 pub(super) fn open_store(
     config: &BrokerConfig,
     store: &StoreConfig,
     findings: Arc<Findings>,
     users: Arc<AclStore>,
     cpu: usize,
+    on_long_scan: impl FnOnce(),
 ) -> Result<(Opened, TimerFiles, Option<Timeline>, LogEnd), OpenError> {
     let (config, mut store) = (config.clone(), store.clone());
     fresh_start::carry_out(&config)?;
     // In controller mode the role is assigned after recovery, so the broker may turn out to be a slave.
     let slave = config.role == BrokerRole::Slave || config.controller_mode;
+    let (long_scan_tx, long_scan) = flume::bounded(1);
     // Brokers that share a machine change their roles together, so each should recover on whichever core is free.
-    executor(&config, "recovery")
+    let recovery = executor(&config, "recovery")
         .cpu((!config.cpu_set.0.is_empty()).then_some(cpu))
         .spawn(move || async move {
             let io = Io::starting();
             let started = Instant::now();
             let show = |p: Progress| {
+                let _ = long_scan_tx.try_send(()); // only the first report is awaited
                 let (done, of) = ((p.at.0 - p.from.0) >> 20, (p.to.0 - p.from.0) >> 20);
                 info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
             };
@@ -73,9 +77,12 @@ pub(super) fn open_store(
             let end = log_end(&opened, checkpoint_ms);
             Ok((opened, timers, clock_file::load(&io, &store.root).await?, end))
         })
-        .map_err(OpenError::SpawnExecutor)?
-        .join()
-        .map_err(OpenError::RunExecutor)?
+        .map_err(OpenError::SpawnExecutor)?;
+    #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
+    if long_scan.recv().is_ok() {
+        on_long_scan();
+    }
+    recovery.join().map_err(OpenError::RunExecutor)?
 }
 
 /// The offset of the last record that the checkpoint proves to be synced, or 0. A log without it has lost its end.

@@ -1,2 +1,3 @@
 //! An old store costs no more than a new one. These tests count bytes, rows and requests, never time.
+mod queues;
 mod routes;

@@ -29,7 +29,7 @@ const TOPIC: &str = "failover";
 const QUEUES: i32 = 4;
 pub const ALL_ACK: &str = "allAckInSyncStateSet=true";
 /// Settings that keep a dead member in the SyncStateSet.
-const NEVER_SHRINKS: &str = "checkSyncStateSetPeriod=600000\nshrinkSyncStateSetOnDisconnect=false";
+pub const NEVER_SHRINKS: &str = "checkSyncStateSetPeriod=600000\nshrinkSyncStateSetOnDisconnect=false";
 
 /// Pulls the bodies of all readable messages in a queue.
 fn served(client: &mut Client, queue: i32) -> Vec<Vec<u8>> {
