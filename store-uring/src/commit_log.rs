@@ -197,6 +197,16 @@ impl<I: Io> Appender<I> {
         self.next.insert(key, next.0);
     }
 
+    /// Forgets the next offset of a deleted queue.
+    pub fn forget_next(&mut self, key: QueueKey) {
+        self.next.remove(&key);
+    }
+
+    /// The number of queues that have a next offset.
+    pub fn queue_count(&self) -> usize {
+        self.next.len()
+    }
+
     /// Returns the queue offset that the queue's next record will get, or 0 for an unknown queue.
     pub fn next(&self, key: QueueKey) -> QueueOffset {
         QueueOffset(self.next.get(&key).copied().unwrap_or(0))

@@ -25,6 +25,8 @@ pub(crate) struct MemoryPlan {
     pub(crate) work: usize,
     /// The budget for long-polling pulls and pops.
     pub(crate) held: usize,
+    /// The budget for the members of consumer groups. It is a part of what the others leave for the metadata tables.
+    pub(crate) subscriptions: usize,
     /// The budget for the uploads and the cache of tiered storage.
     pub(crate) tier: usize,
 }
@@ -55,6 +57,7 @@ impl BrokerConfig {
             sends: 2 * twelfth,
             work: twelfth,
             held: twelfth,
+            subscriptions: limit.saturating_sub(self.large_cache_bytes()) / 8,
             tier,
         }
     }

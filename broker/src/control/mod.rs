@@ -229,7 +229,8 @@ impl Control {
         let groups = Arc::new(GroupTable { by_name });
         push_to_others(shard, || Msg::Topics(topics.clone()));
         push_to_others(shard, || Msg::Groups(groups.clone()));
-        (*shard.topics.borrow_mut(), *shard.groups.borrow_mut()) = (topics, groups);
+        shard.set_topics(topics);
+        shard.groups.replace(groups);
         if !self.mappings.borrow().all().is_empty() {
             self.publish_mappings(shard);
         }
@@ -245,6 +246,9 @@ impl Control {
         let changes: Arc<[_]> = self.topics.borrow_mut().take_changes().into();
         if changes.is_empty() {
             return;
+        }
+        for deleted in changes.iter().filter(|change| change.topic.is_none()) {
+            self.saved_topics.borrow_mut().remove(&deleted.id);
         }
         let own = changes.clone();
         let aftermath = shard.change_topics(&changes);
@@ -678,8 +682,12 @@ async fn keep_filters(shard: Rc<Shard>) {
         let unpublished_table = {
             let mut filters = control.filters.borrow_mut();
             let unused_before_ms = shard.steady_ms().saturating_sub(shard.config.borrow().filter_keep_ms);
-            filters
-                .remove(|data| data.dead && shard.steady_of(data.dead_time, PhyOffset(u64::MAX)) <= unused_before_ms);
+            filters.remove(|data| {
+                // A slave's filters come from heartbeats, so the master's deletions do not remove them.
+                let is_orphan =
+                    || shard.topic(&data.topic).is_none() || shard.groups.borrow().get(&data.consumer_group).is_none();
+                data.dead && (is_orphan() || shard.steady_of(data.dead_time, PhyOffset(u64::MAX)) <= unused_before_ms)
+            });
             filters.unpublished_table()
         };
         if let Some((table, shown)) = unpublished_table {

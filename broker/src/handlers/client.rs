@@ -141,7 +141,18 @@ fn register_consumer(
     }
     drop(topics);
     let mut clients = control.clients.borrow_mut();
-    let outcome = clients.register_consumer(beat, consumer, shard.steady_ms());
+    let memory = &shard.memory.subscriptions;
+    let Ok(outcome) = clients.register_consumer_within(beat, consumer, shard.steady_ms(), memory) else {
+        let remark = format!(
+            "no memory for the subscriptions of consumer group[{}]: all subscriptions take {} KiB of {}; raise \
+             memoryLimitBytes",
+            consumer.group_name,
+            memory.used() >> 10,
+            memory.limit() >> 10
+        );
+        changes.refused = Some(BrokerError::refused(code::SYSTEM_ERROR, remark));
+        return;
+    };
     let group = clients.group_mut(&consumer.group_name);
     let shares_id = is_direct && group.is_some_and(|group| group.record_direct_beat(beat.conn));
     drop(clients);

@@ -148,7 +148,7 @@ fn registered(
     let of_group = online.subscriptions.get(h.topic);
     let Some(roster) = shard.rosters.get(h.consumer_group) else { return (of_group.cloned(), online.broadcasting) };
     match roster.members.get(&conn) {
-        Some(own) => (own.topics.get(h.topic).map(|subscribed| subscribed.filter.clone()), own.is_broadcasting),
+        Some(own) => (own.get(h.topic).map(|subscribed| subscribed.filter()), own.is_broadcasting),
         // A client that has reconnected may pull before its heartbeat. Another member's filter would skip its messages.
         None => {
             let is_safe = |filter: &&Arc<Subscription>| {

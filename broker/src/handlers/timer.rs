@@ -4,7 +4,7 @@ use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::confirm::check_receipt;
 use crate::delivery::timer::put::{self, Now, TimerDecision, TimerProperties};
-use crate::delivery::timer::{Timers, recalls};
+use crate::delivery::timer::{self, Timers, recalls};
 use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
@@ -34,7 +34,7 @@ pub fn check_point(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerE
 /// Handles `GET_TIMER_METRICS` on shard 0.
 pub fn metrics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     shard.get::<Timers>().check().ok_or_else(no_timer)?;
-    Ok(Response::ok().body(fastjson::to_vec(&shard.get::<Timers>().metrics())).into())
+    Ok(Response::ok().body(fastjson::to_vec(&timer::reported_counts(shard))).into())
 }
 
 /// Handles `RECALL_MESSAGE`, which cancels a timer message.

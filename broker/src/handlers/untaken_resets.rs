@@ -110,7 +110,7 @@ fn readers(shard: &Shard, group: &str, topic: &Topic, is_broadcasting: bool) -> 
     let clients = shard.get::<Control>().clients.borrow();
     let members = clients.group(group).into_iter().flat_map(ConsumerGroup::subscribers).filter(|member| {
         let own = &member.subscriptions;
-        own.is_broadcasting == is_broadcasting && own.topics.contains_key(&*topic.name) && !own.are_from_gateway()
+        own.is_broadcasting == is_broadcasting && own.get(&topic.name).is_some() && !own.are_from_gateway()
     });
     let mut members = Vec::from_iter(members);
     members.sort_by_key(|&member| (&member.client.client_id, std::cmp::Reverse(member.seniority)));

@@ -16,6 +16,7 @@ use uringmq_proto::body::heartbeat::{ConsumerData, MessageModel};
 use uringmq_proto::body::stats::{Connection, ProducerInfo};
 use uringmq_proto::command::language_name;
 use uringmq_remoting::ConnId;
+use uringmq_remoting::memory::{Account, Pool};
 
 /// One client connection's membership in a producer or consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +79,10 @@ pub struct HeartbeatOutcome {
     /// Ask the client to resend its subscriptions (v2 heartbeats only).
     pub send_all: bool,
 }
+
+/// A new member or a new filter does not fit into the memory for subscriptions.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct NoMemory;
 
 /// The groups that a connection belongs to.
 #[derive(Debug, Default)]
@@ -158,11 +163,28 @@ impl Clients {
 
     /// Registers or refreshes one consumer of a heartbeat.
     pub fn register_consumer(&mut self, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> HeartbeatOutcome {
+        let unlimited = Account::new(Pool::new(usize::MAX));
+        self.register_consumer_within(beat, data, now_ms, &unlimited).expect("there is no limit")
+    }
+
+    /// As [`Clients::register_consumer`], but charges the subscriptions to `memory`. After a refusal, a member keeps its
+    /// previous subscriptions, and any other client stays outside the group.
+    pub(crate) fn register_consumer_within(
+        &mut self,
+        beat: &Beat<'_>,
+        data: &ConsumerData,
+        now_ms: i64,
+        memory: &Account,
+    ) -> Result<HeartbeatOutcome, NoMemory> {
         let name = self.consumers.get_key_value(data.group_name.as_str()).map(|(name, _)| name.clone());
         let name = name.unwrap_or_else(|| data.group_name.as_str().into());
         let group = self.consumers.entry(name.clone()).or_insert_with(ConsumerGroup::empty);
-        let outcome = group.register(beat, data, now_ms);
-        self.by_conn.entry(beat.conn).or_default().consumer.insert(name);
+        let outcome = group.register(beat, data, now_ms, memory);
+        if outcome.is_ok() {
+            self.by_conn.entry(beat.conn).or_default().consumer.insert(name);
+        } else if group.members().next().is_none() {
+            self.consumers.remove(&name);
+        }
         outcome
     }
 
@@ -250,7 +272,7 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::subscriptions;
+    use crate::metadata::subscriptions::filter_of;
     use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, SubscriptionData};
     use uringmq_proto::message;
 
@@ -392,7 +414,6 @@ mod tests {
 
     #[test]
     fn filters_go_by_hash_and_retry_topics_are_not_filtered() {
-        let filter_of = |data: &SubscriptionData| subscriptions::filter_of(data, None);
         let plain = filter_of(&sub("t", "Aa || C", 3));
         assert!(!plain.all && plain.matches(i64::from(message::java_hash("BB", 0))), "the same hash as Aa");
         assert!(!plain.matches(0));
@@ -427,6 +448,43 @@ mod tests {
         assert!(outcome.visible && clients.group("g").unwrap().online().subscriptions["t"].sql.is_none());
         clients.register_consumer(&beat("a", 1), &consumer("g", &[]), 0);
         assert!(clients.group("g").unwrap().online().subscriptions.is_empty());
+    }
+
+    #[test]
+    fn members_that_share_a_filter_keep_their_own_versions() {
+        let mut clients = Clients::default();
+        for version in [5, 3, 8] {
+            let sql = SubscriptionData { expression_type: EXPRESSION_SQL92.into(), ..sub("t", "a > 1", version) };
+            clients.register_consumer(&beat("a", version as u64), &consumer("g", &[sql]), 0);
+        }
+        let group = clients.group("g").unwrap();
+        let of_group = group.online().subscriptions["t"].sql.clone().unwrap();
+        assert_eq!((of_group.version, group.subscriptions["t"].sub_version), (8, 8));
+        for version in [5, 3, 8] {
+            let filter = group.member(conn(version as u64)).unwrap().subscriptions.get("t").unwrap().filter();
+            let sql = filter.sql.as_ref().unwrap();
+            assert_eq!((filter.version, sql.version), (version, version));
+            assert!(Arc::ptr_eq(&sql.expression, &of_group.expression));
+        }
+    }
+
+    #[test]
+    fn without_memory_only_new_members_and_new_filters_are_refused() {
+        let mut clients = Clients::default();
+        let memory = Account::new(Pool::new(10_000));
+        let mut is_accepted = |serial, group: &str, subs: &[SubscriptionData], now_ms| {
+            clients.register_consumer_within(&beat("a", serial), &consumer(group, subs), now_ms, &memory).is_ok()
+        };
+        assert!(is_accepted(1, "g", &[sub("t", "A", 1), sub("u", "A", 1)], 0));
+        let others = memory.pool().charge(10_000);
+        assert!(!is_accepted(2, "g", &[], 0) && !is_accepted(2, "h", &[], 0));
+        assert!(is_accepted(1, "g", &[sub("t", "A", 2)], 0));
+        assert!(!is_accepted(1, "g", &[sub("t", "B", 3)], 50));
+        assert_eq!(clients.expire(10, 55).0, [], "the refused heartbeat was a sign of life");
+        assert_eq!(clients.group("g").unwrap().subscriptions["t"], sub("t", "A", 2));
+        clients.close(conn(1));
+        drop(others);
+        assert_eq!((memory.used(), clients.consumers.len(), clients.by_conn.len()), (0, 0, 0));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 use crate::metadata::attributes::STRICT;
 use crate::metadata::clients::ConsumerGroup;
 use crate::metadata::snapshot::Subscription;
-use crate::metadata::subscriptions::{Subscriptions, Terms, normal_form};
+use crate::metadata::subscriptions::{Subscribed, Subscriptions, Terms, normal_form};
 use hashbrown::{HashMap, HashSet};
 use std::sync::Arc;
 use uringmq_proto::names::RETRY_PREFIX;
@@ -50,9 +50,8 @@ impl Roster {
             return Vec::new();
         }
         let form = normal_form(filter);
-        let theirs =
-            self.rivals.iter().filter(|rival| !rival.is_broadcasting).filter_map(|rival| rival.topics.get(topic));
-        theirs.filter(|rival| *rival.form != *form).map(|rival| rival.filter.clone()).collect()
+        let theirs = self.rivals.iter().filter(|rival| !rival.is_broadcasting).filter_map(|rival| rival.get(topic));
+        theirs.filter(|rival| rival.form() != form).map(Subscribed::filter).collect()
     }
 
     /// Returns the remark with which a strict group refuses the member on `conn`, if it does.

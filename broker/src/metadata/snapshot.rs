@@ -32,7 +32,7 @@ pub struct TopicTable {
     /// Topics that have queues but no configuration. Their queues are kept, but clients see only the light queues among
     /// them.
     pub unlisted: HashMap<Arc<str>, Arc<Topic>>,
-    /// The topics, indexed by id; `None` for a deleted topic.
+    /// The topics, indexed by id; `None` for a deleted topic. It never shrinks, so walks use `Shard::each_topic`.
     pub by_id: Vec<Option<Arc<Topic>>>,
 }
 

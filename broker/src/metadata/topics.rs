@@ -92,7 +92,10 @@ pub struct Topics {
     /// The configured topics, sorted by name to support paged listing.
     listed: BTreeMap<Arc<str>, Arc<Topic>>,
     unlisted: BTreeMap<Arc<str>, Arc<Topic>>,
-    by_id: Vec<Option<Arc<Topic>>>,
+    by_id: BTreeMap<TopicId, Arc<Topic>>,
+    next_id: TopicId,
+    /// The deleted topics that [`Topics::unlist`] has left with an id. Any change of such a topic removes it from here.
+    pub(crate) left_over: BTreeSet<TopicId>,
     version: DataVersion,
     /// The names of the built-in topics that the broker creates at startup.
     boot: HashSet<String>,
@@ -138,7 +141,9 @@ impl Topics {
         let mut topics = Topics {
             listed: BTreeMap::new(),
             unlisted: BTreeMap::new(),
-            by_id: Vec::new(),
+            by_id: BTreeMap::new(),
+            next_id: TopicId(0),
+            left_over: BTreeSet::new(),
             version: DataVersion { counter: 0, state_version: 0, timestamp: now_ms },
             boot: boot.iter().map(|topic| topic.name.clone()).collect(),
             light: false,
@@ -203,7 +208,7 @@ impl Topics {
     pub(crate) fn take_changes(&mut self) -> Vec<TopicChange> {
         let ids = std::mem::take(&mut self.unpublished);
         let change = |id: TopicId| {
-            let topic = self.by_id[id.0 as usize].clone();
+            let topic = self.by_id.get(&id).cloned();
             let name = topic.as_ref().map(|topic| &*topic.name);
             let unlisted = name.is_some_and(|name| self.unlisted.contains_key(name));
             let visible = name.is_some_and(|name| !unlisted || (self.light && name.starts_with(names::LMQ_PREFIX)));
@@ -227,9 +232,10 @@ impl Topics {
                 .as_ref()
                 .map_or((0, 0), |t| (queues_of(&t.config), usize::from(t.name.starts_with(names::LMQ_PREFIX))))
         };
-        let (new, old) = (counts(&topic), counts(&self.by_id[id.0 as usize]));
+        let (new, old) = (counts(&topic), counts(&self.by_id.remove(&id)));
         (self.queues, self.lights) = (self.queues + new.0 - old.0, self.lights + new.1 - old.1);
-        self.by_id[id.0 as usize] = topic;
+        self.by_id.extend(topic.map(|topic| (id, topic)));
+        self.left_over.remove(&id);
         self.unpublished.insert(id);
     }
 
@@ -267,7 +273,8 @@ impl Topics {
         if self.light {
             named.extend(self.lights().map(|(name, topic)| (name.clone(), topic.clone())));
         }
-        Arc::new(TopicTable { by_name: named, unlisted: by_name(&self.unlisted), by_id: self.by_id.clone() })
+        let by_id = (0..self.next_id.0).map(|id| self.by_id.get(&TopicId(id)).cloned()).collect();
+        Arc::new(TopicTable { by_name: named, unlisted: by_name(&self.unlisted), by_id })
     }
 
     /// The text of `topics.json`.
@@ -425,14 +432,26 @@ impl Topics {
     /// Removes a topic's configuration, which hides it from clients, but keeps its id and queues. Returns whether the
     /// topic had a configuration.
     pub(crate) fn unlist(&mut self, name: &str, now_ms: i64) -> bool {
-        let Some((name, listed)) = self.listed.remove_entry(name) else { return false };
+        let Some((name, listed)) = self.listed.remove_entry(name) else {
+            self.left_over.extend(self.unlisted.get(name).map(|topic| topic.id));
+            return false;
+        };
         let config = unlisted_config(&name, 0, listed.form());
         let topic = Arc::new(Topic { id: listed.id, name: name.clone(), config });
         self.set(topic.id, Some(topic.clone()));
         self.unsaved.insert(name.clone());
+        self.left_over.insert(topic.id);
         self.unlisted.insert(name, topic);
         self.step_version(now_ms);
         true
+    }
+
+    /// Removes a topic that [`Topics::unlist`] has left with an id, unless it was recreated since.
+    pub(crate) fn release(&mut self, id: TopicId) {
+        if self.left_over.contains(&id) {
+            self.unlisted.remove(&self.by_id[&id].name);
+            self.set(id, None);
+        }
     }
 
     pub(crate) fn track_all(&mut self) {
@@ -513,10 +532,7 @@ impl Topics {
         let known = known.map(|(name, topic)| (name.clone(), topic.id));
         let known =
             known.or_else(|| self.unlisted.remove_entry(config.topic_name.as_str()).map(|(name, t)| (name, t.id)));
-        let (name, id) = known.unwrap_or_else(|| {
-            self.by_id.push(None);
-            (config.topic_name.as_str().into(), TopicId(self.by_id.len() as u32 - 1))
-        });
+        let (name, id) = known.unwrap_or_else(|| (config.topic_name.as_str().into(), self.take_id()));
         let topic = Arc::new(Topic { id, name: name.clone(), config });
         self.set(id, Some(topic.clone()));
         self.unsaved.insert(name.clone());
@@ -583,7 +599,13 @@ impl Topics {
 
     /// The id that the next new topic or light queue will get.
     pub fn next_id(&self) -> TopicId {
-        TopicId(self.by_id.len() as u32)
+        self.next_id
+    }
+
+    fn take_id(&mut self) -> TopicId {
+        let id = self.next_id;
+        self.next_id = TopicId(id.0 + 1);
+        id
     }
 
     /// Returns the lite topic queues whose parent topic has an id but no configuration. Only queues created before the
@@ -598,9 +620,8 @@ impl Topics {
         if self.listed.contains_key(name) || self.unlisted.contains_key(name) {
             return;
         }
-        let id = self.next_id();
+        let id = self.take_id();
         let topic = Arc::new(Topic { id, name: name.into(), config: unlisted_config(name, queues, form) });
-        self.by_id.push(None);
         self.set(id, Some(topic.clone()));
         self.unlisted.insert(topic.name.clone(), topic);
     }

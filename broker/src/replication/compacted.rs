@@ -17,7 +17,7 @@ use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::headers::pull::pull_flag;
 use uringmq_proto::names::TOOLS_CONSUMER;
 use uringmq_proto::record::{self, Found};
-use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_proto::types::QueueKey;
 use uringmq_remoting::connection::Conn;
 use uringmq_runtime::yield_if_needed;
 use uringmq_store::derived::compaction::Draft;
@@ -49,13 +49,10 @@ pub(super) async fn copy(
 /// Lists the queues of all compaction topics. Static topics are left out, because their pulls use logical offsets.
 async fn queues(shard: &Shard) -> Vec<(QueueKey, Arc<str>)> {
     let mut keys = Vec::new();
-    let ids = shard.topics.borrow().by_id.len();
-    for id in (0..ids as u32).map(TopicId) {
-        if let Some(topic) = shard.topics.borrow().by_id(id).filter(|topic| attributes::is_compaction(&topic.config))
-            && !shard.mappings.borrow().contains_key(&*topic.name)
-        {
+    for topic in shard.each_topic() {
+        if attributes::is_compaction(&topic.config) && !shard.mappings.borrow().contains_key(&*topic.name) {
             let queues = 0..topic.config.read_queue_nums.max(0) as u32;
-            keys.extend(queues.map(|queue| (QueueKey { topic: id, queue }, topic.name.clone())));
+            keys.extend(queues.map(|queue| (QueueKey { topic: topic.id, queue }, topic.name.clone())));
         }
         yield_if_needed().await;
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tracing::info;
 use uringmq_proto::codes::request;
 use uringmq_proto::names;
-use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
+use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
@@ -105,11 +105,9 @@ async fn add_light_queues(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncErro
 
 async fn all_queues(shard: &Shard) -> Vec<QueueKey> {
     let mut keys = Vec::new();
-    let ids = shard.topics.borrow().by_id.len();
-    for topic in (0..ids as u32).map(TopicId) {
-        yield_periodically(topic.0 as usize, OFFSET_ROWS).await;
-        let queues = shard.topics.borrow().by_id(topic).map_or(0, |topic| queues_of(&topic.config));
-        keys.extend((0..queues as u32).map(|queue| QueueKey { topic, queue }));
+    for (index, topic) in shard.each_topic().enumerate() {
+        keys.extend((0..queues_of(&topic.config) as u32).map(|queue| QueueKey { topic: topic.id, queue }));
+        yield_periodically(index, OFFSET_ROWS).await;
     }
     keys
 }

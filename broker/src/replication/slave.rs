@@ -17,6 +17,7 @@ use crate::replication::healing::{self, fresh_start};
 use crate::replication::link::Link;
 use crate::replication::master::Rate;
 use crate::replication::piece::{Known, Needs, Received, Rules};
+use crate::replication::state_log::id_watch::IdWatch;
 use crate::replication::sync_set::ControllerModeState;
 use crate::replication::whole_log::peers::first_offset;
 use crate::replication::{Replication, calls, greeting, master_identity, own_writes, qualify, truncate, users};
@@ -479,10 +480,16 @@ async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), 
 /// Validates the newly completed records, and registers any unknown topics that they name.
 async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     let Some(end) = intake.next.get() else { return Ok(()) };
+    let ids = IdWatch::of(shard);
+    ids.record_received(end);
     let check = |met: Option<&Needs>| {
         let (config, topics) = (shard.config.borrow(), shard.topics.borrow());
         let rules = Rules {
-            topic: &|name| topics.stored(name).map(|topic| Known { id: topic.id, stays: admit(shard, topic) }),
+            topic: &|name| {
+                topics
+                    .stored(name)
+                    .map(|topic| Known { id: topic.id, stays: ids.admit(topic.id) && admit(shard, topic) })
+            },
             delay_levels_ms: shard.appends.delay_levels_ms(),
             light_queues: config.light_queues(),
             segment_bytes: config.segment_bytes,

@@ -12,7 +12,7 @@ use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use crate::shard::stages::Stage;
 use crate::shard::upkeep::TICK_MS;
-use crate::writer::{Writer, dedup};
+use crate::writer::{Writer, dedup, next_offsets};
 use futures_lite::future::BoxedLocal;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -89,6 +89,10 @@ impl ShardEvents for Events {
         if let Some(topic) = topic {
             park::wake_for_retry_topic(shard, &topic.name);
         }
+    }
+
+    fn queues_deleted(&self, shard: &Shard, keys: Vec<QueueKey>) {
+        next_offsets::retire(shard, keys);
     }
 
     fn ticked(&self, shard: &Shard) {

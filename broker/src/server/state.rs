@@ -15,6 +15,7 @@ use crate::replication::Replication;
 use crate::replication::controller::Replicas;
 use crate::replication::healing::Healing;
 use crate::replication::state_log::StateLog;
+use crate::replication::state_log::id_watch::IdWatch;
 use crate::replication::whole_log::WholeLog;
 use crate::server::forwarding::Forwarding;
 use crate::shard::components::{ComponentSet, Components, Slot};
@@ -30,6 +31,7 @@ pub struct ShardState {
     access: Access,
     delivered: Delivered,
     state_log: StateLog,
+    id_watch: IdWatch,
     replicated: Replicated,
     healing: Healing,
     whole_log: WholeLog,
@@ -74,6 +76,7 @@ pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, s
         access,
         delivered: Delivered::default(),
         state_log: StateLog::default(),
+        id_watch: IdWatch::default(),
         replicated: Replicated::default(),
         healing: Healing::default(),
         whole_log: WholeLog::default(),
@@ -95,8 +98,15 @@ pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, s
 
 impl ComponentSet for ShardState {
     fn private(&self, wanted: TypeId) -> Option<&dyn Any> {
-        let all: [&dyn Any; 6] =
-            [&self.forwarding, &self.delivered, &self.state_log, &self.replicated, &self.healing, &self.whole_log];
+        let all: [&dyn Any; 7] = [
+            &self.forwarding,
+            &self.delivered,
+            &self.state_log,
+            &self.replicated,
+            &self.healing,
+            &self.whole_log,
+            &self.id_watch,
+        ];
         all.into_iter().find(|component| Any::type_id(*component) == wanted)
     }
 

@@ -19,6 +19,8 @@ pub trait ShardEvents {
     fn queue_changed(&self, shard: &Shard, queue: &Queue);
     /// A topic was created or changed, or was deleted if `topic` is `None`.
     fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>);
+    /// This shard has dropped these queues, because their topics were deleted.
+    fn queues_deleted(&self, _shard: &Shard, _keys: Vec<QueueKey>) {}
     /// Called on each tick of the shard's timer.
     fn ticked(&self, shard: &Shard);
     /// Called after idle queues have released their memory, so that higher layers can release idle state too.

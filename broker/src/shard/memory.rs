@@ -33,13 +33,14 @@ pub(crate) struct Pools {
     pub(crate) sends: Arc<Pool>,
     pub(crate) work: Arc<Pool>,
     pub(crate) held: Arc<Pool>,
+    subscriptions: Arc<Pool>,
 }
 
 impl Pools {
     pub(crate) fn new(plan: MemoryPlan) -> Self {
-        let [requests, responses, sends, work, held] =
-            [plan.requests, plan.responses, plan.sends, plan.work, plan.held].map(Pool::new);
-        Pools { plan, requests, responses, sends, work, held }
+        let [requests, responses, sends, work, held, subscriptions] =
+            [plan.requests, plan.responses, plan.sends, plan.work, plan.held, plan.subscriptions].map(Pool::new);
+        Pools { plan, requests, responses, sends, work, held, subscriptions }
     }
 
     pub(crate) fn conns(&self) -> Conns {
@@ -51,6 +52,7 @@ pub(crate) struct Memory {
     pub(crate) limit_bytes: usize,
     pub(crate) work: Account,
     pub(crate) held: Account,
+    pub(crate) subscriptions: Account,
     held_by: RefCell<HashMap<ConnId, usize>>,
     pub(super) unflushed: Unflushed,
     /// Limits concurrent disk reads for consumers. Each read has a buffer that the block cache does not count yet.
@@ -70,6 +72,7 @@ impl Memory {
             limit_bytes: pools.plan.limit,
             work: Account::new(pools.work.clone()),
             held: Account::new(pools.held.clone()),
+            subscriptions: Account::new(pools.subscriptions.clone()),
             held_by: RefCell::default(),
             unflushed: Unflushed::new(pools.sends.clone()),
             cold_reads: Semaphore::new(COLD_READS_MAX as u64),

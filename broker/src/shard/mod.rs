@@ -54,6 +54,7 @@ use crate::shard::mesh::{Forward, Mesh, Msg};
 use crate::shard::stages::Stages;
 use crate::{Index, Io, LogReader};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -61,7 +62,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use uringmq_proto::command::Response;
-use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{spawn_local, timeout};
@@ -139,6 +140,10 @@ pub struct Shard {
     /// The first shutdown signal, which stops the listeners.
     pub stopping: Rc<Gate>,
     pub topics: RefCell<Arc<TopicTable>>,
+    /// The ids in `topics`, for [`Shard::each_topic`].
+    pub(crate) topic_ids: RefCell<BTreeSet<TopicId>>,
+    /// How many deletions of topics and groups this shard has applied to its tables.
+    pub(crate) deleted_names: Cell<u64>,
     /// The queue mappings of static topics.
     pub mappings: RefCell<Arc<MappingTable>>,
     pub groups: RefCell<Arc<GroupTable>>,
@@ -252,7 +257,7 @@ impl Shard {
         self.marks.following.load(Ordering::Relaxed) != 0
     }
     /// Returns the bytes that the whole process uses in each memory pool. The caches are not included.
-    pub(crate) fn memory_used(&self) -> [(&'static str, usize); 5] {
+    pub(crate) fn memory_used(&self) -> [(&'static str, usize); 6] {
         let ((requests, responses), memory) = (self.conns.buffered_bytes(), &self.memory);
         [
             ("request", requests),
@@ -260,6 +265,7 @@ impl Shard {
             ("send", self.appends.memory.used()),
             ("work", memory.work.used()),
             ("held", memory.held.used()),
+            ("subscription", memory.subscriptions.used()),
         ]
     }
     /// Sleeps for `time`, or until shutdown begins.

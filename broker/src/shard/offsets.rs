@@ -3,12 +3,14 @@
 //! handlers check whether an offset is in range.
 //!
 //! Many pulls carry a commit, so committing for a known group costs two lookups and no allocation.
+mod group_numbers;
 pub(crate) mod logged;
 
 use crate::base::placement::{self, ShardId};
 use crate::base::unlogged::Unlogged;
 use crate::metadata::snapshot::TopicTable;
-use hashbrown::{DefaultHashBuilder, HashMap};
+use group_numbers::{GroupNo, GroupNumbers};
+use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
@@ -23,9 +25,6 @@ use uringmq_proto::types::{QueueKey, TopicId};
 const AT: char = '@';
 /// Marks an unset offset or time.
 const NONE: i64 = -1;
-
-/// A consumer group's shard-local id: its index in `Tables::names`.
-type GroupNo = u32;
 
 #[derive(Clone, Copy, Debug)]
 struct Progress {
@@ -46,8 +45,7 @@ const NO_PROGRESS: Progress =
 
 #[derive(Default)]
 struct Tables {
-    numbers: HashMap<Arc<str>, GroupNo>,
-    names: Vec<Arc<str>>,
+    numbers: GroupNumbers,
     /// The offsets of each queue and group. An `IndexMap`, so that metrics collection can yield and resume at an index.
     progress: IndexMap<(QueueKey, GroupNo), Progress, DefaultHashBuilder>,
     /// The number of `progress` rows per topic, so that deleted topics can be detected without scanning all rows.
@@ -58,11 +56,13 @@ struct Tables {
     /// yet. Each value is the master's last known offset.
     own: Option<IndexMap<(QueueKey, GroupNo), i64, DefaultHashBuilder>>,
     unlogged: Unlogged<(QueueKey, GroupNo)>,
+    /// The removed rows that the state log still has. They go by name, because their group may have no number now.
+    unlogged_removals: Unlogged<(QueueKey, Arc<str>)>,
 }
 
 impl Tables {
     fn mark_unlogged(&mut self, key: QueueKey, group: &str) {
-        self.unlogged.add(|| (key, self.numbers[group]));
+        self.unlogged.add(|| (key, self.numbers.get(group).expect("it has a row")));
     }
 
     /// Records that a client has changed an offset from `before`, for the state log and, on a slave, for forwarding to
@@ -70,52 +70,42 @@ impl Tables {
     fn track_commit(&mut self, key: QueueKey, group: &str, before: i64) {
         self.mark_unlogged(key, group);
         if let Some(own) = &mut self.own {
-            own.entry((key, self.numbers[group])).or_insert(before);
+            own.entry((key, self.numbers.get(group).expect("it has a row"))).or_insert(before);
         }
     }
 
     fn is_own(&self, key: QueueKey, group: &str) -> bool {
         let own = self.own.as_ref().filter(|own| !own.is_empty());
-        own.is_some_and(|own| self.numbers.get(group).is_some_and(|no| own.contains_key(&(key, *no))))
-    }
-
-    fn group(&mut self, name: &str) -> GroupNo {
-        if let Some(no) = self.numbers.get(name) {
-            return *no;
-        }
-        let no = self.names.len() as GroupNo;
-        let name = Arc::<str>::from(name);
-        self.numbers.insert(name.clone(), no);
-        self.names.push(name);
-        no
+        own.is_some_and(|own| self.numbers.get(group).is_some_and(|no| own.contains_key(&(key, no))))
     }
 
     fn find(&self, key: QueueKey, group: &str) -> Option<&Progress> {
-        self.progress.get(&(key, *self.numbers.get(group)?))
+        self.progress.get(&(key, self.numbers.get(group)?))
     }
 
     fn find_mut(&mut self, key: QueueKey, group: &str) -> Option<&mut Progress> {
-        self.progress.get_mut(&(key, *self.numbers.get(group)?))
+        self.progress.get_mut(&(key, self.numbers.get(group)?))
     }
 
     fn row(&mut self, key: QueueKey, group: &str) -> &mut Progress {
-        let no = self.group(group);
-        let rows = &mut self.rows;
-        self.progress.entry((key, no)).or_insert_with(|| {
-            *rows.entry(key.topic).or_default() += 1;
-            NO_PROGRESS
-        })
+        if let Some(index) = self.numbers.get(group).and_then(|no| self.progress.get_index_of(&(key, no))) {
+            return &mut self.progress[index];
+        }
+        *self.rows.entry(key.topic).or_default() += 1;
+        self.progress.entry((key, self.numbers.add_row(group))).or_insert(NO_PROGRESS)
     }
 
     /// Removes the rows that `gone` selects; true when there were any.
-    fn remove(&mut self, mut gone: impl FnMut(QueueKey, GroupNo) -> bool) -> bool {
+    fn remove(&mut self, mut gone: impl FnMut(QueueKey, GroupNo, &Progress) -> bool) -> bool {
         let before = self.progress.len();
         let rows = &mut self.rows;
-        self.progress.retain(|(key, no), _| {
-            let keep = !gone(*key, *no);
+        self.progress.retain(|(key, no), row| {
+            let keep = !gone(*key, *no, row);
             if !keep && let Some(count) = rows.get_mut(&key.topic) {
                 *count -= 1;
-                self.unlogged.add(|| (*key, *no));
+                self.unlogged.remove(&(*key, *no));
+                self.unlogged_removals.add(|| (*key, self.numbers.name(*no)));
+                self.numbers.remove_row(*no);
             }
             keep
         });
@@ -139,7 +129,7 @@ pub(crate) struct Rows {
     pub(crate) resets: Vec<PendingReset>,
     rows: Vec<(QueueKey, GroupNo, i64)>,
     topics: Vec<(TopicId, Arc<str>)>,
-    groups: Vec<Arc<str>>,
+    groups: HashMap<GroupNo, Arc<str>>,
     unknown: BTreeMap<String, BTreeMap<u32, i64>>,
 }
 
@@ -152,7 +142,7 @@ impl Rows {
     pub(crate) fn into_named(self) -> impl Iterator<Item = (String, u32, i64)> {
         let (topics, groups): (HashMap<_, _>, _) = (self.topics.into_iter().collect(), self.groups);
         let known = self.rows.into_iter().filter_map(move |(key, no, offset)| {
-            Some((format!("{}{AT}{}", topics.get(&key.topic)?, groups[no as usize]), key.queue, offset))
+            Some((format!("{}{AT}{}", topics.get(&key.topic)?, groups[&no]), key.queue, offset))
         });
         let unknown = self.unknown.into_iter();
         known.chain(
@@ -248,7 +238,7 @@ impl Offsets {
     pub(crate) fn own_commit(&self, index: usize) -> Option<(QueueKey, Arc<str>, i64, i64)> {
         let tables = self.tables.borrow();
         let (row @ (key, no), copied) = tables.own.as_ref()?.get_index(index)?;
-        Some((*key, tables.names[*no as usize].clone(), tables.progress[row].committed, *copied))
+        Some((*key, tables.numbers.name(*no), tables.progress[row].committed, *copied))
     }
 
     /// Stops tracking a commit of `offset` made at this slave, once the master has accepted it or kept its own offset.
@@ -256,7 +246,7 @@ impl Offsets {
     /// is updated to `at_master`.
     pub(crate) fn settle_own_commit(&self, key: QueueKey, group: &str, offset: i64, at_master: i64) {
         let Tables { own: Some(own), numbers, progress, .. } = &mut *self.tables.borrow_mut() else { return };
-        let Some(row) = numbers.get(group).map(|no| (key, *no)).filter(|row| own.contains_key(row)) else { return };
+        let Some(row) = numbers.get(group).map(|no| (key, no)).filter(|row| own.contains_key(row)) else { return };
         if progress[&row].committed == offset {
             own.swap_remove(&row);
         } else {
@@ -303,7 +293,7 @@ impl Offsets {
         let ((key, no), row) = tables.progress.get_index(index)?;
         let offset = Offset {
             key: *key,
-            group: tables.names[*no as usize].clone(),
+            group: tables.numbers.name(*no),
             committed: u64::try_from(row.committed).ok(),
             pulled: row.pulled.max(0) as u64,
             last_pull: Some(row.last_pull).filter(|pull| pull.0 != NONE),
@@ -366,7 +356,7 @@ impl Offsets {
             if row.reset != NONE
                 && let Some(topic) = topics.by_id(key.topic)
             {
-                let (topic, group) = (topic.name.clone(), tables.names[*no as usize].clone());
+                let (topic, group) = (topic.name.clone(), tables.numbers.name(*no));
                 resets.push(PendingReset { topic, group, queue: key.queue, offset: row.reset });
             }
         }
@@ -374,7 +364,7 @@ impl Offsets {
             resets,
             rows,
             topics: tables.rows.keys().filter_map(|id| Some((*id, topics.by_id(*id)?.name.clone()))).collect(),
-            groups: tables.names.clone(),
+            groups: tables.numbers.names().clone(),
             unknown: tables.unknown.clone(),
         }
     }
@@ -453,7 +443,7 @@ impl Offsets {
         tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(topic, _)| topics.get(topic).is_none()));
         let mut changed = tables.unknown.len() < unknown;
         if tables.rows.keys().any(|topic| topics.by_id(*topic).is_none()) {
-            changed |= tables.remove(|key, _| topics.by_id(key.topic).is_none());
+            changed |= tables.remove(|key, _, _| topics.by_id(key.topic).is_none());
         }
         if changed {
             self.mark_changed();
@@ -474,7 +464,7 @@ impl Offsets {
 
     /// Removes all groups' offsets for a queue whose offsets restart at 0.
     pub fn remove_queue(&self, queue: QueueKey) {
-        if self.tables.borrow_mut().remove(|key, _| key == queue) {
+        if self.tables.borrow_mut().remove(|key, _, _| key == queue) {
             self.mark_changed();
         }
     }
@@ -485,12 +475,26 @@ impl Offsets {
         let unknown = tables.unknown.len();
         tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(_, of)| of != group));
         let mut changed = tables.unknown.len() < unknown;
-        if let Some(gone) = tables.numbers.get(group).copied() {
-            changed |= tables.remove(|_, no| no == gone);
+        if let Some(gone) = tables.numbers.get(group) {
+            changed |= tables.remove(|_, no, _| no == gone);
         }
         if changed {
             self.mark_changed();
         }
+    }
+
+    /// Removes the rows of deleted groups that only record pulls. Committed offsets stay unless the deletion asks for them.
+    pub(super) fn remove_uncommitted<'a>(&self, groups: impl Iterator<Item = &'a str>) {
+        let mut tables = self.tables.borrow_mut();
+        let gone: HashSet<GroupNo> = groups.filter_map(|group| tables.numbers.get(group)).collect();
+        if !gone.is_empty() {
+            tables.remove(|_, no, row| row.committed == NONE && gone.contains(&no));
+        }
+    }
+
+    /// The number of groups that have rows.
+    pub(crate) fn group_count(&self) -> usize {
+        self.tables.borrow().numbers.names().len()
     }
 
     /// Groups with a committed offset on any queue of the topic that this shard owns.
@@ -503,14 +507,14 @@ impl Offsets {
         let mut groups: Vec<GroupNo> = rows.map(|((_, no), _)| *no).collect();
         groups.sort_unstable();
         groups.dedup();
-        groups.into_iter().map(|no| tables.names[no as usize].clone()).collect()
+        groups.into_iter().map(|no| tables.numbers.name(no)).collect()
     }
 
     /// Topics on which the group has a committed offset here.
     pub fn topics_of(&self, group: &str) -> Vec<TopicId> {
         let tables = self.tables.borrow();
         let Some(no) = tables.numbers.get(group) else { return Vec::new() };
-        let rows = tables.progress.iter().filter(|((_, of), row)| of == no && row.committed >= 0);
+        let rows = tables.progress.iter().filter(|((_, of), row)| *of == no && row.committed >= 0);
         let mut topics: Vec<TopicId> = rows.map(|((key, _), _)| key.topic).collect();
         topics.sort_unstable();
         topics.dedup();
@@ -521,7 +525,7 @@ impl Offsets {
     pub fn of_topic(&self, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
         let tables = self.tables.borrow();
         let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);
-        rows.map(|((key, no), row)| (tables.names[*no as usize].clone(), key.queue, row.committed)).collect()
+        rows.map(|((key, no), row)| (tables.numbers.name(*no), key.queue, row.committed)).collect()
     }
 }
 
@@ -552,6 +556,17 @@ mod tests {
     fn sorted(mut rows: Vec<(String, u32, i64)>) -> Vec<(String, u32, i64)> {
         rows.sort();
         rows
+    }
+
+    #[test]
+    fn a_group_is_forgotten_with_its_last_row_but_its_removal_is_logged() {
+        let offsets = Offsets::default();
+        offsets.track_changes();
+        offsets.commit(key(0, 0), "gone", 1);
+        let taken_before = offsets.take_unlogged();
+        offsets.remove_group("gone");
+        assert_eq!((offsets.group_count(), taken_before.count()), (0, 0));
+        assert_eq!(Vec::from_iter(offsets.take_unlogged()), [(key(0, 0), Arc::from("gone"))]);
     }
 
     #[test]

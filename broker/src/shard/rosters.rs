@@ -1,7 +1,7 @@
 //! A shard's view of the groups whose members cannot be treated alike, and its count of what such members skip.
 use crate::base::error::BrokerError;
 use crate::metadata::roster::Roster;
-use crate::metadata::snapshot::Subscription;
+use crate::metadata::snapshot::{Subscription, TopicTable};
 use crate::shard::Shard;
 use crate::shard::pull_messages::{PropertyFilter, PullAsk};
 use hashbrown::HashMap;
@@ -54,6 +54,14 @@ impl Rosters {
 
     pub(super) fn forget_skipped(&self, group: &str) {
         self.skipped.borrow_mut().retain(|(of, _), _| **of != *group);
+    }
+
+    pub(super) fn drop_deleted(&self, topics: &TopicTable) {
+        let mut skipped = self.skipped.borrow_mut();
+        skipped.retain(|(_, topic), _| &**topic == OTHERS || topics.get(topic).is_some());
+        for published in self.by_group.borrow_mut().values_mut() {
+            published.counted_to.retain(|key, _| topics.by_id(key.topic).is_some());
+        }
     }
 
     /// What was skipped in this shard's queues since startup.

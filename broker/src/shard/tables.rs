@@ -1,8 +1,9 @@
 //! Applies topic and group changes to a shard's copy of the metadata, and to its queues, consumer offsets and held
 //! pulls.
 use crate::metadata::roster::Roster;
-use crate::metadata::snapshot::{Group, TopicChange, TopicTable};
+use crate::metadata::snapshot::{Group, Topic, TopicChange, TopicTable};
 use crate::shard::Shard;
+use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::names::{DRAIN_TOPIC, perm};
@@ -31,7 +32,27 @@ fn is_draining(topics: &TopicTable) -> bool {
 impl Shard {
     pub(crate) fn set_topics(&self, topics: Arc<TopicTable>) {
         self.is_draining.set(is_draining(&topics));
+        self.topic_ids.replace(topics.by_id.iter().flatten().map(|topic| topic.id).collect());
         self.topics.replace(topics);
+    }
+
+    /// Iterates over all topics in id order, including unlisted ones. Deleted topics take no time. The iterator may be
+    /// held across an await, whereas holding the table would make its next update copy it.
+    pub(crate) fn each_topic(&self) -> impl Iterator<Item = Arc<Topic>> {
+        let mut from = Bound::Unbounded;
+        std::iter::from_fn(move || {
+            let id = *self.topic_ids.borrow().range((from, Bound::Unbounded)).next()?;
+            from = Bound::Excluded(id);
+            self.topics.borrow().by_id(id).cloned()
+        })
+    }
+
+    /// Waits until every shard, including this one, has removed the queue files of the topics whose deletion this shard
+    /// has published.
+    pub(crate) async fn await_queue_removal(&self) {
+        for to in 0..self.shards {
+            self.run_boxed(to, |owner| async move { owner.queues.deleted().await }).await;
+        }
     }
 
     /// Applies topic changes to this shard's table, where requests see them at once. Pass the result to
@@ -42,9 +63,13 @@ impl Shard {
         let topics = Arc::make_mut(&mut topics);
         for change in changes {
             match (topics.change(change), &change.topic) {
-                (_, None) => effects.deleted = true,
+                (_, None) => {
+                    effects.deleted = true;
+                    self.topic_ids.borrow_mut().remove(&change.id);
+                    self.deleted_names.set(self.deleted_names.get() + 1);
+                }
                 (Some(old), Some(new)) => effects.type_changed |= old.form() != new.form(),
-                (None, Some(_)) => {}
+                (None, Some(_)) => _ = self.topic_ids.borrow_mut().insert(change.id),
             }
         }
         self.is_draining.set(is_draining(topics));
@@ -56,6 +81,10 @@ impl Shard {
         let gone = if effects.deleted { self.queues.drop_deleted(&topics) } else { Vec::new() };
         if effects.deleted {
             self.offsets.drop_deleted(&topics);
+            self.rosters.drop_deleted(&topics);
+        }
+        if !gone.is_empty() {
+            self.events.queues_deleted(self, gone.iter().map(|queue| queue.key).collect());
         }
         if effects.type_changed && self.is_slave() {
             let holding = self.queues.all_holding();
@@ -103,16 +132,19 @@ impl Shard {
     pub(crate) fn change_groups(&self, changes: &[GroupChange]) {
         let mut groups = self.groups.borrow_mut();
         let by_name = &mut Arc::make_mut(&mut groups).by_name;
+        let mut deleted = Vec::new();
         for GroupChange { name, group, roster } in changes {
             self.rosters.set(name, roster.clone());
             self.follow_consume_rate(name, group.as_deref());
             match group {
-                Some(group) => by_name.insert(name.clone(), group.clone()),
+                Some(group) => _ = by_name.insert(name.clone(), group.clone()),
                 None => {
                     self.rosters.forget_skipped(name);
-                    by_name.remove(name)
+                    deleted.extend(by_name.remove(name));
                 }
-            };
+            }
         }
+        self.deleted_names.set(self.deleted_names.get() + deleted.len() as u64);
+        self.offsets.remove_uncommitted(deleted.iter().map(|group| &*group.name));
     }
 }

@@ -4,7 +4,6 @@ use crate::metadata::attributes;
 use crate::shard::Shard;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::names;
-use uringmq_proto::types::TopicId;
 use uringmq_tier::Retention;
 
 const REDRIVEN_RETENTION_HOURS: u32 = 10 * 8760;
@@ -57,10 +56,12 @@ pub(crate) fn warning(shard: &Shard, topic: &TopicConfig) -> Option<String> {
 
 /// The [`warning`] for the first topic that has one.
 pub(super) async fn first_warning(shard: &Shard) -> Option<String> {
-    let ids = if shard.tier().is_some() { 0 } else { shard.topics.borrow().by_id.len() };
-    for id in 0..ids {
-        yield_periodically(id, STATISTICS_ROWS).await;
-        let found = shard.topics.borrow().by_id(TopicId(id as u32)).and_then(|topic| warning(shard, &topic.config));
+    if shard.tier().is_some() {
+        return None;
+    }
+    for (index, topic) in shard.each_topic().enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let found = warning(shard, &topic.config);
         if found.is_some() {
             return found;
         }

@@ -2,7 +2,7 @@
 //! [ring](uringmq_store::commit_log::ring), and [`WriteBehind`] writes them to disk in large chunks. An append group
 //! that starts a segment or is too large bypasses the ring, and is acknowledged after its own disk write.
 use super::commit::announce;
-use super::{PendingBatch, Writer, await_checkpoint, refused_now, sync};
+use super::{PendingBatch, Writer, await_checkpoint, next_offsets, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
@@ -194,9 +194,7 @@ pub(crate) async fn run(shard: Rc<Shard>, log: Log) {
 /// Moves append groups from the inbox into the ring while they fit, and acknowledges them.
 fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
     let writer = shard.get::<Writer>();
-    for (key, next) in writer.next.take() {
-        log.set_next(key, next);
-    }
+    next_offsets::update(shard, writer, log);
     let mut waiting = PendingBatch::new();
     let refused = refused_now(shard);
     let mut inbox = writer.inbox.borrow_mut();

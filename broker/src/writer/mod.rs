@@ -11,6 +11,7 @@ pub mod held;
 mod hints;
 mod marks;
 pub(crate) mod memory;
+pub(crate) mod next_offsets;
 mod pipeline;
 pub(crate) mod removal;
 pub(crate) mod replicated;
@@ -63,8 +64,7 @@ const KEEPER_STEP_BYTES: u64 = 64 * 1024;
 pub struct Writer {
     inbox: RefCell<VecDeque<Box<AppendGroup>>>,
     ready: Event,
-    /// The next offset of each queue, as found by recovery. The writer loop applies them before its first batch.
-    next: RefCell<Vec<(QueueKey, QueueOffset)>>,
+    next: next_offsets::NextOffsets,
     stopping: Cell<bool>,
     stopped: Event,
     pub keeper: Keeper,
@@ -117,7 +117,7 @@ impl Writer {
             unconfirmed: Unconfirmed::default(),
             inbox: RefCell::default(),
             ready: Event::default(),
-            next: RefCell::default(),
+            next: next_offsets::NextOffsets::default(),
             stopping: Cell::new(false),
             stopped: Event::default(),
             keeper,
@@ -160,7 +160,7 @@ impl Writer {
         (1..=unsynced).contains(&shard.config.borrow().flush_bytes)
     }
     pub fn set_next(&self, next: Vec<(QueueKey, QueueOffset)>) {
-        self.next.borrow_mut().extend(next);
+        self.next.given.borrow_mut().extend(next);
     }
     /// Call when the replicated or confirmed offset advances. Makes the covered batches readable, then sends their held
     /// acknowledgements.

@@ -6,7 +6,7 @@
 //! fewer, larger writes and therefore sends its responses in fewer, larger batches.
 use super::commit::{Unsynced, announce};
 use super::marks;
-use super::{PendingBatch, Writer, await_checkpoint, checkpoint_lags, refused_now, sync};
+use super::{PendingBatch, Writer, await_checkpoint, checkpoint_lags, next_offsets, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
@@ -107,9 +107,7 @@ impl Pipeline {
     }
 
     fn place_arrived(&mut self, writer: &Writer) {
-        for (key, next) in writer.next.take() {
-            self.log.set_next(key, next);
-        }
+        next_offsets::update(&self.shard, writer, &mut self.log);
         let refused = refused_now(&self.shard);
         loop {
             let fits = writer.inbox.borrow().front().is_some_and(|group| self.log.fits(group.bytes.len()));

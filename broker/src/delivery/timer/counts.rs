@@ -3,11 +3,24 @@
 //!
 //! A message is counted from when it is enqueued until its whole wheel slot has been delivered. At startup the messages
 //! on the wheel are recounted by the topic hash in each timer log unit; the saved table supplies the topic names.
+use super::Timers;
+use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use uringmq_proto::body::timer::{TimerMetric, TimerMetrics};
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::message;
+
+/// Returns the table to save or to report, which has no deleted topics. Timers that still wait for such a topic stay
+/// counted in memory, because its deletion may be undone.
+pub(crate) fn reported_counts(shard: &Shard) -> TimerMetrics {
+    let timers = shard.get::<Timers>();
+    let exists = |topic: &str| shard.topic(topic).is_some();
+    timers.counts.drop_unused(exists, shard.now_ms());
+    let mut table = timers.metrics();
+    table.timing_count.retain(|topic, _| exists(topic) || shard.generations.borrow().topic(topic).phy == 0);
+    table
+}
 
 #[derive(Default)]
 pub struct Counts {
@@ -63,6 +76,16 @@ impl Counts {
             None => drop(topics.insert(topic.to_owned(), changed(TimerMetric::default()))),
         }
         self.version.set(self.version.get().next(0, now_ms));
+    }
+
+    /// Removes the rows that have neither a topic nor a timer.
+    fn drop_unused(&self, exists: impl Fn(&str) -> bool, now_ms: i64) {
+        let mut topics = self.topics.borrow_mut();
+        let before = topics.len();
+        topics.retain(|topic, metric| metric.count > 0 || exists(topic));
+        if topics.len() < before {
+            self.version.set(self.version.get().next(0, now_ms));
+        }
     }
 
     /// Resets all counts to zero.
@@ -123,6 +146,16 @@ mod tests {
         counts.add("T", 1, 4);
         let table = counts.table().timing_count;
         assert_eq!((table["T"].count, table["U"].count), (4, 1));
+    }
+
+    #[test]
+    fn a_row_stays_while_it_has_a_topic_or_a_timer() {
+        let counts = Counts::default();
+        for (topic, count) in [("Exists", 0), ("Gone", 0), ("Waits", 1)] {
+            counts.add(topic, count, 1);
+        }
+        counts.drop_unused(|topic| topic == "Exists", 2);
+        assert_eq!(Vec::from_iter(counts.table().timing_count.into_keys()), ["Exists", "Waits"]);
     }
 
     #[test]

@@ -51,6 +51,7 @@ use crate::shard::mesh::Msg;
 use crate::shard::queue_info::bounds;
 pub(crate) use carried::source_of as carried_from;
 use counts::Counts;
+pub(crate) use counts::reported_counts;
 use futures_lite::future;
 use near::{NEAR_MAX, Near};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -220,7 +221,7 @@ impl Timers {
         Some(TimerCheck { read_ms: check.read_ms.saturating_sub(lag_ms), ..check })
     }
 
-    /// The pending message counts per topic, for the `GET_TIMER_METRICS` response.
+    /// The pending message counts per topic, including deleted topics.
     pub fn metrics(&self) -> TimerMetrics {
         self.counts.table_less(self.near.borrow().done_counts())
     }
@@ -584,7 +585,7 @@ pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
         stops::save(shard, &check).await?;
     }
     if last || !(0..SAVE_MS_MAX).contains(&(now_ms - timers.metrics_at_ms.get())) {
-        save_metrics(shard, &timers.metrics()).await?;
+        save_metrics(shard, &reported_counts(shard)).await?;
         timers.metrics_at_ms.set(now_ms);
     }
     Ok(())

@@ -33,7 +33,16 @@ impl Unconsumed {
         more.0.into_iter().for_each(|(pair, messages)| self.add(pair, messages));
     }
 
-    pub(super) fn add_metrics(&self, out: &mut Metrics) {
+    fn drop_deleted(&mut self, shard: &Shard) {
+        let is_sum = |name: &str| name == OTHERS || name == names::LMQ_PREFIX;
+        self.0.retain(|(topic, group), _| {
+            (is_sum(topic) || shard.topic(topic).is_some())
+                && (is_sum(group) || shard.groups.borrow().get(group).is_some())
+        });
+    }
+
+    pub(super) fn add_metrics(&mut self, shard: &Shard, out: &mut Metrics) {
+        self.drop_deleted(shard);
         for ((topic, group), messages) in &self.0 {
             out.add(m::EXPIRED, &[topic, group], *messages as f64);
         }
@@ -92,5 +101,7 @@ pub(crate) fn report_expired(shard: &Shard, lost: Unconsumed) {
     for ((topic, group), &messages) in losses {
         warn!(%group, %topic, messages, "retention removed unconsumed messages");
     }
-    shard.get::<AdminState>().expired.borrow_mut().absorb(lost);
+    let mut expired = shard.get::<AdminState>().expired.borrow_mut();
+    expired.drop_deleted(shard);
+    expired.absorb(lost);
 }

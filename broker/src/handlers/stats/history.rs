@@ -105,6 +105,8 @@ pub(crate) struct History {
     pub longest_send: Cell<Duration>,
     pub longest_read: Cell<Duration>,
     has_warned: Cell<bool>,
+    /// The value of `Shard::deleted_names` when obsolete series were last removed.
+    deleted_names: Cell<u64>,
     lock: AsyncLock,
     /// An async lock, held while a report is built, so that only one copy of the tables is in memory.
     pub surveying: AsyncLock,
@@ -127,6 +129,7 @@ impl Default for History {
             longest_send: Cell::default(),
             longest_read: Cell::default(),
             has_warned: Cell::default(),
+            deleted_names: Cell::default(),
             lock: AsyncLock::default(),
             surveying: AsyncLock::default(),
         }
@@ -146,6 +149,10 @@ impl History {
     /// Returns a series' counts in `window` and the seconds that they cover. `None` for an unknown series.
     pub fn within(&self, series: &Series, window: Window) -> Option<(Count, f64)> {
         Some(self.series.borrow().get(series)?.within(window, self.as_of.get()))
+    }
+
+    pub fn series_count(&self) -> usize {
+        self.series.borrow().len()
     }
 
     pub fn traffic(&self, series: &Series) -> Traffic {
@@ -202,12 +209,14 @@ impl History {
         self.as_of.set(uptime);
         let now = tick_of(uptime);
         self.send_times.borrow_mut().retain(|(tick, _)| *tick >= MINUTE.first_tick(now));
-        if now / DAY.bucket_ticks != tick / DAY.bucket_ticks {
-            self.forget_idle(shard, now).await;
+        let has_deletions = self.deleted_names.replace(shard.deleted_names.get()) != shard.deleted_names.get();
+        if has_deletions || now / DAY.bucket_ticks != tick / DAY.bucket_ticks {
+            self.forget_obsolete(shard, now).await;
         }
     }
 
-    async fn forget_idle(&self, shard: &Shard, now: u32) {
+    /// Removes the series of deleted topics and groups, and those without traffic for a day.
+    async fn forget_obsolete(&self, shard: &Shard, now: u32) {
         let is_recent =
             |past: &SeriesHistory| past.buckets[DAY.index].back().is_some_and(|last| last.0 >= DAY.first_tick(now));
         let count = self.series.borrow().len();
@@ -263,9 +272,14 @@ impl History {
     }
 }
 
-/// Whether history is kept for `series`. Light queues are excluded, because millions of them would crowd out the
-/// topics.
+/// Whether history is kept for `series`. Its topic and its group must exist. Light queues are excluded, because millions
+/// of them would crowd out the topics.
 fn is_kept(shard: &Shard, series: &Series) -> bool {
+    if let Series::Get(_, group) | Series::SendBack(_, group) = series
+        && shard.groups.borrow().get(group).is_none()
+    {
+        return false;
+    }
     series
         .topic()
         .is_none_or(|id| shard.topics.borrow().by_id(id).is_some_and(|topic| !names::is_light_queue(&topic.name)))

@@ -11,6 +11,7 @@ use crate::delivery::{carry, dedup, transaction};
 use crate::replication::controller::Replicas;
 use crate::replication::healing::Healing;
 use crate::shard::{Shard, stages};
+use crate::writer::next_offsets;
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -57,13 +58,14 @@ async fn answer_one(shard: Rc<Shard>, question: Question) {
         server_status.survey = Some(report::gather(&shard, &Scope::All).await);
         add_broker_metrics(&shard, &mut server_status.metrics).await;
         shard.get::<AdminState>().expiring.borrow().add_metrics(&mut server_status.metrics);
-        shard.get::<AdminState>().expired.borrow().add_metrics(&mut server_status.metrics);
+        shard.get::<AdminState>().expired.borrow_mut().add_metrics(&shard, &mut server_status.metrics);
         Healing::of(&shard).add_metrics(&mut server_status.metrics);
         shard.findings.add_metrics(&mut server_status.metrics);
         carry::add_metrics(&shard, &mut server_status.metrics);
         crate::tiering::status::add_metrics(&shard, &mut server_status.metrics);
         members::add_metrics(&shard, &mut server_status.metrics).await;
         dedup::report::add_metrics(&shard, &mut server_status.metrics).await;
+        add_table_rows(&shard, &mut server_status.metrics).await;
         add_histograms(&shard, &mut server_status.metrics).await;
         add_producers(&shard, &mut server_status.metrics).await;
     }
@@ -112,6 +114,22 @@ async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
         out.set(m::FOLLOWING, shard.master_is_there().into());
     } else {
         out.set(m::WANTED_REPLICAS, shard.config().wanted_replicas() as f64);
+    }
+}
+
+/// Adds the sizes of the tables that grow with the names that clients use.
+async fn add_table_rows(shard: &Rc<Shard>, out: &mut Metrics) {
+    let count =
+        |each: Rc<Shard>| async move { (each.offsets.count(), each.offsets.group_count(), next_offsets::count(&each)) };
+    let of_shards = shard.run_on_all(count).await;
+    for (table, rows) in [
+        ("topics", shard.topic_ids.borrow().len()),
+        ("series", shard.get::<History>().series_count()),
+        ("consumer_offsets", of_shards.iter().map(|(offsets, ..)| offsets).sum()),
+        ("offset_groups", of_shards.iter().map(|(_, groups, _)| groups).sum()),
+        ("next_offsets", of_shards.iter().map(|(.., queues)| queues).sum()),
+    ] {
+        out.add(m::TABLE_ROWS, &[table], rows as f64);
     }
 }
 

@@ -35,10 +35,11 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope) -> Survey {
     }
     let config = shard.config();
     let normal = Arc::<str>::from("normal");
-    for index in 0.. {
+    for (index, topic) in shard.each_topic().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let Some(topic) = topic_at(shard, index, scope) else { break };
-        let Some(topic) = topic else { continue };
+        if !is_reported(shard, &topic, scope) {
+            continue;
+        }
         let mut row = report::Topic {
             name: topic.name.clone(),
             is_system: report::is_system_topic(&topic.name, &config.cluster_name, &config.broker_name),
@@ -96,12 +97,8 @@ fn is_surveyed(scope: &Scope, topic: &str) -> bool {
     (scope.has_topic(topic) || may_retry) && !names::is_light_queue(topic)
 }
 
-/// Returns the topic with id `index`: `Some(None)` if it is to be skipped, and `None` past the last id. Callers iterate
-/// by index, because the topic table is copy-on-write: holding it across an await would make the next update copy it.
-fn topic_at(shard: &Shard, index: usize, scope: &Scope) -> Option<Option<Arc<Topic>>> {
-    let topics = shard.topics.borrow();
-    let is_wanted = |topic: &&Arc<Topic>| is_surveyed(scope, &topic.name) && topics.get(&topic.name).is_some();
-    Some(topics.by_id.get(index)?.as_ref().filter(is_wanted).cloned())
+fn is_reported(shard: &Shard, topic: &Topic, scope: &Scope) -> bool {
+    is_surveyed(scope, &topic.name) && shard.topics.borrow().get(&topic.name).is_some_and(|now| now.id == topic.id)
 }
 
 fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
@@ -150,10 +147,11 @@ async fn shard_rows(owner: Rc<Shard>, scope: Scope) -> (ShardRows, LiteLags) {
     let mut steps = 0..;
     let generations = owner.generations.borrow().clone();
     let mut lites = LiteLags::default();
-    for index in 0.. {
+    for (index, topic) in owner.each_topic().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let Some(topic) = topic_at(&owner, index, &scope) else { break };
-        let Some(topic) = topic else { continue };
+        if !is_reported(&owner, &topic, &scope) {
+            continue;
+        }
         for (key, step) in backlog::own_queues(&owner, &topic).zip(&mut steps) {
             yield_periodically(step, STATISTICS_ROWS).await;
             shard_rows.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));

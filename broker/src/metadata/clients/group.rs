@@ -1,5 +1,5 @@
 //! The members of one consumer group. Each has its own subscriptions, from which the group's are derived.
-use super::{Beat, Client, HeartbeatOutcome};
+use super::{Beat, Client, HeartbeatOutcome, NoMemory};
 use crate::metadata::snapshot::OnlineGroup;
 use crate::metadata::subscriptions::{Subscribed, Subscriptions};
 use hashbrown::{HashMap, HashSet};
@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
 use uringmq_remoting::ConnId;
+use uringmq_remoting::memory::Account;
 
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -31,7 +32,7 @@ pub struct ConsumerGroup {
     /// The newest subscription to each topic of any member.
     pub subscriptions: BTreeMap<String, SubscriptionData>,
     /// The same subscriptions, compiled.
-    compiled: BTreeMap<String, Arc<Subscribed>>,
+    compiled: BTreeMap<String, Subscribed>,
     /// The connection of each client id's last direct heartbeat.
     last_conns: HashMap<Arc<str>, ConnId>,
     /// The client ids that two live connections use.
@@ -82,7 +83,7 @@ impl ConsumerGroup {
 
     /// Builds the snapshot that the shards use to validate and filter the pulls of members that agree.
     pub fn online(&self) -> OnlineGroup {
-        let subscriptions = self.compiled.iter().map(|(topic, newest)| (topic.as_str().into(), newest.filter.clone()));
+        let subscriptions = self.compiled.iter().map(|(topic, newest)| (topic.as_str().into(), newest.filter()));
         OnlineGroup {
             broadcasting: self.model == MessageModel::Broadcasting,
             pulling: self.consume_type == ConsumeType::Actively,
@@ -91,18 +92,35 @@ impl ConsumerGroup {
     }
 
     /// Adds or refreshes the member that sent a heartbeat.
-    pub(super) fn register(&mut self, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> HeartbeatOutcome {
-        let client = Client::of(beat, now_ms);
-        let is_new = self.member(beat.conn).is_none_or(|known| known.client.client_id != client.client_id);
+    pub(super) fn register(
+        &mut self,
+        beat: &Beat<'_>,
+        data: &ConsumerData,
+        now_ms: i64,
+        memory: &Account,
+    ) -> Result<HeartbeatOutcome, NoMemory> {
+        let known = self.members.get_mut(&beat.conn).filter(|known| &*known.client.client_id == beat.client_id);
+        let is_new = known.is_none();
+        let before = match known {
+            Some(member) => {
+                member.client = Client::of(beat, now_ms);
+                member.subscriptions.clone()
+            }
+            None => Arc::new(Subscriptions::none(data.message_model, memory.pool())),
+        };
+        let terms = self.members.values().map(|member| &member.subscriptions.terms);
+        let changed = if beat.without_sub { None } else { before.after(data, &self.compiled, terms, memory.pool()) };
+        // New versions always pass: a Java client sends them after each rebalance, and cannot pull until they are known.
+        let grows = is_new || changed.as_ref().is_some_and(|changed| changed.add_to(&before));
+        if grows && memory.used() > memory.limit() {
+            return Err(NoMemory);
+        }
         if is_new {
-            self.join(client.clone(), data.message_model);
+            self.join(Client::of(beat, now_ms), before);
         }
         let member = self.members.get_mut(&beat.conn).expect("it has joined");
-        member.client = client;
         let mut outcome = HeartbeatOutcome { notify: is_new, visible: is_new, send_all: false };
-        if !beat.without_sub
-            && let Some(changed) = member.subscriptions.after(data)
-        {
+        if let Some(changed) = changed {
             outcome.notify |= changed.terms != member.subscriptions.terms;
             outcome.visible = true;
             member.subscriptions = Arc::new(changed);
@@ -119,14 +137,12 @@ impl ConsumerGroup {
         if outcome.visible {
             self.merge(Some(beat.conn));
         }
-        outcome
+        Ok(outcome)
     }
 
-    fn join(&mut self, client: Client, model: MessageModel) {
+    fn join(&mut self, client: Client, subscriptions: Arc<Subscriptions>) {
         self.remove(client.conn);
         self.joins += 1;
-        let is_broadcasting = model == MessageModel::Broadcasting;
-        let subscriptions = Arc::new(Subscriptions { is_broadcasting, ..Subscriptions::default() });
         let member =
             Member { client, subscriptions, seniority: self.joins, fingerprint: 0, has_beaten_directly: false };
         self.members.insert(member.client.conn, member);
@@ -154,24 +170,25 @@ impl ConsumerGroup {
         let all = members.map(|member| &*member.subscriptions);
         let distinct = all.filter(|&own| seen.insert((&*own.terms.text, own.topics.len())));
         let mut merged = self.newest_of(distinct);
-        if merged.iter().any(|(topic, new)| self.compiled.get(topic).is_none_or(|old| old.form != new.form)) {
+        if merged.iter().any(|(topic, new)| self.compiled.get(topic).is_none_or(|old| old.form() != new.form())) {
             merged = self.newest_of(self.members.values().map(|member| &*member.subscriptions));
         }
-        self.subscriptions = merged.iter().map(|(topic, newest)| (topic.clone(), newest.data.clone())).collect();
+        self.subscriptions = merged.iter().map(|(topic, newest)| (topic.clone(), newest.data())).collect();
         self.compiled = merged;
         let all_broadcast = self.members.values().all(|member| member.subscriptions.is_broadcasting);
         self.model = if all_broadcast { MessageModel::Broadcasting } else { MessageModel::Clustering };
     }
 
     /// The newest subscription to each topic. A previous one with the same filter counts too.
-    fn newest_of<'a>(&self, members: impl Iterator<Item = &'a Subscriptions>) -> BTreeMap<String, Arc<Subscribed>> {
-        let is_newer = |a: &Subscribed, b: &Subscribed| a.data.sub_version > b.data.sub_version;
-        let mut merged: BTreeMap<String, Arc<Subscribed>> = BTreeMap::new();
-        for (topic, own) in members.flat_map(|own| &own.topics) {
-            let previous = self.compiled.get(topic).filter(|known| known.form == own.form && is_newer(known, own));
+    fn newest_of<'a>(&self, members: impl Iterator<Item = &'a Subscriptions>) -> BTreeMap<String, Subscribed> {
+        let is_newer = |a: &Subscribed, b: &Subscribed| a.version > b.version;
+        let mut merged: BTreeMap<String, Subscribed> = BTreeMap::new();
+        for own in members.flat_map(|own| &own.topics) {
+            let topic = own.topic();
+            let previous = self.compiled.get(topic).filter(|known| known.form() == own.form() && is_newer(known, own));
             let candidate = previous.unwrap_or(own);
             if merged.get(topic).is_none_or(|newest| is_newer(candidate, newest)) {
-                merged.insert(topic.clone(), candidate.clone());
+                merged.insert(topic.to_owned(), candidate.clone());
             }
         }
         merged

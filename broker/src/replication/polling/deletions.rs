@@ -17,7 +17,6 @@ use std::time::Duration;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_proto::codes::request;
-use uringmq_proto::types::TopicId;
 use uringmq_remoting::connection::Conn;
 
 /// Tracks which topics and groups to keep or delete during one connection to a master.
@@ -110,12 +109,9 @@ impl Deletions {
 /// Whether every shard has dispatched the log up to the last deletion of each topic that exists now.
 async fn has_passed_deletions(shard: &Rc<Shard>) -> bool {
     let mut last = 0;
-    let ids = shard.topics.borrow().by_id.len();
-    for id in 0..ids {
-        yield_periodically(id, OFFSET_ROWS).await;
-        if let Some(topic) = shard.topics.borrow().by_id(TopicId(id as u32)) {
-            last = shard.generations.borrow().topic(&topic.name).phy.max(last);
-        }
+    for (index, topic) in shard.each_topic().enumerate() {
+        last = shard.generations.borrow().topic(&topic.name).phy.max(last);
+        yield_periodically(index, OFFSET_ROWS).await;
     }
     !shard.run_on_all(move |s| async move { s.dispatch.at().0 >= last }).await.contains(&false)
 }

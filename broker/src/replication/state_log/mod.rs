@@ -33,6 +33,10 @@ mod snapshot;
 
 mod reader;
 
+pub(crate) mod id_watch;
+
+pub(crate) mod left_over_ids;
+
 mod logger;
 
 pub(crate) mod join;

@@ -97,6 +97,7 @@ pub(super) async fn start_services(
         let following = |s: Rc<Shard>| async move { drop(spawn_local(replication::slave::follow(s)).detach()) };
         shard.run_on(shard.ha_shard, following).await;
         spawn_local(replication::tables::follow(shard.clone())).detach();
+        spawn_local(state_log::left_over_ids::release_periodically(shard.clone())).detach();
         if escape::may_act(shard) {
             spawn_local(follow(shard.clone())).detach();
         }

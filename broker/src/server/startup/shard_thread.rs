@@ -138,6 +138,8 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         gate: Gate::new(),
         stopping,
         topics: RefCell::default(),
+        topic_ids: RefCell::default(),
+        deleted_names: Default::default(),
         mappings: RefCell::default(),
         groups: RefCell::default(),
         rosters: Default::default(),

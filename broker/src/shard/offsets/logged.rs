@@ -11,24 +11,31 @@ pub(crate) struct LoggedOffset(i64, bool);
 
 impl Offsets {
     pub(crate) fn track_changes(&self) {
-        self.tables.borrow_mut().unlogged.track([]);
+        let mut tables = self.tables.borrow_mut();
+        tables.unlogged.track([]);
+        tables.unlogged_removals.track([]);
     }
 
     pub(crate) fn track_all(&self) {
-        let Tables { unlogged, progress, .. } = &mut *self.tables.borrow_mut();
+        let Tables { unlogged, unlogged_removals, progress, .. } = &mut *self.tables.borrow_mut();
+        unlogged_removals.track([]);
         unlogged.track(progress.iter().filter(|(_, row)| row.committed >= 0).map(|(key, _)| *key));
     }
 
     pub(crate) fn take_unlogged(&self) -> impl Iterator<Item = (QueueKey, Arc<str>)> {
-        self.named(self.tables.borrow_mut().unlogged.take())
+        let mut tables = self.tables.borrow_mut();
+        self.named(tables.unlogged.take()).chain(tables.unlogged_removals.take())
     }
 
     pub(crate) fn finish_tracking(&self) -> impl Iterator<Item = (QueueKey, Arc<str>)> {
-        self.named(self.tables.borrow_mut().unlogged.finish())
+        let mut tables = self.tables.borrow_mut();
+        tables.unlogged_removals.finish();
+        self.named(tables.unlogged.finish())
     }
 
+    /// Skips a group that loses its last row during the iteration. Those removals are tracked by name.
     fn named(&self, rows: HashSet<(QueueKey, GroupNo)>) -> impl Iterator<Item = (QueueKey, Arc<str>)> {
-        rows.into_iter().map(|(key, no)| (key, self.tables.borrow().names[no as usize].clone()))
+        rows.into_iter().filter_map(|(key, no)| Some((key, self.tables.borrow().numbers.names().get(&no)?.clone())))
     }
 
     pub(crate) fn logged(&self, key: QueueKey, group: &str) -> Option<LoggedOffset> {
@@ -40,16 +47,19 @@ impl Offsets {
     pub(crate) fn apply(&self, key: QueueKey, group: &str, logged: Option<LoggedOffset>) {
         let is_current = self.logged(key, group) == logged;
         let mut tables = self.tables.borrow_mut();
-        let index = (key, tables.group(group));
-        tables.unlogged.remove(&index);
+        let number = tables.numbers.get(group);
+        if let Some(no) = number {
+            tables.unlogged.remove(&(key, no));
+        }
         if is_current || tables.is_own(key, group) {
             return;
         }
         if let Some(LoggedOffset(offset, is_reset)) = logged {
             let row = tables.row(key, group);
             (row.committed, row.reset) = (offset, if is_reset { offset } else { NONE });
-        } else {
-            tables.progress.swap_remove(&index);
+        } else if let Some(no) = number {
+            tables.progress.swap_remove(&(key, no));
+            tables.numbers.remove_row(no);
             tables.rows.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
         }
         self.mark_changed();
@@ -65,7 +75,7 @@ impl Offsets {
     pub(crate) fn remove_topics(&self, topics: &HashSet<TopicId>) {
         let mut tables = self.tables.borrow_mut();
         let has_rows = topics.iter().any(|topic| tables.rows.contains_key(topic));
-        if has_rows && tables.remove(|key, _| topics.contains(&key.topic)) {
+        if has_rows && tables.remove(|key, _, _| topics.contains(&key.topic)) {
             self.mark_changed();
         }
     }

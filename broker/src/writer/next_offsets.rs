@@ -1,0 +1,62 @@
+//! Changes to the log's table of each queue's next offset. The writer loop owns the log, so they wait here for it.
+use super::Writer;
+use crate::Log;
+use crate::shard::Shard;
+use crate::shard::mesh::Msg;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use uringmq_proto::types::{QueueKey, QueueOffset};
+
+/// How long a deleted queue keeps its next offset. A send that began before the deletion may still arrive. It must not
+/// get offset 0, which tells slaves and recovery that the topic was recreated.
+const KEPT_MS: i64 = 60_000;
+/// The most queues that are forgotten in one pass of the writer loop.
+const STEP_QUEUES: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct NextOffsets {
+    /// The offsets that recovery or an undelete has found.
+    pub given: RefCell<Vec<(QueueKey, QueueOffset)>>,
+    /// The deleted queues, each with the steady time at which it is forgotten, in that order.
+    deleted: RefCell<VecDeque<(i64, QueueKey)>>,
+    /// The size of the table at the last update.
+    count: Cell<usize>,
+}
+
+/// Applies the changes that are due. Call before placing records.
+pub(super) fn update(shard: &Shard, writer: &Writer, log: &mut Log) {
+    for (key, next) in writer.next.given.take() {
+        log.set_next(key, next);
+    }
+    let mut deleted = writer.next.deleted.borrow_mut();
+    if !deleted.is_empty() {
+        // Sends from before a deletion may be waiting for a stalled disk.
+        let waited_ms = writer.inbox.borrow().front().map_or(0, |group| group.stamps.pushed.elapsed().as_millis());
+        let placed_to_ms = shard.steady_ms() - waited_ms as i64;
+        let due = deleted.iter().take(STEP_QUEUES).take_while(|(due_ms, _)| *due_ms <= placed_to_ms).count();
+        for (_, key) in deleted.drain(..due) {
+            log.forget_next(key);
+        }
+    }
+    writer.next.count.set(log.queue_count());
+}
+
+/// Tells the writer that these queues were deleted. Callable on any shard.
+pub(crate) fn retire(shard: &Shard, keys: Vec<QueueKey>) {
+    if shard.is_slave() {
+        return; // the master assigns the offsets
+    }
+    let record = move |there: Rc<Shard>| {
+        let writer = there.get::<Writer>();
+        let due_ms = there.steady_ms() + KEPT_MS;
+        writer.next.deleted.borrow_mut().extend(keys.into_iter().map(|key| (due_ms, key)));
+        writer.ready.set();
+    };
+    shard.mesh.push(shard.writer_shard, Msg::Run(Box::new(record)));
+}
+
+/// The number of queues whose next offset this shard keeps.
+pub(crate) fn count(shard: &Shard) -> usize {
+    shard.try_get::<Writer>().map_or(0, |writer| writer.next.count.get())
+}
