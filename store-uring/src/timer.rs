@@ -8,7 +8,7 @@ use crate::io::Io;
 use crate::timer::seal::Seal;
 use crate::timer::timer_check::TimerCheck;
 use crate::timer::timer_log::{TimerLog, UNIT_BYTES, Unit};
-use crate::timer::timer_wheel::{SLOTS_TOTAL, Wheel, each_slot};
+use crate::timer::timer_wheel::{Pages, SLOTS_TOTAL, Wheel, each_slot};
 use crate::{StoreError, file_failed};
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
@@ -53,7 +53,7 @@ pub async fn open<I: Io>(
     log_end: PhyOffset,
 ) -> Result<TimerStore<I>, StoreError> {
     let now_ms = io.now_ms();
-    open_at(io, files, check, log_end, now_ms).await
+    open_at(io, files, check, None, log_end, now_ms).await
 }
 
 /// Like [`open`], for a wheel whose own clock shows `now_ms`. Keeps every unprocessed slot, however long the downtime.
@@ -64,14 +64,27 @@ pub async fn resume<I: Io>(
     log_end: PhyOffset,
     now_ms: i64,
 ) -> Result<TimerStore<I>, StoreError> {
+    resume_sealed(io, files, check, None, log_end, now_ms).await
+}
+
+/// Like [`resume`]. If `seal` covers `check`, reads only the parts of the wheel that are in use.
+pub async fn resume_sealed<I: Io>(
+    io: I,
+    files: &TimerFiles,
+    check: &TimerCheck,
+    seal: Option<&Seal>,
+    log_end: PhyOffset,
+    now_ms: i64,
+) -> Result<TimerStore<I>, StoreError> {
     let from_ms = if check.read_ms > 0 { now_ms.min(check.read_ms) } else { now_ms };
-    open_at(io, files, check, log_end, from_ms).await
+    open_at(io, files, check, seal.filter(|seal| seal.covers(check)), log_end, from_ms).await
 }
 
 async fn open_at<I: Io>(
     io: I,
     files: &TimerFiles,
     check: &TimerCheck,
+    seal: Option<&Seal>,
     log_end: PhyOffset,
     now_ms: i64,
 ) -> Result<TimerStore<I>, StoreError> {
@@ -82,11 +95,10 @@ async fn open_at<I: Io>(
     // of the current slot.
     let read_ms = floor_ms(check.read_ms, files.precision_ms).clamp(oldest_ms, now_ms + files.precision_ms);
     let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
-    let wheel = Wheel::open(io, files.root.join("timerwheel"), files.precision_ms, read_ms).await?;
+    let pages = seal.map_or(Pages::ALL, |seal| seal.pages_from(read_ms, files.precision_ms));
+    let wheel = Wheel::open_pages(io, files.root.join("timerwheel"), files.precision_ms, read_ms, &pages).await?;
     let flushed = u64::try_from(check.log_at).unwrap_or(0);
-    // A timer log unit is invalid if its message was lost from the end of the commit log, since a new message will
-    // reuse that offset.
-    let lost = |unit: &Unit| unit.phy.0.saturating_add(unit.bytes.into()) > log_end.0;
+    let lost = |unit: &Unit| is_lost(unit, log_end);
     // Timer log units before the checkpoint are already in the saved wheel, and need no scan unless their messages were
     // lost. They are in commit log order, so checking the last one is enough.
     let covered =
@@ -110,6 +122,26 @@ async fn open_at<I: Io>(
         log.recover(first, &mut keep).await?;
     }
     Ok(TimerStore { log, wheel, last, read_ms, walked })
+}
+
+/// A timer log unit is invalid if its message was lost from the end of the commit log, since a new message will reuse
+/// that offset.
+fn is_lost(unit: &Unit, log_end: PhyOffset) -> bool {
+    unit.phy.0.saturating_add(unit.bytes.into()) > log_end.0
+}
+
+/// Whether the wheel has the checkpoint's last unit where the precision of `files` puts it. That proves the precision
+/// without a search of the whole wheel.
+async fn has_precision<I: Io>(io: &I, files: &TimerFiles, check: &TimerCheck) -> Result<bool, StoreError> {
+    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
+    let Some((at, unit)) = log.found_before(check.log_at as u64).await? else { return Ok(false) };
+    let wanted = unit.slot_ms() / files.precision_ms;
+    let mut pages = Pages::NONE;
+    pages.add(wanted..wanted + 1);
+    let mut is_found = false;
+    each_slot(io, &files.root.join("timerwheel"), &pages, |key, slot| is_found |= key == wanted && slot.last >= at)
+        .await?;
+    Ok(is_found)
 }
 
 /// Returns the layout to open the files with, so that a changed setting cannot hide existing timers. An existing timer
@@ -139,9 +171,16 @@ pub async fn stored_layout<I: Io>(
         tracing::warn!("{} has the wrong size; rebuilding it from the timer log", wheel.display());
         remove_wheel(io, &files).await?;
     }
+    if let Ok(Some(check)) = timer_check::read(io, check_path).await
+        && matches!(has_precision(io, &files, &check).await, Ok(true))
+    {
+        return Ok(files);
+    }
     let (mut newest, mut last_key) = (None, 0);
-    each_slot(io, &wheel, |key, slot| (newest, last_key) = (newest.max(Some((slot.last, key))), last_key.max(key)))
-        .await?;
+    each_slot(io, &wheel, &Pages::ALL, |key, slot| {
+        (newest, last_key) = (newest.max(Some((slot.last, key))), last_key.max(key))
+    })
+    .await?;
     let Some((at, key)) = newest else { return Ok(files) };
     let log = TimerLog::open(io.clone(), dir, files.log_file_bytes).await?;
     let found = log.found_before(at + UNIT_BYTES as u64).await?.filter(|(found_at, _)| *found_at == at);
@@ -179,7 +218,7 @@ pub async fn verify<I: Io>(io: &I, files: &TimerFiles, check: &TimerCheck, seal:
 
 /// Durably removes the timers of truncated messages, so that none points to a new record at the same offset. The commit
 /// log now ends at `log_end`, and the timer topic's queue at `queue_end`. The wheel is rebuilt from the timer log. Does
-/// nothing if the store never ran timers.
+/// nothing if no truncated message has reached these files.
 pub async fn cut<I: Io>(
     io: &I,
     files: &TimerFiles,
@@ -187,13 +226,18 @@ pub async fn cut<I: Io>(
     log_end: PhyOffset,
     queue_end: u64,
 ) -> Result<(), StoreError> {
+    let Some(check) = timer_check::read(io, check_path).await? else { return remove_wheel(io, files).await };
+    let queue_end = i64::try_from(queue_end).unwrap_or(i64::MAX);
+    if check.queue_offset.max(check.master_queue_offset) <= queue_end
+        && keeps_all_units(io, files, &check, log_end).await?
+    {
+        return Ok(());
+    }
     remove_wheel(io, files).await?;
-    let Some(check) = timer_check::read(io, check_path).await? else { return Ok(()) };
     let whole = TimerCheck { log_at: 0, ..check };
-    let store = open_at(io.clone(), files, &whole, log_end, check.read_ms.max(0)).await?;
+    let store = open_at(io.clone(), files, &whole, None, log_end, check.read_ms.max(0)).await?;
     store.log.sync().await?;
     store.wheel.flush().await?;
-    let queue_end = i64::try_from(queue_end).unwrap_or(i64::MAX);
     let next = TimerCheck {
         log_at: store.log.end() as i64,
         queue_offset: check.queue_offset.min(queue_end),
@@ -201,6 +245,23 @@ pub async fn cut<I: Io>(
         ..check
     };
     timer_check::write(io, check_path, &next).await
+}
+
+/// Whether the timer log is known to have no unit beyond `log_end`. Reads it from the checkpoint on.
+async fn keeps_all_units<I: Io>(
+    io: &I,
+    files: &TimerFiles,
+    check: &TimerCheck,
+    log_end: PhyOffset,
+) -> Result<bool, StoreError> {
+    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
+    let Some((_, mut last)) = log.found_before(check.log_at as u64).await? else { return Ok(false) };
+    let keep = |_, unit: &Unit| {
+        last = *unit;
+        true
+    };
+    log.recover_from(check.log_at as u64, keep).await?;
+    Ok(!is_lost(&last, log_end))
 }
 
 async fn remove_wheel<I: Io>(io: &I, files: &TimerFiles) -> Result<(), StoreError> {
@@ -242,6 +303,7 @@ mod tests {
     use crate::timer::timer_log::Window;
 
     const NOW: i64 = 1_800_000_000_500;
+    const CHECK: &str = "/s/timercheck";
     const EVERYTHING: PhyOffset = PhyOffset(u64::MAX);
 
     fn files() -> TimerFiles {
@@ -362,6 +424,64 @@ mod tests {
         // A checkpoint position that is not on a unit boundary is not trusted.
         let odd = TimerCheck { log_at: check.log_at - 7, ..check };
         assert_eq!(pending(&start(&io.after_kill(), odd, EVERYTHING)), pending(&store));
+    }
+
+    /// Saves the files as the timer service does, with the slots before `done_s` seconds processed but not yet durably.
+    fn save_sealed(io: &SimIo, store: &TimerStore<SimIo>, done_s: i64) -> TimerCheck {
+        let check =
+            TimerCheck { read_ms: floor_ms(NOW, 1000), log_at: store.log.end() as i64, ..TimerCheck::default() };
+        let seal = Seal::of(&store.log, &store.wheel, check.read_ms + done_s * 1000);
+        block_on(store.wheel.flush()).unwrap();
+        block_on(Seal::write(io, Path::new(CHECK), &check, Some(seal))).unwrap();
+        check
+    }
+    fn start_sealed(io: &SimIo, check: TimerCheck) -> TimerStore<SimIo> {
+        let seal = block_on(Seal::read(io, Path::new(CHECK))).unwrap();
+        block_on(resume_sealed(io.after_kill(), &files(), &check, seal.as_ref(), EVERYTHING, NOW)).unwrap()
+    }
+
+    #[test]
+    fn a_start_by_the_sealed_pages_finds_every_slot() {
+        let io = disk(5);
+        let store = start(&io, TimerCheck::default(), EVERYTHING);
+        let delays_s = [1000, 3000, 5000, 170_000, 600_000];
+        (0..4).for_each(|n| add(&store, n, delays_s[n as usize]));
+        for processed_s in [1000, 5000] {
+            store.wheel.remove(NOW + processed_s * 1000);
+        }
+        let check = save_sealed(&io, &store, 3000);
+        add(&store, 4, delays_s[4]);
+        block_on(store.wheel.flush()).unwrap();
+        assert_eq!(Vec::from_iter(pending(&start_sealed(&io, check)).iter().map(|(delay_s, _)| *delay_s)), delays_s);
+    }
+
+    #[test]
+    fn pages_of_an_earlier_seal_are_ignored() {
+        let io = disk(6);
+        let store = start(&io, TimerCheck::default(), EVERYTHING);
+        save_sealed(&io, &store, 0);
+        let earlier = io.contents(Path::new(CHECK)).unwrap();
+        add(&store, 0, 100_000);
+        let check = save_sealed(&io, &store, 0);
+        // A broker that does not know the pages writes only the first 120 bytes.
+        io.plant(Path::new(CHECK), &[&io.contents(Path::new(CHECK)).unwrap()[..120], &earlier[120..]].concat());
+        assert_eq!(pending(&start_sealed(&io, check)), [(100_000, vec![0])]);
+    }
+
+    #[test]
+    fn truncation_rebuilds_the_wheel_only_if_it_removes_a_timer() {
+        let io = disk(7);
+        let store = start(&io, TimerCheck::default(), EVERYTHING);
+        (0..500).for_each(|n| add(&store, n, 5));
+        save_sealed(&io, &store, 0);
+        add(&store, 500, 5);
+        let reads_of_cut = |log_end| {
+            let before = io.counts().reads;
+            block_on(cut(&io, &files(), Path::new(CHECK), PhyOffset(log_end), 500)).unwrap();
+            io.counts().reads - before
+        };
+        assert!(reads_of_cut(50_100) < 5);
+        assert!(reads_of_cut(50_000) > 25);
     }
 
     #[test]

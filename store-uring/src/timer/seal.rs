@@ -4,15 +4,18 @@
 //! | at  | bytes | field of a [`Seal`] |
 //! | 56  | 56    | `check_crc`, `wheel_from_ms`, `wheel_sum`, `log_first`, `log_file_bytes`, `is_log_damaged`, `wheel_to` |
 //! | 112 | 8     | CRC-32 of these 56 bytes |
+//! | 120 | 336   | `pages` |
+//! | 456 | 8     | CRC-32 of all bytes before it; it does not match after a save by a broker that does not know `pages` |
 use crate::StoreError;
 use crate::io::Io;
 use crate::state::json_table;
 use crate::timer::timer_check::{self, CHECK_BYTES, TimerCheck};
 use crate::timer::timer_log::{TimerLog, Window};
-use crate::timer::timer_wheel::{Slot, Wheel, each_slot, hash_of};
+use crate::timer::timer_wheel::{PAGE_SET_BYTES, Pages, Slot, Wheel, each_slot, hash_of};
 use std::path::Path;
 
 const SEAL_BYTES: usize = 64;
+const PAGES_END: usize = CHECK_BYTES + SEAL_BYTES + PAGE_SET_BYTES;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Seal {
@@ -26,6 +29,18 @@ pub struct Seal {
     is_log_damaged: bool,
     /// `wheel_sum` covers the units before this position of the timer log.
     wheel_to: u64,
+    /// The pages of the wheel file that have the slots from `wheel_from_ms` on. A slot that was begun in another page
+    /// after the save has only units behind the checkpoint, from which a start builds it again.
+    pages: Pages,
+}
+
+/// Returns `None` unless `pages` is intact, and was saved together with the rest of this file.
+fn pages_in(file: &[u8]) -> Option<Pages> {
+    let (covered, rest) = file.split_at_checked(PAGES_END)?;
+    if !rest.starts_with(&crc_of(covered).to_be_bytes()) {
+        return None;
+    }
+    covered.last_chunk().copied().map(Pages)
 }
 
 fn crc_of(bytes: &[u8]) -> u64 {
@@ -36,14 +51,16 @@ impl Seal {
     /// Describes the files as the wheel's next flush leaves them, which must begin before the wheel changes. The wheel
     /// has no slot before `read_ms`.
     pub fn of<I: Io>(log: &TimerLog<I>, wheel: &Wheel<I>, read_ms: i64) -> Self {
+        let wheel_from_ms = wheel.next_from(0).map_or(read_ms, |(first_ms, _)| first_ms.min(read_ms));
         Seal {
             check_crc: 0,
-            wheel_from_ms: wheel.next_from(0).map_or(read_ms, |(first_ms, _)| first_ms.min(read_ms)),
+            wheel_from_ms,
             wheel_sum: wheel.sum(),
             log_first: log.first(),
             log_file_bytes: if log.end() > 0 { log.file_bytes() } else { 0 },
             is_log_damaged: log.is_damaged(),
             wheel_to: wheel.added_to(),
+            pages: wheel.pages_from(wheel_from_ms),
         }
     }
 
@@ -60,13 +77,17 @@ impl Seal {
             log_file_bytes: field(4),
             is_log_damaged: field(5) != 0,
             wheel_to: field(6),
+            pages: pages_in(&file).unwrap_or(Pages::ALL),
         }))
     }
 
     /// Saves `check` together with `seal`, or without the former seal.
     pub async fn write<I: Io>(io: &I, path: &Path, check: &TimerCheck, seal: Option<Self>) -> Result<(), StoreError> {
         let mut bytes = check.encode().to_vec();
-        if let Some(Seal { wheel_from_ms, wheel_sum, log_first, log_file_bytes, is_log_damaged, wheel_to, .. }) = seal {
+        if let Some(Seal {
+            wheel_from_ms, wheel_sum, log_first, log_file_bytes, is_log_damaged, wheel_to, pages, ..
+        }) = seal
+        {
             let fields = [
                 crc_of(&bytes),
                 wheel_from_ms as u64,
@@ -78,14 +99,23 @@ impl Seal {
             ];
             bytes.extend(fields.into_iter().flat_map(u64::to_be_bytes));
             bytes.extend(crc_of(&bytes[CHECK_BYTES..]).to_be_bytes());
+            bytes.extend(pages.0);
+            bytes.extend(crc_of(&bytes).to_be_bytes());
         }
-        bytes.resize(CHECK_BYTES + SEAL_BYTES, 0);
+        bytes.resize(PAGES_END + size_of::<u64>(), 0);
         timer_check::write_start(io, path, &bytes).await
     }
 
     /// False if `check` is damaged, or was saved by a slave or by the Apache broker.
     pub fn covers(&self, check: &TimerCheck) -> bool {
         self.check_crc == crc_of(&check.encode())
+    }
+
+    /// The pages of the wheel file that a start needs if it resumes at `read_ms`.
+    pub(super) fn pages_from(&self, read_ms: i64, precision_ms: i64) -> Pages {
+        let mut pages = self.pages;
+        pages.add(read_ms / precision_ms..self.wheel_from_ms / precision_ms);
+        pages
     }
 
     /// Whether the timer log still has both of its ends. Each unit in between is checked when it is read.
@@ -103,7 +133,7 @@ impl Seal {
         precision_ms: i64,
     ) -> Result<bool, StoreError> {
         let (from, mut slots) = (self.wheel_from_ms / precision_ms, Vec::new());
-        each_slot(io, path, |key, slot| slots.extend((key >= from).then_some((key, slot)))).await?;
+        each_slot(io, path, &self.pages, |key, slot| slots.extend((key >= from).then_some((key, slot)))).await?;
         let mut sum = 0;
         let mut window = Window::default();
         for (key, slot) in slots {

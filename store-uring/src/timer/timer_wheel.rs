@@ -16,6 +16,7 @@ use crate::io::{Access, File, Io, Open, write_all};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 const SLOT_BYTES: usize = 32;
@@ -25,6 +26,35 @@ pub const SLOTS_TOTAL: i64 = 7 * 86_400;
 const SLOTS: i64 = 2 * SLOTS_TOTAL;
 pub(super) const FILE_BYTES: u64 = SLOTS as u64 * SLOT_BYTES as u64;
 const PIECE_BYTES: usize = 256 * 1024;
+const PAGE_SLOTS: i64 = 450;
+const PAGE_BYTES: usize = PAGE_SLOTS as usize * SLOT_BYTES;
+const PAGES: usize = (SLOTS / PAGE_SLOTS) as usize;
+pub(super) const PAGE_SET_BYTES: usize = PAGES / 8;
+const _: () = assert!((PAGE_SET_BYTES * 8 * PAGE_BYTES) as u64 == FILE_BYTES);
+
+/// A set of parts of the wheel file, one bit for each. The file has 37 MiB, and a start needs only the pages in use.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pages(pub [u8; PAGE_SET_BYTES]);
+
+impl Pages {
+    pub const ALL: Self = Pages([u8::MAX; PAGE_SET_BYTES]);
+    pub const NONE: Self = Pages([0; PAGE_SET_BYTES]);
+
+    /// Adds the pages of the slots with these keys.
+    pub fn add(&mut self, keys: Range<i64>) {
+        for page in (keys.start.div_euclid(PAGE_SLOTS)..=(keys.end - 1).div_euclid(PAGE_SLOTS)).take(PAGES) {
+            let page = page.rem_euclid(PAGES as i64) as usize;
+            self.0[page / 8] |= 1 << (page % 8);
+        }
+    }
+
+    /// The position and size of each read that is needed.
+    fn reads(&self) -> Vec<(u64, usize)> {
+        let pages = Vec::from_iter((0..PAGES).filter(|page| self.0[page / 8] & (1 << (page % 8)) != 0));
+        let runs = pages.chunk_by(|a, b| a + 1 == *b).flat_map(|run| run.chunks(PIECE_BYTES / PAGE_BYTES));
+        runs.map(|run| ((run[0] * PAGE_BYTES) as u64, run.len() * PAGE_BYTES)).collect()
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot {
@@ -49,15 +79,22 @@ pub struct Wheel<I: Io> {
     sum: Cell<u64>,
     /// A timer log position after the newest unit on the wheel, and not after the next to be added.
     added_to: Cell<u64>,
+    /// The key after the latest slot that was processed since startup.
+    removed_to: Cell<i64>,
 }
 
 fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
     StoreError::File { op, path: path.to_owned(), source }
 }
 
-/// Calls `each` with the key (time divided by precision) and contents of every occupied slot in the wheel file. Returns
-/// false if the file is missing or empty.
-pub(crate) async fn each_slot<I: Io>(io: &I, path: &Path, mut each: impl FnMut(i64, Slot)) -> Result<bool, StoreError> {
+/// Calls `each` with the key (time divided by precision) and contents of every occupied slot in these pages of the
+/// wheel file. Returns false if the file is missing or empty.
+pub(super) async fn each_slot<I: Io>(
+    io: &I,
+    path: &Path,
+    pages: &Pages,
+    mut each: impl FnMut(i64, Slot),
+) -> Result<bool, StoreError> {
     let file = match io.open(path, Open { access: Access::Read, direct: false }).await {
         Ok(file) => file,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(false),
@@ -69,8 +106,8 @@ pub(crate) async fn each_slot<I: Io>(io: &I, path: &Path, mut each: impl FnMut(i
         return Err(StoreError::Refused { path: path.to_owned(), what });
     }
     let zeros = vec![0; PIECE_BYTES];
-    for at in (0..len).step_by(PIECE_BYTES) {
-        let piece = file.read_at(at, PIECE_BYTES).await.map_err(|e| failed("read", path, e))?;
+    for (at, bytes) in pages.reads().into_iter().filter(|(at, _)| *at < len) {
+        let piece = file.read_at(at, bytes).await.map_err(|e| failed("read", path, e))?;
         if zeros.starts_with(piece.as_ref()) {
             continue; // Fast path: most of the file is zeros.
         }
@@ -87,8 +124,18 @@ impl<I: Io> Wheel<I> {
     /// Loads the slots due at or after `from_ms`. A missing file is created by the first flush. A file of the wrong
     /// size is rejected, as in the Apache broker.
     pub async fn open(io: I, path: PathBuf, precision_ms: i64, from_ms: i64) -> Result<Self, StoreError> {
+        Self::open_pages(io, path, precision_ms, from_ms, &Pages::ALL).await
+    }
+
+    pub(super) async fn open_pages(
+        io: I,
+        path: PathBuf,
+        precision_ms: i64,
+        from_ms: i64,
+        pages: &Pages,
+    ) -> Result<Self, StoreError> {
         let (mut slots, from) = (BTreeMap::new(), from_ms / precision_ms);
-        let found = each_slot(&io, &path, |key, slot| {
+        let found = each_slot(&io, &path, pages, |key, slot| {
             if key >= from {
                 slots.insert(key, slot);
             }
@@ -97,7 +144,17 @@ impl<I: Io> Wheel<I> {
         let added_to = Cell::new(slots.values().map(|slot| slot.last + 1).max().unwrap_or(0));
         let sum = Cell::new(sum_of(&slots));
         let slots = RefCell::new(slots);
-        Ok(Wheel { io, path, precision_ms, slots, dirty: RefCell::default(), missing: !found, sum, added_to })
+        Ok(Wheel {
+            io,
+            path,
+            precision_ms,
+            slots,
+            dirty: RefCell::default(),
+            missing: !found,
+            sum,
+            added_to,
+            removed_to: Cell::new(0),
+        })
     }
 
     pub(super) fn sum(&self) -> u64 {
@@ -106,6 +163,19 @@ impl<I: Io> Wheel<I> {
 
     pub(super) fn added_to(&self) -> u64 {
         self.added_to.get()
+    }
+
+    /// The pages of the slots from `from_ms` on, including those that were processed ahead of an earlier one.
+    pub(super) fn pages_from(&self, from_ms: i64) -> Pages {
+        let mut pages = Pages::NONE;
+        let mut next = self.key(from_ms);
+        pages.add(next..self.removed_to.get());
+        let slots = self.slots.borrow();
+        while let Some((&key, _)) = slots.range(next..).next() {
+            pages.add(key..key + 1);
+            next = (key.div_euclid(PAGE_SLOTS) + 1) * PAGE_SLOTS;
+        }
+        pages
     }
 
     /// Adds a slot to the sum, or takes it out again.
@@ -153,6 +223,7 @@ impl<I: Io> Wheel<I> {
     pub fn remove(&self, time_ms: i64) {
         let key = self.key(time_ms);
         self.toggle(key, self.slots.borrow_mut().remove(&key));
+        self.removed_to.update(|to| to.max(key + 1));
     }
 
     /// Drops the slots that point to timer log positions at or after `end`. Returns the position of their oldest unit,
@@ -193,6 +264,11 @@ impl<I: Io> Wheel<I> {
     /// Returns the timer log position of the oldest unit in any slot.
     pub fn first(&self) -> Option<u64> {
         self.slots.borrow().values().map(|slot| slot.first).min()
+    }
+
+    /// Returns the timer log position of each slot's newest unit.
+    pub fn newest_units(&self) -> Vec<u64> {
+        self.slots.borrow().values().map(|slot| slot.last).collect()
     }
 
     /// Returns the number of pending messages in all slots, minus deletions.
