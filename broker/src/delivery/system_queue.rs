@@ -1,9 +1,10 @@
 //! Reads the queues of the broker's system topics, in batches of entries or one record at a time.
 use crate::base::error::stopping;
-use crate::delivery::carry::{Expiring, Mode};
+use crate::delivery::carry::{Expiring, Mode, batch_len};
 use crate::delivery::escape;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
+use std::ops::Range;
 use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
@@ -41,18 +42,59 @@ pub async fn each_record(
             }
             _ => return Ok(at),
         };
-        for entry in &entries {
-            if !entry.is_hole()
-                && let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await?
-                && let Ok(Found::Record(record)) = record::parse(&bytes, false)
-            {
-                each(at, entry, &record);
-            }
-            at += 1;
-        }
+        visit_records(shard, &entries, |index, record| each(at + index as u64, &entries[index], record)).await?;
+        at += entries.len() as u64;
         yield_if_needed().await;
     }
     Err(stopping())
+}
+
+/// Calls `each` with the index and record of every entry whose record is readable. Unlike a read of one record at a
+/// time, this does not fetch the blocks of the log around thinly spread records.
+pub(crate) async fn visit_records(
+    shard: &Shard,
+    entries: &[Entry],
+    mut each: impl FnMut(usize, &Record<'_>),
+) -> Result<(), StoreError> {
+    let mut from = 0;
+    while from < entries.len() {
+        let to = from + batch_len(entries[from..].iter().map(|entry| entry.bytes));
+        for (index, bytes) in (from..).zip(records_of(shard, &entries[from..to]).await) {
+            if let Some(bytes) = bytes?
+                && let Ok(Found::Record(record)) = record::parse(&bytes, false)
+            {
+                each(index, &record);
+            }
+        }
+        from = to;
+        yield_if_needed().await;
+    }
+    Ok(())
+}
+
+/// Skips the leading `offsets` of a queue whose records start before the log offset `phy`, and returns the next one.
+/// It may stop early at a placeholder. The reads grow with the logarithm of the distance.
+pub(crate) async fn skip_below(
+    shard: &Rc<Shard>,
+    key: QueueKey,
+    mut offsets: Range<u64>,
+    phy: PhyOffset,
+) -> Result<u64, StoreError> {
+    let first = offsets.start;
+    while !offsets.is_empty() {
+        let probe = offsets.start + (offsets.start - first).min((offsets.end - offsets.start) / 2);
+        let entries = step(shard, key, probe).await?.into_entries();
+        let below = entries.iter().take_while(|entry| !entry.is_hole() && entry.phy < phy).count();
+        if below == 0 {
+            offsets.end = probe;
+            continue;
+        }
+        offsets.start = offsets.end.min(probe + below as u64);
+        if below < entries.len() {
+            break;
+        }
+    }
+    Ok(offsets.start)
 }
 
 /// The result of reading a queue at an offset.

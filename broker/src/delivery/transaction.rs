@@ -70,7 +70,9 @@ pub(crate) const FIRST_STORE_MS: &str = "TRAN_FIRST_STORE_MS";
 pub(crate) const OF_CHECKS: &[&str] =
     &[prop::TRAN_PREPARED_QUEUE_OFFSET, prop::TRANSACTION_CHECK_TIMES, FIRST_STORE_MS];
 /// The check scan waits at a half message without a connected producer instead of requeuing it on every pass. Ended
-/// transactions behind it stay in memory meanwhile, so the scan moves on once there are more than this many.
+/// transactions behind it stay in memory meanwhile, and every start reads them. So the scan moves on once there are more
+/// than this many for each half message that it would copy, or more than the maximum.
+const SETTLED_BEHIND_EACH: usize = 128;
 const SETTLED_BEHIND_MAX: usize = 65_536;
 
 /// The state of the transaction service. Lives on shard 0.
@@ -384,6 +386,7 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
     let halves = &shard.get::<HalfMessages>().halves;
     let policy = Policy::of(shard);
     let mut at = halves.borrow().next();
+    let mut open = 0;
     let mut settled = 0;
     let first = at;
     while !shard.stopping.is_closed() {
@@ -394,10 +397,11 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
         for entry in &entries {
             if entry.is_hole() || halves.borrow().state(at) != State::Open {
                 settled += 1;
-                if at == first || settled > SETTLED_BEHIND_MAX {
+                if settled > SETTLED_BEHIND_MAX.min(open * SETTLED_BEHIND_EACH) {
                     return Ok(false);
                 }
             } else {
+                open += 1;
                 let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
                 let Some(half) = bytes.as_deref().and_then(half_in) else { return Ok(false) };
                 match action_for(&half, age_ms(shard, &half), &policy) {

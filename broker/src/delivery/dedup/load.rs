@@ -55,7 +55,8 @@ struct Loader<'a> {
     lists: HashSet<Range<u64>>,
 }
 
-pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) {
+/// Returns the number of bytes that had to be scanned.
+pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) -> u64 {
     let now_ms = shard.steady_ms();
     let mut loader = Loader {
         shard,
@@ -67,7 +68,7 @@ pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) {
         lists: HashSet::new(),
     };
     if loader.is_done() {
-        return;
+        return 0;
     }
     if let Err(error) = loader.run().await {
         warn!(%error, "failed to load the whole dedup window; resends of older messages will be stored again");
@@ -77,6 +78,7 @@ pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) {
         }
     }
     info!(ms = loader.begun.elapsed().as_millis() as u64, scanned_bytes = loader.scanned_bytes, "dedup table loaded");
+    loader.scanned_bytes
 }
 
 impl Loader<'_> {

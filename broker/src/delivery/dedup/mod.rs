@@ -28,6 +28,9 @@ const LIST_QUEUE: u32 = 1;
 /// The `prepared_transaction_offset` of a list, which no client can set. Another format needs another value.
 const LIST_MARK: i64 = i64::MIN + 1;
 const LIST_BYTES: usize = 48 << 10;
+/// A start that has scanned this much writes a list, even an empty one. Its store time tells later starts when all before
+/// it has left the window. Otherwise they would scan the whole log of every run that was too short to write a list.
+const SCANNED_BYTES_TO_DATE: u64 = 1 << 20;
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Begins to load the table. Call before the broker accepts sends.
@@ -41,8 +44,11 @@ async fn run(shard: Rc<Shard>) {
     let dedup = Dedup::of(&shard);
     let log_end = shard.marks.readable();
     dedup.begin_loading(&shard, log_end);
-    load::load(&shard, log_end).await;
+    let scanned_bytes = load::load(&shard, log_end).await;
     dedup.end_loading(&shard);
+    if scanned_bytes >= SCANNED_BYTES_TO_DATE {
+        write_list(&shard, shard.marks.written.load(Ordering::Acquire)).await;
+    }
     let memory = Account::new(shard.appends.memory.pool().clone());
     let mut expired = Instant::now();
     while !shard.stopping.is_closed() {
@@ -67,27 +73,36 @@ fn list_topic(shard: &Shard) -> Option<Arc<Topic>> {
     shard.topics.borrow().stored(names::STATE_LOG_TOPIC).cloned()
 }
 
-/// Does not wait for the results: a start scans the range of a list that is missing.
 async fn write_lists(shard: &Rc<Shard>) {
     let table = &Dedup::of(shard).table;
     let written = shard.marks.written.load(Ordering::Acquire);
     while table.borrow().is_list_due(written) && !shard.stopping.is_closed() {
-        if list_topic(shard).is_none() {
-            let topic = [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))];
-            shard.run_on(0, |first| async move { control::adopt_topics(&first, topic.into()).await }).await;
+        if !write_list(shard, written).await {
+            return;
         }
-        let Some(topic) = list_topic(shard) else { return };
-        let bytes_max = LIST_BYTES.min(shard.config.borrow().segment_bytes as usize / 2);
-        let body = table.borrow_mut().take_list(written, bytes_max).encode();
-        let list = NewMessage {
-            queue: LIST_QUEUE,
-            prepared_transaction_offset: LIST_MARK,
-            ..NewMessage::own(shard, &topic, "", &body)
-        };
-        drop(append::gather(shard, &list));
-        shard.push_appends();
         yield_if_needed().await;
     }
+}
+
+/// Appends the next list of the entries below the log offset `written`. Returns false if its topic cannot be created.
+/// Does not wait for the result: a start scans the range of a list that is missing.
+async fn write_list(shard: &Rc<Shard>, written: u64) -> bool {
+    let table = &Dedup::of(shard).table;
+    if list_topic(shard).is_none() {
+        let topic = [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))];
+        shard.run_on(0, |first| async move { control::adopt_topics(&first, topic.into()).await }).await;
+    }
+    let Some(topic) = list_topic(shard) else { return false };
+    let bytes_max = LIST_BYTES.min(shard.config.borrow().segment_bytes as usize / 2);
+    let body = table.borrow_mut().take_list(written, bytes_max).encode();
+    let list = NewMessage {
+        queue: LIST_QUEUE,
+        prepared_transaction_offset: LIST_MARK,
+        ..NewMessage::own(shard, &topic, "", &body)
+    };
+    drop(append::gather(shard, &list));
+    shard.push_appends();
+    true
 }
 
 /// Removes obsolete entries, and frees the table's memory when no topic has a window.

@@ -4,7 +4,8 @@ use crate::base::error::stopping;
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::pop::lease::{Carried, Grant, LEASE_BYTES, Lease};
 use crate::delivery::pop::log::{self, Entry};
-use crate::delivery::pop::{Pop, ended, revive};
+use crate::delivery::pop::{Pop, ended, progress, revive};
+use crate::delivery::{system_queue, timer};
 use crate::shard::Shard;
 use crate::shard::queue_info::{bounds, queue_key};
 use serde::Deserialize;
@@ -16,9 +17,10 @@ use tracing::warn;
 use uringmq_proto::body::pop::AckBody;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::record::Record;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
+use uringmq_store::consume_queue::Entry as QueueEntry;
 
 const FILE: &str = "popLeases.json";
 const PERIOD: Duration = Duration::from_secs(5);
@@ -28,6 +30,10 @@ const MEMORY_PARTS: usize = 16;
 const REPLAYED_MAX: usize = 500_000;
 const REPLAYED_WITHOUT_FILE_MAX: usize = 20_000;
 const CHUNK: usize = 256;
+/// A file without leases is written again when the log has grown by this much, which bounds a start's search.
+const OUTDATED_BYTES: u64 = 16 << 20;
+/// A checkpoint that is due within this time may have been due already by the clock of the previous master.
+const CLOCK_MARGIN_MS: i64 = 30_000;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -42,6 +48,13 @@ pub(super) struct LeaseFile {
     file: TableFile,
     /// The commit log offset as of which `popLeases.json` was last written.
     log_offset: Cell<u64>,
+}
+
+/// A POP record in the timer queue or in a revive queue.
+struct Logged {
+    entry: QueueEntry,
+    /// Whether the service that reads its queue has finished with it.
+    is_settled: bool,
 }
 
 enum Change {
@@ -59,6 +72,7 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
         return Ok(());
     }
     let (records, is_whole) = records_from(shard, PhyOffset(stored.log_offset)).await?;
+    shard.get::<Pop>().lease_file.log_offset.set(stored.log_offset.min(shard.marks.readable().0));
     let (last_phy, last_store_ms) = shard.dispatch.last();
     let now_ms = shard.steady_ms().max(shard.steady_of(last_store_ms, last_phy));
     let complete_after_ms = if is_whole { stored.complete_after_ms } else { now_ms };
@@ -67,34 +81,66 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
         s.get::<Pop>().leases.start(limit, complete_after_ms, now_ms);
     };
     shard.run_on_all(start).await;
+    let unsettled = if stored.leases.is_empty() { unsettled_if_enough(shard, &records, now_ms).await? } else { None };
+    let replayed = unsettled.unwrap_or_else(|| records.iter().map(|record| record.entry).collect());
     apply_on_all(shard, stored.leases.into_iter().map(Change::Begun).collect()).await;
-    for chunk in records.chunks(CHUNK) {
+    for chunk in replayed.chunks(CHUNK) {
         let mut changes = Vec::new();
-        for (phy, bytes) in chunk {
-            let Some(bytes) = shard.stored_record(*phy, *bytes).await? else { continue };
-            let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-            changes.extend(changes_of(shard, &record).unwrap_or_default());
-        }
+        let collect = |_, record: &Record<'_>| changes.extend(changes_of(shard, record).unwrap_or_default());
+        system_queue::visit_records(shard, chunk, collect).await?;
         apply_on_all(shard, changes).await;
     }
     Ok(())
 }
 
-/// Returns the commit log offset and size of the newest records for the revive topic, in log order. The flag is true if
+/// Returns the unsettled ones of `records`, if they are the smaller part and yield the same leases as all would.
+async fn unsettled_if_enough(
+    shard: &Shard,
+    records: &[Logged],
+    now_ms: i64,
+) -> Result<Option<Vec<QueueEntry>>, StoreError> {
+    let unsettled = Vec::from_iter(records.iter().filter(|record| !record.is_settled).map(|record| record.entry));
+    // The reader of a revive queue passes a carried message while its lease still needs it.
+    if 2 * unsettled.len() >= records.len() || records.iter().any(|record| log::is_carried(&record.entry)) {
+        return Ok(None);
+    }
+    let mut is_enough = true;
+    system_queue::visit_records(shard, &unsettled, |_, record| is_enough &= stands_alone(shard, record, now_ms))
+        .await?;
+    Ok(is_enough.then_some(unsettled))
+}
+
+/// Whether no settled record can belong to the same lease as this unsettled one. A copy has a settled original, and a
+/// timer that is due may have a settled acknowledgement.
+fn stands_alone(shard: &Shard, record: &Record<'_>, now_ms: i64) -> bool {
+    match Entry::read(record.properties, record.body) {
+        Some(_) if log::queue_of_original(record).is_none() => false,
+        Some(Entry::CheckPoint(c)) if log::Route::of(record) == log::Route::Timers => {
+            log::Terms::of(shard, record, &c).popped_ms.saturating_add(c.invisible_ms) > now_ms + CLOCK_MARGIN_MS
+        }
+        _ => true,
+    }
+}
+
+/// Returns the newest records for the revive topic, in log order. The flag is true if
 /// the list is complete from the offset `from` onward.
-async fn records_from(shard: &Rc<Shard>, from: PhyOffset) -> Result<(Vec<(PhyOffset, u32)>, bool), StoreError> {
+async fn records_from(shard: &Rc<Shard>, from: PhyOffset) -> Result<(Vec<Logged>, bool), StoreError> {
     let limit = if from.0 == 0 { REPLAYED_WITHOUT_FILE_MAX } else { REPLAYED_MAX };
     let mut records = Vec::new();
     let mut floor = from.max(shard.marks.min());
-    for key in queue_key(shard, names::WHEEL_TIMER_TOPIC, 0).into_iter().chain(revive::queue_keys(shard)) {
-        let ends = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) }).await;
-        let (min, max) = ends.ok_or_else(stopping)?;
+    let timer_queue = queue_key(shard, names::WHEEL_TIMER_TOPIC, 0);
+    let timers = timer::unsettled::current(shard);
+    for key in timer_queue.into_iter().chain(revive::queue_keys(shard)) {
+        let ends = shard
+            .run_on(shard.owner(key), move |owner| async move { (bounds(&owner, key), progress::next(&owner, key)) });
+        let ((min, max), revived_to) = ends.await.ok_or_else(stopping)?;
+        let is_settled = |at, phy| if Some(key) == timer_queue { timers.is_settled(at, phy) } else { at < revived_to };
         let mut to = max;
         while to > min {
             let at = to.saturating_sub(CHUNK as u64).max(min);
             let entries = log::entries(shard, key, at..to).await?;
-            let tagged = entries.iter().filter(|entry| log::is_own_tag(entry.tags_code));
-            records.extend(tagged.map(|entry| (entry.phy, entry.bytes)));
+            let tagged = (at..).zip(&entries).filter(|(_, entry)| log::is_own_tag(entry.tags_code));
+            records.extend(tagged.map(|(at, entry)| Logged { entry: *entry, is_settled: is_settled(at, entry.phy) }));
             let Some(first) = entries.first().filter(|first| first.phy > floor) else { break };
             if max - at >= limit as u64 {
                 floor = first.phy;
@@ -102,9 +148,9 @@ async fn records_from(shard: &Rc<Shard>, from: PhyOffset) -> Result<(Vec<(PhyOff
             }
             to = at;
         }
-        records.sort_unstable();
-        floor = records.iter().nth_back(limit).map_or(floor, |(phy, _)| floor.max(*phy));
-        records.retain(|(phy, _)| *phy >= floor);
+        records.sort_unstable_by_key(|record| record.entry.phy);
+        floor = records.iter().nth_back(limit).map_or(floor, |record| floor.max(record.entry.phy));
+        records.retain(|record| record.entry.phy >= floor);
     }
     Ok((records, floor == from && from <= shard.marks.readable()))
 }
@@ -158,7 +204,8 @@ fn apply(shard: &Shard, change: &Change) {
     }
 }
 
-/// Writes the file if the leases have changed, or if leases exist and the commit log has grown.
+/// Writes the file if the leases have changed, or if the commit log has grown: at all while leases exist, or else by
+/// [`OUTDATED_BYTES`].
 pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let saved = &shard.get::<Pop>().lease_file;
     let has_grown = shard.marks.readable().0 > saved.log_offset.get();
@@ -166,7 +213,8 @@ pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
         let leases = &s.get::<Pop>().leases;
         leases.dirty.get() || (has_grown && !leases.is_empty())
     };
-    if shard.run_on_all(is_due).await.contains(&true) {
+    let is_outdated = saved.log_offset.get() > 0 && shard.marks.readable().0 > saved.log_offset.get() + OUTDATED_BYTES;
+    if is_outdated || shard.run_on_all(is_due).await.contains(&true) {
         saved.file.mark_changed();
     }
     saved.file.save(shard, FILE, text(shard)).await.map(drop)

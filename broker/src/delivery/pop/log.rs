@@ -142,6 +142,11 @@ pub(super) fn is_own_tag(tags_code: i64) -> bool {
     [CHECK_POINT_TAG, ACK_TAG, BATCH_ACK_TAG, CARRIED_TAG].iter().any(|tag| message::tags_code(Some(tag)) == tags_code)
 }
 
+/// Whether the entry's record has [`CARRIED_TAG`].
+pub(super) fn is_carried(entry: &QueueEntry) -> bool {
+    entry.tags_code == message::tags_code(Some(CARRIED_TAG))
+}
+
 /// The id of the revive queue that a record is destined for. Returns `None` for a user's timer message. Also returns
 /// `None` for a copy made by the timer service or by retention, so that a scan sees each POP record only once.
 pub(super) fn queue_of_original(record: &Record<'_>) -> Option<i32> {

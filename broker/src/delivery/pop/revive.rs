@@ -15,7 +15,7 @@ mod table;
 pub use table::Open;
 
 use crate::base::error::{BrokerError, stopping, tier_cause};
-use crate::delivery::carry::wait_until;
+use crate::delivery::carry::{batch_len, wait_until};
 use crate::delivery::pop::log::{self, Entry, Key, Route, Terms};
 use crate::delivery::pop::{Pop, progress};
 use crate::delivery::system_queue::{self, Step};
@@ -32,7 +32,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use table::{Position, Table};
 use tracing::{error, info, warn};
-use uringmq_proto::message;
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
@@ -174,11 +173,25 @@ impl ReviveReader {
         let next = progress::next(shard, key);
         let table = Table::default();
         let mut reader = ReviveReader { shard: shard.clone(), key, queue: key.queue as i32, next, table };
-        let known = reader.look_back(min).await?;
+        let floor = if next > min && reader.may_get_repeats().await? { min } else { next };
+        let known = reader.look_back(floor).await?;
         if max > next || known > 0 {
             info!(queue = key.queue, from = next, to = max, known, "resuming revive queue");
         }
         Ok(reader)
+    }
+
+    /// Whether the timer service may deliver one of the processed records again. Its slot would precede the last of
+    /// them, give or take the difference between two masters' clocks and slots.
+    async fn may_get_repeats(&self) -> Result<bool, StoreError> {
+        let last = log::entries(&self.shard, self.key, self.next - 1..self.next).await?;
+        let mut to_ms = i64::MAX;
+        let visited = system_queue::visit_records(&self.shard, &last, |index, record| {
+            to_ms = self.shard.steady_of(record.store_timestamp_ms, last[index].phy) + LOOK_BACK_MS;
+        });
+        visited.await?;
+        let asked = self.shard.run_on(0, move |zero| async move { timer::may_repeat_before(&zero, to_ms).await });
+        asked.await.ok_or_else(stopping)
     }
 
     /// Collects the keys of the already processed checkpoints shortly before `self.next`, so that they are ignored if
@@ -190,21 +203,21 @@ impl ReviveReader {
         while to > min {
             let from = to.saturating_sub(LOOK_BACK_ENTRIES).max(min);
             let mut oldest_ms = i64::MAX;
-            for entry in log::entries(&self.shard, self.key, from..to).await? {
-                let Some(bytes) = self.shard.stored_record(entry.phy, entry.bytes).await? else { continue };
-                let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-                let stored_ms = self.shard.steady_of(record.store_timestamp_ms, entry.phy);
+            let entries = log::entries(&self.shard, self.key, from..to).await?;
+            let visited = system_queue::visit_records(&self.shard, &entries, |index, record| {
+                let stored_ms = self.shard.steady_of(record.store_timestamp_ms, entries[index].phy);
                 oldest_ms = oldest_ms.min(stored_ms);
                 limit_ms = limit_ms.max(Some(stored_ms - LOOK_BACK_MS));
                 // Only checkpoints that came through the timer service can be redelivered. Any other checkpoint
                 // reappears only when retention copies it, and that copy must not be ignored: it still has
                 // unacknowledged messages.
-                if Route::of(&record) == Route::Timers
+                if Route::of(record) == Route::Timers
                     && let Some(Entry::CheckPoint(check_point)) = Entry::read(record.properties, record.body)
                 {
                     settled.insert(Key::of_check_point(&check_point));
                 }
-            }
+            });
+            visited.await?;
             if limit_ms.is_some_and(|limit| oldest_ms < limit) {
                 break;
             }
@@ -233,8 +246,15 @@ impl ReviveReader {
                     continue;
                 }
             };
-            for entry in &entries {
-                self.read_one(entry).await?;
+            let batch = &entries[..batch_len(entries.iter().map(|entry| entry.bytes))];
+            let wanted = Vec::from_iter(batch.iter().filter(|entry| !log::is_carried(entry)).copied());
+            let mut reads = system_queue::records_of(&self.shard, &wanted).await.into_iter();
+            for entry in batch {
+                if !log::is_carried(entry)
+                    && let Some(bytes) = reads.next()
+                {
+                    self.take(entry, bytes?.as_deref());
+                }
                 self.next += 1;
             }
             if self.next >= end {
@@ -247,12 +267,9 @@ impl ReviveReader {
         Ok(())
     }
 
-    async fn read_one(&mut self, entry: &QueueEntry) -> Result<(), StoreError> {
-        if entry.tags_code == message::tags_code(Some(log::CARRIED_TAG)) {
-            return Ok(());
-        }
-        let bytes = if entry.is_hole() { None } else { self.shard.stored_record(entry.phy, entry.bytes).await? };
-        let record = bytes.as_deref().and_then(|bytes| match record::parse(bytes, false) {
+    /// Adds the record at `self.next` to the table. `bytes` is `None` if it is unreadable.
+    fn take(&mut self, entry: &QueueEntry, bytes: Option<&[u8]>) {
+        let record = bytes.and_then(|bytes| match record::parse(bytes, false) {
             Ok(Found::Record(record)) => Some((Entry::read(record.properties, record.body)?, record)),
             _ => None,
         });
@@ -265,7 +282,6 @@ impl ReviveReader {
             Some((Entry::Ack(ack), _)) => self.table.ack(&ack, self.shard.steady_ms()),
             None => warn!(queue = self.queue, offset = self.next, "skipped unreadable revive queue entry"),
         }
-        Ok(())
     }
 
     /// Copies the checkpoints that still have unacknowledged messages out of the segment that retention is about to

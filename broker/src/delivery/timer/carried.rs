@@ -54,6 +54,8 @@ pub(super) struct Carried {
     /// Timer records before this commit log offset must not be delivered: each is no longer pending, or was replaced by
     /// a copy when its segment expired.
     replaced_to: Cell<u64>,
+    /// The part of `replaced_to` that a copy in the log proves, and that therefore holds on every replica.
+    pub proven_to: Cell<u64>,
     newest_copy: Cell<u64>,
     /// The latest skew of the clock. The timers from `misplaced_to` on are in the right slots for it.
     pub skew_ms: Cell<i64>,
@@ -117,11 +119,16 @@ impl Carried {
         self.replaced_to.set(self.replaced_to.get().max(end.0));
     }
 
+    pub fn prove_replaced_before(&self, end: PhyOffset) {
+        self.replace_before(end);
+        self.proven_to.set(self.proven_to.get().max(end.0));
+    }
+
     /// If `record` was copied out of an expiring segment, marks its original and all earlier timers as replaced, so
     /// that they are not delivered. Call for each timer queue record, in order.
     pub fn observe(&self, record: &Record<'_>) {
         if let Some(source) = source_of(record) {
-            self.replace_before(source + 1);
+            self.prove_replaced_before(source + 1);
             self.newest_copy.set(record.queue_offset as u64);
             self.file.mark_changed();
         }

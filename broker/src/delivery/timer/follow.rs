@@ -2,7 +2,7 @@
 //! in the timer log and on the wheel.
 use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use super::times::{Times, times_of};
-use super::{carried, count, log_failure, log_skip, queue_of, recount, sleep, sleep_or};
+use super::{carried, count, log_failure, log_skip, queue_of, recount, sleep, sleep_or, unsettled};
 use crate::base::error::stopping;
 use crate::config::BrokerConfig;
 use crate::delivery::carry::batch_len;
@@ -30,6 +30,7 @@ pub async fn run(shard: Rc<Shard>) {
         let stopped = shard.config.borrow().timer_stop_enqueue;
         if timers.replay_to.get().is_some_and(|end| stopped || timers.queue_offset.get() >= end) {
             timers.replay_to.set(None);
+            timers.resumed_from_ms.set(Some(if stopped { i64::MIN } else { first_due_ms(timers) }));
             recount::start(&shard);
             timers.slot.set();
         }
@@ -49,6 +50,15 @@ pub async fn run(shard: Rc<Shard>) {
     }
 }
 
+/// A lower bound on the times of the timers on the wheel. The first open slot also takes all that are overdue.
+fn first_due_ms(timers: &Timers) -> i64 {
+    match timers.store().wheel.next_from(0) {
+        Some((slot_ms, _)) if slot_ms <= timers.read_ms.get() => i64::MIN,
+        Some((slot_ms, _)) => slot_ms,
+        None => i64::MAX,
+    }
+}
+
 /// Puts the next batch of the timer queue on the wheel. Returns false if the queue has no new entries.
 async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
     let timers = shard.get::<Timers>();
@@ -61,11 +71,15 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
             return Ok(true);
         }
     };
+    let unsettled = unsettled::current(shard);
+    let is_settled = |at: u64, entry: &Entry| !entry.is_hole() && unsettled.is_settled(at, entry.phy);
     let mut rest = fetched.as_slice();
     while !rest.is_empty() {
-        let entries;
-        (entries, rest) = rest.split_at(batch_len(rest.iter().map(|entry| entry.bytes)));
-        let reads = system_queue::records_of(shard, entries).await;
+        let passed;
+        (passed, rest) = rest.split_at(batch_len(rest.iter().map(|entry| entry.bytes)));
+        let wanted = (timers.queue_offset.get()..).zip(passed).filter(|(at, entry)| !is_settled(*at, entry));
+        let entries = Vec::from_iter(wanted.map(|(_, entry)| *entry));
+        let reads = system_queue::records_of(shard, &entries).await;
         // A restart treats the slots before the read time in `timercheck` as delivered, so a timer added to such a slot
         // would be lost. Save a lower read time first. The saved time can be ahead after a clean shutdown.
         while earliest_slot(shard) < timers.saved.get().read_ms {
@@ -76,19 +90,37 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
         for (entry, bytes) in entries.iter().zip(reads) {
             match bytes? {
                 Some(bytes) => batch.take(entry, &bytes),
-                None => log_skip(shard, entry.phy, "record is missing or corrupt"),
+                None => skip_unreadable(shard, entry),
             }
         }
         batch.write().await?;
         if timers.paused_from().is_some() {
             timers.due.set();
         }
-        timers.queue_offset.set(timers.queue_offset.get() + entries.len() as u64);
+        timers.queue_offset.set(timers.queue_offset.get() + passed.len() as u64);
         if shard.stopping.is_closed() {
             return Err(stopping());
         }
     }
-    Ok(!fetched.is_empty())
+    let Some(last) = fetched.last() else { return Ok(false) };
+    let next = timers.queue_offset.get();
+    if is_settled(next - 1, last) {
+        timers.queue_offset.set(match unsettled.next_from(last.phy) {
+            Some(phy) => system_queue::skip_below(shard, queue_of(shard)?.1, next..unsettled.enqueued, phy).await?,
+            None => unsettled.enqueued,
+        });
+    }
+    Ok(true)
+}
+
+/// Another replica may have the record intact, so it stays unsettled for as long as the timers on the wheel.
+fn skip_unreadable(shard: &Shard, entry: &Entry) {
+    log_skip(shard, entry.phy, "record is missing or corrupt");
+    if !entry.is_hole()
+        && let Some(last_ms) = shard.get::<Timers>().store().wheel.last_ms()
+    {
+        unsettled::add(shard, entry.phy, entry.bytes, last_ms);
+    }
 }
 
 /// The time of the earliest wheel slot that accepts new timers. This is normally `read_ms`, the first slot that is not
@@ -266,6 +298,7 @@ fn add_to_wheel(shard: &Shard, pending: PendingUnit) {
     assert!(is_held, "a slot is kept open until its new timers are on the wheel");
     let fresh = wheel.get(pending.slot_ms).is_none();
     wheel.add(pending.slot_ms, pending.at, if unit.deletes() { -1 } else { 1 });
+    unsettled::add(shard, unit.phy, unit.bytes, pending.slot_ms);
     count(&timers.enqueued);
     if !unit.deletes() {
         timers.counts.add(&pending.topic, 1, shard.now_ms());

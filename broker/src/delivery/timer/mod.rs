@@ -36,6 +36,7 @@ pub(crate) mod recalls;
 mod recount;
 mod stops;
 mod times;
+pub(crate) mod unsettled;
 
 use crate::Io;
 use crate::base::error::stopping;
@@ -44,6 +45,7 @@ use crate::base::quiet::SharedLogLimiter;
 use crate::config::BrokerConfig;
 use crate::control::persist;
 use crate::control::table_file::TableFile;
+use crate::delivery::carry::wait_until;
 use crate::delivery::system_queue;
 use crate::shard::Shard;
 use crate::shard::components::{Component, Slot};
@@ -93,9 +95,13 @@ pub struct Timers {
     recalls: recalls::Recalls,
     stops: stops::Stops,
     sampler: progress::Sampler,
+    unsettled: unsettled::Tracker,
     /// The timer queue's end offset at startup; `None` once enqueuing has reached it. Nothing is delivered until then,
     /// because a later record may recall or replace an earlier one.
     replay_to: Cell<Option<u64>>,
+    /// The earliest slot from which this run can deliver a timer of an earlier run. Set together with the end of
+    /// `replay_to`; `i64::MAX` if no such timer waits.
+    resumed_from_ms: Cell<Option<i64>>,
     /// The range of due times, in ms, of the batch that is being delivered.
     firing: Cell<Option<(i64, i64)>>,
     /// The timer queue offset of the next message to put on the wheel.
@@ -299,9 +305,12 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
         Err(e) => return Err(e),
     }
     let files = files_of(&config);
-    let store = files::resume(shard.io.clone(), &files, &check.unwrap_or_default(), log_end, shard.steady_ms()).await?;
-    let fresh = check.is_none() && store.last.is_none();
+    let has_check = check.is_some();
     let check = check.unwrap_or_default();
+    let seal = Seal::read(&shard.io, &path(shard, CHECK_FILE)).await?;
+    let store =
+        files::resume_sealed(shard.io.clone(), &files, &check, seal.as_ref(), log_end, shard.steady_ms()).await?;
+    let fresh = !has_check && store.last.is_none();
     let read_ms = if fresh { floor_ms(shard.steady_ms(), files.precision_ms) } else { store.read_ms };
     timers.read_ms.set(read_ms);
     if check.master_queue_offset > check.queue_offset {
@@ -320,6 +329,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
     carried::load(shard, log_end).await?;
     stops::load(shard, &check).await?;
     progress::start(shard, &check);
+    unsettled::start(shard);
     look_back(shard, last).await.or_else(|error| if timers.is_damaged() { Ok(()) } else { Err(error) })?;
     let walked = timers.walked.get();
     info!(
@@ -527,6 +537,7 @@ async fn save_periodically(shard: Rc<Shard>) {
         sleep(&shard, period_ms).await;
         sweep(&shard, true);
         progress::advance(&shard);
+        unsettled::advance(&shard);
         shard.get::<Timers>().sample(shard.steady_ms());
         if let Err(e) = save(&shard, false).await {
             log_failure(&shard, &e, "failed to save timer progress");
@@ -636,6 +647,14 @@ pub async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, StoreError> 
         timers.caught_up.set(Some(read_ms));
     }
     Ok(timers.delivered_to.get())
+}
+
+/// Whether the start found a timer waiting in a slot up to the steady time `to_ms`. Only such a timer can have been
+/// delivered by then, and be delivered again. Waits until that is known. Call on shard 0 of a master that uses timers.
+pub(crate) async fn may_repeat_before(shard: &Shard, to_ms: i64) -> bool {
+    let resumed_from_ms = &shard.get::<Timers>().resumed_from_ms;
+    wait_until(shard, || resumed_from_ms.get().is_some()).await;
+    resumed_from_ms.get().is_none_or(|from_ms| from_ms <= to_ms)
 }
 
 /// Logs the timer totals. Called once at shutdown.

@@ -1,8 +1,9 @@
-//! Recounts the pending timers per topic and per slot after startup, while the broker serves requests.
-use super::{Timers, carried};
+//! Recounts the pending timers per topic and per slot after startup, while the broker serves requests. Also
+//! reports where they are in the commit log, for the replicated progress.
+use super::{Timers, carried, unsettled};
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::shard::Shard;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::rc::Rc;
 use tracing::warn;
 use uringmq_proto::message::{self, prop};
@@ -15,12 +16,12 @@ use uringmq_store::timer_wheel::Slot;
 /// Starts the recount in the background. Call only when every unit of the timer log has been added to the wheel.
 pub(super) fn start(shard: &Rc<Shard>) {
     let timers = shard.get::<Timers>();
-    let first = timers.store().wheel.first().unwrap_or(u64::MAX);
+    let chains = BinaryHeap::from(timers.store().wheel.newest_units());
     let end = timers.store().log.end();
     timers.counts.begin();
     let shard = shard.clone();
     spawn_local(async move {
-        if let Err(e) = recount(&shard, first, end).await {
+        if let Err(e) = recount(&shard, chains, end).await {
             warn!(error = %e, "failed to read the timer log; pending timer messages are not counted");
         }
         shard.get::<Timers>().recounted.set(true);
@@ -28,15 +29,15 @@ pub(super) fn start(shard: &Rc<Shard>) {
     .detach();
 }
 
-/// Counts the pending timers by scanning the timer log backward, from the offset `end` to `first`.
-async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> {
+/// Counts the pending timers before the timer log position `end`. `chains` holds the next unit of each slot. Following
+/// them together reads the log backward once, and skips the parts that have only finished timers.
+async fn recount(shard: &Shard, mut chains: BinaryHeap<u64>, end: u64) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     let (mut by_hash, mut by_slot) = (BTreeMap::<i32, (i64, Unit)>::new(), BTreeMap::<i64, i32>::new());
     let store = timers.store();
     let mut window = Window::default();
-    let mut at = end;
-    while let Some(before) = store.log.before(at).filter(|before| *before >= first)
-        && let Some(unit) = store.log.unit(before, &mut window).await?
+    while let Some(at) = chains.pop()
+        && let Some(unit) = store.log.unit(at, &mut window).await?
         && !carried::is_replaced(shard, unit.phy)
     {
         if shard.stopping.is_closed() {
@@ -47,9 +48,13 @@ async fn recount(shard: &Shard, first: u64, end: u64) -> Result<(), StoreError> 
             if !unit.deletes() {
                 by_hash.entry(unit.topic_hash).or_insert((0, unit)).0 += 1;
             }
+            if at < timers.unsettled.recounted_to.get() {
+                unsettled::add(shard, unit.phy, unit.bytes, unit.slot_ms());
+            }
+            chains.extend(unit.prev.filter(|prev| *prev < at));
         }
-        at = before;
     }
+    timers.unsettled.is_complete.set(true);
     // Correct the slots' counts. After a crash or a failover, a timer that was copied out of an expiring segment may be
     // counted twice, as the original and as the copy.
     for (row, (slot_ms, num)) in by_slot.into_iter().enumerate() {

@@ -4,6 +4,7 @@ use crate::base::off_shard::run_off_shard;
 use crate::config::group::table::Table as SettingsTable;
 use crate::delivery::delivered::Finished;
 use crate::delivery::timer::progress::TimerProgress;
+use crate::delivery::timer::unsettled::UnsettledTimers;
 use crate::metadata::generations::Generations;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -115,6 +116,11 @@ pub(super) struct Progress {
     /// The next offset of each delay level.
     pub delays: Vec<(u32, u64)>,
     pub timers: Option<TimerProgress>,
+    #[serde(default, skip_serializing_if = "UnsettledTimers::is_unknown")]
+    pub unsettled: Arc<UnsettledTimers>,
+    /// Set in an entry that leaves out `unsettled`, which can be large, because the previous entry has the same.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_unsettled: bool,
     /// The state log queue offset from which a new master reads [`Entry::Finished`] entries. They name the messages
     /// that were delivered ahead of this progress, and must not be delivered again.
     pub lists_from: u64,

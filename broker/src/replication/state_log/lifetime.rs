@@ -11,6 +11,7 @@ use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::writer::sync_log;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uringmq_runtime::spawn_local;
@@ -63,6 +64,12 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     };
     let (is_ahead, was_master) = (next > end, stored.is_master);
     let has_own_changes = stored.has_own_changes || was_master || is_ahead || opened.report.ordered_cut.is_some();
+    // The lost end of the log may have had the deliveries, and new timers will reuse its offsets.
+    if (is_ahead || opened.report.ordered_cut.is_some())
+        && let Some(progress) = &mut stored.progress
+    {
+        progress.unsettled = Arc::default();
+    }
     let resumed = Position {
         next: Some(next.min(end)),
         is_master: was_master && !shard.is_slave(),

@@ -1,11 +1,14 @@
 //! Logs the progress of timers, delay levels and transactions, and gives it to a starting master.
 use super::entry::{self, Decoder, Entry, Lines, Progress};
+use crate::delivery::carry::batch_len;
 use crate::delivery::delay::Delay;
 use crate::delivery::delivered::{self, Delivered, Finished};
 use crate::delivery::timer::progress::{self as timers, TimerProgress};
+use crate::delivery::timer::unsettled;
 use crate::delivery::{system_queue, transaction};
 use crate::shard::Shard;
 use std::rc::Rc;
+use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::message::sys_flag;
 use uringmq_proto::record::{self, Found};
@@ -22,10 +25,15 @@ pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut 
     let (Finished { records, halves }, listed_to) = Delivered::of(shard).take_unlogged(shard);
     let delays = shard.get::<Delay>().progress();
     let timers = timers::current(shard);
+    let unsettled = unsettled::current(shard);
+    let is_unsettled_logged = last.is_some_and(|last| last.unsettled == unsettled);
     let lists_from = transaction::lists_from(shard).min(timers.map_or(u64::MAX, |timers| timers.lists_from));
     let is_known = |last: &Progress| {
         let check = |timers: Option<TimerProgress>| timers.map(|timers| timers.check());
-        last.delays == delays && check(last.timers) == check(timers) && listed_to < last.listed_to + SCAN_BYTES
+        is_unsettled_logged
+            && last.delays == delays
+            && check(last.timers) == check(timers)
+            && listed_to < last.listed_to + SCAN_BYTES
     };
     // An unused store stays empty, so that it can still become a slave's or be restored from the tier.
     let is_unused = listed_to == 0 && lines.is_empty();
@@ -34,8 +42,13 @@ pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut 
     }
     lines.push_rows(records.into_iter(), |records| Entry::Finished(Finished { records, halves: Vec::new() })).await;
     lines.push_rows(halves.into_iter(), |halves| Entry::Finished(Finished { halves, records: Vec::new() })).await;
-    let progress = Progress { delays, timers, lists_from, listed_to };
-    lines.push(&Entry::Progress(progress.clone()));
+    let progress = Progress { delays, timers, unsettled, keeps_unsettled: false, lists_from, listed_to };
+    let mut logged = progress.clone();
+    if is_unsettled_logged && !logged.unsettled.is_unknown() {
+        logged.unsettled = Arc::default();
+        logged.keeps_unsettled = true;
+    }
+    lines.push(&Entry::Progress(logged));
     Some(progress)
 }
 
@@ -44,6 +57,7 @@ pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut 
 pub(super) async fn inherit(shard: &Rc<Shard>, progress: &Progress, is_promoted: bool) -> Result<(), StoreError> {
     if let Some(of_timers) = progress.timers {
         timers::inherit(shard, of_timers, is_promoted).await?;
+        unsettled::inherit(shard, progress.unsettled.clone());
     }
     transaction::set_lists_from(shard, progress.lists_from);
     inherit_lists(shard, progress.lists_from).await?;
@@ -54,13 +68,14 @@ pub(super) async fn inherit(shard: &Rc<Shard>, progress: &Progress, is_promoted:
 async fn inherit_lists(shard: &Rc<Shard>, mut from: u64) -> Result<(), StoreError> {
     let (Some(key), mut decoder) = (entry::queue(shard), Decoder::default()) else { return Ok(()) };
     loop {
-        let (first, places) = system_queue::step_below(shard, key, from, shard.marks.readable()).await?;
+        let (first, mut places) = system_queue::step_below(shard, key, from, shard.marks.readable()).await?;
         if places.is_empty() {
             return Ok(());
         }
+        places.truncate(batch_len(places.iter().map(|place| place.bytes)));
         from = first + places.len() as u64;
-        for place in places {
-            let bytes = shard.stored_record(place.phy, place.bytes).await?.unwrap_or_default();
+        for bytes in system_queue::records_of(shard, &places).await {
+            let bytes = bytes?.unwrap_or_default();
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
             for entry in decoder.decode(&record).await {
                 if let Entry::Finished(finished) = entry {

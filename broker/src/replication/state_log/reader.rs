@@ -3,6 +3,7 @@ use super::entry::{self, Decoder, Entry, Progress};
 use super::{StateLog, control_rows, deletion, doubt, edits, identity_rows, queue_rows, snapshot};
 use crate::base::quiet::SharedLogLimiter;
 use crate::control::{generations, settings};
+use crate::delivery::carry::batch_len;
 use crate::delivery::delay::Delay;
 use crate::delivery::pop::Pop;
 use crate::delivery::system_queue::{self, Step};
@@ -71,7 +72,7 @@ async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
     let reader = &state.reader;
     let end = shard.marks.readable();
     while let Some((key, next)) = entry::queue(shard).zip(reader.next.get()) {
-        let places = match system_queue::step(shard, key, next).await? {
+        let mut places = match system_queue::step(shard, key, next).await? {
             Step::Entries(places) if places.first().is_some_and(|first| first.phy < end) => places,
             Step::Outside(first) if first > next => {
                 skip_to(shard, state, first);
@@ -79,9 +80,9 @@ async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
             }
             _ => break,
         };
-        for (after, place) in (next + 1..).zip(places) {
-            let bytes = if place.is_hole() { None } else { shard.stored_record(place.phy, place.bytes).await? };
-            match record::parse(&bytes.unwrap_or_default(), false) {
+        places.truncate(batch_len(places.iter().map(|place| place.bytes)));
+        for (after, bytes) in (next + 1..).zip(system_queue::records_of(shard, &places).await) {
+            match record::parse(&bytes?.unwrap_or_default(), false) {
                 Ok(Found::Record(record)) => apply_record(shard, state, &record, after).await?,
                 _ => skip_to(shard, state, after),
             }
@@ -154,7 +155,12 @@ async fn apply(shard: &Rc<Shard>, state: &StateLog, entry: Entry, phy: u64) -> R
             queue_rows::apply(shard, rows, |owner, key, group, row| owner.get::<Pop>().orders.apply(key, group, row))
                 .await;
         }
-        Entry::Progress(progress) => {
+        Entry::Progress(mut progress) => {
+            if std::mem::take(&mut progress.keeps_unsettled)
+                && let Some(previous) = &state.position.borrow().progress
+            {
+                progress.unsettled = previous.unsettled.clone();
+            }
             if shard.is_slave() {
                 copy_progress(shard, &progress).await?;
             }
