@@ -31,6 +31,8 @@ pub struct Backup<'t> {
     state: Arc<State>,
     /// The manifest's newest state.
     head: Arc<State>,
+    /// The restore packs of `state`, without those that the caller does not need.
+    packs: Vec<PackRef>,
     is_partial: bool,
     shortfalls: Vec<String>,
 }
@@ -65,7 +67,8 @@ impl Tier {
             tries.find(|outcome| !matches!(outcome, Err(TierError::Conflict))).unwrap_or(Err(TierError::Conflict))?;
         self.threads.block_on(self.replica.install(state.clone()))?;
         let state = Arc::new(state);
-        Ok(Backup { tier: self, head: state.clone(), state, is_partial: false, shortfalls: Vec::new() })
+        let packs = state.restore_packs.to_vec();
+        Ok(Backup { tier: self, head: state.clone(), state, packs, is_partial: false, shortfalls: Vec::new() })
     }
 
     /// Selects the state at the time `at_ms`, or else the newest whole one, and makes this tier read it. Writes nothing.
@@ -82,7 +85,8 @@ impl Tier {
         }
         let state = Arc::new(state);
         self.replica.pin(state.clone());
-        Ok(Backup { tier: self, state, head: Arc::new(head), is_partial, shortfalls })
+        let packs = state.restore_packs.to_vec();
+        Ok(Backup { tier: self, state, packs, head: Arc::new(head), is_partial, shortfalls })
     }
 }
 
@@ -137,9 +141,14 @@ impl Backup<'_> {
         self.state.snapshot.as_ref().map_or(0..u64::MAX, |snapshot| snapshot.log_min..snapshot.valid_to)
     }
 
+    /// Limits [`Backup::each_record`] to the rounds for whose commit log offsets `is_needed` holds.
+    pub fn retain_rounds(&mut self, is_needed: impl Fn(&std::ops::Range<u64>) -> bool) {
+        self.packs.retain(|pack| is_needed(&pack.log_range()));
+    }
+
     fn packs(&self) -> impl Iterator<Item = &PackRef> {
         let log = self.log_range();
-        self.state.restore_packs.iter().filter(move |pack| log.start < pack.log_end && pack.log_end <= log.end)
+        self.packs.iter().filter(move |pack| log.start < pack.log_end && pack.log_end <= log.end)
     }
 
     fn files(&self) -> impl Iterator<Item = &CompactedFile> {

@@ -11,3 +11,4 @@ mod snapshot;
 pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod stop;
+mod unsettled;

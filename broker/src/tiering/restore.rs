@@ -149,7 +149,7 @@ pub fn restore_with(
     let _lock = prepare(root, &dirs)?;
     let refuse = |refusal| if was_empty { undo_prepare(root).err().unwrap_or(refusal) } else { refusal };
     let tier = Tier::open(&settings, || ()).map_err(|error| refuse(error.into()))?;
-    let backup = tier.backup(options.at_ms).map_err(|error| refuse(error.into()))?;
+    let mut backup = tier.backup(options.at_ms).map_err(|error| refuse(error.into()))?;
     if tier.is_unused() {
         return Err(refuse(RestoreError::NoData(settings.location.to_string(), settings.broker, settings.cluster)));
     }
@@ -161,6 +161,9 @@ pub fn restore_with(
     config.restore_group_settings(&snapshot.files).map_err(at(root))?;
     let mut tables = Tables::of(snapshot)?;
     settings::complete(&mut config, &tier, &tables).map_err(at(root))?;
+    if let Some(unsettled) = &tables.positions.unsettled {
+        backup.retain_rounds(|round| unsettled.touches(round));
+    }
     let done = std::cell::Cell::new(0);
     let total = backup.bytes();
     let advance = |bytes| progress(done.replace(done.get() + bytes) + bytes, total);

@@ -4,6 +4,7 @@
 //! that no consumer offset is beyond its queue's end.
 //!
 //! Users are left out, because their passwords are stored in clear text.
+use super::unsettled::{self, Unsettled};
 use crate::base::error::BrokerError;
 use crate::config::group::file;
 use crate::config::group::table::Table;
@@ -43,6 +44,8 @@ pub(super) struct Positions {
     pub timers: Option<TimerProgress>,
     /// The next offset of each delay level.
     pub delays: Vec<(u32, u64)>,
+    /// Without this, a restore fetches every round.
+    pub unsettled: Option<Unsettled>,
 }
 
 pub(super) struct Begun {
@@ -68,8 +71,14 @@ struct ShardQueues {
 pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
     let log_min = shard.marks.min().0;
     let control = shard.get::<Control>();
-    let positions =
-        Positions { timers: timers::current(&shard), delays: shard.get::<Delay>().progress(), ..Positions::default() };
+    // A damaged queue must not stop the backup.
+    let unsettled = unsettled::collect(&shard).await.ok();
+    let positions = Positions {
+        timers: timers::current(&shard),
+        delays: shard.get::<Delay>().progress(),
+        unsettled,
+        ..Positions::default()
+    };
     // Wait for topic deletions in progress, which a failover may still undo. A finished deletion has its record in the
     // commit log, so the snapshot is not committed before that record is replicated.
     control.deletions.over().await;

@@ -36,7 +36,8 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Record<'_>> {
 impl<'t> Waiting<'t> {
     pub fn new(tables: &'t Tables, spool: &Path) -> Result<Self, RestoreError> {
         let file = File::options().read(true).write(true).truncate(true).open(spool).map_err(at(spool))?;
-        Ok(Waiting { tables, spool: BufWriter::new(file), path: spool.to_owned(), replaced_to: 0 })
+        let replaced_to = tables.positions.unsettled.as_ref().map_or(0, |unsettled| unsettled.timers.replaced_to);
+        Ok(Waiting { tables, spool: BufWriter::new(file), path: spool.to_owned(), replaced_to })
     }
 
     /// Adds the next record of the old commit log to the candidates, unless the snapshot shows it as already processed.
@@ -50,6 +51,9 @@ impl<'t> Waiting<'t> {
 
     fn is_finished(&self, record: &Record<'_>) -> bool {
         let (positions, offset) = (&self.tables.positions, record.queue_offset as u64);
+        if positions.unsettled.as_ref().is_some_and(|unsettled| unsettled.is_settled(record)) {
+            return true;
+        }
         let is_passed_by =
             |group| self.tables.offset(record.topic, record.queue_id, group).is_some_and(|next| offset < next);
         match record.topic {
