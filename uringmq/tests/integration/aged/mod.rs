@@ -1,5 +1,7 @@
 //! An old store costs no more than a new one. These tests count bytes, rows and requests, never time.
 mod deleted_names;
+mod deliveries;
 mod queues;
+mod restores;
 mod routes;
 mod subscriptions;
