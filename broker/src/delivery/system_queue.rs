@@ -59,7 +59,7 @@ pub(crate) async fn visit_records(
     let mut from = 0;
     while from < entries.len() {
         let to = from + batch_len(entries[from..].iter().map(|entry| entry.bytes));
-        for (index, bytes) in (from..).zip(records_of(shard, &entries[from..to]).await) {
+        for (index, bytes) in (from..).zip(logged_records_of(shard, &entries[from..to]).await) {
             if let Some(bytes) = bytes?
                 && let Ok(Found::Record(record)) = record::parse(&bytes, false)
             {
@@ -170,6 +170,16 @@ pub(crate) async fn records_of(shard: &Shard, entries: &[Entry]) -> Vec<Result<O
     let stored = entries.iter().filter(|entry| !entry.is_hole()).map(|entry| (entry.phy, entry.bytes));
     let mut reads = shard.stored_records(stored).await.into_iter();
     entries.iter().filter_map(|entry| if entry.is_hole() { Some(Ok(None)) } else { reads.next() }).collect()
+}
+
+/// Like [`records_of`], for a queue that has no history in the tier. A missing record is `None` even while the bucket
+/// is unreachable, so that it cannot stop a start.
+pub(crate) async fn logged_records_of(shard: &Shard, entries: &[Entry]) -> Vec<Result<Option<Vec<u8>>, StoreError>> {
+    let mut reads = records_of(shard, entries).await;
+    for (read, entry) in reads.iter_mut().zip(entries).filter(|(read, _)| read.is_err()) {
+        *read = shard.stored_record(entry.phy, entry.bytes).await;
+    }
+    reads
 }
 
 /// Reads records, given their offsets and sizes in log order. An expired or corrupt record yields an empty buffer.

@@ -248,7 +248,7 @@ impl ReviveReader {
             };
             let batch = &entries[..batch_len(entries.iter().map(|entry| entry.bytes))];
             let wanted = Vec::from_iter(batch.iter().filter(|entry| !log::is_carried(entry)).copied());
-            let mut reads = system_queue::records_of(&self.shard, &wanted).await.into_iter();
+            let mut reads = system_queue::logged_records_of(&self.shard, &wanted).await.into_iter();
             for entry in batch {
                 if !log::is_carried(entry)
                     && let Some(bytes) = reads.next()

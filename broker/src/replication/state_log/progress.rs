@@ -74,7 +74,7 @@ async fn inherit_lists(shard: &Rc<Shard>, mut from: u64) -> Result<(), StoreErro
         }
         places.truncate(batch_len(places.iter().map(|place| place.bytes)));
         from = first + places.len() as u64;
-        for bytes in system_queue::records_of(shard, &places).await {
+        for bytes in system_queue::logged_records_of(shard, &places).await {
             let bytes = bytes?.unwrap_or_default();
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
             for entry in decoder.decode(&record).await {

@@ -81,7 +81,7 @@ async fn read(shard: &Rc<Shard>, state: &StateLog) -> Result<(), StoreError> {
             _ => break,
         };
         places.truncate(batch_len(places.iter().map(|place| place.bytes)));
-        for (after, bytes) in (next + 1..).zip(system_queue::records_of(shard, &places).await) {
+        for (after, bytes) in (next + 1..).zip(system_queue::logged_records_of(shard, &places).await) {
             match record::parse(&bytes?.unwrap_or_default(), false) {
                 Ok(Found::Record(record)) => apply_record(shard, state, &record, after).await?,
                 _ => skip_to(shard, state, after),
