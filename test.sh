@@ -362,6 +362,7 @@ run_stage() {
     deny) stage deny deny ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     bulk) stage bulk ignored --nocapture a_hundred_thousand_ ;;
+    churn) stage churn ignored --nocapture node::churn:: ;;
     consume-rate) stage consume-rate ignored --nocapture within_a_tenth_of_its_rate ;;
     million-timers) stage million-timers ignored --nocapture carrying::a_million ;;
     large-tables) stage large-tables ignored tables_beyond_a_frame ;;
@@ -390,7 +391,7 @@ SHORT_CLIENTS=(clippy operations interop-short pairs-short stores-short examples
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 model-resends)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
-SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
+SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk churn million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade-older cluster-power)
 

@@ -1,4 +1,6 @@
 //! `uringmq node`. Each test has a random loopback network, because nodes use the usual ports.
+mod churn;
+
 use crate::common::findings::await_finding;
 use crate::common::tool::Run;
 use crate::common::{Running, Server, binary, copy_dir, eventually, needs, stays, test_dir, until, wrapped};
@@ -131,6 +133,11 @@ impl Hosts {
         self.await_ready(hosts);
     }
 
+    fn broker_pid(&self, host: u8) -> u32 {
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.running[&host].pid())).unwrap();
+        children.trim().parse().unwrap()
+    }
+
     fn listens(&self, address: &str) -> bool {
         TcpStream::connect(self.expand(address)).is_ok()
     }
@@ -201,8 +208,7 @@ fn three_nodes_survive_a_wiped_master_and_a_kill_of_all() {
         assert!(eventually(|| hosts.listens(&format!("@1:{port}"))), "{port}");
     }
     assert!(!hosts.listens("@4:9877"));
-    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", hosts.running[&1].pid())).unwrap();
-    let broker = Pid::from_raw(children.trim().parse().unwrap());
+    let broker = Pid::from_raw(hosts.broker_pid(1) as i32);
     assert_eq!(getpgid(Some(broker)), Ok(broker), "Ctrl-C must not reach the broker");
     assert!(!hosts.log(1).contains("scanInactiveMasterInterval"), "a controller's key is not unknown");
     hosts.await_failure("removeController -a @1:9877 -i n2", "follow from --peers");

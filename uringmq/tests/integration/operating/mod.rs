@@ -35,7 +35,11 @@ impl Http {
         let find =
             || server.log().lines().rev().find_map(|line| line.split_once("HTTP port is open addr=")?.1.parse().ok());
         assert!(eventually(|| find().is_some()), "{}", server.log());
-        Http { addr: find().unwrap(), transport: Arc::default(), source: [127, 0, 0, 1].into() }
+        Http::at(find().unwrap())
+    }
+
+    pub fn at(addr: SocketAddr) -> Self {
+        Http { addr, transport: Arc::default(), source: [127, 0, 0, 1].into() }
     }
 
     /// The same client, at another loopback address.
