@@ -78,12 +78,35 @@ fn the_template_is_routed_only_while_sends_create_topics() {
     routed(&pair.namesrv, AUTO_CREATE_TOPIC, &[]);
 }
 
-#[test]
-fn deletions_register_no_other_topic() {
-    let dir = test_dir("routes-cost");
+/// Starts a broker, a proxy that records its registrations, and their NameServer.
+fn tapped(test: &str) -> (Node, Tap, Node) {
+    let dir = test_dir(test);
     let names = Node::on_free_port("namesrv", dir.join("names"), "").started();
     let tap = Tap::to(names.addr);
-    let broker = master(&dir, "a", &[tap.addr.to_string()], ONLY_CHANGES).started();
+    (master(&dir, "a", &[tap.addr.to_string()], ONLY_CHANGES).started(), tap, names)
+}
+
+#[test]
+fn a_restart_that_the_name_server_has_not_noticed_replaces_the_routes() {
+    let (mut broker, tap, names) = tapped("routes-unnoticed");
+    await_member(&names, &broker);
+    broker.stop();
+    routed(&names, AUTO_CREATE_TOPIC, &[]);
+    // This stands for the connection of a host that has lost power.
+    let mut half_open = names.client();
+    for sent in tap.requests(request::REGISTER_BROKER) {
+        let fields = ["clusterName", "brokerName", "brokerAddr", "brokerId", "haServerAddr", "compressed"];
+        half_open.ok(request::REGISTER_BROKER, &fields.map(|field| (field, sent.get(field).unwrap())), &sent.body);
+    }
+    assert_eq!(brokers_of(&names, AUTO_CREATE_TOPIC), ["a"]);
+    broker.set(&tap.addr.to_string(), &format!("{}\nautoCreateTopicEnable=false", names.addr));
+    broker.start();
+    routed(&names, AUTO_CREATE_TOPIC, &[]);
+}
+
+#[test]
+fn deletions_register_no_other_topic() {
+    let (broker, tap, names) = tapped("routes-cost");
     create_routed(&broker, &names, "kept");
     let before = tap.requests(request::REGISTER_BROKER).len();
     for topic in ["T1", "T2", "T3", "T4", "T5"] {
