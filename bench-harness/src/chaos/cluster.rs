@@ -42,6 +42,7 @@ use crate::support::error::BenchError;
 use crate::support::keys::has_dedup;
 use crate::support::peer::{mix, now_ms, query};
 use crate::support::process::catch_interrupts;
+use crate::support::unlisted;
 pub(crate) use args::ClusterArgs;
 use args::Nemesis;
 use check::{Replica, Rules, check};
@@ -311,6 +312,7 @@ impl Run {
         self.end_clients()?;
         for broker in 0..BROKERS {
             self.wrong.extend(secrets::leaks(&self.nodes.store(broker))?);
+            self.wrong.extend(unlisted::files(&self.nodes.store(broker))?);
         }
         let end = readback::settled(&self.nodes)?;
         let replicas = readback::replicas(&self.nodes, self.args.queues, self.history.clone())?;

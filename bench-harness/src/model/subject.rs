@@ -61,6 +61,10 @@ pub(crate) trait Subject {
     fn age_segments(&self, below: u64) -> io::Result<()>;
     /// Returns the server's last output if it has exited unexpectedly.
     fn crash(&self) -> Option<String>;
+    /// Returns a violation if the store has files that the table of files lacks.
+    fn unlisted_files(&self) -> Result<Option<String>, BenchError> {
+        Ok(None)
+    }
     /// Tries to give the broker a wall clock that can be stepped. Call it before the first start.
     fn install_clock(&mut self) {}
     fn clock(&self) -> Option<&Clock> {
@@ -179,6 +183,10 @@ impl Subject for Standalone {
     fn crash(&self) -> Option<String> {
         let ended = self.server.as_ref().filter(|server| server.wait(Duration::from_millis(500)));
         ended.map(|server| server.failure("ended").to_string())
+    }
+
+    fn unlisted_files(&self) -> Result<Option<String>, BenchError> {
+        crate::support::unlisted::files(&self.dir.join("store"))
     }
 
     fn install_clock(&mut self) {

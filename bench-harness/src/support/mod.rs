@@ -14,4 +14,5 @@ pub(crate) mod process;
 pub(crate) mod report;
 #[cfg(test)]
 pub(crate) mod skip;
+pub(crate) mod unlisted;
 pub(crate) mod usage;

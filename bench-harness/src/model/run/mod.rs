@@ -87,8 +87,8 @@ struct Run<'a> {
     last_sent: Vec<Outgoing>,
 }
 
-/// Runs a sequence against `subject`. Returns an error only if the first start or connection fails, or after a signal;
-/// violations are part of the outcome.
+/// Runs a sequence against `subject`. Returns an error only if the first start or connection fails, after a signal, or
+/// for a file without a row; other violations are part of the outcome.
 pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Options) -> Result<Outcome, BenchError> {
     check_interrupt()?;
     if sequence.ops.iter().any(|op| matches!(op, Op::Clock(_))) {
@@ -123,6 +123,9 @@ pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Optio
         run.perform(op)
     });
     let Err(stop) = steps.and_then(|()| run.finish()) else {
+        if let Some(violation) = run.subject.unlisted_files()? {
+            return Err(BenchError::Wrong(violation));
+        }
         let deliveries = Group::ALL.iter().map(|group| run.model.account(*group).deliveries()).sum();
         return Ok(Ok(deliveries));
     };
