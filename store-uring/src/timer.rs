@@ -9,7 +9,7 @@ use crate::timer::seal::Seal;
 use crate::timer::timer_check::TimerCheck;
 use crate::timer::timer_log::{TimerLog, UNIT_BYTES, Unit};
 use crate::timer::timer_wheel::{Pages, SLOTS_TOTAL, Wheel, each_slot};
-use crate::{StoreError, file_failed};
+use crate::{StoreError, file_failed, store_files};
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 
@@ -94,9 +94,10 @@ async fn open_at<I: Io>(
     // clamp it, or timers due before it would never fire. Allow one slot ahead, because a clean shutdown saves the end
     // of the current slot.
     let read_ms = floor_ms(check.read_ms, files.precision_ms).clamp(oldest_ms, now_ms + files.precision_ms);
-    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
+    let log = TimerLog::open(io.clone(), store_files::TIMER_LOG.path(&files.root), files.log_file_bytes).await?;
     let pages = seal.map_or(Pages::ALL, |seal| seal.pages_from(read_ms, files.precision_ms));
-    let wheel = Wheel::open_pages(io, files.root.join("timerwheel"), files.precision_ms, read_ms, &pages).await?;
+    let wheel =
+        Wheel::open_pages(io, store_files::TIMER_WHEEL.path(&files.root), files.precision_ms, read_ms, &pages).await?;
     let flushed = u64::try_from(check.log_at).unwrap_or(0);
     let lost = |unit: &Unit| is_lost(unit, log_end);
     // Timer log units before the checkpoint are already in the saved wheel, and need no scan unless their messages were
@@ -133,14 +134,16 @@ fn is_lost(unit: &Unit, log_end: PhyOffset) -> bool {
 /// Whether the wheel has the checkpoint's last unit where the precision of `files` puts it. That proves the precision
 /// without a search of the whole wheel.
 async fn has_precision<I: Io>(io: &I, files: &TimerFiles, check: &TimerCheck) -> Result<bool, StoreError> {
-    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
+    let log = TimerLog::open(io.clone(), store_files::TIMER_LOG.path(&files.root), files.log_file_bytes).await?;
     let Some((at, unit)) = log.found_before(check.log_at as u64).await? else { return Ok(false) };
     let wanted = unit.slot_ms() / files.precision_ms;
     let mut pages = Pages::NONE;
     pages.add(wanted..wanted + 1);
     let mut is_found = false;
-    each_slot(io, &files.root.join("timerwheel"), &pages, |key, slot| is_found |= key == wanted && slot.last >= at)
-        .await?;
+    each_slot(io, &store_files::TIMER_WHEEL.path(&files.root), &pages, |key, slot| {
+        is_found |= key == wanted && slot.last >= at
+    })
+    .await?;
     Ok(is_found)
 }
 
@@ -154,7 +157,7 @@ pub async fn stored_layout<I: Io>(
     clean: bool,
 ) -> Result<TimerFiles, StoreError> {
     let mut files = wanted.clone();
-    let (dir, wheel) = (files.root.join("timerlog"), files.root.join("timerwheel"));
+    let (dir, wheel) = (store_files::TIMER_LOG.path(&files.root), store_files::TIMER_WHEEL.path(&files.root));
     // A file may have been truncated, so its size counts only without a seal.
     let sealed_bytes = Seal::read(io, check_path).await?.map(|seal| seal.log_file_bytes).filter(|bytes| *bytes > 0);
     // Ignore errors here; `TimerLog::open` reports them.
@@ -208,8 +211,8 @@ pub async fn stored_layout<I: Io>(
 /// Compares the files with the `seal` that covers `check`, and returns false if the timer log is damaged. A wheel that
 /// differs is removed, to be rebuilt from the timer log.
 pub async fn verify<I: Io>(io: &I, files: &TimerFiles, check: &TimerCheck, seal: &Seal) -> Result<bool, StoreError> {
-    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
-    if !seal.fits_wheel(io, &files.root.join("timerwheel"), &log, files.precision_ms).await? {
+    let log = TimerLog::open(io.clone(), store_files::TIMER_LOG.path(&files.root), files.log_file_bytes).await?;
+    if !seal.fits_wheel(io, &store_files::TIMER_WHEEL.path(&files.root), &log, files.precision_ms).await? {
         tracing::info!("the timer wheel differs from its checkpoint; rebuilding it from the timer log");
         remove_wheel(io, files).await?;
     }
@@ -254,7 +257,7 @@ async fn keeps_all_units<I: Io>(
     check: &TimerCheck,
     log_end: PhyOffset,
 ) -> Result<bool, StoreError> {
-    let log = TimerLog::open(io.clone(), files.root.join("timerlog"), files.log_file_bytes).await?;
+    let log = TimerLog::open(io.clone(), store_files::TIMER_LOG.path(&files.root), files.log_file_bytes).await?;
     let Some((_, mut last)) = log.found_before(check.log_at as u64).await? else { return Ok(false) };
     let keep = |_, unit: &Unit| {
         last = *unit;
@@ -265,7 +268,7 @@ async fn keeps_all_units<I: Io>(
 }
 
 async fn remove_wheel<I: Io>(io: &I, files: &TimerFiles) -> Result<(), StoreError> {
-    let wheel = files.root.join("timerwheel");
+    let wheel = store_files::TIMER_WHEEL.path(&files.root);
     match io.remove(&wheel).await {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(|e| file_failed("remove", &wheel, e)),
@@ -275,7 +278,7 @@ async fn remove_wheel<I: Io>(io: &I, files: &TimerFiles) -> Result<(), StoreErro
 /// Durably removes the wheel and the timer log, for a broker that will enqueue its timers again.
 pub async fn discard<I: Io>(io: &I, files: &TimerFiles) -> Result<(), StoreError> {
     remove_wheel(io, files).await?;
-    let dir = files.root.join("timerlog");
+    let dir = store_files::TIMER_LOG.path(&files.root);
     let removed = async {
         for name in io.list(&dir).await? {
             io.remove(&dir.join(name)).await?;

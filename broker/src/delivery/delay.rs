@@ -39,8 +39,8 @@ use uringmq_proto::message::prop;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::{Timer, spawn_local};
-use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry;
+use uringmq_store::{StoreError, store_files};
 
 /// The limits of one delivery batch of a level. The first message is always included, whatever its size.
 const BATCH_ENTRIES: usize = 128;
@@ -170,7 +170,7 @@ pub fn table_text(delay: &Delay) -> Vec<u8> {
     fastjson::to_vec_pretty(&delay.table())
 }
 
-const FILE: &str = "delayOffset.json";
+const FILE: &str = store_files::DELAY_OFFSETS.name();
 
 /// Writes `delayOffset.json` if an offset has changed since the last save, or if the file was changed externally. Does
 /// nothing until [`start`] has read the file.

@@ -53,7 +53,7 @@ use uringmq_security::acl::AclStore;
 use uringmq_store::io::blocks;
 use uringmq_store::lock::StoreLock;
 use uringmq_store::open::Opened;
-use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes};
+use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes, store_files};
 use uringmq_tier::Tier;
 
 const RING_DEPTH: usize = 256;
@@ -322,7 +322,8 @@ fn executor(config: &BrokerConfig, name: &str) -> Executor {
 /// because the kernel may still be closing it.
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 fn bind(ports: &mut Ports, config: &BrokerConfig, addr: SocketAddr, key: &'static str) -> Result<Bound, RunError> {
-    let was_own = config.store_root.join("abort").exists() || std::env::var_os(HeartbeatSockets::VARIABLE).is_some();
+    let was_own =
+        store_files::ABORT.exists(&config.store_root) || std::env::var_os(HeartbeatSockets::VARIABLE).is_some();
     let bound =
         ports.listen(addr, || if was_own { listener::bind_within(addr, OWN_PORT_WAIT) } else { listener::bind(addr) });
     bound.map_err(|source| RunError::Listen { addr, key, source })

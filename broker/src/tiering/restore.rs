@@ -24,12 +24,12 @@ use tables::Tables;
 use uringmq_proto::body::identity::RandomId;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::derived::compaction;
-use uringmq_store::{StoreError, lock};
+use uringmq_store::{StoreError, lock, store_files};
 use uringmq_tier::{Backup, Loss, Tier, TierError};
 use waiting::Waiting;
 
 /// This file exists in the store's root until the restore is complete, and keeps a broker from starting.
-pub(super) const MARKER: &str = "restoring";
+pub(super) const MARKER: &str = store_files::RESTORING.name();
 /// The restored commit log begins at least this many bytes after the last uploaded offset. Offset message ids contain a
 /// commit log offset, so the gap keeps the id of a message that was never uploaded from matching a new message.
 const LOG_JUMP: u64 = 1 << 40;
@@ -242,7 +242,9 @@ fn undo_prepare(root: &Path) -> Result<(), RestoreError> {
     if config.exists() {
         fs::remove_dir_all(&config).map_err(at(&config))?;
     }
-    [root.join("lock"), root.join(MARKER)].iter().try_for_each(|file| fs::remove_file(file).map_err(at(file)))
+    [store_files::LOCK.path(root), root.join(MARKER)]
+        .iter()
+        .try_for_each(|file| fs::remove_file(file).map_err(at(file)))
 }
 
 fn is_listening(address: &str) -> bool {

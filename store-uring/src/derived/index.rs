@@ -13,7 +13,7 @@ use crate::derived::index_file::{
 use crate::io::seeded::{Bug, bug};
 use crate::io::turn::AsyncLock;
 use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
-use crate::{StoreConfig, StoreError, UNSYNCED_BYTES_MAX};
+use crate::{StoreConfig, StoreError, UNSYNCED_BYTES_MAX, store_files};
 use chrono::{Datelike, Local, TimeZone, Timelike};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -91,7 +91,7 @@ impl<I: Io> Index<I> {
     pub(crate) async fn open_checked(io: I, config: &StoreConfig) -> Result<(Self, IndexDamage), StoreError> {
         let index = Index {
             io,
-            dir: config.root.join("index"),
+            dir: store_files::INDEX.path(&config.root),
             layout: Layout { slots: config.index_slots.max(1), items: config.index_items.max(2) },
             enabled: config.index_enabled,
             lock: AsyncLock::default(),

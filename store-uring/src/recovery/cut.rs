@@ -12,7 +12,7 @@ use crate::commit_log::log_reader::LogReader;
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::recovery::log_scan::{At, Cursor, Segments};
 use crate::state::json_table;
-use crate::{StoreError, file_failed as failed};
+use crate::{StoreError, file_failed as failed, store_files};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ pub struct CutOrder {
 }
 
 fn path(root: &Path) -> PathBuf {
-    root.join("config").join("cutOrder.json")
+    store_files::CUT_ORDER.path(root)
 }
 
 /// Durably saves a truncation request, which the next startup carries out.
@@ -57,7 +57,7 @@ pub fn crc_of(record: &[u8]) -> u32 {
 
 /// Durably copies the log range `at..end` to `<root>/cut/<at>-<end>`, and returns that path.
 pub async fn keep<I: Io>(io: &I, root: &Path, reader: &LogReader<I>, at: u64, end: u64) -> Result<PathBuf, StoreError> {
-    let dir = root.join("cut");
+    let dir = store_files::CUT.path(root);
     io.create_dir(&dir).await.map_err(|e| failed("create", &dir, e))?;
     let path = dir.join(format!("{at:020}-{end:020}"));
     let file = io.open(&path, Open { access: Access::Create, direct: false }).await;

@@ -8,12 +8,12 @@ use crate::io::Io;
 use crate::recovery::queue_scan::QueueFound;
 use crate::state::json_table;
 use crate::state::queue_ends::Ends;
-use crate::{StoreError, file_failed};
+use crate::{StoreError, file_failed, store_files};
 use std::path::PathBuf;
 
 impl<I: Io> Recovery<'_, I> {
     fn kept_ends_path(&self) -> PathBuf {
-        self.config.root.join("config").join("keptQueueEnds.json")
+        store_files::KEPT_QUEUE_ENDS.path(&self.config.root)
     }
 
     /// Loads the end offsets saved by an interrupted recovery, and applies them to queues that have no entry pointing

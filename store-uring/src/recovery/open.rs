@@ -12,7 +12,7 @@ use crate::recovery::cut::{self, CutOrder};
 use crate::recovery::log_scan::{At, Cursor, Segments};
 use crate::recovery::several_dirs;
 use crate::state::{checkpoint, json_table};
-use crate::{StoreConfig, StoreError};
+use crate::{StoreConfig, StoreError, store_files};
 use std::io::ErrorKind;
 use std::path::Path;
 use uringmq_proto::record;
@@ -226,7 +226,7 @@ async fn keep_report<I: Io>(io: &I, config: &StoreConfig, opened: &Opened) {
         report: &opened.report,
     };
     let text = serde_json::to_vec_pretty(&kept).expect("numbers and strings");
-    let path = config.root.join("config").join("repairReport.json");
+    let path = store_files::REPAIR_REPORT.path(&config.root);
     if let Err(e) = json_table::save_without_checksum(io, &path, &text).await {
         tracing::warn!(error = %e, "failed to save the repair report");
     }

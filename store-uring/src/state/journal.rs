@@ -11,7 +11,7 @@
 pub use crate::compat::renamed_items::in_state_journal::*;
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::state::{beside, json_table};
-use crate::{StoreError, file_failed as failed};
+use crate::{StoreError, file_failed as failed, store_files};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
@@ -35,7 +35,7 @@ pub trait Journaled: Default + Serialize + DeserializeOwned {
 }
 
 impl Journaled for TopicConfigSerializeWrapper {
-    const FILE: &'static str = "topics.json";
+    const FILE: &'static str = store_files::TOPICS.name();
     fn version(&mut self) -> &mut DataVersion {
         &mut self.data_version
     }
@@ -48,7 +48,7 @@ impl Journaled for TopicConfigSerializeWrapper {
 }
 
 impl Journaled for SubscriptionGroupWrapper {
-    const FILE: &'static str = "subscriptionGroup.json";
+    const FILE: &'static str = store_files::GROUPS.name();
     fn version(&mut self) -> &mut DataVersion {
         &mut self.data_version
     }

@@ -14,9 +14,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_runtime::yield_to_io;
-use uringmq_store::StoreError;
+use uringmq_store::{StoreError, store_files};
 
-const FILE: &str = "consumerMembers.json";
+const FILE: &str = store_files::MEMBERS.name();
 
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Row {

@@ -22,9 +22,10 @@ use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
 use uringmq_proto::settings::ConfigValue;
 use uringmq_runtime::{blocking, spawn_local};
+use uringmq_store::store_files;
 
 /// The kind of a finding, and the file beside `more_namesrv_file` in which a node passes its text to the broker.
-pub const TWO_CLUSTERS: &str = "twoClusters";
+pub const TWO_CLUSTERS: &str = store_files::TWO_CLUSTERS.name();
 /// Limits the discovered list, because each NameServer costs a connection, a task and a copy of every registration.
 const SERVERS_MAX: usize = 64;
 const FETCH_PERIOD_MIN: Duration = Duration::from_millis(100);

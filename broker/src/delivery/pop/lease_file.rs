@@ -19,10 +19,10 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::{PhyOffset, QueueKey};
-use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry as QueueEntry;
+use uringmq_store::{StoreError, store_files};
 
-const FILE: &str = "popLeases.json";
+const FILE: &str = store_files::POP_LEASES.name();
 const PERIOD: Duration = Duration::from_secs(5);
 /// The leases of all shards together use at most the memory ceiling divided by this number.
 const MEMORY_PARTS: usize = 16;

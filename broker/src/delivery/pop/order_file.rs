@@ -9,9 +9,9 @@ use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::body::pop::OrderInfoTable;
 use uringmq_proto::fastjson;
-use uringmq_store::StoreError;
+use uringmq_store::{StoreError, store_files};
 
-const FILE: &str = "consumerOrderInfo.json";
+const FILE: &str = store_files::POP_ORDERS.name();
 /// The save interval, which is the same as the Apache broker's.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The ordering level written to the file: an unacknowledged batch blocks its whole queue, not just a message group.

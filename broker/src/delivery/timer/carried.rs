@@ -16,8 +16,8 @@ use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_proto::{fastjson, message};
-use uringmq_store::StoreError;
 use uringmq_store::turn::AsyncLock;
+use uringmq_store::{StoreError, store_files};
 
 /// The property in which a copied timer keeps the commit log offset of the original record. It orders messages that are
 /// due in the same millisecond.
@@ -25,7 +25,7 @@ pub(super) const ORDER: &str = "CARRIED_ORDER";
 /// The property that keeps the level of a delayed message that was turned into a timer. If the level stayed in `DELAY`,
 /// the Apache broker would delay the message again.
 pub(in crate::delivery) const LEVEL: &str = "CARRIED_DELAY";
-const FILE: &str = "timerCarried.json";
+const FILE: &str = store_files::TIMERS_CARRIED.name();
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -73,10 +73,10 @@ use uringmq_store::timer::seal::Seal;
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
 use uringmq_store::timer_check::{self, TimerCheck};
 use uringmq_store::timer_log::{Unit, Window};
-use uringmq_store::{StoreError, json_table, timer as files};
+use uringmq_store::{StoreError, json_table, store_files, timer as files};
 
-const CHECK_FILE: &str = "timercheck";
-const METRICS_FILE: &str = "timermetrics";
+const CHECK_FILE: &str = store_files::TIMER_CHECK.name();
+const METRICS_FILE: &str = store_files::TIMER_METRICS.name();
 /// Progress is saved at least this often, even if nothing has changed.
 const SAVE_MS_MAX: i64 = 10_000;
 /// The pause before a failed operation is retried.

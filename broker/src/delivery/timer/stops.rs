@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use uringmq_proto::fastjson;
 use uringmq_proto::record::Record;
-use uringmq_store::StoreError;
 use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::{StoreError, store_files};
 
-const FILE: &str = "timerStops.json";
+const FILE: &str = store_files::TIMER_STOPS.name();
 
 /// How far timer delivery had got at one clean shutdown. A timer was delivered if its timer queue offset, slot and due
 /// time all precede these fields.

@@ -19,7 +19,7 @@ use uringmq_store::commit_log::replay::replay;
 use uringmq_store::io::Io as _;
 use uringmq_store::open::{self, Opened, Progress};
 use uringmq_store::timer::TimerFiles;
-use uringmq_store::{StoreConfig, StoreError, checkpoint, cut};
+use uringmq_store::{StoreConfig, StoreError, checkpoint, cut, store_files};
 
 /// Recovers the store on a temporary executor, and blocks until that is done. Calls `on_long_scan` as soon as it is
 /// known that this will take long.
@@ -51,7 +51,8 @@ pub(super) fn open_store(
                 cancel_truncation(&io, &store).await?;
             }
             store.topic_forms = control::topic_forms(&io, &config).await?;
-            let checkpoint_ms = io.metadata(&store.root.join("checkpoint")).await.map_or(0, |found| found.modified_ms);
+            let checkpoint_ms =
+                io.metadata(&store_files::CHECKPOINT.path(&store.root)).await.map_or(0, |found| found.modified_ms);
             let synced = last_synced_record(&io, &store).await?;
             let opening = Opening::begin(&io, &config, &users, synced).await?;
             let replayed = replay(&io, &store).await?;

@@ -33,10 +33,10 @@ use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{Background, spawn_local, timeout};
-use uringmq_store::StoreError;
 use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::glommio::OpLog;
 use uringmq_store::open;
+use uringmq_store::{StoreError, store_files};
 
 /// The shutdown timeout; the store never depends on a clean shutdown. It is long because creating the files of tens of
 /// thousands of new queues takes tens of seconds on a slow disk.
@@ -191,7 +191,7 @@ async fn open_index(io: &Io, parts: &ShardContext) -> Result<Index, StoreError> 
 /// that start indexes the whole log.
 async fn remove_index(io: &Io, config: &BrokerConfig) -> Result<(), StoreError> {
     use uringmq_store::io::Io as _;
-    let dir = config.store_root.join("index");
+    let dir = store_files::INDEX.path(&config.store_root);
     let remove = async {
         let is_index_file = |name: &&std::path::PathBuf| name.to_str().is_some_and(|name| name.parse::<u64>().is_ok());
         // Newest first, so that an interruption leaves no gap between the files.

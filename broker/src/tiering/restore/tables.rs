@@ -14,6 +14,7 @@ use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::{body, fastjson, names};
 use uringmq_store::derived::compaction;
 use uringmq_store::journal::{self, Journaled};
+use uringmq_store::store_files;
 use uringmq_tier::{Snapshot, Tier};
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -146,8 +147,10 @@ impl Tables {
         self.files.extend(self.offsets.iter().map(|(name, table)| (name.to_string(), fastjson::to_vec_pretty(table))));
         self.files.insert(TopicConfigSerializeWrapper::FILE.into(), fastjson::to_vec_pretty(&self.topics));
         self.files.insert(SubscriptionGroupWrapper::FILE.into(), fastjson::to_vec_pretty(&self.groups));
-        self.files
-            .insert("keptQueueEnds.json".into(), serde_json::to_vec(&self.positions.ends).expect("numbers and texts"));
+        self.files.insert(
+            store_files::KEPT_QUEUE_ENDS.name().into(),
+            serde_json::to_vec(&self.positions.ends).expect("numbers and texts"),
+        );
         for (name, text) in &self.files {
             let path = persist::path(root, name);
             std::fs::create_dir_all(root.join("config"))

@@ -4,7 +4,7 @@ use super::{Index, PIECE_BYTES, file_name};
 use crate::derived::consume_queue::sums::continued;
 use crate::derived::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, SLOT_BYTES};
 use crate::io::{Access, File, Io, Open, is_unreadable};
-use crate::{StoreConfig, StoreError, file_failed};
+use crate::{StoreConfig, StoreError, file_failed, store_files};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ impl FileSum {
         io: &I,
         config: &StoreConfig,
     ) -> Result<Option<PhyOffset>, StoreError> {
-        let dir = config.root.join("index");
+        let dir = store_files::INDEX.path(&config.root);
         let layout = Layout { slots: config.index_slots, items: config.index_items };
         let names = io.list(&dir).await.map_err(|e| file_failed("list", &dir, e))?;
         if !names.iter().any(|name| listed.iter().any(|file| file_name(name) == Some(file.name))) {
