@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use uringmq_base::atomic_file::AtomicFile;
+use uringmq_base::store_reads;
 use uringmq_store::store_files;
 
 /// In the store's root, so that it stays with the log when `config/` is replaced.
@@ -83,7 +84,7 @@ impl Membership {
     pub fn load(root: &Path, place: &str) -> Self {
         let path = root.join(FILE);
         let parse = |stored: Vec<u8>| section::parse::<Record>(&section::open(&stored).ok()?).ok();
-        let record = std::fs::read(&path).ok().and_then(parse).filter(|record| record.place == place);
+        let record = store_reads::read(&path).ok().and_then(parse).filter(|record| record.place == place);
         Membership {
             path,
             place: place.to_owned(),

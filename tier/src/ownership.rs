@@ -9,13 +9,14 @@ use futures_util::FutureExt;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
+use uringmq_base::store_reads;
 use uringmq_proto::body::identity::RandomId;
 
 impl Tier {
     /// The place and the contents of the tier that the store at `root` has last read, unless that is empty or belongs
     /// to another group. Blocks.
     pub fn last_used(root: &Path, group: Option<RandomId>) -> Option<(String, Loss)> {
-        let (place, state) = decode_saved(&std::fs::read(root.join(SAVED)).ok()?).ok()?;
+        let (place, state) = decode_saved(&store_reads::read(root.join(SAVED)).ok()?).ok()?;
         let is_own = state.owner.group.is_none() || state.owner.group == group;
         (is_own && state.log_end > 0).then(|| (place, Loss::between(&state, &State::default())))
     }

@@ -16,6 +16,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 use uringmq_base::atomic_file::AtomicFile;
+use uringmq_base::store_reads;
 use uringmq_proto::body::tier::{TierStatus, TierVerification};
 use uringmq_proto::record;
 use uringmq_store::store_files;
@@ -285,7 +286,7 @@ pub(crate) fn decode_saved(stored: &[u8]) -> std::result::Result<(String, State)
 }
 
 fn load(path: &std::path::Path, place: &str) -> Option<State> {
-    match decode_saved(&std::fs::read(path).ok()?) {
+    match decode_saved(&store_reads::read(path).ok()?) {
         Ok((saved_place, state)) => (saved_place == place).then_some(state),
         Err(error) => {
             warn!(path = %path.display(), %error, "ignoring the saved state of the tier");

@@ -6,11 +6,12 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
+use uringmq_base::store_reads;
 use uringmq_proto::small_file::Envelope;
 
 /// Returns `None` if the file is missing or damaged.
 pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    let value = std::fs::read(path).and_then(|file| Envelope::LastLine.open::<T>(&file));
+    let value = store_reads::read(path).and_then(|file| Envelope::LastLine.open::<T>(&file));
     if let Some(error) = value.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
         warn!(path = %path.display(), %error, "ignoring a damaged file");
     }

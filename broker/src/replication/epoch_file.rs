@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
+use uringmq_base::store_reads;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::small_file::{Chosen, choose};
 use uringmq_store::store_files::EPOCHS;
@@ -44,7 +45,7 @@ fn backup_path(root: &Path) -> PathBuf {
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
     let path = path(root);
-    let one = |path: &Path| match fs::read_to_string(path) {
+    let one = |path: &Path| match fs::read_to_string(path).inspect(|text| store_reads::count(text.len())) {
         Ok(text) => Epochs::parse(&text)
             .map(Some)
             .map_err(|e| EpochFileError::Broken { path: path.to_owned(), what: e.to_string() }),

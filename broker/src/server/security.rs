@@ -6,6 +6,7 @@ use crate::server::kept_config;
 use std::path::PathBuf;
 use std::sync::Arc;
 use uringmq_base::kept_files;
+use uringmq_base::store_reads;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_security::Transport;
 use uringmq_security::acl::AclStore;
@@ -22,7 +23,7 @@ fn read(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError> {
     let given = Settings::get(config, "rocketmqHome").filter(|home| !home.is_empty()).map(PathBuf::from);
     let home = given.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
-    let position = std::fs::read(table_file::path(&config.store_root, stamps::POSITION)).unwrap_or_default();
+    let position = store_reads::read(table_file::path(&config.store_root, stamps::POSITION)).unwrap_or_default();
     let is_shared = table_file::is_member(config, &position);
     let acl_store =
         AclStore::load_in_store(&config.security, &config.acl, &config.store_root, home.as_deref(), is_shared)?;

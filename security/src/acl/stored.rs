@@ -12,6 +12,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use tracing::warn;
+use uringmq_base::store_reads;
 use uringmq_proto::small_file::{Chosen, Envelope, choose};
 
 /// As in the store's table of files, which this crate cannot import.
@@ -62,7 +63,7 @@ struct Version {
 
 fn read(file: &Path) -> Result<Option<Version>, AclError> {
     let path = || file.to_owned();
-    let bytes = match fs::read(file) {
+    let bytes = match store_reads::read(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|source| AclError::Read { path: path(), source })?,
     };

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use uringmq_base::store_reads;
 use uringmq_proto::small_file::{Chosen, choose};
 
 impl StoreFile {
@@ -76,7 +77,7 @@ impl StoreFile {
 impl StoreFile {
     /// Reads the copy at `path`. Fails if it is missing or damaged.
     pub fn read_copy<T: DeserializeOwned>(&self, path: &Path) -> io::Result<T> {
-        self.decode(&std::fs::read(path)?)
+        self.decode(&store_reads::read(path)?)
     }
 
     /// Like [`StoreFile::load_newer`]. A copy that cannot be read counts as damaged.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
+use uringmq_base::store_reads;
 use uringmq_store::store_files;
 
 /// A broker's identity, stored as `cluster#broker#id`. The temporary file appends `#registerCheckCode`.
@@ -66,7 +67,7 @@ impl Files {
 /// # Errors
 /// Fails if the file is unreadable or malformed, or belongs to another broker.
 pub fn read(path: &Path, cluster: &str, broker: &str) -> Result<Option<Identity>, IdentityError> {
-    let text = match fs::read_to_string(path) {
+    let text = match fs::read_to_string(path).inspect(|text| store_reads::count(text.len())) {
         Ok(text) => text,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(IdentityError::Io { path: path.to_owned(), source }),

@@ -17,6 +17,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tracing::{info, warn};
 use uringmq_base::atomic_file::AtomicFile;
+use uringmq_base::store_reads;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 use uringmq_store::store_files;
 
@@ -120,7 +121,7 @@ impl Roster {
     /// Reads the saved controller addresses. The file has two lines: the value of `controllerAddr` when it was saved,
     /// and the members that the leader listed.
     fn load(&self) -> io::Result<Vec<HostPort>> {
-        let text = match fs::read_to_string(&self.path) {
+        let text = match fs::read_to_string(&self.path).inspect(|text| store_reads::count(text.len())) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             text => text?,
         };
