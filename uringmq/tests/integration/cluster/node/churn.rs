@@ -37,7 +37,8 @@ struct Gauge {
 
 const GAUGES: [Gauge; 6] = [
     Gauge { name: "broker KiB", read: |hosts, host| memory_kib(hosts.broker_pid(host), "RssAnon"), noise: 2048 },
-    Gauge { name: "node KiB", read: |hosts, host| memory_kib(hosts.running[&host].pid(), "RssAnon"), noise: 512 },
+    // This process may use transparent huge pages, so its memory moves in steps of 2 MiB.
+    Gauge { name: "node KiB", read: |hosts, host| memory_kib(hosts.running[&host].pid(), "RssAnon"), noise: 2560 },
     Gauge { name: "routes", read: routes, noise: 0 },
     Gauge { name: "series", read: series, noise: 20 },
     Gauge { name: "config bytes", read: |hosts, host| sizes(hosts, host, "config").iter().sum(), noise: 64 << 10 },
