@@ -129,6 +129,8 @@ store_files! {
     ACCEPT_MISSING_SEGMENTS => "config/acceptMissingSegments", Plain, Follows::Nothing, Backup::No;
     /// The log offset at which each topic was deleted
     DELETED_TOPICS => "config/deletedTopics.json", PrivateTable, Follows::Nothing, Backup::No;
+    /// The latest changes of a large `deletedTopics.json`
+    DELETED_TOPICS_JOURNAL => "config/deletedTopics.json.journal", Plain, Follows::Nothing, Backup::No;
     /// What a recovery repaired
     REPAIR_REPORT => "config/repairReport.json", Plain, Follows::Nothing, Backup::No;
     /// The new files of an unfinished `store rebuild`
@@ -157,6 +159,8 @@ store_files! {
     FILTERS => "config/consumerFilter.json", SharedTable, Follows::Nothing, Backup::Yes;
     /// What tells a deleted topic or group from its successor
     GENERATIONS => "config/generations.json", PrivateTable, Follows::StateLog, Backup::Yes;
+    /// The latest changes of a large `generations.json`
+    GENERATIONS_JOURNAL => "config/generations.json.journal", Plain, Follows::Nothing, Backup::No;
     /// The consumers that the next start awaits
     MEMBERS => "config/consumerMembers.json", PrivateTable, Follows::Nothing, Backup::No;
     /// Users and policies

@@ -1,28 +1,71 @@
 //! Saves the commit log offsets at which topics were deleted, so that recovery neither rebuilds their queues nor
-//! assigns their records to recreated topics. An offset stays in memory until a save has succeeded. Runs on shard 0.
+//! assigns their records to recreated topics. Runs on shard 0.
+//!
+//! Record a deletion before removing a queue file. Otherwise recovery takes the queue for lost, and reads the whole log.
+use crate::base::off_shard::run_off_shard;
+use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
-use crate::control::persist::RETRY;
+use crate::control::rows_file::{RowsFile, Table};
+use crate::metadata::generations::name_map::NameMap;
 use crate::shard::Shard;
+use crate::writer::checkpoint::write_checkpoint;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 use tracing::debug;
-use uringmq_proto::types::PhyOffset;
 use uringmq_store::{StoreError, deleted_topics};
 
 #[derive(Default)]
 pub(super) struct DeletionsFile {
-    unsaved: RefCell<BTreeMap<String, PhyOffset>>,
+    table: RefCell<NameMap<u64>>,
+    file: RowsFile<NameMap<u64>>,
 }
 
-/// Saves the commit log offset (`deleted_at`) of each topic's last deletion.
+impl Table for NameMap<u64> {
+    type Part = BTreeMap<String, u64>;
+    fn row_count(&self) -> usize {
+        self.len()
+    }
+    fn part(&self, names: &BTreeSet<Arc<str>>) -> Self::Part {
+        names.iter().filter_map(|name| Some((name.to_string(), *self.get(name)?))).collect()
+    }
+}
+
+pub(super) async fn load(shard: &Shard) -> Result<(), StoreError> {
+    let deletions = &shard.get::<Control>().deletions_file;
+    let saved = deleted_topics::read(&shard.io, &shard.config().store_root).await?;
+    deletions.table.replace(saved.into_iter().map(|(name, at)| (name.into(), at)).collect());
+    deletions.file.adopt(shard).await;
+    Ok(())
+}
+
+/// The commit log offset of the topic's last recorded deletion, or 0.
+pub(crate) fn deleted_at(shard: &Shard, topic: &str) -> u64 {
+    shard.get::<Control>().deletions_file.table.borrow().get(topic).copied().unwrap_or(0)
+}
+
+/// Replaces the offset of a topic's last deletion; 0 stands for none. The next [`save`] makes it durable.
+pub(crate) fn set(shard: &Shard, topic: Arc<str>, at: u64) {
+    let deletions = &shard.get::<Control>().deletions_file;
+    deletions.table.borrow_mut().set(&topic, (at > 0).then_some(at));
+    deletions.file.mark_changed([topic]);
+}
+
+/// Saves the commit log offset of each topic's deletion, unless a later one is recorded.
 pub(crate) async fn record<'a>(
     shard: &Shard,
     topics: impl Iterator<Item = &'a str>,
-    deleted_at: impl Fn(&str) -> u64,
+    offset_of: impl Fn(&str) -> u64,
 ) -> Result<(), StoreError> {
-    let deletions = topics.map(|topic| (topic.to_owned(), PhyOffset(deleted_at(topic))));
-    shard.get::<Control>().deletions_file.unsaved.borrow_mut().extend(deletions);
+    for (index, topic) in topics.enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let at = offset_of(topic);
+        if at > deleted_at(shard, topic) {
+            set(shard, topic.into(), at);
+        }
+    }
     save(shard).await
 }
 
@@ -30,21 +73,44 @@ pub(crate) async fn record<'a>(
 pub(crate) async fn save(shard: &Shard) -> Result<(), StoreError> {
     let control = shard.get::<Control>();
     let _turn = control.deleted_turn.take().await;
-    let due = control.deletions_file.unsaved.borrow().clone();
-    if !due.is_empty() {
-        let deletions = due.iter().map(|(topic, at)| (topic.as_str(), *at));
-        deleted_topics::note(&shard.io, &shard.config().store_root, deletions, shard.marks.min()).await?;
-        control.deletions_file.unsaved.borrow_mut().retain(|topic, at| due.get(topic) != Some(&*at));
+    control.deletions_file.file.save(shard, || control.deletions_file.table.borrow().clone()).await
+}
+
+pub(crate) fn count(shard: &Shard) -> usize {
+    shard.get::<Control>().deletions_file.table.borrow().len()
+}
+
+/// Removes the deletions that lie before the log. Those that the generations table has stay, because a replica may
+/// fetch older segments.
+pub(crate) async fn forget_expired(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let table = shard.get::<Control>().deletions_file.table.borrow().clone();
+    let generations = shard.generations.borrow().clone();
+    let log_min = shard.marks.min().0;
+    let find = run_off_shard(table.len(), move || {
+        let expired = table.iter().filter(|(name, at)| **at <= log_min && generations.topic(name).phy == 0);
+        Vec::from_iter(expired.map(|(name, _)| name.clone()))
+    });
+    let expired = find.await;
+    if expired.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    // The inventory of the last checkpoint may still list their queues.
+    write_checkpoint(shard).await?;
+    for (index, name) in expired.into_iter().enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        if deleted_at(shard, &name) <= log_min {
+            set(shard, name, 0);
+        }
+    }
+    save(shard).await
 }
 
 /// Repeats a failed save until shutdown begins.
-pub(super) async fn retry_periodically(shard: Rc<Shard>) {
+pub(super) async fn retry_periodically(shard: Rc<Shard>, period: Duration) {
     while !shard.stopping.is_closed() {
         if let Err(error) = save(&shard).await {
             debug!(%error, "failed to record topic deletions; retrying");
         }
-        shard.sleep(RETRY).await;
+        shard.sleep(period).await;
     }
 }

@@ -2,32 +2,56 @@
 //! to every shard and persists them in `config/generations.json`. Runs on shard 0.
 use super::Control;
 use super::confirm::StateEvent;
-use super::table_file::{self, TableFile};
+use super::rows_file::{RowsFile, Table};
+use super::table_file;
 use crate::base::off_shard::run_off_shard;
+use crate::base::pace::OFFSET_ROWS;
+use crate::metadata::generations::expiry::{Horizon, Kind, Obsolete};
 use crate::metadata::generations::{Generation, Generations};
 use crate::shard::Shard;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tracing::warn;
 use uringmq_proto::names;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::StoreError;
+use uringmq_runtime::yield_to_io;
+use uringmq_store::journal::rows::{Rows, Versioned};
 use uringmq_store::turn::AsyncLock;
+use uringmq_store::{StoreError, deleted_topics, store_files};
 
-const FILE: &str = "generations.json";
+const FILE: &str = store_files::GENERATIONS.name();
 /// A UringMQ-only header field of `GET_ALL_CONSUMER_OFFSET`. In a request, it selects the generations table (the record
 /// of deletions and offset resets) instead of the offsets. In a response, it holds that table's version.
 pub(crate) const FIELD: &str = "generations";
-/// How long a deletion or offset reset is remembered beyond the longest possible POP invisible time.
+/// How long a deletion or offset reset is normally remembered beyond the longest possible POP invisible time.
 const MARGIN_MS: i64 = 7 * 24 * 3_600_000;
 
 #[derive(Default)]
 pub(super) struct GenerationsFile {
-    table: TableFile,
+    table: RowsFile<Generations>,
     /// An async lock, held from reading the generations table until the updated table is published.
     changing: AsyncLock,
+}
+
+impl Rows for Generations {
+    const FILE: &'static str = FILE;
+    fn replace(&mut self, names: &[String], part: Self) {
+        self.copy_rows(&part, names.iter().map(|name| name.as_str().into()));
+    }
+}
+
+impl Table for Generations {
+    type Part = Self;
+    fn row_count(&self) -> usize {
+        self.count()
+    }
+    fn part(&self, names: &BTreeSet<Arc<str>>) -> Self {
+        let mut part = Generations::default();
+        part.copy_rows(self, names.iter().cloned());
+        part
+    }
 }
 
 /// Returns the cutoff for a deletion or reset that happens now: every record written so far is below `phy`, and every
@@ -54,22 +78,70 @@ pub(crate) async fn encode(shard: &Shard) -> Vec<u8> {
 /// Applies `edit` to the generations table. On return, every shard sees the change. The next save of the consumer
 /// offsets makes it durable.
 pub(crate) async fn change(shard: &Rc<Shard>, edit: impl FnOnce(&mut Generations) + Send + 'static) {
+    let clock = shard.clock.clone();
+    let sealed = move |table: &mut Generations| {
+        edit(table);
+        table.seal(clock.steady_ms());
+    };
+    // A change of a few rows is cheap, but `edit` may change any number.
+    let rows = shard.generations.borrow().count();
+    let patch = update(shard, rows, sealed).await;
+    shard.get::<Control>().log_queue.push(StateEvent::Generations(patch));
+}
+
+/// Publishes the table as `edit` leaves it, and returns the difference. `rows` estimates how many rows that takes.
+async fn update(shard: &Rc<Shard>, rows: usize, edit: impl FnOnce(&mut Generations) + Send + 'static) -> Generations {
     let file = &shard.get::<Control>().generations_file;
     let _turn = file.changing.take().await;
     let current = shard.generations.borrow().clone();
-    let log_min = oldest_record(shard);
-    let now_ms = shard.steady_ms();
-    let keep_ms = keep_ms(shard);
-    let changed = run_off_shard(current.count(), move || {
+    let changed = run_off_shard(rows, move || {
         let mut table = Generations::clone(&current);
         edit(&mut table);
-        table.seal(log_min, now_ms, keep_ms);
-        (table.patch_from(&current), table)
+        let names = table.take_changed();
+        (table.patch_from(&current, &names), table, names)
     });
-    let (patch, table) = changed.await;
-    publish(shard, table).await;
-    file.table.mark_changed();
-    shard.get::<Control>().log_queue.push(StateEvent::Generations(patch));
+    let (patch, table, names) = changed.await;
+    publish(shard, table, names.len()).await;
+    file.table.mark_changed(names);
+    patch
+}
+
+/// Removes the entries that have [expired](crate::metadata::generations::expiry).
+pub(crate) async fn forget_expired(shard: &Rc<Shard>) {
+    let table = shard.generations.borrow().clone();
+    // The table's times are those of the master's clock.
+    let now_ms = if shard.is_slave() { table.version() } else { shard.steady_ms() };
+    let horizon = Horizon { log_min: oldest_record(shard).0, expired_ms: now_ms - keep_ms(shard) };
+    let obsolete = run_off_shard(table.count(), move || table.obsolete(horizon)).await;
+    for page in obsolete.chunks(OFFSET_ROWS) {
+        yield_to_io().await;
+        let mut page = page.to_vec();
+        page.retain(|entry| !entry.is_early(horizon) || !is_in_use(shard, entry));
+        if page.is_empty() {
+            continue;
+        }
+        let forget = move |table: &mut Generations| page.iter().for_each(|entry| table.forget(entry, horizon));
+        if shard.is_slave() {
+            update(shard, usize::MAX, forget).await;
+        } else {
+            change(shard, forget).await;
+        }
+    }
+}
+
+/// Whether a topic, a group, the tier or the master may still refer to a deletion.
+fn is_in_use(shard: &Shard, Obsolete { kind, name, generation }: &Obsolete) -> bool {
+    let table = shard.generations.borrow();
+    let is_group = |name: &Arc<str>| shard.groups.borrow().get(name).is_some();
+    // A slave may yet fetch the older segments of its master.
+    if shard.is_slave() && generation.phy > table.forgotten().phy {
+        return true;
+    }
+    if *kind == Kind::Group {
+        return is_group(name);
+    }
+    let has_consumer = table.former_consumers_of(name).any(is_group);
+    has_consumer || shard.topic(name).is_some() || shard.tier().is_some_and(|tier| !tier.is_final(name, generation.phy))
 }
 
 /// The log offset from which deletions must be remembered. A tier that is behind the log, or that the group has left,
@@ -86,54 +158,62 @@ fn keep_ms(shard: &Shard) -> i64 {
     shard.config().timer_max_delay_sec * 1000 + MARGIN_MS
 }
 
-/// Merges a patch from the state log into the generations table, then publishes and saves the table.
+/// Merges a patch from the state log into the generations table, and publishes it. The state log saves the table
+/// before its position.
 pub(crate) async fn merge(shard: &Rc<Shard>, patch: Generations) {
     let current = shard.generations.borrow().clone();
-    let log_min = shard.marks.min();
-    let keep_ms = keep_ms(shard);
-    let merged = run_off_shard(current.count(), move || {
-        let mut table = Generations::clone(&current);
-        table.merge(patch, log_min, keep_ms);
-        table
-    });
-    copy(shard, merged.await).await;
+    let rows = if current.is_ahead_of(patch.version()) { current.count() } else { patch.count() };
+    update(shard, rows, move |table| table.merge(&patch)).await;
 }
 
 /// Replaces the generations table with the master's, then publishes and saves it.
-pub(crate) async fn copy(shard: &Rc<Shard>, table: Generations) {
+pub(crate) async fn copy(shard: &Rc<Shard>, mut table: Generations) {
     let file = &shard.get::<Control>().generations_file;
     let _turn = file.changing.take().await;
-    publish(shard, table).await;
-    file.table.mark_changed();
+    let own = shard.generations.borrow().clone();
+    let rows = own.count();
+    let log_min = shard.marks.min().0;
+    let completed = run_off_shard(rows, move || {
+        table.keep_unsettled(&own, log_min);
+        table
+    });
+    publish(shard, completed.await, rows).await;
+    file.table.want_whole();
     save_or_warn(shard).await;
 }
 
-async fn publish(shard: &Rc<Shard>, table: Generations) {
+/// `replaced` is the number of rows that only the former table has.
+async fn publish(shard: &Rc<Shard>, table: Generations, replaced: usize) {
     let table = Arc::new(table);
     let former = shard.generations.borrow().clone();
     let show = move |s: Rc<Shard>| {
         *s.generations.borrow_mut() = table.clone();
         async {}
     };
-    shard.run_on_all(show).await;
-    run_off_shard(former.count(), move || drop(former)).await;
+    shard.run_on_all_at_once(show).await;
+    run_off_shard(replaced, move || drop(former)).await;
 }
 
 /// Lowers deletion and reset times that lie in the future, because they would invalidate new pops. That happens when
 /// this broker's steady time is behind that of the broker that recorded them.
 pub(crate) async fn follow_clock(shard: &Rc<Shard>) {
-    let is_ahead = shard.generations.borrow().version() > shard.steady_ms() + 1;
+    let is_ahead = shard.generations.borrow().is_ahead_of(shard.steady_ms());
     if is_ahead && !shard.is_slave() {
         change(shard, |_| {}).await;
     }
 }
 
 pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
-    let text = async { Ok(encode(shard).await) };
-    shard.get::<Control>().generations_file.table.save(shard, FILE, text).await.map(drop)
+    let current = || Generations::clone(&shard.generations.borrow());
+    shard.get::<Control>().generations_file.table.save(shard, current).await
 }
 
-async fn save_or_warn(shard: &Shard) {
+/// The number of rows that the table's journal has on disk.
+pub(crate) fn journaled(shard: &Shard) -> usize {
+    shard.get::<Control>().generations_file.table.journaled.get()
+}
+
+pub(crate) async fn save_or_warn(shard: &Shard) {
     if let Err(e) = save(shard).await {
         warn!(file = FILE, error = %e, "failed to save table; retrying");
     }
@@ -141,13 +221,20 @@ async fn save_or_warn(shard: &Shard) {
 
 /// Loads and publishes the generations table. Must run before anything is appended to the commit log.
 pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let mut table = match table_file::load(&shard.io, &shard.config(), FILE, parse).await? {
-        Some(table) => table,
+    let control = shard.get::<Control>();
+    let config = shard.config();
+    let mut table = match table_file::load(&shard.io, &config, FILE, Versioned::<Generations>::parse).await? {
+        Some(mut table) => {
+            control.files.replayed_generations.set(table.replay(&shard.io, &config.store_root).await?);
+            table.rows
+        }
         None => of_earlier_release(shard).await?,
     };
+    control.generations_file.table.adopt(shard).await;
     let lowered = table.lower_to(PhyOffset(next(shard).phy));
-    publish(shard, table).await;
+    publish(shard, table, 0).await;
     if lowered {
+        control.generations_file.table.want_whole();
         change(shard, |_| {}).await;
     }
     follow_clock(shard).await;
@@ -158,11 +245,10 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Builds the generations table from `deletedTopics.json`, for a store written by an earlier release. That file has
 /// only the commit log offsets at which topics were deleted.
 async fn of_earlier_release(shard: &Shard) -> Result<Generations, StoreError> {
-    let parse = |text: &[u8]| serde_json::from_slice::<BTreeMap<Arc<str>, u64>>(text);
-    let deleted = table_file::load_if_readable(&shard.io, &shard.config(), "deletedTopics.json", parse).await?;
+    let deleted = deleted_topics::read(&shard.io, &shard.config().store_root).await?;
     let mut table = Generations::default();
-    for (name, phy) in deleted.into_iter().flatten().filter(|(name, _)| is_tracked(name)) {
-        table.end_topic(name, Generation { phy, ms: 0 });
+    for (name, phy) in deleted.into_iter().filter(|(name, _)| is_tracked(name)) {
+        table.end_topic(name.into(), Generation { phy, ms: 0 });
     }
     Ok(table)
 }

@@ -3,27 +3,35 @@
 //! A topic must be on stable storage before any of its messages is acknowledged, and requests on one connection must
 //! stay in order while they wait for that. The files of a deleted topic must be removed before the topic is recreated,
 //! or the new topic would keep stale offsets.
+//!
+//! A deletion first hides the topic from clients, then is recorded, and removes the queues last. So after a kill, either
+//! the queues are whole or recovery knows that they are deleted.
 use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::compat::renamed_functions::in_control_making::*;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_control_making::*;
-use crate::control::confirm::StateEvent;
+use crate::control::confirm::{self, StateEvent};
 use crate::control::{Change, Control, deletions_file, generations, persist};
 use crate::metadata::generations::{Generation, Generations};
 use crate::shard::Shard;
-use crate::shard::mesh::{Forward, Msg};
+use crate::shard::mesh::Forward;
 use crate::writer::checkpoint::write_checkpoint;
 use crate::writer::sync_log;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::warn;
 use uringmq_base::wake::Progress;
-use uringmq_proto::types::PhyOffset;
+use uringmq_proto::names;
+use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_remoting::memory::Charge;
-use uringmq_store::StoreError;
+
+/// How long the queues of a deleted topic wait for the slaves to confirm the deletion. If a failover undoes it later,
+/// they are rebuilt from the log.
+const CONFIRM_WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct PendingCreations {
@@ -87,8 +95,18 @@ impl Deletions {
     }
 }
 
-/// Completes the deletion of the topics in `gone`, whose removal from the table must already be published. On return,
-/// no shard has their queues, held pulls or offsets, and the changes are on stable storage.
+/// Whether `topic` may be hidden by a deletion that has yet to remove its queues. It must not be created meanwhile.
+pub(crate) fn is_purging(shard: &Shard, topic: &str) -> bool {
+    let is_hidden = shard.topic(topic).is_none() && shard.topics.borrow().stored(topic).is_some();
+    is_hidden && shard.get::<Control>().deletions.pending()
+}
+
+pub(crate) fn ids_of<'a>(shard: &Shard, topics: impl Iterator<Item = &'a str>) -> Arc<HashSet<TopicId>> {
+    Arc::new(topics.filter_map(|name| Some(shard.topics.borrow().stored(name)?.id)).collect())
+}
+
+/// Completes the deletion of the topics in `gone`. The removal of their configurations must already be published. On
+/// return, no shard has their queues, held pulls or offsets, and the changes are on stable storage.
 ///
 /// `deleted_at` returns the commit log offset below which a topic's messages count as deleted; later messages belong to
 /// a recreated topic. Slaves supply this offset. `None` means the current end of the log.
@@ -115,36 +133,82 @@ pub(crate) async fn purge(
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
     also: impl FnOnce(&mut Generations) + Send + 'static,
 ) -> Result<(), BrokerError> {
-    // Wait until this shard has processed the topic change in its own inbox. Jobs for other shards queue behind the
-    // change, but a local job bypasses the inbox.
-    let (signal, reached) = flume::bounded(1);
-    shard.mesh.push(shard.id, Msg::Run(Box::new(move |_| _ = signal.send(()))));
-    let _ = reached.recv_async().await; // fails only while the process stops
-    shard.run_on_all(|s| async move { s.queues.deleted().await }).await;
+    let control = shard.get::<Control>();
+    let ids = ids_of(shard, gone.iter().map(|name| &**name));
+    shard.barrier().await;
     let settled = match change {
-        Some(change) => shard.get::<Control>().settle(change).await,
+        Some(change) => control.settle(change).await,
         None => Ok(()),
     };
+    // The topics' last offsets must precede their deletion in the state log.
+    control.log_queue.flush().await;
     let now = generations::next(shard);
     end_generations(shard, gone, now, &deleted_at, also).await;
-    log_deletion(shard.get::<Control>(), gone, now.phy).await;
-    if let Err(e) = persist::save_offsets(shard).await {
-        warn!(error = %e, "failed to save consumer offsets; the file still has offsets of deleted topics");
+    log_deletion(control, gone, now.phy).await;
+    remove_offsets(shard, ids.clone()).await;
+    if shard.logs_state() {
+        shard.timeout(CONFIRM_WAIT_MAX, confirm::confirm(shard)).await; // the request's own wait reports a failure
     }
-    if let Err(e) = record_deletions(shard, gone, deleted_at).await {
-        warn!(error = %e, "failed to record topic deletions; until a retry succeeds, a crash may bring their queues back");
+    // A slave with a state log applies the deletion again after a kill.
+    if !(shard.is_slave() && shard.has_state_log.get()) {
+        let saved = persist::save_offsets(shard).await;
+        if let Err(error) = sync_log(shard).await.and(saved) {
+            warn!(%error, "failed to save consumer offsets or to sync the log; a crash may undo part of a deletion");
+        }
     }
-    if !shard.is_slave() {
-        // Wait until every shard has dispatched the deleted topics' records. Dispatch looks up queues by topic name, so
-        // a lagging shard would add those records to a recreated topic.
-        shard.run_on_all(|s| async move { s.caught_up().await }).await;
+    // A send that was admitted before the deletion can be stored after it.
+    let end = if shard.is_slave() { now.phy } else { dispatched_to(shard, ids).await.max(now.phy) };
+    record(shard, gone, |topic| deleted_at(topic).map_or(end, |phy| phy.0)).await;
+    remove_queues(shard, gone).await;
+    if shard.is_slave() {
+        return settled;
     }
+    if let Err(error) = write_checkpoint(shard).await {
+        warn!(%error, "failed to write the checkpoint after a deletion");
+    }
+    // A light queue cannot be hidden, so it took messages until its removal. Lite topics take them through their parent.
+    let lights = gone.iter().filter(|name| names::is_light_queue(name) && names::lite_parts(name).is_none());
+    record(shard, &Vec::from_iter(lights.cloned()), |_| shard.marks.durable().0).await;
+    // Wait until every shard has dispatched the deleted topics' records. Dispatch looks up queues by topic name, so a
+    // lagging shard would add those records to a recreated topic.
+    shard.run_on_all_at_once(|s| async move { s.caught_up().await }).await;
     settled
+}
+
+async fn remove_offsets(shard: &Rc<Shard>, topics: Arc<HashSet<TopicId>>) {
+    let remove = move |owner: Rc<Shard>| {
+        owner.offsets.remove_topics(&topics);
+        async {}
+    };
+    shard.run_on_all_at_once(remove).await;
+}
+
+/// A commit log offset that lies after the start of every message of `topics`.
+async fn dispatched_to(shard: &Rc<Shard>, topics: Arc<HashSet<TopicId>>) -> u64 {
+    let of_owner = move |owner: Rc<Shard>| {
+        let topics = topics.clone();
+        async move {
+            owner.caught_up().await;
+            let queues = owner.queues.all().into_iter().filter(|queue| topics.contains(&queue.key.topic));
+            queues.map(|queue| queue.known_to.get().0).max()
+        }
+    };
+    shard.run_on_all_at_once(of_owner).await.into_iter().flatten().max().unwrap_or(0)
+}
+
+/// Frees the ids of the `topics` that have no configuration, and waits until their queue files are removed.
+async fn remove_queues(shard: &Rc<Shard>, topics: &[Arc<str>]) {
+    let control = shard.get::<Control>();
+    for name in topics {
+        control.topics.borrow_mut().remove_unlisted(name);
+    }
+    control.publish_topics(shard);
+    shard.await_queue_removal().await;
 }
 
 async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
     control.log_queue.push(StateEvent::TopicsDeleted(topics.to_vec(), begins));
-    // Log each topic's current state after the deletion, because a heartbeat may already have recreated a retry topic.
+    // Log each topic's current state after the deletion, because the broker may already have recreated a topic of its own.
     for name in topics {
         control.topics.borrow_mut().unlogged.add(|| name.clone());
     }
@@ -174,16 +238,11 @@ async fn end_generations(
     generations::change(shard, end).await;
 }
 
-async fn record_deletions(
-    shard: &Rc<Shard>,
-    topics: &[Arc<str>],
-    deleted_at: impl Fn(&str) -> Option<PhyOffset>,
-) -> Result<(), StoreError> {
-    // Either call syncs the commit log, so that `durable()` below is current.
-    let checkpointed = write_checkpoint(shard).await;
-    let synced = if checkpointed.is_ok() { Ok(()) } else { sync_log(shard).await };
-    let offset_of = |topic: &str| deleted_at(topic).unwrap_or_else(|| shard.marks.durable()).0;
-    deletions_file::record(shard, topics.iter().map(|topic| &**topic), offset_of).await.and(synced).and(checkpointed)
+/// A failure is only logged, because a full disk must not prevent a deletion.
+pub(crate) async fn record(shard: &Shard, topics: &[Arc<str>], deleted_at: impl Fn(&str) -> u64) {
+    if let Err(error) = deletions_file::record(shard, topics.iter().map(|topic| &**topic), deleted_at).await {
+        warn!(%error, "failed to record topic deletions; until a retry succeeds, a crash may bring their queues back");
+    }
 }
 
 impl Drop for Deleting {

@@ -16,6 +16,7 @@ pub mod persist;
 pub(crate) mod redrives;
 pub mod registration;
 pub(crate) mod resets;
+mod rows_file;
 pub(crate) mod settings;
 pub(crate) mod slave_commits;
 pub(crate) mod stamps;
@@ -480,6 +481,9 @@ pub fn ensure_topic(shard: &Shard, name: &str, queues: i32, sys_flag: i32) -> Re
 /// existing topic may still be unsaved, and a crash would then hide its messages.
 pub(crate) async fn ensure_saved_topic(shard: &Rc<Shard>, name: &str) -> Result<Arc<Topic>, BrokerError> {
     let control = shard.get::<Control>();
+    if making::is_purging(shard, name) {
+        control.deletions.over().await;
+    }
     let topic = ensure_topic(shard, name, 1, 0)?;
     if !control.saved_topics.borrow().contains(&topic.id) {
         control.topics_saved(control.topics_made()).await?;
@@ -623,7 +627,7 @@ pub(crate) fn start_unregistered(shard: &Rc<Shard>) {
         spawn_local(persist::run(shard.clone(), saver, text)).detach();
     }
     spawn_local(persist::save_offsets_periodically(shard.clone())).detach();
-    spawn_local(deletions_file::retry_periodically(shard.clone())).detach();
+    spawn_local(deletions_file::retry_periodically(shard.clone(), persist::RETRY)).detach();
     members::start(shard);
     spawn_local(keep_filters(shard.clone())).detach();
 }

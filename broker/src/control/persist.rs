@@ -17,7 +17,8 @@ use crate::config::BrokerConfig;
 use crate::control::offsets_file::{step_offsets_version, step_version};
 use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
 use crate::control::{
-    Control, generations, is_stopping, pending_resets, resets, restore_light_queues, slave_commits, table_file,
+    Control, deletions_file, generations, is_stopping, pending_resets, resets, restore_light_queues, slave_commits,
+    table_file,
 };
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
@@ -216,6 +217,7 @@ pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     }
     info!(entries = count, version = file.version.get().counter, "consumer offsets loaded");
     generations::load(shard).await?;
+    deletions_file::load(shard).await?;
     pending_resets::load(shard).await?;
     resets::load(shard).await?;
     slave_commits::load(shard).await

@@ -2,7 +2,7 @@
 //! position, so that the next start notices a file that is lost, changed or older, even together with its checksum.
 use crate::Io;
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use uringmq_store::StoreError;
@@ -18,6 +18,7 @@ pub(crate) const OFFSETS: &str = store_files::OFFSETS.name();
 pub(crate) const LIGHT_OFFSETS: &str = store_files::LIGHT_OFFSETS.name();
 pub(crate) const DELAYS: &str = store_files::DELAY_OFFSETS.name();
 pub(crate) const POSITION: &str = store_files::STATE_LOG_POSITION.name();
+const GENERATIONS: &str = store_files::GENERATIONS.name();
 pub(super) const FILTERS: &str = store_files::FILTERS.name();
 
 /// The order of the stored [`Counters`].
@@ -39,6 +40,9 @@ fn logged_files() -> impl Iterator<Item = &'static str> {
 pub(crate) struct Stamps {
     files: BTreeMap<String, Stamp>,
     counters: Counters,
+    /// The number of rows in the journal that extends this version of `generations.json`.
+    #[serde(default, rename = "journaledGenerations")]
+    journaled_generations: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +55,8 @@ pub(crate) enum Difference {
 pub(crate) struct Files {
     at_start: BTreeMap<&'static str, Condition>,
     pub loaded: Counters,
+    /// The number of rows that the start found in the journal of `generations.json`.
+    pub replayed_generations: Cell<usize>,
     latest: RefCell<BTreeMap<String, Stamp>>,
     /// The files that must be written again even if their tables do not change.
     pub stale: RefCell<BTreeSet<&'static str>>,
@@ -71,7 +77,13 @@ impl Files {
             at_start.insert(file, json_table::inspect(io, &dir.join(file)).await?);
         }
         let latest = logged_files().filter_map(|file| Some((file.to_owned(), stamp_of(at_start[file])?))).collect();
-        Ok(Files { at_start, loaded, latest: RefCell::new(latest), stale: RefCell::default() })
+        Ok(Files {
+            at_start,
+            loaded,
+            replayed_generations: Cell::new(0),
+            latest: RefCell::new(latest),
+            stale: RefCell::default(),
+        })
     }
 
     pub fn at_start(&self, file: &str) -> Condition {
@@ -89,8 +101,8 @@ impl Files {
         }
     }
 
-    pub fn stamps(&self, counters: Counters) -> Stamps {
-        Stamps { files: self.latest.borrow().clone(), counters }
+    pub fn stamps(&self, counters: Counters, journaled_generations: usize) -> Stamps {
+        Stamps { files: self.latest.borrow().clone(), counters, journaled_generations }
     }
 
     /// The files that the start found neither as `expected` nor in a later version that this broker saved. Earlier
@@ -102,6 +114,12 @@ impl Files {
             if expected.is_some_and(|expected| self.loaded[index] < expected.counters[index]) {
                 found.entry(file).or_insert(Difference::Damaged);
             }
+        }
+        if let Some(expected) = expected
+            && self.replayed_generations.get() < expected.journaled_generations
+            && stamp_of(self.at_start(GENERATIONS)).as_ref() == expected.files.get(GENERATIONS)
+        {
+            found.insert(GENERATIONS, Difference::Damaged);
         }
         found
     }

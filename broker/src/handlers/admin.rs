@@ -49,11 +49,11 @@ pub async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> Result<
 /// Handles `CLEAN_UNUSED_TOPIC` on shard 0: deletes the queue files of topics that are not in the topic table.
 pub async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let control = shard.get::<Control>();
+    control.deletions.over().await;
     let deleting = control.deletions.begin();
-    let gone = control.topics.borrow_mut().delete_unlisted();
+    let gone = control.topics.borrow().unused();
     if !gone.is_empty() {
         info!(topics = ?gone, "removing queues of unknown topics");
-        control.publish_topics(shard);
         making::finish_deletion(shard, deleting, &gone, None, |_| None).await?;
     }
     Ok(Response::ok())

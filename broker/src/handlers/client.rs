@@ -112,6 +112,27 @@ fn check_admitted(shard: &Shard, beat: &Beat<'_>, consumers: &[ConsumerData]) ->
     }
 }
 
+fn ensure_retry_topic(shard: &Shard, beat: &Beat<'_>, consumer: &ConsumerData, queues: i32, changes: &mut Changes) {
+    let control = shard.get::<Control>();
+    let ordered = |topic: &str| control.topics.borrow().get(topic).is_some_and(|topic| topic.config.order);
+    // A heartbeat without subscriptions names no topics, so it leaves the retry topic's order flag unchanged.
+    let order = (!beat.without_sub).then(|| consumer.subscription_data_set.iter().any(|sub| ordered(&sub.topic)));
+    let flag = if consumer.unit_mode { topics::UNIT_SUB } else { 0 };
+    let retry_topic = names::retry_topic(&consumer.group_name);
+    if control::making::is_purging(shard, &retry_topic) {
+        return; // the next heartbeat or retry creates it
+    }
+    let mut topics = control.topics.borrow_mut();
+    let new = topics.get(&retry_topic).is_none().then_some((retry_topic.as_str(), queues.max(1) as u64));
+    let allowed = ranges::check_topic_count(&shard.config.borrow(), &topics, new);
+    match allowed.map(|()| topics.ensure(&retry_topic, queues, flag, order, shard.now_ms())) {
+        Ok(Ok((topic, true))) => changes.topics.push(topic.name.clone()),
+        Ok(Ok((_, false))) => {}
+        Ok(Err(e)) => warn!(group = consumer.group_name, error = %e, "failed to create retry topic"),
+        Err(e) => changes.refused = Some(e),
+    }
+}
+
 /// Registers one consumer of a heartbeat. An unknown group that cannot be auto-created is skipped.
 fn register_consumer(
     shard: &Rc<Shard>,
@@ -124,22 +145,7 @@ fn register_consumer(
     let found = control::try_ensure_group(shard, &consumer.group_name).map_err(|e| changes.refused = Some(e));
     let Ok(Some(config)) = found else { return };
     let now_ms = shard.now_ms();
-    let ordered = |topic: &str| control.topics.borrow().get(topic).is_some_and(|topic| topic.config.order);
-    // A heartbeat without subscriptions names no topics, so it leaves the retry topic's order flag unchanged.
-    let order = (!beat.without_sub).then(|| consumer.subscription_data_set.iter().any(|sub| ordered(&sub.topic)));
-    let flag = if consumer.unit_mode { topics::UNIT_SUB } else { 0 };
-    let retry_topic = names::retry_topic(&consumer.group_name);
-    let mut topics = control.topics.borrow_mut();
-    let new =
-        topics.get(&retry_topic).is_none().then_some((retry_topic.as_str(), config.retry_queue_nums.max(1) as u64));
-    let allowed = ranges::check_topic_count(&shard.config.borrow(), &topics, new);
-    match allowed.map(|()| topics.ensure(&retry_topic, config.retry_queue_nums, flag, order, now_ms)) {
-        Ok(Ok((topic, true))) => changes.topics.push(topic.name.clone()),
-        Ok(Ok((_, false))) => {}
-        Ok(Err(e)) => warn!(group = consumer.group_name, error = %e, "failed to create retry topic"),
-        Err(e) => changes.refused = Some(e),
-    }
-    drop(topics);
+    ensure_retry_topic(shard, beat, consumer, config.retry_queue_nums, changes);
     let mut clients = control.clients.borrow_mut();
     let memory = &shard.memory.subscriptions;
     let Ok(outcome) = clients.register_consumer_within(beat, consumer, shard.steady_ms(), memory) else {

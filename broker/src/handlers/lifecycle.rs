@@ -69,8 +69,7 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
     }
     to_delete.extend(control.topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
     shard.get::<Lite>().registry.borrow_mut().retain(|parent, _| parent != name);
-    let former_consumers = consumers.iter().map(|group| (to_delete[0].clone(), group.clone())).collect();
-    let removed = remove_topics(shard, &deleting, &to_delete, former_consumers).await;
+    let removed = remove_topics(shard, &deleting, &to_delete, consumers.clone()).await;
     if removed.as_ref().is_ok_and(Vec::is_empty) {
         control.changes_saved().await?;
         deletions_file::save(shard).await?;
@@ -128,7 +127,7 @@ pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bo
 pub(super) async fn remove_offsets(shard: &Rc<Shard>, group: &str) {
     resets::record(shard, None, group);
     let group: Arc<str> = group.into();
-    if shard.generations.borrow().has_former_consumers() {
+    if shard.generations.borrow().formerly_consumed_by(&group).next().is_some() {
         let former_consumer = group.clone();
         generations::change(shard, move |table| table.remove_former_consumer(&former_consumer)).await;
     }
@@ -140,31 +139,35 @@ pub(super) async fn remove_offsets(shard: &Rc<Shard>, group: &str) {
 }
 
 /// Deletes the topics in `names`, skipping unknown names. Returns the names of the deleted topics. `former_consumers`
-/// pairs a topic with a group that consumed it.
+/// are the groups that consumed the first.
 async fn remove_topics(
     shard: &Rc<Shard>,
     deleting: &Deleting,
     names: &[Arc<str>],
-    former_consumers: Vec<(Arc<str>, Arc<str>)>,
+    former_consumers: Vec<Arc<str>>,
 ) -> Result<Vec<Arc<str>>, BrokerError> {
     let control = shard.get::<Control>();
     let remains = remains::collect(shard, names).await;
     let for_restart = remains.clone();
     let deletion = async {
-        let gone = control.topics.borrow_mut().delete(names.iter().map(|name| &**name), shard.now_ms());
+        // A topic that is being created is not published yet.
+        let find = |name: &Arc<str>| control.topics.borrow().get(name).or(shard.topics.borrow().stored(name)).cloned();
+        let gone = Vec::from_iter(names.iter().filter_map(find));
         let opted_out = gone.iter().filter(|topic| attributes::reserve_hours(&topic.config) == Some(0));
         let opted_out = Vec::from_iter(opted_out.map(|topic| topic.name.clone()));
         let gone: Vec<Arc<str>> = gone.iter().map(|topic| topic.name.clone()).collect();
         if gone.is_empty() {
             return Ok(gone);
         }
+        for name in &gone {
+            control.topics.borrow_mut().unlist(name, shard.now_ms());
+        }
         let were_static = control.mappings.borrow_mut().remove(gone.iter().map(|name| &**name), shard.now_ms());
         let change = control.topics_removed(shard, &gone);
         let unmapped = if were_static { control.mappings_changed(shard).await } else { Ok(()) };
+        let consumed = names[0].clone();
         let remember = move |table: &mut Generations| {
-            for (topic, group) in former_consumers {
-                table.add_former_consumer(topic, group);
-            }
+            table.add_former_consumers(&consumed, former_consumers);
             for name in opted_out {
                 table.keep_opt_out(name);
             }
@@ -173,7 +176,6 @@ async fn remove_topics(
             }
         };
         let purged = making::purge(shard, deleting, &gone, Some(change), |_| None, remember).await;
-        remains::remove_final(shard).await;
         purged.and(unmapped).map(|()| gone)
     };
     state_log::with_intent(shard, names, for_restart, deletion).await

@@ -22,7 +22,7 @@ pub mod pull;
 pub mod query;
 pub(crate) mod redriven;
 pub mod relay;
-mod remains;
+pub(crate) mod remains;
 pub mod replicas;
 pub(crate) mod replicated;
 pub mod reply;

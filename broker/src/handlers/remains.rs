@@ -1,12 +1,15 @@
-//! Records a topic's configuration and offsets at its deletion, for `admin tier undelete`. Runs on shard 0.
+//! Records a topic's configuration and offsets at its deletion, for `admin tier undelete`, and forgets deletions
+//! that are no longer needed. Runs on shard 0.
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::control::{Control, generations};
+use crate::control::{Control, deletions_file, generations};
 use crate::delivery::pop;
 use crate::metadata::generations::Generations;
 use crate::metadata::generations::remains::Remains;
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+use tracing::debug;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
 
@@ -65,4 +68,25 @@ pub(super) async fn remove_final(shard: &Rc<Shard>) {
         }
     };
     generations::change(shard, edit).await;
+}
+
+/// Forgets expired deletions until shutdown begins.
+pub(crate) async fn forget_periodically(shard: Rc<Shard>) {
+    const PAUSE_MIN: Duration = Duration::from_secs(2);
+    /// A pass reads every row, so its share of a core stays the same if the pause grows with them.
+    const PAUSE_PER_ROW: Duration = Duration::from_micros(500);
+    loop {
+        let rows = shard.generations.borrow().count() + deletions_file::count(&shard);
+        shard.sleep(PAUSE_MIN.max(PAUSE_PER_ROW * rows as u32)).await;
+        if shard.stopping.is_closed() {
+            return;
+        }
+        if !shard.is_slave() {
+            remove_final(&shard).await;
+        }
+        generations::forget_expired(&shard).await;
+        if let Err(error) = deletions_file::forget_expired(&shard).await {
+            debug!(%error, "failed to forget expired deletions; retrying");
+        }
+    }
 }

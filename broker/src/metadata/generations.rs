@@ -1,18 +1,21 @@
 //! Generations distinguish a topic or group from a deleted predecessor of the same name. Pending records in the commit
 //! log, such as timer messages and POP checkpoints, refer to topics and groups only by name and cannot be removed. They
 //! are checked against this table when they become due.
+pub(crate) mod expiry;
+mod heirs;
+pub(crate) mod name_map;
 mod patch;
 pub(crate) mod remains;
 
+use heirs::Heirs;
+use name_map::NameMap;
 use remains::Past;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, TopicId};
-
-type ByName<T> = BTreeMap<Arc<str>, T>;
 
 /// The start of a topic's or group's current generation: its last deletion, or zero if it was never deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +27,20 @@ pub(crate) struct Generation {
     /// has no commit log offset.
     #[serde(rename = "time")]
     pub ms: i64,
+}
+
+impl Generation {
+    fn is_first(&self) -> bool {
+        *self == Generation::default()
+    }
+
+    fn later(self, other: Generation) -> Generation {
+        Generation { phy: self.phy.max(other.phy), ms: self.ms.max(other.ms) }
+    }
+
+    fn earlier(self, other: Generation) -> Generation {
+        Generation { phy: self.phy.min(other.phy), ms: self.ms.min(other.ms) }
+    }
 }
 
 /// The steady cutoff times that offset resets have set for a group on a topic. Pops before `moved_before` no longer
@@ -47,23 +64,28 @@ pub(crate) enum Ended {
     },
 }
 
-/// The generations of all deleted topics and groups, and recent offset resets, as stored in `generations.json`.
+/// The generations of all deleted topics and groups, and recent offset resets, as stored in `generations.json`. A
+/// clone shares all rows, so a change costs little however large the table is.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Generations {
     /// The time of the last change in ms, adjusted so that consecutive changes have different versions.
     version: i64,
-    topics: ByName<Generation>,
-    groups: ByName<Generation>,
-    /// For each deleted topic, the groups that consumed it. They consume a recreated topic from the beginning.
-    heirs: ByName<BTreeSet<Arc<str>>>,
+    topics: NameMap<Generation>,
+    groups: NameMap<Generation>,
+    heirs: Heirs,
     /// The last offset resets, keyed by topic and then by group.
-    resets: ByName<ByName<Reset>>,
+    resets: NameMap<NameMap<Reset>>,
     /// The last deletion of each topic that had opted out of the tier. Its records must still not be uploaded.
-    #[serde(rename = "optOuts", skip_serializing_if = "BTreeMap::is_empty")]
-    opt_outs: ByName<Generation>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pasts: ByName<Past>,
+    #[serde(rename = "optOuts", skip_serializing_if = "NameMap::is_empty")]
+    opt_outs: NameMap<Generation>,
+    #[serde(skip_serializing_if = "NameMap::is_empty")]
+    pasts: NameMap<Past>,
+    #[serde(skip_serializing_if = "Generation::is_first")]
+    forgotten: Generation,
+    /// The names whose rows were edited since [`Generations::take_changed`].
+    #[serde(skip)]
+    changed: BTreeSet<Arc<str>>,
     /// The topics that are being deleted, and have no remains yet.
     #[serde(skip)]
     deleting: BTreeSet<Arc<str>>,
@@ -102,7 +124,8 @@ impl Generations {
     /// Records that a topic which has just been deleted had opted out of the tier.
     pub fn keep_opt_out(&mut self, name: Arc<str>) {
         let generation = self.topic(&name);
-        self.opt_outs.insert(name, generation);
+        self.opt_outs.set(&name, Some(generation));
+        self.changed.insert(name);
     }
 
     pub fn group(&self, name: &str) -> Generation {
@@ -136,82 +159,126 @@ impl Generations {
     }
 
     pub fn has_former_consumers(&self) -> bool {
-        !self.heirs.is_empty()
+        !self.heirs.by_topic().is_empty()
     }
 
     /// Whether the group consumed a deleted topic of this name. If so, it consumes the recreated topic from the
     /// beginning.
     pub fn was_former_consumer(&self, topic: &str, group: &str) -> bool {
-        self.heirs.get(topic).is_some_and(|groups| groups.contains(group))
+        self.heirs.by_topic().get(topic).is_some_and(|groups| groups.contains(group))
     }
 
     pub fn former_consumers_of(&self, topic: &str) -> impl Iterator<Item = &Arc<str>> {
-        self.heirs.get(topic).into_iter().flatten()
+        self.heirs.by_topic().get(topic).into_iter().flat_map(|groups| groups.iter())
     }
 
     pub fn formerly_consumed_by(&self, group: &str) -> impl Iterator<Item = &Arc<str>> {
-        self.heirs.iter().filter(move |(_, groups)| groups.contains(group)).map(|(topic, _)| topic)
+        self.heirs.topics_of(group)
     }
 
     pub fn end_topic(&mut self, name: Arc<str>, next: Generation) {
-        let known = self.topics.entry(name).or_default();
-        *known = Generation { phy: known.phy.max(next.phy), ms: known.ms.max(next.ms) };
+        self.topics.set(&name, Some(self.topic(&name).later(next)));
+        self.changed.insert(name);
     }
 
-    pub fn add_former_consumer(&mut self, topic: Arc<str>, group: Arc<str>) {
-        self.heirs.entry(topic).or_default().insert(group);
+    pub fn add_former_consumers(&mut self, topic: &Arc<str>, groups: impl IntoIterator<Item = Arc<str>>) {
+        let groups = self.former_consumers_of(topic).cloned().chain(groups).collect();
+        self.heirs.set(topic, Some(Arc::new(groups)));
+        self.changed.insert(topic.clone());
     }
 
     pub fn end_group(&mut self, name: Arc<str>, next: Generation) {
-        self.groups.insert(name, next);
+        self.groups.set(&name, Some(next));
+        self.changed.insert(name);
     }
 
     /// Removes `group` from the former consumers of deleted topics. A former consumer starts at the first message of a
     /// recreated topic, as if it had an offset there, so this is called when the group's offsets are deleted.
     pub fn remove_former_consumer(&mut self, group: &str) {
-        self.heirs.values_mut().for_each(|groups| _ = groups.remove(group));
+        let topics = Vec::from_iter(self.heirs.topics_of(group).cloned());
+        for topic in topics {
+            let others = self.former_consumers_of(&topic).filter(|other| &***other != group).cloned().collect();
+            self.heirs.set(&topic, Some(Arc::new(others)));
+            self.changed.insert(topic);
+        }
+    }
+
+    fn set_reset(&mut self, topic: &Arc<str>, group: &Arc<str>, reset: Reset) {
+        let mut groups = self.resets.get(topic).cloned().unwrap_or_default();
+        groups.set(group, Some(reset));
+        self.resets.set(topic, Some(groups));
+        self.changed.insert(topic.clone());
     }
 
     pub fn record_move(&mut self, topic: Arc<str>, group: Arc<str>, before_ms: i64) {
-        self.resets.entry(topic).or_default().entry(group).or_default().moved_before = before_ms;
+        self.set_reset(&topic, &group, Reset { moved_before: before_ms, ..self.reset(&topic, &group) });
     }
 
     pub fn record_skip(&mut self, topic: Arc<str>, group: Arc<str>, before_ms: i64) {
-        let reset = self.resets.entry(topic).or_default().entry(group).or_default();
-        reset.skipped_before = reset.skipped_before.max(before_ms);
+        let reset = self.reset(&topic, &group);
+        self.set_reset(&topic, &group, Reset { skipped_before: reset.skipped_before.max(before_ms), ..reset });
+    }
+
+    /// Lowers every offset and time to `limit`. Reads the whole table.
+    fn clamp(&mut self, limit: Generation) {
+        self.forgotten = self.forgotten.earlier(limit);
+        for table in [&mut self.topics, &mut self.groups, &mut self.opt_outs] {
+            for (name, of) in table.clone().iter().filter(|(_, of)| of.earlier(limit) != **of) {
+                table.set(name, Some(of.earlier(limit)));
+                self.changed.insert(name.clone());
+            }
+        }
+        for name in self.pasts.clone().keys() {
+            self.edit_past(name, |past| past.lower_to(limit.phy));
+        }
+        for (topic, groups) in self.resets.clone().iter() {
+            for (group, of) in groups.iter().filter(|(_, of)| of.moved_before.max(of.skipped_before) > limit.ms) {
+                let moved_before = of.moved_before.min(limit.ms);
+                self.set_reset(topic, group, Reset { moved_before, skipped_before: of.skipped_before.min(limit.ms) });
+            }
+        }
     }
 
     /// Lowers the recorded deletion offsets to `end` after the commit log lost its tail. Otherwise new records below
     /// those offsets would count as deleted. Returns whether any offset was lowered.
     pub fn lower_to(&mut self, end: PhyOffset) -> bool {
-        let mut lowered = false;
-        for generation in self.topics.values_mut().chain(self.groups.values_mut()).chain(self.opt_outs.values_mut()) {
-            lowered |= generation.phy > end.0;
-            generation.phy = generation.phy.min(end.0);
-        }
-        self.pasts.values_mut().for_each(|past| past.lower_to(end.0));
-        lowered
+        self.changed.clear();
+        self.clamp(Generation { phy: end.0, ms: i64::MAX });
+        !self.take_changed().is_empty()
     }
 
-    /// Completes a change and advances the version. Drops entries older than `keep_ms`, but keeps a deletion while the
-    /// commit log, which starts at `log_min`, has records from before it. Clamps future timestamps, which would
-    /// invalidate new pops.
-    pub fn seal(&mut self, log_min: PhyOffset, now_ms: i64, keep_ms: i64) {
-        let is_recent = |ms: &mut i64| {
-            *ms = (*ms).min(now_ms + 1);
-            *ms > now_ms - keep_ms
-        };
-        let is_needed = |name: &str| self.pasts.get(name).is_some_and(|past| past.needs_deletion(log_min.0));
-        for table in [&mut self.topics, &mut self.groups, &mut self.opt_outs] {
-            table.retain(|name, of| is_recent(&mut of.ms) || of.phy > log_min.0 || is_needed(name));
+    /// Whether the table may have times after `now_ms`, which would invalidate new pops.
+    pub fn is_ahead_of(&self, now_ms: i64) -> bool {
+        self.version > now_ms + 1
+    }
+
+    /// Advances the version for a change at `now_ms`, and lowers later times.
+    pub fn seal(&mut self, now_ms: i64) {
+        if self.is_ahead_of(now_ms) {
+            self.clamp(Generation { phy: u64::MAX, ms: now_ms + 1 });
         }
-        self.pasts.retain(|name, past| *past != Past::default() && self.topics.contains_key(name));
-        self.heirs.retain(|topic, groups| !groups.is_empty() && self.topics.contains_key(topic));
-        self.resets.retain(|_, groups| {
-            groups.retain(|_, reset| is_recent(&mut reset.moved_before) | is_recent(&mut reset.skipped_before));
-            !groups.is_empty()
-        });
         self.version = if self.version == now_ms { now_ms + 1 } else { now_ms };
+    }
+
+    /// Completes a change, and returns the edited names. Removes their empty rows, and those of forgotten topics.
+    pub fn take_changed(&mut self) -> BTreeSet<Arc<str>> {
+        let changed = std::mem::take(&mut self.changed);
+        for name in &changed {
+            let is_forgotten = !self.topics.contains_key(name);
+            if is_forgotten {
+                self.opt_outs.set(name, None);
+            }
+            if is_forgotten || self.pasts.get(name) == Some(&Past::default()) {
+                self.pasts.set(name, None);
+            }
+            if is_forgotten || self.former_consumers_of(name).count() == 0 {
+                self.heirs.set(name, None);
+            }
+            if self.resets.get(name).is_some_and(NameMap::is_empty) {
+                self.resets.set(name, None);
+            }
+        }
+        changed
     }
 }
 
@@ -249,9 +316,11 @@ mod tests {
     fn entries_follow_the_log_and_the_clock_back_and_expire_with_both() {
         let mut table = table();
         assert!(table.lower_to(PhyOffset(150)) && !table.lower_to(PhyOffset(150)));
-        table.seal(PhyOffset(150), 14, 100);
+        table.seal(14);
         assert_eq!((table.group("g"), table.count()), (Generation { phy: 150, ms: 15 }, 3));
-        table.seal(PhyOffset(100), 500, 100);
+        let horizon = expiry::Horizon { log_min: 100, expired_ms: 400 };
+        table.obsolete(horizon).iter().for_each(|entry| table.forget(entry, horizon));
+        table.take_changed();
         assert_eq!((table.group("g").phy, table.count(), table.has_former_consumers()), (150, 1, false));
     }
 }

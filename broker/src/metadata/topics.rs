@@ -454,21 +454,38 @@ impl Topics {
         }
     }
 
+    /// Frees the id of a topic that has no configuration. Publishing the change deletes its queue files.
+    pub(crate) fn remove_unlisted(&mut self, name: &str) {
+        if let Some(topic) = self.unlisted.remove(name) {
+            self.set(topic.id, None);
+        }
+    }
+
+    /// The topics that have queues but no configuration, except light queues and the state log.
+    pub(crate) fn unused(&self) -> Vec<Arc<str>> {
+        let is_kept = |name: &str| names::is_light_queue(name) || name == names::STATE_LOG_TOPIC;
+        self.unlisted.keys().filter(|name| !is_kept(name)).cloned().collect()
+    }
+
+    /// The topics that `table` lacks, with their lite topics.
+    pub(crate) fn missing_from(&self, table: &TopicConfigSerializeWrapper) -> Vec<Arc<str>> {
+        let gone = self.listed.keys().filter(|name| !table.topic_config_table.contains_key(&***name));
+        let lites = gone.clone().flat_map(|name| self.lites_of(name)).map(|queue| &queue.name);
+        gone.chain(lites).cloned().collect()
+    }
+
     pub(crate) fn track_all(&mut self) {
         self.unlogged.track(self.listed.keys().cloned());
     }
 
     /// Removes the topics that have queues but no configuration, except light queues and the state log, and returns
-    /// their names. Publishing the change deletes their queue files. Used by `CLEAN_UNUSED_TOPIC`.
+    /// their names. Publishing the change deletes their queue files.
     pub fn delete_unlisted(&mut self) -> Vec<Arc<str>> {
-        let (kept, gone): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.unlisted)
-            .into_iter()
-            .partition(|(name, _)| names::is_light_queue(name) || &**name == names::STATE_LOG_TOPIC);
-        self.unlisted = kept;
-        for topic in gone.values() {
-            self.set(topic.id, None);
+        let gone = self.unused();
+        for name in &gone {
+            self.remove_unlisted(name);
         }
-        gone.into_keys().collect()
+        gone
     }
 
     /// Returns the existing POP retry topics of `topic` for `groups`. The V1 name `%RETRY%<group>_<topic>` is skipped
@@ -543,10 +560,7 @@ impl Topics {
     /// Replaces the table and its version with the master's. Returns the names of added or changed topics, and of
     /// removed topics.
     pub fn copy(&mut self, table: TopicConfigSerializeWrapper) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
-        let gone = self.listed.keys().filter(|name| !table.topic_config_table.contains_key(&***name)).cloned();
-        let mut gone: Vec<Arc<str>> = gone.collect();
-        let lites: Vec<_> = gone.iter().flat_map(|name| self.lites_of(name)).map(|queue| queue.name.clone()).collect();
-        gone.extend(lites);
+        let gone = self.missing_from(&table);
         for name in &gone {
             let topic = self.listed.remove(name).or_else(|| self.unlisted.remove(name)).expect("one of their keys");
             self.set(topic.id, None);

@@ -5,6 +5,7 @@ use crate::control::deletions_file;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
+use hashbrown::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,33 +24,41 @@ pub(super) async fn empty_queues(
     shard: &Rc<Shard>,
     begins: impl Fn(&str) -> u64 + Clone + Send + 'static,
 ) -> Result<Vec<Arc<Topic>>, StoreError> {
-    let shared = begins.clone();
-    let empty_own = move |owner| {
-        let begins = shared.clone();
-        async move {
-            let mut emptied = Vec::new();
-            let outcome = empty_own_queues(owner, begins, &mut emptied).await;
-            (emptied, outcome)
-        }
-    };
-    // Save even after a failure, because a retry does not find the emptied queues again.
-    let (mut topics, mut outcome) = (Vec::new(), Ok(()));
-    for (emptied, own_outcome) in shard.run_on_all(empty_own).await {
-        topics.extend(emptied);
-        outcome = outcome.and(own_outcome);
+    let found = visit_outdated(shard, begins.clone(), Visit::Find).await?;
+    if found.is_empty() {
+        return Ok(found);
     }
-    deletions_file::record(shard, topics.iter().map(|topic| &*topic.name), begins).await?;
-    if !topics.is_empty() {
-        info!(queues = topics.len(), "emptied queues of topics that the master has deleted");
-    }
-    outcome.map(|()| topics)
+    let names: Arc<HashSet<_>> = Arc::new(found.iter().map(|topic| topic.name.clone()).collect());
+    // The queues go even if this fails, because a full disk must not keep deleted messages readable.
+    let recorded = deletions_file::record(shard, names.iter().map(|name| &**name), &begins).await;
+    let of_recorded = move |topic: &str| if names.contains(topic) { begins(topic) } else { 0 };
+    let emptied = visit_outdated(shard, of_recorded, Visit::Empty).await?;
+    info!(queues = emptied.len(), "emptied queues of topics that the master has deleted");
+    recorded.map(|()| emptied)
 }
 
-async fn empty_own_queues(
+#[derive(Clone, Copy, PartialEq)]
+enum Visit {
+    Find,
+    Empty,
+}
+
+/// Returns the topic of each outdated queue.
+async fn visit_outdated(
+    shard: &Rc<Shard>,
+    begins: impl Fn(&str) -> u64 + Clone + Send + 'static,
+    visit: Visit,
+) -> Result<Vec<Arc<Topic>>, StoreError> {
+    let of_owners = shard.run_on_all_at_once(move |owner| visit_own(owner, begins.clone(), visit)).await;
+    Ok(of_owners.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+async fn visit_own(
     owner: Rc<Shard>,
     begins: impl Fn(&str) -> u64,
-    emptied: &mut Vec<Arc<Topic>>,
-) -> Result<(), StoreError> {
+    visit: Visit,
+) -> Result<Vec<Arc<Topic>>, StoreError> {
+    let mut outdated = Vec::new();
     for (index, queue) in owner.queues.all().into_iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
         let begins = PhyOffset(begins(&queue.topic.name));
@@ -66,18 +75,20 @@ async fn empty_own_queues(
             || entry_at(&queue, end.0 - 1).await?.is_some_and(|last| !last.is_hole() && last.phy < begins);
         let is_current = owner.queues.get(queue.key).is_some_and(|now| Rc::ptr_eq(&now, &queue));
         if is_outdated && is_current && queue.cq.max() == end && is_in_log() {
-            emptied.push(queue.topic.clone());
-            owner.offsets.remove_queue(queue.key);
-            owner.queues.discard(queue, begins).await?;
+            outdated.push(queue.topic.clone());
+            if visit == Visit::Empty {
+                owner.offsets.remove_queue(queue.key);
+                owner.queues.discard(queue, begins).await?;
+            }
         }
     }
-    Ok(())
+    Ok(outdated)
 }
 
 /// Waits until every shard has dispatched the currently readable log, including shards that are rebuilding queues.
 pub(super) async fn await_dispatch(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let end = shard.marks.readable();
-    while shard.run_on_all(move |each| async move { each.dispatch.at() < end }).await.contains(&true) {
+    while shard.run_on_all_at_once(move |each| async move { each.dispatch.at() < end }).await.contains(&true) {
         if shard.stopping.is_closed() {
             return Err(stopping());
         }

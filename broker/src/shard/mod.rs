@@ -337,6 +337,15 @@ impl Shard {
         all
     }
 
+    /// As [`Shard::run_on_all`], but no shard's job waits for that of another.
+    pub(crate) async fn run_on_all_at_once<T: Send + 'static, Fut: Future<Output = T> + 'static>(
+        self: &Rc<Self>,
+        job: impl Fn(Rc<Shard>) -> Fut + Clone + Send + 'static,
+    ) -> Vec<T> {
+        let jobs = (0..self.shards).map(|to| self.run_on(to, job.clone()));
+        futures_util::future::join_all(jobs).await.into_iter().flatten().collect()
+    }
+
     /// Waits until every shard has processed the messages that this shard sent earlier; the channels preserve order.
     /// Once this returns, clients see an earlier table change on every shard.
     pub async fn barrier(self: &Rc<Self>) {

@@ -137,6 +137,10 @@ pub(super) fn assemble(begun: Begun, mut files: Vec<(String, Vec<u8>)>, ended: E
         }
         positions.ends.entry(topic).or_default().insert(queue, offsets.end);
     }
+    // The file lacks the rows of its journal, which earlier releases would not restore.
+    if let Some((_, text)) = files.iter_mut().find(|(name, _)| name == GENERATIONS) {
+        *text = serde_json::to_vec(&*generations).expect("numbers and texts");
+    }
     files.push((POSITIONS.to_owned(), serde_json::to_vec(&positions).expect("numbers and texts")));
     files.push((file::NAME.to_owned(), serde_json::to_vec(&settings).expect("numbers and texts")));
     Snapshot { log_min, log_end: ended.log_end, files, deletions: generations.all_deletions() }

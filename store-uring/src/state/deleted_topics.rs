@@ -2,10 +2,13 @@
 //! deleted topic, so recovery never rebuilds queues from them, even if the topic has since been recreated.
 //!
 //! `<root>/config/deletedTopics.json` maps each topic to its offset. An entry is dropped once the start of the log has
-//! passed it.
+//! passed it. While a broker runs, the latest entries of a large table are in its [journal](super::journal::rows).
 use crate::StoreError;
 use crate::io::Io;
+use crate::state::journal::rows::{Rows, Versioned};
+use crate::state::journal::{self, Journal};
 use crate::state::json_table::{self, Broken};
+use crate::store_files::DELETED_TOPICS;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
@@ -13,16 +16,30 @@ use uringmq_proto::types::PhyOffset;
 /// Maps each deleted topic to the commit log offset at which it was deleted.
 pub(crate) type Deleted = BTreeMap<String, u64>;
 
+impl Rows for Deleted {
+    const FILE: &'static str = DELETED_TOPICS.name();
+    fn replace(&mut self, names: &[String], part: Self) {
+        for name in names {
+            self.remove(name);
+        }
+        self.extend(part);
+    }
+}
+
 fn path(root: &Path) -> PathBuf {
-    root.join("config").join("deletedTopics.json")
+    DELETED_TOPICS.path(root)
 }
 
 /// Loads the deletion offsets. A corrupt file is treated as empty: queues of deleted topics may then reappear, which is
 /// not worth failing startup for.
 pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Deleted, StoreError> {
-    let parse = |text: &[u8]| serde_json::from_slice::<Deleted>(text).map_err(|e| e.to_string());
+    let parse = |text: &[u8]| Versioned::<Deleted>::parse(text).map_err(|e| e.to_string());
     match json_table::load_private(io, &path(root), Broken::Refuse, parse).await {
-        Ok(deleted) => Ok(deleted.unwrap_or_default()),
+        Ok(deleted) => {
+            let mut deleted = deleted.unwrap_or_default();
+            deleted.replay(io, root).await?;
+            Ok(deleted.rows)
+        }
         Err(StoreError::Refused { path, what }) => {
             tracing::warn!(path = %path.display(), what, "failed to load the offsets of deleted topics; ignoring them");
             Ok(Deleted::default())
@@ -32,7 +49,11 @@ pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Deleted, StoreError> {
 }
 
 async fn write<I: Io>(io: &I, root: &Path, deleted: &Deleted) -> Result<(), StoreError> {
-    json_table::save(io, &path(root), &serde_json::to_vec(deleted).expect("strings and numbers")).await
+    json_table::save(io, &path(root), &serde_json::to_vec(deleted).expect("strings and numbers")).await?;
+    if io.metadata(&journal::path::<Versioned<Deleted>>(root)).await.is_ok() {
+        Journal::<I, Versioned<Deleted>>::new(io.clone(), root).remove().await?;
+    }
+    Ok(())
 }
 
 /// Persists the commit log offset at which each of `topics` was deleted, and drops entries that `log_min`, the log's

@@ -7,6 +7,8 @@
 //! line with a wrong CRC is skipped.
 //!
 //! A patch holds the complete new value of its entries, so replaying it is idempotent.
+pub mod rows;
+
 #[doc(hidden)]
 pub use crate::compat::renamed_items::in_state_journal::*;
 use crate::io::{Access, File, Io, Open, write_all};

@@ -56,7 +56,9 @@ impl State {
                     // Later packs can have held copies, so a deletion stays until the packs have been checked.
                     let is_unchecked = self.rewrites.unchecked.contains_key(&Place::RestorePacks);
                     let deleted = &mut Arc::make_mut(&mut self.rewrites).deleted;
-                    deleted.retain(|_, at| *at > oldest || is_unchecked);
+                    if !is_unchecked {
+                        deleted.retain(|_, at| *at > oldest);
+                    }
                     deleted.entry(name.clone()).and_modify(|known| *known = at.max(*known)).or_insert(at);
                     self.add_check(Place::RestorePacks, Depth::Copies);
                 }

@@ -10,7 +10,7 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::consume_queue::extension::place_of;
 use uringmq_store::consume_queue::{Entry, QueueType};
 use uringmq_store::dispatch::{self, Dispatch};
-use uringmq_store::{EXTENSION_DIR, store_files};
+use uringmq_store::{EXTENSION_DIR, journal, store_files};
 
 /// The number of entries per read while comparing a queue with the log.
 const WINDOW: u64 = 204;
@@ -220,6 +220,8 @@ impl Queue {
     }
 }
 
+type DeletedTopics = journal::rows::Versioned<BTreeMap<String, u64>>;
+
 impl Queues {
     pub(super) fn open(root: &Path, log_min: u64, settled_below: u64, report: &mut Report) -> Result<Self, ToolError> {
         let forms = topic_forms(root)?;
@@ -231,7 +233,9 @@ impl Queues {
         batch.extend(forms.into_iter().flatten().filter(|(_, form)| *form == QueueType::Batch).map(|(name, _)| name));
         let lights = has_light_queues(root)?;
         let deleted = std::fs::read(store_files::DELETED_TOPICS.path(root)).unwrap_or_default();
-        let mut deleted: HashMap<String, u64> = serde_json::from_slice(&deleted).unwrap_or_default();
+        let mut deleted = DeletedTopics::parse(&deleted).unwrap_or_default();
+        deleted.apply(&std::fs::read(journal::path::<DeletedTopics>(root)).unwrap_or_default());
+        let mut deleted: HashMap<String, u64> = deleted.rows.into_iter().collect();
         deleted.retain(|name, _| topics.as_ref().is_some_and(|known| known.contains(name)));
         let by_topic = BTreeMap::new();
         let mut queues =

@@ -42,6 +42,7 @@ pub async fn follow(shard: &Rc<Shard>, lives: LiteStartOffsets) {
 pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
     let control = shard.get::<Control>();
     let deleting = control.deletions.begin();
+    making::record(shard, gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
     control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());
     control.publish_topics(shard);
     if let Err(e) = making::finish_deletion(shard, deleting, gone, None, next_life).await {
@@ -107,14 +108,13 @@ async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let Some(deleting) = deleting else { return Ok(()) };
     idle.retain(|queue| !used.contains(&queue.id) && shard.topics.borrow().by_id(queue.id).is_some());
     let gone: Vec<Arc<str>> = idle.iter().map(|queue| queue.name.clone()).collect();
-    control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());
-    control.publish_topics(shard);
-    close_all(shard, HashSet::new(), begun_ms).await?;
+    let mut purged = Ok(());
     if !gone.is_empty() {
-        making::finish_deletion(shard, deleting, &gone, None, |_| next_lives).await?;
+        purged = making::purge(shard, &deleting, &gone, None, |_| next_lives, |_| {}).await;
         info!(count = gone.len(), "lite topics expired");
     }
-    Ok(())
+    close_all(shard, HashSet::new(), begun_ms).await?;
+    purged
 }
 
 /// Blocks sends to `queues` on every shard, with [`Sends::close`]. Returns those that any shard sent to recently.

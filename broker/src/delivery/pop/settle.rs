@@ -100,7 +100,9 @@ fn ack_ordered(owner: &Shard, handle: &Handle, offset: i64) -> Result<(), Broker
     }
     // If the batch is no longer tracked, accept only the message at the committed offset. A later offset could skip
     // unacknowledged messages. Nothing records that a lite topic was recreated or reset, so its offset proves nothing.
-    let may_have_moved = || !generations::is_tracked(topic) || was_moved(owner, key, group, handle.grant.popped_ms());
+    let popped_ms = handle.grant.popped_ms();
+    let is_unrecorded = || !generations::is_tracked(topic) || popped_ms < owner.generations.borrow().forgotten().ms;
+    let may_have_moved = || is_unrecorded() || was_moved(owner, key, group, popped_ms);
     if !pop.orders.knows(key, group) && (committed != Some(offset) || may_have_moved()) {
         return Ok(());
     }

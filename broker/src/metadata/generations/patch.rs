@@ -1,51 +1,90 @@
-//! Computes and applies patches of the generations table, which replicate deletions and offset resets to the slaves.
-use super::{ByName, Generations};
+//! Computes and applies parts of the generations table: patches, which replicate deletions and offset resets to the
+//! slaves, and the rows of its journal.
+use super::Generations;
+use super::name_map::NameMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use uringmq_proto::types::PhyOffset;
 
-fn changed<T: Clone + PartialEq>(now: &ByName<T>, before: &ByName<T>) -> ByName<T> {
-    let rows = now.iter().filter(|(name, row)| before.get(*name) != Some(row));
-    rows.map(|(name, row)| (name.clone(), row.clone())).collect()
+fn changed<T: Clone + PartialEq>(name: &str, now: &NameMap<T>, before: &NameMap<T>) -> Option<T> {
+    now.get(name).filter(|row| before.get(name) != Some(row)).cloned()
 }
 
-fn changed_or_emptied<T: Clone + Default + PartialEq>(now: &ByName<T>, before: &ByName<T>) -> ByName<T> {
-    let emptied = before.keys().filter(|name| !now.contains_key(*name));
-    changed(now, before).into_iter().chain(emptied.map(|name| (name.clone(), T::default()))).collect()
+fn changed_or_emptied<T: Clone + Default + PartialEq>(name: &str, now: &NameMap<T>, before: &NameMap<T>) -> Option<T> {
+    (now.get(name) != before.get(name)).then(|| now.get(name).cloned().unwrap_or_default())
 }
 
 impl Generations {
-    /// Returns a patch with the entries that differ from `before`. It omits the removal of expired entries, because
-    /// each replica drops those itself.
-    pub fn patch_from(&self, before: &Generations) -> Generations {
-        let heirs = changed_or_emptied(&self.heirs, &before.heirs);
-        let pasts = changed_or_emptied(&self.pasts, &before.pasts);
-        let mut resets = changed(&self.resets, &before.resets);
-        for (topic, groups) in &mut resets {
-            groups.retain(|group, reset| before.reset(topic, group) != *reset);
+    /// Returns a patch with the entries of `names` that differ from `before`. It omits the removal of forgotten
+    /// entries, because each replica drops those itself.
+    pub fn patch_from(&self, before: &Generations, names: &BTreeSet<Arc<str>>) -> Generations {
+        let mut patch = Generations { version: self.version, forgotten: self.forgotten, ..Self::default() };
+        for name in names {
+            patch.topics.set(name, changed(name, &self.topics, &before.topics));
+            patch.groups.set(name, changed(name, &self.groups, &before.groups));
+            patch.opt_outs.set(name, changed(name, &self.opt_outs, &before.opt_outs));
+            if self.topics.contains_key(name) {
+                patch.heirs.set(name, changed_or_emptied(name, self.heirs.by_topic(), before.heirs.by_topic()));
+                patch.pasts.set(name, changed_or_emptied(name, &self.pasts, &before.pasts));
+            }
+            for (group, reset) in self.resets.get(name).into_iter().flat_map(NameMap::iter) {
+                if before.reset(name, group) != *reset {
+                    patch.set_reset(name, group, *reset);
+                }
+            }
         }
-        let (topics, groups) = (changed(&self.topics, &before.topics), changed(&self.groups, &before.groups));
-        let opt_outs = changed(&self.opt_outs, &before.opt_outs);
-        Generations { version: self.version, topics, groups, heirs, resets, opt_outs, pasts, ..Self::default() }
+        patch
     }
 
-    /// Applies a patch, and drops expired entries by the clock of the master that created the patch.
-    pub fn merge(&mut self, patch: Generations, log_min: PhyOffset, keep_ms: i64) {
-        self.topics.extend(patch.topics);
-        self.groups.extend(patch.groups);
-        self.heirs.extend(patch.heirs);
-        self.pasts.extend(patch.pasts);
-        self.opt_outs.extend(patch.opt_outs);
-        for (topic, groups) in patch.resets {
-            self.resets.entry(topic).or_default().extend(groups);
+    /// Applies a patch, and lowers times by the clock of the master that created it.
+    pub fn merge(&mut self, patch: &Generations) {
+        let tables = [
+            (&mut self.topics, &patch.topics),
+            (&mut self.groups, &patch.groups),
+            (&mut self.opt_outs, &patch.opt_outs),
+        ];
+        for (own, rows) in tables {
+            for (name, generation) in rows.iter() {
+                own.set(name, Some(*generation));
+                self.changed.insert(name.clone());
+            }
         }
-        self.seal(log_min, patch.version, keep_ms);
+        for (name, groups) in patch.heirs.by_topic().iter() {
+            self.heirs.set(name, Some(groups.clone()));
+            self.changed.insert(name.clone());
+        }
+        for (name, past) in patch.pasts.iter() {
+            self.edit_past(name, |own| own.clone_from(past));
+        }
+        for (topic, groups) in patch.resets.iter() {
+            for (group, reset) in groups.iter() {
+                self.set_reset(topic, group, *reset);
+            }
+        }
+        self.forgotten = self.forgotten.later(patch.forgotten);
+        self.seal(patch.version);
         self.version = patch.version;
     }
 
+    /// Makes the version, and all rows of `names`, equal to those of `other`.
+    pub fn copy_rows(&mut self, other: &Generations, names: impl Iterator<Item = Arc<str>>) {
+        self.version = other.version;
+        self.forgotten = other.forgotten;
+        for name in names {
+            self.topics.set(&name, other.topics.get(&name).copied());
+            self.groups.set(&name, other.groups.get(&name).copied());
+            self.opt_outs.set(&name, other.opt_outs.get(&name).copied());
+            self.heirs.set(&name, other.heirs.by_topic().get(&name).cloned());
+            self.pasts.set(&name, other.pasts.get(&name).cloned());
+            self.resets.set(&name, other.resets.get(&name).cloned());
+        }
+    }
+
     /// Returns the topics that this table shows as deleted at a later commit log offset than `other` does. Deletions at
-    /// or below `log_min`, the start of the log, are ignored.
+    /// or below `log_min`, the start of the log, are ignored, and so are those that `other` may have forgotten.
     pub fn deleted_beyond(&self, other: &Generations, log_min: PhyOffset) -> Vec<Arc<str>> {
-        let later = self.topics.iter().filter(|(name, own)| own.phy > other.topic(name).phy.max(log_min.0));
+        let ignored_to = log_min.0.max(other.forgotten.phy);
+        let later = self.topics.iter().filter(|(name, own)| own.phy > other.topic(name).phy.max(ignored_to));
         later.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -59,18 +98,20 @@ mod tests {
     fn a_patch_has_only_the_changes_and_reproduces_the_table() {
         let mut before = Generations::default();
         before.end_topic("Old".into(), Generation { phy: 5, ms: 50 });
-        before.add_former_consumer("Old".into(), "g".into());
+        before.add_former_consumers(&"Old".into(), ["g".into()]);
         before.record_move("T".into(), "g".into(), 60);
         let mut now = before.clone();
         now.end_topic("New".into(), Generation { phy: 9, ms: 101 });
         now.remove_former_consumer("g");
         now.record_skip("T".into(), "h".into(), 90);
-        now.seal(PhyOffset(0), 100, 1000);
+        now.seal(100);
+        let names = now.take_changed();
         assert_eq!(now.deleted_beyond(&before, PhyOffset(0)), ["New".into()]);
 
-        let patch = now.patch_from(&before);
-        assert_eq!((patch.topics.len(), patch.resets["T"].len()), (1, 1));
-        before.merge(patch, PhyOffset(0), 1000);
+        let patch = now.patch_from(&before, &names);
+        assert_eq!((patch.topics.len(), patch.resets.get("T").unwrap().len()), (1, 1));
+        before.merge(&patch);
+        before.take_changed();
         assert_eq!(serde_json::to_value(&before).unwrap(), serde_json::to_value(&now).unwrap());
     }
 }

@@ -81,6 +81,15 @@ pub(crate) struct Undeleted {
 }
 
 impl Generations {
+    pub(super) fn edit_past(&mut self, name: &Arc<str>, edit: impl FnOnce(&mut Past)) {
+        let mut past = self.pasts.get(name).cloned().unwrap_or_default();
+        edit(&mut past);
+        if self.pasts.get(name) != Some(&past) {
+            self.pasts.set(name, Some(past));
+            self.changed.insert(name.clone());
+        }
+    }
+
     pub fn remains_of(&self, name: &str) -> &[Arc<Remains>] {
         self.pasts.get(name).map_or(&[], |past| &past.remains)
     }
@@ -133,11 +142,12 @@ impl Generations {
             last.end = self.topic(&name).phy;
         }
         self.deleting.remove(&name);
-        let past = self.pasts.entry(name).or_default();
-        // An unfinished undelete leaves the remains of this same topic.
-        past.remains.retain(|earlier| !remains.log.starts_with(&earlier.log));
-        past.remains.push(Arc::new(remains));
-        past.undeleted = None;
+        self.edit_past(&name, |past| {
+            // An unfinished undelete leaves the remains of this same topic.
+            past.remains.retain(|earlier| !remains.log.starts_with(&earlier.log));
+            past.remains.push(Arc::new(remains));
+            past.undeleted = None;
+        });
     }
 
     /// Ends the `topics` whose deletion a kill has interrupted, unless their remains are recorded already.
@@ -158,16 +168,17 @@ impl Generations {
     }
 
     /// Call when the deletion at the commit log offset `at` is final or undone.
-    pub fn remove_remains(&mut self, name: &str, at: u64, log_end: u64) {
+    pub fn remove_remains(&mut self, name: &Arc<str>, at: u64, log_end: u64) {
         let present = self.history_begins(name);
-        if let Some(past) = self.pasts.get_mut(name) {
+        let is_deleting = self.deleting.contains(name);
+        self.edit_past(name, |past| {
             past.remains.retain(|remains| remains.at() != at);
             past.held_to = log_end;
             let kept_from = past.remains.iter().flat_map(|of| &of.log).map(|part| part.start).fold(present, u64::min);
-            if !self.deleting.contains(name) {
+            if !is_deleting {
                 past.erased_to = kept_from;
             }
-        }
+        });
     }
 
     /// Each topic with a final deletion, and the commit log offset before which its records must not be uploaded again.
@@ -210,6 +221,6 @@ impl Generations {
     }
 
     pub fn undelete(&mut self, name: Arc<str>, undeleted: Undeleted) {
-        self.pasts.entry(name).or_default().undeleted = Some(Arc::new(undeleted));
+        self.edit_past(&name, |past| past.undeleted = Some(Arc::new(undeleted)));
     }
 }

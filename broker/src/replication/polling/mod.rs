@@ -323,6 +323,8 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
     let control = shard.get::<Control>();
     let mappings = table.mapping_data_version.zip(table.topic_queue_mapping_detail_map.take());
     let deleting = control.deletions.begin();
+    let missing = control.topics.borrow().missing_from(&table);
+    making::record(shard, &missing, |_| stored.0).await;
     let (changed, deleted) = control.topics.borrow_mut().copy(table);
     if !changed.is_empty() || !deleted.is_empty() {
         info!(changed = changed.len(), ?deleted, "synced topics from master");

@@ -2,14 +2,16 @@
 //! for example in a failover.
 use super::StateLog;
 use super::position::{self, Position};
-use crate::control::{self, Control, deletions_file};
+use crate::control::making::{self, ids_of};
+use crate::control::{self, Control, deletions_file, generations};
 use crate::delivery::lite::expiry;
 use crate::delivery::pop::Pop;
 use crate::metadata::attributes;
+use crate::metadata::generations::Generations;
 use crate::metadata::generations::remains::Remains;
 use crate::replication::{outdated, qualify};
 use crate::shard::Shard;
-use crate::shard::queue_info::{Wanted, facts_of};
+use crate::shard::queue_info::{Wanted, facts_of, groups_of_topic};
 use crate::writer::checkpoint::write_checkpoint;
 use hashbrown::HashSet;
 use std::collections::BTreeMap;
@@ -18,20 +20,19 @@ use std::sync::Arc;
 use tracing::{info, warn};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
+use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_store::StoreError;
 use uringmq_store::consume_queue::QueueType;
-use uringmq_store::{StoreError, deleted_topics};
 
-/// Runs `deletion` on a master, with the names of `topics` saved to disk for its duration. Queue files are removed
-/// before the deletion reaches the state log, so a broker that crashes in between needs the names to finish or undo the
-/// deletion.
+/// Runs `deletion` on a master, with the names of `topics` saved to disk for its duration. A broker that crashes
+/// meanwhile needs them to finish or undo the deletion.
 pub(crate) async fn with_intent<T>(
     shard: &Shard,
     topics: &[Arc<str>],
     remains: Vec<Remains>,
     deletion: impl Future<Output = T>,
 ) -> T {
-    let listed = topics.iter().filter(|name| shard.logs_state() && shard.topic(name).is_some());
+    let listed = topics.iter().filter(|name| !shard.is_slave() && shard.topic(name).is_some());
     let listed: Vec<_> = listed.filter(|name| names::lite_parts(name).is_none()).cloned().collect();
     if listed.is_empty() {
         return deletion.await;
@@ -54,9 +55,45 @@ pub(crate) async fn with_intent<T>(
     outcome
 }
 
+/// Finishes the deletion of `topics` that a kill has interrupted. Call on a starting master.
+pub(super) async fn finish(shard: &Rc<Shard>, topics: Vec<Arc<str>>, remains: Vec<Remains>) -> Result<(), StoreError> {
+    let mut all = topics.clone();
+    let mut consumers = Vec::new();
+    for name in topics.iter().filter(|name| !name.starts_with(names::RETRY_PREFIX)) {
+        all.extend(shard.get::<Control>().topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
+        let Some(id) = shard.topics.borrow().stored(name).map(|topic| topic.id) else { continue };
+        consumers.push((name.clone(), groups_of_topic(shard, id).await));
+    }
+    let next = generations::next(shard);
+    apply(shard, all, next.phy).await?;
+    let end = move |table: &mut Generations| {
+        table.finish_deletion(topics, &remains, next);
+        for (topic, groups) in consumers {
+            table.add_former_consumers(&topic, groups);
+        }
+    };
+    generations::change(shard, end).await;
+    Ok(())
+}
+
+/// As [`finish`], on a master that had no state log. A topic that is still in the table is whole, and stays.
+pub(super) async fn finish_unlogged(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    let Position { next, mut deleting, remains, .. } = position::saved(shard);
+    deleting.retain(|name| shard.get::<Control>().topics.borrow().get(name).is_none());
+    if next.is_none() && !deleting.is_empty() && !shard.is_slave() {
+        finish(shard, Vec::from_iter(deleting), remains).await?;
+        generations::save_or_warn(shard).await;
+    }
+    Ok(())
+}
+
 /// Applies a logged deletion of topics. Messages from log offset `begins` on belong to recreated topics, and are kept.
 pub(super) async fn apply(shard: &Rc<Shard>, topics: Vec<Arc<str>>, begins: u64) -> Result<(), StoreError> {
     unlist(shard, &topics).await;
+    // If the log is truncated, this table shows which deletions to undo.
+    generations::save_or_warn(shard).await;
+    // Dispatch may already have replaced the queues of a recreated topic, so record those too.
+    making::record(shard, &topics, |_| begins).await;
     let deleted: Arc<HashSet<_>> = Arc::new(topics.iter().cloned().collect());
     empty_queues(shard, move |topic| if deleted.contains(topic) { begins } else { 0 }).await?;
     // On a slave, the first message of a recreated lite topic may be on its way.
@@ -102,11 +139,7 @@ pub(super) async fn unlist(shard: &Rc<Shard>, topics: &[Arc<str>]) {
         holding.iter().filter(|queue| ids.contains(&queue.key.topic)).for_each(|queue| owner.release_held(queue));
         async {}
     };
-    shard.run_on_all(remove_rows).await;
-}
-
-pub(super) fn ids_of<'a>(shard: &Shard, topics: impl Iterator<Item = &'a str>) -> Arc<HashSet<TopicId>> {
-    Arc::new(topics.filter_map(|name| Some(shard.topics.borrow().stored(name)?.id)).collect())
+    shard.run_on_all_at_once(remove_rows).await;
 }
 
 /// Like [`outdated::empty_queues`], but also deletes the emptied lite topics. A lite topic gets a new id with its next
@@ -129,8 +162,8 @@ pub(super) async fn empty_queues(
 pub(super) async fn restore_file(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let table = shard.generations.borrow().clone();
     let log_min = shard.marks.min().0;
-    let saved = deleted_topics::read(&shard.io, &shard.config().store_root).await?;
-    let lacking = table.deleted_topics().filter(|(name, at)| *at > log_min && saved.get(&**name) < Some(at));
+    let lacking =
+        table.deleted_topics().filter(|(name, at)| *at > log_min.max(deletions_file::deleted_at(shard, name)));
     let lacking: Arc<BTreeMap<_, _>> = Arc::new(lacking.collect());
     if lacking.is_empty() {
         return Ok(());
@@ -141,10 +174,11 @@ pub(super) async fn restore_file(shard: &Rc<Shard>) -> Result<(), StoreError> {
 }
 
 /// Undoes topic deletions that this broker carried out but that are missing from the master's state log. Those topics
-/// still exist, so their queues are rebuilt from the commit log.
+/// still exist, so the queues that were removed are rebuilt from the commit log.
 pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let mut topics = StateLog::of(shard).position.borrow().deleting.clone();
     topics.retain(|name| shard.topic(name).is_some() || names::is_light_queue(name));
+    topics.retain(|name| deletions_file::deleted_at(shard, name) > shard.generations.borrow().queue_begins(name));
     if topics.is_empty() {
         return Ok(());
     }
@@ -159,10 +193,7 @@ pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
         find_lites.await?;
     }
     control::adopt_topics(shard, restored.clone()).await;
-    let generations = shard.generations.borrow().clone();
-    let names = restored.keys().map(String::as_str);
-    deletions_file::record(shard, names.clone(), |name| generations.queue_begins(name)).await?;
-    let ids = ids_of(shard, names);
+    let ids = ids_of(shard, restored.keys().map(String::as_str));
     let rebuild = move |owner: Rc<Shard>| {
         for queue in owner.queues.all().into_iter().filter(|queue| ids.contains(&queue.key.topic)) {
             owner.queues.begin_anew(queue);
@@ -173,5 +204,10 @@ pub(super) async fn undo(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.run_on_all(rebuild).await;
     outdated::await_dispatch(shard).await?;
     qualify::history_lost(shard).await;
-    write_checkpoint(shard).await
+    write_checkpoint(shard).await?;
+    // Until this is saved, the next start repeats the rebuild.
+    for name in restored.keys() {
+        deletions_file::set(shard, name.as_str().into(), shard.generations.borrow().queue_begins(name));
+    }
+    deletions_file::save(shard).await
 }

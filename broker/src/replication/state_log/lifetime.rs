@@ -27,6 +27,7 @@ const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
     let state = StateLog::of(shard);
     let loaded = position::load(shard).await?;
+    unless_full(deletion::finish_unlogged(shard).await)?;
     let (first, end) = match entry::queue(shard) {
         Some(key) => shard
             .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) })
@@ -124,10 +125,7 @@ async fn take_over(shard: &Rc<Shard>, before_replay: &Position) -> Result<(), St
     if is_promoted {
         deletion::undo(shard).await?;
     } else if !deleting.is_empty() {
-        let topics = Vec::from_iter(deleting);
-        let next = generations::next(shard);
-        deletion::apply(shard, topics.clone(), next.phy).await?;
-        generations::change(shard, move |table| table.finish_deletion(topics, &remains, next)).await;
+        deletion::finish(shard, Vec::from_iter(deleting), remains).await?;
     }
     // The queues of a topic that was unknown until the replay may have the wrong type (plain or batch). Rebuild them.
     let rebuild = |owner: Rc<Shard>| async move {

@@ -6,7 +6,7 @@ use crate::base::off_shard::run_off_shard;
 use crate::base::pace::yield_periodically;
 use crate::control::stamps::{POSITION as FILE, Stamps};
 use crate::control::table_file::{self, TableFile};
-use crate::control::{Control, persist};
+use crate::control::{Control, generations, persist};
 use crate::delivery::{delay, pop, timer};
 use crate::metadata::generations::remains::Remains;
 use crate::replication::calls::CopyError;
@@ -106,7 +106,8 @@ pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
         yield_periodically(index, PAGE_ROWS).await;
         locks.push((key.clone(), control.locks.borrow().logged(&key)));
     }
-    Ok(write(shard, Stored { position, locks: Arc::new(locks), stamps: Some(control.files.stamps(counters)) }).await?)
+    let stamps = control.files.stamps(counters, generations::journaled(shard));
+    Ok(write(shard, Stored { position, locks: Arc::new(locks), stamps: Some(stamps) }).await?)
 }
 
 /// Sets and saves the position of a starting broker, as one that holds for the table files that it has found.
@@ -115,7 +116,8 @@ pub(super) async fn reset(shard: &Shard, position: Position) -> Result<(), Store
     let files = &shard.get::<Control>().files;
     state.position.replace(position.clone());
     let locks = state.file.saved.borrow().locks.clone();
-    write(shard, Stored { position, locks, stamps: Some(files.stamps(files.loaded)) }).await
+    write(shard, Stored { position, locks, stamps: Some(files.stamps(files.loaded, generations::journaled(shard))) })
+        .await
 }
 
 /// Edits the state log's replay position in memory and in its file. The metadata tables are not saved, so `edit` must
@@ -146,6 +148,11 @@ pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
         shard.run_on_all(move |each| async move { each.has_state_log.set(is_used) }).await;
         shard.offsets.mark_dirty(); // the consumer offset file stores this flag
     }
+}
+
+/// The position as the file has it, even if it does not count.
+pub(super) fn saved(shard: &Shard) -> Position {
+    StateLog::of(shard).file.saved.borrow().position.clone()
 }
 
 /// Whether the file says that a slave follows this master, so that it waits for its slaves after a restart too.

@@ -29,7 +29,7 @@ pub(super) async fn track_all(shard: &Rc<Shard>) {
 
 /// Returns each shard's changed consumer offsets and ordered pop state, encoded as state log entries.
 pub(super) async fn collect(shard: &Rc<Shard>) -> Vec<Lines> {
-    join_all((0..shard.shards).map(|owner| shard.run_on(owner, collect_own))).await.into_iter().flatten().collect()
+    shard.run_on_all_at_once(collect_own).await
 }
 
 async fn collect_own(owner: Rc<Shard>) -> Lines {

@@ -5,7 +5,7 @@
 //! rows of its own. It is never enough if the master may have lost rows, and it deletes no messages.
 use super::{StateLog, control_rows, deletion, doubt, position, queue_rows};
 use crate::base::off_shard::run_off_shard;
-use crate::control::{Control, generations};
+use crate::control::{Control, generations, making};
 use crate::metadata::generations::{Generation, Generations};
 use crate::replication::outdated;
 use crate::shard::Shard;
@@ -20,6 +20,8 @@ pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), S
     let log_min = shard.marks.min();
     let (undone, table) = run_off_shard(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
     if shard.is_slave() && StateLog::of(shard).position.borrow().has_own_changes {
+        // `deletion::undo` rebuilds only the queues whose removal is recorded.
+        making::record(shard, &undone, |name| shard.generations.borrow().topic(name).phy).await;
         position::amend(shard, |position| position.deleting.extend(undone.iter().cloned())).await?;
     }
     generations::copy(shard, table).await;
@@ -90,7 +92,7 @@ async fn remove_missing(shard: &Rc<Shard>, removes_all: bool) {
 }
 
 async fn with_messages(shard: &Rc<Shard>, topics: &HashSet<Arc<str>>) -> HashSet<Arc<str>> {
-    let ids = deletion::ids_of(shard, topics.iter().map(|name| &**name));
+    let ids = making::ids_of(shard, topics.iter().map(|name| &**name));
     let find = move |owner: Rc<Shard>| {
         let queues = if ids.is_empty() { Vec::new() } else { owner.queues.all() };
         let used = queues.iter().filter(|queue| ids.contains(&queue.key.topic) && queue.min() < queue.cq.max().0);

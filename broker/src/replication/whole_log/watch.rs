@@ -294,7 +294,7 @@ impl Watch<'_> {
         }
         if self.files.has_data_at(min - segment_bytes).await? {
             self.needs_restart = true;
-            // Another deletion may have dropped them from the file meanwhile.
+            // The generations table may have gained deletions meanwhile.
             save_deletions_in(shard, offered..min).await?;
         }
         outcome

@@ -1,0 +1,65 @@
+//! The journal of a table whose file has no data version. The checksum of the file stands in for one, so a journal
+//! applies only to the very file that it extends. Any other file was saved later, and has the journal's changes.
+use super::{Journaled, patch_of, path};
+use crate::StoreError;
+use crate::io::Io;
+use crate::state::json_table;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use uringmq_proto::body::topic::DataVersion;
+
+/// A table of named rows, or some rows of it.
+pub trait Rows: Default + Serialize + DeserializeOwned {
+    /// The table's file name in `config/`.
+    const FILE: &'static str;
+    /// Removes the rows listed in `names`, then inserts the rows of `part`.
+    fn replace(&mut self, names: &[String], part: Self);
+}
+
+/// Rows, with the [version](version_of) of the file that they extend.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Versioned<T> {
+    pub version: DataVersion,
+    pub rows: T,
+}
+
+impl<T: Rows> Journaled for Versioned<T> {
+    const FILE: &'static str = T::FILE;
+    fn version(&mut self) -> &mut DataVersion {
+        &mut self.version
+    }
+    fn replace(&mut self, names: &[String], part: Self) {
+        self.rows.replace(names, part.rows);
+    }
+}
+
+/// Identifies the contents of a table's file.
+pub fn version_of(text: &[u8]) -> DataVersion {
+    DataVersion { counter: crc32fast::hash(text).into(), ..DataVersion::default() }
+}
+
+impl<T: Rows> Versioned<T> {
+    /// Parses the contents of a table's file.
+    pub fn parse(text: &[u8]) -> Result<Self, serde_json::Error> {
+        Ok(Versioned { version: version_of(text), rows: serde_json::from_slice(text)? })
+    }
+
+    /// Applies the intact lines of `journal` that extend this file. Returns the number of rows that they name.
+    pub fn apply(&mut self, journal: &[u8]) -> usize {
+        let mut changes = 0;
+        for patch in journal.split(|byte| *byte == b'\n').filter_map(patch_of::<Self>) {
+            if patch.table.version == self.version {
+                changes += patch.names.len();
+                self.replace(&patch.names, patch.table);
+            }
+        }
+        changes
+    }
+
+    /// As [`Versioned::apply`], with the journal in the store at `root`, if there is one.
+    pub async fn replay<I: Io>(&mut self, io: &I, root: &Path) -> Result<usize, StoreError> {
+        let journal = json_table::read(io, &path::<Self>(root)).await?;
+        Ok(self.apply(&journal.unwrap_or_default()))
+    }
+}
