@@ -304,7 +304,8 @@ run_stage() {
     "campaign$numbered") MINUTES=$number stage "$1" campaign no_crash ;;
     model) stage model model 6 --seed 1 --sequences 24 ;;
     model-resends) stage model-resends model 6 --seed 1 --sequences 24 --resends ;;
-    model-short) stage model-short model 6 --seed 1 --sequences 6 ;;
+    model-wide) stage model-wide model 6 --seed 2000000000 --sequences 24 ;;
+    model-short) stage model-short model 6 --seed 2000000000 --sequences 6 ;;
     "model$numbered") stage "$1" model 32 --seconds $((number * 60)) ${SEED:+--seed "$SEED"} ;;
     build) stage build build ;;
     release) stage release cargo build --release --quiet ;;
@@ -345,8 +346,8 @@ run_stage() {
     "chaos$numbered") stage "$1" kill_loop ASYNC_FLUSH "${number:-8}" chaos ;;
     cluster) stage cluster cluster a 240 "$FAILOVERS,replace-controller,pause,partition" ;;
     cluster-clock) stage cluster-clock cluster b 85 clock,replace-controller,kill,pause,clock,replace-broker,partition ;;
-    cluster-30) stage cluster-30 cluster c 1800 "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller,power-cut" ;;
     cluster-100) stage cluster-100 cluster_100 ;;
+    "cluster$numbered") stage "$1" cluster c $((number * 60)) "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller,power-cut" ;;
     cluster-flaws) stage cluster-flaws cluster_flaws ;;
     cluster-power) stage cluster-power cluster g 180 power-cut,power-cut-all,power-cut,elect,power-cut-all ;;
     cluster-upgrade) stage cluster-upgrade upgrade_last_release ;;
@@ -389,7 +390,7 @@ SHORT_RUST=(unit-slow model epoll:unit-short s3-short epoll:model-short)
 SHORT_CLIENTS=(clippy operations interop-short pairs-short stores-short examples-short security-short grpc-short api deb-short manifests epoll:java-short)
 # RUST and FULL have the whole of each short stage.
 RUST=(campaign unit epoll:unit)
-FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 model-resends)
+FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache two-masters cluster-clock tutorial manifests dledger s3 model-resends model-wide)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk churn million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.

@@ -21,7 +21,8 @@ needs_of() {
     kill* | chaos*) echo python3 ;;
     cluster-upgrade) echo "$clients root ip tc git mkfs.ext4" ;;
     cluster-upgrade-*) echo root ip tc git ;;
-    cluster-30 | cluster-power | cluster-flaws) echo root ip tc mkfs.ext4 ;;
+    cluster-100) echo root ip tc ;;
+    cluster-[1-9]* | cluster-power | cluster-flaws) echo root ip tc mkfs.ext4 ;;
     cluster*) echo root ip tc ;;
     nodes) echo "$clients ip mkfs.ext4" ;;
     manifests) echo python3 venv ip namespaces curl pgrep ;;

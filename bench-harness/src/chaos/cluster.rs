@@ -8,6 +8,7 @@
 //!
 //! The main thread injects the faults one at a time. The seed determines the brokers' [`layout`] and which faults
 //! occur, but not the timing of their effects.
+mod ageing;
 mod args;
 mod check;
 mod client;
@@ -32,11 +33,13 @@ mod restart;
 mod rng;
 mod secrets;
 mod setup;
+mod starts;
 mod tier;
 mod upgrade;
 mod wait;
 mod workloads;
 
+use crate::model::ops::WIDE_SEEDS_FROM;
 use crate::on_executor;
 use crate::support::error::BenchError;
 use crate::support::keys::has_dedup;
@@ -56,6 +59,7 @@ use operation::{Action, Workload};
 use payload::Originals;
 use rng::SeededRng;
 use std::fs;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
@@ -72,7 +76,7 @@ const SILENCE_MS: i64 = 4000;
 
 pub(crate) fn main(mut args: ClusterArgs) -> Result<(), BenchError> {
     catch_interrupts();
-    let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
+    let seed = args.seed.unwrap_or_else(|| WIDE_SEEDS_FROM + fastrand::u64(..1_000_000));
     println!("seed {seed}, {} nodes below {}", NodeId::initial_nodes().len(), args.dir.display());
     if let Some(oldest) = args.upgrade_from.as_ref().or(args.bin.as_ref())
         && !has_dedup(oldest)?
@@ -81,8 +85,12 @@ pub(crate) fn main(mut args: ClusterArgs) -> Result<(), BenchError> {
         args.lacks_dedup = true;
     }
     let _claim = setup::claim(&args.dir)?;
-    let nodes = setup::prepare(&args, SeededRng(mix(!seed)))?;
+    let nodes = setup::prepare(&args, seed)?;
     let history = Arc::new(History::create(&args.dir.join(setup::HISTORY), Originals::new(args.size as usize))?);
+    if !nodes.setting().layout.has_state_log(&args.set) {
+        args.lacks_state_log = true;
+        history.add(Event::Polling { window_ms: i64::from(args.window_secs) * 1000 });
+    }
     let mut run = Run::start(args, nodes, history)?;
     let workloads = run.begin()?;
     run.attempt(|run| run.faults(SeededRng(mix(seed))))?;
@@ -122,6 +130,7 @@ impl Run {
             namesrvs: addresses(Role::Namesrv),
             queues: args.queues,
             producers: args.producers,
+            has_light_queues: nodes.setting().layout.has_light_queues(&args.set),
             pause: Duration::from_millis(args.pause_ms),
         };
         let (of_clients, to_clients) = (history.clone(), controls.clone());
@@ -164,9 +173,7 @@ impl Run {
             caller.create_topic(TOPIC, queues).await?;
             caller.create_group().await
         })?;
-        if self.args.has_flaws() {
-            flaws::age(&mut self.nodes, master, &self.history)?;
-        }
+        self.age_stores(master)?;
         let brokers = NodeId::all(Role::Broker).map(|id| self.nodes.at(id)).collect();
         let selected = self.args.workloads();
         let pause = Duration::from_millis(self.args.state_pause_ms);
@@ -182,6 +189,23 @@ impl Run {
             return Err(BenchError::Process("timed out waiting for the first acknowledged send".to_owned()));
         }
         Ok(workloads)
+    }
+
+    /// Gives the stores their past, if the run has one, and sets the bound for the starts that follow.
+    fn age_stores(&mut self, master: SocketAddr) -> Result<(), BenchError> {
+        let is_aged = self.nodes.setting().layout.is_aged();
+        let mut aged_to = 0;
+        if is_aged || self.args.has_flaws() {
+            aged_to = ageing::age(&mut self.nodes, master, &self.history)?;
+            println!("aged stores: the log has expired up to {}, and is settled up to {aged_to}", self.nodes.log_start);
+        }
+        let mut verdicts = self.nodes.starts.verdicts();
+        verdicts.must_measure = is_aged;
+        if self.args.lacks_state_log {
+            verdicts.bound.allowance_bytes += starts::TIMER_WHEEL_BYTES;
+        }
+        verdicts.bound.dedup_from = self.args.workloads().contains(&Workload::Resends).then_some(aged_to);
+        Ok(())
     }
 
     /// Lets the group serve for `time`, and until every workload has both changed and observed its state.
@@ -229,6 +253,7 @@ impl Run {
             // The first round targets the master, so that even a short run hits the master with every kind of fault.
             let masters_only = self.args.failovers.is_some() || round < kinds.len();
             round += 1;
+            self.nodes.starts.verdicts().damaged = None;
             match nemesis {
                 Nemesis::Passing(kind) => {
                     let mut fault = Fault::choose(&mut rng, kind, master, masters_only);
@@ -316,6 +341,9 @@ impl Run {
         }
         let end = readback::settled(&self.nodes)?;
         let replicas = readback::replicas(&self.nodes, self.args.queues, self.history.clone())?;
+        if self.nodes.setting().layout.has_light_queues(&self.args.set) {
+            self.wrong.extend(readback::differing_light_queues(&self.nodes, &replicas, &self.history)?);
+        }
         // The files are read last, because with `asyncFlushAck=MEMORY` they follow the end that a broker reports.
         self.wrong.extend(readback::differing_logs(&self.nodes, end)?);
         if self.nodes.setting().layout.has_tier(&self.args.set) {
@@ -335,6 +363,8 @@ impl Run {
         report::print_failovers(&events, seed);
         self.trials.print();
         self.wrong.splice(..0, self.trials.violations.drain(..));
+        println!("{}", self.nodes.starts.verdicts().tally);
+        self.wrong.append(&mut self.nodes.starts.verdicts().violations);
         let mut all = self.wrong.clone();
         for workload in self.args.workloads() {
             let findings = judge::judge(&events, workload);

@@ -1,11 +1,13 @@
 //! Runs many operation sequences in parallel, shrinks those that fail, and prints the results.
-use super::ops::{SHARDS, Sequence, shard_count};
+use super::ops::{SHARDS, Sequence, WIDE_SEEDS_FROM, shard_count};
 use super::reference::Symptom;
 use super::run::{self, Failure, Options, Outcome};
 use super::subject::Subject;
 use super::{generate, shrink};
 use crate::support::error::BenchError;
+use crate::support::starts::Tally;
 use clap::Args;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use uringmq_proto::typed::Unit;
@@ -18,7 +20,8 @@ const SHRINKING_PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub(crate) struct Plan {
-    /// The seed of the first sequence; the others count up from it [default: random]
+    /// The seed of the first sequence; the others count up from it. Those from 2000000000 on also draw aged stores,
+    /// light queues and replicateState [default: a random one of those]
     #[arg(long)]
     seed: Option<u32>,
     /// Start new sequences for this long
@@ -56,6 +59,7 @@ pub(crate) struct Campaign<'a> {
     jobs: Vec<SubjectFactory<'a>>,
     /// How many runs were repeated after a timeout.
     pub(super) retries: AtomicUsize,
+    starts: Mutex<Tally>,
 }
 
 fn seconds(count: u32) -> Duration {
@@ -64,12 +68,12 @@ fn seconds(count: u32) -> Duration {
 
 impl<'a> Campaign<'a> {
     pub(crate) fn new(plan: Plan, jobs: Vec<SubjectFactory<'a>>) -> Self {
-        Campaign { plan, jobs, retries: AtomicUsize::new(0) }
+        Campaign { plan, jobs, retries: AtomicUsize::new(0), starts: Mutex::default() }
     }
 
     /// Runs a sequence, and starts over if a request times out.
     pub(super) fn judge(&self, factory: &SubjectFactory<'_>, sequence: &Sequence) -> Result<Outcome, BenchError> {
-        let attempt = || run::run(&mut *factory()?, sequence, self.options());
+        let attempt = || run::run(&mut *factory()?, sequence, self.options(), &self.starts);
         for _ in 1..ATTEMPTS {
             match attempt()? {
                 Err(Failure { fault, .. }) if fault.symptom == Symptom::TimedOut => {
@@ -102,13 +106,19 @@ impl<'a> Campaign<'a> {
         results.into_iter().map(|(_, result)| result).collect()
     }
 
+    fn print_starts(&self) {
+        println!("{}", self.starts.lock().expect("nobody panics holding it"));
+    }
+
     pub(crate) fn run(&self) -> Result<(), BenchError> {
         if let Some(sequence) = &self.plan.replay {
             let outcome = self.judge(&self.jobs[0], sequence)?;
+            self.print_starts();
             println!("passed, {} deliveries", outcome.map_err(|failure| BenchError::Wrong(failure.fault.to_string()))?);
             return Ok(());
         }
         let (count, failures) = self.search()?;
+        self.print_starts();
         let to_shorten = if self.plan.keep_going { failures.len() } else { 1 };
         for (seed, failure) in failures.iter().take(to_shorten) {
             let shortened = self.shorten(failure)?;
@@ -129,7 +139,7 @@ impl<'a> Campaign<'a> {
         let plan = &self.plan;
         let begun = Instant::now();
         let is_over = AtomicBool::new(false);
-        let first_seed = u64::from(plan.seed.unwrap_or_else(|| fastrand::u32(..1 << 30)));
+        let first_seed = plan.seed.map_or_else(|| WIDE_SEEDS_FROM + fastrand::u64(..1 << 30), u64::from);
         let sequence = if plan.resends { generate::sequence_with_resends } else { generate::sequence };
         let results = self.in_parallel(|factory, index| {
             let is_in_time = index == 0 || begun.elapsed() < seconds(plan.seconds);
@@ -161,7 +171,7 @@ impl<'a> Campaign<'a> {
             if begun.elapsed() >= seconds(self.plan.shrink) {
                 return None;
             }
-            match run::run(&mut *factory().ok()?, &sequence, hasty).ok()? {
+            match run::run(&mut *factory().ok()?, &sequence, hasty, &self.starts).ok()? {
                 Err(other) if is_alike(&other) => Some(other.sequence),
                 _ => None,
             }

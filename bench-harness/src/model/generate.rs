@@ -82,6 +82,7 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
         ops: Vec::new(),
         postponed: Vec::new(),
     };
+    let drawn = if seed >= WIDE_SEEDS_FROM { g.draw_modes() } else { Storage::PLAIN };
     let disturbances = subset(&mut rng, DISTURBANCES.iter().copied(), 10);
     let has_members = rng.bool() || g.filters.len() > 1;
     for (group, topic) in g.pairs.clone() {
@@ -102,8 +103,13 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
         g.ops.extend(g.postponed.extract_if(.., |_| rng.bool()));
     }
     g.ops.append(&mut g.postponed);
+    if drawn.is_aged || !drawn.has_state_log {
+        // These differ from other stores only at a start, which not every seed has among its disturbances.
+        let at = rng.usize(g.ops.len() / 2..=g.ops.len());
+        g.ops.insert(at, Op::Kill(pick(&mut rng, shards)));
+    }
     let shards = pick(&mut rng, shards);
-    let storage = Storage { has_tier: rng.bool(), ack_mode: pick(&mut rng, AckMode::ALL), deduplicates: false };
+    let storage = Storage { has_tier: rng.bool(), ack_mode: pick(&mut rng, AckMode::ALL), ..drawn };
     Sequence { shards, storage, ops: g.ops }
 }
 
@@ -126,6 +132,20 @@ pub(super) fn sequence_with_resends(seed: u64, shards: &[u32]) -> Sequence {
 }
 
 impl Generator {
+    /// Light queues are on in about half of the sequences: those that have lite topics.
+    fn draw_modes(&mut self) -> Storage {
+        let lite = (Group::Readers, Topic::Chat);
+        if self.rng.u32(..3) == 0 && !self.pairs.contains(&lite) {
+            self.pairs.push(lite);
+        }
+        Storage {
+            is_aged: self.rng.bool(),
+            has_light_queues: self.pairs.contains(&lite),
+            has_state_log: self.rng.u32(..4) > 0,
+            ..Storage::PLAIN
+        }
+    }
+
     fn push(&mut self, op: impl FnOnce(&mut Self) -> Op) {
         let op = op(self);
         self.ops.push(op);
@@ -277,10 +297,11 @@ impl Generator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     #[test]
     fn a_seed_always_gives_the_same_sequence_which_can_be_read_from_its_text() {
-        for seed in 0..200 {
+        for seed in (0..200).chain(WIDE_SEEDS_FROM..WIDE_SEEDS_FROM + 50) {
             assert_eq!(sequence(seed, SHARDS).to_string().parse(), Ok(sequence(seed, SHARDS)));
             let with_resends = sequence_with_resends(seed, SHARDS);
             assert_eq!(with_resends.to_string().parse(), Ok(with_resends));
@@ -300,6 +321,16 @@ mod tests {
             let mut ops = (1..=24).flat_map(|seed| sequence(seed, SHARDS).ops);
             assert!(ops.any(|op| matches!(op, Op::Group(_, used, _) if used == *mode)), "no group with {mode}");
         }
+    }
+
+    #[test]
+    fn only_wide_seeds_draw_the_modes_and_in_every_combination() {
+        let modes = |first: u64| {
+            let drawn = (first..first + 200).map(|seed| sequence(seed, SHARDS).storage);
+            BTreeSet::from_iter(drawn.map(|one| [one.is_aged, one.has_light_queues, one.has_state_log]))
+        };
+        assert_eq!(modes(WIDE_SEEDS_FROM - 200), BTreeSet::from([[false, true, true]]));
+        assert_eq!(modes(WIDE_SEEDS_FROM).len(), 8);
     }
 
     fn later_shards(sequence: &Sequence) -> impl Iterator<Item = u32> {

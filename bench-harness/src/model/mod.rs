@@ -16,6 +16,8 @@ pub(crate) mod subject;
 
 pub(crate) mod clients;
 
+pub(crate) mod ageing;
+
 mod run;
 
 pub(crate) mod campaign;

@@ -10,6 +10,9 @@ pub(super) const BATCH_MAX: u32 = 32;
 pub(super) const MEMBERS_MAX: u32 = 3;
 /// The default numbers of shards. The broker's layout changes at 8 and at 16.
 pub(crate) const SHARDS: &[u32] = &[1, 2, 4, 8, 16];
+/// Seeds from this one on also draw an aged store, light queues and `replicateState`. Releases have printed only lower
+/// seeds, which keep their meaning.
+pub(crate) const WIDE_SEEDS_FROM: u64 = 2_000_000_000;
 /// A larger error could expire segments, or keep those that a run has aged.
 const CLOCK_ERROR_S_MAX: i64 = 86_400;
 
@@ -379,6 +382,23 @@ pub(crate) struct Storage {
     pub(super) ack_mode: AckMode,
     /// Whether the topics have `dedup.window`.
     pub(super) deduplicates: bool,
+    /// Whether the store has small queue files, and gets a past before the first operation.
+    pub(super) is_aged: bool,
+    pub(super) has_light_queues: bool,
+    /// The value of `replicateState`.
+    pub(super) has_state_log: bool,
+}
+
+impl Storage {
+    /// What a start without further words means.
+    pub(super) const PLAIN: Storage = Storage {
+        has_tier: false,
+        ack_mode: AckMode::Write,
+        deduplicates: false,
+        is_aged: false,
+        has_light_queues: true,
+        has_state_log: true,
+    };
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -398,6 +418,15 @@ impl Display for Sequence {
         if self.storage.deduplicates {
             write!(f, " dedup")?;
         }
+        if self.storage.is_aged {
+            write!(f, " aged")?;
+        }
+        if !self.storage.has_light_queues {
+            write!(f, " no-light-queues")?;
+        }
+        if !self.storage.has_state_log {
+            write!(f, " no-state-log")?;
+        }
         if self.storage.ack_mode != AckMode::Write {
             write!(f, " {}", self.storage.ack_mode)?;
         }
@@ -415,12 +444,18 @@ impl FromStr for Sequence {
             return Err("a sequence begins with 'start SHARDS'".to_owned());
         };
         let shards = shard_count(shards)?;
-        let mut storage = Storage { has_tier: false, ack_mode: AckMode::Write, deduplicates: false };
+        let mut storage = Storage::PLAIN;
         for word in settings {
             match *word {
                 "tier" => storage.has_tier = true,
                 "dedup" => storage.deduplicates = true,
-                _ => storage.ack_mode = word.parse().map_err(|why| format!("{why}, tier, dedup"))?,
+                "aged" => storage.is_aged = true,
+                "no-light-queues" => storage.has_light_queues = false,
+                "no-state-log" => storage.has_state_log = false,
+                _ => {
+                    let with_others = |why| format!("{why}, tier, dedup, aged, no-light-queues, no-state-log");
+                    storage.ack_mode = word.parse().map_err(with_others)?;
+                }
             }
         }
         let ops = steps.map(|step| step.parse().map_err(|why| format!("in '{step}': {why}")));
@@ -435,7 +470,17 @@ mod tests {
     #[test]
     fn a_start_without_settings_has_the_defaults_of_the_broker() {
         let sequence: Sequence = "start 4; roll".parse().unwrap();
-        assert_eq!(sequence.storage, Storage { has_tier: false, ack_mode: AckMode::Write, deduplicates: false });
+        assert_eq!(
+            sequence.storage,
+            Storage {
+                has_tier: false,
+                ack_mode: AckMode::Write,
+                deduplicates: false,
+                is_aged: false,
+                has_light_queues: true,
+                has_state_log: true
+            }
+        );
     }
 
     #[test]
@@ -451,7 +496,10 @@ mod tests {
         for (text, error) in [
             ("roll", "a sequence begins with 'start SHARDS'"),
             ("start 1; topic orders 5", "in 'topic orders 5': the number of queues is '5', not 1 to 4"),
-            ("start 1 s3", "'s3' is not one of write-ack, memory-ack, sync-flush, tier, dedup"),
+            (
+                "start 1 s3",
+                "'s3' is not one of write-ack, memory-ack, sync-flush, tier, dedup, aged, no-light-queues, no-state-log",
+            ),
             ("start 1; crash shop/3", "in 'crash shop/3': the member is '3', not 0 to 2"),
             ("start 1; clock -90000", "in 'clock -90000': the error in s is '-90000', not -86400 to 86400"),
             ("start 1; lag x", "in 'lag x': 'x' is not one of shop, shop_eu, readers"),

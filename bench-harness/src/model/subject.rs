@@ -5,6 +5,7 @@ use crate::support::clock::Clock;
 use crate::support::error::BenchError;
 use crate::support::ports::free_port;
 use crate::support::process::{Server, check_interrupt, shown};
+use crate::support::starts::{Meter, Start};
 use nix::sys::signal::Signal;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -15,6 +16,9 @@ use std::time::{Duration, SystemTime};
 
 pub(crate) const BROKER_NAME: &str = "broker-a";
 pub(crate) const SEGMENT_BYTES: u64 = 256 << 10;
+const QUEUE_FILE_BYTES: u64 = 20480;
+/// Eight entries, so that the queues of a sequence also lose files when they expire.
+pub(super) const AGED_QUEUE_FILE_BYTES: u64 = 160;
 /// The delay of every level, and so of a pull consumer's retries.
 pub(crate) const DELAY_LEVEL_MS: i64 = 2000;
 /// The short invisible time, which is also the one that the gateway renews.
@@ -24,13 +28,18 @@ const START_OR_STOP_MAX: Duration = Duration::from_secs(180);
 /// The ring of `asyncFlushAck=MEMORY` must be on tmpfs.
 const SHARED_MEMORY: &str = "/dev/shm";
 
+/// The value of `deleteWhen` with which retention always acts.
+pub(crate) fn every_hour() -> String {
+    Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";")
+}
+
 /// The configuration that every subject needs. It enables features, and makes files small and waits short. Idle
 /// connections stay open, because the clients send heartbeats only with their operations.
 pub(crate) fn settings() -> String {
-    let every_hour = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
+    let every_hour = every_hour();
     format!(
-        "brokerName={BROKER_NAME}\nenableLmq=true\nenableMultiDispatch=true\nrecallMessageEnable=true\n\
-         enableTopicMessageTypeCheck=false\nmappedFileSizeCommitLog={SEGMENT_BYTES}\nmappedFileSizeConsumeQueue=20480\n\
+        "brokerName={BROKER_NAME}\nrecallMessageEnable=true\n\
+         enableTopicMessageTypeCheck=false\nmappedFileSizeCommitLog={SEGMENT_BYTES}\n\
          mappedFileSizeTimerLog=1048576\nmaxHashSlotNum=1000\nmaxIndexNum=10000\nwarmAheadBytes=0\n\
          deleteWhen={every_hour}\ncleanResourceInterval=300\ncleanFileForciblyEnable=false\nmessageDelayLevel={}s\n\
          transactionTimeOut=1000\ntransactionCheckInterval=2000\ntransactionCheckMax=100000\n\
@@ -57,6 +66,9 @@ pub(crate) trait Subject {
     fn start(&mut self, shards: u32, storage: Storage) -> Result<Addresses, BenchError>;
     fn stop(&mut self) -> Result<(), BenchError>;
     fn kill(&mut self);
+    fn store(&self) -> PathBuf;
+    /// What the last start has read.
+    fn last_start(&self) -> Start;
     /// Makes the segments below this log offset older than the retention time.
     fn age_segments(&self, below: u64) -> io::Result<()>;
     /// Returns the server's last output if it has exited unexpectedly.
@@ -81,6 +93,7 @@ pub(super) struct Standalone {
     conf: String,
     clock: Option<Clock>,
     server: Option<Server>,
+    last_start: Start,
 }
 
 fn report_missing_clock(why: &str) {
@@ -119,8 +132,16 @@ impl Standalone {
         let create = |dir: &Path| fs::create_dir(dir).map_err(BenchError::io(format!("creating {}", dir.display())));
         create(&dir)?;
         let addresses = Addresses { broker, grpc };
-        let subject =
-            Standalone { binary: binary.to_owned(), dir, ring_dir, addresses, conf, clock: None, server: None };
+        let subject = Standalone {
+            binary: binary.to_owned(),
+            dir,
+            ring_dir,
+            addresses,
+            conf,
+            clock: None,
+            server: None,
+            last_start: Start::default(),
+        };
         create(&subject.ring_dir)?;
         create(&subject.dir.join("tier"))?;
         Ok(subject)
@@ -129,6 +150,15 @@ impl Standalone {
     /// The sequence's settings come first, so that `--set` overrides them.
     fn conf_for(&self, shards: u32, storage: Storage) -> String {
         let mut conf = format!("shards={shards}\n{}\n", storage.ack_mode.setting());
+        conf += &format!("enableLmq={0}\nenableMultiDispatch={0}\n", storage.has_light_queues);
+        if storage.is_aged {
+            conf += &format!("mappedFileSizeConsumeQueue={AGED_QUEUE_FILE_BYTES}\ndeleteCommitLogFilesInterval=0\n");
+        } else {
+            conf += &format!("mappedFileSizeConsumeQueue={QUEUE_FILE_BYTES}\n");
+        }
+        if !storage.has_state_log {
+            conf += "replicateState=false\n";
+        }
         if storage.has_tier {
             conf += &format!("tieredStoreUrl={}\n", file_url(&self.dir.join("tier")));
         }
@@ -142,8 +172,13 @@ impl Subject for Standalone {
         fs::write(&path, self.conf_for(shards, storage)).map_err(BenchError::io("writing broker.conf"))?;
         let prefix = self.clock.iter().flat_map(Clock::command_prefix);
         let prefix = String::from_iter(prefix.map(|word| shown(Path::new(&word)) + " "));
-        let server = Server::start(&format!("{prefix}{} standalone -c {}", shown(&self.binary), shown(&path)))?;
-        while server.printed("uringmq ready").is_none() {
+        let mut meter = Meter::new(&self.store());
+        let server = Server::start(&format!("{prefix}{} standalone -c {} 2>&1", shown(&self.binary), shown(&path)))?;
+        loop {
+            if let Some(start) = meter.poll(server.pid(), server.new_lines()).pop() {
+                self.last_start = start;
+                break;
+            }
             check_interrupt()?;
             if server.wait(Duration::from_millis(20)) {
                 return Err(server.failure("ended during its start"));
@@ -167,6 +202,14 @@ impl Subject for Standalone {
 
     fn kill(&mut self) {
         self.server = None;
+    }
+
+    fn store(&self) -> PathBuf {
+        self.dir.join("store")
+    }
+
+    fn last_start(&self) -> Start {
+        self.last_start
     }
 
     fn age_segments(&self, below: u64) -> io::Result<()> {

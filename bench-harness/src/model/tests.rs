@@ -3,6 +3,7 @@ use super::ops::Storage;
 use super::reference::Symptom;
 use super::subject::{Addresses, Subject};
 use super::*;
+use crate::support::starts::Start;
 use clap::{Command, FromArgMatches};
 use std::io::{self, Write};
 use std::net::TcpListener;
@@ -37,6 +38,14 @@ impl Subject for Mock {
     }
 
     fn kill(&mut self) {}
+
+    fn store(&self) -> PathBuf {
+        unreachable!("the sequence has no aged store")
+    }
+
+    fn last_start(&self) -> Start {
+        unreachable!("the sequence has no restart")
+    }
 
     fn age_segments(&self, _: u64) -> io::Result<()> {
         Ok(())

@@ -14,5 +14,6 @@ pub(crate) mod process;
 pub(crate) mod report;
 #[cfg(test)]
 pub(crate) mod skip;
+pub(crate) mod starts;
 pub(crate) mod unlisted;
 pub(crate) mod usage;

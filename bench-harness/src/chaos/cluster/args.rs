@@ -34,7 +34,8 @@ pub(crate) struct ClusterArgs {
     /// Kinds of faults, injected repeatedly in this order
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,pause,partition,one-way,slow")]
     pub(super) nemesis: Vec<Nemesis>,
-    /// Random seed for the faults, the shards, the tier and the acknowledgement mode; printed in the output
+    /// Random seed for the faults, the shards, the tier and the acknowledgement mode; printed in the output. Those
+    /// from 2000000000 on also draw aged stores, light queues and replicateState
     #[arg(long)]
     pub(super) seed: Option<u64>,
     /// Numbers of shards, from which the seed draws one for each broker
@@ -74,12 +75,15 @@ pub(crate) struct ClusterArgs {
     /// Subnet of the nodes: the first three octets of a /24
     #[arg(long, default_value = "10.231.77", value_parser = subnet)]
     pub(super) subnet: Subnet,
-    /// Size of each node's disk in MiB, if disk faults or power cuts are selected
+    /// Size of each node's disk in MiB, if disk faults or power cuts are selected; an aged store gets room for its past too
     #[arg(long, default_value_t = 1024, value_parser = Unit::MIB.within(256..=u32::MAX))]
     pub(super) disk_mib: u32,
     /// Whether a node runs a release without `dedup.window`.
     #[arg(skip)]
     pub(super) lacks_dedup: bool,
+    /// Whether the brokers have `replicateState=false`.
+    #[arg(skip)]
+    pub(super) lacks_state_log: bool,
 }
 
 /// A value of `--nemesis`.
@@ -142,6 +146,10 @@ impl ClusterArgs {
             all.extend(Workload::TIMED);
             // A broker rightly stores a resend if the first record is damaged or has expired.
             all.extend((!self.lacks_dedup && !self.has_flaws()).then_some(Workload::Resends));
+        }
+        if self.lacks_state_log {
+            // These clients follow the messages of new topics, which are unreadable once a failover has undone those.
+            all.retain(|workload| !matches!(workload, Workload::Topics | Workload::NewTopicTimers));
         }
         all
     }

@@ -18,10 +18,12 @@ use uringmq_proto::body::controller::{BrokerReplicasInfo, EpochCache};
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::route::GetRouteInfo;
-use uringmq_proto::message::parse_offset_id;
+use uringmq_proto::message::{parse_offset_id, prop, push_property};
 use uringmq_runtime::{Timer, spawn_local};
 
 pub(super) const TOPIC: &str = "ClusterChaos";
+/// With light queues, the messages of queue 0 are also in this one, and so at the same offsets.
+pub(super) const LIGHT_QUEUE: &str = "%LMQ%ClusterChaos";
 /// Request timeout, equal to the Java client's default `sendMsgTimeout`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const WATCH_EVERY: Duration = Duration::from_millis(100);
@@ -39,6 +41,7 @@ pub(super) struct Plan {
     pub(super) namesrvs: Vec<SocketAddr>,
     pub(super) queues: u32,
     pub(super) producers: u32,
+    pub(super) has_light_queues: bool,
     /// Pause between two sends of a producer.
     pub(super) pause: Duration,
 }
@@ -251,7 +254,10 @@ impl Clients {
     /// if the request was forwarded.
     async fn send(&self, link: &Link, id: u64, queue: u32, body: &mut Vec<u8>) -> (Outcome, usize) {
         write_body(body, id, self.history.originals.size);
-        let properties = payload::properties(id);
+        let mut properties = payload::properties(id);
+        if self.plan.has_light_queues && queue == 0 {
+            push_property(&mut properties, prop::INNER_MULTI_DISPATCH, LIGHT_QUEUE);
+        }
         let message = Outgoing { topic: TOPIC, half: false, queue, properties: &properties, body, batch: false };
         let answered = async { link.caller.send(&message).await.ok() };
         let Some(answer) = or(answered, self.deposed(link.caller.peer())).await else {

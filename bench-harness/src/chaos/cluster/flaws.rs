@@ -1,6 +1,5 @@
 //! Faults that leave one node with a wrong file, setting, address or disk. The node is then elected and read back. It
 //! must heal or say why it cannot, before the next fault begins.
-mod ageing;
 mod audit;
 mod files;
 mod inject;
@@ -8,7 +7,6 @@ mod second_group;
 mod symptoms;
 mod trial;
 
-pub(super) use ageing::age;
 use clap::ValueEnum;
 pub(super) use trial::Trials;
 
@@ -44,6 +42,11 @@ impl Flaw {
         matches!(self, Flaw::DamageFile | Flaw::TruncateFile | Flaw::DeleteFile | Flaw::RollBackFile)
     }
 
+    /// Whether the node may have to rebuild something at a start.
+    pub(super) fn is_damage(self) -> bool {
+        self.harms_a_file() || matches!(self, Flaw::CloneStore | Flaw::ChangeSetting)
+    }
+
     pub(super) fn word(self) -> &'static str {
         match self {
             Flaw::DamageFile => "damage-file",
@@ -59,12 +62,8 @@ impl Flaw {
     }
 }
 
-/// The lines of a broker's configuration with which scrubs and retention act within seconds, at any hour. Only brokers
-/// with disks of their own may delete segments for space, because the machine's disk can be nearly full.
+/// The lines of a broker's configuration with which scrubs act within seconds. Only brokers with disks of their own may
+/// delete segments for space, because the machine's disk can be nearly full.
 pub(super) fn broker_settings(has_own_disk: bool) -> String {
-    let hours = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
-    format!(
-        "scrubIntervalSeconds=5\nscrubBytesPerSecond=67108864\ncleanResourceInterval=500\ndeleteWhen={hours}\n\
-         cleanFileForciblyEnable={has_own_disk}\n"
-    )
+    format!("scrubIntervalSeconds=5\nscrubBytesPerSecond=67108864\ncleanFileForciblyEnable={has_own_disk}\n")
 }

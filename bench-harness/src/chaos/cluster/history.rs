@@ -58,6 +58,10 @@ pub(super) enum Event {
         epoch: i32,
         broker: usize,
     },
+    /// The group has no state log. A new master may lack the changes of the last `window_ms` of service.
+    Polling {
+        window_ms: i64,
+    },
     /// A fault began. `of_master` is set if the fault should cause a failover.
     Fault {
         at_ms: i64,

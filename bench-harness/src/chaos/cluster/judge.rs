@@ -23,6 +23,7 @@ pub(super) enum ToleratedAnomaly {
     ForgottenReset,
     ForgottenTimerDelivery,
     InterruptedCommit,
+    Unpolled,
 }
 
 impl ToleratedAnomaly {
@@ -30,6 +31,7 @@ impl ToleratedAnomaly {
     pub(super) fn text(self) -> &'static str {
         match self {
             ToleratedAnomaly::InFlight => "repeats of what was in flight in a crash",
+            ToleratedAnomaly::Unpolled => "changes that a new master without a state log had not polled",
             ToleratedAnomaly::ForgottenLock => "locks that the older master held only in memory",
             ToleratedAnomaly::ForgottenReset => "pending resets of which the older master saved only the offset",
             ToleratedAnomaly::ForgottenTimerDelivery => {

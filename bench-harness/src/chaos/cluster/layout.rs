@@ -1,4 +1,5 @@
-//! The brokers' settings that the seed draws: the number of shards, tiered storage and the acknowledgement mode.
+//! The brokers' settings that the seed draws: the number of shards, tiered storage, the acknowledgement mode and each
+//! [`Variation`].
 use super::rng::SeededRng;
 use crate::model::ops::AckMode;
 use crate::model::subject::file_url;
@@ -7,12 +8,45 @@ use std::path::Path;
 pub(super) const BROKERS: usize = 3;
 pub(super) const TIER_URL: &str = "tieredStoreUrl";
 
+const QUEUE_FILE_SIZE: &str = "mappedFileSizeConsumeQueue";
+pub(super) const AGED_QUEUE_FILE_BYTES: u64 = 10240;
+
+/// A departure from a young store with the broker's defaults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Variation {
+    Aged,
+    LightQueues,
+    NoStateLog,
+}
+
+impl Variation {
+    pub(super) const ALL: &[Variation] = &[Variation::Aged, Variation::LightQueues, Variation::NoStateLog];
+
+    /// How many seeds in eight draw it. A run without a state log checks less, so it is rare.
+    fn eighths(self) -> u64 {
+        match self {
+            Variation::Aged => 6,
+            Variation::LightQueues => 4,
+            Variation::NoStateLog => 1,
+        }
+    }
+
+    fn lines(self) -> Vec<String> {
+        match self {
+            Variation::Aged => vec![format!("{QUEUE_FILE_SIZE}={AGED_QUEUE_FILE_BYTES}")],
+            Variation::LightQueues => vec!["enableLmq=true".to_owned(), "enableMultiDispatch=true".to_owned()],
+            Variation::NoStateLog => vec!["replicateState=false".to_owned()],
+        }
+    }
+}
+
 /// What a run allows the seed to draw.
 pub(super) struct Choices<'a> {
     pub(super) shards: &'a [u32],
     /// The directory for a tier, or `None` if a binary of the run has no tiered storage.
     pub(super) tier_dir: Option<&'a Path>,
     pub(super) needs_sync_flush: bool,
+    pub(super) variations: &'a [Variation],
     /// The user's lines, which replace drawn lines with the same key.
     pub(super) set: &'a [String],
 }
@@ -36,8 +70,14 @@ impl Layout {
             shared.push(format!("{TIER_URL}={}", file_url(dir)));
             shared.push("tieredStoreGroupCommitTimeout=1000".to_owned());
         }
-        Layout(std::array::from_fn(|_| {
-            let mut lines = vec![format!("shards={}", rng.pick(choices.shards))];
+        let shards: [u32; BROKERS] = std::array::from_fn(|_| rng.pick(choices.shards));
+        for variation in Variation::ALL {
+            if rng.below(8) < variation.eighths() && choices.variations.contains(variation) {
+                shared.extend(variation.lines());
+            }
+        }
+        Layout(shards.map(|shards| {
+            let mut lines = vec![format!("shards={shards}")];
             lines.extend_from_slice(&shared);
             lines.retain(|line| choices.set.iter().all(|set| key_of(set) != key_of(line)));
             lines
@@ -46,8 +86,25 @@ impl Layout {
 
     /// Whether the draw or the user's lines give the group a tier.
     pub(super) fn has_tier(&self, set: &[String]) -> bool {
-        let last = self.0[0].iter().chain(set).rfind(|line| key_of(line) == TIER_URL);
-        last.is_some_and(|line| line.contains("://"))
+        self.value_of(TIER_URL, set).is_some_and(|url| url.contains("://"))
+    }
+
+    pub(super) fn has_light_queues(&self, set: &[String]) -> bool {
+        ["enableLmq", "enableMultiDispatch"].iter().all(|key| self.value_of(key, set) == Some("true"))
+    }
+
+    pub(super) fn has_state_log(&self, set: &[String]) -> bool {
+        self.value_of("replicateState", set) != Some("false")
+    }
+
+    /// A store with the user's size of queue files stays young.
+    pub(super) fn is_aged(&self) -> bool {
+        self.value_of(QUEUE_FILE_SIZE, &[]).is_some()
+    }
+
+    fn value_of<'a>(&'a self, key: &str, set: &'a [String]) -> Option<&'a str> {
+        let last = self.0[0].iter().chain(set).rfind(|line| key_of(line) == key)?;
+        Some(last.split_once('=')?.1.trim())
     }
 }
 
@@ -63,7 +120,13 @@ mod tests {
 
     #[test]
     fn seeds_draw_every_choice_and_repeat_their_draw() {
-        let choices = Choices { shards: &[1, 16], tier_dir: Some(Path::new("/t")), needs_sync_flush: false, set: &[] };
+        let choices = Choices {
+            shards: &[1, 16],
+            tier_dir: Some(Path::new("/t")),
+            needs_sync_flush: false,
+            variations: &[],
+            set: &[],
+        };
         let expected = "asyncFlushAck=MEMORY asyncFlushAck=WRITE flushDiskType=SYNC_FLUSH shards=1 shards=16 \
                         tieredStoreGroupCommitTimeout=1000 tieredStoreUrl=file:///t";
         assert_eq!(lines_of_all_seeds(&choices).join(" "), expected);
@@ -73,8 +136,26 @@ mod tests {
     }
 
     #[test]
+    fn variations_come_in_every_combination_beside_the_other_draws() {
+        let plain = Choices { shards: &[1, 16], tier_dir: None, needs_sync_flush: false, variations: &[], set: &[] };
+        let mut drawn = BTreeSet::new();
+        for seed in 0..500 {
+            let layout = Layout::draw(SeededRng(seed), &Choices { variations: Variation::ALL, ..plain });
+            assert!(layout.0[2].starts_with(&Layout::draw(SeededRng(seed), &plain).0[2]));
+            drawn.insert([layout.is_aged(), layout.has_light_queues(&[]), layout.has_state_log(&[])]);
+        }
+        assert_eq!(drawn.len(), 8);
+    }
+
+    #[test]
     fn what_a_run_fixes_is_not_drawn() {
-        let choices = Choices { shards: &[8], tier_dir: None, needs_sync_flush: true, set: &["shards = 3".to_owned()] };
+        let choices = Choices {
+            shards: &[8],
+            tier_dir: None,
+            needs_sync_flush: true,
+            variations: &[],
+            set: &["shards = 3".to_owned()],
+        };
         assert_eq!(lines_of_all_seeds(&choices), ["flushDiskType=SYNC_FLUSH"]);
     }
 }

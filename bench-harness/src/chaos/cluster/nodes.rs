@@ -3,6 +3,7 @@
 use super::disk::Disk;
 use super::layout::{BROKERS, Layout};
 use super::net::Net;
+use super::starts::{Launch, Starts};
 use crate::Clock;
 use crate::support::error::BenchError;
 use crate::support::process::{Server, shown};
@@ -120,6 +121,8 @@ pub(super) struct Setting {
     pub(super) shared_memory: PathBuf,
     pub(super) layout: Layout,
     pub(super) segment_bytes: u64,
+    /// The log that an aged store gets before the run.
+    pub(super) settled_bytes: u64,
     /// Lines appended to every broker's configuration, after the harness's defaults.
     pub(super) more: String,
     /// Lines of every controller's configuration.
@@ -154,6 +157,7 @@ pub(super) struct Nodes {
     /// The offset from which every broker must have the log.
     pub(super) log_start: u64,
     pub(super) net: Net,
+    pub(super) starts: Starts,
     /// The disks that the selected faults need.
     disks: Vec<(NodeId, Disk)>,
     /// One clock per node; empty unless clock faults are selected.
@@ -164,7 +168,9 @@ impl Nodes {
     /// Writes the configurations; starts nothing.
     pub(super) fn new(setting: Setting, net: Net, disks: Vec<(NodeId, Disk)>) -> Result<Nodes, BenchError> {
         let nodes = NodeId::all_nodes().into_iter().map(|id| Node { id, host: id.host(), server: None }).collect();
-        let mut nodes = Nodes { nodes, setting, members: 0..CONTROLLERS, log_start: 0, net, disks, clocks: Vec::new() };
+        let starts = Starts::new(setting.segment_bytes);
+        let mut nodes =
+            Nodes { nodes, setting, members: 0..CONTROLLERS, log_start: 0, net, starts, disks, clocks: Vec::new() };
         // Anyone can write to the parent, so a directory or link that exists is not used.
         let shared_memory = &nodes.setting.shared_memory;
         remove(shared_memory)?;
@@ -284,8 +290,8 @@ impl Nodes {
                 self.list(Role::Namesrv, ";"),
                 dir.join("store").display(),
                 node_dir(&self.setting.shared_memory, id).display(),
-                self.setting.layout.0[id.index].join("\n"),
-                self.setting.more
+                self.setting.more,
+                self.setting.layout.0[id.index].join("\n")
             ),
         }
     }
@@ -303,7 +309,14 @@ impl Nodes {
         let through: Vec<String> = through.map(|word| shown(Path::new(&word))).collect();
         let old_bin = self.setting.old.as_ref().filter(|old| old.nodes.contains(&id)).map(|old| &old.bin);
         let bin = old_bin.unwrap_or(&self.setting.bin);
-        let server = self.launch(self.host(id), &through.join(" "), bin, id.role, &self.conf(id))?;
+        let conf = self.conf(id);
+        let spawn = || self.launch(self.host(id), &through.join(" "), bin, id.role, &conf);
+        let server = if id.role == Role::Broker {
+            let (store, log) = (&self.store(id.index), &conf.with_extension("log"));
+            self.starts.watch(Launch { broker: id.index, store, log, is_old_release: old_bin.is_some() }, spawn)?
+        } else {
+            spawn()?
+        };
         if let Some(disk) = self.disk(id) {
             disk.admit(server.pid())?;
         }

@@ -1,7 +1,7 @@
 //! Reads each replica's final state after all faults are healed: its messages (by pulls), its epochs and its commit log
 //! bytes.
 use super::check::Replica;
-use super::client::TOPIC;
+use super::client::{LIGHT_QUEUE, TOPIC};
 use super::history::History;
 use super::layout::BROKERS;
 use super::nodes::{NodeId, Nodes};
@@ -70,7 +70,7 @@ pub(super) fn replicas(nodes: &Nodes, queues: u32, history: Arc<History>) -> Res
                 *end = i64::MAX;
             }
             for queue in 0..queues {
-                replica.queues.push(read_queue(broker, queue, &history).await?);
+                replica.queues.push(read_queue(broker, TOPIC, queue, &history).await?);
             }
             all.push(replica);
         }
@@ -78,13 +78,32 @@ pub(super) fn replicas(nodes: &Nodes, queues: u32, history: Arc<History>) -> Res
     })
 }
 
-async fn read_queue(broker: SocketAddr, queue: u32, history: &History) -> Result<Queue, BenchError> {
+/// Describes each broker whose light queue does not have exactly the messages of its queue 0.
+pub(super) fn differing_light_queues(
+    nodes: &Nodes,
+    replicas: &[Replica],
+    history: &Arc<History>,
+) -> Result<Vec<String>, BenchError> {
+    let mut faults = Vec::new();
+    for (index, replica) in replicas.iter().enumerate() {
+        let (broker, history) = (nodes.at(NodeId::broker(index)), history.clone());
+        let light = on_executor(None, move || async move { read_queue(broker, LIGHT_QUEUE, 0, &history).await })?;
+        let parent = &replica.queues[0];
+        if light != *parent {
+            let [light, parent] = [&light, parent].map(|queue| queue.start..queue.end());
+            faults.push(format!("the light queue of broker {index} ({light:?}) differs from its queue 0 ({parent:?})"));
+        }
+    }
+    Ok(faults)
+}
+
+async fn read_queue(broker: SocketAddr, topic: &str, queue: u32, history: &History) -> Result<Queue, BenchError> {
     let caller = Caller::dial(broker).await?;
-    let unread = Queue::new(queue, caller.min_offset(TOPIC, queue).await?);
+    let unread = Queue::new(queue, caller.min_offset(topic, queue).await?);
     let mut ledger = Ledger { retries: EMPTY_MAX, ..Ledger::default() };
-    let read = ledger.read(&caller, TOPIC, unread, |record| history.originals.check(record)).await?;
+    let read = ledger.read(&caller, topic, unread, |record| history.originals.check(record)).await?;
     caller.close().await;
-    ledger.conclude(&format!("at {broker}"))?;
+    ledger.conclude(&format!("in {topic} at {broker}"))?;
     Ok(read)
 }
 

@@ -43,6 +43,7 @@ pub(super) fn with_loss(
     }
     nodes.kill_together(&Vec::from_iter(NodeId::all(Role::Broker).filter(|id| kills_all || *id == victim)));
     nodes.lose_shared_memory(victim)?;
+    nodes.starts.verdicts().damaged = Some(victim.index);
     let damaged = match loss {
         Loss::Tail => damage::shorten_log(&store, end),
         Loss::Log => damage::shorten_log(&store, 0),

@@ -1,15 +1,17 @@
 //! Prepares the machine for a run.
 use super::args::ClusterArgs;
 use super::disk::{self, Disk};
-use super::layout::{Choices, Layout, TIER_URL};
+use super::layout::{Choices, Layout, TIER_URL, Variation};
 use super::nemesis::Kind;
 use super::net::Net;
 use super::nodes::{NodeId, Nodes, OldRelease, Role, SECOND_DIR, SPARE_HOSTS, Setting, node_dir, remove};
 use super::rng::SeededRng;
-use super::{flaws, secrets, workloads};
+use super::{ageing, flaws, secrets, workloads};
+use crate::model::ops::WIDE_SEEDS_FROM;
 use crate::support::error::BenchError;
 use crate::support::keys::{check_known, has_key};
 use crate::support::login;
+use crate::support::peer::mix;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
@@ -18,7 +20,7 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const TIER_DIR: &str = "brokers-tier";
 
 /// Removes the data of an earlier run, and creates the nodes' network namespaces, disks and configuration files.
-pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, BenchError> {
+pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError> {
     if !nix::unistd::geteuid().is_root() {
         return Err(BenchError::Process("network namespaces need root".to_owned()));
     }
@@ -38,7 +40,6 @@ pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, Bench
         disk::unmount(&node_dir(&dir, id));
     }
     own_paths(&dir).iter().try_for_each(|path| remove(path))?;
-    let disks = make_disks(args, &dir)?;
 
     let tier_dir = dir.join(TIER_DIR);
     fs::create_dir(&tier_dir).map_err(BenchError::io(tier_dir.display().to_string()))?;
@@ -47,9 +48,10 @@ pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, Bench
         shards: &args.shards,
         tier_dir: has_key(oldest_bin, TIER_URL)?.then_some(&tier_dir),
         needs_sync_flush: args.has(Kind::PowerCutAll),
+        variations: variations(args, seed),
         set: &args.set,
     };
-    let layout = Layout::draw(rng, &choices);
+    let layout = Layout::draw(SeededRng(mix(!seed)), &choices);
     for (index, lines) in layout.0.iter().enumerate() {
         println!("drawn for {}: {}", NodeId::broker(index), lines.join(" "));
     }
@@ -62,15 +64,47 @@ pub(super) fn prepare(args: &ClusterArgs, rng: SeededRng) -> Result<Nodes, Bench
         more.extend([secrets::settings(), workloads::settings()]);
     }
     let (mut segment_bytes, mut of_controllers) = (SEGMENT_BYTES, "");
+    let mut settled_bytes = 0;
+    if args.has_flaws() || layout.is_aged() {
+        more += &ageing::settings();
+    }
     if args.has_flaws() {
+        // No settled log, because it would take most of the damage away from the messages that are checked.
         more += &flaws::broker_settings(args.needs_disk(Role::Broker));
         (segment_bytes, of_controllers) = (flaws::SEGMENT_BYTES, flaws::CONTROLLER_SETTINGS);
+    } else if layout.is_aged() {
+        (segment_bytes, settled_bytes) = (ageing::SEGMENT_BYTES, ageing::SETTLED_BYTES);
     }
+    let disks = make_disks(args, &dir, args.disk_mib.saturating_add((settled_bytes >> 20) as u32))?;
     more.extend(args.set.iter().map(|line| format!("{line}\n")));
     let shared_memory = PathBuf::from(format!("/dev/shm/uringmq-cluster-{}", args.prefix));
     let clocks = args.has(Kind::Clock);
-    let setting = Setting { bin, old, dir, shared_memory, layout, segment_bytes, more, of_controllers, common, clocks };
+    let setting = Setting {
+        bin,
+        old,
+        dir,
+        shared_memory,
+        layout,
+        segment_bytes,
+        settled_bytes,
+        more,
+        of_controllers,
+        common,
+        clocks,
+    };
     Nodes::new(setting, net, disks)
+}
+
+/// What the seed may draw. Upgrades and repairs promise too little without a state log, and a release without
+/// `dedup.window` runs only as it was tested.
+fn variations(args: &ClusterArgs, seed: u64) -> &'static [Variation] {
+    if seed < WIDE_SEEDS_FROM || args.lacks_dedup {
+        &[]
+    } else if args.upgrade_from.is_some() || args.has_flaws() {
+        &[Variation::Aged, Variation::LightQueues]
+    } else {
+        Variation::ALL
+    }
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, BenchError> {
@@ -110,13 +144,13 @@ pub(super) fn claim(dir: &Path) -> Result<File, BenchError> {
     }
 }
 
-fn make_disks(args: &ClusterArgs, dir: &Path) -> Result<Vec<(NodeId, Disk)>, BenchError> {
+fn make_disks(args: &ClusterArgs, dir: &Path, mib: u32) -> Result<Vec<(NodeId, Disk)>, BenchError> {
     let mut disks = Vec::new();
     for id in NodeId::all_nodes() {
         if !args.needs_disk(id.role) {
             continue;
         }
-        let mut disk = Disk::make(&node_dir(dir, id), args.disk_mib)?;
+        let mut disk = Disk::make(&node_dir(dir, id), mib)?;
         if args.has(Kind::SlowDisk) {
             disk.allow_throttling(&format!("{}{}", args.prefix, id.host()))?;
         }

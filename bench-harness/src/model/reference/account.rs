@@ -58,6 +58,8 @@ pub(crate) struct GroupState {
     /// The retries that may come twice, because a kill may have interrupted their revival or renewal.
     repeatable: BTreeSet<Delivery>,
     has_pulled: bool,
+    /// The settled deliveries of which only an offset or the state of an ordered queue knows, with their times.
+    unsaved: BTreeMap<Delivery, i64>,
     /// For each message, how many more dead letters must and may appear.
     dead_letters: BTreeMap<Id, (u32, u32)>,
 }
@@ -74,6 +76,7 @@ impl GroupState {
             has_had_several_members: false,
             repeatable: BTreeSet::new(),
             has_pulled: false,
+            unsaved: BTreeMap::new(),
             dead_letters: BTreeMap::new(),
         }
     }
@@ -97,6 +100,7 @@ impl GroupState {
 
     fn forbid_repeats(&mut self, selects: impl Fn(&Delivery) -> bool) {
         self.repeatable.retain(|delivery| !selects(delivery));
+        self.unsaved.retain(|delivery, _| !selects(delivery));
     }
 
     /// Ends the leases on messages still in their original queue, making them deliverable at once. Retries are
@@ -199,6 +203,7 @@ impl GroupState {
         let has_left = |entry: &PendingDelivery| entry.may_be_pulled && entry.may_be_due(now_ms);
         self.expected.retain(|entry| entry.delivery.topic != topic || has_left(entry));
         self.make_optional(|entry| entry.delivery.topic == topic);
+        self.unsaved.retain(|delivery, _| delivery.topic != topic || delivery.source == Source::Retry);
         let has_pulled = self.has_pulled;
         self.forbid_repeats(|delivery| delivery.topic == topic && !has_pulled);
     }
@@ -207,6 +212,7 @@ impl GroupState {
     /// messages becomes optional, since it may merge with the redelivery.
     pub(crate) fn reset(&mut self, log: &Log, topic: Topic, to: Position) {
         self.expected.retain(|entry| offset_in(&entry.delivery, topic, to.queue).is_none());
+        self.unsaved.retain(|delivery, _| offset_in(delivery, topic, to.queue).is_none());
         for offset in to.offset..log.bounds(topic, to.queue).end {
             let delivery = log.at(topic, Position { offset, ..to });
             self.make_optional(|entry| entry.is_retry() && entry.delivery.id == delivery.id);
@@ -242,6 +248,40 @@ impl GroupState {
         let is_renewed = self.mode == Some(Mode::GrpcPush);
         let moving = self.expected.iter().filter(|entry| entry.is_retry() && (is_renewed || entry.may_be_due(now_ms)));
         self.repeatable.extend(moving.map(|entry| entry.delivery));
+    }
+
+    pub(super) fn state_saved(&mut self) {
+        self.unsaved.clear();
+    }
+
+    /// Commits and ordered pops since the last save may be undone. Other pops are in the log, and stay as they are.
+    pub(super) fn unsaved_state_lost(&mut self, now_ms: i64) {
+        let is_ordered = self.mode.is_some_and(Mode::is_ordered);
+        if is_ordered {
+            let blocking = &self.fairness.blocking;
+            let held = self.expected.iter_mut().filter(|entry| blocking.contains(&entry.delivery));
+            held.for_each(PendingDelivery::release);
+        }
+        for (delivery, settled_ms) in std::mem::take(&mut self.unsaved) {
+            if now_ms - settled_ms >= UNSAVED_MS_MAX {
+                continue;
+            }
+            self.fairness.blocking.extend(is_ordered.then_some(delivery));
+            if delivery.source == Source::Retry {
+                // Both its delivery from a delay level and the offset in the retry topic may be undone.
+                self.repeatable.insert(delivery);
+            } else {
+                self.expected.push(PendingDelivery::new(delivery, false));
+            }
+        }
+    }
+
+    /// Records a settlement that has ended a delivery.
+    fn await_save(&mut self, delivery: Delivery, settled_ms: i64) {
+        let is_by_offset = self.mode.is_some_and(|mode| mode == Mode::Pull || mode.is_ordered());
+        if is_by_offset || (self.has_pulled && delivery.source == Source::Retry) {
+            self.unsaved.insert(delivery, settled_ms);
+        }
     }
 
     /// Checks and records the messages of one response, and returns their leases.
@@ -362,11 +402,13 @@ impl GroupState {
             (_, Verdict::Ack | Verdict::DeadLetter, Some(index)) => {
                 self.expected.remove(index);
                 self.fairness.blocking.remove(&lease.delivery);
+                self.await_save(lease.delivery, responded_ms);
             }
             // A request with a stale handle may acknowledge a later delivery of the same message, or have no effect.
             (_, Verdict::Ack | Verdict::DeadLetter, None) => self.make_optional(|entry| entry.delivery.id == id),
             _ if lease.until_ms.is_none() => {
                 self.expected.retain(|entry| entry.lease != Some(lease.serial));
+                self.await_save(lease.delivery, responded_ms);
                 let retry =
                     PendingDelivery::new(Delivery { source: Source::Retry, ..lease.delivery }, !log.is_deleted(id));
                 self.expected.push(PendingDelivery { not_before_ms: again_ms, may_be_pulled: true, ..retry });

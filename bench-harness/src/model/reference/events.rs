@@ -14,6 +14,8 @@ pub(crate) fn tag_of(id: Id) -> &'static str {
 pub(crate) const RETRIES_MAX: u32 = 2;
 /// Timing tolerance: the model assumes no order between times that are closer than this.
 pub(crate) const CLOCK_SLACK_MS: i64 = 250;
+/// Without a state log, progress that is older than this has been saved. It is three times the longest period.
+pub(super) const UNSAVED_MS_MAX: i64 = 30_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
@@ -105,6 +107,9 @@ pub(crate) enum Symptom {
     WrongLag,
     Unreported,
     NotExpired,
+    /// A start read more than its bound.
+    LongStart,
+    Unmeasured,
     Refused,
     /// A request timed out, which an overloaded machine can cause too.
     TimedOut,

@@ -27,6 +27,12 @@ struct Message {
     is_deleted: bool,
     /// For a timer, the error of the broker's clock when its date was chosen.
     dated_at_error_s: Option<i64>,
+    /// Whether it is a timer, a delayed or a half message, which the broker itself copies into its topic.
+    waits_in_broker: bool,
+    /// When its last copy was found, unless a clean stop has followed.
+    unsaved_since_ms: Option<i64>,
+    /// How many further copies kills have allowed.
+    repeats_allowed: u32,
 }
 
 #[derive(Default)]
@@ -105,6 +111,9 @@ impl Log {
             is_stored: false,
             is_deleted: false,
             dated_at_error_s: None,
+            waits_in_broker: false,
+            unsaved_since_ms: None,
+            repeats_allowed: 0,
         });
         self.messages.len() - 1
     }
@@ -128,6 +137,27 @@ impl Log {
     /// Records that the message waits for a date on the broker's wall clock, and not for a duration.
     pub(crate) fn dated(&mut self, id: Id) {
         self.messages[id].dated_at_error_s = Some(self.clock_error_s);
+    }
+
+    pub(crate) fn waits_in_broker(&mut self, id: Id) {
+        self.messages[id].waits_in_broker = true;
+    }
+
+    pub(super) fn state_saved(&mut self) {
+        self.messages.iter_mut().for_each(|message| message.unsaved_since_ms = None);
+    }
+
+    /// The broker may repeat each copy since its last save once, also one that the model has not found yet.
+    pub(super) fn unsaved_state_lost(&mut self, now_ms: i64) {
+        for message in self.messages.iter_mut().filter(|message| message.waits_in_broker) {
+            let may_be_unsaved = match message.promise {
+                _ if message.repeats_allowed > 0 => true,
+                _ if message.is_stored => message.unsaved_since_ms.is_some_and(|at_ms| now_ms - at_ms < UNSAVED_MS_MAX),
+                Promise::Due(due_ms) => due_ms <= now_ms + CLOCK_SLACK_MS,
+                promise => promise == Promise::Either,
+            };
+            message.repeats_allowed += u32::from(may_be_unsaved);
+        }
     }
 
     pub(crate) fn clock_error_s(&self) -> i64 {
@@ -168,11 +198,15 @@ impl Log {
         };
         match message.promise {
             _ if message.is_deleted => wrong(Symptom::Resurrected, "it was sent before the topic was deleted"),
-            _ if message.is_stored => wrong(Symptom::WronglyStored, "it was stored before"),
+            _ if message.is_stored && message.repeats_allowed == 0 => {
+                wrong(Symptom::WronglyStored, "it was stored before")
+            }
             Promise::Withheld(why) => wrong(Symptom::WronglyStored, why),
             Promise::Due(due_ms) if now_ms + CLOCK_SLACK_MS < due_ms => wrong(Symptom::Early, "it is not due"),
             _ => {
+                message.repeats_allowed -= u32::from(message.is_stored);
                 message.is_stored = true;
+                message.unsaved_since_ms = Some(now_ms);
                 self.topics.entry(topic).or_default().entries[queue as usize].push(entry);
                 Ok(found)
             }

@@ -62,6 +62,18 @@ impl Model {
         self.accounts.iter_mut().for_each(|account| account.killed(now_ms));
     }
 
+    /// Records a clean stop, which saves all progress.
+    pub(super) fn state_saved(&mut self) {
+        self.log.state_saved();
+        self.accounts.iter_mut().for_each(GroupState::state_saved);
+    }
+
+    /// Records that a killed broker had no state log, so that it resumes from its last saves.
+    pub(super) fn unsaved_state_lost(&mut self, now_ms: i64) {
+        self.log.unsaved_state_lost(now_ms);
+        self.accounts.iter_mut().for_each(|account| account.unsaved_state_lost(now_ms));
+    }
+
     /// Records a start of the broker or a change of a topic, after which pops may begin at any queue.
     pub(super) fn rotation_restarted(&mut self) {
         self.accounts.iter_mut().for_each(|account| account.fairness.restart());

@@ -393,3 +393,35 @@ fn a_queue_that_the_broker_cannot_choose_does_not_starve() {
         |h: &mut History, waiting| assert_eq!([h.receive(&[waiting]), h.settle(3, Verdict::Ack, None)], [None; 2]);
     assert_eq!(starved_at(Mode::OrderedPop, acknowledge), Some(10));
 }
+
+#[test]
+fn a_kill_without_a_state_log_undoes_only_unsaved_offsets() {
+    let after_kill = |mode, before: fn(&mut History)| {
+        let mut h = History::after(mode, Verdict::Ack);
+        before(&mut h);
+        h.model.unsaved_state_lost(h.now_ms);
+        assert_eq!(h.missing(), None);
+        h.receive(&[first(0)])
+    };
+    assert_eq!(after_kill(Mode::Pop, |_| {}), Some(Repeated));
+    for mode in [Mode::Pull, Mode::OrderedPop] {
+        assert_eq!(after_kill(mode, |_| {}), None);
+        assert_eq!(after_kill(mode, |h| h.model.state_saved()), Some(Repeated));
+        assert_eq!(after_kill(mode, |h| h.reset(1)), Some(Repeated));
+        assert_eq!(after_kill(mode, |h| h.now_ms += UNSAVED_MS_MAX), Some(Repeated));
+    }
+}
+
+#[test]
+fn a_kill_without_a_state_log_repeats_only_a_delivered_timer_once() {
+    let mut h = History::new(Mode::Pull, 1);
+    let [delivered, waiting] = [0, HOLD_MS].map(|due_ms| h.send(Promise::Due(due_ms)));
+    h.model.log.waits_in_broker(delivered);
+    h.model.log.waits_in_broker(waiting);
+    assert_eq!(h.store(delivered), None);
+    h.model.unsaved_state_lost(h.now_ms);
+    assert_eq!(h.store(0), Some(WronglyStored));
+    for id in [delivered, waiting] {
+        assert_eq!([h.later().store(id), h.store(id)], [None, Some(WronglyStored)]);
+    }
+}

@@ -17,7 +17,10 @@ impl Run<'_> {
     }
 
     fn request_for(&self, id: MemberId, topic: Topic, most: u32, hold: Hold) -> Receive {
-        let is_long = hold == Hold::Long && !self.members[&id].mode.is_push();
+        let mode = self.members[&id].mode;
+        // A kill that undoes an acknowledgement leaves an ordered queue with its saved holder, until that time is over.
+        let may_stay_held = mode.is_ordered() && !self.storage.has_state_log;
+        let is_long = hold == Hold::Long && !mode.is_push() && !may_stay_held;
         let others = self.members.iter().filter(|(other, _)| other.group == id.group && **other != id);
         Receive {
             topic,

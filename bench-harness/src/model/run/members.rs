@@ -94,6 +94,13 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// A stop reserves a push consumer's messages for minutes. If a kill undid their later acknowledgement, an ordered
+    /// queue would stay held for that long.
+    pub(super) fn settle_fifo_push_members(&mut self) -> Result<(), Stop> {
+        let holders = self.members.iter().filter(|(_, member)| member.mode == Mode::GrpcFifoPush);
+        Vec::from_iter(holders.map(|(id, _)| *id)).into_iter().try_for_each(|id| self.settle(id, &[Verdict::Ack]))
+    }
+
     pub(super) fn compare_conflicts(&mut self, group: Group) -> Result<Result<(), Fault>, Stop> {
         let conflicts = self.admin.conflicts(group)?;
         let members = self.members_of(group).into_iter().map(|id| &self.members[&id]);

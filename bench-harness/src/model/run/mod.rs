@@ -2,6 +2,7 @@
 mod consume;
 mod members;
 mod resend;
+mod starts;
 mod store;
 
 use super::clients::{Admin, Outgoing, Producer, is_timeout};
@@ -11,9 +12,11 @@ use super::subject::{Addresses, Subject};
 use super::time::steady_ms;
 use crate::support::error::BenchError;
 use crate::support::process::check_interrupt;
+use crate::support::starts::Tally;
 use members::Member;
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -85,11 +88,19 @@ struct Run<'a> {
     has_expiry: bool,
     /// The messages of the last send whose resend the broker must recognise.
     last_sent: Vec<Outgoing>,
+    /// The log offset at which the past of an aged store ends.
+    aged_to: u64,
+    starts: &'a Mutex<Tally>,
 }
 
 /// Runs a sequence against `subject`. Returns an error only if the first start or connection fails, after a signal, or
 /// for a file without a row; other violations are part of the outcome.
-pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Options) -> Result<Outcome, BenchError> {
+pub(super) fn run(
+    subject: &mut dyn Subject,
+    sequence: &Sequence,
+    options: Options,
+    starts: &Mutex<Tally>,
+) -> Result<Outcome, BenchError> {
     check_interrupt()?;
     if sequence.ops.iter().any(|op| matches!(op, Op::Clock(_))) {
         subject.install_clock();
@@ -112,16 +123,20 @@ pub(super) fn run(subject: &mut dyn Subject, sequence: &Sequence, options: Optio
         has_orphans: false,
         has_expiry: sequence.ops.contains(&Op::Expire),
         last_sent: Vec::new(),
+        aged_to: 0,
+        starts,
     };
     let mut performed = Vec::new();
-    let steps = sequence.ops.iter().try_for_each(|op| {
+    let aged = if sequence.storage.is_aged { run.age_store() } else { Ok(()) };
+    let step = |op: &Op| {
         if !run.applies(op) {
             run.trace(format_args!("skipped, because it has nothing to act on: {op}"));
             return Ok(());
         }
         performed.push(op.clone());
         run.perform(op)
-    });
+    };
+    let steps = aged.and_then(|()| sequence.ops.iter().try_for_each(step));
     let Err(stop) = steps.and_then(|()| run.finish()) else {
         if let Some(violation) = run.subject.unlisted_files()? {
             return Err(BenchError::Wrong(violation));
@@ -157,6 +172,7 @@ impl Run<'_> {
         let has_group = |group| !self.members_of(group).is_empty();
         let has_member = |id| self.members.contains_key(&id);
         match *op {
+            Op::Topic(Topic::Chat, _) | Op::Group(Group::Readers, ..) if !self.storage.has_light_queues => false,
             Op::DeleteTopic(topic) | Op::Send { topic, .. } => has_topic(topic),
             Op::Group(group, mode, filter) => group.can_have(mode) && group.can_use(filter),
             Op::DeleteGroup(group, _) => has_group(group),
@@ -221,13 +237,20 @@ impl Run<'_> {
             Op::Roll => self.rolled = Some((self.producer.roll()?, steady_ms())),
             Op::Expire => self.expire()?,
             Op::Restart(shards) => {
+                if !self.storage.has_state_log {
+                    self.settle_fifo_push_members()?;
+                }
                 self.subject.stop().map_err(crashed)?;
                 self.has_restarted = true;
+                self.model.state_saved();
                 self.start(shards)?;
             }
             Op::Kill(shards) => {
                 self.subject.kill();
                 self.model.killed(steady_ms());
+                if !self.storage.has_state_log {
+                    self.model.unsaved_state_lost(steady_ms());
+                }
                 self.start(shards)?;
             }
             Op::Clock(error_s) => self.step_clock(error_s)?,
@@ -246,6 +269,7 @@ impl Run<'_> {
     fn start(&mut self, shards: u32) -> Result<(), Stop> {
         self.model.rotation_restarted();
         self.addresses = self.subject.start(shards, self.storage).map_err(crashed)?;
+        self.judge_start()?;
         self.admin = Admin::connect(self.addresses)?;
         self.producer.reconnect(self.addresses)?;
         self.members.values_mut().try_for_each(|member| member.reconnect(self.addresses))?;

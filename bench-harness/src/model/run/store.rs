@@ -3,7 +3,7 @@ use super::{ROUND, Run, Stop};
 use crate::model::clients::{Outgoing, Queue};
 use crate::model::ops::{Decision, Group, QUEUES_MAX, SendKind, Topic, Verdict};
 use crate::model::reference::{Fault, Promise, Symptom};
-use crate::model::subject::DELAY_LEVEL_MS;
+use crate::model::subject::{DELAY_LEVEL_MS, SEGMENT_BYTES};
 use crate::model::time::steady_ms;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
@@ -40,6 +40,9 @@ impl Run<'_> {
             let id = self.model.log.send(topic, (!kind.is_grpc() || topic == Topic::Chat).then_some(queue), promise);
             if kind.is_timer() {
                 self.model.log.dated(id);
+            }
+            if kind.is_timer() || kind.is_half() || kind == SendKind::DelayLevel {
+                self.model.log.waits_in_broker(id);
             }
             if let Promise::Due(due_ms) = promise {
                 self.horizon_ms = self.horizon_ms.max(due_ms);
@@ -128,6 +131,16 @@ impl Run<'_> {
             age(self)?;
             std::thread::sleep(2 * ROUND);
             self.settle(id, &[Verdict::Ack])?;
+        }
+        // The past of an aged store has dozens of segments, so the patience applies to each of them.
+        for segment in (0..self.aged_to).step_by(SEGMENT_BYTES as usize) {
+            self.eventually(|run| {
+                if run.admin.log_start()? >= segment {
+                    return Ok(Ok(()));
+                }
+                age(run)?;
+                run.compare_starts(start)
+            })?;
         }
         self.eventually(|run| {
             age(run)?;

@@ -1,5 +1,5 @@
 //! Reads every acknowledged message back from one broker, as a new consumer with a tag filter would.
-use super::ageing::{COMPACTED_IDS, COMPACTED_TOPIC};
+use crate::chaos::cluster::ageing::{COMPACTED_IDS, COMPACTED_TOPIC};
 use crate::chaos::cluster::client::TOPIC;
 use crate::chaos::cluster::history::History;
 use crate::chaos::cluster::{payload, secrets};

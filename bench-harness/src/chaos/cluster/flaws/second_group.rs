@@ -1,7 +1,6 @@
 //! A second group: one broker with a controller of its own, and the same users as the first.
-use super::ageing;
 use crate::chaos::cluster::nodes::{BROKER_PORT, CONTROLLER_PORT, Nodes, Role, SECOND_DIR, SPARE_HOSTS, remove};
-use crate::chaos::cluster::{secrets, wait};
+use crate::chaos::cluster::{ageing, secrets, wait};
 use crate::support::error::BenchError;
 use crate::support::process::Server;
 use nix::sys::signal::Signal;

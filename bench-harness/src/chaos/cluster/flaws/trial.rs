@@ -60,6 +60,9 @@ impl Trials {
         let at_ms = now_ms();
         let broker = (target.role == Role::Broker).then_some(target.index);
         history.add(Event::Fault { at_ms, kind: flaw.word(), what, broker, of_master: false, impact: Impact::Crash });
+        if flaw.is_damage() {
+            nodes.starts.verdicts().damaged = broker;
+        }
         let mut trial = Trial { log: LogTail::of(nodes, target), injection, nodes, history };
         let mut result = trial.observe();
         if matches!(result, Err(Unhealed::Reported(_) | Unhealed::Exited(_))) {

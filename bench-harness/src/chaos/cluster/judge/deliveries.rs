@@ -30,12 +30,15 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     for (index, pair) in copies.windows(2).enumerate() {
         let excuse = may_repeat(timeline, sent, ended, pair[0]).then_some(ToleratedAnomaly::InFlight);
         let excuse = excuse.or_else(|| repeated_by_upgrade(timeline, history, pair[1]).filter(|_| index == 0));
+        let excuse = excuse.or(timeline.may_lack(sent, pair[0], pair[1]).then_some(ToleratedAnomaly::Unpolled));
         judge.violation_unless(excuse, "was delivered twice", history);
     }
     if let Some(end) = ended
-        && history.iter().any(|check| check.action == Action::Check && check.call.epoch > end.call.epoch)
+        && let Some(check) =
+            history.iter().find(|check| check.action == Action::Check && check.call.epoch > end.call.epoch)
     {
-        judge.violation("was open again after its end", history);
+        let excuse = timeline.may_lack(end, end, check).then_some(ToleratedAnomaly::Unpolled);
+        judge.violation_unless(excuse, "was open again after its end", history);
     }
     if sent.workload == Workload::Transactions && sent.is_acknowledged() && !history.iter().any(is_end) {
         judge.violation("was never checked", history);

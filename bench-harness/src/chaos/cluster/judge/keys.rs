@@ -8,7 +8,7 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     let mut possible = vec![ABSENT];
     // The operations to print with a violation: all changes, and the first read of each epoch.
     let mut evidence: Vec<&Operation> = Vec::new();
-    for &operation in history {
+    for (index, &operation) in history.iter().enumerate() {
         let value = operation.value.as_str();
         if operation.action != Action::Read {
             possible.retain(|old| !operation.is_acknowledged() && *old != value);
@@ -20,6 +20,8 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
                 _ => format!("read '{value}', but expected one of {possible:?}"),
             };
             let excuse = forgotten_in_upgrade(judge.timeline, &evidence, operation);
+            let is_undone = is_unpolled(judge.timeline, &history[..index], operation);
+            let excuse = excuse.or(is_undone.then_some(ToleratedAnomaly::Unpolled));
             evidence.push(operation);
             judge.violation_unless(excuse, &what, &evidence);
             possible.push(value);
@@ -27,6 +29,24 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
             evidence.push(operation);
         }
     }
+}
+
+/// Whether polling explains an unexpected `read`, which must be the first at a new master. That master has no locks,
+/// may not know that a reset is pending, and has any value that the key had since its last poll.
+fn is_unpolled(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation) -> bool {
+    let Some(last) = earlier.last().filter(|last| timeline.may_lack(last, last, read)) else { return false };
+    if read.workload == Workload::Locks {
+        return read.value == ABSENT;
+    }
+    for operation in earlier.iter().rev() {
+        if operation.value == read.value || operation.value.strip_suffix(RESET_PENDING) == Some(&read.value) {
+            return true;
+        }
+        if operation.is_acknowledged() && !timeline.may_lack(last, operation, read) {
+            return false;
+        }
+    }
+    false
 }
 
 /// Returns the reason to tolerate an unexpected `read`, if an upgrade explains it. The second release saves neither

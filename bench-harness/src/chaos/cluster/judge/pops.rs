@@ -36,8 +36,9 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
             !is_confirmed
         };
         let is_excused = was_in_flight && pop.workload == Workload::Pops && timeline.is_in_crash(pop);
+        let unpolled = timeline.may_lack(sent, pop, again).then_some(ToleratedAnomaly::Unpolled);
         // Stop checking: from here on the message has two copies, which the history cannot tell apart.
-        return judge.violation_unless(is_excused.then_some(ToleratedAnomaly::InFlight), what, history);
+        return judge.violation_unless(is_excused.then_some(ToleratedAnomaly::InFlight).or(unpolled), what, history);
     }
 }
 
@@ -52,9 +53,10 @@ pub(super) fn check_order(judge: &mut Judge<'_>, history: &[&Operation]) {
             Action::Send if operation.is_acknowledged() => drop(open.insert(operation.key, operation)),
             Action::Receive => {
                 open.retain(|key, earlier| {
+                    let is_freed = judge.timeline.may_lack(earlier, earlier, operation);
                     let what = match earlier.action {
                         _ if earlier.call == operation.call => return true,
-                        Action::Receive if is_within(operation, earlier) => "the queue has two holders",
+                        Action::Receive if is_within(operation, earlier) && !is_freed => "the queue has two holders",
                         _ if *key < operation.key => "was delivered before an earlier message was acknowledged",
                         _ => return true,
                     };

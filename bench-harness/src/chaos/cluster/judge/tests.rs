@@ -31,6 +31,10 @@ impl Operation {
 }
 
 fn findings(workload: Workload, impact: Impact, history: &[Operation]) -> Findings {
+    judge(&events(workload, impact, history), workload)
+}
+
+fn events(workload: Workload, impact: Impact, history: &[Operation]) -> Vec<Event> {
     let mut events = vec![
         Event::Fault { at_ms: 100_000, kind: "", what: "a test".to_owned(), broker: Some(1), of_master: true, impact },
         Event::State(Operation { workload: Modes, ..at(100, Read).second_key().of(ABSENT) }),
@@ -38,7 +42,7 @@ fn findings(workload: Workload, impact: Impact, history: &[Operation]) -> Findin
         Event::Healed { at_ms: 103_000, took_ms: Some(1) },
     ];
     events.extend(history.iter().map(|operation| Event::State(Operation { workload, ..operation.clone() })));
-    judge(&events, workload)
+    events
 }
 
 fn violations(workload: Workload, impact: Impact, history: &[Operation]) -> Vec<String> {
@@ -228,4 +232,26 @@ fn an_ordered_queue_waits_for_its_holder() {
     passes(OrderedPops, Crash, &history(&[first(), at(100, Ack).failed(), second(101)]));
     fails(OrderedPops, Crash, &history(&[first(), second(101)]), "two holders");
     fails(OrderedPops, Upgrade, &history(&[second(101)]), "before an earlier message");
+}
+
+#[test]
+fn polling_excuses_only_what_a_new_master_may_not_have_polled() {
+    let is_excused = |workload, history: &[Operation]| {
+        let mut events = events(workload, Planned, history);
+        assert!(judge(&events, workload).excused.is_empty());
+        events.insert(0, Event::Polling { window_ms: 15_000 });
+        judge(&events, workload).excused.contains_key(&ToleratedAnomaly::Unpolled)
+    };
+    for (done, undone, expected) in [(85, 101, true), (84, 101, false), (98, 99, false), (101, 102, false)] {
+        for (workload, history) in [
+            (Groups, [at(1, Create).of("a"), at(done, Change).of("b"), at(undone, Read).of("a")]),
+            (Timers, [at(done, Send), at(done, Receive), at(undone, Receive)]),
+            (Transactions, [at(done, Send), at(done, Rollback), at(undone, Check)]),
+            (Pops, [at(done, Send), at(done, Receive).due(200), at(undone, Receive)]),
+        ] {
+            assert_eq!(is_excused(workload, &history), expected, "{history:?}");
+        }
+    }
+    assert!(!is_excused(Groups, &[at(99, Create).of("a"), at(101, Read).of("never written")]));
+    assert!(is_excused(Locks, &[at(1, Lock).of("a"), at(99, Read).of("a"), at(101, Read).of(ABSENT)]));
 }

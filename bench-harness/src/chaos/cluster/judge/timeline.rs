@@ -8,6 +8,8 @@ use std::ops::Range;
 const IN_FLIGHT_MS: i64 = 250;
 /// The default of `timerPrecisionMs`.
 const TIMER_SLOT_MS: i64 = 1000;
+/// The rig polls the controllers, and so learns of an election up to this much later.
+const ELECTION_SEEN_MS: i64 = 1000;
 /// A violation report also lists the faults that began within this time after its last operation.
 const AFTERMATH_MS: i64 = 8000;
 
@@ -21,11 +23,49 @@ pub(super) struct Timeline<'a> {
     /// The time span from the start of the last successful request to the older release's master until the first
     /// upgraded epoch.
     restart: Range<i64>,
+    /// Every epoch of a group without a state log.
+    polled_epochs: Vec<PolledEpoch>,
+}
+
+struct PolledEpoch {
+    epoch: i32,
+    /// The earliest time at which its master may have served, also through a former master that forwards.
+    begun_ms: i64,
+    /// The time from which its master may lack the changes of earlier ones.
+    unpolled_from_ms: i64,
+}
+
+/// A slave may be unable to poll during a fault, so only the time between faults counts towards the window.
+fn polled_epochs(events: &[Event]) -> Vec<PolledEpoch> {
+    let mut epochs = Vec::new();
+    let Some(Event::Polling { window_ms }) = events.first() else { return epochs };
+    let mut faults: Vec<Range<i64>> = Vec::new();
+    for event in events {
+        match (event, faults.last_mut()) {
+            (Event::Fault { at_ms, .. }, _) => faults.push(*at_ms..i64::MAX),
+            (Event::Healed { at_ms, .. }, Some(fault)) => fault.end = *at_ms,
+            (Event::Master { at_ms, epoch, .. }, _) => {
+                let mut from_ms = at_ms - window_ms;
+                for fault in faults.iter().rev() {
+                    if fault.end > from_ms {
+                        from_ms -= fault.end.min(*at_ms) - fault.start;
+                    }
+                }
+                epochs.push(PolledEpoch {
+                    epoch: *epoch,
+                    begun_ms: at_ms - ELECTION_SEEN_MS,
+                    unpolled_from_ms: from_ms,
+                });
+            }
+            _ => {}
+        }
+    }
+    epochs
 }
 
 impl<'a> Timeline<'a> {
     pub(super) fn of(events: &'a [Event]) -> Self {
-        let mut timeline = Timeline::default();
+        let mut timeline = Timeline { polled_epochs: polled_epochs(events), ..Timeline::default() };
         let mut fault = None;
         for event in events {
             match (event, fault) {
@@ -57,6 +97,14 @@ impl<'a> Timeline<'a> {
 
     pub(super) fn is_in_crash(&self, operation: &Operation) -> bool {
         self.crashes.iter().any(|crash| (crash.start - IN_FLIGHT_MS..crash.end).contains(&operation.call.done_ms))
+    }
+
+    /// Whether a master that took over between `origin` and `later` may not have polled the effect of `change`.
+    pub(super) fn may_lack(&self, origin: &Operation, change: &Operation, later: &Operation) -> bool {
+        self.polled_epochs.iter().any(|new| {
+            let has_begun = new.epoch <= later.call.epoch || new.begun_ms <= later.call.done_ms;
+            has_begun && new.epoch > origin.call.epoch && change.call.done_ms >= new.unpolled_from_ms
+        })
     }
 
     /// Whether `before` went to the older release's master, and `after` to the same broker in its first upgraded epoch.

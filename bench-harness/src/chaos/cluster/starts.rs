@@ -1,0 +1,119 @@
+//! Watches the brokers' logs, and judges what each start and each change of role has read.
+use super::operation::time_of_day;
+use crate::support::error::BenchError;
+use crate::support::peer::now_ms;
+use crate::support::process::Server;
+use crate::support::starts::{Bound, Meter, Objection, Start, Tally};
+use flume::RecvTimeoutError;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Seek, SeekFrom};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread;
+use std::time::Duration;
+
+/// The workloads' open pops, transactions and changes of state lie among the messages of the last seconds.
+pub(super) const ALLOWANCE_BYTES: u64 = 16 << 20;
+/// Without a state log, a former master that is elected again reads its whole timer wheel, which has this fixed size.
+pub(super) const TIMER_WHEEL_BYTES: u64 = 37 << 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) struct Verdicts {
+    pub(super) bound: Bound,
+    /// Whether a start that could not be measured is a violation. Young stores may run on a binary without a count.
+    pub(super) must_measure: bool,
+    /// The broker whose store or settings the current fault has damaged.
+    pub(super) damaged: Option<usize>,
+    pub(super) tally: Tally,
+    pub(super) violations: Vec<String>,
+}
+
+impl Verdicts {
+    fn judge(&mut self, broker: usize, start: &Start) {
+        let Err(objection) = self.tally.judge(start, &self.bound) else { return };
+        if self.must_measure || objection != Objection::Unmeasured {
+            self.violations.push(format!("{} broker {broker}: {objection}", time_of_day(now_ms())));
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Starts(Arc<Mutex<Verdicts>>);
+
+/// A broker process that is about to be launched.
+pub(super) struct Launch<'a> {
+    pub(super) broker: usize,
+    pub(super) store: &'a Path,
+    pub(super) log: &'a Path,
+    pub(super) is_old_release: bool,
+}
+
+impl Starts {
+    pub(super) fn new(segment_bytes: u64) -> Starts {
+        Starts(Arc::new(Mutex::new(Verdicts {
+            bound: Bound { allowance_bytes: ALLOWANCE_BYTES, segment_bytes, dedup_from: None },
+            must_measure: false,
+            damaged: None,
+            tally: Tally::default(),
+            violations: Vec::new(),
+        })))
+    }
+
+    pub(super) fn verdicts(&self) -> MutexGuard<'_, Verdicts> {
+        self.0.lock().expect("nobody panics holding it")
+    }
+
+    /// Calls `spawn`, and follows that process on a thread until it ends.
+    pub(super) fn watch(
+        &self,
+        launch: Launch<'_>,
+        spawn: impl FnOnce() -> Result<Server, BenchError>,
+    ) -> Result<Server, BenchError> {
+        let Launch { broker, store, log, is_old_release } = launch;
+        let mut lines = NewLines::of(log).map_err(BenchError::io(log.display().to_string()))?;
+        let mut meter = Meter::new(store);
+        let server = spawn()?;
+        let (pid, end, starts) = (server.pid(), server.end(), self.clone());
+        thread::spawn(move || {
+            let mut is_running = true;
+            while is_running {
+                is_running = end.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout);
+                for start in meter.poll(pid, &mut lines) {
+                    let mut verdicts = starts.verdicts();
+                    if is_old_release || verdicts.damaged == Some(broker) {
+                        verdicts.tally.exempt += 1;
+                    } else {
+                        verdicts.judge(broker, &start);
+                    }
+                }
+            }
+        });
+        Ok(server)
+    }
+}
+
+/// The whole lines that are appended to a file. After `None`, it yields more when the file has grown.
+struct NewLines {
+    file: BufReader<File>,
+    partial: Vec<u8>,
+}
+
+impl NewLines {
+    fn of(path: &Path) -> std::io::Result<NewLines> {
+        let mut file = File::options().read(true).append(true).create(true).open(path)?;
+        file.seek(SeekFrom::End(0))?;
+        Ok(NewLines { file: BufReader::new(file), partial: Vec::new() })
+    }
+}
+
+impl Iterator for NewLines {
+    type Item = String;
+
+    fn next(&mut self) -> Option<String> {
+        self.file.read_until(b'\n', &mut self.partial).ok()?;
+        if !self.partial.ends_with(b"\n") {
+            return None;
+        }
+        Some(String::from_utf8_lossy(&std::mem::take(&mut self.partial)).into_owned())
+    }
+}

@@ -1,0 +1,44 @@
+//! Ages a sequence's store, and judges what its starts read.
+use super::{Run, Stop};
+use crate::model::ageing::{Filler, has_expired_queue_file};
+use crate::model::reference::{Fault, Symptom};
+use crate::model::subject::{AGED_QUEUE_FILE_BYTES, SEGMENT_BYTES};
+use crate::support::error::BenchError;
+use crate::support::starts::{Bound, Objection};
+
+/// A master scans up to 4 MiB behind the last logged progress of its deliveries. The rest is for a few dozen queues,
+/// and for the few segments with what a sequence leaves open.
+const ALLOWANCE_BYTES: u64 = 6 << 20;
+const SETTLED_BYTES: u64 = 3 * ALLOWANCE_BYTES;
+
+impl Run<'_> {
+    /// Runs before the first operation.
+    pub(super) fn age_store(&mut self) -> Result<(), Stop> {
+        self.trace("ageing the store");
+        let mut filler = Filler::connect(self.addresses.broker, None)?;
+        filler.write_busy_queues(AGED_QUEUE_FILE_BYTES)?;
+        let log_start = self.producer.roll()?;
+        self.eventually(|run| {
+            run.subject.age_segments(log_start).map_err(BenchError::io("changing the time of a segment"))?;
+            if has_expired_queue_file(&run.subject.store()) {
+                return Ok(Ok(()));
+            }
+            Ok(Err(Symptom::NotExpired.because("an expired queue still has its first file".to_owned())))
+        })?;
+        self.aged_to = filler.write_settled_log(SETTLED_BYTES)?;
+        Ok(())
+    }
+
+    /// A young store may run on a binary without a count. Its starts are then only reported as not measured.
+    pub(super) fn judge_start(&self) -> Result<(), Fault> {
+        let start = self.subject.last_start();
+        self.trace(format_args!("  {start:?}"));
+        let dedup_from = self.storage.deduplicates.then_some(self.aged_to);
+        let bound = Bound { allowance_bytes: ALLOWANCE_BYTES, segment_bytes: SEGMENT_BYTES, dedup_from };
+        match self.starts.lock().expect("nobody panics holding it").judge(&start, &bound) {
+            Err(breach @ Objection::Breach { .. }) => Err(Symptom::LongStart.because(breach.to_string())),
+            Err(unmeasured) if self.storage.is_aged => Err(Symptom::Unmeasured.because(unmeasured.to_string())),
+            _ => Ok(()),
+        }
+    }
+}

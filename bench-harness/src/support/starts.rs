@@ -1,0 +1,210 @@
+//! Measures the bytes that each start of a broker reads, and judges them, for `bench model` and `bench cluster`.
+//!
+//! A start ends when the broker accepts requests. A change of role is a start too, in the same process. The broker logs
+//! its own count. For a binary that does not, the kernel's count stands in. That misses reads from the page cache, so
+//! it can prove a breach, but not that the bound holds.
+use crate::support::usage::ResourceUsage;
+use std::fmt::{self, Display, Formatter};
+use std::path::Path;
+use uringmq_store::checkpoint::Checkpoint;
+
+/// What every start prints last, whatever the level of its log.
+const READY: &str = "uringmq ready";
+const STORE_OPEN: &str = "store opened";
+const ACCEPTING: &str = "broker is accepting requests";
+const STOPPED: &str = "stopped clean";
+
+/// The checkpoint is at most five segments behind the open one. An older checkpoint must not raise the bound.
+const UNCHECKPOINTED_SEGMENTS_MAX: u64 = 6;
+/// Recovery scans the log behind the checkpoint, and the replay of the state log reads it again.
+const UNCHECKPOINTED_PASSES: u64 = 2;
+/// A master lists the ids for `dedup.window` after this much log, and a start scans what no list covers.
+const UNLISTED_BYTES_MAX: u64 = 16 << 20;
+
+/// How much a start may read. No part of it grows with the settled log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bound {
+    /// For the tables, a few pages of each queue, the latest deliveries, and what the rig's clients have open.
+    pub(crate) allowance_bytes: u64,
+    pub(crate) segment_bytes: u64,
+    /// The log offset from which topics may have `dedup.window`, if any do.
+    pub(crate) dedup_from: Option<u64>,
+}
+
+impl Bound {
+    fn bytes_for(&self, start: &Start) -> u64 {
+        let log_after = |offset: u64| start.log_end.unwrap_or(0).saturating_sub(offset);
+        let uncheckpointed = log_after(start.checkpoint).min(UNCHECKPOINTED_SEGMENTS_MAX * self.segment_bytes);
+        let unlisted = self.dedup_from.map_or(0, log_after).min(UNLISTED_BYTES_MAX);
+        self.allowance_bytes + UNCHECKPOINTED_PASSES * uncheckpointed + unlisted
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Start {
+    /// The log offset that the checkpoint covered before the start.
+    checkpoint: u64,
+    log_end: Option<u64>,
+    /// The broker's own count.
+    counted_bytes: Option<u64>,
+    /// The least that the start has read from the disk, by the kernel's count.
+    disk_bytes: u64,
+}
+
+/// Follows the output of one broker process.
+pub(crate) struct Meter {
+    current: Start,
+    /// The kernel's count just after the current start began, if one has. That count survives `exec`.
+    disk_bytes_at_begin: Option<u64>,
+    /// The kernel's count before the last look at the output, and so before any line that is new now.
+    disk_bytes_before: u64,
+}
+
+impl Meter {
+    /// Call this before the process starts. A missing checkpoint covers nothing.
+    pub(crate) fn new(store: &Path) -> Meter {
+        let checkpoint = Checkpoint::decode(&std::fs::read(store.join("checkpoint")).unwrap_or_default()).logics_phy.0;
+        Meter { current: Start { checkpoint, ..Start::default() }, disk_bytes_at_begin: Some(0), disk_bytes_before: 0 }
+    }
+
+    /// Returns the starts that the process's new lines complete. Call it every few milliseconds.
+    pub(crate) fn poll(&mut self, pid: u32, new_lines: impl Iterator<Item = String>) -> Vec<Start> {
+        self.follow(|| ResourceUsage::of(pid).read_bytes as u64, new_lines)
+    }
+
+    /// Both samples of a start lie inside it, so what consumers, slaves and the scrub read is left out.
+    fn follow(&mut self, disk_bytes: impl Fn() -> u64, new_lines: impl Iterator<Item = String>) -> Vec<Start> {
+        let before_lines = std::mem::replace(&mut self.disk_bytes_before, disk_bytes());
+        let mut starts = Vec::new();
+        for line in new_lines {
+            if line.contains(STOPPED) {
+                self.current = Start { checkpoint: u64::MAX, ..Start::default() };
+                self.disk_bytes_at_begin = Some(disk_bytes());
+            } else if line.contains(STORE_OPEN) {
+                self.current.log_end = number_in(&line, "end");
+            } else if line.contains(ACCEPTING) {
+                self.current.counted_bytes = number_in(&line, "read_bytes");
+            } else if line.contains(READY) {
+                let at_begin = self.disk_bytes_at_begin.take();
+                self.current.disk_bytes = at_begin.map_or(0, |at_begin| before_lines.saturating_sub(at_begin));
+                starts.push(std::mem::take(&mut self.current));
+            }
+        }
+        starts
+    }
+}
+
+/// Reads a field of a log line, in the text or the JSON format.
+fn number_in(line: &str, name: &str) -> Option<u64> {
+    let (_, rest) = line.split_once(&format!(" {name}=")).or_else(|| line.split_once(&format!("\"{name}\":")))?;
+    rest.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// The starts of a run, apart from those of an empty store.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    judged: usize,
+    breaches: usize,
+    unmeasured: usize,
+    /// Starts after injected damage, and those of the release from which a run upgrades.
+    pub(crate) exempt: usize,
+    largest_bytes: u64,
+    bound_of_largest_bytes: u64,
+}
+
+/// Why a start has not passed.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum Objection {
+    #[error("a start read {} KiB, but its bound is {} KiB", .bytes >> 10, .bound_bytes >> 10)]
+    Breach { bytes: u64, bound_bytes: u64 },
+    #[error("a start could not be measured: the broker must log '{ACCEPTING}' with read_bytes, at the level info")]
+    Unmeasured,
+}
+
+impl Tally {
+    pub(crate) fn judge(&mut self, start: &Start, bound: &Bound) -> Result<(), Objection> {
+        if start.log_end == Some(0) {
+            return Ok(());
+        }
+        let bound_bytes = bound.bytes_for(start);
+        let bytes = match (start.log_end, start.counted_bytes) {
+            (Some(_), Some(bytes @ 1..)) => bytes,
+            (Some(_), _) if start.disk_bytes > bound_bytes => start.disk_bytes,
+            _ => {
+                self.unmeasured += 1;
+                return Err(Objection::Unmeasured);
+            }
+        };
+        self.judged += 1;
+        if bytes > self.largest_bytes {
+            self.largest_bytes = bytes;
+            self.bound_of_largest_bytes = bound_bytes;
+        }
+        if bytes > bound_bytes {
+            self.breaches += 1;
+            return Err(Objection::Breach { bytes, bound_bytes });
+        }
+        Ok(())
+    }
+}
+
+impl Display for Tally {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Tally { judged, breaches, unmeasured, exempt, largest_bytes, bound_of_largest_bytes } = self;
+        write!(f, "starts: {judged} judged, {breaches} over their bound, {unmeasured} not measured, {exempt} exempt")?;
+        if *judged > 0 {
+            write!(f, "; the largest read {} KiB of {} allowed", largest_bytes >> 10, bound_of_largest_bytes >> 10)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BOUND: Bound = Bound { allowance_bytes: 1000, segment_bytes: 100, dedup_from: None };
+
+    #[test]
+    fn the_bound_does_not_grow_with_the_settled_log() {
+        for end in [1 << 30, 1 << 40] {
+            let start = |checkpoint| Start { checkpoint, log_end: Some(end), ..Start::default() };
+            assert_eq!([u64::MAX, end - 50, 0].map(|at| BOUND.bytes_for(&start(at))), [1000, 1100, 2200]);
+            let with_dedup = |from| Bound { dedup_from: Some(from), ..BOUND }.bytes_for(&start(end));
+            assert_eq!([end - 7, 0].map(with_dedup), [1007, 1000 + UNLISTED_BYTES_MAX]);
+        }
+    }
+
+    #[test]
+    fn only_the_brokers_own_count_lets_a_start_pass() {
+        let mut tally = Tally::default();
+        let breach = || Err(Objection::Breach { bytes: 1001, bound_bytes: 1000 });
+        for (counted_bytes, disk_bytes, expected) in [
+            (Some(1000), 0, Ok(())),
+            (Some(1001), 0, breach()),
+            (None, 1001, breach()),
+            (None, 1000, Err(Objection::Unmeasured)),
+            (Some(0), 0, Err(Objection::Unmeasured)),
+        ] {
+            let start = Start { checkpoint: 9, log_end: Some(9), counted_bytes, disk_bytes };
+            assert_eq!(tally.judge(&start, &BOUND), expected);
+        }
+        assert!(tally.to_string().starts_with("starts: 3 judged, 2 over their bound, 2 not measured"), "{tally}");
+    }
+
+    #[test]
+    fn a_change_of_role_is_not_charged_with_reads_before_or_after_it() {
+        let mut meter = Meter::new(tempfile::tempdir().unwrap().path());
+        let polls = [
+            (10, "store opened min=0 end=70 clean=false"),
+            (500, "broker is accepting requests ms=3 read_bytes=12\nuringmq ready: broker"),
+            (900, "stopped clean"),
+            (930, r#"{"message":"store opened","end":80}"#),
+            (5000, "broker is accepting requests ms=3\nuringmq ready: broker"),
+        ];
+        let starts = polls.map(|(disk_bytes, text)| meter.follow(|| disk_bytes, text.lines().map(str::to_owned)));
+        let first = Start { checkpoint: 0, log_end: Some(70), counted_bytes: Some(12), disk_bytes: 10 };
+        let second = Start { checkpoint: u64::MAX, log_end: Some(80), counted_bytes: None, disk_bytes: 30 };
+        assert_eq!(starts.concat(), [first, second]);
+    }
+}
