@@ -410,6 +410,8 @@ export const FINDINGS = {
   "the record is damaged, and a replica that may have it does not respond": "记录已损坏，而可能存有它的副本没有响应",
   "this slave does not copy the invalid record at offset {} of its master {}; compare their mappedFileSizeCommitLog, start any stopped replica, or restore that segment on the master":
     "此从节点拒绝复制主节点 {1} 位点 {0} 处的无效记录；请比较两者的 mappedFileSizeCommitLog、启动已停止的副本，或在主节点上恢复该日志段",
+  "queue {}/{} begins at offset {}, but the commit log still has its offset {}; stop this broker, run `uringmq store rebuild`, and reset the groups that have skipped those messages":
+    "队列 {}/{} 从位点 {} 开始，但 CommitLog 中仍有它的位点 {}；请停止此 Broker，运行 `uringmq store rebuild`，并重置已跳过这些消息的消费组",
   "the last scrub read the commit log from {} to {}; {} records have a checksum of their body only":
     "上次巡检读取了 CommitLog 的 {} 到 {}；{} 条记录只有消息体校验和",
   "the commit log was damaged or lost from offset {} on, and this start truncated it there; see config/repairReport.json, check the disk or the restored files, and restart the broker":
