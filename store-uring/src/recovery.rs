@@ -31,6 +31,7 @@ use crate::io::Io;
 use crate::io::seeded::{Bug, bug};
 use crate::recovery::log_scan::{At, Cursor, Segments};
 use crate::recovery::long_scan::{Ends, Reporter, Scan};
+use crate::recovery::lost_queues::recreated::FirstRecords;
 use crate::recovery::open::{Opened, Progress, RepairReport};
 use crate::recovery::queue_scan::{QueueFound, Trust};
 use crate::state::checkpoint::{self, Checkpoint};
@@ -70,6 +71,8 @@ pub(crate) struct Recovery<'a, I: Io> {
     /// The scan that the damage found so far needs. It moves before `walk_from` if a scan finds gaps in a queue.
     next_scan: Scan,
     listing: Listing,
+    /// Searched for once a queue seems to lack entries.
+    first_records: Option<FirstRecords>,
     last_record: Option<(u64, i64)>,
     reported_ms: i64,
     /// Whether the disk is full. Rebuilt entries then stay in memory and are handed to the shards that own the queues.
@@ -143,6 +146,7 @@ impl<'a, I: Io> Recovery<'a, I> {
             walk_from: 0,
             next_scan: Scan::default(),
             listing: Listing::Missing,
+            first_records: None,
             last_record: None,
             reported_ms: 0,
             full: false,

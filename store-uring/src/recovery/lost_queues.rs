@@ -1,6 +1,7 @@
 //! Detects consume queues that lost files, using the inventory, the queue ends saved at a clean shutdown, the
 //! checkpoint and the start of the log. Determines where the log scan must begin in order to rebuild them.
 mod listed;
+pub(super) mod recreated;
 
 use super::long_scan::{Ends, Reporter, Scan};
 use super::open::Progress;
@@ -75,6 +76,7 @@ impl<I: Io> Recovery<'_, I> {
         progress: &mut impl FnMut(Progress),
     ) -> Result<(), StoreError> {
         let min = self.segments.min();
+        self.accept_recreated_queues().await?;
         for i in self.queues_missing_oldest_entries(progress).await? {
             self.queues[i].forget_entries("its oldest entries are missing");
         }

@@ -103,6 +103,9 @@ impl<I: Io> Recovery<'_, I> {
         let known_to = q.last_phy.filter(|last| *last >= min);
         let reach = known_to.unwrap_or(min);
         if reach < self.walk_from && !self.had_no_entries(i) {
+            if self.accept_if_recreated(i, entry.phy.0).await? {
+                return Ok(());
+            }
             self.queues[i].waiting = true;
             self.scan_from(reach, format!("{name}: entries before {at} are missing; rescanning the log from {reach}"));
             return Ok(());

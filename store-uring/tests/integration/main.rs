@@ -11,4 +11,5 @@ mod log_on_real_disk;
 mod log_on_simulated_disk;
 mod log_reader;
 mod ordered_cut;
+mod recreated;
 mod several_dirs;
