@@ -13,6 +13,11 @@ use tracing::{debug, info, warn};
 const FIRST_HEARTBEAT_MAX: Duration = Duration::from_secs(2);
 const FIRST_HEARTBEAT_POLL: Duration = Duration::from_millis(10);
 
+/// Whether the group's master may be silent only because this controller has just started.
+fn master_may_reconnect(group: &Group, uptime_ms: i64, has_heard: impl Fn(i64) -> bool) -> bool {
+    uptime_ms < DEFAULT_TIMEOUT_MS && group.master.is_some_and(|master| !has_heard(master))
+}
+
 impl Controller {
     /// Runs an election, and notifies the group's brokers of a new master. `by` is the requesting or designated broker;
     /// it is `None` if this controller starts the election.
@@ -116,13 +121,13 @@ impl Controller {
     /// - Otherwise it is the master's, if this controller has just started. A leader that restarts quickly still leads,
     ///   and would depose a sound master that has not yet connected again.
     async fn await_first_heartbeat(&self, name: &str, id: i64) {
-        let has_just_started = self.now_ms() < DEFAULT_TIMEOUT_MS;
+        let uptime_ms = self.now_ms();
         let is_awaited = || match self.group(name) {
             Some(group) if group.is_new() => group.brokers.contains_key(&id) && !self.alive_ids_of(name).contains(&id),
-            Some(Group { master: Some(master), cluster, .. }) if has_just_started => {
-                !self.live().has_heard(&cluster, name, master)
+            Some(group) => {
+                master_may_reconnect(&group, uptime_ms, |id| self.live().has_heard(&group.cluster, name, id))
             }
-            _ => false,
+            None => false,
         };
         let until = Instant::now() + FIRST_HEARTBEAT_MAX;
         while is_awaited() && Instant::now() < until {
@@ -172,5 +177,19 @@ impl Controller {
                 Err(error) => debug!(group = name, "election failed: {error}"),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unheard_master_of_a_young_controller_is_awaited() {
+        let group = Group { master: Some(1), ..Group::default() };
+        assert!(master_may_reconnect(&group, DEFAULT_TIMEOUT_MS - 1, |id| id == 2));
+        assert!(!master_may_reconnect(&group, DEFAULT_TIMEOUT_MS, |id| id == 2));
+        assert!(!master_may_reconnect(&group, 0, |id| id == 1));
+        assert!(!master_may_reconnect(&Group::default(), 0, |_| false));
     }
 }

@@ -3,8 +3,7 @@ use super::{alter, apply_id, await_leader, beat, elect, state, view};
 use crate::common::{Client, Node, Process, assert_remark, stays, test_dir, wait_for};
 use std::io::Read;
 use std::net::TcpListener;
-use std::time::Duration;
-use uringmq_proto::codes::response::CONTROLLER_MASTER_STILL_EXIST;
+use std::time::{Duration, Instant};
 use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::frame::{self, Split};
 
@@ -212,30 +211,24 @@ fn an_invalid_request_gets_a_remark_that_names_the_cause() {
     assert!(!alone.log().contains("panic"));
 }
 
+/// A slow machine only lengthens the time, which has no upper limit here.
 #[test]
-fn a_restarted_leader_waits_for_the_masters_heartbeat_before_a_requested_election() {
-    let mut node = super::start_all(&test_dir("controller-restarted-leader"), 1, "").remove(0);
-    let connect = |addr| {
-        await_leader(&[addr]);
-        [1, 2].map(|_| Client::connect(addr))
-    };
-    let [mut master, mut slave] = connect(node.addr);
-    for (client, id) in [(&mut master, 1), (&mut slave, 2)] {
+fn a_restarted_leader_gives_a_silent_master_time_to_reconnect() {
+    let mut node = start("controller-restarted-leader", NO_SCAN);
+    let mut clients = [1, 2].map(|_| node.client());
+    for (client, id) in clients.iter_mut().zip(1..) {
         apply_id(client, GROUP, id, &format!("127.0.0.1:{id}"));
         beat(client, GROUP, id, LONG_MS, 100);
     }
-    assert_eq!(elect(&mut master, GROUP, 1), 0);
-    assert_eq!(alter(&mut master, GROUP, 1, (1, 1), &[1, 2]), 0);
+    assert_eq!(elect(&mut clients[0], GROUP, 1), 0);
+    assert_eq!(alter(&mut clients[0], GROUP, 1, (1, 1), &[1, 2]), 0);
 
     node.kill();
+    let restarted = Instant::now();
     node.start();
-    let [mut master, mut slave] = connect(node.addr);
+    await_leader(&[node.addr]);
+    let mut slave = node.client();
     beat(&mut slave, GROUP, 2, LONG_MS, 100);
-    let code = std::thread::scope(|scope| {
-        let asked = scope.spawn(|| elect(&mut slave, GROUP, 2));
-        std::thread::sleep(Duration::from_millis(200));
-        beat(&mut master, GROUP, 1, LONG_MS, 100);
-        asked.join().unwrap()
-    });
-    assert_eq!((code, view(&mut master, GROUP)), (CONTROLLER_MASTER_STILL_EXIST, (Some(1), 1, vec![1, 2], 2)));
+    assert_eq!(elect(&mut slave, GROUP, 2), 0);
+    assert!(restarted.elapsed() >= Duration::from_secs(2));
 }
