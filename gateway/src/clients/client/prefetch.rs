@@ -130,7 +130,7 @@ pub async fn admit(client: &Client, receive: &Receive, queue_id: i32, batch_size
             let half = client.renewals.count() / 2;
             let has_room = prefetch.until(|| client.renewals.count() <= half);
             Box::pin(receive.wait(poll.min(CLIENT_SLEEP), has_room)).await;
-            (!receive.must_end()).then_some(1)
+            Some(1)
         }
         Step::AwaitQualification => {
             Box::pin(receive.wait(poll, prefetch.until(|| lock(&prefetch.observed).is_qualified))).await;
