@@ -4,6 +4,7 @@
 //! Each submodule for stored data has a `write`, which fills a directory through a server, and a `verify`, which checks
 //! that this build serves all of that data. `verify` runs on every fixture and on what this build writes, which keeps
 //! `write` working for the next format.
+mod aged;
 mod carried;
 mod controller;
 mod dedup;
@@ -26,7 +27,7 @@ use std::process::Command;
 use uringmq_bench::Clock;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
-const NEWEST_FORMAT: u32 = 9;
+const NEWEST_FORMAT: u32 = 10;
 /// The fixture's file of client-side state: the time of writing, and the handles of open transactions and pops.
 const NOTES: &str = "notes.json";
 
