@@ -24,6 +24,8 @@ use uringmq_proto::types::PhyOffset;
 const FILE_BYTES: usize = 4096;
 const FIELDS: usize = 7;
 const CRC_AT: Range<usize> = 508..512;
+/// No log offset and no time in ms reaches this value.
+const FIELD_LIMIT: i64 = 1 << 56;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint {
@@ -82,8 +84,9 @@ impl Checkpoint {
     }
 }
 
-/// Reads `<root>/checkpoint`. A missing, empty or short file reads as if padded with zeros. A read error is returned
-/// rather than ignored, because a running store writes back the values that it read.
+/// Reads `<root>/checkpoint`. A missing, empty or short file reads as if padded with zeros, and one that no broker can
+/// have written as all zeros. A read error is returned rather than ignored, because a running store writes back the
+/// values that it read.
 pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, StoreError> {
     let path = store_files::CHECKPOINT.path(root);
     let file = match io.open(&path, Open { access: Access::Read, direct: false }).await {
@@ -92,17 +95,31 @@ pub async fn read<I: Io>(io: &I, root: &Path) -> Result<Checkpoint, StoreError> 
         Err(e) => return Err(failed("open", &path, e)),
     };
     let bytes = file.read_at(0, CRC_AT.end).await.map_err(|e| failed("read", &path, e))?;
-    Ok(without_flipped_bit(bytes.as_ref()).unwrap_or_else(|| Checkpoint::decode(bytes.as_ref())))
+    let bytes = bytes.as_ref();
+    if let Some(checked) = checked_by_crc(bytes) {
+        return Ok(checked);
+    }
+    if is_garbage(bytes) {
+        tracing::error!(path = %path.display(), "the checkpoint is damaged; recovery will scan more of the log");
+        return Ok(Checkpoint::default());
+    }
+    Ok(Checkpoint::decode(bytes))
 }
 
-/// Corrects fields that differ from their CRC by one bit. Other mismatches prove nothing, because Apache's broker
-/// changes the fields but not the CRC. Zeroed fields only make recovery scan more.
-fn without_flipped_bit(bytes: &[u8]) -> Option<Checkpoint> {
+/// Whether no broker can have written these bytes. Recovery would skip unsynced records if it believed them.
+fn is_garbage(bytes: &[u8]) -> bool {
+    let mut fields = bytes.as_chunks().0.iter().take(FIELDS).map(|field| i64::from_be_bytes(*field));
+    fields.any(|field| field >= FIELD_LIMIT) || bytes.iter().take(CRC_AT.start).skip(FIELDS * 8).any(|byte| *byte != 0)
+}
+
+/// Returns the fields if they fit their CRC, or differ from it by one bit, which is corrected. Other mismatches prove
+/// nothing, because Apache's broker changes the fields but not the CRC. Zeroed fields only make recovery scan more.
+fn checked_by_crc(bytes: &[u8]) -> Option<Checkpoint> {
     let crc = bytes.get(CRC_AT)?;
     let fields = bytes.first_chunk::<{ FIELDS * 8 }>()?;
     let fits = |fields: &[u8]| crc32fast::hash(fields).to_be_bytes() == crc;
     if fits(fields) {
-        return None;
+        return Some(Checkpoint::decode(fields));
     }
     let flipped = |bit: usize| {
         let mut fields = *fields;
@@ -241,6 +258,18 @@ mod tests {
             block_on(write(&io, Path::new(ROOT), &SOME)).unwrap();
             assert!(io.flip_bit(Path::new("/s/checkpoint"), at, (at % 7) as u8));
             assert_eq!(block_on(read(&io, Path::new(ROOT))).unwrap(), SOME, "byte {at}");
+        }
+    }
+
+    #[test]
+    fn garbage_reads_as_no_checkpoint() {
+        let (io, path) = (disk(1, Faults::none()), Path::new("/s/checkpoint"));
+        for damaged in [0..4096, 8..16, 40..48, 44..60] {
+            block_on(write(&io, Path::new(ROOT), &SOME)).unwrap();
+            let mut bytes = io.contents(path).unwrap();
+            bytes[damaged.clone()].fill(0x7F);
+            io.plant(path, &bytes);
+            assert_eq!(block_on(read(&io, Path::new(ROOT))).unwrap(), Checkpoint::default(), "{damaged:?}");
         }
     }
 

@@ -182,6 +182,28 @@ fn missing_queues_index_and_checkpoint_are_rebuilt() {
     }
 }
 
+/// A recovery that believed the garbage would scan only the last segment, and miss the entries that the kill lost.
+#[test]
+fn a_garbled_checkpoint_hides_no_record() {
+    let (io, mut model) = prepared(true);
+    block_on(async {
+        let mut store = Store::open(io.clone(), config()).await.unwrap();
+        let synced = io.contents(&idle_file(1)).unwrap();
+        let bodies = [body("B", 1, 12)];
+        store.put("B", 1, &bodies, true).await.unwrap();
+        model.get_mut(&("B".to_owned(), 1)).unwrap().extend(bodies);
+        let bodies = Vec::from_iter((35..200).map(|n| body("A", 0, n)));
+        for body in bodies.chunks(1) {
+            store.put("A", 0, body, true).await.unwrap();
+        }
+        model.get_mut(&("A".to_owned(), 0)).unwrap().extend(bodies);
+        drop(store);
+        io.plant(&idle_file(1), &synced);
+    });
+    io.plant(Path::new("/s/checkpoint"), &[0x7F; 4096]);
+    check(&io, &model, "garbled checkpoint");
+}
+
 /// The checkpoint covers the whole log, so recovery has to notice the missing queues without scanning their older
 /// records.
 #[test]
