@@ -9,6 +9,7 @@ pub(crate) use held::{held_until, is_held};
 use crate::base::error::stopping;
 use crate::base::placement::{self, ShardId};
 use crate::delivery::light_queues::{self, LightKeys};
+use crate::delivery::pop;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage, Receipt, checksums, reserved_bytes};
@@ -94,6 +95,10 @@ impl<'a> NewCopy<'a> {
             Source::Queued(record) if is_deleted(shard, record.topic, &record) => return Err(DELETED),
             Source::Queued(record) => (record, None),
         };
+        let waits_to_revive = |(topic, _): &(Arc<Topic>, u32)| topic.name.starts_with(names::REVIVE_LOG_PREFIX);
+        if waits_again && real.as_ref().is_some_and(waits_to_revive) && pop::is_void_record(shard, &source) {
+            return Err(DELETED);
+        }
         let mut contents = Contents::as_stored(&source);
         if held::may_exist(shard) {
             contents = Contents::of(&source);

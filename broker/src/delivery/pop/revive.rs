@@ -17,7 +17,7 @@ pub use table::Open;
 use crate::base::error::{BrokerError, stopping, tier_cause};
 use crate::delivery::carry::{batch_len, wait_until};
 use crate::delivery::pop::log::{self, Entry, Key, Route, Terms};
-use crate::delivery::pop::{Pop, progress};
+use crate::delivery::pop::{Pop, ended, progress};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
 use crate::metadata::snapshot::Topic;
@@ -288,9 +288,13 @@ impl ReviveReader {
     /// delete, to the end of the revive queue.
     async fn carry(&mut self) -> Result<(), StoreError> {
         loop {
-            let expiring = self.table.stored_before(self.shard.get::<Pop>().carry_before.get());
+            let mut expiring = self.table.stored_before(self.shard.get::<Pop>().carry_before.get());
             if expiring.is_empty() {
                 return Ok(());
+            }
+            for (at, ..) in expiring.extract_if(.., |(_, c, terms)| ended::is_check_point_void(&self.shard, c, *terms))
+            {
+                self.table.close(at);
             }
             let copies = Vec::from_iter(
                 expiring.iter().map(|(at, c, terms)| (*at, log::gather_copy(&self.shard, self.key, c, *terms))),

@@ -4,8 +4,8 @@ use super::full_disk::Disk;
 use super::timers::{TIMER, await_pending_timers};
 use crate::common::halves::{COMMIT, ROLLBACK, end, join, next_check, send_half, try_end};
 use crate::common::{
-    Client, Message, Pair, Pull, Server, eventually, longest_accepted, now_ms, props, send_ext, stays, test_dir, until,
-    wait_for,
+    Client, Message, Pair, Pop, Pull, Server, eventually, longest_accepted, now_ms, props, send_ext, stays, test_dir,
+    until, wait_for,
 };
 use crate::operating::{Http, PROM};
 use uringmq_bench::Clock;
@@ -459,4 +459,26 @@ fn waiting_messages_do_not_reach_a_recreated_topic_or_group() {
         assert_receives(&mut client, TOPIC, ["timer"]);
         assert_receives(&mut client, "%RETRY%g", ["retry"]);
     }
+}
+
+/// A copy could outlast the record of the deletion, and then revive a message of a new topic with the same name.
+#[test]
+fn pop_checkpoints_of_a_deleted_topic_or_group_are_not_carried() {
+    let (_server, _clock, mut client) = start("void-pops", "reviveQueueNum=1");
+    let revive = uringmq_proto::names::revive_topic("DefaultCluster");
+    let ends = |client: &mut Client| [TIMER, &revive].map(|topic| client.bounds(topic, 0).1);
+    client.create_topic("Gone", 1);
+    for (topic, group) in [("Gone", "kept"), (TOPIC, "gone")] {
+        client.create_group(group);
+        client.send_many(topic, 0, "", 2);
+        // The first checkpoint waits as a timer, the second in the revive queue.
+        for invisible_ms in [HOUR_MS, 110_000] {
+            client.pop_all(&Pop { count: 1, invisible_ms, ..Pop::of(topic, group) }, 1);
+        }
+    }
+    wait_for("the checkpoints", || ends(&mut client) == [2, 2]);
+    client.delete_topic("Gone");
+    client.delete_group("gone");
+    expire_log(&mut client);
+    assert_eq!(ends(&mut client), [2, 2]);
 }

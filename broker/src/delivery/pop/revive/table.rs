@@ -1,5 +1,6 @@
 //! Tracks the open checkpoints of one revive queue: those that still have unacknowledged messages. No I/O.
 use crate::delivery::escape::Item;
+use crate::delivery::pop::ended;
 use crate::delivery::pop::log::{self, Key, Route, Terms};
 use crate::shard::Shard;
 use hashbrown::{HashMap, HashSet};
@@ -49,12 +50,10 @@ impl Open {
     /// group was deleted or an operator skipped the group's backlog.
     pub(super) fn queue(&self, shard: &Shard) -> Option<QueueKey> {
         let c = &self.check_point;
-        let void_before_ms = match shard.groups.borrow().get(&c.group) {
-            Some(_) => shard.generations.borrow().void_before_ms(&c.topic, &c.group),
-            None if shard.config.borrow().pop_revive_needs_group => return None,
-            None => shard.generations.borrow().topic(&c.topic).ms,
-        };
-        let topic = shard.topic(&c.topic).filter(|_| self.terms.popped_ms >= void_before_ms)?;
+        if shard.config.borrow().pop_revive_needs_group && shard.groups.borrow().get(&c.group).is_none() {
+            return None;
+        }
+        let topic = shard.topic(&c.topic).filter(|_| !ended::is_check_point_void(shard, c, self.terms))?;
         Some(QueueKey { topic: topic.id, queue: u32::try_from(c.queue_id).ok()? })
     }
 }
