@@ -122,6 +122,13 @@ async fn open_at<I: Io>(
     if let Some(first) = wheel.drop_beyond(log.end()) {
         log.recover(first, &mut keep).await?;
     }
+    // A rebuilt wheel needs the slot of the last unit even if it is processed, for `has_precision`.
+    if let Some((at, unit)) = last.filter(|_| wheel.is_missing())
+        && unit.slot_ms() < read_ms
+        && unit.slot_ms() % files.precision_ms == 0
+    {
+        wheel.add_processed(unit.slot_ms(), at);
+    }
     Ok(TimerStore { log, wheel, last, read_ms, walked })
 }
 
@@ -131,11 +138,12 @@ fn is_lost(unit: &Unit, log_end: PhyOffset) -> bool {
     unit.phy.0.saturating_add(unit.bytes.into()) > log_end.0
 }
 
-/// Whether the wheel has the checkpoint's last unit where the precision of `files` puts it. That proves the precision
-/// without a search of the whole wheel.
+/// Whether the wheel has the checkpoint's last unit, or else the first unit, where the precision of `files` puts it.
+/// That proves the precision without a search of the whole wheel.
 async fn has_precision<I: Io>(io: &I, files: &TimerFiles, check: &TimerCheck) -> Result<bool, StoreError> {
     let log = TimerLog::open(io.clone(), store_files::TIMER_LOG.path(&files.root), files.log_file_bytes).await?;
-    let Some((at, unit)) = log.found_before(check.log_at as u64).await? else { return Ok(false) };
+    let end = (check.log_at as u64).max(UNIT_BYTES as u64);
+    let Some((at, unit)) = log.found_before(end).await? else { return Ok(false) };
     let wanted = unit.slot_ms() / files.precision_ms;
     let mut pages = Pages::NONE;
     pages.add(wanted..wanted + 1);
@@ -174,9 +182,13 @@ pub async fn stored_layout<I: Io>(
         tracing::warn!("{} has the wrong size; rebuilding it from the timer log", wheel.display());
         remove_wheel(io, &files).await?;
     }
-    if let Ok(Some(check)) = timer_check::read(io, check_path).await
+    if let Ok(check) = timer_check::read(io, check_path).await.map(Option::unwrap_or_default)
         && matches!(has_precision(io, &files, &check).await, Ok(true))
     {
+        // A kill came before the first checkpoint with a unit. Rebuilding the wheel costs less than searching it.
+        if check.log_at == 0 {
+            remove_wheel(io, &files).await?;
+        }
         return Ok(files);
     }
     let (mut newest, mut last_key) = (None, 0);
@@ -456,6 +468,20 @@ mod tests {
         add(&store, 4, delays_s[4]);
         block_on(store.wheel.flush()).unwrap();
         assert_eq!(Vec::from_iter(pending(&start_sealed(&io, check)).iter().map(|(delay_s, _)| *delay_s)), delays_s);
+    }
+
+    #[test]
+    fn a_wheel_without_a_checkpoint_is_rebuilt_only_with_its_own_precision() {
+        for (precision_ms, is_rebuilt) in [(1000, true), (100, false)] {
+            let io = disk(7);
+            let store = start(&io, TimerCheck::default(), EVERYTHING);
+            add(&store, 0, 50);
+            block_on(store.wheel.flush()).unwrap();
+            let (io, wanted) = (io.after_kill(), TimerFiles { precision_ms, ..files() });
+            assert_eq!(block_on(stored_layout(&io, &wanted, Path::new(CHECK), false)).unwrap().precision_ms, 1000);
+            let again = start(&io, TimerCheck::default(), EVERYTHING);
+            assert_eq!((again.wheel.is_missing(), pending(&again)), (is_rebuilt, vec![(50, vec![0])]));
+        }
     }
 
     #[test]

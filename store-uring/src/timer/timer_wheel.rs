@@ -226,6 +226,11 @@ impl<I: Io> Wheel<I> {
         self.removed_to.update(|to| to.max(key + 1));
     }
 
+    /// Makes the next flush write a processed slot with the timer log unit at position `at`.
+    pub(super) fn add_processed(&self, time_ms: i64, at: u64) {
+        self.dirty.borrow_mut().insert(self.key(time_ms), Slot { first: at, last: at, num: 0 });
+    }
+
     /// Drops the slots that point to timer log positions at or after `end`. Returns the position of their oldest unit,
     /// from which they must be rebuilt.
     pub fn drop_beyond(&self, end: u64) -> Option<u64> {
@@ -301,10 +306,9 @@ impl<I: Io> Wheel<I> {
         let path = &self.path;
         let how = Open { access: Access::Create, direct: false };
         let file = self.io.open(path, how).await.map_err(|e| failed("open", path, e))?;
-        if file.len().await.map_err(|e| failed("stat", path, e))? < FILE_BYTES {
+        let is_new = file.len().await.map_err(|e| failed("stat", path, e))? < FILE_BYTES;
+        if is_new {
             file.set_len(FILE_BYTES).await.map_err(|e| failed("lengthen", path, e))?;
-            let dir = path.parent().unwrap_or(Path::new("."));
-            self.io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))?;
         }
         // Write only the dirty slots, not the gaps between them: a slot that was just processed must stay on disk, in
         // case a power failure requires processing it again.
@@ -316,6 +320,11 @@ impl<I: Io> Wheel<I> {
             }
             let at = piece[0].0.rem_euclid(SLOTS) as u64 * SLOT_BYTES as u64;
             write_all(&file, at, buf).await.0.map_err(|e| failed("write", path, e))?;
+        }
+        // Only now, because a start has to search the whole of a wheel that a kill has left without slots.
+        if is_new {
+            let dir = path.parent().unwrap_or(Path::new("."));
+            self.io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))?;
         }
         file.sync().await.map_err(|e| failed("sync", path, e))
     }
