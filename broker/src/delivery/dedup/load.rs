@@ -29,6 +29,8 @@ const SCAN_BYTES_MAX: u64 = 512 << 20;
 const TIME_MAX: Duration = Duration::from_secs(2);
 const LISTS_MIN: u64 = 1024;
 const LISTS_PER_READ: u64 = 32;
+/// The most entries of a scan that are added to the next lists. A master that writes lists leaves fewer.
+const RELISTED_ENTRIES_MAX: usize = 16_384;
 
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
@@ -179,12 +181,16 @@ impl Loader<'_> {
             }
         };
         self.shard.scan_log_range(PhyOffset(from)..PhyOffset(self.reached), collect).await?;
-        for (row, entry) in found.into_iter().rev().enumerate() {
+        for (row, &entry) in found.iter().rev().enumerate() {
             table.borrow_mut().restore(entry, self.now_ms);
             self.reached_ms = self.reached_ms.min(entry.stored_ms);
             yield_periodically(row, OFFSET_ROWS).await;
         }
         outcome?;
+        // Otherwise each start would scan the log of every earlier run that was too short to write a list.
+        if found.len() <= RELISTED_ENTRIES_MAX {
+            table.borrow_mut().add_unlisted(from..self.reached, &found);
+        }
         self.reached = from;
         Ok(())
     }

@@ -28,9 +28,9 @@ const LIST_QUEUE: u32 = 1;
 /// The `prepared_transaction_offset` of a list, which no client can set. Another format needs another value.
 const LIST_MARK: i64 = i64::MIN + 1;
 const LIST_BYTES: usize = 48 << 10;
-/// A start that has scanned this much writes a list, even an empty one. Its store time tells later starts when all before
-/// it has left the window. Otherwise they would scan the whole log of every run that was too short to write a list.
-const SCANNED_BYTES_TO_DATE: u64 = 1 << 20;
+/// A start that has scanned this much writes a list at once, even an empty one. It spares later starts that scan, and its
+/// store time tells them when all before it has left the window.
+const SCANNED_BYTES_TO_LIST: u64 = 1 << 20;
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Begins to load the table. Call before the broker accepts sends.
@@ -46,7 +46,7 @@ async fn run(shard: Rc<Shard>) {
     dedup.begin_loading(&shard, log_end);
     let scanned_bytes = load::load(&shard, log_end).await;
     dedup.end_loading(&shard);
-    if scanned_bytes >= SCANNED_BYTES_TO_DATE {
+    if scanned_bytes >= SCANNED_BYTES_TO_LIST {
         write_list(&shard, shard.marks.written.load(Ordering::Acquire)).await;
     }
     let memory = Account::new(shard.appends.memory.pool().clone());

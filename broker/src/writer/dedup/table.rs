@@ -7,6 +7,7 @@ use crate::metadata::snapshot::Topic;
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use uringmq_proto::types::TopicId;
 
@@ -158,6 +159,15 @@ impl Table {
         window.has_ids |= !entry.name.is_key();
         if window.lost_ms.is_none() {
             self.index.push_oldest(&mut window.entries, Entry { stored_ms: entry.stored_ms.min(now_ms), ..entry });
+        }
+    }
+
+    /// Makes the next lists cover `range` too, if it ends where they would begin. `entries` are all that a scan found
+    /// there, in log order.
+    pub fn add_unlisted(&mut self, range: Range<u64>, entries: &VecDeque<Entry>) {
+        if range.end == self.listed_to {
+            self.listed_to = range.start;
+            entries.iter().rev().for_each(|entry| self.unlisted.push_front((*entry, Slot::default())));
         }
     }
 

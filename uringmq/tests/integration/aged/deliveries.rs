@@ -135,6 +135,18 @@ fn a_restart_reads_only_the_part_of_the_timer_files_that_is_in_use() {
 }
 
 #[test]
+fn a_rebuilt_wheel_is_not_read_whole() {
+    let mut server = Server::start("aged-timers-rebuilt", SETTINGS);
+    send_far_among_delivered(&mut server.client());
+    await_timer_progress(&mut server.client(), &mut server.client());
+    server.stop();
+    std::fs::remove_file(server.store().join("timerwheel")).unwrap();
+    await_pending_timers(&mut server.resume(), "Far", 3);
+    assert_start_reads_less(&mut server.restart(), 6 * MIB);
+    await_pending_timers(&mut server.client(), "Far", 3);
+}
+
+#[test]
 fn a_new_master_reads_only_the_pops_in_flight() {
     let (mut pair, clock) = start_pair("aged-pops");
     let mut client = pair.master.client_with_topic("T", 1);
@@ -190,6 +202,23 @@ fn an_idle_dedup_topic_does_not_make_a_start_scan_earlier_runs() {
         clock.elapse(run * 100).unwrap();
         client = server.restart();
         client.sent("T", 0, &props(&[("UNIQ_KEY", &run.to_string())]), b"waits for the table");
+        assert!(scanned_for_resends(&server) < 3 * MIB, "run {run}: {}", scanned_for_resends(&server));
+    }
+}
+
+#[test]
+fn short_runs_within_the_dedup_window_are_scanned_once() {
+    let mut server = Server::start("aged-short-runs", SETTINGS);
+    let mut client = server.client();
+    client.create_topic_with("T", "1", "+dedup.window=3600");
+    let send = |client: &mut Client, id: i64| client.sent("T", 0, &props(&[("UNIQ_KEY", &id.to_string())]), b"body");
+    for run in 0..3 {
+        send(&mut client, run);
+        fill(&mut client, 2 * MIB as usize);
+        client = server.restart();
+        for id in 0..=run {
+            assert_eq!(send(&mut client, id).queue_offset, id);
+        }
         assert!(scanned_for_resends(&server) < 3 * MIB, "run {run}: {}", scanned_for_resends(&server));
     }
 }
