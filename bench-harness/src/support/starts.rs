@@ -12,6 +12,7 @@ use uringmq_store::checkpoint::Checkpoint;
 const READY: &str = "uringmq ready";
 const STORE_OPEN: &str = "store opened";
 const ACCEPTING: &str = "broker is accepting requests";
+const REPLICATING: &str = "replicating to slave";
 const STOPPED: &str = "stopped clean";
 
 /// The checkpoint is at most five segments behind the open one. An older checkpoint must not raise the bound.
@@ -36,7 +37,7 @@ impl Bound {
         let log_after = |offset: u64| start.log_end.unwrap_or(0).saturating_sub(offset);
         let uncheckpointed = log_after(start.checkpoint).min(UNCHECKPOINTED_SEGMENTS_MAX * self.segment_bytes);
         let unlisted = self.dedup_from.map_or(0, log_after).min(UNLISTED_BYTES_MAX);
-        self.allowance_bytes + UNCHECKPOINTED_PASSES * uncheckpointed + unlisted
+        self.allowance_bytes + UNCHECKPOINTED_PASSES * uncheckpointed + unlisted + start.owed_bytes
     }
 }
 
@@ -49,6 +50,8 @@ pub(crate) struct Start {
     counted_bytes: Option<u64>,
     /// The least that the start has read from the disk, by the kernel's count.
     disk_bytes: u64,
+    /// The log that slaves asked for before the start ended. The broker's count includes what it has sent them.
+    owed_bytes: u64,
 }
 
 /// Follows the output of one broker process.
@@ -82,6 +85,9 @@ impl Meter {
                 self.disk_bytes_at_begin = Some(disk_bytes());
             } else if line.contains(STORE_OPEN) {
                 self.current.log_end = number_in(&line, "end");
+            } else if line.contains(REPLICATING) && self.current.counted_bytes.is_none() {
+                let offset = |name| number_in(&line, name).unwrap_or(0);
+                self.current.owed_bytes += offset("written").saturating_sub(offset("start"));
             } else if line.contains(ACCEPTING) {
                 self.current.counted_bytes = number_in(&line, "read_bytes");
             } else if line.contains(READY) {
@@ -186,7 +192,7 @@ mod tests {
             (None, 1000, Err(Objection::Unmeasured)),
             (Some(0), 0, Err(Objection::Unmeasured)),
         ] {
-            let start = Start { checkpoint: 9, log_end: Some(9), counted_bytes, disk_bytes };
+            let start = Start { checkpoint: 9, log_end: Some(9), counted_bytes, disk_bytes, owed_bytes: 0 };
             assert_eq!(tally.judge(&start, &BOUND), expected);
         }
         assert!(tally.to_string().starts_with("starts: 3 judged, 2 over their bound, 2 not measured"), "{tally}");
@@ -196,15 +202,16 @@ mod tests {
     fn a_change_of_role_is_not_charged_with_reads_before_or_after_it() {
         let mut meter = Meter::new(tempfile::tempdir().unwrap().path());
         let polls = [
-            (10, "store opened min=0 end=70 clean=false"),
+            (10, "store opened min=0 end=70 clean=false\nreplicating to slave asked=0 start=20 written=70"),
             (500, "broker is accepting requests ms=3 read_bytes=12\nuringmq ready: broker"),
-            (900, "stopped clean"),
+            (900, "replicating to slave asked=0 start=0 written=75\nstopped clean"),
             (930, r#"{"message":"store opened","end":80}"#),
             (5000, "broker is accepting requests ms=3\nuringmq ready: broker"),
         ];
         let starts = polls.map(|(disk_bytes, text)| meter.follow(|| disk_bytes, text.lines().map(str::to_owned)));
-        let first = Start { checkpoint: 0, log_end: Some(70), counted_bytes: Some(12), disk_bytes: 10 };
-        let second = Start { checkpoint: u64::MAX, log_end: Some(80), counted_bytes: None, disk_bytes: 30 };
+        let first = Start { checkpoint: 0, log_end: Some(70), counted_bytes: Some(12), disk_bytes: 10, owed_bytes: 50 };
+        let second =
+            Start { checkpoint: u64::MAX, log_end: Some(80), counted_bytes: None, disk_bytes: 30, owed_bytes: 0 };
         assert_eq!(starts.concat(), [first, second]);
     }
 }
