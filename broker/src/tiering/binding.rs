@@ -66,22 +66,25 @@ pub(super) async fn watch(shard: Rc<Shard>) {
             record(&shard).await;
         }
         match find_fault(&shard).await {
-            Some(text) => shard.findings.set(FINDING, Level::Fault, text),
+            Some((level, text)) => shard.findings.set(FINDING, level, text),
             None => shard.findings.clear(FINDING),
         }
         shard.sleep(PERIOD).await;
     }
 }
 
-async fn find_fault(shard: &Shard) -> Option<String> {
+/// A broker that could not start again is `Incomplete`, because an election restarts the winner.
+async fn find_fault(shard: &Shard) -> Option<(Level, String)> {
     let own = shard.tier().map(Tier::place);
     if let Some(of_group) = settings::stored(shard).table.tier.as_deref().filter(|of_group| own != Some(of_group)) {
-        return Some(format!("{}; give all replicas the same tieredStoreUrl, and restart it", mismatch(of_group, own)));
+        let level = if shard.config().tier.leave == of_group { Level::Fault } else { Level::Incomplete };
+        let text = format!("{}; give all replicas the same tieredStoreUrl, and restart it", mismatch(of_group, own));
+        return Some((level, text));
     }
     let tier = shard.tier().filter(|tier| misses_history(&shard.config(), tier))?;
     // The settings can arrive before a slave's next poll. The tier's status reports a failed request.
     tier.refresh().await.ok()?;
-    tier.lacks_commits().then(|| missing_history(tier))
+    tier.lacks_commits().then(|| (Level::Incomplete, missing_history(tier)))
 }
 
 async fn record(shard: &Shard) {

@@ -68,7 +68,8 @@ fn a_replica_that_finds_the_tier_empty_is_reported_until_it_is_mounted() {
     send(&mut group.client_of_master(), "T", 0..1);
     group.add();
     let replica = group.brokers[1].addr;
-    await_finding(replica, "tierLocation", "finds nothing there");
+    let reported = await_finding(replica, "tierLocation", "finds nothing there");
+    assert!(reported.starts_with("Incomplete"), "the controllers would elect it: {reported}");
     let [real, empty] = [0, 1].map(|index| group.brokers[index].dir.join("tier"));
     fs::remove_dir(&empty).unwrap();
     std::os::unix::fs::symlink(real, empty).unwrap();
