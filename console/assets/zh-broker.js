@@ -361,6 +361,8 @@ export const FINDINGS = {
   "cannot write {}: {}": "无法写入 {}：{}",
   "config/ is from the group with the id {}, but this store belongs to {}; put its own config/ back, or remove this file to go on with those tables and users":
     "config/ 来自 ID 为 {} 的组，但此存储属于 {}；请放回它自己的 config/，或删除此文件以沿用这些元数据表和用户",
+  "the master refuses its state log to this slave, so a failover can undo confirmed changes: {}; the user in innerClientAuthenticationCredentials must be a super user on the master":
+    "主节点拒绝向此从节点提供状态日志，故障转移可能撤销已确认的变更：{}；innerClientAuthenticationCredentials 中的用户在主节点上必须是超级用户",
   "the broker there did not name its group: response code {}": "对方 Broker 未说明所属的组：响应码 {}",
   "the broker there belongs to {}, but this one to {}": "对方 Broker 属于 {}，而此 Broker 属于 {}",
   "the peer is not known to be a replica": "无法确认对方是副本",

@@ -30,11 +30,18 @@ struct Source {
 
 impl Source {
     async fn round(&mut self, shard: &Rc<Shard>, ticket: Option<u64>) -> Result<(), CopyError> {
-        if self.polled.is_none() {
-            if self.session.round(shard, &self.conn, ticket).await? {
+        if self.polled.is_none() || self.session.may_ask_again() {
+            let was_polling = self.polled.is_some();
+            let followed = self.session.round(shard, &self.conn, ticket).await;
+            if Session::is_joined(shard) {
+                self.polled = None;
+            }
+            if followed? {
                 return Ok(());
             }
-            info!(master = self.address, "polling the master's tables; a failover can undo their latest changes");
+            if !was_polling {
+                info!(master = self.address, "polling the master's tables; a failover can undo their latest changes");
+            }
         }
         self.polled.get_or_insert_default().round(shard, &self.conn, ticket).await
     }

@@ -1,11 +1,13 @@
 //! Reports whether this broker's tables are known to be right.
 use super::StateLog;
 use crate::base::findings::{self, Level};
+use crate::replication::calls::SyncError;
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) const FINDING: &str = findings::TABLES;
+const REFUSED: &str = "stateLog";
 /// How long a master with doubtful tables expects a complete member to replace it.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(60);
 
@@ -43,4 +45,14 @@ pub(super) fn settle(shard: &Shard) {
         let text = format!("{why}; restored the group's tables, which change only by admin commands at the master");
         shard.findings.set(FINDING, Level::Warning, text);
     }
+}
+
+/// Reports why the master refuses this slave its state log, or that it does not.
+pub(super) fn report_refusal(shard: &Shard, refusal: Option<&SyncError>) {
+    let Some(error) = refusal else { return shard.findings.clear(REFUSED) };
+    let text = format!(
+        "the master refuses its state log to this slave, so a failover can undo confirmed changes: {error}; the user \
+         in innerClientAuthenticationCredentials must be a super user on the master"
+    );
+    shard.findings.set(REFUSED, Level::Fault, text);
 }

@@ -25,6 +25,7 @@ const SNAPSHOT: &str = "snapshotOffset";
 const NEXT: &str = "nextOffset";
 const LOG_END: &str = "commitLogOffset";
 
+const ASK_AGAIN: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(5);
 /// How long a slave that has received the state log records waits for the master's confirm offset to cover them. It
 /// then applies them anyway.
@@ -66,9 +67,30 @@ pub(in crate::replication) struct Session {
     checked: Option<Instant>,
     /// The timer checkpoint at which the counts of pending timers were last copied.
     counted: Option<TimerCheck>,
+    /// When the master last refused its state log for a reason that can end, such as missing rights.
+    refused: Option<Instant>,
+}
+
+/// A master's response to `FOLLOW_STATE_LOG`.
+enum Offer {
+    /// The slave has applied the state log up to its current end.
+    Followed,
+    /// The master is Apache's, or has `replicateState=false`.
+    NoStateLog,
+    Refused(SyncError),
 }
 
 impl Session {
+    /// Whether a slave that polls should run another [`Session::round`].
+    pub fn may_ask_again(&self) -> bool {
+        self.refused.is_some_and(|at| at.elapsed() >= ASK_AGAIN)
+    }
+
+    /// Whether the slave may have begun to apply the state log. It must not poll then.
+    pub fn is_joined(shard: &Shard) -> bool {
+        StateLog::of(shard).position.borrow().next.is_some()
+    }
+
     /// Runs one sync round, which fetches a snapshot if the slave needs one. With a `ticket` (the slave waits to join
     /// the SyncStateSet), also catches up and saves the metadata. Returns false if the state log is not in use.
     pub async fn round(&mut self, shard: &Rc<Shard>, conn: &Conn, ticket: Option<u64>) -> Result<bool, CopyError> {
@@ -76,8 +98,8 @@ impl Session {
         let config = shard.config();
         let is_joining = self.checked.is_none() || ticket.is_some();
         let is_new = state.position.borrow().next.is_none();
-        if is_joining && !(config.replicate_state && synchronize(shard, conn, is_new).await?) {
-            return leave(shard).await.map(|()| false);
+        if is_joining && !self.join(shard, conn, is_new).await? {
+            return Ok(false);
         }
         let is_due = self.checked.is_none_or(|at| at.elapsed() >= Duration::from_millis(config.slave_tables_period_ms));
         if is_due {
@@ -85,7 +107,7 @@ impl Session {
             state.position.borrow_mut().needs_snapshot |= state.has_local_change.take();
         }
         let needs_snapshot = || state.position.borrow().needs_snapshot;
-        if needs_snapshot() && (!synchronize(shard, conn, true).await? || needs_snapshot()) {
+        if needs_snapshot() && (!matches!(synchronize(shard, conn, true).await?, Offer::Followed) || needs_snapshot()) {
             return Err(SyncError::body(FOLLOW_STATE_LOG)("the snapshot did not arrive whole").into());
         }
         if is_joining {
@@ -101,6 +123,26 @@ impl Session {
         Ok(true)
     }
 
+    /// Returns false, and leaves the state log, if the master does not offer it.
+    async fn join(&mut self, shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Result<bool, CopyError> {
+        let is_wanted = shard.config().replicate_state;
+        let offer = if is_wanted { synchronize(shard, conn, wants_snapshot).await? } else { Offer::NoStateLog };
+        let was_refused = self.refused.is_some();
+        let refusal = match &offer {
+            Offer::Refused(error) => Some(error),
+            Offer::Followed | Offer::NoStateLog => None,
+        };
+        doubt::report_refusal(shard, refusal);
+        self.refused = refusal.is_some().then(Instant::now);
+        let is_followed = matches!(offer, Offer::Followed);
+        // A repeated refusal finds nothing to leave.
+        if !is_followed && (!was_refused || Self::is_joined(shard)) {
+            leave(shard).await?;
+            self.checked = None;
+        }
+        Ok(is_followed)
+    }
+
     /// Polls the master's counts of pending timers. They are not in the state log, because only operators see them and
     /// a new master recounts.
     async fn copy_timer_counts(&mut self, shard: &Shard, conn: &Conn) -> Result<(), CopyError> {
@@ -113,13 +155,15 @@ impl Session {
     }
 }
 
-/// Sends `FOLLOW_STATE_LOG`, and applies the state log up to the master's current end. Returns false if the master
-/// refuses the request.
-async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Result<bool, CopyError> {
+/// Sends `FOLLOW_STATE_LOG`, and applies the state log up to the master's current end.
+async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Result<Offer, CopyError> {
     let own = StateLog::of(shard).position.borrow().next;
     let sent_ms = shard.steady_ms();
     let response = match calls::call(conn, FOLLOW_STATE_LOG, &[(WANTS_SNAPSHOT, wants_snapshot.into())]).await {
-        Err(SyncError::Refused { answered, .. }) if answered != code::SYSTEM_BUSY => return Ok(false),
+        Err(SyncError::Refused { answered: code::REQUEST_CODE_NOT_SUPPORTED, .. }) => return Ok(Offer::NoStateLog),
+        Err(error @ SyncError::Refused { answered, .. }) if answered != code::SYSTEM_BUSY => {
+            return Ok(Offer::Refused(error));
+        }
         response => response?,
     };
     master_clock::follow(shard, &response, sent_ms).await;
@@ -144,7 +188,7 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
     loop {
         reader::catch_up(shard).await?;
         if state.reader.next.get() >= Some(next) {
-            return Ok(true);
+            return Ok(Offer::Followed);
         }
         if !conn.is_open() || shard.stopping.is_closed() {
             return Err(SyncError::Call(CallError::Closed(conn.peer())).into());
