@@ -7,6 +7,7 @@ use crate::raft::journal::{self, DiskError};
 use crate::raft::log_store::{LogStore, blocking};
 use crate::raft::machine::{Applied, Machine};
 use crate::raft::network::{Network, Secured};
+use crate::raft::rejoin::History;
 use crate::state::{ChangeRequest, Outcome};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, Fatal, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, RaftMetrics, SnapshotPolicy};
@@ -78,8 +79,8 @@ pub struct Node {
     /// The peers from `controllerDLegerPeers`. The Raft log decides the actual membership.
     pub peers: Peers,
     machine: Machine,
-    /// The last log index at startup, which reads wait to see applied. A leader that restarts within its term may still
-    /// lead. Until its followers respond, openraft then wrongly assumes that only the snapshot is committed.
+    /// The last log index at startup, which reads wait to see applied. A restarted controller without peers still
+    /// leads, and openraft then assumes at first that only the snapshot is committed.
     startup_index: Option<u64>,
     /// An election can take two entries. A winner that saw the state between them would take itself for the only member,
     /// and acknowledge without members that can still be elected.
@@ -105,8 +106,14 @@ impl Node {
         let number = config.number();
         let peers = config.all_peers();
         let shown = dir.display().to_string();
-        let (log, machine) =
-            blocking(move || Ok::<_, DiskError>((LogStore::open(&dir)?, Machine::open(&dir)?))).await?;
+        let open = move || {
+            let (mut log, machine) = (LogStore::open(&dir)?, Machine::open(&dir)?);
+            if History::read(&dir)?.has_several_voters() {
+                log.demote(number);
+            }
+            Ok::<_, DiskError>((log, machine))
+        };
+        let (log, machine) = blocking(open).await?;
         let network = Secured(
             Network { group: config.group.clone(), peers: peers.clone() },
             config.transport.clone(),
@@ -211,7 +218,6 @@ impl Node {
     pub fn leader(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
-        // openraft restores a restarted leader's role from its stored vote, before any peer has responded.
         let lacks_quorum = now.millis_since_quorum_ack.is_none_or(|silent| silent > ELECTION_MS.1);
         let votes = |number: u64| now.membership_config.voter_ids().any(|voter| voter == number);
         now.current_leader

@@ -89,6 +89,8 @@ pub struct LogStore {
     memory: Arc<Mutex<Memory>>,
     journal: Arc<Mutex<Journal>>,
     dir: Arc<Path>,
+    /// The controller whose stored leadership does not count.
+    demoted: Option<u64>,
 }
 
 impl LogStore {
@@ -103,7 +105,15 @@ impl LogStore {
         }
         let memory = Memory::of(&found.records);
         Mark::new(memory.vote, memory.last()).write(dir, false)?;
-        Ok(LogStore { memory: Arc::new(Mutex::new(memory)), journal: Arc::new(Mutex::new(journal)), dir: dir.into() })
+        let (memory, journal) = (Arc::new(Mutex::new(memory)), Arc::new(Mutex::new(journal)));
+        Ok(LogStore { memory, journal, dir: dir.into(), demoted: None })
+    }
+
+    /// Makes controller `number` start as a follower, even if its stored vote says that it leads. openraft would resume
+    /// that term. If the directory is an older copy, the controller would then write other entries under ids that it has
+    /// used before, and its peers could not tell them from those that they have committed.
+    pub(crate) fn demote(&mut self, number: u64) {
+        self.demoted = Some(number);
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -166,7 +176,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.memory().vote)
+        let demote = |vote: Vote| match self.demoted {
+            Some(number) if vote.leader_id.node_id == number => Vote::new(vote.leader_id.term, number),
+            _ => vote,
+        };
+        Ok(self.memory().vote.map(demote))
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError>

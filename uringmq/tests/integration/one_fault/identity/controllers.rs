@@ -138,6 +138,28 @@ fn a_controller_whose_directory_was_rolled_back_catches_up() {
 }
 
 #[test]
+fn a_leader_that_returns_from_an_older_copy_does_not_resume_its_term() {
+    let mut all = controllers("identity-rolled-back-leader", 3);
+    apply_id(&mut leader(&all), "g", 1, "127.0.0.1:1");
+    let first = await_leader(&Vec::from_iter(all.iter().map(|node| node.addr)));
+    all.swap(0, first);
+    let (store, copy) = (all[0].store(), all[0].store().with_extension("copy"));
+    all[0].signal("STOP");
+    copy_dir(&store, &copy);
+    all[0].signal("CONT");
+    all[2].kill();
+    for id in 2..=4 {
+        apply_id(&mut leader(&all[..2]), "g", id, "127.0.0.1:1");
+    }
+    all[0].kill();
+    all[1].kill();
+    copy_dir(&copy, &store);
+    all[0].start();
+    all[1].start();
+    assert_eq!(state(&mut leader(&all[..2]), "g").not_in_sync_replicas.len(), 4);
+}
+
+#[test]
 fn a_lone_controller_names_any_file_that_has_lost_entries() {
     let mut all = controllers("identity-lone-controller", 1);
     let dir = all[0].store().join("uringmq-n0");
