@@ -118,8 +118,8 @@ impl Controller {
     ///
     /// - In a group that has never had a master, that is its own. The first epoch must be above those in the master's
     ///   log, which only a heartbeat reports. A broker sends one just before it asks, but on another connection.
-    /// - Otherwise it is the master's, if this controller has just started. A leader that restarts quickly still leads,
-    ///   and would depose a sound master that has not yet connected again.
+    /// - Otherwise it is the master's, if this controller has just started. One without peers leads at once, and
+    ///   would depose a sound master that has not yet connected again.
     async fn await_first_heartbeat(&self, name: &str, id: i64) {
         let uptime_ms = self.now_ms();
         let is_awaited = || match self.group(name) {

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 use uringmq_net::client::Request;
-use uringmq_net::tokio::{Client, connect};
+use uringmq_net::tokio::{Client, connect_peer};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::controller::HAND_OVER_PREPARATION_MS;
@@ -215,6 +215,6 @@ impl Controller {
 }
 
 async fn call(transport: &Transport, address: &str, code: i32) -> io::Result<OwnedCommand> {
-    let mut client = Client::new(connect(address, transport.client_tls(Purpose::Remoting)).await?);
+    let mut client = Client::new(connect_peer(address, transport.client_tls(Purpose::Remoting)).await?);
     client.call(Request { code, ext: &[], body: &[], signer: transport.credentials() }).await.map_err(io::Error::other)
 }

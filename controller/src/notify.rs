@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tracing::warn;
-use uringmq_net::tokio::connect;
+use uringmq_net::tokio::connect_peer;
 use uringmq_proto::body::controller::SyncStateSet;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
@@ -40,7 +40,7 @@ pub fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
 /// Sends `frame` to the broker at `address`.
 pub async fn send(transport: Arc<Transport>, address: String, frame: Vec<u8>) {
     let sent = async {
-        let mut stream = connect(&address, transport.client_tls(Purpose::Remoting)).await?;
+        let mut stream = connect_peer(&address, transport.client_tls(Purpose::Remoting)).await?;
         stream.write_all(&frame).await?;
         stream.shutdown().await
     };

@@ -1,5 +1,6 @@
 //! The remoting client for threads that may block. It must not run on a shard.
 use crate::client::{Addresses, CallError, Exchange, Framing, Request};
+use crate::resolve;
 use futures_lite::future::{block_on, ready};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -25,6 +26,11 @@ pub fn connect(server: impl ToSocketAddrs, transport: &Transport, timeouts: Time
     socket.set_write_timeout(Some(timeouts.write))?;
     socket.set_read_timeout(Some(timeouts.read))?;
     Stream::handshake(socket, transport.client_tls(Purpose::Remoting))
+}
+
+/// As [`connect`], for a server's peer at `HOST:PORT`, whose last addresses are used while the resolver fails.
+pub fn connect_peer(address: &str, transport: &Transport, timeouts: Timeouts) -> io::Result<Stream> {
+    connect(&*block_on(resolve::look_up_address(address))?, transport, timeouts)
 }
 
 /// A connection that carries one request, or one list of requests, at a time.

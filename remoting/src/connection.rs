@@ -304,6 +304,17 @@ impl Conn {
             let _ = self.with_socket(|socket| socket.set_linger(Some(Duration::ZERO)));
         }
     }
+
+    /// Has the kernel probe an idle connection, and end it once the peer's host has acknowledged nothing for `limit`.
+    /// The probes also keep a firewall from forgetting it. `limit` must be at least 4 s.
+    pub fn end_after_silence(&self, limit: Duration) {
+        let probes = socket2::TcpKeepalive::new().with_time(limit / 2).with_interval(limit / 4);
+        // This fails only for a connection that has ended already.
+        let _ = self.with_socket(|socket| {
+            socket.set_tcp_keepalive(&probes)?;
+            socket.set_tcp_user_timeout(Some(limit))
+        });
+    }
 }
 
 /// Internal methods for the read task, the write task and the idle timer.

@@ -19,6 +19,7 @@ use uringmq_broker::server::{kept_config, start_checks};
 use uringmq_broker::{BrokerRun, Ended};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
+use uringmq_net::resolve;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_proto::settings::reader::{self, Loaded, Reader};
 use uringmq_proto::settings::{ConfigError, ValueSource, file};
@@ -125,6 +126,7 @@ pub fn this_program() -> Command {
     let mut arguments = std::env::args_os();
     let mut command = Command::new("/proc/self/exe");
     command.arg0(arguments.next().unwrap_or_else(|| "uringmq".into())).args(arguments);
+    command.env(resolve::VARIABLE, resolve::known_addresses());
     command
 }
 

@@ -2,7 +2,7 @@
 //! `NAMESRV_ADDR` and name resolution. It is held in one struct so that tests can substitute their own.
 use std::ffi::CStr;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 pub struct Machine {
@@ -59,10 +59,8 @@ fn is_global(ip: IpAddr) -> bool {
 /// The first IPv4 address of a name or literal, else its first address.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 fn resolve(host: &str) -> io::Result<IpAddr> {
-    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    let found: Vec<IpAddr> = (host, 0u16).to_socket_addrs()?.map(|addr| addr.ip()).collect();
-    let first = found.iter().find(|ip| ip.is_ipv4()).or(found.first());
-    first.copied().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
+    let found = futures_lite::future::block_on(uringmq_net::resolve::look_up(host, 0))?;
+    Ok(found.iter().find(|address| address.is_ipv4()).unwrap_or(&found[0]).ip())
 }
 
 fn host_name() -> String {

@@ -3,6 +3,7 @@
 //! with the NameServers.
 pub(crate) mod confirm;
 pub(crate) mod deletions_file;
+pub(crate) mod dial;
 pub(crate) mod generations;
 pub(crate) mod identity;
 mod journaled;

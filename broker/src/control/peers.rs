@@ -8,8 +8,9 @@
 //! Checked against the Apache broker 5.5.0 (`RpcClientImpl`, `ClientMetadata`).
 use crate::config::{BrokerConfig, HostPort};
 use crate::control::Control;
+use crate::control::dial::{DialError, Dialer};
 use crate::control::identity::OwnGroup;
-use crate::control::registration::resolve::{follow_name, look_up};
+use crate::control::registration::resolve::follow_name;
 use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::cell::RefCell;
@@ -18,8 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use uringmq_proto::command::{OwnedCommand, Value};
-use uringmq_remoting::Limits;
-use uringmq_remoting::client::{self, NoService};
+use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_security::Transport;
 
@@ -105,13 +105,16 @@ impl Peers {
         }
         let wrong = |why| PeerError::Address { broker: broker.to_owned(), at: addr.to_owned(), why };
         let at = addr.parse::<HostPort>().map_err(|error| wrong(error.to_string()))?;
-        let addresses = look_up(&at).await.map_err(|error| wrong(error.to_string()))?;
-        let connect = |peer| client::connect(peer, &self.conns, Rc::new(NoService), Limits::default(), timeout);
-        let opened = addresses.try_each(connect).await;
-        let conn = opened.map_err(|source| PeerError::Call { broker: broker.to_owned(), source })?;
-        if is_replica {
-            self.group.check_peer(&conn, timeout).await.map_err(|error| wrong(error.to_string()))?;
-        }
+        let dialer = Dialer { conns: &self.conns, service: Rc::new(NoService), timeout };
+        let dialed = if is_replica {
+            dialer.replica(addr, &self.group, timeout).await.map(|(conn, _)| conn)
+        } else {
+            dialer.any_server(addr).await
+        };
+        let conn = dialed.map_err(|error| match error {
+            DialError::Connect(source) => PeerError::Call { broker: broker.to_owned(), source },
+            error => wrong(error.to_string()),
+        })?;
         follow_name(conn.clone(), at);
         self.open.borrow_mut().insert(key, conn.clone());
         Ok(conn)

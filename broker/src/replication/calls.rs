@@ -2,11 +2,10 @@
 use crate::base::error::BrokerError;
 use crate::base::findings::Level;
 use crate::base::off_shard::run_off_shard;
-use crate::config::HostPort;
 use crate::control::Control;
+use crate::control::dial::{DialError, Dialer};
 use crate::control::identity::{self, IdentifyError, OwnGroup};
 use crate::control::registration::Master;
-use crate::control::registration::resolve::look_up;
 use crate::shard::Shard;
 use futures_lite::future;
 use serde::de::DeserializeOwned;
@@ -19,9 +18,9 @@ use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
-use uringmq_remoting::client::{self, NoService};
+use uringmq_remoting::Service;
+use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
-use uringmq_remoting::{Limits, Service};
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 
@@ -85,8 +84,8 @@ pub(crate) async fn connect_with(
     master: &str,
     service: Rc<impl Service>,
 ) -> Result<Rc<Conn>, SyncError> {
-    let conn = connect_unchecked(shard, conns, master, service).await?;
-    let id = OwnGroup::of(&shard.config()).check_peer(&conn, TIMEOUT).await.map_err(not_identified)?;
+    let group = OwnGroup::of(&shard.config());
+    let (conn, id) = dialer(shard, conns, service).replica(master, &group, TIMEOUT).await.map_err(not_dialed)?;
     // Without two ids, only a slave's comparison of the logs reveals another group of the same name.
     let has_ids = id.is_some() && shard.config().group_ids.in_store.get().is_some();
     if !has_ids && shard.findings.level(identity::FINDING) == Some(Level::Fault) {
@@ -102,11 +101,20 @@ pub(super) async fn connect_unchecked(
     master: &str,
     service: Rc<impl Service>,
 ) -> Result<Rc<Conn>, SyncError> {
-    let at = master.parse::<HostPort>().map_err(|error| SyncError::Address(error.to_string()))?;
-    let found = look_up(&at).await.map_err(|error| SyncError::Address(error.to_string()))?;
-    let timeout = Duration::from_millis(shard.config().connect_timeout_ms);
+    dialer(shard, conns, service).any_server(master).await.map_err(not_dialed)
+}
+
+fn dialer<'a, S>(shard: &Shard, conns: &'a Rc<Conns>, service: Rc<S>) -> Dialer<'a, S> {
     conns.secure(&shard.config().transport);
-    Ok(found.try_each(|address| client::connect(address, conns, service.clone(), Limits::default(), timeout)).await?)
+    Dialer { conns, service, timeout: Duration::from_millis(shard.config().connect_timeout_ms) }
+}
+
+fn not_dialed(error: DialError) -> SyncError {
+    match error {
+        DialError::Address(why) => SyncError::Address(why),
+        DialError::Connect(error) => error.into(),
+        DialError::Identify(error) => not_identified(error),
+    }
 }
 
 /// On shard 0: the master whose log this slave is copying.

@@ -20,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_net::client::Request;
-use uringmq_net::tokio::{Client, connect};
+use uringmq_net::tokio::{Client, connect_peer};
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
 use uringmq_proto::headers::{Header, HeaderError};
@@ -182,7 +182,7 @@ impl PeerClient {
     }
 
     async fn connect(&self) -> io::Result<Client> {
-        connect(&self.address, self.transport.client_tls(Purpose::Remoting)).await.map(Client::new)
+        connect_peer(&self.address, self.transport.client_tls(Purpose::Remoting)).await.map(Client::new)
     }
 
     async fn exchange(&self, client: &mut Client, code: i32, body: &[u8]) -> io::Result<Vec<u8>> {

@@ -74,9 +74,6 @@ async fn connect(address: &str, settings: &Settings, party: Party) -> io::Result
     if settings.is_local(address) {
         return Ok((Box::new(UnixStream::from_std(settings.entrance.connect(party)?)?), permit));
     }
-    // IPv6 addresses in routes may or may not have brackets.
-    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port): (&str, u16) = parts.ok_or_else(|| io::Error::other("it is not HOST:PORT"))?;
     let tls = settings.transport.client_tls(Purpose::Remoting);
-    Ok((uringmq_net::tokio::connect((host.trim_matches(['[', ']']), port), tls).await?, permit))
+    Ok((uringmq_net::tokio::connect_peer(address, tls).await?, permit))
 }

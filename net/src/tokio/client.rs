@@ -1,6 +1,7 @@
 //! Outgoing connections, and the remoting client that sends one request at a time.
 use super::Stream;
 use crate::client::{Addresses, CallError, Exchange, Request};
+use crate::resolve;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,11 @@ pub async fn connect(server: impl ToSocketAddrs, tls: Option<Arc<ClientConfig>>)
     let Some(config) = tls else { return Ok(Box::new(socket)) };
     let name = socket.peer_addr()?.ip().into();
     Ok(Box::new(timeout(HANDSHAKE_MAX, TlsConnector::from(config).connect(name, socket)).await??))
+}
+
+/// As [`connect`], for a server's peer at `HOST:PORT`, whose last addresses are used while the resolver fails.
+pub async fn connect_peer(address: &str, tls: Option<Arc<ClientConfig>>) -> io::Result<Stream> {
+    connect(&*resolve::look_up_address(address).await?, tls).await
 }
 
 /// A connection that carries one request at a time.

@@ -3,7 +3,7 @@ mod accept;
 mod client;
 
 pub use accept::{Acceptor, Incoming};
-pub use client::{Client, connect};
+pub use client::{Client, connect, connect_peer};
 
 use std::fmt::Debug;
 use tokio::io::{AsyncRead, AsyncWrite};

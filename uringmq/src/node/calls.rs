@@ -24,7 +24,7 @@ fn call(transport: &Transport, address: &str, code: i32, body: &[u8]) -> Result<
         }
         _ => format!("{address}: {error}"),
     };
-    let stream = blocking::connect(address, transport, TIMEOUTS).map_err(explain)?;
+    let stream = blocking::connect_peer(address, transport, TIMEOUTS).map_err(explain)?;
     let request = Request { code, ext: &[], body, signer: transport.credentials() };
     let answer = Client::new(stream, Framing::default()).call(request).map_err(|error| explain(error.into()))?;
     match answer.code {

@@ -2,7 +2,7 @@
 //! (`fetchNamesrvAddrByAddressServer`). As in the Apache broker, `namesrvAddr` takes precedence over the address
 //! server. The broker of a node adds those of the other groups. A failed lookup keeps the last list. Runs on shard 0.
 use super::address_server::{self, FetchError};
-use super::resolve::look_up;
+use super::resolve::look_up_afresh;
 use crate::base::findings::Level;
 use crate::base::sealed_file;
 use crate::config::{BrokerConfig, HostPort, NamesrvAddrs};
@@ -202,7 +202,7 @@ async fn by_dns(
 ) -> (Vec<HostPort>, Option<LookupError>) {
     resolved.retain(|name, _| names.contains(name));
     let mut failure = None;
-    for (name, result) in names.iter().zip(join_all(names.iter().map(look_up)).await) {
+    for (name, result) in names.iter().zip(join_all(names.iter().map(look_up_afresh)).await) {
         match result {
             Ok(addrs) => {
                 let addrs = addrs.iter().map(|addr| HostPort { host: addr.ip().to_string(), port: addr.port() });

@@ -43,8 +43,9 @@ pub(crate) async fn check_new_host(shard: &Shard, host: &str) -> Result<(), Stri
     }
     let refusal =
         |why: String| format!("{why}, and this broker's group depends on it; set outsideAddress, or edit the file");
-    let found =
-        resolve::look_up(&host_port(host, 0)).await.map_err(|why| refusal(format!("does not resolve ({why})")))?;
+    let found = resolve::look_up_afresh(&host_port(host, 0))
+        .await
+        .map_err(|why| refusal(format!("does not resolve ({why})")))?;
     let own = listening_ips(shard).await;
     if !found.iter().any(|address| own.contains(&address.ip())) {
         return Err(refusal("is not an address at which other replicas reach this host".to_owned()));

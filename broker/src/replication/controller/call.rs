@@ -17,7 +17,7 @@ const TIMEOUTS: Timeouts =
     Timeouts { connect: Duration::from_secs(1), write: Duration::from_secs(1), read: RESPONSE_TIMEOUT };
 
 pub fn connect(transport: &Transport, at: &HostPort) -> io::Result<Stream> {
-    blocking::connect((at.host.as_str(), at.port), transport, TIMEOUTS)
+    blocking::connect_peer(&at.to_string(), transport, TIMEOUTS)
 }
 
 /// Sends a one-way request.

@@ -8,9 +8,9 @@
 use crate::config::{BrokerConfig, HostPort, HostPortError};
 use arc_swap::ArcSwap;
 use flume::TrySendError;
+use futures_lite::future::block_on;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use thiserror::Error;
 use tracing::{info, warn};
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
+use uringmq_net::resolve;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 use uringmq_store::store_files;
 
@@ -170,11 +171,11 @@ impl Name {
         Name { at, found: Vec::new(), is_failing: false }
     }
 
-    /// Resolves the host name. A failed lookup keeps the previous addresses.
+    /// Resolves the host name. That fails only until it has resolved once.
     fn look_up(&mut self) {
-        match (self.at.host.as_str(), self.at.port).to_socket_addrs() {
+        match block_on(resolve::look_up(&self.at.host, self.at.port)) {
             Ok(addresses) => {
-                let mut addresses = Vec::from_iter(addresses);
+                let mut addresses = addresses.to_vec();
                 addresses.sort();
                 addresses.dedup();
                 let found = addresses.iter().map(|at| HostPort { host: at.ip().to_string(), port: at.port() });
@@ -186,7 +187,7 @@ impl Name {
             }
             Err(e) if !self.is_failing => {
                 self.is_failing = true;
-                warn!(name = %self.at, error = %e, "failed to resolve controllerAddr; keeping its last addresses");
+                warn!(name = %self.at, error = %e, "failed to resolve controllerAddr");
             }
             Err(_) => {}
         }

@@ -6,9 +6,9 @@ use super::peers::{self, Peer};
 use super::{FINDING, Files, rivals};
 use crate::Io;
 use crate::base::findings::{Findings, Level};
-use crate::config::{BrokerConfig, BrokerRole, HostPort};
+use crate::config::{BrokerConfig, BrokerRole};
+use crate::control::dial::Dialer;
 use crate::control::identity::OwnGroup;
-use crate::control::registration::resolve::look_up;
 use crate::replication::healing::fresh_start;
 use crate::replication::users;
 use futures_util::future::join_all;
@@ -17,8 +17,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use tracing::warn;
 use uringmq_proto::record::{BLANK_BYTES_MIN, RECORD_BYTES_MIN};
-use uringmq_remoting::Limits;
-use uringmq_remoting::client::{self, NoService};
+use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::Conns;
 use uringmq_security::acl::AclStore;
 use uringmq_store::open::Opened;
@@ -219,10 +218,8 @@ impl<'a> Opening<'a> {
 
     /// Returns the slave if it responds, and the last segment that both logs have begins with the same record.
     async fn connect(&self, conns: &Rc<Conns>, address: &str, sizes: &BTreeMap<u64, u64>) -> Option<Peer> {
-        let found = look_up(&address.parse::<HostPort>().ok()?).await.ok()?;
-        let connect = |at| client::connect(at, conns, Rc::new(NoService), Limits::default(), peers::TIMEOUT);
-        let conn = found.try_each(connect).await.ok()?;
-        OwnGroup::of(self.config).check_peer(&conn, peers::TIMEOUT).await.ok()?;
+        let dialer = Dialer { conns, service: Rc::new(NoService), timeout: peers::TIMEOUT };
+        let (conn, _) = dialer.replica(address, &OwnGroup::of(self.config), peers::TIMEOUT).await.ok()?;
         let mut slave = Peer::new(self.config, address, conn, None);
         slave.status = slave.ask_status().await.ok()??;
         let is_shared = |start: &&u64| {

@@ -3,16 +3,19 @@ mod churn;
 
 use crate::common::findings::await_finding;
 use crate::common::tool::Run;
-use crate::common::{Running, Server, binary, copy_dir, eventually, needs, stays, test_dir, until, wrapped};
+use crate::common::{
+    Client, Running, Server, binary, copy_dir, eventually, needs, send_ext, stays, test_dir, until, wrapped,
+};
 use crate::controllers;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpStream;
+use std::net::{TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
+use uringmq_proto::codes::request::SEND_MESSAGE_V2;
 
 const SMALL: &str = "mappedFileSizeCommitLog=8388608\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\n\
                      cleanFileForciblyEnable=false\nshards=1\nscanInactiveMasterInterval=1000\n";
@@ -420,6 +423,35 @@ fn a_joined_group_has_the_users_and_outlives_the_first() {
     assert!(eventually(|| !fs::read_to_string(hosts.dir.join("5/node.json")).unwrap().contains("\"broker-a\"")));
     assert!(hosts.admin("listAcl").contains("User:orders"));
     assert!(hosts.admin("getConsumerConfig -g billing").contains("billing"));
+}
+
+#[test]
+fn a_failover_uses_the_last_addresses_while_the_dns_server_is_silent() {
+    let mut hosts = Hosts::new("node-silent-dns");
+    let script = "for file in hosts nsswitch.conf resolv.conf; do mount --bind $file /etc/$file; done";
+    let Some(through) = needs::mounts(script).filter(|_| needs::root("listen on port 53")) else { return };
+    hosts.through = through;
+    let _silent = UdpSocket::bind(hosts.expand("@9:53")).unwrap();
+    let write = |hosts: &Hosts, file, text: &str| fs::write(hosts.dir.join(file), hosts.expand(text)).unwrap();
+    write(&hosts, "nsswitch.conf", "hosts: files dns\n");
+    write(&hosts, "resolv.conf", "nameserver @9\noptions timeout:30 attempts:5\n");
+    write(&hosts, "hosts", "@1 mq1\n@2 mq2\n@3 mq3\n");
+    for host in FIRST {
+        hosts.launch_with(host, &format!("--address mq{host} --peers mq1,mq2,mq3"));
+    }
+    hosts.await_ready(&FIRST);
+    hosts.check();
+    let master = hosts.replicas().into_iter().find(|replica| replica["master"] == true).unwrap();
+    let master = FIRST.into_iter().find(|host| master["address"] == format!("mq{host}:10911")).unwrap();
+
+    write(&hosts, "hosts", "");
+    hosts.running.remove(&master);
+    let survivor = hosts.expand(&format!("@{}:10911", hosts.running.keys().next().unwrap())).parse().unwrap();
+    until("a send", || {
+        let response =
+            Client::try_connect(survivor)?.try_call(SEND_MESSAGE_V2, &send_ext("Orders", "0", "", "0"), b"x")?;
+        (response.code == 0).then_some(())
+    });
 }
 
 #[test]

@@ -54,6 +54,24 @@ fn a_slave_forwards_every_kind_of_write() {
     group.no_panic();
 }
 
+/// Without the kernel's probes, a link that a firewall has forgotten would hold its client's requests for minutes.
+#[test]
+fn a_slave_probes_its_idle_links_to_the_master() {
+    const KEEP_ALIVE_TIMER: &str = "02:";
+    let group = start("forward-probes", 2, "");
+    let port = format!(":{:04X}", group.brokers[0].addr.port());
+    let probed = || {
+        let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        let rows = sockets.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+        rows.filter(|row| row[2].ends_with(&port) && row[5].starts_with(KEEP_ALIVE_TIMER)).count()
+    };
+    let mut clients = Vec::from_iter((0..20).map(|_| group.brokers[1].client()));
+    for client in &mut clients {
+        client.sent(TOPIC, 0, "", b"forwarded");
+    }
+    wait_for("a timer on each link", || probed() >= clients.len());
+}
+
 #[test]
 fn a_transaction_is_checked_and_ended_through_a_slave() {
     let group = start("forward-checks", 2, "transactionCheckInterval=500\ntransactionTimeOut=100");
