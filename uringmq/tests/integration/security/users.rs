@@ -140,22 +140,12 @@ fn a_slave_that_is_refused_the_state_log_says_so_and_returns_to_it() {
     let mut root = login(pair.master.addr, "root");
     add_user(&mut root, "other", &["Cluster:* Get"]);
     pair.slave.set(r#""inner","secretKey":"inner-s3cret""#, r#""other","secretKey":"other-s3cret""#);
-    let mut set_type = |kind: &str| {
-        root.ok(3002, &[("username", "other")], format!(r#"{{"userType":"{kind}"}}"#).as_bytes());
-    };
-    set_type("Super");
     pair.slave.start();
-    pair.slave.await_log("installed the master's snapshot");
-    set_type("Normal");
-    pair.slave.restart();
-    let is_reported =
-        || login(pair.slave.addr, "root").text(28, &[]).contains("Fault: the master refuses its state log");
-    assert!(eventually(is_reported), "{}", pair.slave.log());
+    pair.slave.await_log("finding stateLog text=\"the master refuses its state log");
 
-    let snapshots = || pair.slave.log().matches("installed the master's snapshot").count();
-    let before = snapshots();
-    set_type("Super");
-    assert!(eventually(|| snapshots() > before && !is_reported()), "{}", pair.slave.log());
+    root.ok(3002, &[("username", "other")], br#"{"userType":"Super"}"#);
+    pair.slave.await_log("installed the master's snapshot");
+    pair.slave.await_log("finding stateLog is settled");
 }
 
 #[test]
