@@ -17,7 +17,8 @@ pub(crate) enum Rewrite {
     Met(u64, Vec<(Arc<str>, u32)>),
     /// Starts the late upload of omitted topics.
     OptedIn(Vec<Arc<str>>),
-    /// These omitted topics no longer exist.
+    /// These topics no longer exist. They were omitted, or have no row, as when a round has met a held copy after the
+    /// deletion.
     Vanished(Vec<Arc<str>>),
     /// The late upload has reached this commit log offset.
     Filled(u64),
@@ -85,6 +86,9 @@ impl State {
             Rewrite::Vanished(topics) => {
                 for topic in topics {
                     _ = rewrites.omitted.remove(topic);
+                    if self.topics.get(topic).is_some_and(|of| of.rows.is_empty()) {
+                        self.topics.remove(topic);
+                    }
                 }
                 rewrites.opted_out.retain(|topic| rewrites.omitted.contains_key(topic));
             }

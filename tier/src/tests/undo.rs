@@ -1,5 +1,6 @@
 //! Deferred deletion, and the manifest's clock.
 use super::rig::{HOUR_MS, Rig, until};
+use crate::host::Retention;
 use crate::manifest::change::Change;
 use crate::manifest::{commits, history};
 
@@ -58,5 +59,40 @@ fn only_the_time_for_which_masters_run_counts_however_short_their_runs_are() {
         until("the time is committed", || rig.tier.replica.state().timeline.elapsed_ms == minutes * 60_000);
         rig = rig.replica();
         rig.pass_hours(8760);
+    }
+}
+
+/// Sends a timer message, which goes into a restore pack and gives its topic no row.
+fn send_timer(rig: &Rig, topic: &str) {
+    rig.broker.log().retentions.insert("rmq_sys_wheel_timer".to_owned(), Retention::ForRestore);
+    rig.send_with("rmq_sys_wheel_timer", 0, &format!("REAL_TOPIC\u{1}{topic}\u{2}"), b"waits");
+    rig.await_upload();
+}
+
+#[test]
+fn a_topic_without_a_row_leaves_the_manifest_with_its_configuration() {
+    let rig = Rig::master();
+    let has = |topic: &str| rig.tier.replica.state().topics.contains_key(topic);
+    rig.send("Stored", 1);
+    send_timer(&rig, "Waiting");
+    assert!(has("Waiting"));
+    rig.broker.log().retentions.extend(["Stored", "Waiting"].map(|topic| (topic.to_owned(), Retention::Unknown)));
+    until("the topic is forgotten", || !has("Waiting"));
+    assert!(has("Stored"));
+}
+
+#[test]
+fn many_deletions_cause_a_search_before_its_hour() {
+    let rig = Rig::master().without_grace();
+    send_timer(&rig, "Waiting");
+    for round in 1..=2 {
+        rig.send("Filler", 1);
+        let end = rig.broker.log().end;
+        rig.broker.log().deletions.extend((0..600).map(|n| (format!("T{round}-{n}").into(), end)));
+        rig.await_snapshot();
+        until("the search", || {
+            let rewrites = rig.tier.replica.state().rewrites.clone();
+            rewrites.deleted.len() == 600 * round && rewrites.unchecked.is_empty()
+        });
     }
 }

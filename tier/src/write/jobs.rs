@@ -30,13 +30,22 @@ pub(crate) struct Jobs<C> {
     pub(super) failed_commit: Option<TierError>,
     /// The steady time at which the restore packs were last searched for records to erase.
     pub(super) searched_ms: Option<i64>,
+    /// The fewest final deletions that the manifest has held since that search.
+    pub(super) searched_deletions: usize,
     /// The topics' version, the default retention and the commit at the last search for opt-ins, and its time.
     pub(super) followed: Option<((i64, u32, u64), Instant)>,
 }
 
 impl<C> Default for Jobs<C> {
     fn default() -> Self {
-        Jobs { running: None, failed: HashMap::new(), failed_commit: None, searched_ms: None, followed: None }
+        Jobs {
+            running: None,
+            failed: HashMap::new(),
+            failed_commit: None,
+            searched_ms: None,
+            searched_deletions: 0,
+            followed: None,
+        }
     }
 }
 
@@ -44,6 +53,10 @@ impl<C> Jobs<C> {
     /// Objects with later ids may still be committed, so they are not orphans.
     pub fn named_from(&self) -> Option<Namer> {
         self.running.as_ref().map(|job| job.named_from)
+    }
+
+    pub(super) fn is_searching_restore_packs(&self) -> bool {
+        self.running.as_ref().is_some_and(|job| job.task == Task::Erase(Place::RestorePacks))
     }
 
     pub(super) fn is_due(&self, task: Task) -> bool {

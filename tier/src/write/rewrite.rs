@@ -31,6 +31,8 @@ const SLICE: Duration = Duration::from_millis(100);
 const LOSS_PERIODS: u32 = 120;
 /// The maximum number of spans that one job checks.
 const CHECKS_MAX: usize = 64;
+/// This many new deletions cause a search of the restore packs before its hour. The manifest holds them until then.
+const UNSEARCHED_DELETIONS_MAX: usize = 512;
 const LATE_FAULT: &str = "tierLateUpload";
 
 impl Writer {
@@ -130,10 +132,13 @@ impl Writer {
             self.report_jobs();
         }
         let now_ms = self.host.clocks().steady_ms;
+        let deletions = state.rewrites.deleted.len();
+        self.jobs.searched_deletions = self.jobs.searched_deletions.min(deletions);
+        let has_many = deletions >= self.jobs.searched_deletions + UNSEARCHED_DELETIONS_MAX;
         let is_ready = |place: &&Place| match **place {
             // A search downloads them all, so it serves the deletions of an hour together.
             Place::RestorePacks => {
-                state.undo.is_purging || self.jobs.searched_ms.is_none_or(|ms| now_ms - ms >= HOUR_MS)
+                state.undo.is_purging || has_many || self.jobs.searched_ms.is_none_or(|ms| now_ms - ms >= HOUR_MS)
             }
             Place::Span(log_end) => erase::span_ending(&state, log_end).is_none_or(|span| !span.needs_sweep),
             Place::OpenSpan => false,
@@ -171,7 +176,10 @@ impl Writer {
         self.jobs.failed.remove(&task);
         match (task, outcome) {
             (Task::Repair(_), Ok(())) => self.jobs.failed.clear(),
-            (Task::Erase(Place::RestorePacks), Ok(())) => self.jobs.searched_ms = Some(self.host.clocks().steady_ms),
+            (Task::Erase(Place::RestorePacks), Ok(())) => {
+                self.jobs.searched_ms = Some(self.host.clocks().steady_ms);
+                self.jobs.searched_deletions = self.state().rewrites.deleted.len();
+            }
             (_, Ok(()) | Err(TierError::Conflict | TierError::Stopping)) => {}
             (_, Err(error)) => {
                 warn!(?task, %error, "failed to replace objects of the tier; retrying later");

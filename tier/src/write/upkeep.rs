@@ -8,6 +8,7 @@ use crate::format::object::{Namer, ObjectId};
 use crate::host::{DELETIONS_FAULT, Progress, Retention};
 use crate::inventory;
 use crate::manifest::change::{Change, Expiry};
+use crate::manifest::rewriting::Rewrite;
 use crate::manifest::timeline::{HOUR_MS, Stamp, Timeline};
 use crate::manifest::undo::{Deleted, UndoChange};
 use crate::manifest::{commits, history};
@@ -172,16 +173,23 @@ impl Writer {
     pub(super) async fn expire(&mut self, progress: &Progress, grace_hours: u32) -> Result<bool> {
         let state = self.state();
         let timeline = self.timeline();
-        let deleted = state.undo.deletions().filter(|(_, of)| of.since_ms <= timeline.ago(grace_hours));
+        // A deletion that became final during the search would call for another, and the manifest could forget none.
+        let waits = self.jobs.is_searching_restore_packs() && !state.undo.is_purging;
+        let deleted = state.undo.deletions().filter(|(_, of)| !waits && of.since_ms <= timeline.ago(grace_hours));
         let mut changes =
             Vec::from_iter(deleted.map(|(name, of)| Change::Undo(UndoChange::Forgotten(name.clone(), of.at))));
         let shortened = state.undo.shortened.iter().filter(|(_, of)| of.since_ms <= timeline.ago(grace_hours));
         changes.extend(shortened.map(|(name, _)| Change::Undo(UndoChange::Shortened(name.clone()))));
         let topics = Vec::from_iter(state.topics.keys().cloned());
         let trusts_wall_clock = timeline.trusts_wall_clock(grace_hours);
+        let mut vanished = Vec::new();
         let rule = Rule { host: &*self.host, progress, timeline, trusts_wall_clock };
         for (name, retention) in topics.clone().into_iter().zip(self.host.retentions(topics).await?) {
             let topic = &state.topics[&name];
+            if retention == Retention::Unknown && topic.rows.is_empty() && !state.rewrites.omitted.contains_key(&name) {
+                vanished.push(name);
+                continue;
+            }
             let hours = match retention {
                 Retention::Hours(hours) => hours,
                 Retention::Unknown => topic.hours,
@@ -202,6 +210,9 @@ impl Writer {
             if changes.len() >= EXPIRIES_MAX {
                 break;
             }
+        }
+        if !vanished.is_empty() {
+            changes.push(Change::Rewrite(Rewrite::Vanished(vanished)));
         }
         if changes.is_empty() {
             return Ok(false);
