@@ -6,10 +6,11 @@ mod held;
 pub(crate) use edits::Edits;
 pub(crate) use held::{held_until, is_held};
 
+pub(crate) mod void_pop;
+
 use crate::base::error::stopping;
 use crate::base::placement::{self, ShardId};
 use crate::delivery::light_queues::{self, LightKeys};
-use crate::delivery::pop;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage, Receipt, checksums, reserved_bytes};
@@ -96,7 +97,7 @@ impl<'a> NewCopy<'a> {
             Source::Queued(record) => (record, None),
         };
         let waits_to_revive = |(topic, _): &(Arc<Topic>, u32)| topic.name.starts_with(names::REVIVE_LOG_PREFIX);
-        if waits_again && real.as_ref().is_some_and(waits_to_revive) && pop::is_void_record(shard, &source) {
+        if waits_again && real.as_ref().is_some_and(waits_to_revive) && void_pop::is_void_record(shard, &source) {
             return Err(DELETED);
         }
         let mut contents = Contents::as_stored(&source);

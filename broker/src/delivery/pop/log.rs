@@ -1,6 +1,7 @@
 //! The records of the revive topic: checkpoints, and acknowledgements of the messages they list. The format is
 //! Apache's, checked against 5.5.0. See [`Route`] for how they get there.
 use crate::base::error::{BrokerError, stopping};
+use crate::delivery::append::void_pop::{self, CHECK_POINT_TAG, POPPED_PROPERTY};
 use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
 use crate::delivery::{append, system_queue};
 use crate::metadata::snapshot::Topic;
@@ -19,7 +20,6 @@ use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
 use uringmq_store::consume_queue::Entry as QueueEntry;
 
-const CHECK_POINT_TAG: &str = "ck";
 const ACK_TAG: &str = "ack";
 const BATCH_ACK_TAG: &str = "bAck";
 /// The tag of a UringMQ-specific record that preserves an in-flight message from an expiring segment. The body is the
@@ -28,8 +28,7 @@ pub(super) const CARRIED_TAG: &str = "carried";
 /// A UringMQ-specific property that holds a popped message's lease as JSON, so that startup can restore the lease. Set
 /// on copies of in-flight messages from expiring segments, and on checkpoints that change the invisible time.
 pub(super) const LEASE_PROPERTY: &str = "POP_LEASE";
-/// The UringMQ-specific properties that hold a checkpoint's [`Terms`].
-const POPPED_PROPERTY: &str = "POP_STEADY_MS";
+/// The UringMQ-specific property that holds [`Terms::spares`].
 const SPARES_PROPERTY: &str = "POP_SPARES";
 /// The timer service delivers a checkpoint to the revive topic this long before its messages become visible again.
 const LEAD_MS: i64 = 1000;
@@ -86,7 +85,7 @@ impl Terms {
     /// `estimate` gives the steady time of a pop by Apache's broker or an earlier release, which do not record it.
     pub fn read(record: &Record<'_>, estimate: impl FnOnce() -> i64) -> Self {
         let property = |name| message::property(record.properties, name);
-        let popped_ms = property(POPPED_PROPERTY).and_then(|text| text.parse().ok()).unwrap_or_else(estimate);
+        let popped_ms = void_pop::popped_ms(record).unwrap_or_else(estimate);
         Terms { popped_ms, spares: property(SPARES_PROPERTY).is_some() }
     }
 

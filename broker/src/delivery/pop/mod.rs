@@ -75,7 +75,7 @@ use std::sync::Arc;
 use tracing::info;
 use uringmq_proto::types::QueueKey;
 
-pub(crate) use ended::{forget, is_void_record};
+pub(crate) use ended::forget;
 pub use order_file::{load as load_orders, save as save_orders, save_periodically as save_orders_periodically};
 
 /// The consumer group whose offsets record how far the revive topic has been processed.

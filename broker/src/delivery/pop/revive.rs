@@ -15,9 +15,10 @@ mod table;
 pub use table::Open;
 
 use crate::base::error::{BrokerError, stopping, tier_cause};
+use crate::delivery::append::void_pop;
 use crate::delivery::carry::{batch_len, wait_until};
 use crate::delivery::pop::log::{self, Entry, Key, Route, Terms};
-use crate::delivery::pop::{Pop, ended, progress};
+use crate::delivery::pop::{Pop, progress};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
 use crate::metadata::snapshot::Topic;
@@ -292,7 +293,7 @@ impl ReviveReader {
             if expiring.is_empty() {
                 return Ok(());
             }
-            for (at, ..) in expiring.extract_if(.., |(_, c, terms)| ended::is_check_point_void(&self.shard, c, *terms))
+            for (at, ..) in expiring.extract_if(.., |(_, c, terms)| void_pop::is_void(&self.shard, c, terms.popped_ms))
             {
                 self.table.close(at);
             }

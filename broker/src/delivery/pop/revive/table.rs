@@ -1,6 +1,6 @@
 //! Tracks the open checkpoints of one revive queue: those that still have unacknowledged messages. No I/O.
+use crate::delivery::append::void_pop;
 use crate::delivery::escape::Item;
-use crate::delivery::pop::ended;
 use crate::delivery::pop::log::{self, Key, Route, Terms};
 use crate::shard::Shard;
 use hashbrown::{HashMap, HashSet};
@@ -53,7 +53,7 @@ impl Open {
         if shard.config.borrow().pop_revive_needs_group && shard.groups.borrow().get(&c.group).is_none() {
             return None;
         }
-        let topic = shard.topic(&c.topic).filter(|_| !ended::is_check_point_void(shard, c, self.terms))?;
+        let topic = shard.topic(&c.topic).filter(|_| !void_pop::is_void(shard, c, self.terms.popped_ms))?;
         Some(QueueKey { topic: topic.id, queue: u32::try_from(c.queue_id).ok()? })
     }
 }

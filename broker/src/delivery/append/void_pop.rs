@@ -1,0 +1,39 @@
+//! Recognises the POP checkpoints whose topic or group was deleted after the pop, or whose backlog was skipped.
+//!
+//! They must not be copied to the end of the log. A deletion can be forgotten once the log has passed it, and the copy
+//! would then revive messages of a new topic with the same name.
+use crate::shard::Shard;
+use uringmq_proto::body::pop::CheckPoint;
+use uringmq_proto::fastjson;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::record::Record;
+use uringmq_proto::types::PhyOffset;
+
+pub(crate) const CHECK_POINT_TAG: &str = "ck";
+/// The UringMQ-specific property of a checkpoint that holds the steady time of the pop.
+pub(crate) const POPPED_PROPERTY: &str = "POP_STEADY_MS";
+
+/// Returns `None` for a pop by Apache's broker or an earlier release.
+pub(crate) fn popped_ms(record: &Record<'_>) -> Option<i64> {
+    message::property(record.properties, POPPED_PROPERTY)?.parse().ok()
+}
+
+/// Whether the checkpoint of a pop at the steady time `popped_ms` is void.
+pub(crate) fn is_void(shard: &Shard, c: &CheckPoint, popped_ms: i64) -> bool {
+    let generations = shard.generations.borrow();
+    let needs_no_group = !shard.config.borrow().pop_revive_needs_group && shard.groups.borrow().get(&c.group).is_none();
+    let void_before_ms =
+        if needs_no_group { generations.topic(&c.topic).ms } else { generations.void_before_ms(&c.topic, &c.group) };
+    popped_ms < void_before_ms
+}
+
+/// Whether this record, which waits for a revive queue, is a void checkpoint.
+pub(super) fn is_void_record(shard: &Shard, record: &Record<'_>) -> bool {
+    if message::property(record.properties, prop::TAGS) != Some(CHECK_POINT_TAG) {
+        return false;
+    }
+    fastjson::from_slice::<CheckPoint>(record.body).is_ok_and(|c| {
+        let estimate = || shard.steady_of(c.pop_ms, PhyOffset(record.phy_offset as u64));
+        is_void(shard, &c, popped_ms(record).unwrap_or_else(estimate))
+    })
+}
