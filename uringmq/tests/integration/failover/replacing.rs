@@ -155,7 +155,7 @@ fn every_address_of_a_name_gets_heartbeats_and_the_name_is_looked_up_again() {
     let listed = format!("127.0.0.10:{port};127.0.0.11:{port};127.0.0.12:{port}");
     group.brokers[0].await_log(&listed);
     resolve(&[]);
-    group.brokers[0].await_log("keeping its last addresses");
+    group.brokers[0].await_log("using the last addresses of a name");
     all.kill(first);
     let next = all.leader(&others);
     let await_heartbeat = |leader| {
