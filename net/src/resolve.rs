@@ -49,7 +49,9 @@ pub async fn look_up_afresh(host: &str, port: u16) -> io::Result<Addresses> {
 
 fn with_port(found: Found, port: u16) -> io::Result<Addresses> {
     let mut addresses = found.map_err(io::Error::other)?;
-    addresses.iter_mut().for_each(|address| address.set_port(port));
+    for address in &mut addresses {
+        address.set_port(port);
+    }
     Addresses::new(addresses)
 }
 

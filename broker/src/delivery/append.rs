@@ -2,11 +2,10 @@
 //! retried or in an expiring segment, is a [`NewCopy`].
 mod edits;
 mod held;
+pub(crate) mod void_pop;
 
 pub(crate) use edits::Edits;
 pub(crate) use held::{held_until, is_held};
-
-pub(crate) mod void_pop;
 
 use crate::base::error::stopping;
 use crate::base::placement::{self, ShardId};

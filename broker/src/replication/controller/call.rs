@@ -1,5 +1,4 @@
 //! Blocking connections to a controller, for the agent and heartbeat threads.
-#![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use crate::config::HostPort;
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -167,7 +167,9 @@ impl Table {
     pub fn add_unlisted(&mut self, range: Range<u64>, entries: &VecDeque<Entry>) {
         if range.end == self.listed_to {
             self.listed_to = range.start;
-            entries.iter().rev().for_each(|entry| self.unlisted.push_front((*entry, Slot::default())));
+            for entry in entries.iter().rev() {
+                self.unlisted.push_front((*entry, Slot::default()));
+            }
         }
     }
 

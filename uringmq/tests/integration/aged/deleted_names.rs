@@ -132,7 +132,9 @@ fn the_tables_of_both_replicas_return_to_their_size() {
     for (broker, before) in before {
         assert_eq!(sizes(broker)[0], before[0] + names.len());
     }
-    names.into_iter().for_each(|name| delete_name(&mut master, name));
+    for name in names {
+        delete_name(&mut master, name);
+    }
     for (broker, before) in before {
         wait_for("the earlier sizes", || sizes(broker) == before);
     }

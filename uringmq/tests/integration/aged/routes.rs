@@ -57,10 +57,16 @@ fn a_deletion_at_one_of_three_brokers_reaches_both_name_servers() {
     let names = name_servers(&dir);
     let addresses = names.each_ref().map(|names| names.addr.to_string());
     let brokers = ["a", "b", "c"].map(|name| master(&dir, name, &addresses, ONLY_CHANGES).started());
-    brokers.iter().for_each(|broker| broker.client().create_topic("T", 1));
-    names.iter().for_each(|names| routed(names, "T", &["a", "b", "c"]));
+    for broker in &brokers {
+        broker.client().create_topic("T", 1);
+    }
+    for names in &names {
+        routed(names, "T", &["a", "b", "c"]);
+    }
     brokers[1].client().delete_topic("T");
-    names.iter().for_each(|names| routed(names, "T", &["a", "c"]));
+    for names in &names {
+        routed(names, "T", &["a", "c"]);
+    }
 }
 
 #[test]
