@@ -80,7 +80,7 @@ mod tests {
     use std::cell::Cell;
 
     fn intake(next: Option<u64>) -> Intake {
-        Intake { next: Cell::new(next), ..Intake::new(0) }
+        Intake { next: Cell::new(next), ..Intake::new(0, &[]) }
     }
 
     fn stream(frames: &[(u64, &[u8])]) -> Vec<u8> {
@@ -119,7 +119,7 @@ mod tests {
         ]
         .concat();
         for cut in 1..sent.len() {
-            let intake = Intake::new(100);
+            let intake = Intake::new(100, &[]);
             let protocol = Protocol::Switch { last_epoch: Some(Epoch { epoch: 2, start: 0 }) };
             let mut frames = Frames::new(protocol);
             for piece in sent.chunks(cut) {
