@@ -66,3 +66,41 @@ impl Presence {
         self.silent_ticks > SILENT_TICKS_MAX || self.unconnected_ticks > unconnected_max
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::SocketAddr;
+    use std::time::Instant;
+
+    fn open_peer() -> Arc<Peer> {
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        Arc::new(Peer::new(address, address))
+    }
+
+    /// The ticks after its last call at which a client is gone.
+    fn ticks_until_gone(last_call: &Arc<Peer>, stream: Option<&Peer>) -> Option<u32> {
+        let mut presence = Presence::new(last_call);
+        (1..1000).find(|_| {
+            presence.tick("client", stream);
+            presence.is_gone()
+        })
+    }
+
+    #[test]
+    fn a_stream_keeps_a_client_whose_connection_has_closed_until_it_is_silent() {
+        let (finished, stream) = (open_peer(), open_peer());
+        finished.close();
+        assert_eq!(ticks_until_gone(&finished, None), Some(41));
+        assert_eq!(ticks_until_gone(&finished, Some(&stream)), Some(121));
+    }
+
+    #[test]
+    fn a_client_whose_connection_broke_during_a_call_is_gone_sooner() {
+        let broken = open_peer();
+        broken.begin_call(Instant::now(), false);
+        assert_eq!(ticks_until_gone(&broken, None), Some(121));
+        broken.close();
+        assert_eq!(ticks_until_gone(&broken, None), Some(11));
+    }
+}

@@ -70,8 +70,8 @@ fn a_message_is_renewed_behind_a_proxy_that_closes_its_connection_after_each_cal
     let settings = format!("defaultInvisibleTimeMills={INVISIBLE_MS}");
     let (server, other) = serve("grpc-short-connections", &settings, &["t", "witness"]);
     let consumer = Grpc::connect(&server);
-    // Behind such a proxy, only the telemetry stream stays open, and shows that the consumer is alive. The gateway
-    // releases the messages of a client that has had neither a stream nor a connection for 40 s.
+    // Behind such a proxy, only the telemetry stream stays open. The tests of `Presence` show how long that keeps the
+    // consumer alive.
     let _stream = consumer.telemetry(subscribing(ClientType::PushConsumer, "g", "t"));
     other.send(&message("t", "slow", |_| {}));
     // This connection closes after the call has ended, so the gateway must count the message as received.
