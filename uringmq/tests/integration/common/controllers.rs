@@ -3,13 +3,11 @@ use super::{Client, Node, binary, free_port, test_dir, tool, until};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{CONTROLLER_NOT_LEADER, SUCCESS};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a group of controllers, each in a subdirectory of `dir`.
 pub fn start_all(dir: &Path, count: usize, settings: &str) -> Vec<Node> {
@@ -19,8 +17,7 @@ pub fn start_all(dir: &Path, count: usize, settings: &str) -> Vec<Node> {
 
 /// Waits until all controllers in `addrs` report the same leader, which must be one of them. Returns its index.
 pub fn await_leader(addrs: &[SocketAddr]) -> usize {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    until(&format!("one leader among the controllers {addrs:?}"), || {
         let named: Vec<Option<SocketAddr>> = addrs
             .iter()
             .map(|addr| {
@@ -33,12 +30,8 @@ pub fn await_leader(addrs: &[SocketAddr]) -> usize {
             .collect();
         let leader = named[0].and_then(|leader| addrs.iter().position(|addr| *addr == leader));
         let all_agree = named.iter().all(|one| *one == named[0]);
-        if all_agree && let Some(leader) = leader {
-            return leader;
-        }
-        assert!(Instant::now() < deadline, "no leader: {named:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        leader.filter(|_| all_agree)
+    })
 }
 
 /// Sends a request to the leader that `client` is connected to, and follows `CONTROLLER_NOT_LEADER` as a broker does.
