@@ -71,7 +71,7 @@ async fn load(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError> {
             }
         })
         .await;
-    inventory::load(shard).await;
+    inventory::load(shard, &parts.opened.report).await;
     compaction::load(shard).await?;
     control::load_offsets(shard).await?;
     pop::load_orders(shard).await?;

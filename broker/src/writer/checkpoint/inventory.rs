@@ -11,24 +11,29 @@ use tracing::{error, warn};
 use uringmq_proto::types::QueueKey;
 use uringmq_store::derived::index::FileSum;
 use uringmq_store::derived::inventory::{self, Inventory, Rows};
+use uringmq_store::open::RepairReport;
 use uringmq_store::{StoreError, checkpoint};
 
 /// Gives each queue and the key index their saved summaries, and turns on the checks of queue entries against the log.
 /// Without a usable inventory, there are no summaries to give. Call once the shards have their queues, and before any
 /// is read.
-pub(crate) async fn load(shard: &Rc<Shard>) {
+pub(crate) async fn load(shard: &Rc<Shard>, recovery: &RepairReport) {
+    let is_unchanged = !recovery.has_findings();
     let saved = Arc::new(inventory::load(&shard.io, &shard.config().store_root).await.unwrap_or_default());
-    shard.run_on_all(move |owner| resume(owner, saved.clone())).await;
+    shard.run_on_all(move |owner| resume(owner, saved.clone(), is_unchanged)).await;
 }
 
 /// One shard's part of [`load`]. A saved queue is skipped if this shard does not own it, or its topic is gone.
-async fn resume(shard: Rc<Shard>, saved: Arc<Inventory>) {
+/// `is_unchanged` says that recovery has rebuilt and truncated no queue.
+async fn resume(shard: Rc<Shard>, saved: Arc<Inventory>, is_unchanged: bool) {
     shard.check_queues();
     for (topic, queue_id, summary) in &saved.queues {
         let key = shard.topics.borrow().stored(topic).map(|topic| QueueKey { topic: topic.id, queue: *queue_id });
-        if let Some(queue) = key.and_then(|key| shard.queues.get(key))
-            && let Err(error) = queue.cq.resume(summary).await
-        {
+        let Some(queue) = key.and_then(|key| shard.queues.get(key)) else { continue };
+        if is_unchanged {
+            queue.cq.assume_last_entry(summary);
+        }
+        if let Err(error) = queue.cq.resume(summary).await {
             error!(topic, queue = queue_id, %error, "failed to check the start of a consume queue");
         }
     }

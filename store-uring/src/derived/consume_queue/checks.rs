@@ -82,6 +82,16 @@ impl<I: Io> ConsumeQueue<I> {
         Some(Summary { bounds, last_phy, last_sum })
     }
 
+    /// Takes the log offset in the last entry from `saved`, so that [`summary`](Self::summary) need not read it. Call
+    /// this only if recovery has changed nothing: a rebuilt queue can have the same bounds and another last entry.
+    pub fn assume_last_entry(&self, saved: &Summary) {
+        if let Some(checks) = self.checks.get()
+            && saved.bounds == self.bounds()
+        {
+            checks.last_phy.set(saved.bounds.end.checked_sub(1).map(|last| (last, saved.last_phy)));
+        }
+    }
+
     /// Adopts the summary from before the restart, and corrects the queue's minimum offset.
     ///
     /// Recovery finds that minimum from unchecked entries, so it takes damaged entries at the front for expired ones.
@@ -90,9 +100,6 @@ impl<I: Io> ConsumeQueue<I> {
         let Some(checks) = self.checks.get() else { return Ok(()) };
         let bounds = self.bounds();
         checks.last_sum.set(saved.last_sum);
-        if saved.bounds == bounds {
-            checks.last_phy.set(bounds.end.checked_sub(1).map(|last| (last, saved.last_phy)));
-        }
         let has_risen = saved.bounds.first <= bounds.first && saved.bounds.min < bounds.min;
         // In a batch queue, damage to the first entry can change the minimum offset without changing its slot.
         let has_wrong_base = saved.bounds.min != bounds.min && Bounds { min: bounds.min, ..saved.bounds } == bounds;

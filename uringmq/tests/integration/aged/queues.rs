@@ -78,6 +78,24 @@ fn queues_that_were_busy_once_cost_a_start_no_scan() {
     assert_eq!(["Idle", "Batches", "Resumed"].map(|topic| client.bounds(topic, 0)), [(25, 25), (25, 25), (20, 21)]);
 }
 
+/// The rebuilt queue has its former bounds, but its last entry is a placeholder.
+#[test]
+fn an_expired_queue_that_was_rebuilt_costs_later_starts_no_scan() {
+    let (mut server, mut client) = Server::start("aged-rebuilt", SETTINGS).with_topic("Idle", 1);
+    client.send_many("Idle", 0, "", 25);
+    tiering::expire_log(&server);
+    fill(&mut client, SETTLED_BYTES);
+    server.restart();
+    assert!(server.stop().success());
+    fs::remove_dir_all(server.store().join("consumequeue/Idle")).unwrap();
+    assert_eq!(server.resume().bounds("Idle", 0), (25, 25));
+
+    assert_eq!(server.restart().bounds("Idle", 0), (25, 25));
+    assert_short_start(&server);
+    assert_eq!(server.kill_and_start().bounds("Idle", 0), (25, 25));
+    assert_short_start(&server);
+}
+
 #[test]
 fn a_queue_that_was_busy_once_costs_an_election_no_scan() {
     let group = Group::synced("aged-election", 2, &format!("{SETTINGS}\n{ALL_ACK}"));
