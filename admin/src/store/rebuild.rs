@@ -1,4 +1,4 @@
-//! `rebuild`: recreates the consume queues, key index and checkpoint from the commit log alone. It runs the broker's
+//! `rebuild`: recreates the consume queues, key index and checkpoint from the commit log. It runs the broker's
 //! own recovery on the log with an empty staging directory as the store, then replaces the old files with the new ones.
 //!
 //! Before the first file moves, the store is marked as running and given an empty checkpoint. A crash during the
@@ -19,7 +19,7 @@ use uringmq_store::consume_queue::QueueType;
 use uringmq_store::io::glommio::GlommioIo;
 use uringmq_store::open::Opened;
 use uringmq_store::store_files::{self, Follows};
-use uringmq_store::{StoreConfig, open};
+use uringmq_store::{StoreConfig, deleted_topics, open};
 
 #[derive(Args, Debug)]
 pub(crate) struct RebuildArgs {
@@ -119,13 +119,17 @@ async fn rebuild(store: &LockedStore, config: StoreConfig, last: Option<u64>) ->
         remove_dir(dir)?;
         fs::create_dir(dir).map_err(ToolError::io("create", dir))?;
     }
+    let tables = staging.join("config");
+    fs::create_dir(&tables).map_err(ToolError::io("create", &tables))?;
     // Copy these files so that recovery validates the log directories as it would at a normal startup.
     for name in [known_dirs::RECORD, known_dirs::ACCEPT_LOSS].into_iter().filter(|name| root.join(name).exists()) {
-        let copied =
-            fs::create_dir_all(staging.join("config")).and_then(|()| fs::copy(root.join(name), staging.join(name)));
-        copied.map_err(ToolError::io("copy", &root.join(name)))?;
+        fs::copy(root.join(name), staging.join(name)).map_err(ToolError::io("copy", &root.join(name)))?;
     }
     let io = GlommioIo::starting();
+    // Without these, the records of a deleted topic would enter the queues of a later one with its name.
+    let deleted = deleted_topics::read(&io, root).await?;
+    let deletions = deleted.iter().map(|(topic, at)| (topic.as_str(), PhyOffset(*at)));
+    deleted_topics::note(&io, &staging, deletions, PhyOffset(0)).await?;
     let mark = Checkpoint { logics_phy: PhyOffset(last.unwrap_or(0)), ..Checkpoint::default() };
     checkpoint::write(&io, &staging, &mark).await?;
     let mut bar: Option<Bar> = None;

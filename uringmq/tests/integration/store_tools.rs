@@ -458,9 +458,8 @@ fn derived_files_are_rebuilt_and_the_broker_goes_on() {
     output.succeeds();
     let (status, faults, _) = check(&root);
     assert_eq!((status, faults.as_slice()), (0, &[][..]), "{output:?}");
-    // Leave the deleted topic out of the comparison, because its records are still in the commit log.
-    let after: Vec<_> =
-        queue_files(&root).into_iter().filter(|(path, _)| !path.starts_with(root.join("consumequeue/Gone"))).collect();
+    assert!(!root.join("consumequeue/Gone").exists(), "the deleted topic's records are still in the commit log");
+    let after = queue_files(&root);
     assert_eq!(after.len(), before.len());
     assert!(after == before, "queue files differ");
     assert!(fs::read(root.join(index_file(&root))).unwrap() == index, "index files differ");
