@@ -418,3 +418,17 @@ fn the_replication_address_is_written_like_any_other() {
     };
     assert_eq!(["10.0.0.1", "::1", "[::1]"].map(addr), ["10.0.0.1:10912", "[::1]:10912", "[::1]:10912"]);
 }
+
+/// Warnings, errors and reports know a secret only by its key's name.
+#[test]
+fn every_key_whose_value_is_masked_is_a_secret_by_name() {
+    use uringmq_proto::settings::listed::Listed;
+    use uringmq_proto::settings::security::{HIDDEN, is_secret};
+    let mut config = BrokerConfig::default();
+    for (key, _) in config.rows() {
+        let _ = config.assign(key, "text"); // most keys refuse it
+    }
+    let masked = Vec::from_iter(config.rows().into_iter().filter(|(_, value)| value == HIDDEN).map(|(key, _)| key));
+    assert!(masked.contains(&"metricsToken"), "{masked:?}");
+    assert_eq!(masked.into_iter().find(|key| !is_secret(key)), None);
+}

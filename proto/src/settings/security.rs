@@ -38,7 +38,7 @@ pub const HIDDEN: &str = "******";
 
 /// Whether a key holds a secret. Only the name is examined, so ignored, unknown and misspelt keys are covered too.
 pub fn is_secret(key: &str) -> bool {
-    const PARTS: [&str; 5] = ["password", "secret", "credential", "authenticationuser", "exporterheader"];
+    const PARTS: [&str; 6] = ["password", "secret", "token", "credential", "authenticationuser", "exporterheader"];
     let key = key.to_ascii_lowercase();
     PARTS.iter().any(|part| key.contains(part))
 }
