@@ -35,6 +35,8 @@ SOURCES = {
         "broker/src/replication/controller/leader.rs",
         "broker/src/replication/group_settings/*.rs",
         "broker/src/replication/probe.rs",
+        "broker/src/replication/slave/intake.rs",
+        "broker/src/replication/slave/known_master.rs",
         "broker/src/replication/whole_log/extent.rs",
         "broker/src/server/start_checks.rs",
         "broker/src/tiering/read_only.rs",
