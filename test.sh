@@ -160,9 +160,9 @@ kill_loop() (
     printf 'asyncFlushAck=MEMORY\nasyncFlushRingDir=%s\n' "$rings" >>"$conf"
     what=(kill --min-ms 100 --max-ms 800)
   fi
-  if [ "${3:-}" = chaos ]; then what=(chaos --store "$dir/store" --min-ms 100 --max-ms 800); fi
+  if [ "${3:-}" = chaos ]; then what=(chaos --json --store "$dir/store" --min-ms 100 --max-ms 800); fi
   if timeout $((900 + 5 * $2)) "$bin" bench "${what[@]}" --start "${bin@Q} standalone -c ${conf@Q}" --broker "127.0.0.1:$broker_port" --rounds "$2" 2>&1 | tee "$dir/report" \
-    && grep -q "^$2 kills, seed " "$dir/report" && ! grep -q 'offsets were not verified' "$dir/report" && "$bin" store check "$dir/store"; then
+    && grep -qF "{\"rounds\":$2," "$dir/report" && ! grep -q 'offsets were not verified' "$dir/report" && "$bin" store check "$dir/store"; then
     rm -rf "$dir"
     echo "1 passed, 0 failed"
   else
