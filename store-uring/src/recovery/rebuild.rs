@@ -11,11 +11,11 @@
 use super::{QUEUES_PER_FLUSH, Queue, Recovery};
 use crate::StoreError;
 use crate::derived;
-use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, QueueType};
+use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, QueueType, file_start};
 use crate::derived::dispatch::Dispatch;
 use crate::io::Io;
 use crate::recovery::queue_scan::QueueFound;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
@@ -215,11 +215,20 @@ impl<I: Io> Recovery<'_, I> {
         if self.queues[i].open.is_some() {
             return Ok(());
         }
+        let q = &mut self.queues[i];
+        let needs_cut = q.found.tail || !self.clean;
+        if needs_cut {
+            // The cut removes the files past the end, the newest first. The order matters, because a queue without
+            // entries takes its offset from the name of its oldest file.
+            let end_byte = q.bounds.end * q.found.form.entry_bytes() as u64;
+            let start_of = |path: &PathBuf| file_start(Path::new(path.file_name()?));
+            q.found.bad_files.retain(|path| start_of(path).is_none_or(|start| start < end_byte));
+        }
         self.remove_bad_files(i).await?;
         let q = &mut self.queues[i];
         let io = self.io.clone();
         let open = self.config.queue(io, q.found.form, &q.found.topic, q.found.queue, q.bounds, &[]);
-        if q.found.tail || !self.clean {
+        if needs_cut {
             open.cut(QueueOffset(q.max)).await?;
             q.found.tail = false;
         }
@@ -227,9 +236,10 @@ impl<I: Io> Recovery<'_, I> {
         Ok(())
     }
 
+    /// Deletes the damaged files of queue `i`, the newest first.
     async fn remove_bad_files(&mut self, i: usize) -> Result<(), StoreError> {
         let bad = std::mem::take(&mut self.queues[i].found.bad_files);
-        for path in &bad {
+        for path in bad.iter().rev() {
             let removed = self.io.remove(path).await;
             removed.map_err(|source| StoreError::File { op: "remove", path: path.clone(), source })?;
         }

@@ -135,3 +135,10 @@ fn replays_seed_500048() {
 fn replays_seed_500128() {
     run::run(500_128);
 }
+
+/// Regression: a power failure took all records of a queue. Recovery removed the queue's empty first file, and crashed
+/// before it had removed the second.
+#[test]
+fn replays_seed_1500083() {
+    run::run(1_500_083);
+}
