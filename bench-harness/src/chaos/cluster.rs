@@ -221,7 +221,8 @@ impl Run {
         }
         let mut verdicts = self.nodes.starts.verdicts();
         verdicts.must_measure = is_aged;
-        if self.args.lacks_state_log {
+        let begins_without_state_log = self.nodes.setting().old.as_ref().is_some_and(|old| !old.has_state_log);
+        if self.args.lacks_state_log || begins_without_state_log {
             verdicts.bound.allowance_bytes += starts::TIMER_WHEEL_BYTES;
         }
         verdicts.bound.dedup_from = self.args.workloads().contains(&Workload::Resends).then_some(aged_to);

@@ -29,6 +29,7 @@ pub(super) enum ToleratedAnomaly {
     ForgottenReset,
     ForgottenTimerDelivery,
     InterruptedCommit,
+    MissedAck,
     Unpolled,
 }
 
@@ -44,6 +45,7 @@ impl ToleratedAnomaly {
                 "repeats of timers of the slot in which the older master stopped"
             }
             ToleratedAnomaly::InterruptedCommit => "repeats of commits that the older master's stop interrupted",
+            ToleratedAnomaly::MissedAck => "acknowledged pops that the older master revived",
         }
     }
 }

@@ -119,10 +119,21 @@ fn an_upgrade_repeats_only_the_last_slot_of_timers_and_only_once() {
         findings(Timers, Upgrade, &history(100)).excused,
         [(ToleratedAnomaly::ForgottenTimerDelivery, 1)].into()
     );
-    fails(Timers, Upgrade, &history(98), "twice");
+    fails(Timers, Upgrade, &history(97), "twice");
     fails(Timers, Upgrade, &history(101), "twice");
     fails(Timers, Planned, &history(100), "twice");
     fails(Timers, Upgrade, &[history(100), vec![at(103, Receive)]].concat(), "twice");
+}
+
+#[test]
+fn only_the_older_master_may_revive_an_acknowledged_pop() {
+    let history = |again| {
+        let acknowledged = [at(80, Send), at(81, Receive).due(87), at(82, Ack).due(87)];
+        [&acknowledged[..], &[at(again, Receive).of(RETRY).due(110), at(again, Ack).due(110)]].concat()
+    };
+    assert_eq!(findings(Pops, Upgrade, &history(90)).excused, [(ToleratedAnomaly::MissedAck, 1)].into());
+    fails(Pops, Upgrade, &history(102), "after its acknowledgement");
+    fails(Pops, Planned, &history(90), "after its acknowledgement");
 }
 
 #[test]

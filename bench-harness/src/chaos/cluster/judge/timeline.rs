@@ -13,6 +13,8 @@ use std::ops::Range;
 const IN_FLIGHT_MS: i64 = 250;
 /// The default of `timerPrecisionMs`.
 const TIMER_SLOT_MS: i64 = 1000;
+/// A release without a state log stops its timers first, and on a busy machine serves requests for this much longer.
+const OLDER_STOP_MS: i64 = 1000;
 /// How late a broker assumes that another may have put a timer on its wheel.
 const TIMER_LATE_MS: i64 = 10_000;
 /// The rig polls the controllers, and so learns of an election up to this much later.
@@ -124,6 +126,11 @@ impl<'a> Timeline<'a> {
         })
     }
 
+    /// Whether the older release's master served `operation`.
+    pub(super) fn is_before_upgrade(&self, operation: &Operation) -> bool {
+        self.upgrade.is_some_and(|(epoch, _)| operation.call.epoch < epoch)
+    }
+
     /// Whether `before` went to the older release's master, and `after` to the same broker in its first upgraded epoch.
     pub(super) fn spans_upgrade(&self, before: &Operation, after: &Operation) -> bool {
         let (before, after) = (&before.call, &after.call);
@@ -133,7 +140,7 @@ impl<'a> Timeline<'a> {
     /// Whether a timer due at `due_ms` may belong to the slot that the older release's master was delivering when it
     /// stopped.
     pub(super) fn is_in_last_slot(&self, due_ms: i64) -> bool {
-        (self.restart.start - TIMER_SLOT_MS - IN_FLIGHT_MS..self.restart.end).contains(&due_ms)
+        (self.restart.start - TIMER_SLOT_MS - OLDER_STOP_MS..self.restart.end).contains(&due_ms)
     }
 
     /// Whether a request to the older release's master failed at the time of its shutdown.
