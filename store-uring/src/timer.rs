@@ -203,6 +203,7 @@ pub async fn stored_layout<I: Io>(
     let read_ms = timer_check::read(io, check_path).await?.unwrap_or_default().read_ms;
     let are_all_slots_processed = last_key.saturating_mul(stored_ms) < floor_ms(read_ms, files.precision_ms);
     if clean && are_all_slots_processed {
+        tracing::info!("timerPrecisionMs changes from {stored_ms} to {}", files.precision_ms);
         io.remove(&wheel).await.map_err(|e| file_failed("remove", &wheel, e))?;
         io.sync_dir(&files.root).await.map_err(|e| file_failed("sync", &files.root, e))?;
     } else {

@@ -51,6 +51,7 @@ use crate::support::error::BenchError;
 use crate::support::keys::has_dedup;
 use crate::support::peer::{mix, now_ms, query};
 use crate::support::process::catch_interrupts;
+use crate::support::starts::TIMER_WHEEL_BYTES;
 use crate::support::unlisted;
 pub(crate) use args::ClusterArgs;
 use args::Nemesis;
@@ -223,7 +224,8 @@ impl Run {
         verdicts.must_measure = is_aged;
         let begins_without_state_log = self.nodes.setting().old.as_ref().is_some_and(|old| !old.has_state_log);
         if self.args.lacks_state_log || begins_without_state_log {
-            verdicts.bound.allowance_bytes += starts::TIMER_WHEEL_BYTES;
+            // Without a state log, a former master that is elected again reads its whole timer wheel.
+            verdicts.bound.allowance_bytes += TIMER_WHEEL_BYTES;
         }
         verdicts.bound.dedup_from = self.args.workloads().contains(&Workload::Resends).then_some(aged_to);
         Ok(())

@@ -14,6 +14,8 @@ const STORE_OPEN: &str = "store opened";
 const ACCEPTING: &str = "broker is accepting requests";
 const REPLICATING: &str = "replicating to slave";
 const STOPPED: &str = "stopped clean";
+/// A start logs one of these if its timer wheel has another precision than the configured one.
+const OTHER_PRECISION: [&str; 2] = ["timerPrecisionMs stays", "timerPrecisionMs changes"];
 
 /// The checkpoint is at most five segments behind the open one. An older checkpoint must not raise the bound.
 const UNCHECKPOINTED_SEGMENTS_MAX: u64 = 6;
@@ -21,6 +23,8 @@ const UNCHECKPOINTED_SEGMENTS_MAX: u64 = 6;
 const UNCHECKPOINTED_PASSES: u64 = 2;
 /// A master lists the ids for `dedup.window` after this much log, and a start scans what no list covers.
 const UNLISTED_BYTES_MAX: u64 = 16 << 20;
+/// The fixed size of the timer wheel.
+pub(crate) const TIMER_WHEEL_BYTES: u64 = 37 << 20;
 
 /// How much a start may read. No part of it grows with the settled log.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +41,8 @@ impl Bound {
         let log_after = |offset: u64| start.log_end.unwrap_or(0).saturating_sub(offset);
         let uncheckpointed = log_after(start.checkpoint).min(UNCHECKPOINTED_SEGMENTS_MAX * self.segment_bytes);
         let unlisted = self.dedup_from.map_or(0, log_after).min(UNLISTED_BYTES_MAX);
-        self.allowance_bytes + UNCHECKPOINTED_PASSES * uncheckpointed + unlisted + start.owed_bytes
+        let wheel = if start.has_other_precision { TIMER_WHEEL_BYTES } else { 0 };
+        self.allowance_bytes + UNCHECKPOINTED_PASSES * uncheckpointed + unlisted + wheel + start.owed_bytes
     }
 }
 
@@ -52,6 +57,8 @@ pub(crate) struct Start {
     disk_bytes: u64,
     /// The log that slaves asked for before the start ended. The broker's count includes what it has sent them.
     owed_bytes: u64,
+    /// Whether `timerPrecisionMs` differs from that of the timer wheel, which the start then searches for timers.
+    has_other_precision: bool,
 }
 
 /// Follows the output of one broker process.
@@ -88,6 +95,8 @@ impl Meter {
             } else if line.contains(REPLICATING) && self.current.counted_bytes.is_none() {
                 let offset = |name| number_in(&line, name).unwrap_or(0);
                 self.current.owed_bytes += offset("written").saturating_sub(offset("start"));
+            } else if OTHER_PRECISION.iter().any(|text| line.contains(text)) {
+                self.current.has_other_precision = true;
             } else if line.contains(ACCEPTING) {
                 self.current.counted_bytes = number_in(&line, "read_bytes");
             } else if line.contains(READY) {
@@ -192,10 +201,18 @@ mod tests {
             (None, 1000, Err(Objection::Unmeasured)),
             (Some(0), 0, Err(Objection::Unmeasured)),
         ] {
-            let start = Start { checkpoint: 9, log_end: Some(9), counted_bytes, disk_bytes, owed_bytes: 0 };
+            let start = Start { checkpoint: 9, log_end: Some(9), counted_bytes, disk_bytes, ..Start::default() };
             assert_eq!(tally.judge(&start, &BOUND), expected);
         }
         assert!(tally.to_string().starts_with("starts: 3 judged, 2 over their bound, 2 not measured"), "{tally}");
+    }
+
+    #[test]
+    fn only_a_start_with_another_precision_may_read_the_timer_wheel() {
+        let mut meter = Meter::new(tempfile::tempdir().unwrap().path());
+        let lines = ["timerPrecisionMs changes from 500 to 1000", READY, READY];
+        let starts = meter.follow(|| 0, lines.into_iter().map(str::to_owned));
+        assert_eq!(Vec::from_iter(starts.iter().map(|start| BOUND.bytes_for(start))), [1000 + TIMER_WHEEL_BYTES, 1000]);
     }
 
     #[test]
@@ -209,9 +226,9 @@ mod tests {
             (5000, "broker is accepting requests ms=3\nuringmq ready: broker"),
         ];
         let starts = polls.map(|(disk_bytes, text)| meter.follow(|| disk_bytes, text.lines().map(str::to_owned)));
-        let first = Start { checkpoint: 0, log_end: Some(70), counted_bytes: Some(12), disk_bytes: 10, owed_bytes: 50 };
-        let second =
-            Start { checkpoint: u64::MAX, log_end: Some(80), counted_bytes: None, disk_bytes: 30, owed_bytes: 0 };
+        let none = Start::default();
+        let first = Start { log_end: Some(70), counted_bytes: Some(12), disk_bytes: 10, owed_bytes: 50, ..none };
+        let second = Start { checkpoint: u64::MAX, log_end: Some(80), disk_bytes: 30, ..none };
         assert_eq!(starts.concat(), [first, second]);
     }
 }

@@ -16,8 +16,6 @@ use std::time::Duration;
 
 /// The workloads' open pops, transactions and changes of state lie among the messages of the last seconds.
 pub(super) const ALLOWANCE_BYTES: u64 = 16 << 20;
-/// Without a state log, a former master that is elected again reads its whole timer wheel, which has this fixed size.
-pub(super) const TIMER_WHEEL_BYTES: u64 = 37 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct Verdicts {
