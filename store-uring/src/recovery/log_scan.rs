@@ -9,6 +9,7 @@ use crate::{StoreConfig, StoreError, file_failed};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record, RecordError};
@@ -109,6 +110,19 @@ impl Segments {
         }
         let starts = bridge_gaps(io, config.segment_bytes, &mut paths, notes).await?;
         Ok(Segments { paths, bytes: config.segment_bytes, starts })
+    }
+    /// Lists the segments that hold `log`, the range that recovery has found. It repairs nothing and ignores later
+    /// files, because the writer may be creating one, or removing one for which the disk had no room.
+    pub async fn recovered<I: Io>(io: &I, config: &StoreConfig, log: Range<u64>) -> Result<Self, StoreError> {
+        let mut paths = BTreeMap::new();
+        for dir in config.log_dirs().all() {
+            for name in io.list(dir).await.map_err(|e| file_failed("list", dir, e))? {
+                if let Some(start) = segment::parse_name(&name).filter(|start| log.contains(start)) {
+                    paths.insert(start, dir.join(name));
+                }
+            }
+        }
+        Ok(Segments { starts: paths.keys().copied().collect(), paths, bytes: config.segment_bytes })
     }
     async fn open<I: Io>(&self, io: &I, start: u64, access: Access) -> Result<I::File, StoreError> {
         let failed = |source| StoreError::Io { op: "open", at: PhyOffset(start), source };
@@ -619,6 +633,16 @@ mod tests {
                 assert_eq!((records, bad, found_end), (left, vec![*start], end), "record {i}, byte {inside}");
             }
         }
+    }
+
+    #[test]
+    fn a_recovered_log_is_listed_without_the_segment_that_the_writer_is_creating() {
+        let (io, _, end) = log();
+        let next = Path::new("/s/commitlog").join(crate::derived::consume_queue::file_name(2 * SEGMENT_BYTES as u64));
+        io.plant(&next, &[]);
+        let segments = block_on(Segments::recovered(&io, &config(), 0..end as u64)).unwrap();
+        assert_eq!(segments.starts(), [0, SEGMENT_BYTES as u64]);
+        assert_eq!(io.contents(&next), Some(Vec::new()));
     }
 
     #[test]

@@ -184,7 +184,7 @@ pub async fn index_again<I: Io>(
     index: &Index<I>,
 ) -> Result<(), StoreError> {
     let Some(from) = opened.index_behind else { return Ok(()) };
-    let segments = Segments::list(io, config, true, &mut Vec::new()).await?;
+    let segments = Segments::recovered(io, config, opened.min.0..opened.end.0).await?;
     let (_, known) = index.last();
     let mut cursor = Cursor::new(io.clone(), &segments, from.0);
     while cursor.at() < opened.end.0 {
