@@ -14,6 +14,7 @@ const STORE_OPEN: &str = "store opened";
 const ACCEPTING: &str = "broker is accepting requests";
 const REPLICATING: &str = "replicating to slave";
 const STOPPED: &str = "stopped clean";
+const LEASES_REPLAYED: &str = "replayed POP records for the leases";
 /// A start logs one of these if its timer wheel has another precision than the configured one.
 const OTHER_PRECISION: [&str; 2] = ["timerPrecisionMs stays", "timerPrecisionMs changes"];
 
@@ -23,6 +24,10 @@ const UNCHECKPOINTED_SEGMENTS_MAX: u64 = 6;
 const UNCHECKPOINTED_PASSES: u64 = 2;
 /// A master lists the ids for `dedup.window` after this much log, and a start scans what no list covers.
 const UNLISTED_BYTES_MAX: u64 = 16 << 20;
+/// A former slave has no snapshot of the POP leases, and replays at most this many records for them.
+const LEASE_RECORDS_MAX: u64 = 20_000;
+/// Those records lie among other messages, so each can cost a read of this size.
+const PAGE_BYTES: u64 = 4096;
 /// The fixed size of the timer wheel.
 pub(crate) const TIMER_WHEEL_BYTES: u64 = 37 << 20;
 
@@ -42,7 +47,8 @@ impl Bound {
         let uncheckpointed = log_after(start.checkpoint).min(UNCHECKPOINTED_SEGMENTS_MAX * self.segment_bytes);
         let unlisted = self.dedup_from.map_or(0, log_after).min(UNLISTED_BYTES_MAX);
         let wheel = if start.has_other_precision { TIMER_WHEEL_BYTES } else { 0 };
-        self.allowance_bytes + UNCHECKPOINTED_PASSES * uncheckpointed + unlisted + wheel + start.owed_bytes
+        let leases = start.lease_records.min(LEASE_RECORDS_MAX) * PAGE_BYTES;
+        self.allowance_bytes + UNCHECKPOINTED_PASSES * uncheckpointed + unlisted + wheel + leases + start.owed_bytes
     }
 }
 
@@ -57,6 +63,8 @@ pub(crate) struct Start {
     disk_bytes: u64,
     /// The log that slaves asked for before the start ended. The broker's count includes what it has sent them.
     owed_bytes: u64,
+    /// The POP records that were replayed to restore the leases.
+    lease_records: u64,
     /// Whether `timerPrecisionMs` differs from that of the timer wheel, which the start then searches for timers.
     has_other_precision: bool,
 }
@@ -95,6 +103,8 @@ impl Meter {
             } else if line.contains(REPLICATING) && self.current.counted_bytes.is_none() {
                 let offset = |name| number_in(&line, name).unwrap_or(0);
                 self.current.owed_bytes += offset("written").saturating_sub(offset("start"));
+            } else if line.contains(LEASES_REPLAYED) {
+                self.current.lease_records = number_in(&line, "records").unwrap_or(0);
             } else if OTHER_PRECISION.iter().any(|text| line.contains(text)) {
                 self.current.has_other_precision = true;
             } else if line.contains(ACCEPTING) {
@@ -213,6 +223,14 @@ mod tests {
         let lines = ["timerPrecisionMs changes from 500 to 1000", READY, READY];
         let starts = meter.follow(|| 0, lines.into_iter().map(str::to_owned));
         assert_eq!(Vec::from_iter(starts.iter().map(|start| BOUND.bytes_for(start))), [1000 + TIMER_WHEEL_BYTES, 1000]);
+    }
+
+    #[test]
+    fn the_replay_of_leases_counts_up_to_its_limit() {
+        let mut meter = Meter::new(tempfile::tempdir().unwrap().path());
+        let lines = [3, 30_000].map(|count| [format!("{LEASES_REPLAYED} records={count}"), READY.to_owned()]);
+        let starts = meter.follow(|| 0, lines.into_iter().flatten());
+        assert_eq!(Vec::from_iter(starts.iter().map(|start| BOUND.bytes_for(start) - 1000)), [12_288, 81_920_000]);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tracing::info;
 use uringmq_proto::body::pop::AckBody;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
@@ -109,6 +110,9 @@ pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
         let collect = |_, record: &Record<'_>| changes.extend(changes_of(shard, record).unwrap_or_default());
         system_queue::visit_records(shard, chunk, collect).await?;
         apply_on_all(shard, changes).await;
+    }
+    if !replayed.is_empty() {
+        info!(records = replayed.len(), "replayed POP records for the leases");
     }
     Ok(())
 }
