@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::Instant;
 use uringmq_proto::codes::{request, response};
 
-/// The first half must fill the caches and the bounded lists of deletions, so a run with few names can fail.
-const NAMES: usize = 5000;
+/// The first half must fill the caches and the bounded lists of deletions. On a master that takes up to 4,000 names.
+const NAMES: usize = 10_000;
 const CLIENTS: usize = 25;
 const SENDS: usize = 4;
 /// Every group also consumes this topic, which outlives it.
