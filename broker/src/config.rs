@@ -33,6 +33,8 @@ pub use crate::compat::renamed_types::in_config::*;
 
 /// The maximum number of queues per topic. It is limited because routes, pops and statistics list every queue.
 pub const QUEUES_MAX: i64 = 65_536;
+/// The upper limit of `timerPrecisionMs`.
+pub(crate) const TIMER_PRECISION_MAX_MS: i64 = 60_000;
 
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use super::rates::Rates;
 use super::values::{
     AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, RequestMode, TopicNames,
 };
-use super::{IoMode, QUEUES_MAX};
+use super::{IoMode, QUEUES_MAX, TIMER_PRECISION_MAX_MS};
 use arc_swap::ArcSwap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -196,7 +196,7 @@ listed_config! {
     "timerWheelEnable" => timer_wheel: bool = true, Restart;
     /// The width of a slot of the wheel; delivery is exact to the ms regardless. A change needs a clean stop with no
     /// timer pending.
-    "timerPrecisionMs" => timer_precision_ms: i64 = 1_000, Restart, 1..=60_000;
+    "timerPrecisionMs" => timer_precision_ms: i64 = 1_000, Restart, 1..=TIMER_PRECISION_MAX_MS;
     /// The longest delay of a new timer message.
     "timerMaxDelaySec" => timer_max_delay_sec: i64 = 259_200, AtOnce, 0..=2_147_483_647;
     /// A message that is due more slots ahead is enqueued again on its way.

@@ -8,6 +8,7 @@ use super::follow;
 use super::near::Near;
 use super::times::{Times, spread_ms, times_of};
 use super::{carried, copied_check, queue_of};
+use crate::config::TIMER_PRECISION_MAX_MS;
 use crate::delivery::{append, system_queue};
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -107,7 +108,7 @@ impl Recalls {
 
     /// Drops the recalls of earlier slots. Call once all messages due before `due_ms` have been processed.
     pub fn forget_before(&mut self, due_ms: i64) {
-        // A timer can be due up to the spread after its slot's start, so the recalls of those slots are still needed.
-        self.near.sweep(due_ms.saturating_sub(spread_ms(self.precision_ms)));
+        // A timer can be due this long after its slot's start, so the recalls of those slots are still needed.
+        self.near.sweep(due_ms.saturating_sub(spread_ms(TIMER_PRECISION_MAX_MS)));
     }
 }

@@ -8,7 +8,7 @@
 use crate::base::error::BrokerError;
 #[doc(hidden)]
 pub use crate::compat::renamed_types::in_delivery_timer_put::*;
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, TIMER_PRECISION_MAX_MS};
 use crate::delivery::append::Edits;
 use crate::delivery::timer::Timers;
 use crate::shard::Shard;
@@ -140,9 +140,11 @@ impl<'a> TimerProperties<'a> {
         self.delay_sec.is_some() || self.delay_ms.is_some()
     }
 
-    /// The exact due time of a stored timer, within its slot `out_ms`. A `rolled` timer has been stored in the timer
-    /// topic again. The store time from which its delay counts is then lost, so `TIMER_DELIVER_MS` is used. Falls back
-    /// to the end of the slot, so that delivery is never early.
+    /// The exact due time of a stored timer, whose slot begins at `out_ms`. It can lie past the slot's end, because the
+    /// broker that stored the timer may have had wider slots.
+    ///
+    /// A `rolled` timer has been stored in the timer topic again. The store time from which its delay counts is then
+    /// lost, so `TIMER_DELIVER_MS` is used. Falls back to the end of the slot, so that delivery is never early.
     pub fn due_ms(&self, out_ms: i64, stored_ms: i64, rolled: bool, precision_ms: i64) -> i64 {
         let (first, last) = (out_ms.saturating_add(1), out_ms.saturating_add(precision_ms));
         let asked = if rolled && self.is_relative() {
@@ -150,7 +152,7 @@ impl<'a> TimerProperties<'a> {
         } else {
             self.time(stored_ms)
         };
-        asked.filter(|ms| *ms >= first).unwrap_or(last).min(last)
+        asked.filter(|ms| *ms >= first).unwrap_or(last).min(out_ms.saturating_add(TIMER_PRECISION_MAX_MS))
     }
 
     /// Decides whether a message stored at `now_ms` is delivered immediately or waits as a timer.
@@ -340,7 +342,9 @@ mod tests {
         let (sec, at) = ("TIMER_DELAY_SEC\u{1}5\u{2}", "TIMER_DELIVER_MS\u{1}9300\u{2}");
         assert_eq!(due(at, 9000, 77, false), 9300);
         assert_eq!(due(sec, 9000, 4250, false), 9250);
-        assert_eq!(due(sec, 9000, 5250, false), 10_000, "it was stored a second after its time was set");
+        assert_eq!(due(sec, 9000, 5250, false), 10_250, "it was stored a second after its time was set");
+        assert_eq!(due("TIMER_DELIVER_MS\u{1}11967\u{2}", 9000, 77, false), 11_967, "stored with slots of 3 s");
+        assert_eq!(due("TIMER_DELIVER_MS\u{1}99000\u{2}", 9000, 77, false), 69_000, "no slot is that wide");
         assert_eq!(due(sec, 9000, 1, false), 10_000, "the clock was set back before it was stored");
         assert_eq!(due(sec, 9000, 4250, true), 10_000, "rolled by Apache's broker: only the slot is known");
         assert_eq!(due(&format!("{sec}{at}"), 9000, 4250, true), 9300);

@@ -14,6 +14,7 @@
 //! first record, which orders the timers of one millisecond.
 use super::carried::{LEVEL, ORDER};
 use super::put::{Now, TimerProperties, steady_slot};
+use crate::config::TIMER_PRECISION_MAX_MS;
 use crate::delivery::append::Edits;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
@@ -104,9 +105,11 @@ pub(super) fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, 
     let out_ms: i64 = out_ms.ok_or("TIMER_OUT_MS is missing")?;
     // Only in a copy can `TIMER_DELIVER_MS` be the exact time that `Times::write` gave it. Elsewhere it is the
     // producer's, and a delay overrides it. After a clock step the exact time can lie beside its slot, but within the
-    // spread. A value farther away is stale, for example because the timer was held and got a later slot. In all those
-    // other cases, `requested.due_ms` gives a time within the slot.
-    let is_near = |ms: &i64| ms.abs_diff(out_ms) <= spread_ms(precision_ms) as u64;
+    // spread, and the broker that stored it may have had the widest slots. A value farther away is stale, for example
+    // because the timer was held and got a later slot. In all those other cases, `requested.due_ms` gives the time.
+    let near =
+        out_ms.saturating_sub(spread_ms(precision_ms))..=out_ms.saturating_add(spread_ms(TIMER_PRECISION_MAX_MS));
+    let is_near = |ms: &i64| near.contains(ms);
     let of_copy = deliver_ms.filter(|ms| (rolled || is_level) && is_near(ms));
     let due_ms = of_copy.unwrap_or_else(|| requested.due_ms(out_ms, record.store_timestamp_ms, rolled, precision_ms));
     let stored_ms = record.store_timestamp_ms.saturating_sub(skew_ms);
@@ -147,6 +150,15 @@ mod tests {
         let bytes = testing::record(names::WHEEL_TIMER_TOPIC, properties);
         let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
         times_of(&record, precision_ms).unwrap()
+    }
+
+    #[test]
+    fn a_timer_that_was_stored_with_wider_slots_is_not_early() {
+        let date = format!("TIMER_OUT_MS\u{1}{AT}\u{2}TIMER_DELIVER_MS\u{1}{}\u{2}", AT + 2967);
+        let copy = format!("{date}TIMER_DELAY_SEC\u{1}5\u{2}TIMER_ROLL_TIMES\u{1}1\u{2}");
+        for times in [read(&date, 100), read(&copy, 100)] {
+            assert_eq!((times.out_ms, times.due_ms), (AT, AT + 2967));
+        }
     }
 
     #[test]
