@@ -27,6 +27,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use tracing::{info, warn};
+use uringmq_base::store_reads;
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_runtime::spawn_local;
 use uringmq_store::{StoreError, cut};
@@ -41,8 +42,11 @@ pub(super) async fn start_services(
 ) -> Result<SocketAddr, RunError> {
     let addr = bound.addr;
     let (name_servers, clients) = inherited.into_iter().partition(|socket| socket.kind == Kind::NameServer);
+    let after_recovery = store_reads::total_bytes();
     load(shard, parts).await?;
+    let after_load = store_reads::total_bytes();
     replay(shard, parts).await?;
+    info!(after_recovery, after_load, after_replay = store_reads::total_bytes(), "bytes read by this start");
     prepare(shard, embedded_server).await?;
     listen(shard, parts, bound, fast, name_servers).await;
     deliver(shard, parts).await?;
