@@ -36,6 +36,11 @@ pub(super) fn popping_groups<'a>(shard: &'a Shard, retry: &'a str) -> impl Itera
     pairs.filter(move |(group, topic)| is_group(shard, group) && shard.topic(topic).is_some()).map(|(group, _)| group)
 }
 
+/// The group whose POP retry topic `retry` is, unless that may hold another group's messages too.
+pub(crate) fn sole_popping_group<'a>(shard: &'a Shard, retry: &'a str) -> Option<&'a str> {
+    popping_groups(shard, retry).find(|group| !may_hold_foreign(shard, retry, group))
+}
+
 fn is_group(shard: &Shard, name: &str) -> bool {
     shard.groups.borrow().get(name).is_some()
 }

@@ -124,9 +124,11 @@ fn awaited_groups(generations: &Generations, topic: &str, of_retries: Option<Arc
 }
 
 /// The group whose retry topic this is, if the topic holds messages. They wait for that group even if it has no offset
-/// there, as after a redrive to a group that pops and is stopped.
+/// there, as after a redrive to a group that pops and is stopped, or after a kill just behind its first POP retry.
 fn owner_of_retries(owner: &Shard, topic: &Topic) -> Option<Arc<str>> {
-    let group = owner.groups.borrow().get(topic.name.strip_prefix(names::RETRY_PREFIX)?)?.name.clone();
+    let after_prefix = topic.name.strip_prefix(names::RETRY_PREFIX)?;
+    let name = pop::retry::sole_popping_group(owner, &topic.name).unwrap_or(after_prefix);
+    let group = owner.groups.borrow().get(name)?.name.clone();
     let mut queues = own_queues(owner, topic).filter_map(|key| owner.queues.get(key));
     queues.any(|queue| queue.min() < queue.cq.max().0).then_some(group)
 }

@@ -3,7 +3,7 @@
 //!
 //! The labels of `check_healthy`, such as `F01`, only tell the tests apart in failure messages. Groups such as `f05`
 //! are named after them.
-use crate::common::{Client, Message, Pull, Server, Shared, props, wait_for};
+use crate::common::{Client, Message, Pop, Pull, Server, Shared, props, wait_for};
 use uringmq_proto::body;
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::{request, response};
@@ -122,6 +122,24 @@ fn searches_and_resets_by_time_find_the_right_offset() {
         assert_eq!(lags(&mut client, &group, "Times"), [0]);
     }
     server.check_healthy("F03");
+}
+
+/// A kill can keep a group's first POP retry, and lose the offset that the group got with it.
+#[test]
+fn a_pop_retry_is_lag_even_without_an_offset() {
+    let settings = "shards=3\nreplicateState=false\nflushConsumerOffsetInterval=3600000";
+    let (mut server, mut client) = Server::start("faults-offsets-retry", settings).with_topic("Popped", 1);
+    client.create_group("popping");
+    client.sent("Popped", 0, "", b"retried");
+    client.pop_all(&Pop { invisible_ms: 100, ..Pop::of("Popped", "popping") }, 1);
+    let retries = "%RETRY%popping_Popped";
+    wait_for("the retry", || client.has_topic(retries) && client.bounds(retries, 0) == (0, 1));
+
+    let mut client = server.kill_and_start();
+    let report = client.ok(request::GET_BROKER_REPORT, &[("consumerGroup", "popping")], b"");
+    let report: serde_json::Value = serde_json::from_slice(&report.body).unwrap();
+    let rows = report["subscriptions"].as_array().unwrap();
+    assert!(rows.iter().any(|row| row["topic"] == retries && row["lag"].as_u64() > Some(0)), "{rows:?}");
 }
 
 /// The group's lag on each queue where its offset is not 0, according to `GET_CONSUME_STATS`.
