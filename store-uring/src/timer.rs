@@ -247,11 +247,14 @@ async fn search_wheel<I: Io>(io: &I, files: &TimerFiles) -> Result<Option<Stored
     // The position of the newest unit that a slot points to, and the key of that slot.
     let mut newest = None;
     let mut last_key = 0;
-    each_slot(io, &store_files::TIMER_WHEEL.path(&files.root), &Pages::ALL, |key, slot| {
+    let has_file = each_slot(io, &store_files::TIMER_WHEEL.path(&files.root), &Pages::ALL, |key, slot| {
         newest = newest.max(Some((slot.last, key)));
         last_key = last_key.max(key);
     })
     .await?;
+    if has_file {
+        tracing::info!("searched the whole timer wheel for its precision");
+    }
     let Some((at, key)) = newest else { return Ok(None) };
     let log = TimerLog::open(io.clone(), store_files::TIMER_LOG.path(&files.root), files.log_file_bytes).await?;
     let found = log.found_before(at + UNIT_BYTES as u64).await?.filter(|(found_at, _)| *found_at == at);
@@ -523,6 +526,27 @@ mod tests {
             let again = start(&io, TimerCheck::default(), EVERYTHING);
             assert_eq!((again.wheel.is_missing(), pending(&again)), (is_rebuilt, vec![(50, vec![0])]));
         }
+    }
+
+    #[test]
+    fn a_kill_during_the_first_flush_causes_no_search_of_the_wheel() {
+        for operation in 0..100 {
+            let io = disk(8);
+            let store = start(&io, TimerCheck::default(), EVERYTHING);
+            // The first unit is in the slot that is written last.
+            (0..3).for_each(|n| add(&store, n, 50 - 10 * n as i64));
+            io.set_faults(Faults::crash_at(io.operations() + operation));
+            let is_flushed = block_on(store.wheel.flush()).is_ok();
+            let io = io.after_kill();
+            block_on(stored_layout(&io, &files(), Path::new(CHECK), false)).unwrap();
+            assert!(io.counts().reads < 10, "{} reads after operation {operation}", io.counts().reads);
+            let again = start(&io, TimerCheck::default(), EVERYTHING);
+            assert_eq!(pending(&again), [(30, vec![2]), (40, vec![1]), (50, vec![0])]);
+            if is_flushed {
+                return assert!(operation > 3);
+            }
+        }
+        panic!("the flush never finished");
     }
 
     #[test]

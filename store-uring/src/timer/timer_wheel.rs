@@ -292,7 +292,7 @@ impl<I: Io> Wheel<I> {
         if changed.is_empty() {
             return Ok(());
         }
-        let flushed = self.flush_slots(&changed).await;
+        let flushed = self.save(&changed).await;
         if flushed.is_err() {
             let mut dirty = self.dirty.borrow_mut();
             for (key, slot) in changed {
@@ -302,14 +302,34 @@ impl<I: Io> Wheel<I> {
         flushed
     }
 
-    async fn flush_slots(&self, changed: &[(i64, Slot)]) -> Result<(), StoreError> {
+    async fn save(&self, changed: &[(i64, Slot)]) -> Result<(), StoreError> {
         let path = &self.path;
-        let how = Open { access: Access::Create, direct: false };
-        let file = self.io.open(path, how).await.map_err(|e| failed("open", path, e))?;
-        let is_new = file.len().await.map_err(|e| failed("stat", path, e))? < FILE_BYTES;
-        if is_new {
-            file.set_len(FILE_BYTES).await.map_err(|e| failed("lengthen", path, e))?;
+        let file = match self.io.open(path, Open { access: Access::Write, direct: false }).await {
+            Ok(file) => file,
+            Err(e) if e.kind() == ErrorKind::NotFound => return self.create(changed).await,
+            Err(e) => return Err(failed("open", path, e)),
+        };
+        if file.len().await.map_err(|e| failed("stat", path, e))? < FILE_BYTES {
+            return self.create(changed).await;
         }
+        Self::write_synced(&file, path, changed).await
+    }
+
+    /// The file gets its name only when it has all its slots. A start after a kill would take a part of them for the
+    /// whole wheel, or search the whole file for the unit that proves the precision.
+    async fn create(&self, slots: &[(i64, Slot)]) -> Result<(), StoreError> {
+        let tmp = self.path.with_extension("tmp");
+        let how = Open { access: Access::Create, direct: false };
+        let file = self.io.open(&tmp, how).await.map_err(|e| failed("open", &tmp, e))?;
+        file.set_len(0).await.map_err(|e| failed("truncate", &tmp, e))?;
+        file.set_len(FILE_BYTES).await.map_err(|e| failed("lengthen", &tmp, e))?;
+        Self::write_synced(&file, &tmp, slots).await?;
+        self.io.rename(&tmp, &self.path).await.map_err(|e| failed("rename", &tmp, e))?;
+        let dir = self.path.parent().unwrap_or(Path::new("."));
+        self.io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))
+    }
+
+    async fn write_synced(file: &I::File, path: &Path, changed: &[(i64, Slot)]) -> Result<(), StoreError> {
         // Write only the dirty slots, not the gaps between them: a slot that was just processed must stay on disk, in
         // case a power failure requires processing it again.
         let runs = changed.chunk_by(|(a, _), (b, _)| a + 1 == *b && b.rem_euclid(SLOTS) != 0);
@@ -319,12 +339,7 @@ impl<I: Io> Wheel<I> {
                 encode(*key, slot, out);
             }
             let at = piece[0].0.rem_euclid(SLOTS) as u64 * SLOT_BYTES as u64;
-            write_all(&file, at, buf).await.0.map_err(|e| failed("write", path, e))?;
-        }
-        // Only now, because a start has to search the whole of a wheel that a kill has left without slots.
-        if is_new {
-            let dir = path.parent().unwrap_or(Path::new("."));
-            self.io.sync_dir(dir).await.map_err(|e| failed("sync", dir, e))?;
+            write_all(file, at, buf).await.0.map_err(|e| failed("write", path, e))?;
         }
         file.sync().await.map_err(|e| failed("sync", path, e))
     }
