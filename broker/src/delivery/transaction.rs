@@ -170,12 +170,13 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
         service.passed.replace(Passed::new(halves.next(), halves.copies().map(|(older, _)| older)));
         service.halves.replace(halves);
         // The state log knows of ended transactions that may have no op message yet. Those get one at once.
-        let op_bytes = 0;
         for first in Delivered::of(shard).take_inherited_halves() {
-            match service.claim(first) {
-                Claim::Open => service.end(first, op_bytes),
-                Claim::Ended | Claim::Past => service.passed.borrow_mut().inherit(first),
+            if service.halves.borrow_mut().inherit_end(first) != Claim::Open {
+                service.passed.borrow_mut().inherit(first);
             }
+        }
+        if service.halves.borrow().unwritten() > 0 {
+            service.full.set();
         }
         spawn_local(write_ops(shard.clone())).detach();
     }

@@ -137,6 +137,20 @@ impl Halves {
         self.unwritten.push(first);
     }
 
+    /// During recovery, records that the transaction of the original at `first` has ended. Returns what a claim has
+    /// found before that.
+    ///
+    /// The state log soon forgets the transaction, and a repeated commit then looks for `first` in the op messages. So
+    /// `first` is queued for the next one, unless an op message is known to list it.
+    pub(super) fn inherit_end(&mut self, first: u64) -> Claim {
+        let claim = self.claim(first);
+        self.end(first);
+        if claim == Claim::Past || self.newest(first) != first {
+            self.list_original(first);
+        }
+        claim
+    }
+
     /// The number of ended half messages that no op message lists yet.
     pub fn unwritten(&self) -> usize {
         self.unwritten.len()
@@ -261,6 +275,17 @@ mod tests {
         halves.give_back(12);
         assert_eq!(halves.claim(12), Claim::Ended, "what is ended cannot be given back");
         assert_eq!(halves.take_unwritten(4096), [12]);
+    }
+
+    #[test]
+    fn an_inherited_end_is_listed_by_its_original_offset_unless_an_op_message_has_it() {
+        let (passed, open, copied, listed) = (9, 10, 11, 12);
+        let mut halves = Halves::starting_at(10, 0);
+        halves.written(0, &[listed]);
+        halves.found_copy(copied, 20);
+        let claims = [passed, open, copied, listed].map(|first| halves.inherit_end(first));
+        assert_eq!(claims, [Claim::Past, Claim::Open, Claim::Open, Claim::Ended]);
+        assert_eq!(halves.take_unwritten(4096), [passed, open, 20, copied]);
     }
 
     #[test]

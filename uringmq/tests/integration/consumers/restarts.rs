@@ -94,6 +94,31 @@ fn a_commit_that_is_repeated_after_a_restart_is_stored_once() {
 }
 
 #[test]
+fn a_commit_whose_op_message_a_kill_has_prevented_gets_one_from_the_next_start() {
+    // `LOG_ONLY` keeps the broker from writing op messages by itself.
+    let (mut server, mut client) =
+        start("commit-killed", "transactionCheckInterval=50\ntransactionTimeOut=1\ntransactionCheckMax=2");
+    let mut producer = server.client();
+    halves::join(&mut producer, "silent");
+    let discarded = halves::send_half(&mut client, "T", 0, "silent", "discarded", &[]);
+    assert!(eventually(|| bodies(&mut client, TRANS_CHECK_MAX_TIME_TOPIC).len() == 1));
+    halves::end(&mut client, "silent", &discarded, COMMIT);
+    let prompt = halves::send_half(&mut client, "T", 0, "silent", "prompt", &[]);
+    halves::end(&mut client, "silent", &prompt, COMMIT);
+    assert!(eventually(|| client.stored_offset(TRANS_CONSUMER, HALF, 0) == Some(client.bounds(HALF, 0).1)));
+    // Its response shows that the state log has the progress of the checks too.
+    assert_success("a commit", READERS.commit(&mut client, 1));
+    server.kill_and_start();
+    // The state log lists only the latest transactions. Without it, these count as old ones.
+    server.settings.push_str("\nreplicateState=false");
+    let mut client = server.restart();
+    for half in [discarded, prompt] {
+        halves::end(&mut client, "silent", &half, COMMIT);
+    }
+    assert_eq!(bodies(&mut client, "T"), ["discarded", "prompt"]);
+}
+
+#[test]
 fn a_table_that_was_edited_after_a_kill_is_not_overwritten() {
     let (mut server, mut client) = start("edited", "");
     client.create_topic("Edited", 37);
