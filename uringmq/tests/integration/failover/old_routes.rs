@@ -9,8 +9,11 @@ use crate::common::security::{ACL, add_user, as_acl_super_user, login};
 use crate::common::state::{GroupQueue, ONE_WAY, assert_success, bodies};
 use crate::common::{Client, Pop, Pull, json_frame, send_ext, until, wait_for};
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 use uringmq_proto::codes::request::*;
-use uringmq_proto::codes::response::{GO_AWAY, NO_PERMISSION, SERVICE_NOT_AVAILABLE, SUCCESS, SYSTEM_BUSY};
+use uringmq_proto::codes::response::{
+    GO_AWAY, NO_PERMISSION, SERVICE_NOT_AVAILABLE, SUCCESS, SYSTEM_BUSY, SYSTEM_ERROR,
+};
 use uringmq_security::Transport;
 
 const READERS: GroupQueue<'_> = GroupQueue { group: "test-group", topic: TOPIC, queue: 0 };
@@ -114,6 +117,26 @@ fn a_request_takes_one_hop_at_most_and_fails_without_a_master() {
     assert_eq!(slave.send(TOPIC, 0, "", b"x").code, SYSTEM_BUSY);
 }
 
+/// Clients retry at once, and the other slaves may still be connected to the dying master. Without a controller, no
+/// successor ends the slave's wait.
+#[test]
+fn a_write_that_a_dying_master_took_fails_only_after_a_wait_for_its_successor() {
+    let mut group = start("forward-lost", 2, "");
+    let client = &mut group.brokers[1].client();
+    client.sent(TOPIC, 0, "", b"opens the link");
+    group.servers[CONTROLLER].kill();
+    group.brokers[0].signal("STOP");
+    client.ask(SEND_MESSAGE_V2, 0, &send_ext(TOPIC, "0", "", "0"), b"lost");
+    let forwarded = || Http::of(&group.brokers[1]).metric("uringmq_replication_forwarded_requests_total", &[]);
+    wait_for("the send is forwarded", || forwarded() == Some(2.0));
+
+    let before_death = Instant::now();
+    group.brokers[0].kill();
+    let response = client.receive().unwrap();
+    assert_eq!(response.code, SYSTEM_ERROR, "{:?}", response.remark);
+    assert!(before_death.elapsed() >= Duration::from_secs(1), "failed after {:?}", before_death.elapsed());
+}
+
 /// The slave's `END_POPS` is one of its first calls on the link, and the sends are the client's first requests. The
 /// paused master responds to them while all are awaited.
 #[test]
@@ -132,7 +155,7 @@ fn a_stopping_slave_does_not_relay_the_response_to_its_own_request() {
     slave.signal("TERM");
     slave.await_log("stopped clean");
     // No event shows that `END_POPS` is sent. The result must be the same at any time.
-    std::thread::sleep(std::time::Duration::from_millis(300));
+    std::thread::sleep(Duration::from_millis(300));
     master.signal("CONT");
     let responses = std::iter::from_fn(|| client.receive()).filter(|got| got.flag & 1 != 0);
     let codes = Vec::from_iter(responses.map(|response| response.code));
