@@ -13,7 +13,7 @@ use std::process::Command;
 use uringmq_proto::codes::response;
 
 /// The releases whose names are in a directory of their own, because they added names after their format's fixtures.
-const RELEASES: [&str; 1] = ["79e0e642"];
+const RELEASES: [&str; 2] = ["79e0e642", "0.1.2"];
 
 /// The names of each subject, such as the flags of a subcommand. A fixture has a line `subject: name name` for each.
 type Names = BTreeMap<String, BTreeSet<String>>;
