@@ -4,7 +4,7 @@
 //! Each request is sent unchanged in the body of a `FORWARDED_REQUEST`. A broker that is not serving as master rejects
 //! that request and all later ones with `GO_AWAY`, so they can be resent in order.
 use super::client::{Client, Held};
-use super::{rules, task};
+use super::rules;
 use crate::base::poll;
 use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
@@ -109,7 +109,6 @@ async fn ask_client(client: Rc<Conn>, link: Rc<Conn>, asked: OwnedCommand) {
 }
 
 pub(super) struct Link {
-    master: String,
     conn: MasterConnection,
     exchange: Rc<Exchange>,
     _permit: ConnectionPermit,
@@ -123,7 +122,7 @@ impl Link {
         let conn = connect_for(shard, conns, master, client.conn.peer(), exchange.clone()).await?;
         client.is_registered.set(false);
         client.link.replace(Some(conn.0.clone()));
-        Ok(Link { master: master.to_owned(), conn, exchange, _permit })
+        Ok(Link { conn, exchange, _permit })
     }
 
     pub fn is_usable(&self) -> bool {
@@ -172,10 +171,10 @@ impl Link {
     /// If the connection has broken, they fail only once the master is replaced, or after [`SETTLE_MAX`]. Clients retry
     /// at once, and a dying process closes its sockets one by one. An earlier failure would let a client spend its last
     /// attempts on the same master, through slaves whose connections are still open.
-    pub async fn close(self, shard: &Shard) {
+    pub async fn close(self, shard: &Shard, is_master_replaced: impl Fn() -> bool) {
         let Exchange { client, sent, returned } = &*self.exchange;
         let has_only_polls = || sent.borrow().values().all(|held| rules::is_poll(held.code));
-        let is_master_gone = || !self.conn.0.is_open() && task::target(shard).as_ref() != Some(&self.master);
+        let is_master_gone = || !self.conn.0.is_open() && is_master_replaced();
         let settled = poll::until(SETTLE_MAX, || is_master_gone() || has_only_polls());
         future::zip(settled, uringmq_runtime::timeout(SETTLE_MAX, self.end_pops())).await;
         let (mut again, lost): (Vec<_>, Vec<_>) = sent.take().into_values().partition(|held| rules::is_poll(held.code));

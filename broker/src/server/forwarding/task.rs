@@ -72,7 +72,7 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
                     Some(Ok(link)) => {
                         state.outage.end();
                         future::or(changed(), forward(&shard, &client, &link)).await;
-                        link.close(&shard).await;
+                        link.close(&shard, || target(&shard).as_ref() != Some(master)).await;
                     }
                     failed => record_failure(&shard, master, failed.and_then(Result::err)),
                 }
