@@ -71,7 +71,7 @@ spec:
         - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
       containers:
         - name: node
-          image: uringmq:0.1.2
+          image: uringmq:0.2.0
           args:
             - node
             - --peers=mq-0.$(DOMAIN),mq-1.$(DOMAIN),mq-2.$(DOMAIN)

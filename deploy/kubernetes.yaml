@@ -104,7 +104,7 @@ spec:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
       containers:
         - name: namesrv
-          image: uringmq:0.1.2
+          image: uringmq:0.2.0
           command: [sh, /etc/uringmq/start, namesrv]
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -181,7 +181,7 @@ spec:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
       containers:
         - name: controller
-          image: uringmq:0.1.2
+          image: uringmq:0.2.0
           command: [sh, /etc/uringmq/start, controller]
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -259,7 +259,7 @@ spec:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: *labels}}
       containers:
         - name: broker
-          image: uringmq:0.1.2
+          image: uringmq:0.2.0
           command: [sh, /etc/uringmq/start, broker]
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
