@@ -38,10 +38,10 @@ class Tree(unittest.TestCase):
         for line in ("dbg!(x)", "todo! {}", "// FIXME", "cd /home/alice"):
             self.assertEqual(faulty_places("README.md", f"first\n{line}"), ["README.md:2"])
 
-    def test_only_the_upgrade_page_and_the_fixtures_name_commits(self) -> None:
+    def test_only_the_changelog_and_the_fixtures_name_commits(self) -> None:
         for line in ("release 12ab34c.", "`cluster-upgrade-12ab34cd`", "a1" * 20):
             self.assertEqual(faulty_places("docs/a.md", f"first\n{line}"), ["docs/a.md:2"])
-            for path in ("docs/operate/upgrade.md", "uringmq/tests/fixtures/README.md", "b/tests/wire.rs"):
+            for path in ("CHANGELOG.md", "uringmq/tests/fixtures/README.md", "b/tests/wire.rs"):
                 self.assertEqual(faulty_places(path, line), [])
 
     def test_numbers_words_and_ids_are_not_commit_hashes(self) -> None:

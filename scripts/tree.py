@@ -31,7 +31,7 @@ LEFTOVERS = {
 MAY_NAME_LEFTOVERS = ("scripts/tree.py", "scripts/test_tree.py")
 # A letter and a digit are required, so that numbers and words pass. A message id or an MD5 digest has 32 characters.
 COMMIT_HASH = re.compile(r"\b(?!ed25519\b)(?=\d*[a-f])(?=[a-f]*\d)(?:[0-9a-f]{7,12}|[0-9a-f]{40})\b")
-MAY_NAME_COMMITS = ("docs/operate/upgrade.md", "uringmq/tests/fixtures/README.md")
+MAY_NAME_COMMITS = ("CHANGELOG.md", "uringmq/tests/fixtures/README.md")
 
 
 def undeclared_modules(files: Files) -> Iterator[str]:
