@@ -41,8 +41,6 @@ mod ramp;
 
 mod limits;
 
-mod compat;
-
 use crate::chaos::{cluster, kill};
 use crate::compare::sweep;
 use crate::load::{e2e, mixed, null, pop, pull, send};

@@ -48,7 +48,6 @@ mod workloads;
 use crate::model::ops::WIDE_SEEDS_FROM;
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::keys::has_dedup;
 use crate::support::peer::{mix, now_ms, query};
 use crate::support::process::catch_interrupts;
 use crate::support::starts::TIMER_WHEEL_BYTES;
@@ -78,7 +77,7 @@ use workloads::Workloads;
 
 /// Longest wait for a new master after a fault that should cause a failover.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time allowed for new topics and groups to reach the slaves. Slaves of older releases copy them every 5 s.
+/// Time allowed for new topics and groups to reach the slaves. Without a state log, they copy them every 5 s.
 const TABLES_COPIED: Duration = Duration::from_secs(11);
 /// The clients count as finished once no message has been sent or consumed for this long.
 const SILENCE_MS: i64 = 4000;
@@ -89,12 +88,6 @@ pub(crate) fn main(mut args: ClusterArgs) -> Result<(), BenchError> {
     let seed = args.seed.unwrap_or_else(|| WIDE_SEEDS_FROM + fastrand::u64(..1_000_000));
     let count = if args.nodes { BROKERS } else { NodeId::initial_nodes().len() };
     println!("seed {seed}, {count} nodes below {}", args.dir.display());
-    if let Some(oldest) = args.upgrade_from.as_ref().or(args.bin.as_ref())
-        && !has_dedup(oldest)?
-    {
-        println!("{} has no dedup.window, so no client resends", oldest.display());
-        args.lacks_dedup = true;
-    }
     let _claim = setup::claim(&args.dir)?;
     let nodes = setup::prepare(&args, seed)?;
     let history = Arc::new(History::create(&args.dir.join(setup::HISTORY), Originals::new(args.size as usize))?);
@@ -221,9 +214,7 @@ impl Run {
             println!("aged stores: the log has expired up to {}, and is settled up to {aged_to}", self.nodes.log_start);
         }
         let mut verdicts = self.nodes.starts.verdicts();
-        verdicts.must_measure = is_aged;
-        let begins_without_state_log = self.nodes.setting().old.as_ref().is_some_and(|old| !old.has_state_log);
-        if self.args.lacks_state_log || begins_without_state_log {
+        if self.args.lacks_state_log {
             // Without a state log, a former master that is elected again reads its whole timer wheel.
             verdicts.bound.allowance_bytes += TIMER_WHEEL_BYTES;
         }
@@ -253,9 +244,9 @@ impl Run {
     /// Injects one fault after another until the time limit or the wanted count is reached, or the group fails to
     /// recover.
     fn faults(&mut self, mut rng: SeededRng) -> Result<(), BenchError> {
-        if let Some(old) = &self.nodes.setting().old {
-            let kind = if old.has_state_log { Kind::RollingUpgrade } else { Kind::Upgrade };
-            self.inject(&Fault::choose(&mut rng, kind, self.history.live().master.unwrap_or_default(), true))?;
+        if self.nodes.setting().old.is_some() {
+            let master = self.history.live().master.unwrap_or_default();
+            self.inject(&Fault::choose(&mut rng, Kind::RollingUpgrade, master, true))?;
         }
         let end = Instant::now() + Duration::from_secs(self.args.seconds);
         let kinds = self.args.nemesis.clone();

@@ -79,8 +79,8 @@ impl Side {
         self.rings.as_ref().map_or(Ok(()), RingDir::clear)
     }
 
-    /// Fails if a running broker that should acknowledge from memory has no ring. An older binary ignores the key, and
-    /// would be measured under the wrong title.
+    /// Fails if a running broker that should acknowledge from memory has no ring. It then acknowledges after the
+    /// write, and would be measured under the wrong title.
     pub(super) fn check_ring(&self) -> Result<(), BenchError> {
         match self.rings.as_ref().map(RingDir::path) {
             Some(dir) if !std::fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some()) => {

@@ -72,9 +72,7 @@ pub(crate) fn server_facts(broker: SocketAddr) -> ServerFacts {
     for (key, value) in &mut settings {
         *value = security::shown(key, value).to_owned();
     }
-    // A UringMQ without the row `build` names only the version of RocketMQ that it follows. Apache has no `ioBackend`.
-    let of_earlier_release = info.contains_key("ioBackend").then(|| "UringMQ 0.1.1 or earlier".to_owned());
-    ServerFacts { build: info.remove(BUILD).or(of_earlier_release).or(of_apache).unwrap_or_default(), settings }
+    ServerFacts { build: info.remove(BUILD).or(of_apache).unwrap_or_default(), settings }
 }
 
 /// Watches a broker from [`Observer::start`] to [`Observer::end`].

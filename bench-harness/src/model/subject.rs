@@ -175,7 +175,7 @@ impl Subject for Standalone {
         let mut meter = Meter::new(&self.store());
         let server = Server::start(&format!("{prefix}{} standalone -c {} 2>&1", shown(&self.binary), shown(&path)))?;
         loop {
-            if let Some(start) = meter.poll(server.pid(), server.new_lines()).pop() {
+            if let Some(start) = meter.follow(server.new_lines()).pop() {
                 self.last_start = start;
                 break;
             }

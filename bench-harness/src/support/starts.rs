@@ -1,12 +1,10 @@
 //! Measures the bytes that each start of a broker reads, and judges them, for `bench model` and `bench cluster`.
 //!
 //! A start ends when the broker accepts requests. A change of role is a start too, in the same process. The broker logs
-//! its own count. For a binary that does not, the kernel's count stands in. That misses reads from the page cache, so
-//! it can prove a breach, but not that the bound holds.
-use crate::support::usage::ResourceUsage;
+//! how much it has read.
 use std::fmt::{self, Display, Formatter};
 use std::path::Path;
-use uringmq_store::checkpoint::Checkpoint;
+use uringmq_store::state::checkpoint::Checkpoint;
 
 /// What every start prints last, whatever the level of its log.
 const READY: &str = "uringmq ready";
@@ -59,8 +57,6 @@ pub(crate) struct Start {
     log_end: Option<u64>,
     /// The broker's own count.
     counted_bytes: Option<u64>,
-    /// The least that the start has read from the disk, by the kernel's count.
-    disk_bytes: u64,
     /// The log that slaves asked for before the start ended. The broker's count includes what it has sent them.
     owed_bytes: u64,
     /// The POP records that were replayed to restore the leases.
@@ -72,32 +68,21 @@ pub(crate) struct Start {
 /// Follows the output of one broker process.
 pub(crate) struct Meter {
     current: Start,
-    /// The kernel's count just after the current start began, if one has. That count survives `exec`.
-    disk_bytes_at_begin: Option<u64>,
-    /// The kernel's count before the last look at the output, and so before any line that is new now.
-    disk_bytes_before: u64,
 }
 
 impl Meter {
     /// Call this before the process starts. A missing checkpoint covers nothing.
     pub(crate) fn new(store: &Path) -> Meter {
         let checkpoint = Checkpoint::decode(&std::fs::read(store.join("checkpoint")).unwrap_or_default()).logics_phy.0;
-        Meter { current: Start { checkpoint, ..Start::default() }, disk_bytes_at_begin: Some(0), disk_bytes_before: 0 }
+        Meter { current: Start { checkpoint, ..Start::default() } }
     }
 
-    /// Returns the starts that the process's new lines complete. Call it every few milliseconds.
-    pub(crate) fn poll(&mut self, pid: u32, new_lines: impl Iterator<Item = String>) -> Vec<Start> {
-        self.follow(|| ResourceUsage::of(pid).read_bytes as u64, new_lines)
-    }
-
-    /// Both samples of a start lie inside it, so what consumers, slaves and the scrub read is left out.
-    fn follow(&mut self, disk_bytes: impl Fn() -> u64, new_lines: impl Iterator<Item = String>) -> Vec<Start> {
-        let before_lines = std::mem::replace(&mut self.disk_bytes_before, disk_bytes());
+    /// Returns the starts that the process's new lines complete.
+    pub(crate) fn follow(&mut self, new_lines: impl Iterator<Item = String>) -> Vec<Start> {
         let mut starts = Vec::new();
         for line in new_lines {
             if line.contains(STOPPED) {
                 self.current = Start { checkpoint: u64::MAX, ..Start::default() };
-                self.disk_bytes_at_begin = Some(disk_bytes());
             } else if line.contains(STORE_OPEN) {
                 self.current.log_end = number_in(&line, "end");
             } else if line.contains(REPLICATING) && self.current.counted_bytes.is_none() {
@@ -110,8 +95,6 @@ impl Meter {
             } else if line.contains(ACCEPTING) {
                 self.current.counted_bytes = number_in(&line, "read_bytes");
             } else if line.contains(READY) {
-                let at_begin = self.disk_bytes_at_begin.take();
-                self.current.disk_bytes = at_begin.map_or(0, |at_begin| before_lines.saturating_sub(at_begin));
                 starts.push(std::mem::take(&mut self.current));
             }
         }
@@ -131,7 +114,7 @@ pub(crate) struct Tally {
     judged: usize,
     breaches: usize,
     unmeasured: usize,
-    /// Starts after injected damage, and those of the release from which a run upgrades.
+    /// Starts after injected damage.
     pub(crate) exempt: usize,
     largest_bytes: u64,
     bound_of_largest_bytes: u64,
@@ -152,13 +135,9 @@ impl Tally {
             return Ok(());
         }
         let bound_bytes = bound.bytes_for(start);
-        let bytes = match (start.log_end, start.counted_bytes) {
-            (Some(_), Some(bytes @ 1..)) => bytes,
-            (Some(_), _) if start.disk_bytes > bound_bytes => start.disk_bytes,
-            _ => {
-                self.unmeasured += 1;
-                return Err(Objection::Unmeasured);
-            }
+        let (Some(_), Some(bytes @ 1..)) = (start.log_end, start.counted_bytes) else {
+            self.unmeasured += 1;
+            return Err(Objection::Unmeasured);
         };
         self.judged += 1;
         if bytes > self.largest_bytes {
@@ -201,27 +180,25 @@ mod tests {
     }
 
     #[test]
-    fn only_the_brokers_own_count_lets_a_start_pass() {
+    fn only_a_measured_start_within_its_bound_passes() {
         let mut tally = Tally::default();
-        let breach = || Err(Objection::Breach { bytes: 1001, bound_bytes: 1000 });
-        for (counted_bytes, disk_bytes, expected) in [
-            (Some(1000), 0, Ok(())),
-            (Some(1001), 0, breach()),
-            (None, 1001, breach()),
-            (None, 1000, Err(Objection::Unmeasured)),
-            (Some(0), 0, Err(Objection::Unmeasured)),
+        for (counted_bytes, expected) in [
+            (Some(1000), Ok(())),
+            (Some(1001), Err(Objection::Breach { bytes: 1001, bound_bytes: 1000 })),
+            (None, Err(Objection::Unmeasured)),
+            (Some(0), Err(Objection::Unmeasured)),
         ] {
-            let start = Start { checkpoint: 9, log_end: Some(9), counted_bytes, disk_bytes, ..Start::default() };
+            let start = Start { checkpoint: 9, log_end: Some(9), counted_bytes, ..Start::default() };
             assert_eq!(tally.judge(&start, &BOUND), expected);
         }
-        assert!(tally.to_string().starts_with("starts: 3 judged, 2 over their bound, 2 not measured"), "{tally}");
+        assert!(tally.to_string().starts_with("starts: 2 judged, 1 over their bound, 2 not measured"), "{tally}");
     }
 
     #[test]
     fn only_a_start_with_another_precision_may_read_the_timer_wheel() {
         let mut meter = Meter::new(tempfile::tempdir().unwrap().path());
         let lines = ["timerPrecisionMs changes from 500 to 1000", READY, READY];
-        let starts = meter.follow(|| 0, lines.into_iter().map(str::to_owned));
+        let starts = meter.follow(lines.into_iter().map(str::to_owned));
         assert_eq!(Vec::from_iter(starts.iter().map(|start| BOUND.bytes_for(start))), [1000 + TIMER_WHEEL_BYTES, 1000]);
     }
 
@@ -229,24 +206,24 @@ mod tests {
     fn the_replay_of_leases_counts_up_to_its_limit() {
         let mut meter = Meter::new(tempfile::tempdir().unwrap().path());
         let lines = [3, 30_000].map(|count| [format!("{LEASES_REPLAYED} records={count}"), READY.to_owned()]);
-        let starts = meter.follow(|| 0, lines.into_iter().flatten());
+        let starts = meter.follow(lines.into_iter().flatten());
         assert_eq!(Vec::from_iter(starts.iter().map(|start| BOUND.bytes_for(start) - 1000)), [12_288, 81_920_000]);
     }
 
     #[test]
-    fn a_change_of_role_is_not_charged_with_reads_before_or_after_it() {
+    fn a_change_of_role_is_a_start_of_its_own() {
         let mut meter = Meter::new(tempfile::tempdir().unwrap().path());
-        let polls = [
-            (10, "store opened min=0 end=70 clean=false\nreplicating to slave asked=0 start=20 written=70"),
-            (500, "broker is accepting requests ms=3 read_bytes=12\nuringmq ready: broker"),
-            (900, "replicating to slave asked=0 start=0 written=75\nstopped clean"),
-            (930, r#"{"message":"store opened","end":80}"#),
-            (5000, "broker is accepting requests ms=3\nuringmq ready: broker"),
+        let outputs = [
+            "store opened min=0 end=70 clean=false\nreplicating to slave asked=0 start=20 written=70",
+            "broker is accepting requests ms=3 read_bytes=12\nuringmq ready: broker",
+            "replicating to slave asked=0 start=0 written=75\nstopped clean",
+            r#"{"message":"store opened","end":80}"#,
+            "broker is accepting requests ms=3 read_bytes=30\nuringmq ready: broker",
         ];
-        let starts = polls.map(|(disk_bytes, text)| meter.follow(|| disk_bytes, text.lines().map(str::to_owned)));
+        let starts = outputs.map(|text| meter.follow(text.lines().map(str::to_owned)));
         let none = Start::default();
-        let first = Start { log_end: Some(70), counted_bytes: Some(12), disk_bytes: 10, owed_bytes: 50, ..none };
-        let second = Start { checkpoint: u64::MAX, log_end: Some(80), disk_bytes: 30, ..none };
+        let first = Start { log_end: Some(70), counted_bytes: Some(12), owed_bytes: 50, ..none };
+        let second = Start { checkpoint: u64::MAX, log_end: Some(80), counted_bytes: Some(30), ..none };
         assert_eq!(starts.concat(), [first, second]);
     }
 }

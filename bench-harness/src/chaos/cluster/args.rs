@@ -20,7 +20,8 @@ pub(crate) struct ClusterArgs {
     /// without an acknowledged send are then a violation
     #[arg(long)]
     pub(super) nodes: bool,
-    /// Start the nodes from this older binary, and upgrade them one at a time under load before the other faults
+    /// Start the nodes from this binary, of release 0.1.2 or later, and upgrade them one at a time under load before
+    /// the other faults
     #[arg(long, value_name = "PATH")]
     pub(super) upgrade_from: Option<PathBuf>,
     /// Directory for configurations, stores, logs and the history; data from an earlier run is removed
@@ -92,9 +93,6 @@ pub(crate) struct ClusterArgs {
     /// Size of each node's disk in MiB, if disk faults or power cuts are selected; an aged store gets room for its past too
     #[arg(long, default_value_t = 1024, value_parser = Unit::MIB.within(256..=u32::MAX))]
     pub(super) disk_mib: u32,
-    /// Whether a node runs a release without `dedup.window`.
-    #[arg(skip)]
-    pub(super) lacks_dedup: bool,
     /// Whether the brokers have `replicateState=false`.
     #[arg(skip)]
     pub(super) lacks_state_log: bool,
@@ -181,7 +179,7 @@ impl ClusterArgs {
         if !self.has(Kind::Clock) {
             all.extend(Workload::TIMED);
             // A broker rightly stores a resend if the first record is damaged or has expired.
-            all.extend((!self.lacks_dedup && !self.has_flaws()).then_some(Workload::Resends));
+            all.extend((!self.has_flaws()).then_some(Workload::Resends));
         }
         if self.lacks_state_log {
             // These clients follow the messages of new topics, which are unreadable once a failover has undone those.

@@ -8,8 +8,8 @@
 //! - Every acknowledged message was consumed. Every consumed message is in the final log.
 //! - A consumer never resumes before an offset that it committed more than one window before its last commit. A period
 //!   in which it could not commit, because no broker was serving, counts as at most one second: slaves copy offsets
-//!   only from a master. During an upgrade the window is zero.
-use super::history::{Event, Impact, NO_EPOCH, Outcome};
+//!   only from a master.
+use super::history::{Event, NO_EPOCH, Outcome};
 use crate::support::ledger::{Ledger, Queue};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -187,11 +187,9 @@ fn check_offset_regressions(events: &[Event], rules: &Rules, verdict: &mut Verdi
     let mut commits: HashMap<u32, Vec<(i64, i64)>> = HashMap::new();
     let mut clocks: HashMap<u32, (i64, i64)> = HashMap::new();
     let mut next: HashMap<u32, i64> = HashMap::new();
-    let mut window_ms = rules.window_ms;
+    let window_ms = rules.window_ms;
     for event in events {
         match event {
-            Event::Fault { impact: Impact::Upgrade, .. } => window_ms = 0,
-            Event::Healed { .. } => window_ms = rules.window_ms,
             Event::Commit { at_ms, queue, offset, .. } => {
                 let (clock, before) = clocks.get(queue).copied().unwrap_or((0, *at_ms));
                 let clock = clock + (at_ms - before).min(GAP_MAX_MS);

@@ -79,7 +79,7 @@ pub(super) fn member(nodes: &Nodes, broker: NodeId, most: Duration) -> Result<()
 }
 
 /// Waits until a slave is no longer in the SyncStateSet.
-pub(super) fn await_removal(nodes: &Nodes, slave: NodeId) -> Result<(), BenchError> {
+fn await_removal(nodes: &Nodes, slave: NodeId) -> Result<(), BenchError> {
     let address = nodes.advertised(slave);
     let has_left = || leader(nodes).is_some_and(|(_, group)| member_id(&group, &address).is_none());
     wait::require(&format!("{slave} to leave the SyncStateSet"), has_left)

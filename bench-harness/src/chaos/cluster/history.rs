@@ -109,8 +109,6 @@ pub(super) enum Impact {
     Planned,
     /// Deliveries that were in flight may be repeated.
     Crash,
-    /// State that the older release's master holds only in memory may be lost.
-    Upgrade,
 }
 
 /// The group's current state according to the controllers, and the clients' latest progress.

@@ -25,11 +25,6 @@ const EVIDENCE_MAX: usize = 12;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ToleratedAnomaly {
     InFlight,
-    ForgottenLock,
-    ForgottenReset,
-    ForgottenTimerDelivery,
-    InterruptedCommit,
-    MissedAck,
     Unpolled,
 }
 
@@ -39,13 +34,6 @@ impl ToleratedAnomaly {
         match self {
             ToleratedAnomaly::InFlight => "repeats of what was in flight in a crash",
             ToleratedAnomaly::Unpolled => "changes that a new master without a state log had not polled",
-            ToleratedAnomaly::ForgottenLock => "locks that the older master held only in memory",
-            ToleratedAnomaly::ForgottenReset => "pending resets of which the older master saved only the offset",
-            ToleratedAnomaly::ForgottenTimerDelivery => {
-                "repeats of timers of the slot in which the older master stopped"
-            }
-            ToleratedAnomaly::InterruptedCommit => "repeats of commits that the older master's stop interrupted",
-            ToleratedAnomaly::MissedAck => "acknowledged pops that the older master revived",
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::model::subject::file_url;
 use std::path::Path;
 
 pub(super) const BROKERS: usize = 3;
-pub(super) const TIER_URL: &str = "tieredStoreUrl";
+const TIER_URL: &str = "tieredStoreUrl";
 
 const QUEUE_FILE_SIZE: &str = "mappedFileSizeConsumeQueue";
 pub(super) const AGED_QUEUE_FILE_BYTES: u64 = 10240;
@@ -43,8 +43,7 @@ impl Variation {
 /// What a run allows the seed to draw.
 pub(super) struct Choices<'a> {
     pub(super) shards: &'a [u32],
-    /// The directory for a tier, or `None` if a binary of the run has no tiered storage.
-    pub(super) tier_dir: Option<&'a Path>,
+    pub(super) tier_dir: &'a Path,
     pub(super) needs_sync_flush: bool,
     pub(super) variations: &'a [Variation],
     /// The user's lines, which replace drawn lines with the same key.
@@ -66,8 +65,8 @@ impl Layout {
         let ack_mode = if choices.needs_sync_flush { AckMode::Sync } else { drawn };
         let has_tier = rng.pick(&[false, true]);
         let mut shared = vec![ack_mode.setting().to_owned()];
-        if has_tier && let Some(dir) = choices.tier_dir {
-            shared.push(format!("{TIER_URL}={}", file_url(dir)));
+        if has_tier {
+            shared.push(format!("{TIER_URL}={}", file_url(choices.tier_dir)));
             shared.push("tieredStoreGroupCommitTimeout=1000".to_owned());
         }
         let shards: [u32; BROKERS] = std::array::from_fn(|_| rng.pick(choices.shards));
@@ -120,13 +119,8 @@ mod tests {
 
     #[test]
     fn seeds_draw_every_choice_and_repeat_their_draw() {
-        let choices = Choices {
-            shards: &[1, 16],
-            tier_dir: Some(Path::new("/t")),
-            needs_sync_flush: false,
-            variations: &[],
-            set: &[],
-        };
+        let choices =
+            Choices { shards: &[1, 16], tier_dir: Path::new("/t"), needs_sync_flush: false, variations: &[], set: &[] };
         let expected = "asyncFlushAck=MEMORY asyncFlushAck=WRITE flushDiskType=SYNC_FLUSH shards=1 shards=16 \
                         tieredStoreGroupCommitTimeout=1000 tieredStoreUrl=file:///t";
         assert_eq!(lines_of_all_seeds(&choices).join(" "), expected);
@@ -137,7 +131,8 @@ mod tests {
 
     #[test]
     fn variations_come_in_every_combination_beside_the_other_draws() {
-        let plain = Choices { shards: &[1, 16], tier_dir: None, needs_sync_flush: false, variations: &[], set: &[] };
+        let plain =
+            Choices { shards: &[1, 16], tier_dir: Path::new("/t"), needs_sync_flush: false, variations: &[], set: &[] };
         let mut drawn = BTreeSet::new();
         for seed in 0..500 {
             let layout = Layout::draw(SeededRng(seed), &Choices { variations: Variation::ALL, ..plain });
@@ -151,11 +146,11 @@ mod tests {
     fn what_a_run_fixes_is_not_drawn() {
         let choices = Choices {
             shards: &[8],
-            tier_dir: None,
+            tier_dir: Path::new("/t"),
             needs_sync_flush: true,
             variations: &[],
-            set: &["shards = 3".to_owned()],
+            set: &["shards = 3".to_owned(), "tieredStoreUrl=".to_owned()],
         };
-        assert_eq!(lines_of_all_seeds(&choices), ["flushDiskType=SYNC_FLUSH"]);
+        assert_eq!(lines_of_all_seeds(&choices), ["flushDiskType=SYNC_FLUSH", "tieredStoreGroupCommitTimeout=1000"]);
     }
 }

@@ -57,10 +57,7 @@ pub(crate) enum Kind {
     PowerCut,
     /// All nodes lose power at once; the run then uses SYNC_FLUSH
     PowerCutAll,
-    /// The upgrade that `--upgrade-from` begins with, from a release without a state log
-    #[value(skip)]
-    Upgrade,
-    /// The same from a later release
+    /// The upgrade that `--upgrade-from` begins with
     #[value(skip)]
     RollingUpgrade,
 }
@@ -89,7 +86,7 @@ impl Kind {
             Kind::BlockPort => "block-port",
             Kind::PowerCut => "power-cut",
             Kind::PowerCutAll => "power-cut-all",
-            Kind::Upgrade | Kind::RollingUpgrade => "upgrade",
+            Kind::RollingUpgrade => "upgrade",
         }
     }
 
@@ -101,7 +98,6 @@ impl Kind {
             | Kind::RollingRestart
             | Kind::RollingUpgrade
             | Kind::StopAll => Impact::Planned,
-            Kind::Upgrade => Impact::Upgrade,
             _ => Impact::Crash,
         }
     }
@@ -150,7 +146,6 @@ enum FaultAction {
     Stop,
     Rolling,
     RollingUpgrade,
-    Upgrade,
     StopAll,
     KillAll,
     PowerCut,
@@ -223,7 +218,6 @@ impl Fault {
             Kind::ElectJoiner => (FaultAction::ElectJoiner { slave: slave(rng), is_empty: rng.below(2) == 0 }, true),
             Kind::Stop => (FaultAction::Stop, true),
             Kind::RollingRestart => (FaultAction::Rolling, false),
-            Kind::Upgrade => (FaultAction::Upgrade, false),
             Kind::RollingUpgrade => (FaultAction::RollingUpgrade, false),
             Kind::PowerCut => (FaultAction::PowerCut, true),
             Kind::PowerCutAll => (FaultAction::PowerCutAll, false),
@@ -239,7 +233,7 @@ impl Fault {
         };
         let of_master = fails_over && target == NodeId::broker(master);
         let hold = match (kind, of_master) {
-            (Kind::Elect | Kind::ElectJoiner | Kind::RollingRestart | Kind::Upgrade | Kind::RollingUpgrade, _) => 0,
+            (Kind::Elect | Kind::ElectJoiner | Kind::RollingRestart | Kind::RollingUpgrade, _) => 0,
             (Kind::StopAll | Kind::KillAll | Kind::PowerCutAll, _) => 0,
             (Kind::ShortLog | Kind::EmptyLog | Kind::BlockPort, _) => 2000 + rng.below(2000),
             (Kind::Kill | Kind::PowerCut | Kind::Stop | Kind::ReplaceController | Kind::ReplaceBroker, _)
@@ -267,7 +261,6 @@ impl Fault {
             FaultAction::ElectJoiner { slave, is_empty } => elect::joiner(nodes, history, slave, is_empty)?,
             FaultAction::Stop => nodes.stop(&[self.target])?,
             FaultAction::Rolling => restart::rolling(nodes, history, self.target.index)?,
-            FaultAction::Upgrade => upgrade::group(nodes, history, self.target)?,
             FaultAction::RollingUpgrade => upgrade::rolling(nodes, history, self.target)?,
             FaultAction::PowerCut => power::cut(nodes, &[self.target])?,
             FaultAction::PowerCutAll => power::cut(nodes, &nodes.current())?,
@@ -293,8 +286,7 @@ impl Fault {
             FaultAction::Elect { .. }
             | FaultAction::ElectJoiner { .. }
             | FaultAction::Rolling
-            | FaultAction::RollingUpgrade
-            | FaultAction::Upgrade => {}
+            | FaultAction::RollingUpgrade => {}
             FaultAction::BlockPort { from } => {
                 nodes.kill(self.target);
                 nodes.net.block(self.target.host(), &CLIENT_PORTS, &self.others(from), false)?;
@@ -365,7 +357,6 @@ impl fmt::Display for Fault {
                 write!(f, "'s successor, {slave}")
             }
             FaultAction::ElectJoiner { slave, is_empty: true } => write!(f, "'s successor, an empty {slave}"),
-            FaultAction::Upgrade => write!(f, " and its slaves"),
             FaultAction::Rolling | FaultAction::RollingUpgrade => write!(f, " and then the others"),
             FaultAction::Lose { loss, kills_all } => {
                 let loss = format!("{loss:?}").to_lowercase();

@@ -143,7 +143,6 @@ pub(super) struct Setting {
 /// The release that a run upgrades from.
 pub(super) struct OldRelease {
     pub(super) bin: PathBuf,
-    pub(super) has_state_log: bool,
     /// The nodes that are not upgraded yet.
     pub(super) nodes: Vec<NodeId>,
 }
@@ -359,7 +358,7 @@ impl Nodes {
             self.launch_command(self.host(id), &site.with_resolver(), bin, &words, &conf)?
         } else if id.role == Role::Broker {
             let (store, log) = (&self.store(id.index), &conf.with_extension("log"));
-            self.starts.watch(Launch { broker: id.index, store, log, is_old_release: old_bin.is_some() }, spawn)?
+            self.starts.watch(Launch { broker: id.index, store, log }, spawn)?
         } else {
             spawn()?
         };

@@ -2,7 +2,7 @@
 //! configuration files.
 use super::args::ClusterArgs;
 use super::disk::{self, Disk};
-use super::layout::{Choices, Layout, TIER_URL, Variation};
+use super::layout::{Choices, Layout, Variation};
 use super::nemesis::Kind;
 use super::net::{self, Net, firewall};
 use super::nodes::{NodeId, Nodes, OldRelease, Role, SECOND_DIR, SPARE_HOSTS, Setting, node_dir, remove};
@@ -11,7 +11,7 @@ use super::site::{SITE_DIR, Site};
 use super::{ageing, flaws, secrets, workloads};
 use crate::model::ops::WIDE_SEEDS_FROM;
 use crate::support::error::BenchError;
-use crate::support::keys::{check_known, has_key};
+use crate::support::keys::check_known;
 use crate::support::login;
 use crate::support::peer::mix;
 use std::fs::{self, File, TryLockError};
@@ -36,9 +36,6 @@ pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError
     };
     check_known(&bin, &args.set)?;
     let old = args.upgrade_from.as_deref().map(old_release).transpose()?;
-    if args.nodes && old.as_ref().is_some_and(|old| !old.has_state_log) {
-        return Err(BenchError::Process("--upgrade-from names a release without `uringmq node`".to_owned()));
-    }
     let net = make_net(args)?;
     for id in NodeId::all_nodes() {
         disk::unmount(&node_dir(&dir, id));
@@ -47,10 +44,9 @@ pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError
 
     let tier_dir = dir.join(TIER_DIR);
     fs::create_dir(&tier_dir).map_err(BenchError::io(tier_dir.display().to_string()))?;
-    let oldest_bin = old.as_ref().map_or(&bin, |old| &old.bin);
     let choices = Choices {
         shards: &args.shards,
-        tier_dir: has_key(oldest_bin, TIER_URL)?.then_some(&tier_dir),
+        tier_dir: &tier_dir,
         needs_sync_flush: args.has(Kind::PowerCutAll) || args.nodes,
         variations: variations(args, seed),
         set: &args.set,
@@ -64,6 +60,7 @@ pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError
     let mut common = String::new();
     let mut site = None;
     if args.nodes {
+        let oldest_bin = old.as_ref().map_or(&bin, |old| &old.bin);
         site = Some(Site::make(dir.join(SITE_DIR), oldest_bin, &net, &broker_hosts())?);
         login::sign_over_tls_as(secrets::operator())?;
         more += &workloads::settings();
@@ -119,10 +116,10 @@ fn make_net(args: &ClusterArgs) -> Result<Net, BenchError> {
     Net::make(&args.prefix, args.subnet.0, &hosts)
 }
 
-/// What the seed may draw. Upgrades and repairs promise too little without a state log, and a release without
-/// `dedup.window` runs only as it was tested. An aged store is for measuring starts, which `--nodes` cannot do.
+/// What the seed may draw. Upgrades and repairs promise too little without a state log. An aged store is for
+/// measuring starts, which `--nodes` cannot do.
 fn variations(args: &ClusterArgs, seed: u64) -> &'static [Variation] {
-    if seed < WIDE_SEEDS_FROM || args.lacks_dedup {
+    if seed < WIDE_SEEDS_FROM {
         &[]
     } else if args.nodes {
         &[Variation::LightQueues]
@@ -138,10 +135,7 @@ fn absolute(path: &Path) -> Result<PathBuf, BenchError> {
 }
 
 fn old_release(bin: &Path) -> Result<OldRelease, BenchError> {
-    let bin = absolute(bin)?;
-    let has_state_log = has_key(&bin, "replicateState")?;
-    let nodes = if has_state_log { NodeId::initial_nodes() } else { NodeId::all(Role::Broker).collect() };
-    Ok(OldRelease { bin, has_state_log, nodes })
+    Ok(OldRelease { bin: absolute(bin)?, nodes: NodeId::initial_nodes() })
 }
 
 /// The files and directories that a run replaces.

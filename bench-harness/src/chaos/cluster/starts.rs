@@ -1,11 +1,11 @@
 //! Checks for `bench cluster` that a broker's start does not read more as its store grows. A thread follows the log
-//! output of each broker process, and compares what each start and each change of role has read with a [`Bound`]. An
-//! old release is exempt, and so is a broker that the current fault has damaged.
+//! output of each broker process, and compares what each start and each change of role has read with a [`Bound`]. A
+//! broker that the current fault has damaged is exempt.
 use super::operation::time_of_day;
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 use crate::support::process::Server;
-use crate::support::starts::{Bound, Meter, Objection, Start, Tally};
+use crate::support::starts::{Bound, Meter, Start, Tally};
 use flume::RecvTimeoutError;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
@@ -20,9 +20,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct Verdicts {
     pub(super) bound: Bound,
-    /// Whether a start that could not be measured is a violation. It is with an aged store. Other stores may run on a
-    /// binary that does not log how much it has read.
-    pub(super) must_measure: bool,
     /// The broker whose store or settings the current fault has damaged.
     pub(super) damaged: Option<usize>,
     pub(super) tally: Tally,
@@ -31,8 +28,7 @@ pub(super) struct Verdicts {
 
 impl Verdicts {
     fn judge(&mut self, broker: usize, start: &Start) {
-        let Err(objection) = self.tally.judge(start, &self.bound) else { return };
-        if self.must_measure || objection != Objection::Unmeasured {
+        if let Err(objection) = self.tally.judge(start, &self.bound) {
             self.violations.push(format!("{} broker {broker}: {objection}", time_of_day(now_ms())));
         }
     }
@@ -46,14 +42,12 @@ pub(super) struct Launch<'a> {
     pub(super) broker: usize,
     pub(super) store: &'a Path,
     pub(super) log: &'a Path,
-    pub(super) is_old_release: bool,
 }
 
 impl Starts {
     pub(super) fn new(segment_bytes: u64) -> Starts {
         Starts(Arc::new(Mutex::new(Verdicts {
             bound: Bound { allowance_bytes: ALLOWANCE_BYTES, segment_bytes, dedup_from: None },
-            must_measure: false,
             damaged: None,
             tally: Tally::default(),
             violations: Vec::new(),
@@ -70,18 +64,18 @@ impl Starts {
         launch: Launch<'_>,
         spawn: impl FnOnce() -> Result<Server, BenchError>,
     ) -> Result<Server, BenchError> {
-        let Launch { broker, store, log, is_old_release } = launch;
+        let Launch { broker, store, log } = launch;
         let mut lines = NewLines::of(log).map_err(BenchError::io(log.display().to_string()))?;
         let mut meter = Meter::new(store);
         let server = spawn()?;
-        let (pid, end, starts) = (server.pid(), server.end(), self.clone());
+        let (end, starts) = (server.end(), self.clone());
         thread::spawn(move || {
             let mut is_running = true;
             while is_running {
                 is_running = end.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout);
-                for start in meter.poll(pid, &mut lines) {
+                for start in meter.follow(&mut lines) {
                     let mut verdicts = starts.verdicts();
-                    if is_old_release || verdicts.damaged == Some(broker) {
+                    if verdicts.damaged == Some(broker) {
                         verdicts.tally.exempt += 1;
                     } else {
                         verdicts.judge(broker, &start);

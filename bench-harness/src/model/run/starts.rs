@@ -38,8 +38,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Fails if the last start has read too much. A binary that does not log how much it has read may run on a store
-    /// that is not aged; its starts are then only reported as not measured.
+    /// Fails if the last start has read too much, or has not logged how much.
     pub(super) fn judge_start(&self) -> Result<(), Fault> {
         let start = self.subject.last_start();
         self.trace(format_args!("  {start:?}"));
@@ -48,8 +47,8 @@ impl Run<'_> {
         let bound = Bound { allowance_bytes: ALLOWANCE_BYTES, segment_bytes: SEGMENT_BYTES, dedup_from };
         match self.starts.lock().expect("nobody panics holding it").judge(&start, &bound) {
             Err(breach @ Objection::Breach { .. }) => Err(Symptom::LongStart.because(breach.to_string())),
-            Err(unmeasured) if self.storage.is_aged => Err(Symptom::Unmeasured.because(unmeasured.to_string())),
-            _ => Ok(()),
+            Err(unmeasured @ Objection::Unmeasured) => Err(Symptom::Unmeasured.because(unmeasured.to_string())),
+            Ok(()) => Ok(()),
         }
     }
 }

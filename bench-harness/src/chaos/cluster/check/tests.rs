@@ -160,16 +160,6 @@ fn a_consumer_goes_back_within_its_window_only() {
 }
 
 #[test]
-fn an_upgrade_keeps_the_last_commit() {
-    for (impact, resumed, violations) in [(Impact::Upgrade, 4, 0), (Impact::Upgrade, 3, 1), (Impact::Crash, 3, 0)] {
-        let (mut events, replicas) = good();
-        let fault = Event::Fault { at_ms: 9, kind: "", what: String::new(), broker: None, of_master: false, impact };
-        events.extend([fault, commit(1000, 3), commit(1100, 4), resume(resumed)]);
-        assert_eq!(reports(&events, &replicas).len(), violations);
-    }
-}
-
-#[test]
 fn an_altered_delivery_is_reported_with_the_last_fault() {
     let (mut events, replicas) = good();
     events.push(Event::Detail { at_ms: 6, what: "damage of a file".to_owned() });

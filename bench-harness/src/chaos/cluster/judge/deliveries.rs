@@ -28,14 +28,10 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     let is_end = |operation: &&Operation| matches!(operation.action, Action::Commit | Action::Rollback);
     let ended = history.iter().copied().filter(is_end).find(|end| end.is_acknowledged());
     let copies = Vec::from_iter(history.iter().filter(|operation| operation.action == Action::Receive));
-    for (index, pair) in copies.windows(2).enumerate() {
+    for pair in copies.windows(2) {
         let (copy, repeat) = (pair[0], pair[1]);
-        // An upgrade explains only one repeat.
-        let by_upgrade = if index == 0 { repeated_by_upgrade(timeline, history, repeat) } else { None };
         let excuse = if may_repeat(timeline, sent, ended, copy) {
             Some(ToleratedAnomaly::InFlight)
-        } else if by_upgrade.is_some() {
-            by_upgrade
         } else if timeline.may_lack(sent, copy, repeat) || timeline.may_lack_timer(sent, repeat) {
             Some(ToleratedAnomaly::Unpolled)
         } else {
@@ -59,28 +55,6 @@ fn may_repeat(timeline: &Timeline<'_>, sent: &Operation, ended: Option<&Operatio
     // A commit acknowledged in the same epoch as its half message is no longer in flight.
     let is_settled = ended.is_some_and(|end| end.call.epoch == sent.call.epoch);
     timeline.is_in_crash(copy) && !is_settled
-}
-
-/// Returns the reason to tolerate a duplicate delivery, if an upgrade explains it. A release without a state log saves
-/// timer progress only in whole slots. Its shutdown also writes the last op message without waiting for commits in
-/// progress, so a transaction can be delivered and yet stay open.
-fn repeated_by_upgrade(
-    timeline: &Timeline<'_>,
-    history: &[&Operation],
-    repeat: &Operation,
-) -> Option<ToleratedAnomaly> {
-    let mut at_older_master = history.iter().filter(|operation| timeline.spans_upgrade(operation, repeat));
-    match repeat.workload {
-        Workload::Timers | Workload::NewTopicTimers => {
-            let sent = at_older_master.find(|operation| operation.action == Action::Send)?;
-            timeline.is_in_last_slot(sent.due_ms).then_some(ToleratedAnomaly::ForgottenTimerDelivery)
-        }
-        Workload::Transactions => {
-            let commit = at_older_master.find(|operation| operation.action == Action::Commit)?;
-            timeline.failed_in_restart(commit).then_some(ToleratedAnomaly::InterruptedCommit)
-        }
-        _ => None,
-    }
 }
 
 /// Replays a message's history in the reference model, up to the first delivery.

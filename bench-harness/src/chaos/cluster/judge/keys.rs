@@ -23,9 +23,8 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
                 (Workload::Locks, ABSENT) => "the queue has two holders".to_owned(),
                 _ => format!("read '{value}', but expected one of {possible:?}"),
             };
-            let excuse = forgotten_in_upgrade(judge.timeline, &evidence, operation);
             let is_undone = is_unpolled(judge.timeline, &history[..index], operation);
-            let excuse = excuse.or(is_undone.then_some(ToleratedAnomaly::Unpolled));
+            let excuse = is_undone.then_some(ToleratedAnomaly::Unpolled);
             evidence.push(operation);
             judge.violation_unless(excuse, &what, &evidence);
             possible.push(value);
@@ -59,18 +58,4 @@ fn is_unpolled(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation
 /// judge that send, and polling lets their users differ.
 fn stored(value: &str) -> &str {
     value.strip_suffix(", can send").or_else(|| value.strip_suffix(", cannot send")).unwrap_or(value)
-}
-
-/// Returns the reason to tolerate an unexpected `read`, if an upgrade explains it. A release without a state log saves
-/// neither queue locks nor the fact that an offset reset is pending. It does save the reset's offset.
-fn forgotten_in_upgrade(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation) -> Option<ToleratedAnomaly> {
-    let binding = earlier.iter().rposition(|change| change.action != Action::Read && change.is_acknowledged());
-    let mut candidates = earlier[binding.unwrap_or(0)..].iter().filter(|change| timeline.spans_upgrade(change, read));
-    candidates.find_map(|change| match change.action {
-        Action::Lock if read.value == ABSENT => Some(ToleratedAnomaly::ForgottenLock),
-        Action::Reset if change.value.strip_suffix(RESET_PENDING) == Some(&read.value) => {
-            Some(ToleratedAnomaly::ForgottenReset)
-        }
-        _ => None,
-    })
 }

@@ -38,15 +38,7 @@ pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
         };
         let is_excused = was_in_flight && pop.workload == Workload::Pops && timeline.is_in_crash(pop);
         let unpolled = timeline.may_lack(sent, pop, again).then_some(ToleratedAnomaly::Unpolled);
-        // The older release does not see an ack that waits for a stopped slave.
-        let is_ack_missed = ack.is_some() && pop.workload == Workload::Pops && timeline.is_before_upgrade(again);
-        let excuse = if is_excused {
-            Some(ToleratedAnomaly::InFlight)
-        } else if is_ack_missed {
-            Some(ToleratedAnomaly::MissedAck)
-        } else {
-            unpolled
-        };
+        let excuse = if is_excused { Some(ToleratedAnomaly::InFlight) } else { unpolled };
         // Stop checking: from here on the message has two copies, which the history cannot tell apart.
         judge.violation_unless(excuse, what, history);
         return;

@@ -1,7 +1,7 @@
 //! Tests the workload checkers of `bench cluster` on constructed histories. In each, a fault from second 100 to 103
 //! ends epoch 1.
 use super::*;
-use crate::chaos::cluster::history::Impact::{self, Crash, Planned, Upgrade};
+use crate::chaos::cluster::history::Impact::{self, Crash, Planned};
 use crate::chaos::cluster::operation::Action::*;
 use crate::chaos::cluster::operation::Workload::*;
 use crate::chaos::cluster::operation::{ABSENT, Call, RETRY};
@@ -38,7 +38,6 @@ fn findings(workload: Workload, impact: Impact, history: &[Operation]) -> Findin
 fn events(workload: Workload, impact: Impact, history: &[Operation]) -> Vec<Event> {
     let mut events = vec![
         Event::Fault { at_ms: 100_000, kind: "", what: "a test".to_owned(), broker: Some(1), of_master: true, impact },
-        Event::State(Operation { workload: Modes, ..at(100, Read).second_key().of(ABSENT) }),
         Event::Master { at_ms: 100_500, epoch: 2, broker: 1 },
         Event::Healed { at_ms: 103_000, took_ms: Some(1) },
     ];
@@ -98,82 +97,40 @@ fn a_resent_message_is_stored_once_and_where_its_responses_say_even_in_a_crash()
 }
 
 #[test]
-fn an_upgrade_undoes_no_change() {
+fn a_planned_change_undoes_nothing() {
     for workload in [Topics, Groups, Users, Offsets, Modes] {
-        fails(workload, Upgrade, &[at(1, Create).of("a"), at(100, Change).of("b"), at(101, Read).of("a")], "read 'a'");
+        fails(workload, Planned, &[at(1, Create).of("a"), at(100, Change).of("b"), at(101, Read).of("a")], "read 'a'");
     }
     let sent = || at(99, Send).due(100);
-    fails(NewTopicTimers, Upgrade, &[sent()], "is lost");
-    fails(Timers, Upgrade, &[sent().due(105), at(100, Recall), at(105, Receive)], "after its recall");
-    fails(Delays, Upgrade, &[sent(), at(100, Receive), at(101, Receive)], "twice");
-    fails(Transactions, Upgrade, &[sent(), at(100, Rollback), at(102, Check)], "open again");
+    fails(NewTopicTimers, Planned, &[sent()], "is lost");
+    fails(Timers, Planned, &[sent().due(105), at(100, Recall), at(105, Receive)], "after its recall");
+    fails(Delays, Planned, &[sent(), at(100, Receive), at(101, Receive)], "twice");
+    fails(Transactions, Planned, &[sent(), at(100, Rollback), at(102, Check)], "open again");
     let popped = [sent(), at(100, Receive).due(106), at(101, Receive).due(107)];
-    fails(Pops, Upgrade, &popped, "invisible");
-    fails(OrderedPops, Upgrade, &popped, "two holders");
+    fails(Pops, Planned, &popped, "invisible");
+    fails(OrderedPops, Planned, &popped, "two holders");
 }
 
 #[test]
-fn an_upgrade_repeats_only_the_last_slot_of_timers_and_only_once() {
-    let history = |due| vec![at(90, Send).due(due), at(due, Receive), at(102, Receive)];
-    assert_eq!(
-        findings(Timers, Upgrade, &history(100)).excused,
-        [(ToleratedAnomaly::ForgottenTimerDelivery, 1)].into()
-    );
-    fails(Timers, Upgrade, &history(97), "twice");
-    fails(Timers, Upgrade, &history(101), "twice");
-    fails(Timers, Planned, &history(100), "twice");
-    fails(Timers, Upgrade, &[history(100), vec![at(103, Receive)]].concat(), "twice");
+fn a_planned_change_repeats_no_delivery() {
+    fails(Timers, Planned, &[at(90, Send).due(100), at(100, Receive), at(102, Receive)], "twice");
+    let interrupted = [at(90, Send), at(100, Commit).failed(), at(101, Receive), at(102, Commit), at(102, Receive)];
+    fails(Transactions, Planned, &interrupted, "twice");
+    let revived = [at(80, Send), at(81, Receive).due(87), at(82, Ack).due(87), at(90, Receive).of(RETRY).due(110)];
+    fails(Pops, Planned, &revived, "after its acknowledgement");
 }
 
 #[test]
-fn only_the_older_master_may_revive_an_acknowledged_pop() {
-    let history = |again| {
-        let acknowledged = [at(80, Send), at(81, Receive).due(87), at(82, Ack).due(87)];
-        [&acknowledged[..], &[at(again, Receive).of(RETRY).due(110), at(again, Ack).due(110)]].concat()
-    };
-    assert_eq!(findings(Pops, Upgrade, &history(90)).excused, [(ToleratedAnomaly::MissedAck, 1)].into());
-    fails(Pops, Upgrade, &history(102), "after its acknowledgement");
-    fails(Pops, Planned, &history(90), "after its acknowledgement");
-}
-
-#[test]
-fn an_upgrade_repeats_only_a_commit_that_it_interrupts() {
-    let history = |commit| [at(90, Send), commit, at(101, Receive), at(102, Commit), at(102, Receive)];
-    let interrupted = findings(Transactions, Upgrade, &history(at(100, Commit).failed()));
-    assert_eq!(interrupted.excused, [(ToleratedAnomaly::InterruptedCommit, 1)].into());
-    fails(Transactions, Upgrade, &history(at(100, Commit)), "twice");
-    fails(Transactions, Upgrade, &history(at(95, Commit).failed()), "twice");
-}
-
-#[test]
-fn an_upgrade_frees_locks_only_at_the_restart_of_the_older_master() {
-    let history = |locked, taken| [at(locked, Lock).of("held"), at(taken, Read).of(ABSENT)];
-    assert_eq!(findings(Locks, Upgrade, &history(70, 101)).excused, [(ToleratedAnomaly::ForgottenLock, 1)].into());
-    fails(Locks, Upgrade, &history(70, 100), "two holders");
-    fails(Locks, Upgrade, &[history(70, 101), history(101, 102)].concat(), "two holders");
-    for (broker, epoch) in [(2, 2), (1, 3)] {
-        let [locked, mut taken] = history(70, 101);
-        (taken.call.broker, taken.call.epoch) = (broker, epoch);
-        fails(Locks, Upgrade, &[locked, taken], "two holders");
-    }
-    fails(Locks, Upgrade, &[at(70, Lock).of("held"), at(99, Unlock).of(ABSENT), at(101, Read).of("held")], "'held'");
-}
-
-#[test]
-fn an_upgrade_keeps_the_offset_of_a_pending_reset() {
-    let history =
-        |reset, read| [at(1, Commit).of("40"), at(reset, Reset).of("7, reset pending"), at(102, Read).of(read)];
-    assert_eq!(findings(Offsets, Upgrade, &history(99, "7")).excused, [(ToleratedAnomaly::ForgottenReset, 1)].into());
-    fails(Offsets, Upgrade, &history(99, "40"), "read '40'");
-    fails(Offsets, Upgrade, &history(101, "7"), "read '7'");
-    fails(Offsets, Planned, &history(99, "7"), "read '7'");
+fn a_planned_change_keeps_a_reset_pending() {
+    let history = [at(1, Commit).of("40"), at(99, Reset).of("7, reset pending"), at(102, Read).of("7")];
+    fails(Offsets, Planned, &history, "read '7'");
 }
 
 #[test]
 fn a_lock_is_free_only_after_its_unlock_has_begun() {
     let (locked, taken) = (|| at(70, Lock).of("held"), || at(101, Read).of(ABSENT));
     fails(Locks, Crash, &[locked(), taken()], "two holders");
-    passes(Locks, Upgrade, &[locked(), taken()]);
+    fails(Locks, Planned, &[locked(), taken()], "two holders");
     passes(Locks, Crash, &[locked(), at(100, Unlock).of(ABSENT).failed(), taken()]);
     fails(Locks, Crash, &[locked(), at(100, Unlock).of(ABSENT), at(101, Read).of("held")], "read 'held'");
 }
@@ -186,7 +143,7 @@ fn a_timer_arrives_when_due_unless_it_is_recalled() {
     passes(Timers, Crash, &[sent(), at(99, Recall)]);
     passes(Timers, Crash, &[sent(), at(99, Recall).failed()]);
     passes(Timers, Crash, &[sent(), at(99, Recall).failed(), at(105, Receive)]);
-    fails(Timers, Upgrade, &[sent()], "is lost");
+    fails(Timers, Planned, &[sent()], "is lost");
     fails(NewTopicTimers, Crash, &[sent()], "is lost");
     fails(Timers, Crash, &[sent(), at(104, Receive)], "early");
     fails(Timers, Crash, &[sent(), at(99, Recall), at(105, Receive)], "after its recall");
@@ -221,7 +178,7 @@ fn a_popped_message_returns_unless_it_is_acknowledged_in_time() {
     fails(Pops, Planned, &history(at(101, Ack)), "after its acknowledgement");
     passes(Pops, Planned, &history(at(100, Ack).failed()));
     passes(Pops, Planned, &history(at(107, Ack)));
-    fails(Pops, Upgrade, &[at(98, Send), at(99, Receive).due(105)], "is lost");
+    fails(Pops, Planned, &[at(98, Send), at(99, Receive).due(105)], "is lost");
 }
 
 #[test]
@@ -243,7 +200,7 @@ fn an_ordered_queue_waits_for_its_holder() {
     passes(OrderedPops, Crash, &history(&[first(), second(99)]));
     passes(OrderedPops, Crash, &history(&[first(), at(100, Ack).failed(), second(101)]));
     fails(OrderedPops, Crash, &history(&[first(), second(101)]), "two holders");
-    fails(OrderedPops, Upgrade, &history(&[second(101)]), "before an earlier message");
+    fails(OrderedPops, Planned, &history(&[second(101)]), "before an earlier message");
 }
 
 #[test]

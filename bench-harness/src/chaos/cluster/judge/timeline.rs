@@ -1,9 +1,8 @@
 //! The times and causes of master changes in a run of `bench cluster`, which determine the duplicates and losses that
 //! are tolerated.
 //!
-//! Three things can excuse an anomaly. A crash may repeat what was in flight. An upgrade from a release without a state
-//! log loses what its master held only in memory. And in a group without a state log, slaves *poll* their master's
-//! tables, so a new master may lack the latest changes, which are then called *unpolled*.
+//! Two things can excuse an anomaly. A crash may repeat what was in flight. And in a group without a state log, slaves
+//! *poll* their master's tables, so a new master may lack the latest changes, which are then called *unpolled*.
 use crate::chaos::cluster::history::{Event, Impact};
 use crate::chaos::cluster::operation::{Operation, Workload, time_of_day};
 use std::ops::Range;
@@ -11,10 +10,6 @@ use std::ops::Range;
 /// An operation that completed at most this long before a crash counts as in flight. Brokers log their delivery
 /// progress within 100 ms.
 const IN_FLIGHT_MS: i64 = 250;
-/// The default of `timerPrecisionMs`.
-const TIMER_SLOT_MS: i64 = 1000;
-/// A release without a state log stops its timers first, and on a busy machine serves requests for this much longer.
-const OLDER_STOP_MS: i64 = 1000;
 /// How late a broker assumes that another may have put a timer on its wheel.
 const TIMER_LATE_MS: i64 = 10_000;
 /// The rig polls the controllers, and so learns of an election up to this much later.
@@ -27,11 +22,6 @@ pub(super) struct Timeline<'a> {
     faults: Vec<(i64, &'a str)>,
     /// The time span of each unplanned fault that led to a new epoch.
     crashes: Vec<Range<i64>>,
-    /// The first epoch that began during an upgrade, and its master.
-    upgrade: Option<(i32, usize)>,
-    /// The time span from the start of the last successful request to the older release's master until the first
-    /// upgraded epoch.
-    restart: Range<i64>,
     /// Every epoch of a group without a state log.
     polled_epochs: Vec<PolledEpoch>,
 }
@@ -88,12 +78,6 @@ impl<'a> Timeline<'a> {
                     }
                 }
                 (Event::Master { .. }, Some((Impact::Crash, begun_ms))) => timeline.crashes.push(begun_ms..i64::MAX),
-                (Event::State(operation), _) if timeline.upgrade.is_none() && operation.is_acknowledged() => {
-                    timeline.restart.start = timeline.restart.start.max(operation.call.begun_ms);
-                }
-                (Event::Master { at_ms, epoch, broker }, Some((Impact::Upgrade, _))) if timeline.upgrade.is_none() => {
-                    (timeline.upgrade, timeline.restart.end) = (Some((*epoch, *broker)), *at_ms);
-                }
                 (Event::Healed { at_ms, .. }, _) => {
                     timeline.crashes.iter_mut().for_each(|crash| crash.end = crash.end.min(*at_ms));
                     fault = None;
@@ -124,28 +108,6 @@ impl<'a> Timeline<'a> {
             let has_begun = new.epoch <= later.call.epoch || new.begun_ms <= later.call.done_ms;
             has_begun && new.epoch > origin.call.epoch && at_ms >= new.unpolled_from_ms
         })
-    }
-
-    /// Whether the older release's master served `operation`.
-    pub(super) fn is_before_upgrade(&self, operation: &Operation) -> bool {
-        self.upgrade.is_some_and(|(epoch, _)| operation.call.epoch < epoch)
-    }
-
-    /// Whether `before` went to the older release's master, and `after` to the same broker in its first upgraded epoch.
-    pub(super) fn spans_upgrade(&self, before: &Operation, after: &Operation) -> bool {
-        let (before, after) = (&before.call, &after.call);
-        self.upgrade == Some((after.epoch, after.broker)) && before.broker == after.broker && before.epoch < after.epoch
-    }
-
-    /// Whether a timer due at `due_ms` may belong to the slot that the older release's master was delivering when it
-    /// stopped.
-    pub(super) fn is_in_last_slot(&self, due_ms: i64) -> bool {
-        (self.restart.start - TIMER_SLOT_MS - OLDER_STOP_MS..self.restart.end).contains(&due_ms)
-    }
-
-    /// Whether a request to the older release's master failed at the time of its shutdown.
-    pub(super) fn failed_in_restart(&self, operation: &Operation) -> bool {
-        !operation.is_acknowledged() && operation.call.done_ms >= self.restart.start - IN_FLIGHT_MS
     }
 
     /// Returns the start time and report line of each fault in or near the given period.
