@@ -3,7 +3,8 @@
 use super::result::{DiskWait, LoadResult, P50, P99, RATE};
 use super::view::{Panel, Row, View};
 use crate::support::plot::{self, COLOURS, Line, PERCENTILE_LABELS, Scale, percentile_position};
-use crate::support::report::{Curve, escaped, latency_at, median_of, rounded};
+use crate::support::report::{Curve, latency_at, median_of, rounded};
+use maud::{Markup, PreEscaped, html};
 use plotters::style::RGBColor;
 
 const GREY: RGBColor = COLOURS[2];
@@ -15,7 +16,7 @@ const LINE_COLOURS: [RGBColor; 5] = [COLOURS[1], COLOURS[0], COLOURS[4], COLOURS
 type Named = (String, Vec<(f64, f64)>);
 
 /// Latency by percentile, with a line for each row.
-pub(super) fn by_percentile(panel: &Panel<'_>, repeats_first: bool) -> String {
+pub(super) fn by_percentile(panel: &Panel<'_>, repeats_first: bool) -> Vec<Markup> {
     let points =
         |curve: &Curve| Vec::from_iter(curve.iter().map(|(percentile, ms)| (percentile_position(*percentile), *ms)));
     let lines = panel.rows.iter().map(|row| (row.name.to_owned(), points(&median_curve(row.load))));
@@ -43,7 +44,7 @@ fn floors<'v>(rows: &[Row<'v>]) -> Vec<(String, &'v Curve)> {
 }
 
 /// The p99 and the p50 by load, with a line for each entry.
-pub(super) fn by_load(view: &View<'_>) -> String {
+pub(super) fn by_load(view: &View<'_>) -> Vec<Markup> {
     let rate_of = |load: &LoadResult| load.offered_per_s.or(load.median(RATE));
     let mut rows = Vec::new();
     for entry in &view.entries {
@@ -54,7 +55,7 @@ pub(super) fn by_load(view: &View<'_>) -> String {
     let across = |ms: f64| vec![(0.0, ms), (x.length(), ms)];
     let has_closed_loop = rows.iter().any(|row| row.load.offered_per_s.is_none());
     let remark = if has_closed_loop { ". One point is a closed loop, which hides stalls" } else { "" };
-    let mut out = String::new();
+    let mut charts = Vec::new();
     for (figure, percentile) in [(P99, 99.0), (P50, 50.0)] {
         let line = |rows: &[Row<'_>]| {
             let point = |row: &Row<'_>| Some((x.position(rate_of(row.load)?), row.load.median(figure)?));
@@ -68,23 +69,24 @@ pub(super) fn by_load(view: &View<'_>) -> String {
         if let (P99, Some(goal)) = (figure, view.runs.last().and_then(|(_, run)| run.goal_p99_ms)) {
             limits.push((format!("goal: {} ms", rounded(goal)), across(goal)));
         }
-        out += &figures(&format!("{figure} in ms by rate in msg/s{remark}"), &x, lines, limits, view.runs.len() == 1);
+        let caption = format!("{figure} in ms by rate in msg/s{remark}");
+        charts.extend(figures(&caption, &x, lines, limits, view.runs.len() == 1));
     }
-    out
+    charts
 }
 
 /// Draws `lines` in as many charts as their number needs, all with the same axes and the dashed `limits`. With
 /// `repeats_first`, each chart has the first line, with which the others are compared.
-fn figures(caption: &str, x: &Scale, mut lines: Vec<Named>, limits: Vec<Named>, repeats_first: bool) -> String {
+fn figures(caption: &str, x: &Scale, mut lines: Vec<Named>, limits: Vec<Named>, repeats_first: bool) -> Vec<Markup> {
     lines.retain(|(_, points)| !points.is_empty());
     let y = Scale::covering(lines.iter().chain(&limits).flat_map(|(_, points)| points.iter().map(|(_, ms)| *ms)));
     let (repeated, others) = lines.split_at(usize::from(repeats_first && lines.len() > 1));
-    let mut out = String::new();
+    let mut charts = Vec::new();
     // An even number keeps a side's lines from before and after together.
     for group in others.chunks(LINE_COLOURS.len() - 1) {
         let solid = repeated.iter().chain(group).zip(LINE_COLOURS).map(|(line, colour)| (line, colour, false));
         let dashed = limits.iter().zip([GREY, BLACK, COLOURS[3]]).map(|(line, colour)| (line, colour, true));
-        let (mut drawn, mut legend) = (Vec::new(), String::new());
+        let (mut drawn, mut legend) = (Vec::new(), Vec::new());
         for ((name, points), colour, is_dashed) in solid.chain(dashed) {
             drawn.push(Line {
                 colour,
@@ -92,15 +94,16 @@ fn figures(caption: &str, x: &Scale, mut lines: Vec<Named>, limits: Vec<Named>, 
                 points: points.iter().map(|(x, ms)| (*x, y.position(*ms))).collect(),
             });
             let (RGBColor(red, green, blue), style) = (colour, if is_dashed { "dashed" } else { "solid" });
-            legend += &format!(
-                "<li><i style=\"border-top:3px {style} rgb({red},{green},{blue})\"></i><span>{}</span></li>",
-                escaped(name)
-            );
+            let sample = format!("border-top:3px {style} rgb({red},{green},{blue})");
+            legend.push(html! { li { i style=(sample) {} span { (name) } } });
         }
-        out += &format!(
-            "<figure><figcaption>{caption}</figcaption>{}<ul>{legend}</ul></figure>",
-            plot::lines(x, &y, &drawn)
-        );
+        charts.push(html! {
+            figure {
+                figcaption { (caption) }
+                (PreEscaped(plot::lines(x, &y, &drawn)))
+                ul { @for entry in &legend { (entry) } }
+            }
+        });
     }
-    out
+    charts
 }

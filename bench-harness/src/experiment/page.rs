@@ -2,12 +2,12 @@
 use super::charts;
 use super::differences::{self, MISSING};
 use super::noise::FALSE_ALARM_ONE_IN;
-use super::result::{Fact, Run};
+use super::result::{Fact, Run, ServerFacts};
 use super::stages::STAGES;
-use super::tables::{self, table};
+use super::tables::{self, TableRow, table};
 use super::verdict::{self, Paragraph};
 use super::view::View;
-use crate::support::report::escaped;
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 use std::collections::BTreeSet;
 
 /// The page of a single run carries that run as JSON between these marks, so `bench report` can read a page too.
@@ -26,74 +26,92 @@ const MAIN_KEYS: [&str; 9] = [
 ];
 
 pub(super) fn page(view: &View<'_>) -> String {
-    let title = match view.runs[..] {
-        [(_, run)] => escaped(&run.title),
-        _ => "Before and after".to_owned(),
+    let only_run = match view.runs[..] {
+        [(_, run)] => Some(run),
+        _ => None,
     };
-    let mut out = format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
-         <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\
-         <title>{title}</title><style>{}</style><main><h1>{title}</h1>",
-        include_str!("page.css")
-    );
-    out.extend(verdict::paragraphs(view).iter().map(paragraph));
-    out += &what_differed(view);
+    let title = only_run.map_or("Before and after", |run| &run.title);
     let by_load = charts::by_load(view);
-    if !by_load.is_empty() {
-        out += &format!("<h2>Latency by load</h2><div class=\"charts\">{by_load}</div>");
-    }
-    out += &results(view);
-    out += &how_to_read(view);
-    out += &settings(view);
-    out.extend(view.runs.iter().map(|(label, run)| circumstances(label, run)));
-    out += "</main>";
-    if let [(_, run)] = view.runs[..] {
-        let json = serde_json::to_string(run).expect("plain numbers and text").replace('<', "\\u003c");
-        out += &[DATA_MARKS[0], &json, DATA_MARKS[1]].concat();
-    }
-    out + "</html>\n"
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            meta charset="utf-8";
+            meta name="viewport" content="width=device-width";
+            meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'";
+            title { (title) }
+            style { (PreEscaped(include_str!("page.css"))) }
+            main {
+                h1 { (title) }
+                @for Paragraph { headline, details } in verdict::paragraphs(view) {
+                    p.verdict { (headline) }
+                    (list(&details))
+                }
+                @if only_run.is_none() { (what_differed(view)) }
+                @if !by_load.is_empty() {
+                    h2 { "Latency by load" }
+                    (charts(&by_load))
+                }
+                (results(view))
+                (how_to_read(view))
+                (settings(view))
+                @for (label, run) in &view.runs { (circumstances(label, run)) }
+            }
+            @if let Some(run) = only_run { (embedded(run)) }
+        }
+    };
+    page.into_string() + "\n"
 }
 
-fn paragraph(Paragraph { headline, details }: &Paragraph) -> String {
-    format!("<p class=\"verdict\">{}</p>{}", escaped(headline), list(details))
+/// The run as JSON. HTML's escapes do not apply in a script, so JSON's own keep a user's text from closing it.
+fn embedded(run: &Run) -> Markup {
+    let json = serde_json::to_string(run).expect("plain numbers and text").replace('<', "\\u003c");
+    PreEscaped([DATA_MARKS[0], &json, DATA_MARKS[1]].concat())
 }
 
-fn list(items: &[String]) -> String {
-    if items.is_empty() {
-        return String::new();
-    }
-    format!("<ul>{}</ul>", String::from_iter(items.iter().map(|item| format!("<li>{}</li>", escaped(item)))))
-}
-
-fn what_differed(view: &View<'_>) -> String {
-    if view.runs.len() == 1 {
-        return String::new();
-    }
-    let found = differences::between_runs(view);
-    if found.is_empty() {
-        return "<h2>What differed</h2><p>The hosts, builds, settings and methods were the same.</p>".to_owned();
-    }
-    let rows = found.into_iter().map(|it| (it.subject, Vec::from_iter(it.values.iter().map(|value| escaped(value)))));
-    format!(
-        "<h2>What differed</h2><div class=\"texts\">{}</div>",
-        table(&["", "before", "after"].map(str::to_owned), rows)
-    )
-}
-
-fn results(view: &View<'_>) -> String {
-    let compares_with_first = view.runs.len() == 1 && view.entries.len() > 1;
-    let mut out = String::new();
-    for panel in view.panels() {
-        out += &format!("<h2>{}</h2>{}", escaped(&panel.title), tables::figures(view, &panel));
-        out += &format!("<div class=\"charts\">{}</div>", charts::by_percentile(&panel, compares_with_first));
-        if let Some(stages) = tables::stages(&panel) {
-            out += &format!("<h3>The broker's time in each stage, p50 in µs</h3>{stages}");
+fn list(items: &[String]) -> Markup {
+    html! {
+        @if !items.is_empty() {
+            ul { @for item in items { li { (item) } } }
         }
     }
-    out
 }
 
-fn how_to_read(view: &View<'_>) -> String {
+fn charts(all: &[Markup]) -> Markup {
+    html! { div.charts { @for chart in all { (chart) } } }
+}
+
+fn what_differed(view: &View<'_>) -> Markup {
+    let mut rows = Vec::new();
+    for difference in differences::between_runs(view) {
+        let cells = difference.values.iter().map(|value| html! { (value) }).collect();
+        rows.push(TableRow { name: difference.subject, cells });
+    }
+    html! {
+        h2 { "What differed" }
+        @if rows.is_empty() {
+            p { "The hosts, builds, settings and methods were the same." }
+        } @else {
+            div.texts { (table(&["before", "after"], rows)) }
+        }
+    }
+}
+
+fn results(view: &View<'_>) -> Markup {
+    let compares_with_first = view.runs.len() == 1 && view.entries.len() > 1;
+    html! {
+        @for panel in view.panels() {
+            h2 { (panel.title) }
+            (tables::figures(view, &panel))
+            (charts(&charts::by_percentile(&panel, compares_with_first)))
+            @if let Some(stages) = tables::stages(&panel) {
+                h3 { "The broker's time in each stage, p50 in µs" }
+                (stages)
+            }
+        }
+    }
+}
+
+fn how_to_read(view: &View<'_>) -> Markup {
     let mut notes = vec![
         "A bold figure is the median of the rounds. Below it, each dot is a round, on a scale that the column shares.".to_owned(),
         "A load that is named by a rate is an open loop. Its latency counts from the intended send time, so it includes the generator's own delay.".to_owned(),
@@ -108,15 +126,21 @@ fn how_to_read(view: &View<'_>) -> String {
             (view.ratio_min() - 1.0) * 100.0
         ));
     }
-    let mut out = format!("<h2>How to read this</h2>{}", list(&notes));
-    if view.entries.iter().flat_map(|entry| &entry.side.loads).any(|load| !load.stages.is_empty()) {
-        out += "<p>The broker times its stages for each batch of messages, so they add up only roughly. The rest of the latency is spent in the network, the client and waits for a core.</p>";
-        out += &list(&STAGES.map(|stage| format!("{}: {}", stage.name, stage.meaning)));
+    let has_stages = view.entries.iter().flat_map(|entry| &entry.side.loads).any(|load| !load.stages.is_empty());
+    html! {
+        h2 { "How to read this" }
+        (list(&notes))
+        @if has_stages {
+            p {
+                "The broker times its stages for each batch of messages, so they add up only roughly. "
+                "The rest of the latency is spent in the network, the client and waits for a core."
+            }
+            (list(&STAGES.map(|stage| format!("{}: {}", stage.name, stage.meaning))))
+        }
     }
-    out
 }
 
-fn settings(view: &View<'_>) -> String {
+fn settings(view: &View<'_>) -> Markup {
     let servers = Vec::from_iter(view.entries.iter().filter(|entry| !entry.side.is_yardstick));
     let keys = BTreeSet::from_iter(servers.iter().flat_map(|entry| entry.side.server.settings.keys()));
     let differs = |key: &String| {
@@ -127,48 +151,60 @@ fn settings(view: &View<'_>) -> String {
     let mut rows = Vec::new();
     for entry in &servers {
         let server = &entry.side.server;
-        let setting = |key: &&String| {
-            Some(format!("<code>{}</code> ", escaped(&format!("{key}={}", server.settings.get(*key)?))))
-        };
-        let mut settings = String::from_iter(shown.iter().filter_map(setting));
-        if server.settings.is_empty() {
-            settings += "The server did not report them.";
-        } else {
-            let all = String::from_iter(server.settings.iter().map(|(key, value)| format!("{key}={value}\n")));
-            settings += &format!("<details><summary>All settings</summary><pre>{}</pre></details>", escaped(&all));
-        }
         let build = if server.build.is_empty() { MISSING } else { &server.build };
-        rows.push((entry.name.clone(), vec![escaped(build), settings]));
+        rows.push(TableRow { name: entry.name.clone(), cells: vec![html! { (build) }, settings_of(server, &shown)] });
     }
-    format!(
-        "<h2>Settings</h2><div class=\"texts\">{}</div>",
-        table(&["", "Build", "Main and differing settings"].map(str::to_owned), rows)
-    )
+    html! {
+        h2 { "Settings" }
+        div.texts { (table(&["Build", "Main and differing settings"], rows)) }
+    }
+}
+
+/// A server's values of the keys in `shown`, and all its settings folded away.
+fn settings_of(server: &ServerFacts, shown: &[&String]) -> Markup {
+    if server.settings.is_empty() {
+        return html! { "The server did not report them." };
+    }
+    html! {
+        @for key in shown {
+            @if let Some(value) = server.settings.get(*key) { code { (key) "=" (value) } " " }
+        }
+        details {
+            summary { "All settings" }
+            pre { @for (key, value) in &server.settings { (key) "=" (value) "\n" } }
+        }
+    }
 }
 
 /// The floor, the host and the method of one run.
-fn circumstances(label: &str, run: &Run) -> String {
+fn circumstances(label: &str, run: &Run) -> Markup {
     let suffix = if label.is_empty() { String::new() } else { format!(", {label}") };
-    let floor = match &run.floor {
-        Some(floor) => list(&floor.sentences()),
-        None => "<p>It was not measured. That needs --dir, with a directory on the broker's disk.</p>".to_owned(),
-    };
-    format!(
-        "<h2>The floor{suffix}</h2>{floor}<h2>The load generator's host{suffix}</h2>{}<h2>Method{suffix}</h2>{}\
-         <p>The run started at {}. This command repeats it:</p><pre>{}</pre>",
-        facts(&run.host),
-        facts(&run.method),
-        escaped(&run.started),
-        escaped(&run.command),
-    )
+    html! {
+        h2 { "The floor" (suffix) }
+        @if let Some(floor) = &run.floor {
+            (list(&floor.sentences()))
+        } @else {
+            p { "It was not measured. That needs --dir, with a directory on the broker's disk." }
+        }
+        h2 { "The load generator's host" (suffix) }
+        (facts(&run.host))
+        h2 { "Method" (suffix) }
+        (facts(&run.method))
+        p { "The run started at " (run.started) ". This command repeats it:" }
+        pre { (run.command) }
+    }
 }
 
-fn facts(all: &[Fact]) -> String {
-    let fact = |Fact { name, value, cost }: &Fact| {
-        let cost = cost.as_ref().map_or_else(String::new, |(why, command)| {
-            format!("<span class=\"cost\">{} As root: <code>{}</code></span>", escaped(why), escaped(command))
-        });
-        format!("<dt>{}</dt><dd>{}{cost}</dd>", escaped(name), escaped(value))
-    };
-    format!("<dl>{}</dl>", String::from_iter(all.iter().map(fact)))
+fn facts(all: &[Fact]) -> Markup {
+    html! {
+        dl {
+            @for Fact { name, value, cost } in all {
+                dt { (name) }
+                dd {
+                    (value)
+                    @if let Some((why, command)) = cost { span.cost { (why) " As root: " code { (command) } } }
+                }
+            }
+        }
+    }
 }

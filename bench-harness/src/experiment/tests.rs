@@ -105,6 +105,22 @@ fn a_page_shows_the_floor_and_carries_its_result_as_text() {
 }
 
 #[test]
+fn every_text_of_a_result_is_escaped() {
+    let text = || "<b id=x>&".to_owned();
+    let mut hostile = run(vec![side(&text(), 0.1, 0.1)]);
+    hostile.title = text();
+    hostile.started = text();
+    hostile.command = text();
+    hostile.host = vec![Fact { name: text(), value: text(), cost: Some((text(), text())) }];
+    hostile.sides[0].server = ServerFacts { build: text(), settings: [("shards".to_owned(), text())].into() };
+    let plain = run(vec![side(&text(), 0.1, 0.1)]);
+    for view in [View::of(&hostile), View::before_and_after(&plain, &hostile)] {
+        let html = page(&view);
+        assert!(!html.contains("<b id=x>") && html.contains("<code>shards=&lt;b id=x&gt;&amp;</code>"), "{html}");
+    }
+}
+
+#[test]
 fn a_result_without_values_still_makes_a_page() {
     let mut empty = side("a", 0.0, 0.0);
     empty.loads[0].figures[1].rounds.clear();

@@ -353,11 +353,6 @@ fn text(metrics: &Metrics) -> String {
     )
 }
 
-/// Escapes text for HTML.
-pub(crate) fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
-}
-
 pub(crate) fn print_json(line: &impl Serialize) {
     println!("{}", serde_json::to_string(line).expect("plain numbers and text"));
 }
