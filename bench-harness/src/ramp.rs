@@ -8,6 +8,7 @@ use crate::experiment::result::{CPU, DiskWait, Fact, LATENESS, LoadResult, P50, 
 use crate::load::{LEAD_IN, STAMP_BYTES};
 use crate::resolve;
 use crate::support::error::BenchError;
+use crate::support::markdown;
 use crate::support::mistakes;
 use crate::support::pauses::mark_of_rounds;
 use crate::support::process::{catch_interrupts, check_interrupt};
@@ -272,16 +273,19 @@ fn conclusion(args: &RampArgs, search: &Search, steps: &[Step], failure: Option<
 }
 
 fn table(steps: &[Step], goal_ms: f64) -> String {
-    let mut out = "| msg/s | p50 ms | p99 ms | p99.9 ms | CPU µs a message | worst round's p99 ms | failed | goal |\n| --- | --- | --- | --- | --- | --- | --- | --- |\n".to_owned();
+    let heads = ["msg/s", "p50 ms", "p99 ms", "p99.9 ms", "CPU µs a message", "worst round's p99 ms", "failed", "goal"];
+    let mut rows = Vec::new();
     for step in steps {
         let medians = [P50, P99, P999, CPU].map(|figure| step.load.median(figure));
         let shown = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), rounded);
-        let figures = Vec::from_iter(medians.into_iter().chain([step.worst_p99_ms()]).map(shown));
         let paused = mark_of_rounds(step.load.paused_rounds, step.load.rounds());
         let goal = if step.holds(goal_ms) { "held" } else { "missed" };
-        out += &format!("| {}{paused} | {} | {} | {goal} |\n", step.rate, figures.join(" | "), step.load.failed);
+        let mut cells = vec![format!("{}{paused}", step.rate)];
+        cells.extend(medians.map(shown));
+        cells.extend([shown(step.worst_p99_ms()), step.load.failed.to_string(), goal.to_owned()]);
+        rows.push(cells);
     }
-    out
+    markdown::table(&heads, rows)
 }
 
 /// The medians of the rounds at one rate.

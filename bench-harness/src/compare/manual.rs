@@ -11,6 +11,7 @@ use super::table::{self, Measured};
 use super::{Bench, CompareArgs, Comparison, ConfiguredSide, QUEUES, verify};
 use crate::experiment::observe;
 use crate::support::error::BenchError;
+use crate::support::markdown;
 use crate::support::process::Server;
 use Metric::{BytesRead, Cpu, MsgPerS, P50, P99};
 use nix::sys::signal::Signal;
@@ -188,16 +189,17 @@ impl Bench<'_> {
 
 /// Renders the table of medians. UringMQ's throughput is also shown as a multiple of Apache's.
 pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
-    let mut out = table::head(args, sides, "Load", &[]);
+    let mut lines = Vec::new();
     for (load, title, metrics) in LINES {
         let cells = sides.iter().map(|side| cell(measured, load, metrics, side).unwrap_or_else(|| "-".to_owned()));
-        out += &table::line(std::iter::once((*title).to_owned()).chain(cells));
+        lines.push(std::iter::once((*title).to_owned()).chain(cells).collect());
     }
     let secs = args.secs;
     let rounds = args.rounds;
     let notes = table::notes(measured, sides);
-    out + &format!(
-        "\nMessages have 1 KiB unless stated, and topics have {QUEUES} queues. Each figure is the median of {rounds} alternating rounds of \
+    let table = markdown::table(&table::heads(args, sides, "Load", &[]), lines);
+    format!(
+        "{table}\nMessages have 1 KiB unless stated, and topics have {QUEUES} queues. Each figure is the median of {rounds} alternating rounds of \
          {secs} s; a drain reads its whole backlog.{notes}\n"
     )
 }
@@ -266,7 +268,7 @@ mod tests {
             measured.record(row, "apache", ms, Some(Noise::of_steal(0.0)));
         }
         measured.keep("open-30k", "apache", &Outcome { acknowledged: 88, refused: 12, ..Outcome::default() });
-        let table = markdown(&args, &measured, &["apache", "uringmq", "memory"]);
+        let table = markdown::unpadded(&markdown(&args, &measured, &["apache", "uringmq", "memory"]));
         for wanted in [
             "| Load (generator: uringmq bench) | Apache 5.5.0 | UringMQ, ack after write | UringMQ, ack from memory |\n",
             "| 8 x 32, msg/s | 40,000 | 172,000 (4.3x) | 240,000 (6.0x) [0 of 1 quiet] |\n",

@@ -9,6 +9,7 @@ use super::sides::{self, Flush};
 use super::table::{self, Measured};
 use super::{Bench, CompareArgs, Comparison, ConfiguredSide, generator};
 use crate::support::error::BenchError;
+use crate::support::markdown;
 use crate::support::process::{Server, output, this_binary};
 use std::path::PathBuf;
 use std::process::Command;
@@ -154,7 +155,8 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
     let lines = || PROTOCOLS.iter().flat_map(|load| load.2.iter().copied());
     let has_results = |side: &&'static str| lines().any(|[rate, _]| measured.median(rate, side).is_some());
     let sides = Vec::from_iter(sides.iter().copied().filter(has_results));
-    let mut out = table::head(&CompareArgs { rmqload: None, ..args.clone() }, &sides, "Load", &[]);
+    let heads = table::heads(&CompareArgs { rmqload: None, ..args.clone() }, &sides, "Load", &[]);
+    let mut rows = Vec::new();
     for [rate, cpu] in lines() {
         let cell = |side: &&'static str| match measured.median(rate, side).zip(measured.median(cpu, side)) {
             Some((per_s, us)) => {
@@ -162,13 +164,14 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
             }
             None => "-".to_owned(),
         };
-        out += &table::line(std::iter::once(rate.load.to_owned()).chain(sides.iter().map(cell)));
+        rows.push(std::iter::once(rate.load.to_owned()).chain(sides.iter().map(cell)).collect());
     }
     let secs = args.secs;
     let rounds = args.rounds;
     let notes = table::notes(measured, &sides);
-    out + &format!(
-        "\nEach cell has messages of 1 KiB per second, and the server's CPU time per message in µs. Each figure is the median of \
+    let table = markdown::table(&heads, rows);
+    format!(
+        "{table}\nEach cell has messages of 1 KiB per second, and the server's CPU time per message in µs. Each figure is the median of \
          {rounds} alternating rounds of {secs} s.{notes}\n"
     )
 }
@@ -184,7 +187,7 @@ mod tests {
         let (mut measured, [rate, cpu]) = (Measured::new(args.rounds()), PROTOCOLS[1].2[0]);
         measured.record(rate, "uringmq", 90e3, Some(Noise::of_steal(0.0)));
         measured.record(cpu, "uringmq", 7.5, Some(Noise::of_steal(0.0)));
-        let table = markdown(&args, &measured, &["uringmq", "null"]);
+        let table = markdown::unpadded(&markdown(&args, &measured, &["uringmq", "null"]));
         assert!(table.contains("| Remoting, 8 x 32 | - |\n| Remoting with TLS | 90,000; 7.5 |\n"), "{table}");
     }
 }

@@ -13,6 +13,7 @@ use crate::group::nodes::{self, Nodes, Setup};
 use crate::load::{LEAD_IN, Load, Pace, Plan};
 use crate::on_executor;
 use crate::support::error::BenchError;
+use crate::support::markdown;
 use crate::support::pauses::mark_of_rounds;
 use crate::support::peer::query;
 use crate::support::ports::free_port;
@@ -454,20 +455,19 @@ fn mark_front(points: &mut [Point]) {
 }
 
 fn table(args: &SweepArgs, points: &[Point]) -> String {
-    let mut out = format!(
-        "| configuration | closed {} x {}, msg/s | open {:.0}/s: p50 ms | p99 ms | p99.9 ms | refused | front |\n| --- | --- | --- | --- | --- | --- | --- |\n",
-        args.conns, args.inflight, args.rate[0]
-    );
-    for p in points {
-        let front = if p.front { "*" } else { "" };
-        let latencies =
-            [p.p50_ms, p.p99_ms, p.p999_ms].map(|ms| if ms > 0.0 { format!("{ms:.3}") } else { "-".to_owned() });
-        let row =
-            format!("| {} | {:.0} | {} | {} | {front} |", p.label(), p.msg_per_s, latencies.join(" | "), p.refused);
-        out += &row;
-        out.push('\n');
+    let closed = format!("closed {} x {}, msg/s", args.conns, args.inflight);
+    let open = format!("open {:.0}/s: p50 ms", args.rate[0]);
+    let heads = ["configuration", &closed, &open, "p99 ms", "p99.9 ms", "refused", "front"];
+    let latency = |ms: f64| if ms > 0.0 { format!("{ms:.3}") } else { "-".to_owned() };
+    let mut rows = Vec::new();
+    for point in points {
+        let front = if point.front { "*" } else { "" };
+        let mut cells = vec![point.label(), format!("{:.0}", point.msg_per_s)];
+        cells.extend([point.p50_ms, point.p99_ms, point.p999_ms].map(latency));
+        cells.extend([point.refused.to_string(), front.to_owned()]);
+        rows.push(cells);
     }
-    out
+    markdown::table(&heads, rows)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use super::rounds::{Noise, Rounds};
 use super::{CompareArgs, QUEUES, generator};
 use crate::experiment::result::ServerFacts;
 use crate::support::error::BenchError;
+use crate::support::markdown;
 use crate::support::pauses::mark_of_rounds;
 use crate::support::report::median;
 use serde::Serialize;
@@ -143,17 +144,11 @@ pub(super) fn title(args: &CompareArgs, sides: &[&str], side: &str) -> String {
     }
 }
 
-pub(super) fn line(cells: impl IntoIterator<Item = String>) -> String {
-    format!("| {} |\n", cells.into_iter().collect::<Vec<_>>().join(" | "))
-}
-
-/// Renders a Markdown table header: the column `first` with the generator's name, one column per server, and the
-/// columns in `more`.
-pub(super) fn head(args: &CompareArgs, sides: &[&str], first: &str, more: &[&str]) -> String {
+/// The column heads of a table: `first` with the generator's name, one for each server, and those in `more`.
+pub(super) fn heads(args: &CompareArgs, sides: &[&str], first: &str, more: &[&str]) -> Vec<String> {
     let mut cells = vec![format!("{first} (generator: {})", generator::name(args))];
     cells.extend(sides.iter().map(|side| title(args, sides, side)).chain(more.iter().map(ToString::to_string)));
-    let rule = line(vec!["---".to_owned(); cells.len()]);
-    line(cells) + &rule
+    cells
 }
 
 /// Returns cell suffixes such as `[1 of 3 quiet]` if the result includes disturbed or paused rounds.
@@ -194,7 +189,7 @@ pub(super) fn notes(measured: &Measured, sides: &[&'static str]) -> String {
 /// was met. A missed target is shown as the number from [`loads::Goal::value`], which takes the machine's limits into
 /// account.
 pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
-    let mut out = head(args, sides, "load", &["ratio", "wanted", "reached"]);
+    let mut rows = Vec::new();
     for row in loads::rows() {
         if sides.iter().all(|side| measured.samples(row, side).is_empty()) {
             continue;
@@ -214,8 +209,9 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
         let reached =
             of("uringmq").zip(wanted).map_or("-".to_owned(), |(mine, wanted)| reached(row.metric, mine, wanted));
         cells.extend([ratio, row.wanted.label(row.metric), reached]);
-        out += &line(cells);
+        rows.push(cells);
     }
+    let mut out = markdown::table(&heads(args, sides, "load", &["ratio", "wanted", "reached"]), rows);
     out += &format!(
         "\n1 KiB messages and {QUEUES} queues unless said, {} s a load, median of {} rounds that alternate (smallest - largest).{}",
         args.secs,
@@ -334,7 +330,7 @@ mod tests {
         }
         assert!(!measured.is_due(&[loads::DRAIN], "uringmq", 2));
         assert_eq!(measured.pause_mark("one", &["apache", "uringmq"]), " [1 of 2 paused]");
-        let table = markdown(&args, &measured, &["uringmq"]);
+        let table = markdown::unpadded(&markdown(&args, &measured, &["uringmq"]));
         assert!(table.contains("10.0) [1 of 2 paused] |") && table.contains("machine paused in 1 of"), "{table}");
     }
 
@@ -349,9 +345,9 @@ mod tests {
             measured.keep("one", "uringmq", &Outcome { percentiles_ms, steal, ..Outcome::default() });
         }
         assert_eq!(measured.curve("one", "uringmq").unwrap(), [(50.0, 40.0), (99.0, 80.0)]);
-        let table = markdown(&args, &measured, &["uringmq"]);
+        let table = markdown::unpadded(&markdown(&args, &measured, &["uringmq"]));
         for wanted in [
-            "| load (generator: rmqload) | UringMQ | ratio | wanted | reached |\n| --- | --- | --- | --- | --- |\n",
+            "| load (generator: rmqload) | UringMQ | ratio | wanted | reached |\n|---",
             "| 40.0 msg/s (30.0 - 50.0) [1 of 2 quiet] |",
             "| 40.0 messages (10.0 - 70.0) |",
             "1 of the 2 counted rounds were quiet (at most 3 % steal time); 4 ran in all.\n",

@@ -1,5 +1,6 @@
 //! Turns the samples of `bench group` into medians and ratios, and formats them.
 use super::sample::{Figure, Figures, Sample, quotient};
+use crate::support::markdown;
 use crate::support::pauses::mark_of_rounds;
 use crate::support::report::median;
 use serde::Serialize;
@@ -55,10 +56,11 @@ fn median_of(rounds: &[Sample], figure: Figure) -> Option<f64> {
 }
 
 pub(super) fn markdown(lines: &[Line]) -> String {
-    let headings = COLUMNS.map(|(heading, ..)| heading).join(" | ");
-    let mut out = format!("| load | binary | {headings} |\n|{}\n", " --- |".repeat(2 + COLUMNS.len()));
+    let mut heads = vec!["load", "binary"];
+    heads.extend(COLUMNS.map(|(heading, ..)| heading));
+    let mut rows = Vec::new();
     for line in lines {
-        let cells = COLUMNS.map(|(_, figure, decimals)| {
+        let figures = COLUMNS.map(|(_, figure, decimals)| {
             let ratio = line.ratios.as_ref().and_then(figure);
             match (figure(&line.medians), ratio) {
                 (Some(value), Some(ratio)) => format!("{value:.decimals$} ({ratio:.2}x)"),
@@ -67,9 +69,11 @@ pub(super) fn markdown(lines: &[Line]) -> String {
             }
         });
         let mark = mark_of_rounds(line.paused_rounds, line.rounds);
-        out += &format!("| {}{mark} | {} | {} |\n", line.load, line.binary, cells.join(" | "));
+        let mut cells = vec![format!("{}{mark}", line.load), line.binary.clone()];
+        cells.extend(figures);
+        rows.push(cells);
     }
-    out
+    markdown::table(&heads, rows)
 }
 
 /// Describes a single sample, so that the spread between rounds can be seen.
@@ -100,7 +104,7 @@ mod tests {
         let samples = [rounds([900.0, 100.0, 90.0]), rounds([400.0, 1.0, 500.0]), rounds([50.0; 3])];
         let table = markdown(&lines_of("pop", &["a".into(), "b".into(), "c".into()], &samples));
         assert_eq!(
-            Vec::from_iter(table.lines().skip(2)),
+            Vec::from_iter(table.lines().skip(2).map(markdown::unpadded)),
             [
                 "| pop | a | 100 | - | - | - | - |",
                 "| pop | b | 400 (4.00x) | - | - | - | - |",

@@ -6,6 +6,7 @@ pub(crate) mod hlog;
 pub(crate) mod keys;
 pub(crate) mod ledger;
 pub(crate) mod login;
+pub(crate) mod markdown;
 pub(crate) mod mistakes;
 pub(crate) mod pauses;
 pub(crate) mod peer;
