@@ -44,7 +44,7 @@ use loads::{LoadGroup, Metric, Row, Schedule, Sends};
 use nix::sys::signal::Signal;
 use outcome::Outcome;
 use rounds::{Noise, Rounds};
-use server::{ResourceUsage, await_startup, broker, log_end, memory_kb, stage, stages, stop};
+use server::{ResourceUsage, await_startup, broker, log_end, peak_resident_kb, resident_kb, stage, stages, stop};
 use sides::{Flush, Side};
 use starts::Store;
 use std::path::{Path, PathBuf};
@@ -470,7 +470,7 @@ impl Bench<'_> {
         self.record_server();
         let all_kinds = flush == Flush::Async && self.side.stores();
         if all_kinds && self.wants("memory") {
-            self.record(loads::MEMORY_IDLE, memory_kb(server.pid(), "VmRSS")? / 1024.0, None);
+            self.record(loads::MEMORY_IDLE, resident_kb(server.pid())? / 1024.0, None);
         }
         if flush == Flush::Async && self.wants("first") {
             self.first()?;
@@ -490,7 +490,7 @@ impl Bench<'_> {
             self.e2e()?;
         }
         if all_kinds && self.wants("memory") {
-            self.record(loads::MEMORY, memory_kb(server.pid(), "VmHWM")? / 1024.0, None);
+            self.record(loads::MEMORY, peak_resident_kb(server.pid())? / 1024.0, None);
         }
         stop(server, Signal::SIGTERM)
     }
@@ -619,10 +619,10 @@ impl Bench<'_> {
     /// Measures the server's memory per idle connection, after one request on each. Runs before the heavy loads, which
     /// make memory use fluctuate.
     fn idle_connections(&mut self, pid: u32) -> Result<(), BenchError> {
-        let before = memory_kb(pid, "VmRSS")?;
+        let before = resident_kb(pid)?;
         let sockets = idle::open(broker(self.args), IDLE_CONNECTIONS)?;
         std::thread::sleep(Duration::from_secs(2)); // Let the server read all requests.
-        self.record(loads::IDLE_CONNECTION, (memory_kb(pid, "VmRSS")? - before) / sockets.len() as f64, None);
+        self.record(loads::IDLE_CONNECTION, (resident_kb(pid)? - before) / sockets.len() as f64, None);
         Ok(())
     }
 

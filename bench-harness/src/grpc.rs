@@ -10,7 +10,7 @@ use crate::support::mistakes;
 use crate::support::pauses::{PauseWatch, Pauses, mark_of_rounds};
 use crate::support::peer::query;
 use crate::support::report::median;
-use crate::support::usage::{ResourceUsage, memory_kb};
+use crate::support::usage::{ResourceUsage, resident_kb};
 use crate::{resolve, seconds};
 use clap::Args;
 use session::Role;
@@ -198,11 +198,11 @@ async fn idle(args: &GrpcArgs, consumers: u32) -> Result<(), BenchError> {
     for server in &args.server {
         let pid = server.pid.ok_or_else(|| BenchError::Process("--idle needs the PID in --server".to_owned()))?;
         loads::drain(server.grpc, &args.topic).await?;
-        let before_kb = memory_kb(pid, "VmRSS")?;
+        let before_kb = resident_kb(pid)?;
         let sessions = loads::connect(server.grpc, &args.topic, consumers, Role::Consumer).await?;
         let cpu_us = server.cpu_us();
         let begun = Instant::now();
-        let after_kb = loads::wait(&sessions, Duration::from_secs_f64(args.secs), || memory_kb(pid, "VmRSS")).await?;
+        let after_kb = loads::wait(&sessions, Duration::from_secs_f64(args.secs), || resident_kb(pid)).await?;
         let each_kb = (after_kb - before_kb) / f64::from(consumers);
         let cores = (server.cpu_us() - cpu_us) / begun.elapsed().as_micros() as f64;
         println!(

@@ -21,8 +21,7 @@ pub(super) fn wait(dir: &Path) {
     // SAFETY: the directory stays open for the whole call, which takes no pointers.
     unsafe { libc::syncfs(dir.as_raw_fd()) };
     let Ok(device) = dir.metadata().map(|found| found.dev()) else { return };
-    let path = format!("/sys/dev/block/{}:{}/stat", libc::major(device), libc::minor(device));
-    let sample = || busy_ms(&std::fs::read_to_string(&path).ok()?);
+    let sample = || busy_ms(device);
     let begun = Instant::now();
     while begun.elapsed() < WAIT_MAX {
         let Some(before) = sample() else { return };
@@ -87,25 +86,23 @@ fn pause(written: f64, elapsed: Duration, limit: f64) -> Duration {
 
 /// MB written to all disks since boot; 0 where the kernel does not report it.
 fn written_mb() -> f64 {
-    std::fs::read_to_string("/proc/vmstat").ok().and_then(|vmstat| paged_out_mb(&vmstat)).unwrap_or_default()
+    // `pgpgout` counts KiB, and includes direct writes.
+    let kib = procfs::vmstat().ok().and_then(|counters| counters.get("pgpgout").copied()).unwrap_or(0);
+    kib as f64 * 1024.0 / 1e6
 }
 
-/// `pgpgout` counts KiB, and includes direct writes.
-fn paged_out_mb(vmstat: &str) -> Option<f64> {
-    let kib: f64 = vmstat.lines().find_map(|line| line.strip_prefix("pgpgout ")?.parse().ok())?;
-    Some(kib * 1024.0 / 1e6)
-}
-
-/// Counts completed free page reports in the text of `/proc/interrupts`. Returns `None` if the machine does not report
-/// free pages.
+/// Counts completed free page reports in the text of `/proc/interrupts`, which procfs does not parse. Returns `None`
+/// if the machine does not report free pages.
 fn reports(interrupts: &str) -> Option<u64> {
     let line = interrupts.lines().find(|line| line.ends_with("-reporting_vq"))?;
     Some(line.split_whitespace().skip(1).map_while(|of_core| of_core.parse::<u64>().ok()).sum())
 }
 
-/// `io_ticks`, the tenth field of a block device's `stat`.
-fn busy_ms(stat: &str) -> Option<u64> {
-    stat.split_whitespace().nth(9)?.parse().ok()
+/// How long a block device has had requests in flight since boot.
+fn busy_ms(device: u64) -> Option<u64> {
+    let disks = procfs::diskstats().ok()?;
+    let disk = disks.iter().find(|disk| libc::makedev(disk.major as u32, disk.minor as u32) == device)?;
+    Some(disk.time_in_progress)
 }
 
 #[cfg(test)]
@@ -116,7 +113,6 @@ mod tests {
     fn a_rest_brings_the_average_down_to_the_limit() {
         let pause = |written, secs, limit| super::pause(written, Duration::from_secs(secs), limit).as_secs_f64();
         assert_eq!([pause(900.0, 3, 90.0), pause(900.0, 11, 90.0), pause(900.0, 3, 0.0)], [7.0, 0.0, 0.0]);
-        assert_eq!(super::paged_out_mb("pgpgin 7\npgpgout 250000\npswpin 0\n"), Some(256.0));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Takes a running broker's commit log out of the page cache, and leaves the machine's other files there.
 use crate::support::error::BenchError;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use procfs::process::{MMapPath, Process};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -23,8 +24,12 @@ pub(super) fn evict(pid: Option<u32>, log_dir: &Path) -> Result<(), BenchError> 
 /// Pages out the mappings of `file` in process `pid`. `POSIX_FADV_DONTNEED` skips mapped pages, and the Apache broker
 /// maps its commit log. Needs `CAP_SYS_NICE`.
 fn page_out(pid: u32, file: &Path) -> io::Result<()> {
-    let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))?;
-    for range in maps.lines().filter(|line| line.ends_with(&*file.to_string_lossy())).filter_map(addresses) {
+    let maps = Process::new(pid as i32).and_then(|process| process.maps()).map_err(io::Error::other)?;
+    let wanted = MMapPath::Path(file.to_owned());
+    for map in maps.iter().filter(|map| map.pathname == wanted) {
+        let (from, to) = map.address;
+        let range =
+            libc::iovec { iov_base: std::ptr::without_provenance_mut(from as usize), iov_len: (to - from) as usize };
         let checked = |result| if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) };
         // SAFETY: the new descriptor has no other owner. `range` outlives the call, and names another process's memory,
         // whose contents do not change.
@@ -41,11 +46,4 @@ fn page_out(pid: u32, file: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Parses the address range in a line of `/proc/PID/maps`.
-fn addresses(line: &str) -> Option<libc::iovec> {
-    let (from, to) = line.split(' ').next()?.split_once('-')?;
-    let (from, to) = (usize::from_str_radix(from, 16).ok()?, usize::from_str_radix(to, 16).ok()?);
-    Some(libc::iovec { iov_base: std::ptr::without_provenance_mut(from), iov_len: to - from })
 }

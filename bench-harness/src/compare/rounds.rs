@@ -3,6 +3,7 @@
 //! pauses every round of a heavy load, so repeating it would not help.
 use crate::support::pauses::{PauseWatch, Pauses};
 use futures_lite::future::block_on;
+use procfs::{CpuTime, CurrentSI, KernelStats};
 
 /// A load runs at most this multiple of `--rounds`, including repeats.
 const ATTEMPTS_PER_ROUND: u32 = 3;
@@ -73,14 +74,13 @@ pub(super) struct Ticks {
 impl Ticks {
     /// Reads `/proc/stat`. Returns zeros if that fails, so that no round counts as disturbed.
     pub(super) fn now() -> Ticks {
-        std::fs::read_to_string("/proc/stat").ok().and_then(|stat| Ticks::parse(&stat)).unwrap_or_default()
+        KernelStats::current().map(|stats| Ticks::of(&stats.total)).unwrap_or_default()
     }
 
-    /// Steal time is the eighth field. The guest times after it are already part of the first two.
-    fn parse(stat: &str) -> Option<Ticks> {
-        let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().take(8);
-        let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
-        Some(Ticks { stolen: *fields.get(7)?, all: fields.iter().sum() })
+    /// Leaves out the guest times, which are already part of `user` and `nice`.
+    fn of(time: &CpuTime) -> Ticks {
+        let others: u64 = [time.iowait, time.irq, time.softirq, time.steal].into_iter().flatten().sum();
+        Ticks { stolen: time.steal.unwrap_or(0), all: time.user + time.nice + time.system + time.idle + others }
     }
 
     /// The steal time from these ticks until now, in percent of the machine's time.
@@ -96,6 +96,7 @@ impl Ticks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use procfs::FromReadSI;
 
     const THREE: Rounds = Rounds { wanted: 3, steal_max: 3.0 };
 
@@ -130,9 +131,12 @@ mod tests {
 
     #[test]
     fn steal_time_is_a_share_of_all_ticks_without_guest_time() {
-        let before = Ticks::parse("cpu  100 0 50 800 10 0 20 20 70 0\ncpu0 1 1 1 1 1 1 1 1 1 1\n").unwrap();
-        let after = Ticks::parse("cpu  200 0 100 840 10 0 20 30 170 0\n").unwrap();
+        let ticks = |times: &str| {
+            let stat = format!("cpu  {times}\nctxt 1\nbtime 1\nprocesses 1\n");
+            Ticks::of(&KernelStats::from_read(stat.as_bytes(), procfs::current_system_info()).unwrap().total)
+        };
+        let before = ticks("100 0 50 800 10 0 20 20 70 0");
+        let after = ticks("200 0 100 840 10 0 20 30 170 0");
         assert_eq!((before.steal_until(after), before.steal_until(before)), (5.0, 0.0));
-        assert_eq!(Ticks::parse("cpu  1 2 3 4\n"), None);
     }
 }

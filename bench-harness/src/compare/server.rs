@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use uringmq_runtime::Timer;
 
-pub(super) use crate::support::usage::{ResourceUsage, memory_kb};
+pub(super) use crate::support::usage::{ResourceUsage, peak_resident_kb, resident_kb};
 
 const STOP_MAX: Duration = Duration::from_secs(120);
 const START_MAX: Duration = Duration::from_secs(600); // The Apache broker starts slowly with many queues.

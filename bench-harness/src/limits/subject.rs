@@ -5,7 +5,7 @@ use crate::support::pauses::{PauseWatch, Pauses};
 use crate::support::peer::{Caller, Outgoing, PullRequest};
 use crate::support::ports::free_port;
 use crate::support::process::{Server, shown};
-use crate::support::usage::{ResourceUsage, memory_kb};
+use crate::support::usage::{ResourceUsage, peak_resident_kb};
 use futures_lite::future::zip;
 use nix::sys::signal::Signal;
 use std::cell::Cell;
@@ -78,7 +78,7 @@ impl Subject {
 
     /// Formats the server's peak memory and the well-behaved client's results, for the end of a case's output line.
     pub(super) fn summary(&self, health: &Health) -> Result<String, BenchError> {
-        let peak_mb = memory_kb(self.server.pid(), "VmHWM").map_err(|_| self.server.failure("ended"))? / 1024.0;
+        let peak_mb = peak_resident_kb(self.server.pid()).map_err(|_| self.server.failure("ended"))? / 1024.0;
         let busy = if health.busy > 0 { format!(", {} sends refused", health.busy) } else { String::new() };
         let mark = health.pauses.mark();
         Ok(format!(

@@ -35,6 +35,7 @@ use crate::support::keys;
 use crate::support::process::catch_interrupts;
 use campaign::{Campaign, Plan, SubjectFactory};
 use clap::Args;
+use procfs::{Current, Meminfo};
 use std::path::PathBuf;
 use subject::{Ports, Standalone};
 use uringmq_runtime::{Backend, locked_memory};
@@ -69,15 +70,10 @@ fn setting(text: &str) -> Result<String, &'static str> {
     text.contains('=').then(|| text.to_owned()).ok_or("expected KEY=VALUE")
 }
 
-fn available_memory_kib() -> Option<usize> {
-    let meminfo = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let value = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    value.split_whitespace().next()?.parse().ok()
-}
-
 fn default_jobs() -> usize {
     let by_cores = JOBS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
-    let by_memory = available_memory_kib().unwrap_or(0) / JOB_MEMORY_KIB;
+    let available_bytes = Meminfo::current().ok().and_then(|memory| memory.mem_available).unwrap_or(0);
+    let by_memory = (available_bytes / 1024) as usize / JOB_MEMORY_KIB;
     let most = by_cores.min(by_memory).clamp(1, DEFAULT_JOBS_MAX);
     let backend = crate::on_executor(None, || async { Ok(Backend::current()) });
     if matches!(backend, Ok(Backend::Epoll)) {

@@ -2,6 +2,7 @@
 //! the machine has the counter. Virtual machines often have no cycle counter.
 use perf_event::events::{Event, Hardware, Tracepoint};
 use perf_event::{Builder, Counter};
+use procfs::process::Process;
 use std::{fs, io};
 
 /// The mount points of tracefs: the current one, and the legacy one.
@@ -15,8 +16,8 @@ pub(crate) struct Counters {
 
 impl Counters {
     pub(crate) fn attach(pid: u32) -> Self {
-        let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-        let threads: Vec<i32> = threads.filter_map(|thread| thread.file_name().to_str()?.parse().ok()).collect();
+        let tasks = Process::new(pid as i32).and_then(|process| process.tasks());
+        let threads: Vec<i32> = tasks.into_iter().flatten().flatten().map(|task| task.tid).collect();
         Counters {
             system_calls: system_call_point().map_or_else(Vec::new, |point| count(point, &threads)),
             cycles: count(Hardware::CPU_CYCLES, &threads),

@@ -1,5 +1,7 @@
 //! Detects pauses of the whole machine, such as those of a hypervisor's CPU quota, which leave no steal time. A thread
 //! that only sleeps notices them by waking late. Its waits for a core are subtracted, so a busy machine has no pauses.
+use procfs::FromRead;
+use procfs::process::Schedstat;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -91,6 +93,7 @@ impl PauseWatch {
 }
 
 fn watch(from: Instant, ended: &flume::Receiver<()>) -> Pauses {
+    // The file stays open, because it is read 1,000 times a second beside the load that is measured.
     let schedstat = File::open("/proc/thread-self/schedstat").ok();
     let queued = || schedstat.as_ref().and_then(time_in_run_queue).unwrap_or_default();
     let read = || Reading { queued_before: queued(), at: Instant::now(), queued_after: queued() };
@@ -113,7 +116,7 @@ fn watch(from: Instant, ended: &flume::Receiver<()>) -> Pauses {
 fn time_in_run_queue(schedstat: &File) -> Option<Duration> {
     let mut text = [0; 64];
     let length = schedstat.read_at(&mut text, 0).ok()?;
-    std::str::from_utf8(&text[..length]).ok()?.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
+    Some(Duration::from_nanos(Schedstat::from_read(&text[..length]).ok()?.run_delay))
 }
 
 /// The time in the run queue is read on both sides of the clock, because the thread can be preempted in between.

@@ -8,7 +8,7 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Mutex;
 
-/// The kernel's ephemeral port range, used for outgoing connections; see ip(7).
+/// The kernel's ephemeral port range, used for outgoing connections; see ip(7). procfs does not parse this file.
 const EPHEMERAL: &str = "/proc/sys/net/ipv4/ip_local_port_range";
 /// The lowest port handed out. Lower ones are left to well-known services, and to nodes on their default ports.
 const FIRST: u16 = 11_000;

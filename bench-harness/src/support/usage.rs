@@ -1,22 +1,30 @@
 //! Reads a process's memory, CPU and disk usage from `/proc`.
 use crate::support::error::BenchError;
+use procfs::process::{Process, Status, all_processes};
 use std::io;
 use std::time::{Duration, Instant};
-
-/// The unit of CPU times in `/proc/PID/stat`, which counts 100 ticks per second (`_SC_CLK_TCK`).
-const US_PER_TICK: f64 = 10_000.0;
 
 /// The disk is quiet when the servers write less than `QUIET_BYTES` within `QUIET_PERIOD`.
 const QUIET_BYTES: f64 = 1e6;
 const QUIET_PERIOD: Duration = Duration::from_millis(200);
 const QUIET_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// Reads a field of `/proc/PID/status`, such as `VmRSS`, in KiB.
-pub(crate) fn memory_kb(pid: u32, key: &str) -> Result<f64, BenchError> {
-    let path = format!("/proc/{pid}/status");
-    let status = std::fs::read_to_string(&path).map_err(BenchError::io(path))?;
-    let of = |line: &str| line.strip_prefix(key)?.strip_prefix(':')?.trim().strip_suffix(" kB")?.parse::<f64>().ok();
-    status.lines().find_map(of).ok_or_else(|| BenchError::Process(format!("no {key} of process {pid}")))
+/// A process's resident memory, in KiB.
+pub(crate) fn resident_kb(pid: u32) -> Result<f64, BenchError> {
+    memory_kb(pid, |status| status.vmrss)
+}
+
+/// The most resident memory that a process has had, in KiB.
+pub(crate) fn peak_resident_kb(pid: u32) -> Result<f64, BenchError> {
+    memory_kb(pid, |status| status.vmhwm)
+}
+
+fn memory_kb(pid: u32, field: fn(&Status) -> Option<u64>) -> Result<f64, BenchError> {
+    let status = Process::new(pid as i32).and_then(|process| process.status());
+    let status =
+        status.map_err(|error| BenchError::Process(format!("reading the memory of process {pid}: {error}")))?;
+    let kb = field(&status).ok_or_else(|| BenchError::Process(format!("process {pid} has exited")))?;
+    Ok(kb as f64)
 }
 
 /// The CPU time of all threads of a process. Unlike [`ResourceUsage`], it is not rounded to ticks, and fails if the
@@ -39,16 +47,12 @@ pub(crate) fn cpu_time(pid: u32) -> Result<Duration, BenchError> {
 
 /// The pids of a process's children. Not every kernel has `/proc/PID/task/TID/children`, so this reads all parents.
 pub(crate) fn children(parent: u32) -> Vec<u32> {
-    let parent_of = |pid: u32| -> Option<u32> {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok())
-    };
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter(|pid| parent_of(*pid) == Some(parent)).collect()
+    let stats = all_processes().into_iter().flatten().flatten().filter_map(|process| process.stat().ok());
+    stats.filter(|stat| stat.ppid as u32 == parent).map(|stat| stat.pid as u32).collect()
 }
 
 /// A process's cumulative resource usage. Values that the kernel does not report are 0.
+#[derive(Default)]
 pub(crate) struct ResourceUsage {
     /// Bytes written to disk.
     pub(crate) disk_bytes: f64,
@@ -60,18 +64,13 @@ pub(crate) struct ResourceUsage {
 
 impl ResourceUsage {
     pub(crate) fn of(pid: u32) -> ResourceUsage {
-        let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
-        let bytes =
-            |name| read("io").lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or_default();
-        // Skip past the command name, which may contain any character. The rest starts at field 3 of proc(5); `utime`
-        // and `stime` are fields 14 and 15.
-        let stat = read("stat");
-        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
-        let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
+        let Ok(process) = Process::new(pid as i32) else { return ResourceUsage::default() };
+        let (disk_bytes, read_bytes) = process.io().map_or((0, 0), |io| (io.write_bytes, io.read_bytes));
+        let ticks = process.stat().map_or(0, |stat| stat.utime + stat.stime);
         ResourceUsage {
-            disk_bytes: bytes("write_bytes:"),
-            read_bytes: bytes("read_bytes:"),
-            cpu_us: ticks * US_PER_TICK,
+            disk_bytes: disk_bytes as f64,
+            read_bytes: read_bytes as f64,
+            cpu_us: ticks as f64 * 1e6 / procfs::ticks_per_second() as f64,
         }
     }
 }
@@ -104,5 +103,18 @@ mod tests {
         });
         assert!(worked, "no time passed in this process");
         assert_eq!(ResourceUsage::of(u32::MAX).cpu_us, 0.0, "no such process");
+    }
+
+    #[test]
+    fn a_child_is_found_with_its_memory() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        let found = children(std::process::id());
+        let peak_kb = peak_resident_kb(child.id());
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert!(found.contains(&child.id()), "{found:?}");
+        assert!(peak_kb.is_ok(), "{peak_kb:?}");
+        assert!(resident_kb(child.id()).is_err());
+        assert!(resident_kb(std::process::id()).unwrap() > 100.0);
     }
 }
