@@ -4,12 +4,11 @@ use crate::chaos::cluster::history::History;
 use crate::chaos::cluster::nodes::{CONTROLLERS, NodeId, Nodes};
 use crate::chaos::cluster::wait;
 use crate::support::error::BenchError;
-use crate::support::login;
-use std::io::{self, BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
+use ureq::Agent;
 
 const LOOPS: usize = 2;
 const CONTROLLER_METRICS_PORT: u16 = 5558;
@@ -48,23 +47,18 @@ fn elections(nodes: &Nodes, history: &History) -> Result<Elections, BenchError> 
     let mut raft_terms = Vec::new();
     for number in 0..CONTROLLERS {
         let address = SocketAddr::new(nodes.at(NodeId::controller(number)).ip(), CONTROLLER_METRICS_PORT);
-        let unread = |error| BenchError::Wrong(format!("cannot read {TERM_METRIC} at {address}: {error}"));
-        raft_terms.push(term(address).map_err(unread)?);
+        let metrics =
+            scrape(address).map_err(|error| BenchError::Wrong(format!("cannot scrape {address}: {error}")))?;
+        let term = metrics.lines().find_map(term_in);
+        raft_terms.push(term.ok_or_else(|| BenchError::Wrong(format!("{address} does not report {TERM_METRIC}")))?);
     }
     Ok(Elections { master_epoch: history.live().epoch, raft_terms })
 }
 
-fn term(address: SocketAddr) -> io::Result<u64> {
-    let socket = TcpStream::connect_timeout(&address, CALL_MAX)?;
-    socket.set_read_timeout(Some(CALL_MAX))?;
-    let mut stream = login::secure(socket)?;
-    stream.write_all(format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())?;
-    for line in BufReader::new(stream).lines() {
-        if let Some(term) = term_in(&line?) {
-            return Ok(term);
-        }
-    }
-    Err(io::Error::other("the response lacks it"))
+/// Even a secured node serves its metrics over plain HTTP. No proxy of the environment could reach the rig's network.
+fn scrape(address: SocketAddr) -> Result<String, ureq::Error> {
+    let agent = Agent::config_builder().proxy(None).timeout_global(Some(CALL_MAX)).build().new_agent();
+    agent.get(format!("http://{address}/metrics")).call()?.body_mut().read_to_string()
 }
 
 fn term_in(line: &str) -> Option<u64> {
