@@ -38,12 +38,9 @@ if locked_memory_is_limited && [ "$(ulimit -Hl)" -ge "$LOCKED_KIB" ]; then ulimi
 
 # What no compiler says: imports against the layers, broken links, the manual's length, sources that no `mod` names, leftovers, absolute paths of one machine.
 tree() {
-  (cd scripts && GLOBIGNORE=test_public_api.py && python3 -B -m unittest -q test_*.py) \
+  (cd scripts && python3 -B -m unittest -q test_*.py) \
     && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/manual.py && python3 -B scripts/excerpts.py && python3 -B scripts/tree.py
 }
-
-# Its own tests run here and not in `tree`, because they need the same rustdoc.
-api() { (cd scripts && python3 -B -m unittest -q test_public_api.py) && python3 -B scripts/public_api.py; }
 
 format() { cargo fmt --all --check && rustfmt --edition 2024 --check fuzz/targets/*.rs bench-harness/interop/grpc/rust/src/*.rs; }
 
@@ -68,7 +65,7 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/node-tools-1
   [ -x "$node/node_modules/.bin/tsc" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 prettier@3.6.2 typescript@5.9.2 || return
-  shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/api/unstable-rustdoc scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,mqadmin,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,create-user,tls.sh} bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* scripts/debian-kernel/{run,fetch,build-root,guest/main,guest/*.sh} \
+  shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,mqadmin,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,create-user,tls.sh} bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* scripts/debian-kernel/{run,fetch,build-root,guest/main,guest/*.sh} \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,mqadmin,manifests,availability,grpc/python,tiering} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/{tiering,availability} \
     && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
@@ -211,9 +208,8 @@ cluster_flaws() {
 # cluster_nodes LETTER SECONDS FAULTS [FLAG...]: the same with three secured `uringmq node` processes that find each other by DNS.
 cluster_nodes() { cluster "$@" --nodes --shards 1,2,4; }
 
-# The commit of the last release, and those of the earlier releases that can form a cluster with this one.
-RELEASE=ae567ccb
-OLDER_RELEASES=(79e0e642 42f71ec)
+# The commit of the last release, the only one that can form a cluster with this one.
+RELEASE=0812bd37
 
 # release_binary COMMIT: prints the path of that release's binary, which is built once.
 release_binary() {
@@ -226,38 +222,16 @@ release_binary() {
   echo "$binary"
 }
 
-# cluster_upgrade LETTER COMMIT...: upgrades separately run servers from each of these releases, under load.
-cluster_upgrade() {
-  local commit old
-  for commit in "${@:2}"; do
-    old=$(release_binary "$commit") && cluster "$1" 60 "$FAILOVERS" --upgrade-from "$old" || return
-  done
-}
-
 # Upgrades from the last release: separately run servers, and then three secured nodes under Apache's clients.
 upgrade_last_release() {
-  cluster_upgrade e "$RELEASE" && bench-harness/interop/run-nodes --upgrade-from "$(release_binary "$RELEASE")"
+  local old
+  old=$(release_binary "$RELEASE") && cluster e 60 "$FAILOVERS" --upgrade-from "$old" && bench-harness/interop/run-nodes --upgrade-from "$old"
 }
 
 # Changes the hosts and secrets of a cluster that the last release has founded.
 changes_after_last_release() {
   local old
   old=$(release_binary "$RELEASE") && bench-harness/interop/run-nodes --changes --founded-by "$old"
-}
-
-# Shows that the sweep of ports can fail: in release 0.1.1, a closed controller port of a slave stops all sends.
-cluster_ports_control() {
-  local old report=$LOGS/cluster-ports-control.report
-  old=$(release_binary ae567ccb) || return
-  cluster_nodes m 300 port-sweep --faults 1 --ports 9877 --bin "$old" >"$report"
-  if grep '^VIOLATION: .* no send was acknowledged' "$report"; then
-    as_root rm -rf "${TMPDIR:-/tmp}/uringmq-cluster-m"
-    echo "1 passed, 0 failed"
-  else
-    cat "$report"
-    echo "FAILED: the sweep found no pause of sends in release 0.1.1"
-    return 1
-  fi
 }
 
 # fuzz SECONDS: each target of fuzz/ for so long, under libFuzzer. It needs a nightly compiler, and a C++ one.
@@ -337,7 +311,6 @@ run_stage() {
       ;;
     format) stage format format ;;
     clippy) stage clippy cargo clippy --all-targets --quiet -- -D warnings ;;
-    api) stage api api ;;
     lint) stage lint lint ;;
     workflow) stage workflow workflow ;;
     tree) stage tree tree ;;
@@ -401,12 +374,9 @@ run_stage() {
     cluster-power) stage cluster-power cluster g 180 power-cut,power-cut-all,power-cut,elect,power-cut-all ;;
     cluster-nodes) stage cluster-nodes cluster_nodes i 900 port,resolver,port,silent-host,port,resolver-failover,port,pause,port,kill,port,one-way ;;
     cluster-ports) stage cluster-ports cluster_nodes j 3600 port-sweep --faults 1 ${PORTS:+--ports "$PORTS"} ;;
-    cluster-ports-control) stage cluster-ports-control cluster_ports_control ;;
     cluster-silent) stage cluster-silent cluster_nodes k 900 silent-host --faults "${FAULTS:-20}" ;;
     cluster-busy) stage cluster-busy cluster_nodes l $((${MINUTES:-30} * 60)) busy ;;
     cluster-upgrade) stage cluster-upgrade upgrade_last_release ;;
-    cluster-upgrade-older) stage cluster-upgrade-older cluster_upgrade f "${OLDER_RELEASES[@]}" ;;
-    cluster-upgrade-42f71ec) stage cluster-upgrade-42f71ec cluster_upgrade f 42f71ec ;;
     availability) stage availability bench-harness/interop/run-availability ;;
     stored-once) stage stored-once stored_once ;;
     nodes) stage nodes bench-harness/interop/run-nodes ;;
@@ -434,7 +404,7 @@ run_stage() {
 }
 
 # The stages that check or prepare something without counting tests. Any other stage fails if it has counted none.
-UNCOUNTED=(tools clients format tree lint workflow clippy api build release)
+UNCOUNTED=(tools clients format tree lint workflow clippy build release)
 
 # One by one, because each keeps two cores busy.
 DEFAULT=(format tree build unit-quick model-short campaign-short)
@@ -442,17 +412,17 @@ DEFAULT=(format tree build unit-quick model-short campaign-short)
 FIRST=(tools clients lint workflow build readme readme-confined)
 # The other lists run side by side, and have their longest stages first. Beside the Rust tests, a JVM can miss its deadlines.
 SHORT_RUST=(unit-slow model epoll:unit-short s3-short epoll:model-short)
-# clippy and api use the time in which the clients wait. api is late in the list, because it needs cargo's lock after clippy.
-SHORT_CLIENTS=(clippy operations interop-short pairs-short stores-short examples-short security-short grpc-short api deb-short manifests epoll:java-short)
+# clippy uses the time in which the clients wait.
+SHORT_CLIENTS=(clippy operations interop-short pairs-short stores-short examples-short security-short grpc-short deb-short manifests epoll:java-short)
 # RUST and FULL have the whole of each short stage.
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache mqadmin two-masters cluster-clock tutorial manifests dledger s3 model-resends model-wide)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk churn million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
-CLUSTERS=(cluster-flaws cluster-100 cluster-upgrade-older cluster-power)
+CLUSTERS=(cluster-flaws cluster-100 cluster-power)
 # One by one, because they judge how long sends pause.
-HOSTS=(cluster-ports-control cluster-silent cluster-nodes cluster-ports cluster-busy)
+HOSTS=(cluster-silent cluster-nodes cluster-ports cluster-busy)
 
 LONG_PARTS=(rust clusters hosts full epoll soaks alone)
 
@@ -521,7 +491,7 @@ case ${1---default} in
         exit 2
       fi
     done
-    one_by_one format tree "${FIRST[@]}" clippy api release
+    one_by_one format tree "${FIRST[@]}" clippy release
     for part in "$@"; do long_part "$part"; done
     ;;
   *) STAGES_ARE_NAMED=1 one_by_one "$@" ;;

@@ -3,7 +3,6 @@
 - A module whose opening comment says that its modules are "listed from the lowest" allows imports only downward in that list.
 - The modules of a folder have no import cycle. A module includes its submodules, which may use their parents' items.
 - `impl Shard` stands only in `shard/`, because a method hides the dependency on the layer that defines it.
-- Code inside a crate does not use the re-exports of its `compat.rs`. Files in `compat/` count as part of that file.
 """
 
 import re
@@ -22,7 +21,6 @@ NOT_CODE = re.compile(r"""//[^\n]*|/\*.*?\*/|\bb?r(\#*)".*?"\1|"(?:\\.|[^"\\])*"
 TOKEN = re.compile(r"\bmod\s+(?P<inline>\w+)\s*\{|(?P<path>(?<![\w:])(?:crate|super)\s*::)|[{}]")
 MOD_LINE = re.compile(r"^(?:pub(?:\(\w+\))? )?mod (\w+);", re.MULTILINE)
 SEGMENT = re.compile(r"\s*(\w+|\*)(?:\s+as\s+\w+)?\s*(::)?\s*")
-COMPAT_ITEM = re.compile(r"^pub(?:\(crate\))? mod (\w+) \{$(.*?)^\}|^pub use [^;]*;", re.MULTILINE | re.DOTALL)
 IMPL_SHARD = re.compile(r"\bimpl\s+(?:\w+::)*Shard\b")
 
 
@@ -101,20 +99,6 @@ def upward(one: Import, orders: dict[Module, list[str]]) -> str | None:
     return None
 
 
-def old_paths(module: Module, code: str) -> set[Module]:
-    """What a file of `compat` adds to the crate's root, and with `mod in_a_b` to the module a::b."""
-    added: set[Module] = set()
-    for block in COMPAT_ITEM.finditer(code):
-        if block[1] and not block[1].startswith("in_"):
-            added.add((block[1],))
-            continue
-        holder = block[1] or module[-1]
-        parent = tuple(holder.split("_")[1:]) if holder.startswith("in_") else ()
-        exports = "".join(re.findall(r"\bpub use [^;]*;", block[0]))
-        added |= {(*parent, name) for name in re.findall(r"(\w+)\s*[,;}]", exports)}
-    return added
-
-
 def sibling_imports(imports: list[Import], modules: set[Module]) -> dict[Module, dict[Module, str]]:
     """For each module, the siblings that it or its submodules import, with the place of the first such import."""
     edges: dict[Module, dict[Module, str]] = {module: {} for module in modules}
@@ -149,17 +133,9 @@ def cycles(edges: dict[Module, dict[Module, str]]) -> Iterator[str]:
 def check(sources: dict[str, str]) -> list[str]:
     """The faults of one crate, given its files by their paths below src/."""
     codes = {name: code_of(text) for name, text in sources.items()}
-    compat = {module_of(name): codes.pop(name) for name in sources if module_of(name)[:1] == ("compat",)}
-    old = {path for module, code in compat.items() for path in old_paths(module, code)}
     orders = {module_of(name): MOD_LINE.findall(code) for name, code in codes.items() if LAYERED in sources[name]}
     imports = [one for name, code in codes.items() for one in imports_of(name, module_of(name), code)]
-    imports = [one for one in imports if one.target[:1] != ("compat",)]
     faults = [fault for one in imports if (fault := upward(one, orders))]
-    faults += [
-        f"{one.place}: {'::'.join(one.target)} is a re-export for other crates; use the real path"
-        for one in imports
-        if any(one.target[: len(path)] == path for path in old)
-    ]
     faults += [
         f"{name}:{line_of(code, found.start())}: impl Shard outside shard/; write a free function"
         for name, code in codes.items()

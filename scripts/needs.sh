@@ -13,15 +13,12 @@ needs_of() {
     format) echo rustfmt ;;
     clippy) echo clippy ;;
     tree) echo python3 git checkout ;;
-    api) echo python3 rustdoc ;;
     lint) echo python3 venv shellcheck npm ;;
     workflow) echo actionlint shellcheck ;;
     fuzz) echo rustup c++ ;;
     clients) echo "$clients" ;;
     kill* | chaos*) echo python3 ;;
     cluster-upgrade) echo "$clients root ip tc git mkfs.ext4" ;;
-    cluster-upgrade-*) echo root ip tc git ;;
-    cluster-ports-control) echo root ip tc git ;;
     cluster-100) echo root ip tc ;;
     cluster-[1-9]* | cluster-power | cluster-flaws) echo root ip tc mkfs.ext4 ;;
     cluster*) echo root ip tc ;;
@@ -72,12 +69,6 @@ choose_backend() {
   fi
 }
 
-# The API check reads rustdoc's JSON, whose format changes between Rust releases.
-rustdoc_format_is_known() {
-  RUSTC_BOOTSTRAP=1 rustdoc - -Z unstable-options --output-format json -o - | PYTHONPATH=scripts python3 -B -c \
-    'import json, sys, api.rustdoc; sys.exit(json.load(sys.stdin)["format_version"] not in api.rustdoc.FORMATS)'
-}
-
 has() {
   case $1 in
     root) as_root true ;;
@@ -86,7 +77,6 @@ has() {
     checkout) git ls-files --error-unmatch test.sh ;;
     rustfmt) cargo fmt --version ;;
     clippy) cargo clippy --version ;;
-    rustdoc) rustdoc_format_is_known ;;
     python3) python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ;;
     venv) python3 -c 'import ensurepip' ;;
     jdk) javac --release 17 -version ;;
@@ -113,7 +103,6 @@ can_run() {
       checkout) need='a git clone' ;;
       python3) need='Python 3.11' ;;
       venv) need="Python's venv" ;;
-      rustdoc) need='a rustdoc whose format scripts/api/rustdoc.py reads, such as that of Rust 1.95' ;;
       jdk) need='JDK 17' ;;
       actionlint) need='actionlint, or micromamba, mamba or conda to install it' ;;
       minio) need='micromamba, mamba or conda to install MinIO, or its path in MINIO' ;;

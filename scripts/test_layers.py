@@ -4,12 +4,11 @@ import unittest
 
 from layers import check
 
-ROOT = "//! The modules are layers, listed from the lowest.\nmod shard;\n\npub mod server;\n\nmod compat;\n"
-COMPAT = "pub use crate::shard::{mesh, stages as old};\npub(crate) mod in_server {\n    pub use crate::shard::moved;\n}\n"
+ROOT = "//! The modules are layers, listed from the lowest.\nmod shard;\n\npub mod server;\n"
 
 
 def faults(name, text):
-    return check({"lib.rs": ROOT, "compat.rs": COMPAT, "shard/mod.rs": "", "server/mod.rs": "", name: text})
+    return check({"lib.rs": ROOT, "shard/mod.rs": "", "server/mod.rs": "", name: text})
 
 
 class Layers(unittest.TestCase):
@@ -36,10 +35,6 @@ class Layers(unittest.TestCase):
         self.assertEqual(faults("shard/a.rs", "impl Shard {}"), [])
         self.assertIn("impl Shard outside", faults("server/a.rs", "impl crate::shard::Shard {}")[0])
 
-    def test_old_paths_are_for_other_crates(self):
-        for path in ["mesh::Msg", "old", "server::moved"]:
-            self.assertIn("is a re-export", faults("server/a.rs", f"use crate::{path};")[0])
-
     def test_a_cycle_between_folders_is_found_through_a_plain_file(self):
         sources = {"a/x.rs": "use crate::file::F;", "file.rs": "use crate::b::B;", "b/y.rs": ""}
         self.assertEqual(check(sources), [])
@@ -65,13 +60,3 @@ class Layers(unittest.TestCase):
     def test_a_cycle_among_layers_is_reported_only_by_its_upward_import(self):
         sources = {"lib.rs": ROOT, "shard.rs": "use crate::server::S;", "server.rs": "use crate::shard::S;"}
         self.assertEqual(check(sources), ["shard.rs:1: layer shard imports the higher layer server"])
-
-    def test_files_in_the_compat_folder_count_as_compat(self):
-        self.assertEqual(faults("compat/shard.rs", "use crate::mesh::Msg; impl Shard {}"), [])
-        for name, path in [("compat/mod.rs", "old"), ("compat/more.rs", "old"), ("compat/in_a.rs", "a::old")]:
-            sources = {name: "pub use crate::new as old;", "b.rs": f"use crate::{path};"}
-            self.assertIn("is a re-export", check(sources)[0])
-
-    def test_what_a_shim_only_imports_is_not_an_old_path(self):
-        compat = "pub(crate) mod in_a {\n    use crate::a::A;\n    pub fn old(a: A, b: u8) {}\n}\n"
-        self.assertEqual(check({"compat.rs": compat, "b.rs": "use crate::a::A;"}), [])

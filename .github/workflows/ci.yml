@@ -19,7 +19,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      # `.ci/run` installs Debian 12's packages, and the API check reads the rustdoc format of this Rust.
+      # `.ci/run` installs Debian 12's packages.
       image: rust:1.95-bookworm
       # The tests use io_uring, namespaces and loop devices, which an unprivileged container forbids.
       options: --privileged --init --ulimit memlock=-1 --volume /dev:/dev

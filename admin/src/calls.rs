@@ -18,7 +18,6 @@ use uringmq_monitor::report::Scope;
 use uringmq_proto::codes::request;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// Viewing names, settings and statistics.
     View,

@@ -35,7 +35,6 @@ mod waiting;
 
 pub use crate::cluster::health::Check;
 pub use doctor::CheckFile;
-#[doc(hidden)]
 pub use nodes::node_host;
 pub use options::NAMESRV_DEFAULT;
 

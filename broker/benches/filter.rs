@@ -3,7 +3,7 @@
 //! it still works.
 use std::hint::black_box;
 use std::time::Instant;
-use uringmq_broker::snapshot::Subscription;
+use uringmq_broker::metadata::snapshot::Subscription;
 use uringmq_proto::message::java_hash;
 
 /// The number of consume queue entries that one simulated pull scans.

@@ -28,9 +28,6 @@ mod rules;
 mod system_properties;
 mod tier;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_config::*;
-
 /// The maximum number of queues per topic. It is limited because routes, pops and statistics list every queue.
 pub const QUEUES_MAX: i64 = 65_536;
 /// The upper limit of `timerPrecisionMs`.
@@ -403,7 +400,7 @@ impl BrokerConfig {
         // re-appends old messages (delayed, timer, half, retried), so its limit must cover any earlier setting.
         uringmq_store::StoreConfig {
             root: self.store_root.clone(),
-            commit_log_dir: self.log_dirs().pack(),
+            log_dirs: self.log_dirs(),
             segment_bytes: self.segment_bytes,
             queue_file_bytes: self.queue_file_bytes,
             batch_file_bytes: self.batch_file_bytes,
@@ -423,8 +420,8 @@ impl BrokerConfig {
     }
 
     /// The policy for deleting commit log segments. Call this again after a run-time update.
-    pub fn retention_policy(&self) -> uringmq_store::retention::Policy {
-        uringmq_store::retention::Policy {
+    pub fn retention_policy(&self) -> uringmq_store::commit_log::retention::Policy {
+        uringmq_store::commit_log::retention::Policy {
             reserved_ms: i64::from(self.file_reserved_hours) * 3_600_000,
             hours: self.delete_when.0.clone(),
             max_used_percent: self.disk_max_used_percent,

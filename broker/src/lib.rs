@@ -1,44 +1,32 @@
 //! The broker. It runs as one process with one executor per core and uses no locks.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it; `ARCHITECTURE.md` describes
-//! them. Programs start a broker with [`run_with`]; the layers that they do not need for it are hidden from rustdoc.
+//! them. The binary starts a broker with [`run_with`].
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod config;
 
 pub mod base;
 
-#[doc(hidden)]
 pub mod metadata;
 
-#[doc(hidden)]
 pub mod shard;
 
-#[doc(hidden)]
 pub mod access;
 
-#[doc(hidden)]
 pub mod writer;
 
-#[doc(hidden)]
 pub mod control;
 
-#[doc(hidden)]
 pub mod delivery;
 
-#[doc(hidden)]
 pub mod replication;
 
 mod tiering;
 
-#[doc(hidden)]
 pub mod handlers;
 
 pub mod server;
 
-mod compat;
-
-#[doc(hidden)]
-pub use compat::*;
 pub use server::startup::{BrokerRun, Ended, run, run_with};
 pub use tiering::restore::{RestoreError, RestoreOptions, Restored, restore, restore_with};
 
@@ -46,13 +34,12 @@ pub use tiering::restore::{RestoreError, RestoreOptions, Restored, restore, rest
 pub type Io = uringmq_store::io::glommio::GlommioIo;
 pub type Log = uringmq_store::commit_log::Appender<Io>;
 pub type Keeper = uringmq_store::commit_log::Keeper<Io>;
-pub type LogReader = uringmq_store::log_reader::LogReader<Io>;
-pub type ConsumeQueue = uringmq_store::consume_queue::ConsumeQueue<Io>;
+pub type LogReader = uringmq_store::commit_log::log_reader::LogReader<Io>;
+pub type ConsumeQueue = uringmq_store::derived::consume_queue::ConsumeQueue<Io>;
 pub(crate) type CompactionStore = uringmq_store::derived::compaction::CompactionStore<Io>;
-pub type Index = uringmq_store::index::Index<Io>;
+pub type Index = uringmq_store::derived::index::Index<Io>;
 
 // For `uringmq node`.
-#[doc(hidden)]
 pub use {
     control::registration::discovery::TWO_CLUSTERS, tiering::read_only::is_read_only_store,
     tiering::restore::last_backed_up_ms,

@@ -50,7 +50,6 @@ listed_config! {
         /// Whether the controller runs inside a NameServer and shares its configuration file.
         embedded: bool = false;
         /// Whether `uringmq node` runs this controller, so that its members change only together with their brokers.
-        #[doc(hidden)]
         pub is_of_node: bool = false;
         /// The TLS and signing state, built from `security` when the server starts.
         pub(crate) transport: Arc<Transport> = Arc::default();

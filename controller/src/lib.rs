@@ -3,7 +3,6 @@
 //! the controller runs on its own tokio runtime and shares nothing with the shards.
 mod call;
 mod clock;
-mod compat;
 pub mod config;
 pub mod elect;
 mod elections;

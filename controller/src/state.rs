@@ -6,8 +6,6 @@
 //! a request first and appends it to the Raft log only if it changes something, so rejected and repeated requests cause
 //! no disk writes. The request is evaluated again when it is applied in log order, which takes intervening changes into
 //! account.
-#[doc(hidden)]
-pub use crate::compat::in_state::*;
 use crate::elect::{self, Alive, Choice};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,8 +14,12 @@ use uringmq_proto::properties;
 use uringmq_proto::settings::listed::{Listed, Settings};
 use uringmq_security::acl::{AclStore, Actions, Kind};
 use uringmq_security::{AclConfig, SecurityConfig};
-use uringmq_store::consume_queue::{QueueType, extension};
-use uringmq_store::{checkpoint, index_file, journal, timer_check, timer_log};
+use uringmq_store::derived::consume_queue::{QueueType, extension};
+use uringmq_store::derived::index_file;
+use uringmq_store::state::checkpoint;
+use uringmq_store::state::journal;
+use uringmq_store::timer::timer_check;
+use uringmq_store::timer::timer_log;
 
 const KINDS: &[fn(&[u8])] = &[broker, other_servers, properties_file, tables, journals, small_texts, binary, access];
 

@@ -9,7 +9,6 @@ const NAMES_SHOWN: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Kind {
     /// Members that share queues have different topics, filters or message models.
     Subscriptions,
@@ -29,7 +28,6 @@ pub enum Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Conflict {
     pub group: Arc<str>,
     pub kind: Kind,

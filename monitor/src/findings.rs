@@ -4,7 +4,6 @@
 const KEY_PREFIX: &str = "finding.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Level {
     /// The broker has looked, and found nothing wrong.
     Fine,

@@ -19,7 +19,6 @@ const WATCHED: Duration = Duration::from_millis(500);
 
 /// One property of the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Finding {
     pub subject: String,
     /// What was found, or else why it could not be checked.
@@ -28,7 +27,6 @@ pub struct Finding {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     Fine,
     Unchecked,

@@ -2,7 +2,6 @@
 //! `uringmq admin`. This crate has no sockets; `uringmq-console` serves its data over HTTP.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod build;
-mod compat;
 pub mod config;
 pub mod conflicts;
 pub mod findings;

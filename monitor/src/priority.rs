@@ -1,7 +1,5 @@
 //! Lowers the scheduling priority of the threads that build and send reports and metrics, because they share cores with
 //! the shards.
-#[doc(hidden)]
-pub use crate::compat::in_priority::*;
 
 /// This nice value gives about 1.5 % of a saturated core. `SCHED_IDLE` would give a fifth of that, so a busy broker's
 /// scrapes would time out.

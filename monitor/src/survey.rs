@@ -1,7 +1,5 @@
 //! The raw rows that a broker's shards copy from their tables, and the joins that turn them into a [`Report`]. The cost
 //! of the joins grows with the tables, so they never run on a shard.
-#[doc(hidden)]
-pub use crate::compat::in_survey::*;
 use crate::report::{self, Group, Lock, Report, Scope, Subscription, Topic, Traffic};
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};

@@ -1,7 +1,5 @@
 //! The channel through which the HTTP thread queries a running server's status. The server responds from its own
 //! executor, so a response proves that it is alive.
-#[doc(hidden)]
-pub use crate::compat::in_watch::*;
 use crate::metrics::Metrics;
 use crate::survey::Survey;
 use std::net::SocketAddr;

@@ -40,11 +40,7 @@ const ACCEPTED: &[(&str, &str)] = &[
 
 /// Responds for the `uringmq node` that runs this NameServer. Nodes send their requests to each other's NameServer
 /// port, and the NameServer passes them on through this trait.
-///
-/// A trait object has only the auto traits that its trait names. So the bounds keep the field `greeter` from taking
-/// `Send`, `Sync` or unwind safety away from [`NamesrvConfig`].
-#[doc(hidden)]
-pub trait Greeter: std::fmt::Debug + Send + Sync + std::panic::RefUnwindSafe {
+pub trait Greeter: std::fmt::Debug + Send + Sync {
     /// Returns the response body of `GREET_NODE`. It must not block.
     fn greet(&self, body: &[u8]) -> Vec<u8>;
 
@@ -70,7 +66,6 @@ listed_config! {
     NamesrvConfig own {
         /// The TLS and signing state, built from `security` when the server starts.
         pub(crate) transport: Arc<Transport> = Arc::default();
-        #[doc(hidden)]
         pub greeter: Option<Arc<dyn Greeter>> = None;
     }
     shared { monitor: MonitorConfig; }
@@ -110,7 +105,7 @@ listed_config! {
     "readinessNeedsRoutes" => readiness_needs_routes: bool = false, AtOnce;
     /// See `needWaitForService`.
     "waitSecondsForService" => wait_seconds: u64 = 45, AtOnce;
-    /// Removes the routes that a registration no longer lists, also for Apache's brokers and releases up to 0.1.1.
+    /// Removes the routes that a registration no longer lists, also for Apache's brokers.
     "deleteTopicWithBrokerRegistration" => delete_topic_with_broker_registration: bool = false, AtOnce;
     /// More keys, separated by `;`, that a request may not change.
     "configBlackList" => config_black_list: String = "configBlackList;configStorePath;kvConfigPath".to_owned(), Restart;

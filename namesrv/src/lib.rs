@@ -1,7 +1,6 @@
 //! The NameServer, which tracks brokers and serves topic routes. All its state is local to one executor. It runs in its
 //! own process or, in standalone mode, on the broker's shard 0.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
-mod compat;
 pub mod config;
 pub mod disk;
 mod handlers;
@@ -13,8 +12,6 @@ pub mod route_table;
 mod warm_up;
 mod watch;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use config::NamesrvConfig;
 
 use disk::{DiskError, Saver};

@@ -42,8 +42,6 @@ const READ_WHILE_WAITING: &[&str] = &[
 
 /// If a held copy's properties are full, those that the broker does not read while the message waits move to the end of
 /// the body. [`prop::HELD_FROM`] then states their length after a comma, and the next copy moves them back.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct Contents<'a> {
     pub properties: Cow<'a, str>,
     pub body: Cow<'a, [u8]>,

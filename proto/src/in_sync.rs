@@ -1,8 +1,6 @@
 //! The SyncStateSet rules (controller mode), free of sockets and clocks. They decide whether an update from the
 //! controller is new, which state a change of the set is based on, and which replicas an acknowledgement waits for.
 //! Both the broker and the model in `controller/tests/model` use them.
-#[doc(hidden)]
-pub use crate::compat::in_in_sync::*;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The version of a SyncStateSet. The controller increments `epoch` when the master changes, and `set_epoch` when the

@@ -5,7 +5,6 @@ pub mod body;
 pub mod codes;
 pub mod command;
 mod command_types;
-mod compat;
 pub mod compressed;
 pub mod epochs;
 pub mod fastjson;
@@ -20,9 +19,6 @@ pub mod in_sync;
 mod json_string;
 pub mod message;
 pub mod names;
-#[doc(hidden)]
-#[deprecated(note = "use the slice's `sort` methods and `Iterator::collect`")]
-pub mod order;
 pub mod properties;
 pub mod recall;
 pub mod receipt;

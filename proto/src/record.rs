@@ -83,7 +83,6 @@ pub enum EncodeError {
 
 /// The checksums of a record. Each level includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Checksums {
     Body,
     /// A checksum of every byte, which clients and the Apache broker ignore.
@@ -556,7 +555,6 @@ pub fn stated_bytes(bytes: &[u8]) -> Option<usize> {
 
 /// Returns the first position at which [`stated_bytes`] finds a record's head. After damage, the log continues at the
 /// first such position whose record is intact and states its own offset. A head can begin in the last 7 bytes unseen.
-#[doc(hidden)]
 pub fn find_head(bytes: &[u8]) -> Option<usize> {
     // Both magic numbers begin with this byte. The search skips the size field, so a position in the searched slice is
     // that of the record's start in `bytes`.

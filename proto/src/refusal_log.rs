@@ -78,7 +78,6 @@ const SAY_NONE_BY_SYSTEM_ERROR: [i32; 4] = [
 ];
 
 /// Whether the request only asks, so that "it does not exist" is an answer and no refusal.
-#[doc(hidden)]
 pub fn is_question(request: i32) -> bool {
     ["GET_", "QUERY_", "AUTH_GET_"].iter().any(|verb| request::name(request).starts_with(verb))
 }

@@ -15,9 +15,6 @@ pub mod security;
 pub mod unmet;
 pub mod update;
 
-#[doc(hidden)]
-pub use crate::compat::in_settings::*;
-
 use crate::properties::{self, PropertiesError};
 use key::Effect;
 use listed::{ByCores, Listed, UpdateError};
@@ -78,7 +75,6 @@ pub trait ConfigValue: Sized {
 }
 
 /// Parses `text` into `field`. A helper for [`listed_config!`](crate::listed_config).
-#[doc(hidden)]
 pub fn read_into<T: ConfigValue>(field: &mut T, text: &str) -> Result<(), String> {
     T::read(text).map(|value| *field = value)
 }

@@ -10,7 +10,6 @@ use std::io;
 
 /// Where a JSON file has its checksum. Releases have stored each of these; a new file takes one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Envelope {
     /// A line of JSON, and a line with its checksum.
     LastLine,
@@ -92,7 +91,6 @@ fn first_field(rest: &[u8]) -> String {
 
 /// The copy of a file that counts.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Chosen<T> {
     pub value: T,
     pub is_second: bool,

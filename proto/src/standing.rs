@@ -16,7 +16,6 @@ pub const HOLDERS: &str = "holders";
 /// A broker that reports this inherits the SyncStateSet when it is elected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Standing {
     /// The broker has `allAckInSyncStateSet`, so every member has all that it acknowledges.
     pub awaits_all: bool,

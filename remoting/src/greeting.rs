@@ -11,14 +11,6 @@ pub async fn secure(session: &mut Session, stream: &mut Stream) -> io::Result<()
     complete(session, stream).await
 }
 
-/// As [`secure`], on one of glommio's sockets.
-#[doc(hidden)]
-#[deprecated(note = "use `secure`, with `Stream::from(socket)`")]
-pub async fn handshake(session: &mut Session, socket: &mut glommio::net::TcpStream) -> io::Result<()> {
-    socket.set_nodelay(true)?;
-    complete(session, socket).await
-}
-
 async fn complete(session: &mut Session, socket: &mut dyn Socket) -> io::Result<()> {
     let done = in_time(poll_fn(|cx| session.poll_handshake(cx, socket))).await;
     done.map_err(|error| io::Error::new(error.kind(), format!("TLS handshake: {error}")))

@@ -6,7 +6,6 @@
 //! out in one write.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod client;
-mod compat;
 pub mod connection;
 pub mod greeting;
 pub mod listener;
@@ -14,12 +13,6 @@ pub mod local;
 pub mod memory;
 mod party;
 pub mod stop;
-#[doc(hidden)]
-#[deprecated(note = "use glommio's `spawn_local`, `spawn_local_into` and `LocalExecutorBuilder::spawn`")]
-pub mod task;
-#[doc(hidden)]
-#[deprecated(note = "use `uringmq_runtime::yield_to_io`")]
-pub mod turn;
 
 use connection::Conn;
 use std::rc::Rc;

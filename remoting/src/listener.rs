@@ -2,8 +2,6 @@
 //!
 //! Listening on every shard with SO_REUSEPORT could put two or three connections on the same core. This module balances
 //! by connection count instead.
-#[doc(hidden)]
-pub use crate::compat::in_listener::*;
 use crate::connection::{self, Conns, Start};
 use crate::party::Party;
 use crate::stop::Gate;
@@ -240,16 +238,6 @@ impl Accepting {
     pub fn new(bound: Bound, gate: Rc<Gate>) -> Self {
         let listener = Listener::adopt(bound.socket).expect("the kernel has the memory to watch a listener");
         Accepting { listener, addr: bound.addr, gate, exhausted: false }
-    }
-
-    /// As [`Accepting::accept`], for a program that runs a glommio executor.
-    #[doc(hidden)]
-    #[deprecated(note = "use `accept`")]
-    pub async fn next(&mut self) -> Option<glommio::net::AcceptedTcpStream> {
-        match self.accept().await? {
-            Accepted::IoUring(stream) => Some(stream),
-            Accepted::Epoll(_) => panic!("a socket of glommio's needs an io_uring executor"),
-        }
     }
 
     /// Waits for the next connection, or returns `None` once the gate is closed. Pauses and retries while file

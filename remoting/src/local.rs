@@ -1,7 +1,5 @@
 //! Connections from other threads of the server's own process. Each is a pair of Unix sockets, so a shard serves it
 //! like an accepted connection.
-#[doc(hidden)]
-pub use crate::compat::in_local::*;
 use crate::listener::{ConnectionBalancer, ConnectionPermit, QueuedSocket};
 use std::io;
 use std::os::unix::net::UnixStream;

@@ -14,7 +14,6 @@ pub mod limits;
 pub mod locked_memory;
 pub mod net;
 mod probe;
-#[doc(hidden)]
 pub mod ring;
 mod selection;
 mod task;
@@ -40,8 +39,7 @@ pub enum Backend {
 }
 
 thread_local! {
-    /// The back end of this thread. io_uring is the default because other programs call these crates from glommio
-    /// executors of their own.
+    /// The back end of this thread. An epoll executor sets it when it starts.
     static CURRENT: Cell<Backend> = const { Cell::new(Backend::IoUring) };
 }
 

@@ -66,7 +66,6 @@ impl Stream {
     /// how many the socket took without waiting, and the vector. Write nothing else until then.
     ///
     /// Returns `None`, and leaves `bytes` alone, if the executor has no ring of its own.
-    #[doc(hidden)]
     pub fn queue_send(
         &self,
         bytes: &mut Vec<u8>,

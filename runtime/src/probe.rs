@@ -99,6 +99,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn too_little_locked_memory_is_reported_with_the_value_to_set() {
+        let text = Unavailable::LockedMemory { limit_bytes: 65_536, need_bytes: 1 << 20, executors: 2 }.to_string();
+        assert!(text.contains("ulimit -l 1024") && text.contains("LimitMEMLOCK=1048576"), "{text}");
+    }
+
+    #[test]
     fn each_reason_for_a_refused_ring_is_recognised() {
         let case = |errno, disabled, filtered| diagnose(errno, disabled, filtered, "4.18");
         assert_eq!(case(libc::EPERM, Some(2), true), Unavailable::Disabled { value: 2 });

@@ -21,13 +21,10 @@ listed_config! {
     /// whole cluster.
     SecurityConfig own {
         /// The `--address` of the `uringmq node` that runs this server.
-        #[doc(hidden)]
         pub node_host: Option<String> = None;
         /// The node has the files of a secured group, but still admits unsigned requests and peers without TLS.
-        #[doc(hidden)]
         pub is_being_secured: bool = false;
         /// The broker whose users the NameServer and the controller of a node accept.
-        #[doc(hidden)]
         pub users_of: Option<LocalBroker> = None;
     }
 
@@ -115,9 +112,7 @@ listed_config! {
 }
 
 /// The broker of the same `uringmq node`.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct LocalBroker {
     pub store_root: PathBuf,
     /// The `brokerClusterName`, which policies refer to. It is set once the node has found its group.
@@ -126,7 +121,6 @@ pub struct LocalBroker {
 
 /// Why the file that `tls.config.file` names cannot be used.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum TlsFileError {
     #[error("tls.config.file: {0}")]
     Read(#[source] Box<ConfigError>),

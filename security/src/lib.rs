@@ -3,7 +3,6 @@
 //! crate.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod acl;
-mod compat;
 pub mod config;
 mod files;
 pub mod hosts;

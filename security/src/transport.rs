@@ -48,7 +48,6 @@ pub struct Greeting {
 
 /// Why a peer is not accepted as a node of the cluster.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NodeError {
     #[error("{0} is not in nodeAddresses")]
     UnlistedAddress(IpAddr),
@@ -205,19 +204,16 @@ impl Transport {
     }
 
     /// Whether this node still admits unsigned requests and peers without TLS.
-    #[doc(hidden)]
     pub fn is_being_secured(&self) -> bool {
         self.config.is_being_secured
     }
 
     /// Returns the problems of the certificates in use, or else a summary. It is empty if there are no certificates.
-    #[doc(hidden)]
     pub fn review_certificates(&self) -> Vec<Review> {
         self.contexts.load().reviews()
     }
 
     /// The names of the CAs that a node trusts at present.
-    #[doc(hidden)]
     pub fn node_authorities(&self) -> Option<String> {
         self.contexts.load().authorities()
     }

@@ -14,9 +14,10 @@ use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_runtime::Executor;
 use uringmq_runtime::{sleep, spawn_local};
 use uringmq_store::StoreConfig;
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::commit_log::log_reader::LogReader;
 use uringmq_store::commit_log::{Appender, Keeper};
 use uringmq_store::io::glommio::GlommioIo;
-use uringmq_store::log_reader::LogReader;
 
 const QUEUES: u32 = 8;
 
@@ -56,7 +57,7 @@ fn config(root: &Path, warm: bool, quick: bool) -> StoreConfig {
     let mib = 1 << 20;
     StoreConfig {
         root: root.to_owned(),
-        commit_log_dir: root.join("commitlog"),
+        log_dirs: LogDirs::single(root.join("commitlog")),
         segment_bytes: if quick { 4 * mib } else { 256 * mib },
         queue_file_bytes: 6_000_000,
         batch_file_bytes: 460,

@@ -10,12 +10,15 @@ use std::time::Instant;
 use uringmq_proto::record::{self, NewRecord};
 use uringmq_proto::types::{QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::Executor;
-use uringmq_store::checkpoint::{self, Checkpoint};
+use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::Appender;
-use uringmq_store::consume_queue::{ConsumeQueue, Entry};
-use uringmq_store::index::Index;
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::derived::consume_queue::{ConsumeQueue, Entry};
+use uringmq_store::derived::dispatch;
+use uringmq_store::derived::index::Index;
 use uringmq_store::io::glommio::GlommioIo;
-use uringmq_store::{StoreConfig, dispatch, open};
+use uringmq_store::recovery::open;
+use uringmq_store::state::checkpoint::{self, Checkpoint};
 
 /// Records per write.
 const GROUP: u32 = 64;
@@ -54,7 +57,7 @@ fn config(options: &Options) -> StoreConfig {
     let big = options.bytes > 1 << 30;
     StoreConfig {
         root: options.dir.clone(),
-        commit_log_dir: options.dir.join("commitlog"),
+        log_dirs: LogDirs::single(options.dir.join("commitlog")),
         segment_bytes: if big { 1 << 30 } else { 16 << 20 },
         queue_file_bytes: 6_000_000,
         batch_file_bytes: 460,

@@ -23,9 +23,6 @@ pub mod retention;
 pub mod ring;
 pub mod segment;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_commit_log::*;
-
 use crate::commit_log::batch::{Batch, Part, align_down, align_up};
 use crate::commit_log::places::SegmentDirs;
 use crate::commit_log::retention::SpaceLimits;
@@ -162,7 +159,7 @@ impl<I: Io> Appender<I> {
     /// # Errors
     /// `Refused` if a segment is missing or has the wrong size; `Io` on a disk error.
     pub async fn open(io: I, config: &StoreConfig, min: PhyOffset, end: PhyOffset) -> Result<Self, StoreError> {
-        let dirs = config.log_dirs();
+        let dirs = &config.log_dirs;
         let places = SegmentDirs::make(&io, &dirs).await?;
         known_dirs::record(&io, &config.root, &dirs).await?;
         let shared = Rc::new(Shared::new(io, config, places, min.0, end.0));

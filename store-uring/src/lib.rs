@@ -7,7 +7,7 @@ pub mod store_files;
 
 pub mod io;
 
-mod state;
+pub mod state;
 
 pub mod commit_log;
 
@@ -15,12 +15,7 @@ pub mod derived;
 
 pub mod timer;
 
-mod recovery;
-
-mod compat;
-
-pub use compat::*;
-pub use state::journal;
+pub mod recovery;
 
 use crate::commit_log::dirs::LogDirs;
 use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, QueueType, extension};
@@ -113,9 +108,8 @@ pub enum Extensions {
 pub struct StoreConfig {
     /// `storePathRootDir`.
     pub root: PathBuf,
-    /// `storePathCommitLog`: one directory, or several that [`LogDirs::pack`] has joined. Read it with
-    /// [`StoreConfig::log_dirs`].
-    pub commit_log_dir: PathBuf,
+    /// `storePathCommitLog` and `readOnlyCommitLogStorePaths`.
+    pub log_dirs: LogDirs,
     /// `mappedFileSizeCommitLog`; a multiple of 4096.
     pub segment_bytes: u64,
     /// `mappedFileSizeConsumeQueue`, rounded up to a multiple of 20.
@@ -148,10 +142,6 @@ pub struct StoreConfig {
 }
 
 impl StoreConfig {
-    /// The directories of the commit log.
-    pub fn log_dirs(&self) -> LogDirs {
-        LogDirs::unpack(&self.commit_log_dir)
-    }
     /// Returns the consume queue file size for queue type `form`.
     pub fn file_bytes_of(&self, form: QueueType) -> u64 {
         match form {

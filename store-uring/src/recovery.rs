@@ -215,7 +215,7 @@ impl<'a, I: Io> Recovery<'a, I> {
                  remove consumequeue, batchconsumequeue, index and checkpoint to start with an empty store",
                 queue.found.name()
             );
-            return Err(StoreError::Refused { path: self.config.log_dirs().to_string().into(), what });
+            return Err(StoreError::Refused { path: self.config.log_dirs.to_string().into(), what });
         }
         Ok(self.opened(0))
     }

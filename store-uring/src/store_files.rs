@@ -14,7 +14,6 @@ use uringmq_proto::small_file::Envelope::{self, FirstField, LastField, LastLine,
 
 /// How a file is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Format {
     /// A folder whose module names the files in it.
     Folder,
@@ -32,7 +31,6 @@ pub enum Format {
 
 /// What a file must agree with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Follows {
     Nothing,
     /// The state log has its rows, and records which version of the file covers them.
@@ -45,14 +43,12 @@ pub enum Follows {
 
 /// Whether the tier's snapshots copy a file of `config/`, and `store restore` writes it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Backup {
     Yes,
     No,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoreFile {
     /// The path from the store's root.
     pub relative: &'static str,

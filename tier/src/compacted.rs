@@ -24,15 +24,12 @@ const PACKS_AT_ONCE: usize = 8;
 const PIECES_BYTES: usize = 16 << 20;
 
 /// All of a queue's messages at `offsets`, back to back. The pieces of a queue come in order, and can overlap.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct CompactedPiece {
     pub queue: u32,
     pub offsets: Range<u64>,
     pub records: Vec<u8>,
 }
 
-#[doc(hidden)]
 pub struct CompactedPieces(flume::Receiver<Result<Option<CompactedPiece>>>);
 
 impl CompactedPieces {
@@ -41,7 +38,6 @@ impl CompactedPieces {
     }
 }
 
-#[doc(hidden)]
 impl Tier {
     /// Reads the compaction topic that existed in the parts `log` of the commit log. The first piece is
     /// [`TierError::Refused`] if the tier does not keep that topic.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 pub type Result<T> = std::result::Result<T, TierError>;
 
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TierError {
     /// A request failed or timed out, and may succeed later.
     #[error("the tier is unavailable: {0}")]

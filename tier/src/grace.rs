@@ -21,7 +21,6 @@ const UPLOAD_TIME: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
 /// A deleted topic that is to be brought back.
-#[doc(hidden)]
 pub struct Undeletion {
     pub topic: Arc<str>,
     /// The parts of the commit log in which it existed, in order.
@@ -30,7 +29,6 @@ pub struct Undeletion {
     pub last_deletion: u64,
 }
 
-#[doc(hidden)]
 impl Tier {
     pub fn add_removals(&self, status: &mut TierStatus, grace_hours: u32, now_ms: i64) {
         self.replica.with_state(|state| {

@@ -32,7 +32,6 @@ mod eligibility;
 mod error;
 mod finish;
 mod format;
-#[doc(hidden)]
 pub mod fuzzing;
 mod grace;
 mod heartbeat;
@@ -56,11 +55,9 @@ mod verify;
 mod write;
 
 pub use backup::Backup;
-#[doc(hidden)]
 pub use compacted::{CompactedPiece, CompactedPieces};
 pub use error::{Malformed, TierError};
 pub use format::row::{QueueId, Row};
-#[doc(hidden)]
 pub use grace::Undeletion;
 pub use host::{Clocks, DELETIONS_FAULT, ERASURE_FAULT, Host, Progress, Retention, Role, Settings, Snapshot};
 pub use location::{Access, Location, check_endpoint};

@@ -33,7 +33,6 @@ impl Tier {
     }
 
     /// The time for which the tier's masters had run at the last commit.
-    #[doc(hidden)]
     pub fn elapsed_ms(&self) -> i64 {
         self.replica.with_state(|state| state.timeline.elapsed_ms)
     }

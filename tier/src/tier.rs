@@ -99,13 +99,11 @@ impl Tier {
     }
 
     /// Whether no master has ever committed here, as far as this broker knows.
-    #[doc(hidden)]
     pub fn lacks_commits(&self) -> bool {
         self.replica.state().number == 0
     }
 
     /// As [`Tier::read_manifest`], but a shard may call it.
-    #[doc(hidden)]
     pub async fn refresh(&self) -> Result<()> {
         let replica = self.replica.clone();
         self.threads.spawn(async move { replica.refresh().await }).await.map_err(|_| TierError::Stopping)?

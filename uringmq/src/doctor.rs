@@ -3,8 +3,8 @@
 use std::path::Path;
 use uringmq_admin::cli::Check;
 use uringmq_broker::config::{BrokerConfig, Machine};
-use uringmq_broker::start_checks::{self, StartError};
-use uringmq_broker::startup;
+use uringmq_broker::server::start_checks::{self, StartError};
+use uringmq_broker::server::startup;
 use uringmq_monitor::host;
 use uringmq_runtime::{Backend, IoBackend};
 use uringmq_store::commit_log::known_dirs;

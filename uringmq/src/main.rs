@@ -20,7 +20,7 @@ mod watching;
 
 use cli::{Cli, Command};
 use servers::refuse;
-use uringmq_broker::stop_signal::can_ignore_panic;
+use uringmq_broker::base::stop_signal::can_ignore_panic;
 use uringmq_monitor::logs;
 
 fn main() {

@@ -91,20 +91,3 @@ fn a_renamed_or_newly_required_flag_is_a_break() {
     let found = breaks(&released(), &interface(changed));
     assert_eq!(found, ["uringmq broker --printConfigItem", "uringmq broker requires --configFile"]);
 }
-
-/// Fails to compile if a released public module is no longer available at its path.
-#[allow(unused_imports)]
-mod module_paths {
-    use uringmq_broker::control::{
-        assign, attributes, clients, filters, groups, locks, mappings, modes, progress, topics,
-    };
-    use uringmq_broker::{
-        delay, descriptors, error, escape::hand_over, half_message, handlers::light, lite::expiry, lite::info,
-        lite::subscribe, machine, mesh, placement, pop, registration, replicas, requests, responses,
-        shard::requests_in, snapshot, stages, start_checks, startup, stop_signal, timer, writer::committed,
-    };
-    use uringmq_store::{
-        batch, checkpoint, consume_queue, cut, deleted_topics, dispatch, index, index_file, json_table, late_writes,
-        lock, log_reader, open, queue_ends, retention, segment, timer_check, timer_log, timer_wheel, turn,
-    };
-}

@@ -20,8 +20,9 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use uringmq_proto::record;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::checkpoint::Checkpoint;
-use uringmq_store::{dispatch, store_files};
+use uringmq_store::derived::dispatch;
+use uringmq_store::state::checkpoint::Checkpoint;
+use uringmq_store::store_files;
 
 const CHECKPOINT_BYTES: u64 = 4096;
 
@@ -65,7 +66,7 @@ fn check(store: &LockedStore) -> Result<Report, ToolError> {
     for path in &log.spare {
         report.remark(format!("{}: a second copy of a segment, without records; a start removes it", path.display()));
     }
-    if let Err(error) = uringmq_store::rocksdb_tables::check(&store.root) {
+    if let Err(error) = uringmq_store::state::rocksdb_tables::check(&store.root) {
         report.fault(Fault { file: "config".to_owned(), at: 0, what: error.to_string() });
     }
     let stop = read_shutdown_state(store, &mut report)?;

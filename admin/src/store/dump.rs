@@ -14,7 +14,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::Record;
-use uringmq_store::lock;
+use uringmq_store::state::lock;
 
 #[derive(Args, Debug)]
 pub(crate) struct DumpArgs {

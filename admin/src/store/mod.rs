@@ -26,8 +26,10 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use uringmq_runtime::Executor;
 use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::commit_log::late_writes;
 use uringmq_store::commit_log::{known_dirs, ring};
-use uringmq_store::{StoreConfig, StoreError, late_writes, lock, store_files};
+use uringmq_store::state::lock;
+use uringmq_store::{StoreConfig, StoreError, store_files};
 
 /// Inspect the store of a stopped broker, or rebuild its consume queues and key index
 #[derive(Args, Debug)]
@@ -159,9 +161,10 @@ struct LockedStore {
 
 impl LockedStore {
     fn log_dirs(&self) -> LogDirs {
-        self.config
-            .as_ref()
-            .map_or_else(|| LogDirs::new([store_files::COMMIT_LOG.path(&self.root)], []), StoreConfig::log_dirs)
+        match &self.config {
+            Some(config) => config.log_dirs.clone(),
+            None => LogDirs::single(store_files::COMMIT_LOG.path(&self.root)),
+        }
     }
 
     fn log(&self) -> Result<SegmentFiles, ToolError> {
@@ -173,7 +176,7 @@ impl StoreLocation {
     fn config(&self, read_config: ReadConfig) -> Result<Option<StoreConfig>, ToolError> {
         let Some(file) = &self.config_file else { return Ok(None) };
         let mut config = read_config(Some(file)).map_err(ToolError::Unusable)?;
-        config.commit_log_dir = config.log_dirs().moved(&config.root, &self.root).pack();
+        config.log_dirs = config.log_dirs.moved(&config.root, &self.root);
         config.root = self.root.clone();
         Ok(Some(config))
     }

@@ -13,13 +13,15 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::checkpoint::{self, Checkpoint};
+use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::known_dirs;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::glommio::GlommioIo;
-use uringmq_store::open::Opened;
+use uringmq_store::recovery::open;
+use uringmq_store::recovery::open::Opened;
+use uringmq_store::state::checkpoint::{self, Checkpoint};
+use uringmq_store::state::deleted_topics;
 use uringmq_store::store_files::{self, Follows};
-use uringmq_store::{StoreConfig, deleted_topics, open};
 
 #[derive(Args, Debug)]
 pub(crate) struct RebuildArgs {
@@ -72,7 +74,7 @@ fn config(store: &LockedStore, log: &SegmentFiles, read_config: ReadConfig) -> R
     for topic in names(&store.root.join(QueueType::Batch.dir()))? {
         config.topic_forms.entry(topic).or_insert(QueueType::Batch); // The topic may have been deleted.
     }
-    config.commit_log_dir = store.log_dirs().pack();
+    config.log_dirs = store.log_dirs();
     config.root = store_files::REBUILD_NEW.path(&store.root);
     config.segment_bytes = log.file_bytes;
     Ok(config)

@@ -8,7 +8,7 @@ use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_store::commit_log::replay::{Replay, replay};
 use uringmq_store::io::glommio::GlommioIo;
-use uringmq_store::journal::{self, Journaled, Replayed};
+use uringmq_store::state::journal::{self, Journaled, Replayed};
 
 #[derive(Args, Debug)]
 pub(crate) struct ReplayArgs {
@@ -19,7 +19,8 @@ pub(crate) struct ReplayArgs {
 pub(crate) fn main(args: ReplayArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
     let store = args.place.lock_to_write(read_config)?;
     let mut config = read_config(None).map_err(ToolError::Unusable)?;
-    (config.root, config.commit_log_dir) = (store.root.clone(), store.log_dirs().pack());
+    config.root = store.root.clone();
+    config.log_dirs = store.log_dirs();
     let replayed = on_executor(move || async move { Ok(replay(&GlommioIo::starting(), &config).await?) })?;
     match replayed.note() {
         Some(note) => println!("{note}"),

@@ -29,7 +29,6 @@ pub(super) struct RestoreArgs {
     yes: bool,
 }
 
-#[non_exhaustive]
 pub struct RestoreJob<'a> {
     pub config_file: &'a Path,
     pub root: &'a Path,

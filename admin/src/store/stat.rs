@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::consume_queue::QueueType;
-use uringmq_store::dispatch::{self, Dispatch};
+use uringmq_store::derived::consume_queue::QueueType;
+use uringmq_store::derived::dispatch::{self, Dispatch};
 use uringmq_store::{EXTENSION_DIR, store_files};
 
 #[derive(Args, Debug)]

@@ -24,7 +24,7 @@ use uringmq_remoting::connection::Conn;
 use uringmq_security::acl::{AclStore, Actions, Caller, User};
 use uringmq_security::signature::ACCESS_KEY;
 use uringmq_store::StoreError;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
 /// The maximum number of users tracked per connection. A proxy may serve many users over one connection.
 const USERS_PER_CONN_MAX: usize = 256;

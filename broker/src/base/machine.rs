@@ -1,11 +1,6 @@
 //! Reports the CPU cores available to the process and the machine's memory.
 use std::io;
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
-
-/// Has no effect.
-#[doc(hidden)]
-pub static COOPERATIVE_RINGS: AtomicBool = AtomicBool::new(false);
 
 /// Cores that the process may run on, in ascending order; never empty.
 pub fn usable_cpus() -> Vec<usize> {

@@ -13,12 +13,8 @@ pub(crate) mod poll;
 pub mod quiet;
 pub(crate) mod reply;
 pub mod responses;
-#[doc(hidden)]
 pub mod sealed_file;
 pub mod stop_signal;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod unlogged;
-
-#[doc(hidden)]
-pub use crate::compat::in_base::*;

@@ -1,6 +1,4 @@
 //! Limits the rate of a log line.
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_base_quiet::*;
 use std::cell::Cell;
 use uringmq_base::log_limiter::LogLimiter;
 

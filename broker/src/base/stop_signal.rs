@@ -1,7 +1,5 @@
 //! Delivers a shutdown request from a signal or a caller to all threads. The handle is created once and cloned for each
 //! core. Each receiver implements its own shutdown.
-#[doc(hidden)]
-pub use crate::compat::renamed_functions::in_base_stop_signal::*;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
 use std::io;

@@ -6,7 +6,7 @@ use uringmq_proto::settings::refused::Refused;
 
 /// Unsupported settings that stop startup, because ignoring them would lose replicas or hide stored data.
 pub const REFUSED: &[Refused] = &[
-    Refused::unless("configManagerVersion", "v1", uringmq_store::rocksdb_tables::ADVICE),
+    Refused::unless("configManagerVersion", "v1", uringmq_store::state::rocksdb_tables::ADVICE),
     Refused::when(
         "enableDLegerCommitLog",
         "true",

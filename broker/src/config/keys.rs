@@ -33,13 +33,10 @@ listed_config! {
         /// The store host of every record: `brokerIP1` resolved, or else this host's own address.
         pub store_ip: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
         /// The file in which `uringmq node` lists the NameServers to use besides `namesrvAddr`.
-        #[doc(hidden)]
         pub more_namesrv_file: Option<PathBuf> = None;
         /// The keys that `uringmq node` fixes, so that no request may change them. Empty for any other broker.
-        #[doc(hidden)]
         pub node_keys: Vec<&'static str> = Vec::new();
         /// Whether `totalReplicas` is the number of nodes in the group, because the operator has not set it.
-        #[doc(hidden)]
         pub counts_nodes: bool = false;
         /// The address that requests have put in place of `brokerIP1:listenPort`. All copies share it.
         pub(crate) moved_to: Arc<arc_swap::ArcSwapOption<super::HostPort>> = Arc::default();

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use uringmq_filter::bloom::Bloom;
 use uringmq_proto::settings::listed::Fault;
-use uringmq_store::consume_queue::extension;
+use uringmq_store::derived::consume_queue::extension;
 use uringmq_store::store_files;
 
 /// The maximum file size. Apache's formats keep file offsets in a Java `int`.

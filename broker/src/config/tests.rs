@@ -384,10 +384,10 @@ fn run_time_update_is_whole_or_nothing() {
 
 #[test]
 fn commit_log_directories_are_a_list_with_commas() {
-    let dirs = load("storePathCommitLog=/a,/b,/a/,/c\nreadOnlyCommitLogStorePaths=/b,/d").to_store_config().log_dirs();
+    let dirs = load("storePathCommitLog=/a,/b,/a/,/c\nreadOnlyCommitLogStorePaths=/b,/d").to_store_config().log_dirs;
     assert_eq!(dirs.writable(), [Path::new("/a"), Path::new("/c")]);
     assert_eq!(dirs.read_only(), [Path::new("/b"), Path::new("/d")]);
-    assert_eq!(load("storePathCommitLog=/a,").to_store_config().commit_log_dir, Path::new("/a"));
+    assert_eq!(load("storePathCommitLog=/a,").to_store_config().log_dirs.all(), [Path::new("/a")]);
     let warns =
         |text: &str| warnings(text).iter().any(|warning| warning.contains("ignores readOnlyCommitLogStorePaths"));
     // The Apache broker reads the read-only directories only if `storePathCommitLog` has a comma. A trailing comma adds

@@ -29,7 +29,6 @@ macro_rules! names {
 
 names! {
     /// The value of `defaultMessageRequestMode`.
-    #[non_exhaustive]
     RequestMode { Pull = "PULL", Pop = "POP" }
 }
 
@@ -76,7 +75,6 @@ impl fmt::Display for HostPort {
 
 /// An invalid [`HostPort`]. The error text is worded to follow the name of the configuration key.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HostPortError {
     #[error("has ',' in '{0}': addresses are separated by ';'")]
     Comma(String),

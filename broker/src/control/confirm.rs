@@ -6,6 +6,7 @@ use crate::control::Control;
 use crate::metadata::generations::Generations;
 use crate::shard::Shard;
 use crate::shard::appends::Receipt;
+use crate::shard::components::{Component, Slot};
 use crate::writer::replicated::{Unreplicated, await_replicated};
 use crate::writer::sync_log;
 use std::cell::{Cell, RefCell};
@@ -76,14 +77,18 @@ impl LogQueue {
 #[derive(Default)]
 pub(crate) struct Replicated(Cell<bool>);
 
+impl Component for Replicated {
+    const SLOT: Slot = Slot::Replicated;
+}
+
 /// Whether this broker shares its state log with other replicas. That is false on a lone master, and on one whose
 /// slaves all poll its tables, as Apache's do.
 pub(crate) fn is_replicated(shard: &Shard) -> bool {
-    shard.private::<Replicated>().0.get()
+    shard.get::<Replicated>().0.get()
 }
 
 pub(crate) async fn set_replicated(shard: &Rc<Shard>, is_replicated: bool) {
-    shard.run_on_all(move |each| async move { each.private::<Replicated>().0.set(is_replicated) }).await;
+    shard.run_on_all(move |each| async move { each.get::<Replicated>().0.set(is_replicated) }).await;
 }
 
 fn not_replicated(why: impl Display) -> BrokerError {

@@ -19,7 +19,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_store::derived::inventory;
-use uringmq_store::{StoreError, deleted_topics, store_files};
+use uringmq_store::state::deleted_topics;
+use uringmq_store::{StoreError, store_files};
 
 /// The offset of a topic without a recorded deletion. No record lies before it.
 const NEVER: u64 = 0;

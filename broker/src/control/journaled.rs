@@ -26,7 +26,7 @@ use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::fastjson;
 use uringmq_runtime::{Task, spawn_local, timeout};
 use uringmq_store::StoreError;
-use uringmq_store::journal::{self, Journal, JournalPosition, Journaled, Patch, Replayed};
+use uringmq_store::state::journal::{self, Journal, JournalPosition, Journaled, Patch, Replayed};
 
 /// A table with up to this many entries is rewritten on each save instead of journaled, because the disk syncs dominate
 /// the cost either way.

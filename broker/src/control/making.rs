@@ -7,10 +7,6 @@
 //! A deletion first hides the topic from clients, then is recorded, and removes the queues last. So after a kill, either
 //! the queues are whole or recovery knows that they are deleted.
 use crate::base::error::BrokerError;
-#[doc(hidden)]
-pub use crate::compat::renamed_functions::in_control_making::*;
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_control_making::*;
 use crate::control::confirm::{self, StateEvent};
 use crate::control::{Change, Control, deletions_file, generations, persist};
 use crate::metadata::generations::{Generation, Generations};

@@ -23,12 +23,6 @@ pub(crate) mod slave_commits;
 pub(crate) mod stamps;
 pub(crate) mod table_file;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_functions::in_control::*;
-
-#[doc(hidden)]
-pub use crate::compat::in_control::*;
-
 use crate::Io;
 use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
@@ -72,10 +66,10 @@ use uringmq_proto::names::{self, BootNames};
 use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_runtime::{spawn_local, timeout};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::Io as _;
-use uringmq_store::open::QueueState;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
+use uringmq_store::recovery::open::QueueState;
 
 pub use members::{members_left, notify_members, on_conn_closed};
 pub use persist::load_offsets;
@@ -308,13 +302,6 @@ impl Control {
         }
         self.publish_topics(shard);
         Change { saved: self.topics_file.want(), announced: self.registration.announce(&routed) }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "registers the whole table; `topics_changed` also takes the names of deleted topics")]
-    pub fn topics_deleted(&self, shard: &Shard) -> Change {
-        self.publish_topics(shard);
-        Change { saved: self.topics_file.want(), announced: self.registration.announce_all() }
     }
 
     /// Requests a save of new topics that must not be published until they are durable. Returns a ticket for
@@ -747,7 +734,7 @@ async fn keep_filters(shard: Rc<Shard>) {
 mod tests {
     use super::*;
     use uringmq_proto::types::QueueOffset;
-    use uringmq_store::consume_queue::Bounds;
+    use uringmq_store::derived::consume_queue::Bounds;
 
     #[test]
     fn topics_on_disk_have_as_many_queues_as_their_highest_id_says() {

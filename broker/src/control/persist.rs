@@ -2,10 +2,6 @@
 //! mappings and filters are saved as soon as they change, and so are topics and groups (`journaled.rs`). One save runs
 //! at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
 //! every `flushConsumerOffsetInterval`.
-#[doc(hidden)]
-pub use crate::compat::errors::in_control_persist::*;
-#[doc(hidden)]
-pub use crate::compat::in_control_persist::*;
 pub use crate::control::offsets_file::OffsetsFile;
 use crate::control::table_file::TableFile;
 pub use crate::control::table_file::{Watch, path};

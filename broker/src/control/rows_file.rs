@@ -1,6 +1,6 @@
 //! Persists a table that gains a row with each deletion. Runs on shard 0.
 //!
-//! A small table is rewritten by each save. A large one gets a [journal](uringmq_store::journal::rows), and is
+//! A small table is rewritten by each save. A large one gets a [journal](uringmq_store::state::journal::rows), and is
 //! rewritten once that has half as many rows as the table. So the bytes written for a change do not grow with the table.
 //!
 //! A *row* is all that the table has under one name. The journal is a second file, to which a save appends only the
@@ -19,9 +19,9 @@ use tracing::warn;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
-use uringmq_store::journal::rows::{Rows, Versioned, version_of};
-use uringmq_store::journal::{self, Journal, Patch};
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
+use uringmq_store::state::journal::rows::{Rows, Versioned, version_of};
+use uringmq_store::state::journal::{self, Journal, Patch};
 
 /// A table with up to this many rows fits into a few disk blocks, and gets no journal.
 const SMALL_ROWS: usize = 64;

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use tracing::warn;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
-use uringmq_store::json_table::{self, Broken};
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
+use uringmq_store::state::json_table::{self, Broken};
 
 pub fn path(store_root: &Path, file: &str) -> PathBuf {
     store_root.join("config").join(file)

@@ -39,7 +39,7 @@ use uringmq_proto::message::prop;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::spawn_local;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::{StoreError, store_files};
 
 /// The limits of one delivery batch of a level. The first message is always included, whatever its size.

@@ -19,6 +19,7 @@
 //! | `SOURCE_BIT` plus a log offset | The copy of a due timer or delayed message ([`link_to`]) |
 //! | Negative | A carried timer (`timer/carried.rs`), or a record of the state log's topic |
 use crate::shard::Shard;
+use crate::shard::components::{Component, Slot};
 use hashbrown::HashSet;
 use serde::{Deserialize, Serialize};
 use slab::Slab;
@@ -79,11 +80,14 @@ impl Drop for Delivery<'_> {
     }
 }
 
+impl Component for Delivered {
+    const SLOT: Slot = Slot::Delivered;
+}
+
 impl Delivered {
     pub fn of(shard: &Shard) -> &Self {
         shard.assert_shard_zero();
-        // `private` is `Shard::get` for a type that has no variant in the published enum `Slot`.
-        shard.private()
+        shard.get()
     }
 
     /// Marks a delivery as in progress, and returns the key to pass to `end`. A transaction is ended on its

@@ -9,8 +9,9 @@ use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_runtime::{yield_if_needed, yield_to_io};
-use uringmq_store::consume_queue::Entry;
-use uringmq_store::{StoreError, dispatch};
+use uringmq_store::StoreError;
+use uringmq_store::derived::consume_queue::Entry;
+use uringmq_store::derived::dispatch;
 
 /// The consumer offset of a system group, clamped to the queue's bounds. Defaults to the queue's minimum offset.
 pub async fn stored_progress(shard: &Rc<Shard>, key: QueueKey, group: &'static str) -> Result<u64, StoreError> {

@@ -67,8 +67,8 @@ use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_remoting::ConnId;
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::derived::consume_queue::Entry;
+use uringmq_store::io::turn::AsyncLock;
 
 /// The tag of every op message.
 const OP_TAG: &str = "d";

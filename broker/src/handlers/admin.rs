@@ -231,7 +231,7 @@ async fn add_log(table: &mut Table, shard: &Shard) {
     put(table, "commitLogMinOffset", min);
     put(table, "commitLogMaxOffset", max);
     put(table, "storeBytesRead", uringmq_base::store_reads::total_bytes());
-    // Shows `doctor` that this release checks for resends.
+    // Shows `doctor` that this broker checks for resends.
     put(table, "dedupWindowMaxSeconds", DEDUP_WINDOW_S_MAX);
     put(table, "dispatchBehindBytes", max.0.saturating_sub(shard.dispatch.at().0));
     let unsynced = shard.marks.written.load(Ordering::Acquire).saturating_sub(shard.marks.durable().0);

@@ -4,7 +4,6 @@
 use crate::base::error::BrokerError;
 use crate::control::Control;
 use crate::handlers::request::{Answer, Request};
-#[doc(hidden)]
 pub use crate::metadata::groups::Thresholds;
 use crate::shard::Shard;
 use serde::Serialize;

@@ -22,7 +22,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_proto::{body, message, names};
 use uringmq_runtime::yield_if_needed;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 
 const KEYS_MAX: i64 = 256;
 /// The most index entries that one request follows. Its keys share them equally.

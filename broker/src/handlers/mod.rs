@@ -48,9 +48,6 @@ mod untaken_resets;
 pub mod users;
 pub(crate) mod waiting;
 
-#[doc(hidden)]
-pub use crate::compat::in_handlers::*;
-
 use crate::base::error::BrokerError;
 use uringmq_proto::command::{Command, Response};
 use uringmq_proto::frame::{self, Split};

@@ -7,11 +7,9 @@
 //! A consumer that keeps running while its topic is deleted and recreated still has the old topic's offsets. So a group
 //! that consumed the deleted topic *inherits* the start of each new queue, and `reset_if_stale` moves it back there.
 use crate::base::error::BrokerError;
-#[doc(hidden)]
 pub use crate::base::error::stopping;
 use crate::base::responses;
 use crate::control::{self, Control, confirm, persist, resets};
-#[doc(hidden)]
 pub use crate::handlers::relay::reset_body;
 use crate::handlers::request::{Answer, Request};
 pub use crate::handlers::time_search::{Boundary, offset_by_time, search, time_target};
@@ -19,7 +17,6 @@ use crate::handlers::{lifecycle, relay, replicated, untaken_resets};
 use crate::metadata::ranges;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
-#[doc(hidden)]
 pub use crate::shard::queue_info::{
     base_at, bounds, entry_at, groups_of_topic, queue_key, store_time_at, topics_of_group,
 };

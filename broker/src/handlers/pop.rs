@@ -72,12 +72,6 @@ pub(super) fn deadline_ms(shard: &Shard, poll_ms: i64) -> i64 {
     if poll_ms > 0 { shard.steady_ms().saturating_add(poll_ms) } else { 0 }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "a long poll ends `poll_ms` after it arrives")]
-pub fn until_ms(shard: &Shard, _what: &str, _born_ms: i64, poll_ms: i64) -> Result<i64, BrokerError> {
-    Ok(shard.steady_ms().saturating_add(poll_ms))
-}
-
 /// Checks the broker's read permission. `what` names the request in the error remark.
 ///
 /// # Errors

@@ -31,7 +31,7 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 use uringmq_tier::{KeyQuery, Tier};
 
 /// The maximum total size of the messages in one response, well below the frame limit. One message is returned whatever

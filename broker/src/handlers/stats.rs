@@ -18,9 +18,6 @@ pub(crate) mod traffic_history;
 mod visible;
 mod waiting_metrics;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_handlers_stats::*;
-
 pub use crate::shard::traffic::Totals;
 pub use admin_state::{AdminState, sample};
 pub(crate) use expired::{report_expired, unconsumed_below};
@@ -34,7 +31,6 @@ use crate::handlers::request::Request;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
 use crate::shard::queue_info::{self, groups_of_topic, tier_deadline, topics_of_group};
-#[doc(hidden)]
 pub use crate::shard::queue_info::{Facts, Wanted, facts_of};
 use crate::shard::traffic::Series;
 use backlog::is_unsubscribed;

@@ -6,7 +6,7 @@ use crate::shard::queues::Queue;
 use uringmq_proto::headers::HeaderError;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 
 /// The `boundaryType` of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

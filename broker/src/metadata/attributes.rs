@@ -1,7 +1,5 @@
 //! Parses and validates topic and group attributes: the `+key=value,-key` syntax, the supported keys, and which of them
 //! may be changed. The functions are pure. The prefixes of the error messages are part of the compatibility contract.
-#[doc(hidden)]
-pub use crate::compat::errors::in_metadata_attributes::*;
 
 use std::collections::BTreeMap;
 use uringmq_proto::body::topic::{
@@ -9,14 +7,13 @@ use uringmq_proto::body::topic::{
 };
 use uringmq_proto::names::{self, perm};
 use uringmq_proto::typed::{InputError, Unit};
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 
 /// Topic or group attributes. Keys have a `+` or `-` prefix in a change request, and none when stored.
 pub type Attributes = BTreeMap<String, String>;
 
 /// An invalid attribute change. The error text becomes the response remark.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AttributeError {
     #[error("add/alter attribute format is wrong: {0}; write +key=value or -key; {keys}", keys = known_keys())]
     MalformedAdd(String),

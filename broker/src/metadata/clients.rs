@@ -5,8 +5,6 @@ mod group;
 pub use group::ConsumerGroup;
 pub(crate) use group::Member;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_metadata_clients::*;
 use crate::metadata::senders::Senders;
 use hashbrown::HashMap;
 use std::collections::{BTreeMap, BTreeSet};

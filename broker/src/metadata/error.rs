@@ -3,7 +3,6 @@ use uringmq_proto::body::BodyError;
 
 /// Why a stored table, or one that a master sent, is invalid.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     #[error(transparent)]
     Json(#[from] BodyError),

@@ -9,8 +9,6 @@
 //! The file must never list a filter as born once the shards have its replacement. It is therefore saved without the
 //! changed filters before the change is published to the shards. The Apache broker saves up to 10 s later, so a kill in
 //! that interval can make a group miss messages.
-#[doc(hidden)]
-pub use crate::compat::errors::in_metadata_filters::*;
 
 use crate::metadata::snapshot::{FilterTable, GroupFilter};
 use hashbrown::HashMap;

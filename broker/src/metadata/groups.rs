@@ -1,6 +1,4 @@
 //! The table of subscription groups and of the topics that each is forbidden to read. The control role owns this state.
-#[doc(hidden)]
-pub use crate::compat::errors::in_metadata_groups::*;
 
 use crate::base::unlogged::Unlogged;
 use crate::metadata::attributes;
@@ -13,7 +11,7 @@ use uringmq_proto::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapp
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
-use uringmq_store::journal::Patch;
+use uringmq_store::state::journal::Patch;
 
 /// The bit in `forbiddenTable` that denies reading.
 const FORBID_READ: i32 = 1 << 2;

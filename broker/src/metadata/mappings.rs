@@ -1,10 +1,6 @@
 //! Queue mappings of static topics. Clients see logical queues. A mapping lists, in order, the physical queues and
 //! brokers that make up each logical queue; writes go to the last one. The control role owns this state and persists it
 //! in `topicQueueMapping.json`. Checked against the Apache broker 5.5.0.
-#[doc(hidden)]
-pub use crate::compat::errors::in_metadata_mappings::*;
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_metadata_mappings::*;
 
 use hashbrown::HashMap;
 use std::collections::BTreeMap;

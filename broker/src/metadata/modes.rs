@@ -1,7 +1,5 @@
 //! The request mode (pull or pop) of each group on each topic, set by `SET_MESSAGE_REQUEST_MODE` and returned by
 //! `QUERY_ASSIGNMENT`. The control role persists this state in `messageRequestMode.json`.
-#[doc(hidden)]
-pub use crate::compat::errors::in_metadata_modes::*;
 
 use crate::base::unlogged::Unlogged;
 use uringmq_proto::body::BodyError;

@@ -8,7 +8,7 @@ use uringmq_proto::body::filter::ConsumerFilterData;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::types::TopicId;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 
 /// An immutable snapshot of one topic, shared by all shards.
 #[derive(Debug)]

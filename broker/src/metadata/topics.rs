@@ -4,8 +4,6 @@
 //! An id is never reused while the process runs. A topic that has queue files but no configuration at startup is
 //! *unlisted*. It has an id, so that its queues are loaded and kept, but clients cannot see it and it is not written to
 //! any table file. If the topic is recreated, it gets the same id and therefore its old queues.
-#[doc(hidden)]
-pub use crate::compat::errors::in_metadata_topics::*;
 
 use crate::base::unlogged::Unlogged;
 use crate::metadata::attributes::{self, Attributes};
@@ -23,8 +21,8 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, BootTopic, perm};
 use uringmq_proto::types::TopicId;
-use uringmq_store::consume_queue::QueueType;
-use uringmq_store::journal::Patch;
+use uringmq_store::derived::consume_queue::QueueType;
+use uringmq_store::state::journal::Patch;
 
 /// The `topicSysFlag` bit for a topic whose subscribers use RocketMQ's `unitMode`.
 pub const UNIT_SUB: i32 = 2;

@@ -3,8 +3,6 @@
 //! is missing. Before connecting, the slave therefore queries the master's broker port for the extent of its log
 //! (GET_BROKER_RUNTIME_INFO) and for the slave's last record (VIEW_MESSAGE_BY_ID). If the logs disagree,
 //! [`super::truncate`] decides what to do.
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_replication_agree::*;
 use crate::control::registration::Master;
 use crate::replication::calls::{self, SyncError};
 use crate::shard::Shard;
@@ -17,7 +15,8 @@ use uringmq_proto::fastjson;
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
-use uringmq_store::{StoreError, checkpoint};
+use uringmq_store::StoreError;
+use uringmq_store::state::checkpoint;
 
 /// Why a slave cannot replicate from its master.
 #[derive(Debug, thiserror::Error)]

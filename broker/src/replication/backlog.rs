@@ -10,7 +10,7 @@ use std::time::Instant;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::{JoinHandle, sleep, spawn_local};
 use uringmq_store::StoreError;
-use uringmq_store::log_reader::Stretch;
+use uringmq_store::commit_log::log_reader::Stretch;
 
 /// The size of one read. It is limited because a commit log write may have to wait behind the read.
 const READ_BYTES: usize = 512 * 1024;

@@ -21,7 +21,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 
 /// The most `GET_MAX_OFFSET` requests in flight at once.
 const AT_ONCE: usize = 32;

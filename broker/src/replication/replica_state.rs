@@ -8,8 +8,8 @@ use std::path::Path;
 use tracing::warn;
 use uringmq_proto::epochs::Epochs;
 use uringmq_store::StoreError;
+use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::store_files::REPLICA_STATE as FILE;
-use uringmq_store::turn::AsyncLock;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

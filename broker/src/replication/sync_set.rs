@@ -22,10 +22,6 @@ mod standing;
 mod take_over;
 
 use crate::base::poll;
-#[doc(hidden)]
-pub use crate::compat::renamed_functions::in_replication_sync_set::*;
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_replication_sync_set::*;
 use crate::config::BrokerConfig;
 use crate::control::registration;
 use crate::replication::connected_slave::Slave;

@@ -7,7 +7,7 @@
 //!   search asks the master's broker port for single records. Any record may have been acknowledged, so the limit
 //!   applies to all of them.
 //!
-//! A running broker does not truncate. It copies the bytes to a file, saves an *order* ([`uringmq_store::cut`]), and
+//! A running broker does not truncate. It copies the bytes to a file, saves an *order* ([`uringmq_store::recovery::cut`]), and
 //! restarts, and recovery carries the order out.
 //!
 //! An incomplete record does not count as a record: it is truncated regardless of the limit, as it would be at startup.
@@ -24,8 +24,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::cut::{self, CutOrder};
-use uringmq_store::{StoreError, dispatch};
+use uringmq_store::StoreError;
+use uringmq_store::derived::dispatch;
+use uringmq_store::recovery::cut::{self, CutOrder};
 
 /// The bytes read from the local log at once. A larger record is read whole.
 const READ_BYTES: usize = 1 << 20;

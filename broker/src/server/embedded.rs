@@ -30,7 +30,6 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 pub type EmbeddedService = Box<dyn FnOnce(Host) -> Result<(), String> + Send>;
 
 /// The broker's resources that an in-process service, such as the gRPC gateway, may use.
-#[non_exhaustive]
 pub struct Host {
     pub entrance: LocalConnector,
     /// The broker's client address: `brokerIP1` and the listening port.

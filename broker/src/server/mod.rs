@@ -14,9 +14,5 @@ mod security;
 mod shutdown;
 pub mod start_checks;
 pub mod startup;
-#[doc(hidden)]
 pub mod state;
 mod succession;
-
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_server::*;

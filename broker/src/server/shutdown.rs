@@ -16,7 +16,9 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use tracing::{error, info, warn};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::{StoreError, checkpoint, queue_ends};
+use uringmq_store::StoreError;
+use uringmq_store::state::checkpoint;
+use uringmq_store::state::queue_ends;
 
 /// Shuts down in this order: listeners and requests, the writer, the tier, consume queues and index, metadata tables,
 /// and the clean shutdown marker. In controller mode, connections close last instead, and their requests are forwarded

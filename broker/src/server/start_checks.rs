@@ -2,12 +2,6 @@
 //! one sentence that includes the remedy. Also finds the core that handles the disk's interrupts. The writer performs
 //! best on that core, because completions of direct writes run there.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
-mod released;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use released::{check, check_store, io_uring, locked_memory};
-
 use crate::base::findings::{Findings, Level};
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -17,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 use thiserror::Error;
 use uringmq_monitor::host;
-use uringmq_runtime::{IoBackend, Unavailable, limits};
+use uringmq_runtime::{IoBackend, limits};
 use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::known_dirs;
 use uringmq_store::io::direct::{self, MemoryFilesystem};
-use uringmq_store::lock::StoreLock;
+use uringmq_store::state::lock::StoreLock;
 
 /// The buffer memory that each shard registers with io_uring.
 pub const IO_MEMORY_BYTES: usize = uringmq_runtime::locked_memory::IO_MEMORY_BYTES;
@@ -34,16 +28,6 @@ const DIRECT_BYTES: usize = 4096;
 /// A problem with the host that prevents startup.
 #[derive(Debug, Error)]
 pub enum StartError {
-    #[error("{}", Unavailable::Missing { release: release.clone() })]
-    NoIoUring { release: String },
-    #[error("{}", Unavailable::Disabled { value: *value })]
-    IoUringDisabled { value: u8 },
-    #[error("{}", Unavailable::Filtered)]
-    IoUringFiltered,
-    #[error("{}", setup_failure(.0))]
-    IoUring(#[source] io::Error),
-    #[error("{}", Unavailable::LockedMemory { limit_bytes: *limit_bytes, need_bytes: *need_bytes, executors: *executors })]
-    LockedMemory { limit_bytes: u64, need_bytes: u64, need_kib: u64, executors: usize },
     #[error(
         "{path} cannot be used for the store: {source}; set storePathRootDir (a node's --dir), and storePathCommitLog if used, to a directory that \
          this user can write to"
@@ -55,10 +39,6 @@ pub enum StartError {
     NoDirectIo { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Store(#[from] uringmq_store::StoreError),
-}
-
-fn setup_failure(error: &io::Error) -> Unavailable {
-    Unavailable::Setup { errno: error.raw_os_error().unwrap_or(0) }
 }
 
 /// The result of successful startup checks.
@@ -97,11 +77,11 @@ pub(crate) fn prepare_store(
 
 fn lock_store(root: &Path) -> Result<Checked, StartError> {
     let warnings = Vec::from_iter(open_files());
-    let lock = uringmq_store::lock::lock(root).map_err(|error| match error {
+    let lock = uringmq_store::state::lock::lock(root).map_err(|error| match error {
         uringmq_store::StoreError::File { source, .. } => StartError::Directory { path: root.to_owned(), source },
         other => other.into(),
     })?;
-    uringmq_store::rocksdb_tables::check(root)?;
+    uringmq_store::state::rocksdb_tables::check(root)?;
     Ok(Checked { lock, warnings })
 }
 

@@ -7,9 +7,6 @@ mod services;
 mod shard_thread;
 mod shards;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_server_startup::*;
-
 use crate::base::clock::Clock;
 use crate::base::findings::Findings;
 use crate::base::placement::{self, ShardId};
@@ -51,10 +48,11 @@ use uringmq_remoting::stop::Gate;
 use uringmq_runtime::locked_memory::{self, Reserve};
 use uringmq_runtime::{Executor, Selection};
 use uringmq_security::acl::AclStore;
+use uringmq_store::commit_log::late_writes;
 use uringmq_store::io::blocks;
-use uringmq_store::lock::StoreLock;
-use uringmq_store::open::Opened;
-use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, late_writes, store_files};
+use uringmq_store::recovery::open::Opened;
+use uringmq_store::state::lock::StoreLock;
+use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, store_files};
 use uringmq_tier::Tier;
 
 const RING_DEPTH: usize = 256;

@@ -1,5 +1,4 @@
 //! The state that the layers above `shard/` keep on each shard.
-#![expect(deprecated, reason = "only this module names the fields")]
 use crate::access::Access;
 use crate::control::Control;
 use crate::control::confirm::Replicated;
@@ -20,14 +19,10 @@ use crate::replication::whole_log::WholeLog;
 use crate::server::forwarding::Forwarding;
 use crate::shard::components::{ComponentSet, Components, Slot};
 use crate::writer::Writer;
-use std::any::{Any, TypeId};
-use std::rc::Rc;
-use uringmq_remoting::stop::Gate;
+use std::any::Any;
 
-/// A shard's components. The public fields exist for outside programs written against release 0.1.0, where they
-/// were fields of `Shard`. They are deprecated so that code in this crate uses `Shard::get`, which keeps lower layers
-/// from depending on higher ones unnoticed.
-pub struct ShardState {
+/// A shard's components, which `Shard::get` finds.
+struct ShardState {
     access: Access,
     delivered: Delivered,
     state_log: StateLog,
@@ -36,31 +31,17 @@ pub struct ShardState {
     healing: Healing,
     whole_log: WholeLog,
     forwarding: Forwarding,
-    #[deprecated(note = "use `shard.try_get::<Writer>()`")]
-    pub writer: Option<Writer>,
-    #[deprecated(note = "use `shard.try_get::<Control>()`")]
-    pub control: Option<Control>,
-    #[deprecated(note = "use `shard.get::<Escape>()`")]
-    pub escape: Escape,
-    #[deprecated(note = "use `shard.get::<Delay>()`")]
-    pub delay: Delay,
-    #[deprecated(note = "use `shard.get::<HalfMessages>()`")]
-    pub half_messages: HalfMessages,
-    #[deprecated(note = "use `shard.get::<Timers>()`")]
-    pub timer: Timers,
-    #[deprecated(note = "use `shard.get::<Pop>()`")]
-    pub pop: Pop,
-    #[deprecated(note = "use `shard.get::<Lite>()`")]
-    pub lite: Lite,
-    #[deprecated(note = "use `shard.try_get::<Replication>()`")]
-    pub replication: Option<Replication>,
-    #[deprecated(note = "use `shard.try_get::<Replicas>()`")]
-    pub replicas: Option<Replicas>,
-    #[deprecated(note = "use `shard.get::<AdminState>()`")]
-    pub figures: AdminState,
-    #[doc(hidden)]
-    #[deprecated(note = "use `Shard::stopping`")]
-    pub doors: Rc<Gate>,
+    writer: Option<Writer>,
+    control: Option<Control>,
+    escape: Escape,
+    delay: Delay,
+    half_messages: HalfMessages,
+    timer: Timers,
+    pop: Pop,
+    lite: Lite,
+    replication: Option<Replication>,
+    replicas: Option<Replicas>,
+    figures: AdminState,
 }
 
 /// The components that only some shards have.
@@ -71,7 +52,7 @@ pub(super) struct Roles {
     pub replicas: Option<Replicas>,
 }
 
-pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, stopping: Rc<Gate>) -> Components {
+pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding) -> Components {
     Components(Box::new(ShardState {
         access,
         delivered: Delivered::default(),
@@ -92,24 +73,10 @@ pub(super) fn components(roles: Roles, access: Access, forwarding: Forwarding, s
         replication: roles.replication,
         replicas: roles.replicas,
         figures: AdminState::default(),
-        doors: stopping,
     }))
 }
 
 impl ComponentSet for ShardState {
-    fn private(&self, wanted: TypeId) -> Option<&dyn Any> {
-        let all: [&dyn Any; 7] = [
-            &self.forwarding,
-            &self.delivered,
-            &self.state_log,
-            &self.replicated,
-            &self.healing,
-            &self.whole_log,
-            &self.id_watch,
-        ];
-        all.into_iter().find(|component| Any::type_id(*component) == wanted)
-    }
-
     fn slot(&self, slot: Slot) -> Option<&dyn Any> {
         Some(match slot {
             Slot::Access => &self.access,
@@ -126,6 +93,13 @@ impl ComponentSet for ShardState {
             Slot::Figures => &self.figures,
             Slot::LiteSends => &self.lite.sends,
             Slot::History => &self.figures.history,
+            Slot::Forwarding => &self.forwarding,
+            Slot::Delivered => &self.delivered,
+            Slot::StateLog => &self.state_log,
+            Slot::Replicated => &self.replicated,
+            Slot::Healing => &self.healing,
+            Slot::WholeLog => &self.whole_log,
+            Slot::IdWatch => &self.id_watch,
         })
     }
 }

@@ -7,8 +7,6 @@
 pub(crate) mod resends;
 
 use crate::base::responses;
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_shard_appends::*;
 use crate::config::BrokerConfig;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -34,9 +32,10 @@ use uringmq_proto::record::{self, BLANK_BYTES_MIN, Checksums, EncodeError, NewRe
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_remoting::connection::Conn;
 use uringmq_remoting::memory::{Account, Pool};
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::StoreError;
+use uringmq_store::derived::consume_queue::QueueType;
+use uringmq_store::derived::dispatch;
 use uringmq_store::io::ALIGN;
-use uringmq_store::{StoreError, dispatch};
 
 /// The target size of an `AppendGroup`. A group goes to the writer at the end of the event loop iteration, or earlier
 /// if one more send as large as the last would exceed this size. Beyond it the buffer's capacity would double. The tail
@@ -44,8 +43,6 @@ use uringmq_store::{StoreError, dispatch};
 const GROUP_BYTES: usize = 256 * 1024;
 /// A send of this size has an `AppendGroup` to itself.
 const OWN_GROUP_BYTES: usize = 24 * 1024;
-#[deprecated = "the limit is a share of memoryLimitBytes"]
-pub const IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The memory overhead of one unacknowledged append, excluding its records.
 const RUN_BYTES: usize = 384;
 /// With more bytes than this in flight to the disk, an `AppendGroup` whose buffer is less than half full is shrunk
@@ -106,30 +103,20 @@ pub struct Appends {
     is_push_queued: Cell<bool>,
     spare: RefCell<Vec<Vec<u8>>>,
     delay_levels_ms: Vec<u64>,
-    /// The properties that every single send gets: region, trace switch, cluster.
-    stamp: String,
 }
 
 impl Appends {
-    pub fn new(delay_levels_ms: Vec<u64>, stamp: String) -> Self {
+    pub fn new(delay_levels_ms: Vec<u64>, pool: Arc<Pool>) -> Self {
         Appends {
             group: RefCell::default(),
             pending: RefCell::default(),
             in_flight_bytes: Cell::new(0),
-            memory: Account::default(),
+            memory: Account::new(pool),
             cached_now_ms: Cell::new(None),
             is_push_queued: Cell::new(false),
             spare: RefCell::default(),
             delay_levels_ms,
-            stamp,
         }
-    }
-    pub(crate) fn within(self, pool: Arc<Pool>) -> Self {
-        Appends { memory: Account::new(pool), ..self }
-    }
-    #[deprecated = "it does not follow changes of regionId and traceOn at run time"]
-    pub fn stamp(&self) -> &str {
-        &self.stamp
     }
     pub fn in_flight_bytes(&self) -> usize {
         self.in_flight_bytes.get()

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uringmq_store::StoreError;
+use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::store_files::CLOCK;
-use uringmq_store::turn::AsyncLock;
 
 #[derive(Default)]
 pub(crate) struct ClockFile {

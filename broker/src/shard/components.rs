@@ -1,6 +1,6 @@
 //! State that higher layers keep on a shard. The shard stores it without naming its types, so it imports none of those
 //! layers.
-use std::any::{Any, TypeId, type_name};
+use std::any::{Any, type_name};
 
 /// Identifies one component of a shard's state.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +23,13 @@ pub enum Slot {
     Replicas,
     History,
     Figures,
+    Forwarding,
+    Delivered,
+    StateLog,
+    Replicated,
+    Healing,
+    WholeLog,
+    IdWatch,
 }
 
 /// Per-shard state of a higher layer, which `Shard::get` finds by its `SLOT`.
@@ -31,14 +38,9 @@ pub trait Component: Any {
 }
 
 /// Holds a shard's components. `server` implements it.
-pub(crate) trait ComponentSet: Any {
+pub(crate) trait ComponentSet {
     /// Returns the component in `slot`, or `None` if it exists only on other shards or in other modes.
     fn slot(&self, slot: Slot) -> Option<&dyn Any>;
-
-    /// Finds a component that has no [`Slot`]. `Slot` is published API, so it cannot get new variants.
-    fn private(&self, _: TypeId) -> Option<&dyn Any> {
-        None
-    }
 }
 
 /// A shard's components, created once at startup.
@@ -48,12 +50,6 @@ impl super::Shard {
     /// Returns this shard's component of type `T`. Panics if this shard does not have it.
     pub fn get<T: Component>(&self) -> &T {
         self.try_get().unwrap_or_else(|| panic!("shard {} has no {}", self.id, type_name::<T>()))
-    }
-
-    /// Returns a component that has no `Slot`, looked up by type. Panics if this shard lacks it.
-    pub(crate) fn private<T: Any>(&self) -> &T {
-        let found = self.components.0.private(TypeId::of::<T>()).and_then(<dyn Any>::downcast_ref);
-        found.unwrap_or_else(|| panic!("shard {} has no {}", self.id, type_name::<T>()))
     }
 
     /// Returns a component, or `None` if this shard does not have it.

@@ -11,8 +11,6 @@
 //! `indexed`.
 mod source;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_shard_dispatch::*;
 use crate::shard::Shard;
 use crate::shard::committed::{Committed, Entry, Span};
 use crate::shard::queues::Queue;
@@ -29,9 +27,9 @@ use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::{spawn_local, yield_to_io};
-use uringmq_store::consume_queue::extension::Unit;
-use uringmq_store::consume_queue::{Appended, BATCH_COUNT_MAX, Entry as QueueEntry, QueueType};
-use uringmq_store::dispatch;
+use uringmq_store::derived::consume_queue::extension::Unit;
+use uringmq_store::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Entry as QueueEntry, QueueType};
+use uringmq_store::derived::dispatch;
 
 /// Bytes read at a time while catching up.
 const CATCH_UP_BYTES: usize = 1024 * 1024;
@@ -64,22 +62,9 @@ pub struct Cursor {
     /// `ShardEvents::watched_queue_grew`.
     pub watched: Cell<Option<QueueKey>>,
     watched_grew: Cell<bool>,
-}
-
-/// On a slave: the commit log offset at which each recreated lite topic starts again. Dispatch from the log finds
-/// queues by topic name, and needs these offsets to skip the records of an expired topic with the same name.
-#[derive(Default)]
-pub struct LiteGenerations {
-    pub lives: RefCell<LiteStartOffsets>,
-}
-
-impl LiteGenerations {
-    /// Returns this shard's table, which is a thread-local because each shard is one thread. It cannot be a shared
-    /// field: the public API exposes it through both `Lite` and `Cursor`, and one of them must stay `Send`.
-    pub(crate) fn of_this_shard() -> &'static Self {
-        thread_local!(static TABLE: &'static LiteGenerations = Box::leak(Box::default()));
-        TABLE.with(|table| *table)
-    }
+    /// On a slave: the commit log offset at which each recreated lite topic starts again. Dispatch from the log finds
+    /// queues by topic name, and needs these offsets to skip the records of an expired topic with the same name.
+    pub lite_starts: RefCell<LiteStartOffsets>,
 }
 
 impl Cursor {
@@ -100,6 +85,7 @@ impl Cursor {
             got_entries: Cell::new(false),
             watched: Cell::new(None),
             watched_grew: Cell::new(false),
+            lite_starts: RefCell::default(),
         }
     }
     pub fn at(&self) -> PhyOffset {
@@ -446,7 +432,7 @@ impl Shard {
                 self.dispatch_one(&e, Some(d.properties), &mut woken);
                 if light {
                     dispatch::for_each_light_queue(&d, |d| {
-                        let former = is_former(&LiteGenerations::of_this_shard().lives.borrow(), d.topic, d.phy);
+                        let former = is_former(&self.dispatch.lite_starts.borrow(), d.topic, d.phy);
                         if former {
                             return;
                         }

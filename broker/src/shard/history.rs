@@ -12,7 +12,7 @@ use crate::shard::queues::Queue;
 use tracing::error;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 
 impl Shard {
     /// The finding about damaged compacted files. Their repair runs while it is `Incomplete`.

@@ -38,8 +38,6 @@ mod unflushed;
 pub mod upkeep;
 mod visibility;
 
-#[doc(hidden)]
-pub use crate::compat::in_shard::*;
 pub use traffic::Counters;
 
 use crate::base::clock::Clock;
@@ -69,7 +67,7 @@ use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{spawn_local, timeout};
 use uringmq_store::io::Io as _;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
 /// The commit log's watermarks and status flags, readable on every core. The writer shard updates them unless a field
 /// says otherwise. The watermarks only grow, except that `replicated` falls back from `u64::MAX` when a lone master

@@ -19,9 +19,9 @@ use std::time::Duration;
 use uringmq_base::wake::Progress;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_runtime::{Semaphore, sleep, spawn_local};
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::commit_log::log_reader::Extent;
+use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::io::ALIGN;
-use uringmq_store::log_reader::Extent;
 
 const STEP_ENTRIES_MAX: u64 = 256;
 const STEP_BYTES: u64 = 512 * 1024;

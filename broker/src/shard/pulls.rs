@@ -3,8 +3,6 @@
 use crate::base::descriptors;
 use crate::base::error::{BrokerError, tier_cause};
 use crate::base::findings::Level;
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_shard_pulls::*;
 use crate::config::BrokerRole;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
@@ -26,7 +24,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::Reserved;
 use uringmq_runtime::{Semaphore, spawn_local, spawn_unboxed};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 use uringmq_tier::TierError;
 
 /// The most entries that one filtered pull scans: Apache's `maxFilterMessageSize` of 16000 bytes, at 20 bytes per

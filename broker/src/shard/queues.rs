@@ -20,8 +20,8 @@ use uringmq_base::wake::Progress;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::spawn_local;
-use uringmq_store::consume_queue::{Bounds, Entry, QueueType, Source};
-use uringmq_store::open::QueueState;
+use uringmq_store::derived::consume_queue::{Bounds, Entry, QueueType, Source};
+use uringmq_store::recovery::open::QueueState;
 use uringmq_store::{StoreConfig, StoreError};
 use uringmq_tier::{Cursor, QueueId, Row, Tier};
 

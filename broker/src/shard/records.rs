@@ -25,7 +25,7 @@ use uringmq_proto::record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::{sleep, spawn_local};
 use uringmq_store::StoreError;
-use uringmq_store::log_reader::Stretch;
+use uringmq_store::commit_log::log_reader::Stretch;
 
 /// Stands for the size of a record if the caller knows only its offset.
 pub(super) const UNKNOWN_SIZE: u32 = 0;

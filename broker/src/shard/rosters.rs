@@ -22,7 +22,7 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 use uringmq_remoting::ConnId;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 
 /// The most pairs of group and topic with a count of their own. The others are counted under [`OTHERS`].
 const PAIRS_MAX: usize = 500;

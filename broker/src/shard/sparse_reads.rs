@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
-use uringmq_store::log_reader::Extent;
+use uringmq_store::commit_log::log_reader::Extent;
 
 pub(crate) type Extents = SmallVec<[Extent; 32]>;
 

@@ -1,8 +1,6 @@
 //! Measures the time that messages spend in each stage. Each shard keeps one histogram per stage, and the histograms
 //! are merged on request (`GET_BROKER_RUNTIME_INFO`, `bench --stages`). Samples are recorded per group or batch, never
 //! per message, which is cheap enough to leave always on.
-#[doc(hidden)]
-pub use crate::compat::renamed_functions::in_shard_stages::*;
 use crate::shard::Shard;
 use hdrhistogram::Histogram;
 use std::cell::RefCell;

@@ -1,7 +1,5 @@
 //! A shard's periodic work: expires held pulls, dispatches from the log if it missed a batch announcement from the
 //! writer, and flushes its consume queues.
-#[doc(hidden)]
-pub use crate::compat::in_shard_upkeep::*;
 
 use crate::ConsumeQueue;
 use crate::shard::Shard;

@@ -28,7 +28,8 @@ use tables::Tables;
 use uringmq_proto::body::identity::RandomId;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::derived::compaction;
-use uringmq_store::{StoreError, lock, store_files};
+use uringmq_store::state::lock;
+use uringmq_store::{StoreError, store_files};
 use uringmq_tier::{Backup, Loss, Tier, TierError};
 use waiting::Waiting;
 
@@ -40,7 +41,6 @@ const LOG_JUMP: u64 = 1 << 40;
 const CONNECT_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RestoreError {
     #[error("tieredStoreUrl is not set in the configuration file")]
     NoTier,
@@ -85,7 +85,6 @@ fn at(path: &Path) -> impl Fn(io::Error) -> RestoreError {
 /// A summary of the data that a restore recovered.
 #[derive(Debug, Default, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Restored {
     /// The store time of the last message in the tier. Messages stored after it are lost.
     pub messages_to_ms: Option<i64>,
@@ -105,7 +104,6 @@ pub struct Restored {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct RestoreOptions {
     /// Restores even if the last master runs.
     pub is_forced: bool,
@@ -239,7 +237,6 @@ pub fn restore_with(
 ///
 /// # Errors
 /// Fails if no tier is set, or it cannot be read.
-#[doc(hidden)]
 pub fn last_backed_up_ms(config: &BrokerConfig) -> Result<Option<i64>, RestoreError> {
     let memory_bytes = config.memory_plan(machine::available_memory_bytes(), 1).tier;
     let mut settings = config.tier_settings(memory_bytes).ok_or(RestoreError::NoTier)?;

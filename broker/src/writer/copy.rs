@@ -23,7 +23,7 @@ use uringmq_base::wake::Event;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::spawn_unboxed;
 use uringmq_store::StoreError;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
 pub struct Copier {
     /// Holds `None` while chunks are being written, and after the copier is closed.

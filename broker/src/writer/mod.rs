@@ -23,9 +23,6 @@ pub(crate) mod replicated;
 pub mod unconfirmed;
 pub mod upkeep;
 
-#[doc(hidden)]
-pub use crate::compat::in_writer::*;
-
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::appends::{AppendGroup, Receipt, Refusal, Run};

@@ -17,8 +17,9 @@ use std::time::Duration;
 use tracing::{debug, error, info, warn};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
-use uringmq_store::retention::{self, Decision, Policy, Situation};
-use uringmq_store::{StoreError, checkpoint};
+use uringmq_store::StoreError;
+use uringmq_store::commit_log::retention::{self, Decision, Policy, Situation};
+use uringmq_store::state::checkpoint;
 
 /// What the higher layers do before the oldest segment is deleted. Both run on shard 0.
 #[derive(Clone, Copy)]

@@ -15,8 +15,8 @@ use tracing::{error, info, warn};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::{sleep, timeout};
 use uringmq_store::StoreError;
+use uringmq_store::commit_log::retention::{self, Policy, Situation};
 use uringmq_store::io::Space;
-use uringmq_store::retention::{self, Policy, Situation};
 
 /// How soon a failed segment preparation (for example, on a full disk) is retried, unless the log grows first.
 const RETRY_MS: u64 = 1000;

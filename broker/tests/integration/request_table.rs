@@ -1,8 +1,8 @@
 //! Checks that the manual's table of request codes matches the dispatch table.
 //! `UPDATE=1 cargo test --test integration request_table` regenerates it.
 use std::fmt::Write as _;
-use uringmq_broker::requests::{Home, ROWS};
-use uringmq_broker::server::requests::RULES;
+use uringmq_broker::handlers::request::Home;
+use uringmq_broker::server::requests::{ROWS, RULES};
 
 const BEGIN: &str = "<!-- broker requests -->\n";
 

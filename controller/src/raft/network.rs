@@ -4,8 +4,6 @@
 use super::pool::Pool;
 use super::{Raft, Types};
 use crate::ControllerError;
-#[doc(hidden)]
-pub use crate::compat::in_raft_network::*;
 use crate::peers::Peers;
 use openraft::BasicNode;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};

@@ -24,7 +24,6 @@ fn by_labels(report: &Report) -> Vec<(&str, Vec<&Subscription>)> {
 
 /// What a scrape adds to a report's row for one group on one topic.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct BacklogDetails {
     /// The messages that the group's filter skips, of those in flight and of the others.
     pub unwanted_in_flight: u64,

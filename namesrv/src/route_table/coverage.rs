@@ -21,7 +21,6 @@ impl RouteTable {
                 let routed = covered.filter(|(_, groups)| groups.contains_key(reg.name)).map(|(topic, _)| topic);
                 routed.filter(is_unlisted).cloned().collect()
             }
-            _ => Vec::new(),
         };
         for topic in &unlisted {
             self.remove_route(topic, reg.name);

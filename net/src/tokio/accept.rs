@@ -83,7 +83,6 @@ impl Incoming {
 }
 
 /// Whether an error of [`Incoming::into_stream`] means that the peer has refused the handshake with a TLS alert.
-#[doc(hidden)]
 pub fn is_alert_of_peer(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     matches!(cause, Some(rustls::Error::AlertReceived(_)))

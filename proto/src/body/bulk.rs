@@ -28,7 +28,6 @@ pub fn split_copy(item_body: &[u8]) -> Option<(i64, i32, &[u8])> {
 /// The request body of `LOCATE_MESSAGES`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Locate {
     /// Each is a key, a producer's message id or an offset id.
     pub keys: Vec<String>,
@@ -39,7 +38,6 @@ pub struct Locate {
 /// The response body of `LOCATE_MESSAGES`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Located {
     /// Queue ids, each with the offset from which `places` lacks no match. Any match may be missing in other queues.
     pub complete_from: Vec<(i32, i64)>,

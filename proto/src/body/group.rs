@@ -134,7 +134,6 @@ pub struct SubscriptionGroupList {
 /// Request body of `DELETE_SUBSCRIPTION_GROUP_LIST`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct DeleteGroupList {
     #[serde(deserialize_with = "nullable")]
     pub group_name_list: Vec<String>,

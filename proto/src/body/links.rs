@@ -9,7 +9,6 @@ pub const DNS_PORT: u16 = 53;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeLinks {
     /// The node's `--address`.
     pub host: String,
@@ -28,7 +27,6 @@ pub struct NodeLinks {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BrokenLink {
     pub host: String,
     pub port: u16,

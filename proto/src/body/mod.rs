@@ -19,16 +19,13 @@ pub mod controller;
 pub mod filter;
 pub mod group;
 pub mod heartbeat;
-#[doc(hidden)]
 pub mod identity;
 pub mod large;
 mod lenient;
-#[doc(hidden)]
 pub mod links;
 pub mod lite;
 pub mod lock;
 pub mod mapping;
-#[doc(hidden)]
 pub mod nodes;
 pub mod offset;
 pub mod on_call;

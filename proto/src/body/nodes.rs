@@ -18,7 +18,6 @@ pub fn host_of(address: &str) -> &str {
 /// The hosts of a group, according to its leading controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeMembers {
     /// The name of the Raft group, which tells these controllers from another group's on the same hosts.
     pub raft_group: String,
@@ -46,7 +45,6 @@ impl NodeMembers {
 /// Asks the leader for the next step towards a group with the hosts of `add`, and without those of `remove`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeChange {
     /// The `brokerName`.
     pub group: String,
@@ -61,7 +59,6 @@ pub struct NodeChange {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Progress {
     /// The next step is not safe, or needs a node that does not respond.
     Blocked(String),
@@ -76,7 +73,6 @@ pub enum Progress {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeChangeState {
     pub members: NodeMembers,
     pub progress: Progress,

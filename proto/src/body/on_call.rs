@@ -27,9 +27,7 @@ pub const TOPIC_RESENDS: &str = "TOPIC_RESENDS";
 pub const BUILD: &str = "build";
 /// The key of the runtime info with the CPU time of the broker's process since its start, in microseconds.
 pub const PROCESS_CPU_US: &str = "processCpuMicros";
-/// The row of a node's runtime info with the names of the CAs that it trusts, which `doctor` compares. It is hidden
-/// from the documentation as a detail between those two, but the API check covers hidden items too.
-#[doc(hidden)]
+/// The row of a node's runtime info with the names of the CAs that it trusts, which `doctor` compares.
 pub const AUTHORITIES: &str = "trustedAuthorities";
 /// With this field, `CONTROLLER_GET_SYNC_STATE_DATA` also returns every group of the cluster that it names.
 pub const ALL_OF_CLUSTER: &str = "allOfCluster";
@@ -37,7 +35,6 @@ pub const ALL_OF_CLUSTER: &str = "allOfCluster";
 /// The response body of `PROBE_SERVERS`: a broker's NameServers and controllers, as it has just found them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ProbedServers {
     pub name_servers: Vec<ProbedServer>,
     pub controllers: Vec<ProbedServer>,
@@ -52,7 +49,6 @@ pub struct ProbedServers {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ProbedServer {
     pub address: String,
     /// Why the server does not serve.
@@ -66,7 +62,6 @@ pub struct ProbedServer {
 /// A broker that was registered with a NameServer and has not come back. `GET_MISSING_BROKERS` returns a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct MissingBroker {
     pub cluster: String,
     pub name: String,
@@ -96,7 +91,6 @@ pub enum WaitingKind {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct WaitingMessage {
     pub kind: WaitingKind,
     /// The id that the producer gave the message (`UNIQ_KEY`), or else `offset_id`. For a recall, the id of the timer
@@ -118,7 +112,6 @@ pub struct WaitingMessage {
 /// The response to `GET_WAITING_MESSAGES`. A page can be empty although later pages have messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct WaitingPage {
     pub messages: Vec<WaitingMessage>,
     /// The `cursor` of the next request; `None` after the last page.
@@ -128,7 +121,6 @@ pub struct WaitingPage {
 /// The response to `GET_REDRIVEN`, and the body of `MARK_REDRIVEN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Redriven {
     /// The queue offsets of the dead letters that were sent again, as `(start, end)` ranges with an exclusive end. The
     /// ranges may overlap.

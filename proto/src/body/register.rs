@@ -61,7 +61,6 @@ impl Part {
 /// UringMQ only. It is sent as JSON in the header field [`Coverage::FIELD`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Coverage {
     Names(Vec<String>),
     /// All names above `after` and up to `through`, in byte order. `None` leaves that end open.

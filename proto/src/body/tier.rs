@@ -3,7 +3,6 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TierStatus {
     /// Where this broker group's objects are. Empty if the broker has no tier.
     pub location: String,
@@ -46,7 +45,6 @@ pub struct TierStatus {
 /// A topic's deletion or shorter retention, which the tier carries out when the grace period ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TierRemoval {
     pub topic: String,
     pub cause: String,

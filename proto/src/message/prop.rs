@@ -3,7 +3,6 @@
 
 /// Who sets a property, and so what happens to it when a message arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Owner {
     /// A client may set it on any message. That includes every name that is not in the table.
     Client,

@@ -15,7 +15,6 @@ pub enum Effect {
 
 /// For a key that belongs to a replica group, which values keep more data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Keeps {
     Larger,
     /// Larger values, and above all 0, which means no limit.
@@ -69,7 +68,6 @@ impl From<RangeInclusive<i64>> for Limit {
 
 /// Describes a configuration key that is backed by a field of a server's configuration struct.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Key {
     pub name: &'static str,
     /// The field of the configuration that holds the value.
@@ -89,7 +87,6 @@ pub struct Key {
 
 impl Key {
     /// Builds a key from one row of [`listed_config!`](crate::listed_config).
-    #[doc(hidden)]
     pub fn of<T: ConfigValue>(
         [section, name, field, description]: [&'static str; 4],
         effect: &[Effect],
@@ -109,14 +106,12 @@ impl Key {
     }
 
     /// Marks a key of the replica group. A helper for [`listed_config!`](crate::listed_config).
-    #[doc(hidden)]
     pub fn of_group(self, keeps: Keeps) -> Self {
         Key { keeps: Some(keeps), ..self }
     }
 
     /// Copies `keys` as security settings that only the file can change. A helper for
     /// [`listed_config!`](crate::listed_config).
-    #[doc(hidden)]
     pub fn guarded(keys: &[Key]) -> Vec<Key> {
         keys.iter().map(|key| Key { is_guarded: true, effect: Effect::Restart, ..key.clone() }).collect()
     }

@@ -1,8 +1,6 @@
 //! Safeguards for security settings: secrets are never shown, and a misspelt or misplaced key that enables protection
 //! prevents startup. Ignoring such a key would start an unprotected server that its operator believes to be protected.
 use super::refused::Refused;
-#[doc(hidden)]
-pub use crate::compat::in_settings_security::*;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 

@@ -30,7 +30,6 @@ const HARMLESS_WORDS: &[&str] = &["migrate", "cache", "hook", "disable"];
 const ABBREVIATION_MIN: usize = 4;
 
 /// A security setting that would have no effect.
-#[non_exhaustive]
 pub struct UnrecognizedSecuritySetting {
     pub key: String,
     /// The setting's value, masked if it is a secret.

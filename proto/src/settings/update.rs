@@ -17,7 +17,6 @@ const ECHO_CHARS_MAX: usize = 200;
 const NOTES_MAX: usize = 20;
 
 /// A configuration update, applied to a copy so that a failure leaves the running configuration unchanged.
-#[non_exhaustive]
 pub struct Update<C> {
     /// The configuration that takes effect immediately.
     pub running: C,

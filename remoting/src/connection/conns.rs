@@ -53,7 +53,6 @@ impl Conns {
     }
 
     /// Stands in for a connection that has ended, so that its last requests can be carried out. It discards all output.
-    #[doc(hidden)]
     #[cold]
     pub fn ended(&self, id: ConnId, peer: SocketAddr) -> Rc<Conn> {
         new_conn(id, None, (peer, IN_PROCESS_ADDR), self, &Limits::default(), None)

@@ -200,8 +200,7 @@ pub(crate) async fn poll_glommio() {
     let mut wakes_at_next_poll = registered_timer(PARK_MAX).await;
     wakes_at_next_poll.reset(Duration::ZERO);
     // If the host stalls the thread just after that poll, glommio can go to sleep although this task is runnable
-    // (`watchdog.rs`). A timer that is still pending limits that sleep. It is needed because `yield_to_io` also calls
-    // this function on other programs' executors, which have no watchdog.
+    // (`watchdog.rs`). A timer that is still pending limits that sleep.
     let _backstop = registered_timer(PARK_MAX).await;
     until_woken().await;
 }

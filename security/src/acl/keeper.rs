@@ -182,7 +182,6 @@ impl AclStore {
 
     /// Applies a new value of `initAuthenticationUser`. A broker calls this once it has a role, so that a start with
     /// secrets that its controllers refuse revokes nothing.
-    #[doc(hidden)]
     pub fn apply_first_user(&self, security: &SecurityConfig) -> Result<(), AclError> {
         let has_users = security.authentication && !self.is_plain() && self.stored() != StoredUsers::Lost;
         if !has_users {
@@ -229,7 +228,6 @@ impl AclStore {
     }
 
     /// Whether any request may be unsigned, because the node is still being secured.
-    #[doc(hidden)]
     pub fn admits_unsigned(&self) -> bool {
         self.admits_unsigned
     }
@@ -343,7 +341,6 @@ impl AclStore {
     }
 
     /// Like [`AclStore::copy_from_master`], with all that the responses to `AUTH_LIST_USER` and `AUTH_LIST_ACL` carry.
-    #[doc(hidden)]
     pub fn copy_responses(&self, users: &OwnedCommand, acls: &OwnedCommand) -> Result<(), AclError> {
         self.replace(&users.body, &acls.body, users.get(FIRST_USERS_FIELD).unwrap_or_default())
     }

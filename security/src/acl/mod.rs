@@ -14,9 +14,6 @@ mod table;
 mod white;
 pub mod wire;
 
-#[doc(hidden)]
-pub use crate::compat::in_acl::*;
-
 pub use error::{AclError, AuthError, RuleError, YamlError};
 pub use keeper::{AclStore, REVISION_FIELD, VERSION_FIELD};
 pub use policy::{Actions, Entry, Kind};

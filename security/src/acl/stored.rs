@@ -38,7 +38,6 @@ struct Stored {
 
 /// What a start has found in the files of users and policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StoredUsers {
     Intact,
     /// The file was lost, damaged or replaced, and its second copy is used.

@@ -7,7 +7,6 @@ pub const INEFFECTIVE_FIELD: &str = "uringmqIneffective";
 /// Marks a request's policy as a copy from another broker. It is stored even if its entries can never match.
 pub const COPY_FIELD: &str = "uringmqCopy";
 /// UringMQ only: a field of `AUTH_UPDATE_USER` which says that `initAuthenticationUser` will get this password.
-#[doc(hidden)]
 pub const AS_INITIAL_FIELD: &str = "asInitialUser";
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -104,7 +104,6 @@ impl Authority {
 
 /// What the first certificate in a PEM file is valid for.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Coverage {
     pub hosts: Vec<String>,
     /// The time of its expiry, as in `2030-01-31T12:00:00Z`.

@@ -1,6 +1,4 @@
 //! Generates the self-signed certificate for test mode, and a cluster's CA with the certificates that it signs.
-#[doc(hidden)]
-pub use crate::compat::in_certificates::*;
 
 pub use super::authority::{Authority, Coverage, NODE_DAYS_MAX, Pair};
 

@@ -9,7 +9,6 @@ use thiserror::Error;
 ///
 /// The PEM parser's errors are not kept as causes, because they may repeat a line of a private key.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum TlsError {
     #[error(transparent)]
     ConfigFile(#[from] TlsFileError),

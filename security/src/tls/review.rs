@@ -7,7 +7,6 @@ use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Severity {
     Fine,
     Warning,
@@ -15,7 +14,6 @@ pub enum Severity {
 }
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Review {
     pub severity: Severity,
     /// It includes the remedy of a problem.

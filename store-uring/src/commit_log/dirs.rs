@@ -5,10 +5,6 @@ use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// The NUL byte that separates directories when [`LogDirs::pack`] joins them into one path value. No real path contains
-/// it, so an ordinary path always means one directory.
-const SEPARATOR: u8 = 0;
-
 /// The commit log directories, without duplicates and with the writable ones first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirs {
@@ -29,30 +25,14 @@ impl LogDirs {
         LogDirs { writable: all.iter().filter(|dir| !read_only.contains(dir)).count(), all }
     }
 
+    /// A log in one directory.
+    pub fn single(dir: PathBuf) -> LogDirs {
+        LogDirs { all: vec![dir], writable: 1 }
+    }
+
     /// Parses the comma-separated values of `storePathCommitLog` and `readOnlyCommitLogStorePaths`.
     pub fn parse(writable: &Path, read_only: &Path) -> LogDirs {
-        LogDirs::new(split(bytes_of(writable), b','), split(bytes_of(read_only), b','))
-    }
-
-    /// The list as one value, for [`crate::StoreConfig::commit_log_dir`]. A single directory stays a plain path.
-    pub fn pack(&self) -> PathBuf {
-        let join = |dirs: &[PathBuf]| dirs.iter().map(|dir| bytes_of(dir)).collect::<Vec<_>>().join(&SEPARATOR);
-        let mut packed = join(self.writable());
-        if !self.read_only().is_empty() {
-            packed.extend([SEPARATOR; 2]);
-            packed.extend(join(self.read_only()));
-        }
-        OsStr::from_bytes(&packed).into()
-    }
-
-    pub(crate) fn unpack(packed: &Path) -> LogDirs {
-        let bytes = bytes_of(packed);
-        if !bytes.contains(&SEPARATOR) {
-            return LogDirs { all: vec![packed.to_owned()], writable: 1 };
-        }
-        let (writable, read_only) =
-            bytes.split_at(bytes.windows(2).position(|pair| pair == [SEPARATOR; 2]).unwrap_or(bytes.len()));
-        LogDirs::new(split(writable, SEPARATOR), split(read_only, SEPARATOR))
+        LogDirs::new(split(writable), split(read_only))
     }
 
     /// The directories after the store has moved from the root `from` to `to`. Only the default directory moves with
@@ -110,12 +90,9 @@ pub(crate) fn scratch_dirs(log: &Path) -> [PathBuf; 2] {
     [log.with_file_name(beside), log.join("next")]
 }
 
-fn bytes_of(path: &Path) -> &[u8] {
-    path.as_os_str().as_bytes()
-}
-
-fn split(list: &[u8], separator: u8) -> impl Iterator<Item = PathBuf> {
-    list.split(move |byte| *byte == separator).filter(|dir| !dir.is_empty()).map(|dir| OsStr::from_bytes(dir).into())
+fn split(list: &Path) -> impl Iterator<Item = PathBuf> {
+    let dirs = list.as_os_str().as_bytes().split(|byte| *byte == b',');
+    dirs.filter(|dir| !dir.is_empty()).map(|dir| OsStr::from_bytes(dir).into())
 }
 
 #[cfg(test)]
@@ -132,14 +109,5 @@ mod tests {
         assert_eq!(dirs.writable(), [Path::new("/a"), Path::new("/c")]);
         assert_eq!(dirs.read_only(), [Path::new("/b"), Path::new("/d")]);
         assert_eq!(dirs.to_string(), "/a,/c,/b,/d");
-    }
-
-    #[test]
-    fn a_packed_list_unpacks_and_a_plain_path_is_one_directory() {
-        for dirs in [parse("/a", ""), parse("/a,b", ""), parse("/a", "/b"), parse("/a,/b", "/c,/d")] {
-            assert_eq!(LogDirs::unpack(&dirs.pack()), dirs);
-        }
-        assert_eq!(parse("/a,", "").pack(), Path::new("/a"));
-        assert_eq!(LogDirs::unpack(Path::new("/a,b")).all(), [Path::new("/a,b")]);
     }
 }

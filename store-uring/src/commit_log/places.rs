@@ -102,7 +102,7 @@ pub(crate) struct SegmentDirs {
 impl SegmentDirs {
     /// Lists the configured directories for reading only, without creating them.
     pub(crate) fn of(config: &StoreConfig) -> SegmentDirs {
-        let dirs = config.log_dirs();
+        let dirs = &config.log_dirs;
         SegmentDirs { all: dirs.all().iter().map(|dir| SegmentDir::of(dir)).collect(), writable: dirs.writable().len() }
     }
 

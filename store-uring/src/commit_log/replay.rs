@@ -59,7 +59,7 @@ pub async fn replay<I: Io + SharedMemory>(io: &I, config: &StoreConfig) -> Resul
     let Some(text) = json_table::read(io, &marker_path(root)).await? else { return Ok(Replay::NoRing) };
     // Fail early if a commit log directory is missing. Otherwise the shared-memory ring would appear not to match the
     // log, and its messages would never be replayed.
-    known_dirs::verify(io, root, &config.log_dirs()).await?;
+    known_dirs::verify(io, root, &config.log_dirs).await?;
     let Marker { path } = serde_json::from_slice(&text).map_err(|e| StoreError::Refused {
         path: marker_path(root),
         what: format!("unreadable: {e}; remove the file to start without the ring's messages"),

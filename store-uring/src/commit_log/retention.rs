@@ -1,8 +1,6 @@
 //! Retention policy. Decides which closed segments may be deleted (by age at the configured hours, by log size, by disk
 //! usage or by force) and when writes must be rejected, and estimates when the disk will be full. The limits given in
 //! bytes are UringMQ additions.
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_commit_log_retention::*;
 use crate::io::Space;
 use std::collections::VecDeque;
 use uringmq_proto::types::PhyOffset;

@@ -10,8 +10,6 @@ mod damage;
 mod pass;
 mod run;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_derived_compaction::*;
 #[cfg(test)]
 mod tests;
 

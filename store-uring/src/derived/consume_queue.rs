@@ -722,6 +722,3 @@ impl<I: Io> ConsumeQueue<I> {
 mod extension_tests;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
-
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_derived_consume_queue::*;

@@ -1,8 +1,6 @@
 //! Converts a range of records into [`Dispatch`] entries. Used by recovery and catch-up; the live write path must
 //! produce the same entries.
 use crate::StoreError;
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_derived_dispatch::*;
 use crate::derived::consume_queue::{BATCH_COUNT_MAX, Entry, QueueType};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names::{self, SCHEDULE_TOPIC};

@@ -1,6 +1,4 @@
 //! A single-core async lock. Used where an operation on a file spans several awaits.
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_io_turn::*;
 use std::cell::Cell;
 use uringmq_base::wake::Progress;
 

@@ -86,7 +86,7 @@ impl Segments {
         clean: bool,
         notes: &mut Vec<String>,
     ) -> Result<Self, StoreError> {
-        let mut files = segment_files(io, &config.log_dirs(), notes).await?;
+        let mut files = segment_files(io, &config.log_dirs, notes).await?;
         if let Some((_, path, 0)) = files.last() {
             io.remove(path).await.map_err(|e| file_failed("remove", path, e))?;
             io.sync_dir(dir_of(path)).await.map_err(|e| file_failed("sync", dir_of(path), e))?;
@@ -115,7 +115,7 @@ impl Segments {
     /// files, because the writer may be creating one, or removing one for which the disk had no room.
     pub async fn recovered<I: Io>(io: &I, config: &StoreConfig, log: Range<u64>) -> Result<Self, StoreError> {
         let mut paths = BTreeMap::new();
-        for dir in config.log_dirs().all() {
+        for dir in config.log_dirs.all() {
             for name in io.list(dir).await.map_err(|e| file_failed("list", dir, e))? {
                 if let Some(start) = segment::parse_name(&name).filter(|start| log.contains(start)) {
                     paths.insert(start, dir.join(name));
@@ -514,7 +514,7 @@ mod tests {
     fn config() -> StoreConfig {
         StoreConfig {
             root: "/s".into(),
-            commit_log_dir: "/s/commitlog".into(),
+            log_dirs: LogDirs::single("/s/commitlog".into()),
             segment_bytes: SEGMENT_BYTES as u64,
             queue_file_bytes: 200,
             batch_file_bytes: 460,

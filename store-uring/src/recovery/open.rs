@@ -123,7 +123,7 @@ pub async fn open_after<I: Io>(
     for dir in ["consumequeue", "index", "config"] {
         make_dir(&io, &config.root.join(dir)).await?;
     }
-    let dirs = config.log_dirs();
+    let dirs = &config.log_dirs;
     let mut several = known_dirs::verify(&io, &config.root, &dirs).await?;
     for dir in dirs.all() {
         make_dir(&io, dir).await?;

@@ -47,7 +47,7 @@ impl<I: Io> SegmentFiles<I> {
 
     /// Returns the size of each file. Fails if a directory of the log is missing or not mounted.
     pub async fn list(&self) -> Result<BTreeMap<u64, u64>, StoreError> {
-        let dirs = self.config.log_dirs();
+        let dirs = &self.config.log_dirs;
         known_dirs::verify(&self.io, &self.config.root, &dirs).await?;
         let files = segment_files(&self.io, &dirs, &mut Vec::new()).await?;
         Ok(files.into_iter().map(|(start, _, bytes)| (start, bytes)).collect())
@@ -121,7 +121,7 @@ impl<I: Io> SegmentFiles<I> {
         let restored = match self.metadata(start).await? {
             Some(found) if found.bytes >= self.segment_bytes() => Ok(()),
             Some(_) => async { self.lengthen(&self.open(start).await?).await }.await,
-            None => self.create(&SegmentDirs::make(&self.io, &self.config.log_dirs()).await?, start, limits).await,
+            None => self.create(&SegmentDirs::make(&self.io, &self.config.log_dirs).await?, start, limits).await,
         };
         restored.map_err(|e| store_error("restore", start, e))
     }
@@ -183,7 +183,7 @@ impl<I: Io> SegmentFiles<I> {
 
     /// Deletes a segment that was allocated ahead and never used.
     pub async fn remove_unused(&self, start: u64) -> Result<(), StoreError> {
-        let places = SegmentDirs::make(&self.io, &self.config.log_dirs()).await?;
+        let places = SegmentDirs::make(&self.io, &self.config.log_dirs).await?;
         segment::free(&self.io, segment::move_to_scratch(&self.io, &places, start).await?).await
     }
 

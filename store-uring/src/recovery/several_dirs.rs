@@ -17,7 +17,7 @@ pub(super) async fn check_segments<I: Io>(
     config: &StoreConfig,
     verified: &mut Verified,
 ) -> Result<(), StoreError> {
-    let files = segment_files(io, &config.log_dirs(), &mut Vec::new()).await?;
+    let files = segment_files(io, &config.log_dirs, &mut Vec::new()).await?;
     // If no file has the configured size, `mappedFileSizeCommitLog` is probably wrong. Skip the gap check, so that
     // recovery reports the size instead of misleading gaps.
     if files.iter().any(|(_, _, bytes)| *bytes == config.segment_bytes) {
@@ -86,7 +86,7 @@ pub(super) async fn check_end<I: Io>(
     } else {
         return Ok(());
     };
-    let files = segment_files(io, &config.log_dirs(), &mut Vec::new()).await?;
+    let files = segment_files(io, &config.log_dirs, &mut Vec::new()).await?;
     let what = format!("{evidence}, but the segments from {limit} on are missing{}", unused_dirs(config, &files));
     verified.report_missing(&config.root, &names(config), what)
 }
@@ -100,12 +100,12 @@ async fn is_closed<I: Io>(io: &I, segments: &Segments, start: u64) -> Result<boo
 }
 
 fn names(config: &StoreConfig) -> std::path::PathBuf {
-    config.log_dirs().to_string().into()
+    config.log_dirs.to_string().into()
 }
 
 /// Returns a suffix for an error message that names the log directories without segments.
 fn unused_dirs(config: &StoreConfig, files: &[SegmentFile]) -> String {
-    let dirs = config.log_dirs();
+    let dirs = &config.log_dirs;
     let unused = dirs.all().iter().filter(|dir| files.iter().all(|(_, path, _)| path.parent() != Some(dir)));
     unused.map(|dir| format!(", and {} has no segments", dir.display())).collect()
 }

@@ -9,8 +9,6 @@
 //! A patch holds the complete new value of its entries, so replaying it is idempotent.
 pub mod rows;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_state_journal::*;
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::state::{beside, json_table};
 use crate::{StoreError, file_failed as failed, store_files};

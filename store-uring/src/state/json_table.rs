@@ -16,8 +16,6 @@
 //!
 //! Below, `sums` is the checksum file. `sums.now` has the size, CRC and modification time of the last save, and
 //! `sums.before` those of the backup; its size is 0 if there was none. `knows` accepts the contents of either.
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_state_json_table::*;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{Access, File, Io, Metadata, Open, is_unreadable, write_all};
 use crate::state::beside;
@@ -212,7 +210,6 @@ pub async fn load_private<I: Io, T>(
 /// Identifies one version of a table file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Stamp {
     pub crc: u32,
     /// The time of its save according to the checksum file, so a copy keeps it; 0 if that is unknown.

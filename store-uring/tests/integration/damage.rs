@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use uringmq_store::StoreError;
-use uringmq_store::checkpoint;
-use uringmq_store::deleted_topics;
 use uringmq_store::io::Io;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
+use uringmq_store::state::checkpoint;
+use uringmq_store::state::deleted_topics;
 
 const FILE_BYTES: usize = 200;
 

@@ -6,10 +6,13 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::message::sys_flag;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, MAGIC_BLANK, NewRecord, Record};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
-use uringmq_store::consume_queue::{Appended, ConsumeQueue, Entry};
-use uringmq_store::index::Index;
+use uringmq_store::StoreConfig;
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::derived::consume_queue::{Appended, ConsumeQueue, Entry};
+use uringmq_store::derived::dispatch;
+use uringmq_store::derived::index::Index;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
-use uringmq_store::{StoreConfig, dispatch, open};
+use uringmq_store::recovery::open;
 
 const ROOT: &str = "/s";
 /// These sizes match those that `Stores.java` configures for the brokers that write the golden stores.
@@ -21,7 +24,7 @@ const INDEX_ITEMS: u32 = 40;
 fn config() -> StoreConfig {
     StoreConfig {
         root: ROOT.into(),
-        commit_log_dir: Path::new(ROOT).join("commitlog"),
+        log_dirs: LogDirs::single(Path::new(ROOT).join("commitlog")),
         segment_bytes: SEGMENT_BYTES,
         queue_file_bytes: QUEUE_FILE_BYTES,
         index_slots: INDEX_SLOTS,

@@ -35,7 +35,7 @@ async fn master(seed: u64) -> Vec<u8> {
 }
 
 fn segment(io: &SimIo, config: &StoreConfig, start: u64) -> Vec<u8> {
-    let path = config.commit_log_dir.join(format!("{start:020}"));
+    let path = config.log_dirs.first().join(format!("{start:020}"));
     io.contents(&path).unwrap_or_else(|| panic!("{}", path.display()))
 }
 
@@ -155,7 +155,7 @@ fn an_empty_log_can_start_at_any_segment_boundary() {
         log.start_at(PhyOffset(start)).await.unwrap();
         copy(&mut log, &source, source.len() as u64, &mut random).await.unwrap();
         assert!(matches!(log.start_at(PhyOffset(start)).await, Err(StoreError::Refused { .. })), "not empty any more");
-        let names = io.list(&config.commit_log_dir).await.unwrap();
+        let names = io.list(config.log_dirs.first()).await.unwrap();
         assert!(names.iter().all(|name| name.as_path() >= Path::new(&format!("{start:020}"))), "{names:?}");
         let killed = io.after_kill();
         let found = scan(killed.clone(), &config, start).await;

@@ -13,9 +13,9 @@ use uringmq_runtime::Executor;
 use uringmq_runtime::{blocking, spawn_local, yield_if_needed};
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::Appender;
+use uringmq_store::commit_log::log_reader::LogReader;
 use uringmq_store::io::glommio::{GlommioIo, OpKind, OpLog};
 use uringmq_store::io::{Access, File, Io, Open, write_all};
-use uringmq_store::log_reader::LogReader;
 
 /// The longest wait for a concurrent removal to take effect.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -81,7 +81,7 @@ fn appends_reopens_and_reads_back() {
             log = Appender::open(GlommioIo::starting(), &config, PhyOffset(0), end).await.unwrap();
         }
         assert!(log.written().0 > 2 * SEGMENT_BYTES);
-        for entry in std::fs::read_dir(&config.commit_log_dir).unwrap() {
+        for entry in std::fs::read_dir(config.log_dirs.first()).unwrap() {
             assert_eq!(entry.unwrap().metadata().unwrap().len(), SEGMENT_BYTES);
         }
     });
@@ -100,7 +100,7 @@ fn the_active_segment_is_open_for_direct_io_only() {
         let mut out = Vec::new();
         reader.read_record(PhyOffset(at), 500, log.written(), &mut out).await.unwrap();
         assert_eq!(out, bytes);
-        let flags = open_flags(&config.commit_log_dir.join(format!("{:020}", 0)));
+        let flags = open_flags(&config.log_dirs.first().join(format!("{:020}", 0)));
         assert_eq!(flags.len(), 2, "the appender's and the reader's");
         assert!(flags.iter().all(|flags| flags & libc::O_DIRECT != 0), "{flags:?}");
     });
@@ -156,7 +156,7 @@ fn a_synced_pipelined_write_uses_an_o_dsync_descriptor() {
             let kinds: Vec<OpKind> = ops.ops().split_off(before).iter().map(|op| op.kind).collect();
             assert_eq!(kinds, [OpKind::WriteStart, OpKind::WriteEnd, OpKind::SyncStart, OpKind::SyncEnd]);
         }
-        let flags = open_flags(&config.commit_log_dir.join(format!("{:020}", 0)));
+        let flags = open_flags(&config.log_dirs.first().join(format!("{:020}", 0)));
         let syncing = flags.iter().filter(|flags| *flags & libc::O_DSYNC != 0 && *flags & libc::O_DIRECT != 0).count();
         assert_eq!((flags.len(), syncing), (2, 1), "one descriptor for all synced writes");
         let reader = LogReader::new(GlommioIo::new(), &config);

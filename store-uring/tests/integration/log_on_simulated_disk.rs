@@ -365,7 +365,7 @@ fn stale_bytes_past_the_end_never_become_records() {
         let end = placed[5].0;
         let mut log = Appender::open(disk.clone(), &config, PhyOffset(0), PhyOffset(end)).await.unwrap();
         assert_eq!(scan(disk.clone(), &config, 0).await.end, end);
-        assert_eq!(disk.contents(&config.commit_log_dir.join(format!("{SEGMENT_BYTES:020}"))), None);
+        assert_eq!(disk.contents(&config.log_dirs.first().join(format!("{SEGMENT_BYTES:020}"))), None);
         log.set_next(key(0), QueueOffset(5));
         for seed in 0..25 {
             // Each new record ends exactly where an old one began, so a scan would pick up any stale record.
@@ -601,8 +601,8 @@ fn removing_the_oldest_moves_the_minimum() {
         for min in [1, 2, 3, 3] {
             assert_eq!(keeper.remove_oldest(log.written()).await.unwrap(), PhyOffset(min * SEGMENT_BYTES));
             let paths = disk.paths();
-            assert!(!paths.contains(&config.commit_log_dir.join(format!("{:020}", (min - 1) * SEGMENT_BYTES))));
-            assert!(paths.contains(&config.commit_log_dir.join(format!("{:020}", 3 * SEGMENT_BYTES))));
+            assert!(!paths.contains(&config.log_dirs.first().join(format!("{:020}", (min - 1) * SEGMENT_BYTES))));
+            assert!(paths.contains(&config.log_dirs.first().join(format!("{:020}", 3 * SEGMENT_BYTES))));
         }
         assert!(keeper.closed_segments().await.unwrap().is_empty());
         assert!(!scan(disk.clone(), &config, 3 * SEGMENT_BYTES).await.records.is_empty());
@@ -628,7 +628,7 @@ fn segments_have_their_full_length_whenever_they_are_in_the_log() {
     };
     for crash_at in 0..run(None).operations() {
         let disk = run(Some(crash_at)).after_crash();
-        for path in disk.paths().iter().filter(|path| path.starts_with(&config.commit_log_dir)) {
+        for path in disk.paths().iter().filter(|path| path.starts_with(config.log_dirs.first())) {
             if let Some(bytes) = disk.contents(path) {
                 assert_eq!(bytes.len() as u64, SEGMENT_BYTES, "{}, crash at {crash_at}", path.display());
             }
@@ -699,8 +699,10 @@ fn an_append_waits_for_an_overlapping_write_of_zeros() {
 fn a_log_directory_on_its_own_filesystem_holds_its_next_segments() {
     block_on(async {
         let config = config("/store");
-        let io =
-            Refusing { mount: Some(config.commit_log_dir.clone()), ..Refusing::new(SimIo::new(1, Faults::none())) };
+        let io = Refusing {
+            mount: Some(config.log_dirs.first().to_owned()),
+            ..Refusing::new(SimIo::new(1, Faults::none()))
+        };
         let mut log = open_empty(&io, &config).await;
         let mut kept = Vec::new();
         for seed in 0..15 {
@@ -750,8 +752,8 @@ fn an_unfinished_segment_of_another_length_is_refused() {
     block_on(async {
         let config = config("/store");
         let disk = SimIo::new(1, Faults::none());
-        disk.create_dir(&config.commit_log_dir).await.unwrap();
-        disk.plant(&config.commit_log_dir.join(format!("{:020}", 0)), &[0; 8192]);
+        disk.create_dir(config.log_dirs.first()).await.unwrap();
+        disk.plant(&config.log_dirs.first().join(format!("{:020}", 0)), &[0; 8192]);
         let refused = Appender::open(disk.clone(), &config, PhyOffset(0), PhyOffset(0)).await.err().unwrap();
         assert!(refused.to_string().contains("has 8192 bytes instead of 65536"), "{refused}");
         // Opening also fails if the segment containing the log's end is missing.

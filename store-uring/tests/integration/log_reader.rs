@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::task::{Context, Waker};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::commit_log::Appender;
+use uringmq_store::commit_log::log_reader::LogReader;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
-use uringmq_store::log_reader::LogReader;
 use uringmq_store::{StoreConfig, StoreError};
 
 /// Returns a configuration in which a segment spans two and a half cache blocks.
@@ -51,7 +51,7 @@ async fn read(reader: &LogReader<SimIo>, at: PhyOffset, bytes: usize, limit: Phy
 }
 
 fn segment(config: &StoreConfig, start: u64) -> PathBuf {
-    config.commit_log_dir.join(format!("{start:020}"))
+    config.log_dirs.first().join(format!("{start:020}"))
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn a_read_error_is_returned_and_not_cached() {
         disk.set_faults(Faults { read_error_at: Some(reads), ..Faults::none() });
         assert_eq!(read(&LogReader::new(disk.clone(), &config), *at, 500, limit).await.unwrap(), *bytes);
         assert!(disk.counts().reads > reads + 1);
-        let segment = config.commit_log_dir.join(format!("{:020}", at.0 - at.0 % config.segment_bytes));
+        let segment = config.log_dirs.first().join(format!("{:020}", at.0 - at.0 % config.segment_bytes));
         let block = at.0 % config.segment_bytes / 4096 * 4096;
         let reader = LogReader::new(disk.clone(), &config);
         assert!(disk.make_unreadable(&segment, block, block + 1));
@@ -271,7 +271,7 @@ fn an_unreadable_block_does_not_affect_neighbouring_records() {
         let config = large_segments();
         let disk = SimIo::new(1, Faults::none());
         let (log, placed) = filled(&disk, &config, [500; 40]).await;
-        assert!(disk.make_unreadable(&config.commit_log_dir.join(format!("{:020}", 0)), 8192, 8193));
+        assert!(disk.make_unreadable(&config.log_dirs.first().join(format!("{:020}", 0)), 8192, 8193));
         let reader = LogReader::new(disk.clone(), &config);
         for (at, bytes) in &placed {
             let touches = at.0 < 12_288 && at.0 + 500 > 8192;

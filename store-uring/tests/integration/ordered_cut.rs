@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::cut::{self, CutOrder};
+use uringmq_store::StoreError;
+use uringmq_store::commit_log::log_reader::LogReader;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
-use uringmq_store::log_reader::LogReader;
-use uringmq_store::{StoreError, checkpoint};
+use uringmq_store::recovery::cut::{self, CutOrder};
+use uringmq_store::state::checkpoint;
 
 const RECORDS: usize = 70;
 

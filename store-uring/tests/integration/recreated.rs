@@ -4,10 +4,11 @@ use futures_util::future::LocalBoxFuture;
 use std::ops::Range;
 use std::path::Path;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::consume_queue::{Entry, Source};
+use uringmq_store::StoreError;
+use uringmq_store::derived::consume_queue::{Entry, Source};
 use uringmq_store::derived::inventory::{self, Rows};
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
-use uringmq_store::{StoreError, checkpoint};
+use uringmq_store::state::checkpoint;
 
 /// A queue has a row for the inventory only if it has a source, though it needs nothing from it.
 struct UnusedSource;

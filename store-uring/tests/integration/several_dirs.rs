@@ -7,16 +7,16 @@ use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::known_dirs::{ACCEPT_LOSS, RECORD};
-use uringmq_store::cut::{self, CutOrder};
+use uringmq_store::commit_log::retention::SpaceLimits;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
 use uringmq_store::io::{ALIGN, Io};
-use uringmq_store::retention::SpaceLimits;
+use uringmq_store::recovery::cut::{self, CutOrder};
 
 const SEGMENT: u64 = 8192;
 
 /// Returns a configuration with these comma-separated lists of log directories.
 fn in_dirs(writable: &str, read_only: &str) -> StoreConfig {
-    StoreConfig { commit_log_dir: LogDirs::parse(Path::new(writable), Path::new(read_only)).pack(), ..config() }
+    StoreConfig { log_dirs: LogDirs::parse(Path::new(writable), Path::new(read_only)), ..config() }
 }
 
 fn segment(dir: &str, number: u64) -> PathBuf {

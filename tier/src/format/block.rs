@@ -5,8 +5,8 @@ use crate::error::Malformed;
 use std::ops::Range;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::consume_queue::Entry;
-use uringmq_store::dispatch;
+use uringmq_store::derived::consume_queue::Entry;
+use uringmq_store::derived::dispatch;
 
 pub(crate) struct Block {
     bytes: Vec<u8>,

@@ -36,7 +36,6 @@ use tracing::{info, warn};
 
 /// How far an operator's command may go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Consent {
     /// Change nothing.
     DryRun,

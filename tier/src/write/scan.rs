@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tracing::error;
 use uringmq_proto::record::{self, Found, Record, RecordError};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::dispatch;
+use uringmq_store::derived::dispatch;
 
 /// A record of the round.
 #[derive(Clone, Copy)]

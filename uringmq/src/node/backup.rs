@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use uringmq_admin::local_time;
 use uringmq_broker::config::BrokerConfig;
-use uringmq_store::checkpoint::Checkpoint;
+use uringmq_store::state::checkpoint::Checkpoint;
 use uringmq_store::store_files;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -56,7 +56,7 @@ fn kill_before_write(process: &mut Process, ring: &Path, from: u64) {
 /// Removes the last records of a killed broker, from log offset `from` on, and marks them as unwritten in its ring.
 pub fn undo_write(segment: &Path, ring: &Path, from: u64) {
     // The killed process's direct writes may still be in flight, and would restore the records.
-    uringmq_store::late_writes::wait(segment.parent().unwrap()).unwrap();
+    uringmq_store::commit_log::late_writes::wait(segment.parent().unwrap()).unwrap();
     open(segment).write_all_at(&[0; 8192], from % fs::metadata(segment).unwrap().len()).unwrap();
     // Never raise the watermark: the kill may have prevented the writes of earlier records too.
     let mut written = [0; 8];

@@ -5,7 +5,7 @@ use crate::store::{LockedStore, ToolError};
 use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::path::PathBuf;
-use uringmq_store::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, SLOT_BYTES};
+use uringmq_store::derived::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, SLOT_BYTES};
 use uringmq_store::store_files;
 
 const DEFAULT_SLOTS: u32 = 5_000_000;

@@ -6,9 +6,6 @@
 //! a task's progress advances only past messages that another master has acknowledged.
 pub(crate) mod done;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_functions::in_delivery_escape::*;
-
 pub use done::Item;
 
 use crate::base::quiet::SharedLogLimiter;
@@ -28,8 +25,8 @@ use uringmq_proto::names::perm;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_remoting::connection::CallError;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::derived::consume_queue::Entry;
+use uringmq_store::io::turn::AsyncLock;
 
 /// The timeout for sending one message to another broker. The Apache broker uses the same value.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);

@@ -11,7 +11,7 @@ use crate::delivery::lite::Lite;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::dispatch::{LiteGenerations, LiteStartOffsets};
+use crate::shard::dispatch::LiteStartOffsets;
 use crate::shard::periodic::Task;
 use crate::shard::queue_info::{Wanted, facts_of};
 use hashbrown::{HashMap, HashSet};
@@ -28,7 +28,7 @@ pub async fn follow(shard: &Rc<Shard>, lives: LiteStartOffsets) {
     // Every shard remembers the offsets, until the log no longer has a record of the deleted topic.
     let next_starts = lives.clone();
     let record = move |s: Rc<Shard>| {
-        let mut known = LiteGenerations::of_this_shard().lives.borrow_mut();
+        let mut known = s.dispatch.lite_starts.borrow_mut();
         known.retain(|_, start| *start > s.marks.min());
         known.extend(next_starts.clone());
         std::future::ready(())

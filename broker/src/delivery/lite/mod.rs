@@ -27,7 +27,7 @@ use std::sync::atomic::Ordering;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
 /// The lite topic state of one shard.
 #[derive(Default)]

@@ -13,7 +13,7 @@ use crate::base::placement::ShardId;
 use crate::delivery::pop::order::NextBatch;
 use crate::delivery::pop::rests::RemainingKey;
 use crate::delivery::pop::rotation::{Choice, Reader, Turn};
-use crate::delivery::pop::take::{self, Attempt, Claim, Confirmed, Mode, Part, PopAttempt, Progress, Taken, Target};
+use crate::delivery::pop::take::{self, Attempt, Claim, Confirmed, Mode, Part, Progress, Taken, Target};
 use crate::delivery::pop::{Pop, attempt_id, handover, pause, release};
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
@@ -125,9 +125,9 @@ impl Job {
         self.response(&attempt, Infos::default(), &taken, false)
     }
 
-    fn ask(&self, shard: &Shard) -> PopAttempt {
+    fn ask(&self, shard: &Shard) -> Attempt {
         let revive_queues = shard.config.borrow().revive_queues;
-        PopAttempt {
+        Attempt {
             origin: self.origin,
             mode: self.mode,
             attempt: self.attempt.clone(),
@@ -136,6 +136,7 @@ impl Job {
             by_properties: self.by_properties.clone(),
             from_min: self.from_min,
             pop_ms: shard.now_ms(),
+            popped_ms: shard.steady_ms(),
             invisible_ms: self.invisible_ms,
             revive_queue: match self.mode {
                 Mode::Ordered => ORDER_REVIVE_QUEUE,
@@ -144,7 +145,7 @@ impl Job {
         }
     }
 
-    fn response(&self, attempt: &PopAttempt, infos: Infos, taken: &Taken, found: bool) -> Response {
+    fn response(&self, attempt: &Attempt, infos: Infos, taken: &Taken, found: bool) -> Response {
         let response = match (found, self.mode) {
             (true, _) => Response { remark: Some(FOUND.into()), ..Response::ok() },
             (false, Mode::Peek) => Response::err(code::PULL_NOT_FOUND, NOTHING),
@@ -298,7 +299,7 @@ impl Job {
         };
         let mut targets = self.targets_at(shard, turn, retry_first || self.mode == Mode::Ordered);
         let repeats = self.put_held_first(shard, &mut targets).await;
-        let mut attempt = Attempt::now(shard, self.ask(shard));
+        let mut attempt = self.ask(shard);
         // A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. Raise the pop
         // time so that this cannot happen to a new pop, even within the same millisecond.
         for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
@@ -370,7 +371,7 @@ impl Job {
         join_all(releases).await;
     }
 
-    async fn read(&self, shard: &Rc<Shard>, attempt: &PopAttempt, taken: &Taken) -> Result<Outcome, BrokerError> {
+    async fn read(&self, shard: &Rc<Shard>, attempt: &Attempt, taken: &Taken) -> Result<Outcome, BrokerError> {
         let _reserved = match taken.bytes() {
             0 => None,
             bytes => Some(shard.reserve_response(self.origin, bytes).await?),
@@ -390,7 +391,7 @@ impl Job {
     async fn write_part(
         &self,
         shard: &Rc<Shard>,
-        attempt: &PopAttempt,
+        attempt: &Attempt,
         part: &Part,
         infos: &mut Infos,
         body: &mut Vec<u8>,
@@ -424,7 +425,7 @@ impl Job {
     fn write_retried(
         &self,
         shard: &Shard,
-        attempt: &PopAttempt,
+        attempt: &Attempt,
         part: &Part,
         offset: i64,
         stored: &[u8],
@@ -533,7 +534,7 @@ async fn take_all(
             continue;
         }
         let attempt = attempt.clone();
-        let visited = shard.run_on(owner, move |owner| take::take_more(owner, attempt, targets, progress)).await;
+        let visited = shard.run_on(owner, move |owner| take::take(owner, attempt, targets, progress)).await;
         let Some((claim, further)) = visited else {
             all.taken.failed = Some(stopping().into());
             break;

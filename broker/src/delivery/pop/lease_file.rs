@@ -26,7 +26,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::{PhyOffset, QueueKey};
-use uringmq_store::consume_queue::Entry as QueueEntry;
+use uringmq_store::derived::consume_queue::Entry as QueueEntry;
 use uringmq_store::{StoreError, store_files};
 
 const FILE: &str = store_files::POP_LEASES.name();

@@ -18,7 +18,7 @@ use uringmq_proto::record::Record;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry as QueueEntry;
+use uringmq_store::derived::consume_queue::Entry as QueueEntry;
 
 const ACK_TAG: &str = "ack";
 const BATCH_ACK_TAG: &str = "bAck";

@@ -7,8 +7,6 @@
 use crate::base::error::BrokerError;
 use crate::base::placement::ShardId;
 use crate::base::responses;
-#[doc(hidden)]
-pub use crate::compat::renamed_functions::in_delivery_pop_park::*;
 use crate::delivery::pop::ask::{ANY_QUEUE, Job, Outcome, Pass, by_owner};
 use crate::delivery::pop::take::{self, Mode, Target};
 pub use crate::delivery::pop::wake::notify_queue_changed;

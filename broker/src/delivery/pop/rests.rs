@@ -1,7 +1,7 @@
 //! Caches the number of messages remaining in other shards' queues, so that a pop that already has enough messages can
 //! report `restNum` without querying those shards. Skipping the query is safe, because the pop that filled the cache
 //! entry has already set the group's initial offsets in those queues.
-use crate::delivery::pop::take::{Mode, PopAttempt, Target};
+use crate::delivery::pop::take::{Attempt, Mode, Target};
 use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
@@ -24,7 +24,7 @@ pub(super) struct RemainingKey {
 
 impl RemainingKey {
     /// Returns `None` if the result is never cached: for a peek, and for this shard's own queues.
-    pub fn of(shard: &Shard, attempt: &PopAttempt, targets: &[Target]) -> Option<Self> {
+    pub fn of(shard: &Shard, attempt: &Attempt, targets: &[Target]) -> Option<Self> {
         let lowest = targets
             .iter()
             .map(Target::key)

@@ -41,7 +41,7 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry as QueueEntry;
+use uringmq_store::derived::consume_queue::Entry as QueueEntry;
 
 /// The pause between two passes over the revive queues.
 const ROUND: Duration = Duration::from_millis(100);

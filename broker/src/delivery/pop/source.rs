@@ -11,7 +11,7 @@ use std::rc::Rc;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 
 /// The consume queue entry of a message, if the queue still has it. Call on the queue's owner.
 pub(super) async fn entry(owner: &Shard, key: QueueKey, offset: i64) -> Result<Option<Entry>, StoreError> {

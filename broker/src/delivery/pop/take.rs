@@ -8,8 +8,6 @@ mod claim;
 mod start;
 
 use crate::base::error::BrokerError;
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_delivery_pop_take::*;
 use crate::control::persist;
 use crate::delivery::pop::lease::Grant;
 use crate::delivery::pop::order::NextBatch;
@@ -27,7 +25,6 @@ use crate::shard::traffic::Count;
 pub(crate) use claim::{Claim, Confirmed, confirm_locks};
 use start::pop_offset;
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
@@ -36,7 +33,7 @@ use uringmq_proto::receipt::Source;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 
 /// The maximum number of reads of one queue per pop. A read is repeated if the group's offset was out of range, or if
 /// it found only messages that the group must not receive.
@@ -53,7 +50,7 @@ pub enum Mode {
 
 /// The parameters of one pop attempt, shared by all the queues that it reads.
 #[derive(Clone)]
-pub struct PopAttempt {
+pub struct Attempt {
     pub origin: Origin,
     pub mode: Mode,
     /// The attempt id of an ordered pop.
@@ -63,35 +60,20 @@ pub struct PopAttempt {
     pub by_properties: PropertyFilter,
     /// Whether a group without an offset starts at the queue's first message instead of its last.
     pub from_min: bool,
+    /// The wall time of the pop.
     pub pop_ms: i64,
+    /// The same moment in steady time.
+    pub popped_ms: i64,
     pub invisible_ms: i64,
     pub revive_queue: i32,
 }
 
-/// A [`PopAttempt`] with its steady time.
-pub(crate) struct Attempt {
-    pop: PopAttempt,
-    popped_ms: i64,
-}
-
-impl Deref for Attempt {
-    type Target = PopAttempt;
-
-    fn deref(&self) -> &PopAttempt {
-        &self.pop
-    }
-}
-
 impl Attempt {
-    pub fn now(shard: &Shard, pop: PopAttempt) -> Self {
-        Attempt { pop, popped_ms: shard.steady_ms() }
-    }
-
     /// Dates the pop at the steady time `cutoff_ms`, if that is later.
     pub fn raise_to(&mut self, cutoff_ms: i64) {
         let ahead_ms = (cutoff_ms - self.popped_ms).max(0);
         self.popped_ms += ahead_ms;
-        self.pop.pop_ms += ahead_ms;
+        self.pop_ms += ahead_ms;
     }
 
     /// The checkpoint of an unordered pop's read from the offset `start`.
@@ -196,17 +178,9 @@ impl Taken {
     }
 }
 
-/// Takes up to `want` messages from the target queues, in the given order. Call on their owner.
-pub async fn take(shard: Rc<Shard>, attempt: Arc<PopAttempt>, targets: Vec<Target>, want: usize) -> Taken {
-    let popped_ms = attempt.pop_ms.saturating_sub(shard.skew_ms());
-    let attempt = Arc::new(Attempt { pop: PopAttempt::clone(&attempt), popped_ms });
-    let (claim, _) = take_more(shard.clone(), attempt.clone(), targets, Progress::wanting(want)).await;
-    claim.confirm(&shard, &attempt).await.taken
-}
-
-/// Like [`take`], for a response that may already hold messages, and without the wait for the replicas. Skips a queue
-/// whose messages would exceed the frame size.
-pub(crate) async fn take_more(
+/// Takes messages from the target queues, in the given order, for a response that has got as far as `progress`. Skips a
+/// queue whose messages would exceed the frame size. Call on their owner.
+pub(crate) async fn take(
     shard: Rc<Shard>,
     attempt: Arc<Attempt>,
     targets: Vec<Target>,

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 
 /// Whether a record of the timer queue is still pending, as a message or as a recall. Times are steady.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

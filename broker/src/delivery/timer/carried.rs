@@ -16,7 +16,7 @@ use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_proto::{fastjson, message};
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::{StoreError, store_files};
 
 /// The property in which a copied timer keeps the commit log offset of the original record. It orders messages that are

@@ -27,7 +27,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::{SCHEDULE_TOPIC, WHEEL_TIMER_TOPIC};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
-use uringmq_store::timer_log::Unit;
+use uringmq_store::timer::timer_log::Unit;
 
 /// Copies or counts, as `segment.mode` says, the timers that wait in the segment.
 pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {

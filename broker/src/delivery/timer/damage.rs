@@ -9,8 +9,8 @@ use crate::base::findings::Level;
 use crate::shard::Shard;
 use tracing::warn;
 use uringmq_store::StoreError;
+use uringmq_store::timer::timer_check::{self, TimerCheck};
 use uringmq_store::timer::{self as files, seal::Seal};
-use uringmq_store::timer_check::{self, TimerCheck};
 
 impl Timers {
     /// Whether a read has found the timer log damaged. No timer is delivered until the broker has restarted.

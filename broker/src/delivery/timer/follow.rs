@@ -20,9 +20,9 @@ use tracing::warn;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::Entry;
+use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::timer::floor_ms;
-use uringmq_store::timer_log::{DELETE, PLAIN, ROLL, Unit};
+use uringmq_store::timer::timer_log::{DELETE, PLAIN, ROLL, Unit};
 
 /// The assumed maximum lag between a master storing a timer message and putting it on the wheel.
 pub(super) const LATE_MS: i64 = 10_000;

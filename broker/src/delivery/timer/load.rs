@@ -11,8 +11,8 @@ use std::rc::Rc;
 use tracing::error;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
-use uringmq_store::timer_log::{Unit, Window};
-use uringmq_store::timer_wheel::Slot;
+use uringmq_store::timer::timer_log::{Unit, Window};
+use uringmq_store::timer::timer_wheel::Slot;
 
 /// The assumed minimum loading rate, in messages per ms. It determines how early a large slot starts loading.
 const LOAD_RATE_PER_MS: i64 = 10;

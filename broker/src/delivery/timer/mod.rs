@@ -74,12 +74,13 @@ use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::spawn_local;
-use uringmq_store::open::Opened;
+use uringmq_store::recovery::open::Opened;
+use uringmq_store::state::json_table;
 use uringmq_store::timer::seal::Seal;
+use uringmq_store::timer::timer_check::{self, TimerCheck};
+use uringmq_store::timer::timer_log::{Unit, Window};
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
-use uringmq_store::timer_check::{self, TimerCheck};
-use uringmq_store::timer_log::{Unit, Window};
-use uringmq_store::{StoreError, json_table, store_files, timer as files};
+use uringmq_store::{StoreError, store_files, timer as files};
 
 const CHECK_FILE: &str = store_files::TIMER_CHECK.name();
 const METRICS_FILE: &str = store_files::TIMER_METRICS.name();
@@ -128,7 +129,7 @@ pub struct Timers {
     saved_work: Cell<u64>,
     metrics_at_ms: Cell<i64>,
     metrics_file: TableFile,
-    saving: uringmq_store::turn::AsyncLock,
+    saving: uringmq_store::io::turn::AsyncLock,
     /// The number of timer log units read during startup, before the broker was ready.
     pub walked: Cell<u64>,
     /// The commit log offsets of timers that were enqueued before this start, but beyond the saved progress. They must

@@ -13,7 +13,7 @@ use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 use uringmq_store::timer::floor_ms;
-use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::timer::timer_check::TimerCheck;
 
 /// How long the replicated `done_ms` keeps advancing after the last timer activity. It must exceed [`LATE_MS`]: a
 /// replica that reads `timercheck` counts a timer as delivered only once the progress is that far past its store time.

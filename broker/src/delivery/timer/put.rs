@@ -6,8 +6,6 @@
 //! `TIMER_OUT_MS`, here `out_ms`: the start of the slot in which the timer is due. These are wall times, but the wheel
 //! runs on steady time. So the record also states the *skew*, wall time minus steady time, unless that is 0.
 use crate::base::error::BrokerError;
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_delivery_timer_put::*;
 use crate::config::{BrokerConfig, TIMER_PRECISION_MAX_MS};
 use crate::delivery::append::Edits;
 use crate::delivery::timer::Timers;

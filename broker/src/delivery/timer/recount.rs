@@ -14,8 +14,8 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
-use uringmq_store::timer_log::{Unit, Window};
-use uringmq_store::timer_wheel::Slot;
+use uringmq_store::timer::timer_log::{Unit, Window};
+use uringmq_store::timer::timer_wheel::Slot;
 
 /// Starts the recount in the background. Call only when every unit of the timer log has been added to the wheel.
 pub(super) fn start(shard: &Rc<Shard>) {

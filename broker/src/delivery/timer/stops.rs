@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use uringmq_proto::fastjson;
 use uringmq_proto::record::Record;
-use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::timer::timer_check::TimerCheck;
 use uringmq_store::{StoreError, store_files};
 
 const FILE: &str = store_files::TIMER_STOPS.name();

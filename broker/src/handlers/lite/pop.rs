@@ -11,7 +11,7 @@ use crate::base::responses;
 use crate::delivery::lite::registry::Members;
 use crate::delivery::lite::{Lite, check_bound, find_group, find_parent, invalid};
 use crate::delivery::pop::ask::{FOUND, NOTHING, read_part};
-use crate::delivery::pop::take::{self, Attempt, Mode, PopAttempt, Progress, Target};
+use crate::delivery::pop::take::{self, Attempt, Mode, Progress, Target};
 use crate::delivery::pop::{pause, release};
 use crate::handlers::pop::{MESSAGES_MAX, deadline_ms, readable};
 use crate::handlers::request::Request;
@@ -94,7 +94,7 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         // `None` if the connection's shard has stopped.
         let is_paused =
             shard.run_on(origin.conn.shard, move |s| async move { pause::applies_to(&s, origin.conn) }).await;
-        let attempt = Arc::new(Attempt::now(shard, check(shard, origin, h)?));
+        let attempt = Arc::new(check(shard, origin, h)?);
         if is_paused != Some(false) {
             return Ok(answer(code::POLLING_TIMEOUT, &attempt, PoppedMessages::default()));
         }
@@ -165,7 +165,7 @@ fn with_members<T>(shard: &Shard, h: &PopLiteMessage<'_>, f: impl FnOnce(&mut Me
     shard.get::<Lite>().registry.borrow_mut().members_mut(h.topic, h.consumer_group).map(f)
 }
 
-fn answer(code: i32, attempt: &PopAttempt, popped: PoppedMessages) -> Response {
+fn answer(code: i32, attempt: &Attempt, popped: PoppedMessages) -> Response {
     let remark = if code == code::SUCCESS { FOUND } else { NOTHING };
     Response { code, remark: Some(remark.into()), ..Response::ok() }
         .with("popTime", attempt.pop_ms)
@@ -177,7 +177,7 @@ fn answer(code: i32, attempt: &PopAttempt, popped: PoppedMessages) -> Response {
 
 /// Validates the request against the current topic and group, and returns the pop parameters for the queues' owner
 /// shards.
-fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<PopAttempt, BrokerError> {
+fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Attempt, BrokerError> {
     readable(shard, WHAT)?;
     if !(1..=MESSAGES_MAX).contains(&h.max_msg_num) {
         return Err(invalid(format!("maxMsgNum is {}, not 1 to {MESSAGES_MAX}", h.max_msg_num)));
@@ -194,7 +194,7 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<PopAtt
         return forbidden(format!("group[{}] has consumeEnable=false", group.name));
     }
     check_bound(shard, h.consumer_group, h.topic)?;
-    Ok(PopAttempt {
+    Ok(Attempt {
         origin,
         mode: Mode::Ordered,
         attempt: h.attempt_id.map(Arc::from),
@@ -204,6 +204,7 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<PopAtt
         // A subscriber has no offset in a lite topic until its first pop, and must get everything sent before that.
         from_min: true,
         pop_ms: shard.now_ms(),
+        popped_ms: shard.steady_ms(),
         invisible_ms: h.invisible_ms,
         revive_queue: ORDER_REVIVE_QUEUE,
     })
@@ -270,7 +271,7 @@ async fn take_one(
     target: Target,
     progress: Progress,
 ) -> Result<(PoppedMessages, Progress), BrokerError> {
-    let (claim, progress) = take::take_more(owner.clone(), attempt.clone(), vec![target.clone()], progress).await;
+    let (claim, progress) = take::take(owner.clone(), attempt.clone(), vec![target.clone()], progress).await;
     let taken = claim.taken;
     let mut popped = PoppedMessages::default();
     for part in &taken.parts {

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Instant;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_runtime::spawn_local;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
 /// Statistics and configuration update state for administrative requests. Lives on shard 0.
 #[derive(Default)]

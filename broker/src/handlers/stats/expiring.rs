@@ -25,8 +25,8 @@ use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::places;
+use uringmq_store::commit_log::retention::FillRate;
 use uringmq_store::io::Space;
-use uringmq_store::retention::FillRate;
 
 /// The period of the expiry check, as a multiple of `cleanResourceInterval`.
 const INTERVALS: u64 = 6;

@@ -2,8 +2,8 @@
 //! last hour's growth. Each `by_x` returns the ms until rule x removes the segment that begins at the log offset
 //! `start`, or `None` if that rule never will.
 use uringmq_proto::types::PhyOffset;
+use uringmq_store::commit_log::retention::Policy;
 use uringmq_store::io::Space;
-use uringmq_store::retention::Policy;
 
 pub(super) const HOUR_MS: i64 = 3_600_000;
 
@@ -118,7 +118,7 @@ fn time_for(bytes: u64, bytes_an_hour: f64) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uringmq_store::retention::{Situation, decide};
+    use uringmq_store::commit_log::retention::{Situation, decide};
 
     /// A test fixture: local time 01:30, 20 closed segments of 10 bytes each, and a half-full disk of 1000 bytes.
     fn forecast() -> RetentionForecast {

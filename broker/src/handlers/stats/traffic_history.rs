@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_monitor::report::Traffic;
 use uringmq_proto::names;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
 /// The duration of the shortest bucket. Time is measured in ticks since startup.
 const TICK: Duration = Duration::from_secs(10);

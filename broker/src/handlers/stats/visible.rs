@@ -80,8 +80,7 @@ impl Visible {
             // These can name topics that no present member subscribes to, so they are always replaced.
             Kind::Refused => "The group refuses members whose subscriptions differ.",
             Kind::Skipped => "Members have skipped messages that other members subscribe to.",
-            // `Kind` is `non_exhaustive`, so a new kind compiles without an arm. It is withheld until it has one.
-            _ => return None,
+            Kind::Unknown => return None,
         };
         Some(Conflict::new(&conflict.group, conflict.kind, text.to_owned()))
     }

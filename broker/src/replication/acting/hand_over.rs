@@ -3,8 +3,6 @@
 //! log, so each report names the last record of its log and is accepted only by a broker that has that exact record.
 //! Runs on shard 0.
 use crate::base::poll;
-#[doc(hidden)]
-pub use crate::compat::renamed_functions::in_replication_acting_hand_over::*;
 use crate::control::peers::PeerError;
 use crate::control::{Control, table_file};
 use crate::delivery::delay::{self, Delay};

@@ -78,7 +78,6 @@ enum AskError {
 }
 
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum AgentError {
     #[error("failed to start the heartbeat threads: {0}")]
     HeartbeatThreads(io::Error),
@@ -140,18 +139,7 @@ impl Agent {
     ///
     /// # Errors
     /// Fails if the identity file is unusable or belongs to another broker, or if a thread cannot be started.
-    pub fn launch(
-        config: &BrokerConfig,
-        endpoint: BrokerEndpoint,
-        offsets: Arc<HeartbeatOffsets>,
-        own: Option<i32>,
-        stop: &StopHandle,
-    ) -> Result<Option<(Role, Replicas)>, AgentError> {
-        Self::launch_with(config, endpoint, offsets, own, stop, Arc::default())
-    }
-
-    /// Like [`Agent::launch`], for a broker that already has findings about its store.
-    pub(crate) fn launch_with(
+    pub(crate) fn launch(
         config: &BrokerConfig,
         endpoint: BrokerEndpoint,
         offsets: Arc<HeartbeatOffsets>,
@@ -693,20 +681,6 @@ fn set_of(code: i32, answer: &OwnedCommand) -> Result<SyncStateSet, AskError> {
 
 fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
-}
-
-impl Agent {
-    #[doc(hidden)]
-    #[deprecated(note = "use Agent::launch")]
-    pub fn start(
-        config: &BrokerConfig,
-        endpoint: BrokerEndpoint,
-        offsets: Arc<HeartbeatOffsets>,
-        own: Option<i32>,
-        stop: &StopHandle,
-    ) -> Result<Option<(Role, Replicas)>, String> {
-        Self::launch(config, endpoint, offsets, own, stop).map_err(|error| error.to_string())
-    }
 }
 
 #[cfg(test)]

@@ -16,9 +16,6 @@ mod leader;
 mod reach;
 mod registration_file;
 
-#[doc(hidden)]
-pub use crate::compat::renamed_types::in_replication_controller::*;
-
 pub use agent::{Agent, AgentError};
 pub use heartbeat_sockets::HeartbeatSockets;
 pub(crate) use reach::Reach;

@@ -19,11 +19,12 @@ pub(crate) use repair::{ask_master, record, repair_from};
 pub(crate) use upkeep::{LOST_END, adopt, report_lost_end, run};
 
 use crate::shard::Shard;
+use crate::shard::components::{Component, Slot};
 use std::cell::{Cell, OnceCell};
 use std::time::Instant;
 use uringmq_monitor::metrics::{Metrics, names};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
 #[derive(Default)]
 pub(crate) struct Healing {
@@ -46,10 +47,14 @@ pub(crate) struct Healing {
     logs_set_aside: Cell<u64>,
 }
 
+impl Component for Healing {
+    const SLOT: Slot = Slot::Healing;
+}
+
 impl Healing {
     pub fn of(shard: &Shard) -> &Self {
         shard.assert_shard_zero();
-        shard.private()
+        shard.get()
     }
 
     pub fn add_metrics(&self, out: &mut Metrics) {

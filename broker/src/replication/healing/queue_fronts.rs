@@ -8,7 +8,7 @@ use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::rc::Rc;
 use uringmq_proto::types::{PhyOffset, QueueKey};
-use uringmq_store::dispatch::{self, Dispatch};
+use uringmq_store::derived::dispatch::{self, Dispatch};
 
 const FINDING: &str = "hiddenMessages";
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tracing::debug;
 use uringmq_runtime::spawn_local;
-use uringmq_store::open::Opened;
+use uringmq_store::recovery::open::Opened;
 
 pub(crate) const LOST_END: &str = "damagedLogEnd";
 const RETRY_PERIOD: Duration = Duration::from_secs(5);

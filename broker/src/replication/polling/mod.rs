@@ -33,7 +33,7 @@ use uringmq_proto::fastjson;
 use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_runtime::yield_to_io;
-use uringmq_store::timer_check::{CHECK_BYTES, TimerCheck};
+use uringmq_store::timer::timer_check::{CHECK_BYTES, TimerCheck};
 
 /// Entries per page, like Apache's `splitMetadataSize`.
 const PAGE: i32 = 2000;

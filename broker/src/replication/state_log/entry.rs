@@ -24,7 +24,7 @@ use uringmq_proto::record::Record;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::yield_to_io;
-use uringmq_store::dispatch::Dispatch;
+use uringmq_store::derived::dispatch::Dispatch;
 
 /// The value of `prepared_transaction_offset` in every genuine state log record. A client of an Apache master could
 /// send to the state log's topic, but cannot set this field.

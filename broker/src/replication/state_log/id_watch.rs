@@ -4,6 +4,7 @@
 //! Shard 0 calls [`IdWatch::watch`] with the ids that it wants to release, and later [`IdWatch::close`]. The link calls
 //! [`IdWatch::admit`] for each record. So an id is either used by the link or released, but never both.
 use crate::shard::Shard;
+use crate::shard::components::{Component, Slot};
 use hashbrown::HashSet;
 use std::cell::{Cell, RefCell};
 use uringmq_proto::types::TopicId;
@@ -16,10 +17,14 @@ pub(crate) struct IdWatch {
     is_closed: Cell<bool>,
 }
 
+impl Component for IdWatch {
+    const SLOT: Slot = Slot::IdWatch;
+}
+
 impl IdWatch {
     pub fn of(shard: &Shard) -> &Self {
         assert_eq!(shard.id, shard.ha_shard, "only the replication shard may use this state");
-        shard.private()
+        shard.get()
     }
 
     pub fn record_received(&self, end: u64) {

@@ -23,7 +23,7 @@ use uringmq_proto::codes::request::FOLLOW_STATE_LOG;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::{Command, Response};
 use uringmq_remoting::connection::{CallError, Conn};
-use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::timer::timer_check::TimerCheck;
 
 /// Request field: the slave needs a snapshot.
 const WANTS_SNAPSHOT: &str = "wantsSnapshot";

@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
-use uringmq_store::open::Opened;
+use uringmq_store::recovery::open::Opened;
 
 const UNSAVED: &str = "unsavedTables";
 /// How long a stopping master waits for its slaves to get the last changes.

@@ -51,6 +51,7 @@ pub(crate) use entry::names_users;
 pub(crate) use lifetime::{begin, close, hand_over, make_durable, recover, save, start};
 
 use crate::shard::Shard;
+use crate::shard::components::{Component, Slot};
 use std::cell::{Cell, RefCell};
 
 #[derive(Default)]
@@ -70,10 +71,14 @@ pub(crate) struct StateLog {
     has_local_change: Cell<bool>,
 }
 
+impl Component for StateLog {
+    const SLOT: Slot = Slot::StateLog;
+}
+
 impl StateLog {
     pub fn of(shard: &Shard) -> &Self {
         shard.assert_shard_zero();
-        shard.private()
+        shard.get()
     }
 
     /// Records that a request changed this slave's metadata. The master's values replace the change within

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 
 pub(super) async fn track_changes(shard: &Rc<Shard>) {
     let track = |owner: Rc<Shard>| async move {

@@ -19,7 +19,7 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
 /// The pause between two reads of the state log. It delays the metadata that a slave serves, but loses nothing in a
 /// failover, because a promoted slave first applies the remaining records.

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use uringmq_store::StoreError;
-use uringmq_store::json_table::Condition;
+use uringmq_store::state::json_table::Condition;
 
 type Differences = BTreeMap<&'static str, Difference>;
 

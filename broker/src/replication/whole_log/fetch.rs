@@ -7,8 +7,8 @@ use std::ops::Range;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, RecordError};
 use uringmq_store::StoreError;
+use uringmq_store::commit_log::retention::SpaceLimits;
 use uringmq_store::io::ALIGN;
-use uringmq_store::retention::SpaceLimits;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {

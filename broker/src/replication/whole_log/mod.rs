@@ -22,15 +22,16 @@ pub(crate) use watch::start;
 
 use crate::base::findings::Level;
 use crate::shard::Shard;
+use crate::shard::components::{Component, Slot};
 use extent::Extent;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Instant;
 use uringmq_remoting::connection::Conn;
 use uringmq_store::StoreError;
-use uringmq_store::turn::AsyncLock;
+use uringmq_store::io::turn::AsyncLock;
 
-type Files = uringmq_store::refill::SegmentFiles<crate::Io>;
+type Files = uringmq_store::recovery::refill::SegmentFiles<crate::Io>;
 
 /// The finding that says which segments this replica lacks.
 const FINDING: &str = "commitLog";
@@ -58,10 +59,14 @@ pub(crate) struct WholeLog {
     apache_conns: RefCell<Vec<Rc<Conn>>>,
 }
 
+impl Component for WholeLog {
+    const SLOT: Slot = Slot::WholeLog;
+}
+
 impl WholeLog {
     fn of(shard: &Shard) -> &Self {
         shard.assert_shard_zero();
-        shard.private()
+        shard.get()
     }
 
     /// The start of the first segment that retention is not deleting.

@@ -30,9 +30,10 @@ use tracing::warn;
 use uringmq_proto::record::{BLANK_BYTES_MIN, RECORD_BYTES_MIN};
 use uringmq_remoting::connection::Conns;
 use uringmq_security::acl::AclStore;
-use uringmq_store::open::Opened;
-use uringmq_store::retention::SpaceLimits;
-use uringmq_store::{StoreError, checkpoint};
+use uringmq_store::StoreError;
+use uringmq_store::commit_log::retention::SpaceLimits;
+use uringmq_store::recovery::open::Opened;
+use uringmq_store::state::checkpoint;
 
 /// The number of segments that are examined at once.
 const AT_ONCE: usize = 32;

@@ -2,8 +2,8 @@
 use crate::base::findings::Level;
 use crate::shard::Shard;
 use uringmq_store::commit_log::places;
+use uringmq_store::commit_log::retention::SpaceLimits;
 use uringmq_store::io::Space;
-use uringmq_store::retention::SpaceLimits;
 
 const FINDING: &str = "diskFull";
 /// A disk has room only this far within its limits. Equal disks therefore run out of room together, although one of them

@@ -18,6 +18,7 @@ use crate::handlers::request::{Answer, Lane, Request, Row};
 use crate::handlers::users::relay;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
+use crate::shard::components::{Component, Slot};
 use client::{Client, Held};
 use hashbrown::{HashMap, HashSet};
 use outage::Outage;
@@ -69,6 +70,10 @@ pub(super) struct Forwarding {
     intake: Intake,
 }
 
+impl Component for Forwarding {
+    const SLOT: Slot = Slot::Forwarding;
+}
+
 impl Forwarding {
     pub fn new(mode: Mode, links: Conns, intake: Intake) -> Self {
         let (ports, switches, is_stopping, clients, dismissed, outage, changes, tasks, is_watching) =
@@ -92,7 +97,7 @@ impl Forwarding {
     }
 
     pub fn of(shard: &Shard) -> &Self {
-        shard.private()
+        shard.get()
     }
 
     fn client(&self, conn: &Rc<Conn>) -> Rc<Client> {

@@ -29,11 +29,7 @@ fn a_store_that_is_a_file_is_named() {
 }
 
 #[test]
-fn limits_are_raised_or_the_error_gives_the_required_value() {
-    let bytes =
-        |limit: u64| StartError::LockedMemory { limit_bytes: limit, need_bytes: 1 << 20, need_kib: 1024, executors: 2 };
-    let text = bytes(65536).to_string();
-    assert!(text.contains("ulimit -l 1024") && text.contains("LimitMEMLOCK=1048576"), "{text}");
+fn the_limit_of_open_files_is_raised() {
     open_files();
     let limit = limits::get(libc::RLIMIT_NOFILE).unwrap();
     assert_eq!(limit.rlim_cur, limit.rlim_max);

@@ -17,9 +17,11 @@ use tracing::{info, warn};
 use uringmq_security::acl::AclStore;
 use uringmq_store::commit_log::replay::replay;
 use uringmq_store::io::Io as _;
-use uringmq_store::open::{self, Opened, Progress};
+use uringmq_store::recovery::cut;
+use uringmq_store::recovery::open::{self, Opened, Progress};
+use uringmq_store::state::checkpoint;
 use uringmq_store::timer::TimerFiles;
-use uringmq_store::{StoreConfig, StoreError, checkpoint, cut, store_files};
+use uringmq_store::{StoreConfig, StoreError, store_files};
 
 pub(super) struct Recovered {
     pub opened: Opened,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
-use uringmq_store::open::Opened;
+use uringmq_store::recovery::open::Opened;
 
 /// Waits for the controller to assign a role, and updates the configuration and the epoch file to match. Returns `None`
 /// if shutdown is requested first.
@@ -39,8 +39,7 @@ pub(super) fn take_role(
     };
     // Use the last epoch in the epoch file, even if the commit log has lost that epoch's records.
     let newest = read.last().map(|last| last.epoch);
-    let Some((role, mut replicas)) =
-        Agent::launch_with(config, endpoint, report.clone(), newest, stop, findings.clone())?
+    let Some((role, mut replicas)) = Agent::launch(config, endpoint, report.clone(), newest, stop, findings.clone())?
     else {
         return Ok(None);
     };

@@ -30,7 +30,8 @@ use tracing::{info, warn};
 use uringmq_base::store_reads;
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_runtime::spawn_local;
-use uringmq_store::{StoreError, cut};
+use uringmq_store::StoreError;
+use uringmq_store::recovery::cut;
 
 pub(super) async fn start_services(
     shard: &Rc<Shard>,

@@ -35,7 +35,7 @@ use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{Background, spawn_local, timeout};
 use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::glommio::OpLog;
-use uringmq_store::open;
+use uringmq_store::recovery::open;
 use uringmq_store::{StoreError, store_files};
 
 /// The shutdown timeout; the store never depends on a clean shutdown. It is long because creating the files of tens of
@@ -124,7 +124,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
     let mode = if config.role == BrokerRole::Slave { Mode::Forward } else { Mode::Hold };
     let forwarding = Forwarding::new(mode, parts.pools.conns(), intake::take_held);
     let stopping = Gate::new();
-    let components = state::components(roles, Access::new(parts.users.clone()), forwarding, stopping.clone());
+    let components = state::components(roles, Access::new(parts.users.clone()), forwarding);
     let generations = Rc::<RefCell<_>>::default();
     let tiering = parts.tier.clone().map(|tier| Tiering { tier, generations: generations.clone() });
     let shard = Rc::new(Shard {
@@ -166,8 +166,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         cold_pace: Default::default(),
         reader: LogReader::new(io.clone(), &parts.store).verifying_prop_crc(config.verify_prop_crc),
         tail: RefCell::new(shard::tail_cache::TailCache::new(parts.pools.plan.tail_cache)),
-        appends: Appends::new(parts.store.delay_levels_ms.clone(), config.stamp.clone())
-            .within(parts.pools.sends.clone()),
+        appends: Appends::new(parts.store.delay_levels_ms.clone(), parts.pools.sends.clone()),
         queues: shard::queues::Queues::new(io.clone(), parts.store.clone()).with_tiering(tiering),
         offsets: shard::offsets::Offsets::default(),
         dispatch,

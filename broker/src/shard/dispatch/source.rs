@@ -19,8 +19,8 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
-use uringmq_store::consume_queue::{Entry, QueueType, Source};
-use uringmq_store::dispatch::{self, Dispatch};
+use uringmq_store::derived::consume_queue::{Entry, QueueType, Source};
+use uringmq_store::derived::dispatch::{self, Dispatch};
 use uringmq_store::io::{ALIGN, is_unreadable};
 
 /// The most bytes of the log that are requested at once.

@@ -21,7 +21,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::dispatch;
+use uringmq_store::derived::dispatch;
 use uringmq_tier::{Cursor, QueueId, Tier, TierError};
 
 const READ_RECORDS: usize = 64;

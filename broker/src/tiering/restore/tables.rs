@@ -13,7 +13,7 @@ use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::{body, fastjson, names};
 use uringmq_store::derived::compaction;
-use uringmq_store::journal::{self, Journaled};
+use uringmq_store::state::journal::{self, Journaled};
 use uringmq_store::store_files;
 use uringmq_tier::{Snapshot, Tier};
 

@@ -9,10 +9,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{error, warn};
 use uringmq_proto::types::QueueKey;
+use uringmq_store::StoreError;
 use uringmq_store::derived::index::FileSum;
 use uringmq_store::derived::inventory::{self, Inventory, Rows};
-use uringmq_store::open::RepairReport;
-use uringmq_store::{StoreError, checkpoint};
+use uringmq_store::recovery::open::RepairReport;
+use uringmq_store::state::checkpoint;
 
 /// Gives each queue and the key index their saved summaries, and turns on the checks of queue entries against the log.
 /// Without a usable inventory, there are no summaries to give. Call once the shards have their queues, and before any

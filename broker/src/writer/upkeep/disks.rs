@@ -6,8 +6,8 @@ use tracing::{error, info, warn};
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::places;
+use uringmq_store::commit_log::retention::{FillRate, Policy};
 use uringmq_store::io::Space;
-use uringmq_store::retention::{FillRate, Policy};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {

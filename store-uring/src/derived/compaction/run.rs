@@ -129,7 +129,6 @@ pub fn is_run(name: &str) -> bool {
 }
 
 /// The name and the contents of a run file that covers the queue offsets below `to`, and has no messages.
-#[doc(hidden)]
 pub fn empty_run(to: u64) -> (String, Vec<u8>) {
     let blocks = 0u32.to_be_bytes();
     (Span { from: 0, to, is_new: false }.name(), [blocks, crc32fast::hash(&blocks).to_be_bytes(), *MAGIC].concat())

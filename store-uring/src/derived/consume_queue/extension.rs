@@ -16,8 +16,6 @@
 //! the newest referenced unit is unused, and the first unit after a restart is written there.
 use super::{CREATE, READ, WRITE, file_name, file_start};
 use crate::StoreError;
-#[doc(hidden)]
-pub use crate::compat::renamed_items::in_derived_consume_queue_extension::*;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{File, Io, is_unreadable, write_all};
 use std::cell::RefCell;

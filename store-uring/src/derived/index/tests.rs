@@ -1,6 +1,7 @@
 //! Key index tests on the simulated disk: byte layout, queries compared with a plain list, and a crash at each
 //! operation.
 use super::*;
+use crate::commit_log::dirs::LogDirs;
 use crate::io::sim::{Faults, SimIo, block_on};
 use std::collections::HashMap;
 use uringmq_proto::record::index_hash;
@@ -10,7 +11,7 @@ const T0: i64 = 1_700_000_000_000;
 fn config(slots: u32, items: u32) -> StoreConfig {
     StoreConfig {
         root: "/s".into(),
-        commit_log_dir: "/s/commitlog".into(),
+        log_dirs: LogDirs::single("/s/commitlog".into()),
         segment_bytes: 4096,
         queue_file_bytes: 200,
         batch_file_bytes: 460,

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
-use uringmq_store::checkpoint;
-use uringmq_store::consume_queue::{ConsumeQueue, Entry};
+use uringmq_store::commit_log::log_reader::LogReader;
+use uringmq_store::derived::consume_queue::{ConsumeQueue, Entry};
 use uringmq_store::io::sim::SimIo;
-use uringmq_store::log_reader::LogReader;
-use uringmq_store::open::RepairReport;
+use uringmq_store::recovery::open::RepairReport;
+use uringmq_store::state::checkpoint;
 
 /// Recovers the store and checks it against `model`, whose first `required` records must have survived. Returns the
 /// opened store and its record count, including expired records.
@@ -79,7 +79,7 @@ fn judge_log(machine: &Machine, model: &Model, required: usize, what: &str) -> u
     assert!(min <= model.floor, "{what}: the log begins at {min}, nothing above {} was removed", model.floor);
     let first = model.log.partition_point(|sent| sent.phy < min);
     let bytes = machine.config.segment_bytes;
-    let files = segments(&machine.io, machine.config.log_dirs().all(), bytes, what);
+    let files = segments(&machine.io, machine.config.log_dirs.all(), bytes, what);
     let mut at = min;
     let mut count = first;
     'walk: while let Some(file) = files.get(&(at - at % bytes)) {

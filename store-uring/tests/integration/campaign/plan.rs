@@ -6,7 +6,7 @@ use super::{DIRS_SEEDS, ONCE_FAILED, RING_SEEDS};
 use std::path::{Path, PathBuf};
 use uringmq_proto::names::SCHEDULE_TOPIC;
 use uringmq_store::commit_log::dirs::LogDirs;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::sim::SimIo;
 use uringmq_store::{Extensions, StoreConfig};
 
@@ -87,7 +87,7 @@ impl Plan {
         let segment_bytes = random.pick(&[8192, 8192, 16_384, 32_768]);
         let config = StoreConfig {
             root: ROOT.into(),
-            commit_log_dir: Path::new(ROOT).join("commitlog"),
+            log_dirs: LogDirs::single(Path::new(ROOT).join("commitlog")),
             segment_bytes,
             // Queue files are tiny, so that a short scenario fills many. They have 5, 10 or 20 plain entries of 20
             // bytes, or 2, 5 or 10 batch entries of 46 bytes.
@@ -122,7 +122,7 @@ impl Plan {
     pub fn change(&mut self, random: &mut Random) {
         let config = &mut self.config;
         if self.spreads {
-            let mut all = config.log_dirs().all().to_vec();
+            let mut all = config.log_dirs.all().to_vec();
             if all.len() < 3 && !random.one_in(3) {
                 all.push(PathBuf::from(format!("/disk{}/log", all.len())));
             }
@@ -130,7 +130,7 @@ impl Plan {
             // which one is first.
             all.rotate_left(1);
             let read_only = all.split_off(all.len() - usize::from(all.len() > 1 && random.one_in(3)));
-            config.commit_log_dir = LogDirs::new(all, read_only).pack();
+            config.log_dirs = LogDirs::new(all, read_only);
         }
         match random.below(9) {
             0 | 1 => config.record_bytes_max = config.segment_bytes as usize / random.pick(&[1, 2]),
@@ -151,7 +151,7 @@ impl Plan {
 
 /// The file of the segment that holds `at`, in whichever directory it is.
 pub fn segment_path(io: &SimIo, config: &StoreConfig, at: u64) -> PathBuf {
-    let (dirs, name) = (config.log_dirs(), format!("{:020}", at - at % config.segment_bytes));
+    let (dirs, name) = (&config.log_dirs, format!("{:020}", at - at % config.segment_bytes));
     let found = dirs.all().iter().map(|dir| dir.join(&name)).find(|path| io.contents(path).is_some());
     found.unwrap_or_else(|| dirs.first().join(name))
 }

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::consume_queue::QueueType;
+use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::ALIGN;
 use uringmq_store::io::sim::SimIo;
 

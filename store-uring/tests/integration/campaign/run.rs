@@ -82,7 +82,7 @@ pub fn run(seed: u64) -> Totals {
     io.plant_dir(std::path::Path::new(super::plan::ROOT));
     if plan.spreads {
         // This directory may be configured as read-only at the first startup, and must then already exist.
-        io.plant_dir(&plan.config.commit_log_dir);
+        io.plant_dir(plan.config.log_dirs.first());
     }
     // The seeds that once failed keep their order of operations.
     if seed.is_multiple_of(3) && !super::ONCE_FAILED.contains(&seed) {

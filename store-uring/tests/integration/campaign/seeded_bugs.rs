@@ -2,7 +2,7 @@
 use super::{RING_SEEDS, run};
 use std::panic::{catch_unwind, set_hook, take_hook};
 use std::thread;
-use uringmq_store::seeded::{self, Bug};
+use uringmq_store::io::seeded::{self, Bug};
 
 /// Number of further seeds tried for each bug before it counts as undetected.
 const SEEDS_MAX: u64 = 12;

@@ -6,14 +6,18 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::message::java_hash;
 use uringmq_proto::record::{self, NewRecord};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
-use uringmq_store::checkpoint::{self, Checkpoint};
 use uringmq_store::commit_log::Appender;
-use uringmq_store::consume_queue::{Appended, ConsumeQueue, Entry};
-use uringmq_store::index::Index;
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::commit_log::log_reader::LogReader;
+use uringmq_store::derived::consume_queue::{Appended, ConsumeQueue, Entry};
+use uringmq_store::derived::dispatch;
+use uringmq_store::derived::index::Index;
 use uringmq_store::io::sim::SimIo;
-use uringmq_store::log_reader::LogReader;
-use uringmq_store::open::{self, Opened};
-use uringmq_store::{StoreConfig, StoreError, cut, dispatch, queue_ends};
+use uringmq_store::recovery::cut;
+use uringmq_store::recovery::open::{self, Opened};
+use uringmq_store::state::checkpoint::{self, Checkpoint};
+use uringmq_store::state::queue_ends;
+use uringmq_store::{StoreConfig, StoreError};
 
 pub const ROOT: &str = "/s";
 
@@ -22,7 +26,7 @@ pub const ROOT: &str = "/s";
 pub fn config() -> StoreConfig {
     StoreConfig {
         root: ROOT.into(),
-        commit_log_dir: Path::new(ROOT).join("commitlog"),
+        log_dirs: LogDirs::single(Path::new(ROOT).join("commitlog")),
         segment_bytes: 8192,
         queue_file_bytes: 200,
         batch_file_bytes: 460,

@@ -10,8 +10,9 @@ use std::pin::pin;
 use std::task::Poll;
 use uringmq_proto::record::{Found, NewRecord, encode, parse};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
+use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_store::commit_log::log_reader::LogReader;
 use uringmq_store::io::Io;
-use uringmq_store::log_reader::LogReader;
 use uringmq_store::{StoreConfig, StoreError};
 
 pub const SEGMENT_BYTES: u64 = 64 * 1024;
@@ -19,7 +20,7 @@ pub const SEGMENT_BYTES: u64 = 64 * 1024;
 pub fn config(root: impl Into<PathBuf>) -> StoreConfig {
     let root = root.into();
     StoreConfig {
-        commit_log_dir: root.join("commitlog"),
+        log_dirs: LogDirs::single(root.join("commitlog")),
         root,
         segment_bytes: SEGMENT_BYTES,
         queue_file_bytes: 6_000_000,

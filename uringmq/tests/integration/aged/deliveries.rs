@@ -9,7 +9,7 @@ use crate::common::{Client, Pair, Pop, Process, Server, now_ms, props, stays, wa
 use uringmq_bench::Clock;
 use uringmq_proto::codes::request;
 use uringmq_proto::names;
-use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::timer::timer_check::TimerCheck;
 
 const SETTINGS: &str = "timerPrecisionMs=100\ntimerFlushIntervalMs=50\nflushConsumerOffsetInterval=100\n\
     transactionOpBatchInterval=50\nscrubBytesPerSecond=0\nchannelExpiredTimeout=36000000000\nreviveQueueNum=1\n\

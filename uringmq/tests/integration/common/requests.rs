@@ -3,7 +3,7 @@ use super::{Client, wait_for};
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::str::FromStr;
-use uringmq_broker::requests::ROWS;
+use uringmq_broker::server::requests::ROWS;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 

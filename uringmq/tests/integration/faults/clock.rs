@@ -11,7 +11,7 @@ use crate::common::state::bodies;
 use crate::common::timers::await_pending_timers;
 use crate::common::{Client, Pair, eventually, now_ms, props, send_ext, stays};
 use uringmq_proto::codes::request;
-use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::timer::timer_check::TimerCheck;
 
 const HOUR: i64 = 3600;
 const YEAR: i64 = 365 * 24 * HOUR;

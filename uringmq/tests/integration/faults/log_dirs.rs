@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
 use uringmq_proto::codes::{request, response};
-use uringmq_store::lock::GUARD;
+use uringmq_store::state::lock::GUARD;
 
 const TOPIC: &str = "Spread";
 /// Three messages of this size fit into a segment.

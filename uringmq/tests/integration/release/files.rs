@@ -24,14 +24,12 @@ fn manual_row(file: &StoreFile) -> String {
         Format::PrivateTable => "table",
         Format::SharedTable => "editable table",
         Format::Journaled => "editable table, journal",
-        other => panic!("the manual has no word for {other:?}"),
     };
     let follows = match file.follows {
         Follows::Nothing => "",
         Follows::StateLog => "state log",
         Follows::Log => "log",
         Follows::Records => "records",
-        other => panic!("the manual has no word for {other:?}"),
     };
     let backup = if file.backup == Backup::Yes { "yes" } else { "" };
     format!("| {} | {} | {format} | {follows} | {backup} |\n", paths.join(", "), file.contents)

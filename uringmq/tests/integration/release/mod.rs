@@ -16,7 +16,6 @@ mod features;
 mod files;
 mod member;
 mod names;
-mod renamed_enums;
 mod replicated;
 mod stepped;
 mod store;

@@ -12,7 +12,7 @@ use crate::common::{Client, Message, Node, Pop, Pull, now_ms, props, test_dir, w
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use uringmq_proto::codes::{request, response};
-use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::timer::timer_check::TimerCheck;
 
 pub const DELAYED: &str = "delayed";
 const QUEUES: i32 = 2;

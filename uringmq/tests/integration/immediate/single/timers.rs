@@ -5,7 +5,7 @@ use crate::common::{Client, Pull, clock, eventually, now_ms, props};
 use uringmq_proto::body::{self, offset::DelayOffsetTable};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::recall;
-use uringmq_store::timer_check::TimerCheck;
+use uringmq_store::timer::timer_check::TimerCheck;
 
 probes! { BROKER:
     longest_delay => "timerMaxDelaySec",
