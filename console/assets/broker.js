@@ -110,7 +110,7 @@ export function broker({ address = "" }) {
   const view = select(Object.entries(VIEWS).map(([name, [label]]) => [name, label]));
   Object.assign(view, { ariaLabel: t("Which settings"), onchange: fill });
   const content = panel("broker-settings", { address }, (/** @type {Row & { settings: Row[] }} */ result) => {
-    // Apache's brokers and earlier releases describe no key.
+    // Apache's brokers describe no key.
     const undescribed = result.settings.some((row) => row.change) ? "ignored" : "unknown";
     shown = result;
     settings = result.settings.map((row) => ({ ...row, change: row.change ?? undescribed }));

@@ -108,8 +108,8 @@ export const FINDINGS = {
   "it uses its own retention until a NameServer names its master, and that responds":
     "在 NameServer 给出主节点且主节点响应之前，它使用自己的保留策略",
   "{}={} waits for a restart of this master": "{}={} 需重启此主节点后生效",
-  "is Apache's broker or an earlier release, so set retention and quorum there too":
-    "是 Apache Broker 或较早版本，请同时在那里设置保留策略和副本数",
+  "is Apache's broker, so set retention and quorum there too":
+    "是 Apache Broker，请同时在那里设置保留策略和副本数",
   "has not reported its settings; check that it runs and accepts this broker's credentials":
     "未报告其配置；请检查它是否在运行并接受此 Broker 的凭据",
   "{}={} (not {})": "{}={}（而非 {}）",
@@ -314,7 +314,7 @@ export const FINDINGS = {
   "the master shows no passwords; it needs authenticationEnabled and this broker's inner user":
     "主节点不提供密码；它需要启用 authenticationEnabled 并拥有此 Broker 的内部用户",
   "cannot read the ACL file {}: {}": "无法读取 ACL 文件 {}：{}",
-  "{} has a value that is not UTF-8; save the file as UTF-8": "{} 中有不是 UTF-8 的值；请以 UTF-8 保存该文件",
+  "{} is not UTF-8; save the file as UTF-8": "{} 不是 UTF-8 编码；请以 UTF-8 保存该文件",
   "{} has no account": "{} 中没有账号",
   "there is no such account": "没有这个账号",
   "aclFileFullPath is not one of this broker's ACL files": "aclFileFullPath 不是此 Broker 的 ACL 文件",
@@ -375,9 +375,9 @@ export const FINDINGS = {
     "主题 {} 设置了 route.aliases=true，但 NameServer {} 没有此 Broker 的别名：{}",
   "the broker needs enableControllerMode=true and forwardToMaster=true":
     "Broker 需要设置 enableControllerMode=true 和 forwardToMaster=true",
-  "that NameServer is Apache's or an earlier release": "该 NameServer 是 Apache 的或较早版本",
-  "the master is Apache's or an earlier release, or has forwardToMaster=false":
-    "主节点是 Apache 的或较早版本，或设置了 forwardToMaster=false",
+  "that NameServer is Apache's": "该 NameServer 是 Apache 的",
+  "the master is Apache's, or has forwardToMaster=false":
+    "主节点是 Apache 的，或设置了 forwardToMaster=false",
   "{} cannot be resolved: {}": "无法解析 {}：{}",
   "{} NameServers were found, and at most {} are used": "发现 {} 个 NameServer，最多使用 {} 个",
   "the broker is shutting down": "Broker 正在关闭",
@@ -395,8 +395,8 @@ export const FINDINGS = {
     "Broker ID {} 正被 {} 使用；如需作为新副本加入，请删除此存储中的 {}",
   "broker id {} is in use at {}": "Broker ID {} 正被 {} 使用",
   "the controllers know this store as broker {}": "控制器将此存储识别为 Broker {}",
-  "the controllers cannot recognize an old copy of a store, or recover from the loss of their files; upgrade them":
-    "控制器无法识别存储的旧拷贝，也无法在自身文件丢失后恢复；请升级控制器",
+  "the controllers cannot recognize an old copy of a store, or recover from the loss of their files; replace them with UringMQ's":
+    "控制器无法识别存储的旧拷贝，也无法在自身文件丢失后恢复；请换用 UringMQ 的控制器",
   "queueId and offset must be 0 or more, and endOffset more than offset":
     "queueId 和 offset 不能小于 0，且 endOffset 必须大于 offset",
   "lineage names another master than this replica's": "lineage 指向的不是此副本的主节点",
@@ -410,8 +410,8 @@ export const FINDINGS = {
   "HA address {}: {}; correct brokerIP2 on the master, and restart it":
     "HA 地址 {}：{}；请修正主节点的 brokerIP2 并重启",
   "broker id {} belongs to the slave at {}": "Broker ID {} 属于位于 {} 的从节点",
-  "the slaves at {} do not check which group they follow, yet their acknowledgements count; upgrade them, and give them the master's innerClientAuthenticationCredentials if it has any":
-    "位于 {} 的从节点不校验所跟随的组，但其确认仍被计入；请升级它们，如果主节点设置了 innerClientAuthenticationCredentials，也请为它们设置",
+  "the slaves at {} do not check which group they follow, yet their acknowledgements count; run UringMQ there, and give them the master's innerClientAuthenticationCredentials if it has any":
+    "位于 {} 的从节点不校验所跟随的组，但其确认仍被计入；请在那里运行 UringMQ，如果主节点设置了 innerClientAuthenticationCredentials，也请为它们设置",
   "the commit log is damaged or differs from a replica's (places: {}, the first at offset {}), and no replica has settled it; start any stopped replica, or run `uringmq store check` and restore the segment":
     "CommitLog 已损坏或与副本不一致（共 {} 处，第一处在位点 {}），且没有副本能修复；请启动已停止的副本，或运行 `uringmq store check` 并恢复该日志段",
   "the record is damaged, and a replica that may have it does not respond": "记录已损坏，而可能存有它的副本没有响应",
@@ -431,12 +431,12 @@ export const FINDINGS = {
   "let the controllers elect a replica of this group": "让控制器从此组的副本中选主",
   "start this group's master, or restart this slave with brokerId=0 and the master's brokerRole":
     "启动此组的主节点，或以 brokerId=0 和主节点的 brokerRole 重启此从节点",
-  "the master has no group id, or hides it from this slave's user, so only names and logs are compared; upgrade it, or give innerClientAuthenticationCredentials a super user":
-    "主节点没有组 ID，或不向此从节点的用户提供，只能比较名称和日志；请升级主节点，或在 innerClientAuthenticationCredentials 中使用超级用户",
+  "the master has no group id, or hides it from this slave's user, so only names and logs are compared; run UringMQ there, or give innerClientAuthenticationCredentials a super user":
+    "主节点没有组 ID，或不向此从节点的用户提供，只能比较名称和日志；请在主节点上运行 UringMQ，或在 innerClientAuthenticationCredentials 中使用超级用户",
   "this slave keeps its log, but does not replicate, because the master refuses to compare their logs: {}; the user in innerClientAuthenticationCredentials must be a super user on the master":
     "主节点拒绝比较双方的日志，此从节点保留自己的日志，但不进行复制：{}；innerClientAuthenticationCredentials 中的用户在主节点上必须是超级用户",
-  "the master does not name its group, so this slave would follow any broker at its address; upgrade it, and check namesrvAddr and innerClientAuthenticationCredentials":
-    "主节点未说明所属的组，此从节点会跟随该地址上的任何 Broker；请升级主节点，并检查 namesrvAddr 和 innerClientAuthenticationCredentials",
+  "the master does not name its group, so this slave would follow any broker at its address; run UringMQ there, and check namesrvAddr and innerClientAuthenticationCredentials":
+    "主节点未说明所属的组，此从节点会跟随该地址上的任何 Broker；请在主节点上运行 UringMQ，并检查 namesrvAddr 和 innerClientAuthenticationCredentials",
   "failed to get the HA address of {}: {}": "无法获取 {} 的 HA 地址：{}",
   "commit log shares no epoch with the master's, so the point of divergence is unknown; {}":
     "CommitLog 与主节点没有共同的纪元，无法确定分叉点；{}",

@@ -46,7 +46,7 @@ export const CHECKS = {
   "its topics": "其主题",
   "does not support dedup.window, so as master it stores resends to {}":
     "不支持 dedup.window，成为主节点后会重复存储发往 {} 的重发消息",
-  "Upgrade it.": "请升级。",
+  "Replace it with UringMQ.": "请换用 UringMQ。",
   "{} lacks the last {} s ({} bytes)": "{} 缺少最近 {} 秒的数据（{} 字节）",
   "Set tieredStoreUrl, or remove the attribute.": "请设置 tieredStoreUrl，或删除该属性。",
   "Until this is solved, no later segment is deleted, and a full disk refuses sends.":
@@ -205,7 +205,6 @@ export const CHECKS = {
   "{} cannot reach {}: {}": "{} 无法访问 {}：{}",
   "nodes {} and {}": "节点 {} 和 {}",
   "its links to its peers": "它到其他节点的链路",
-  "it cannot probe them; upgrade it": "它无法探测这些链路；请升级",
   "port {}": "端口 {}",
   "its peers are configured with other ports": "其他节点配置了不同的端口",
   "node {}": "节点 {}",

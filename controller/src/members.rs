@@ -40,9 +40,9 @@ pub(crate) struct Status {
     votes: bool,
     /// The brokers whose heartbeats it receives, by name and id.
     pub brokers: BTreeSet<(String, i64)>,
-    /// False in release 0.1.1, whose nodes keep the members of `--peers`.
-    #[serde(default)]
-    pub follows_members: bool,
+    /// Always true. A leader of release 0.1.2 changes no members without it.
+    #[serde(skip_deserializing)]
+    follows_members: bool,
 }
 
 #[derive(Debug, Error)]

@@ -86,7 +86,6 @@ pub(super) struct ReplaceArgs {
 }
 
 /// Parses a host into the form in which nodes compare it.
-#[doc(hidden)]
 pub fn node_host(text: &str) -> Result<String, &'static str> {
     let text = text.trim().trim_matches(['[', ']']);
     match text.parse::<IpAddr>() {
@@ -235,7 +234,7 @@ impl Run<'_> {
         let body = serde_json::to_vec(change).expect("serializable as JSON");
         let state: NodeChangeState = match self.cluster.ok(&leader, request::CONTROLLER_CHANGE_NODES, &[], &body) {
             Err(Failure { code: code @ Some(response::REQUEST_CODE_NOT_SUPPORTED), .. }) => {
-                let text = format!("the controller at {leader} cannot change nodes; upgrade all nodes first");
+                let text = format!("the controller at {leader} is not that of a node");
                 return Err(Failure { text, code });
             }
             response => parse(&response?)?,

@@ -292,7 +292,7 @@ fn of_ignored_windows(cluster: &Cluster, broker: &Broker, subject: &str) -> Opti
         Err(failure) => return Some(Check::unchecked(subject, "its topics", &failure.text)),
     };
     let text = format!("does not support dedup.window, so as master it stores resends to {}", summary(&topics));
-    (!topics.is_empty()).then(|| Check::warn(subject, text, "Upgrade it."))
+    (!topics.is_empty()).then(|| Check::warn(subject, text, "Replace it with UringMQ."))
 }
 
 fn of_finding(subject: &str, key: &str, value: &str) -> Option<Check> {

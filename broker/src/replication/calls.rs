@@ -52,7 +52,7 @@ impl SyncError {
     }
 
     /// Whether the peer does not know the request.
-    pub(super) fn is_unsupported(&self) -> bool {
+    pub(crate) fn is_unsupported(&self) -> bool {
         matches!(self, SyncError::Refused { answered: response::REQUEST_CODE_NOT_SUPPORTED, .. })
     }
 

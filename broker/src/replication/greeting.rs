@@ -96,7 +96,7 @@ pub(super) fn update_finding(shard: &Shard) {
         return;
     }
     let text = format!(
-        "the slaves at {hosts} do not check which group they follow, yet their acknowledgements count; upgrade them, \
+        "the slaves at {hosts} do not check which group they follow, yet their acknowledgements count; run UringMQ there, \
          and give them the master's innerClientAuthenticationCredentials if it has any"
     );
     shard.findings.set(FINDING, Level::Warning, text);

@@ -115,12 +115,12 @@ pub(super) fn report_accepted(shard: &Shard, theirs: Option<&GroupIdentity>) {
         Some(theirs) if theirs.id.is_some() => (Level::Fine, theirs.to_string()),
         Some(_) => {
             let text = "the master has no group id, or hides it from this slave's user, so only names and logs are \
-                        compared; upgrade it, or give innerClientAuthenticationCredentials a super user";
+                        compared; run UringMQ there, or give innerClientAuthenticationCredentials a super user";
             (Level::Warning, text.into())
         }
         None => {
             let text = "the master does not name its group, so this slave would follow any broker at its address; \
-                        upgrade it, and check namesrvAddr and innerClientAuthenticationCredentials";
+                        run UringMQ there, and check namesrvAddr and innerClientAuthenticationCredentials";
             (Level::Warning, text.into())
         }
     };

@@ -29,9 +29,6 @@ const CALM_REFRESH_MS: i64 = 500;
 const LEASE_MS: i64 = ELECTION_MS_MAX as i64;
 /// How long a campaign has to succeed.
 const CAMPAIGN_MS: i64 = ELECTION_MS_MIN as i64;
-/// The silence after which a peer that reports nothing is taken to have lost the leader too. Such a peer campaigns no
-/// sooner.
-const UNKNOWN_PEER_MS: i64 = LEASE_MS + CAMPAIGN_MS;
 /// How long a better candidate has to win.
 const DEFERRAL_MS: i64 = 2_000;
 /// How long a peer must hear more brokers before the leader gives way. It exceeds the time between a broker's
@@ -174,9 +171,7 @@ impl Controller {
         self.lead.has_leader.store(has_leader, Ordering::Relaxed);
         self.node.set_silent_term(if has_leader { None } else { Some(vote.leader_id.term) });
         let survey = self.survey();
-        let knows_leader = survey.peers.values().flatten().any(|peer| peer.has_leader);
-        let counts_unknown = silent_ms >= UNKNOWN_PEER_MS && !knows_leader;
-        let would_win = survey.would_win(counts_unknown);
+        let would_win = survey.would_win();
         if let Some(waited_ms) = lasted_ms(&mut times.could_win_ms, would_win, now_ms)
             && (survey.better_candidate().is_none() || waited_ms >= DEFERRAL_MS)
         {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// The body of a `STATUS` request that asks for the outlook. A peer without outlooks responds with its status.
+/// The body of a `STATUS` request that asks for the outlook.
 pub(crate) const OUTLOOK_REQUEST: &[u8] = b"\"outlook\"";
 /// A peer that takes longer could not vote in time either.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ struct Peer {
     client: PeerClient,
     connected: Instant,
     is_asked: bool,
-    responds: bool,
+    /// `None` while it does not respond.
     outlook: Option<Outlook>,
 }
 
@@ -34,9 +34,8 @@ impl Reports {
     }
 
     /// The last report of each peer that responds.
-    pub fn latest(&self) -> BTreeMap<u64, Option<Outlook>> {
-        let peers = self.peers();
-        peers.iter().filter(|(_, peer)| peer.responds).map(|(number, peer)| (*number, peer.outlook.clone())).collect()
+    pub fn latest(&self) -> BTreeMap<u64, Outlook> {
+        self.peers().iter().filter_map(|(number, peer)| Some((*number, peer.outlook.clone()?))).collect()
     }
 
     /// Asks each of the other `members` again, unless its last request is still open. Does not wait.
@@ -51,7 +50,6 @@ impl Reports {
                 client: new_client(),
                 connected: Instant::now(),
                 is_asked: false,
-                responds: false,
                 outlook: None,
             });
             if !peer.is_asked {
@@ -69,7 +67,6 @@ impl Reports {
         let body = response.ok().and_then(Result::ok);
         if let Some(peer) = self.peers().get_mut(&number) {
             peer.is_asked = false;
-            peer.responds = body.is_some();
             peer.outlook = body.and_then(|body| serde_json::from_slice(&body).ok());
         }
     }

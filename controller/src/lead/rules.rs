@@ -20,8 +20,7 @@ pub(crate) struct Outlook {
 pub(crate) struct Survey {
     pub number: u64,
     pub own: Outlook,
-    /// `None` stands for a peer that reports no outlook.
-    pub peers: BTreeMap<u64, Option<Outlook>>,
+    pub peers: BTreeMap<u64, Outlook>,
     /// One set, or two during a change of the members.
     pub voters: Vec<BTreeSet<u64>>,
 }
@@ -32,10 +31,9 @@ impl Survey {
     }
 
     /// Whether a campaign would succeed. One that fails raises the term, and so deposes a sound leader.
-    /// `counts_unknown` says whether a peer that reports nothing is taken to agree.
-    pub fn would_win(&self, counts_unknown: bool) -> bool {
+    pub fn would_win(&self) -> bool {
         let agrees = |peer: &Outlook| !peer.has_leader && peer.last_log <= self.own.last_log;
-        !self.own.has_leader && self.is_majority(|peer| peer.map_or(counts_unknown, agrees))
+        !self.own.has_leader && self.is_majority(agrees)
     }
 
     /// A peer that should campaign before this controller does.
@@ -50,13 +48,13 @@ impl Survey {
     }
 
     fn rival(&self, is_better: impl Fn(u64, &Outlook) -> bool) -> Option<u64> {
-        let mut reported = self.peers.iter().filter_map(|(number, peer)| Some((*number, peer.as_ref()?)));
-        reported.find(|(number, peer)| peer.reaches_majority && is_better(*number, peer)).map(|(number, _)| number)
+        let rival = self.peers.iter().find(|(number, peer)| peer.reaches_majority && is_better(**number, peer));
+        rival.map(|(number, _)| *number)
     }
 
     /// Whether this controller is a voter, and forms a majority with the peers that `count`.
-    fn is_majority(&self, count: impl Fn(Option<&Outlook>) -> bool) -> bool {
-        let counts = |id: &&u64| **id == self.number || self.peers.get(id).is_some_and(|peer| count(peer.as_ref()));
+    fn is_majority(&self, count: impl Fn(&Outlook) -> bool) -> bool {
+        let counts = |id: &&u64| **id == self.number || self.peers.get(id).is_some_and(&count);
         self.voters.iter().any(|voters| voters.contains(&self.number))
             && self.voters.iter().all(|voters| 2 * voters.iter().filter(counts).count() > voters.len())
     }
@@ -90,33 +88,32 @@ mod tests {
     }
 
     /// Controller 1 of three, which hears two brokers and has five entries, and one peer.
-    fn with(number: u64, peer: Option<Outlook>) -> Survey {
+    fn with(number: u64, peer: Outlook) -> Survey {
         Survey { number: 1, own: outlook(2, 5), peers: [(number, peer)].into(), voters: vec![[0, 1, 2].into()] }
     }
 
     #[test]
     fn a_campaign_needs_a_majority_without_a_leader_or_a_longer_log() {
-        assert!(with(0, Some(outlook(2, 5))).would_win(false));
-        assert!(!with(0, Some(outlook(2, 6))).would_win(true));
-        assert!(!with(0, Some(Outlook { has_leader: true, ..outlook(2, 5) })).would_win(true));
-        assert_eq!([false, true].map(|counts_unknown| with(0, None).would_win(counts_unknown)), [false, true]);
-        assert!(!with(3, Some(outlook(2, 5))).would_win(true), "the peer is no voter");
-        let joint = Survey { voters: vec![[0, 1, 2].into(), [1, 2, 3].into()], ..with(0, Some(outlook(2, 5))) };
-        assert!(!joint.would_win(true));
-        assert!(!Survey { voters: vec![[0].into()], ..with(0, None) }.reaches_majority(), "it is no voter");
+        assert!(with(0, outlook(2, 5)).would_win());
+        assert!(!with(0, outlook(2, 6)).would_win());
+        assert!(!with(0, Outlook { has_leader: true, ..outlook(2, 5) }).would_win());
+        assert!(!with(3, outlook(2, 5)).would_win(), "the peer is no voter");
+        let joint = Survey { voters: vec![[0, 1, 2].into(), [1, 2, 3].into()], ..with(0, outlook(2, 5)) };
+        assert!(!joint.would_win());
+        assert!(!Survey { voters: vec![[0].into()], ..with(0, outlook(2, 5)) }.reaches_majority(), "it is no voter");
     }
 
     #[test]
     fn candidates_rank_by_brokers_then_log_then_number() {
-        let defers = |number, peer| with(number, Some(peer)).better_candidate().is_some();
+        let defers = |number, peer| with(number, peer).better_candidate().is_some();
         assert!(defers(0, outlook(3, 4)) && defers(0, outlook(2, 6)) && defers(2, outlook(2, 5)));
         assert!(!defers(2, outlook(1, 6)) && !defers(2, outlook(2, 4)) && !defers(0, outlook(2, 5)));
     }
 
     #[test]
     fn a_leader_gives_way_only_to_a_peer_that_can_lead_and_hears_more() {
-        assert_eq!(with(0, Some(outlook(3, 4))).better_leader(), Some(0));
-        assert_eq!(with(2, Some(outlook(2, 6))).better_leader(), None);
-        assert_eq!(with(0, Some(Outlook { reaches_majority: false, ..outlook(3, 5) })).better_leader(), None);
+        assert_eq!(with(0, outlook(3, 4)).better_leader(), Some(0));
+        assert_eq!(with(2, outlook(2, 6)).better_leader(), None);
+        assert_eq!(with(0, Outlook { reaches_majority: false, ..outlook(3, 5) }).better_leader(), None);
     }
 }

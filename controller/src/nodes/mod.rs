@@ -143,7 +143,6 @@ async fn controller_states(
     for (host, number, status) in asked.join_all().await {
         let state = match status {
             Err(why) => ControllerState::Silent(why),
-            Ok(status) if !status.follows_members => ControllerState::OfOldRelease,
             Ok(_) if server.node.entries_behind(number) > 0 => ControllerState::LacksLog,
             Ok(status) if !status.brokers.is_superset(&own_status(server).brokers) => ControllerState::LacksHeartbeats,
             Ok(_) => ControllerState::Current,

@@ -13,8 +13,6 @@ use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ControllerState {
     Silent(String),
-    /// Its node keeps the members of `--peers`, and would not follow a change.
-    OfOldRelease,
     LacksLog,
     /// As the leader, it would take a live broker for dead.
     LacksHeartbeats,
@@ -78,8 +76,6 @@ pub(super) enum Refusal {
     TooFew(usize),
     #[error("a group has at most {CONTROLLERS_MAX} nodes, including those that are being added or replaced")]
     TooMany,
-    #[error("{0} runs a release that cannot follow a change of members; upgrade all nodes first")]
-    OldRelease(String),
 }
 
 pub(super) fn next_step(survey: &Survey, change: &NodeChange) -> Result<Step, Refusal> {
@@ -120,10 +116,7 @@ impl Plan<'_> {
         if members.hosts().len() + self.strangers().len() > CONTROLLERS_MAX {
             return Err(Refusal::TooMany);
         }
-        match self.survey.controllers.iter().find(|(_, state)| **state == ControllerState::OfOldRelease) {
-            Some((host, _)) => Err(Refusal::OldRelease(host.clone())),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// The hosts to add that are not learners yet.

@@ -85,7 +85,7 @@ impl Nodes {
 
     fn survey(&self, number: u64) -> Survey {
         let peers = NODES.into_iter().filter(|peer| *peer != number && self.reaches(number, *peer));
-        let peers = peers.map(|peer| (peer, Some(self.outlook(peer)))).collect();
+        let peers = peers.map(|peer| (peer, self.outlook(peer))).collect();
         Survey { number, own: self.outlook(number), peers, voters: vec![NODES.into()] }
     }
 
@@ -110,7 +110,7 @@ impl Search {
         for number in NODES.into_iter().filter(|number| nodes.leader != Some(*number)) {
             let survey = nodes.survey(number);
             // A better candidate is not awaited for ever, so the safety properties must not depend on that wait.
-            let campaigns = if self.has(Rule::AsksFirst) { survey.would_win(false) } else { !survey.own.has_leader };
+            let campaigns = if self.has(Rule::AsksFirst) { survey.would_win() } else { !survey.own.has_leader };
             if campaigns {
                 steps.push(Step::Campaign(number));
             }

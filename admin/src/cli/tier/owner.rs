@@ -57,14 +57,11 @@ fn announce(cluster: &Cluster, preview: &OwnedCommand, out: &Output<'_>) {
 
 pub(super) fn rewind(cluster: &Cluster, args: &RewindArgs, out: &Output<'_>) -> Result<()> {
     let master = &masters(cluster, Some(&args.broker_name))?[0];
-    let preview = call(cluster, master, "previewRewind");
+    let preview = call(cluster, master, "previewRewind")?;
     if args.dry_run {
-        return print_loss(master, &preview?, out);
+        return print_loss(master, &preview, out);
     }
-    // A broker without `previewRewind` can still rewind. Any other refusal recurs below.
-    if let Ok(preview) = preview {
-        announce(cluster, &preview, out);
-    }
+    announce(cluster, &preview, out);
     let dropped_bytes: i64 = number(&call(cluster, master, "rewind")?, "droppedBytes")?;
     out.finish(per_broker(master, json!({ "droppedBytes": dropped_bytes })))
 }

@@ -21,8 +21,6 @@ const FIX_DNS: &str = "Check the DNS records, and /etc/resolv.conf where the loo
 
 pub(super) enum Report {
     Made(NodeLinks),
-    /// The node does not know `PROBE_LINKS`.
-    Unsupported,
     /// Why there is none.
     Missing(String),
 }
@@ -31,7 +29,7 @@ impl Report {
     pub fn links(&self) -> Option<&NodeLinks> {
         match self {
             Report::Made(links) => Some(links),
-            Report::Unsupported | Report::Missing(_) => None,
+            Report::Missing(_) => None,
         }
     }
 
@@ -136,9 +134,6 @@ fn should_work(fault: &BrokenLink, target: &Report) -> bool {
         // A node that waits has not opened all its ports yet, so it refuses connections. `of_report` reports the wait.
         _ if target.is_waiting() && fault.is_refused => false,
         Report::Made(links) => is_fixed || links.ports.contains(&fault.port),
-        // Such a node runs an earlier release, which listens on its HA port only while it is the master. It does not
-        // report which port that is, so a refusal counts only on the fixed ports.
-        Report::Unsupported => is_fixed || !fault.is_refused,
         Report::Missing(_) => true,
     }
 }
@@ -215,7 +210,6 @@ fn of_report(nodes: &[Node<'_>], node: usize, links: &[Link<'_>]) -> Option<Chec
     let subject = &subject_of(host);
     let own = match report {
         Report::Made(own) => own,
-        Report::Unsupported => return Some(Check::unchecked(subject, WHAT, "it cannot probe them; upgrade it")),
         Report::Missing(why) => return Some(Check::unchecked(subject, WHAT, why)),
     };
     if let Some(why) = &own.waits_for {

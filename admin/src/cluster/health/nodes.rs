@@ -11,7 +11,6 @@ use crate::cluster::{Broker, Cluster, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_proto::body::links::{NAMESRV_PORT, NodeLinks};
 use uringmq_proto::body::nodes::{endpoint, host_of};
-use uringmq_proto::codes::response;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 
 #[derive(Default)]
@@ -62,7 +61,6 @@ impl Nodes {
                 Report::Made(links)
             }
             Ok(_) => Report::Missing("its NameServer is not that of a node".to_owned()),
-            Err(failure) if failure.code == Some(response::REQUEST_CODE_NOT_SUPPORTED) => Report::Unsupported,
             Err(failure) => Report::Missing(failure.text),
         };
         self.reports.insert(address, report);

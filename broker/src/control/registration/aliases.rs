@@ -96,8 +96,8 @@ fn forwards(config: &BrokerConfig) -> bool {
 pub(super) fn obstacle(config: &BrokerConfig, field: Option<&str>) -> Option<&'static str> {
     match field {
         _ if !forwards(config) => Some("the broker needs enableControllerMode=true and forwardToMaster=true"),
-        None => Some("that NameServer is Apache's or an earlier release"),
-        Some("false") => Some("the master is Apache's or an earlier release, or has forwardToMaster=false"),
+        None => Some("that NameServer is Apache's"),
+        Some("false") => Some("the master is Apache's, or has forwardToMaster=false"),
         Some(_) => None,
     }
 }

@@ -16,7 +16,8 @@ use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_remoting::connection::Conns;
 use uringmq_runtime::timeout;
 
-/// A field of `FORWARD_FOR_CLIENT` which announces such a change. A master that knows the field returns it.
+/// A field of `FORWARD_FOR_CLIENT` which announces such a change. The master returns it, because a slave
+/// of release 0.1.2 relays nothing otherwise.
 pub(crate) const CHANGES_USERS: &str = "changesUsers";
 const RELAY_MAX: Duration = Duration::from_secs(10);
 /// `mqadmin -c` sends a change to every broker, in any order, so the master gets it once from each. For this long after
@@ -34,7 +35,7 @@ pub(super) fn may_repeat(shard: &Shard) -> bool {
     shard.is_slave() || shard.get::<AdminState>().users_relayed.get().is_some_and(|at| at.elapsed() < REPEATS_FOR)
 }
 
-/// Returns the master's response; `None` if it does not know [`CHANGES_USERS`], and so takes no relayed change.
+/// Returns the master's response; `None` if it is Apache's broker, which takes no relayed change.
 pub(super) async fn to_master(shard: &Shard, req: &Request<'_>) -> Result<Option<Response>, BrokerError> {
     let unavailable = |why: &str| {
         let remark = format!("this broker is a slave, and its master has not confirmed the change: {why}");
@@ -69,14 +70,8 @@ async fn send(
     let mut ext = header.ext();
     ext.push((CHANGES_USERS, true.into()));
     match calls::call(&conn, request::FORWARD_FOR_CLIENT, &ext).await {
-        Ok(accepted) if accepted.get(CHANGES_USERS).is_some() => {
-            Ok(Some(conn.call(request::FORWARDED_REQUEST, &[], req.frame, RELAY_MAX).await?))
-        }
-        // A master without `changesUsers` responds with `SYSTEM_ERROR` unless it is in controller mode.
-        Ok(_)
-        | Err(SyncError::Refused { answered: response::REQUEST_CODE_NOT_SUPPORTED | response::SYSTEM_ERROR, .. }) => {
-            Ok(None)
-        }
+        Ok(_) => Ok(Some(conn.call(request::FORWARDED_REQUEST, &[], req.frame, RELAY_MAX).await?)),
+        Err(error) if error.is_unsupported() => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -51,7 +51,7 @@ fn problems(config: &BrokerConfig, stored: &Stored, mut problems: Vec<String>) -
     // Only a broker with group settings reports its edits.
     for other in stored.others.iter().filter(|other| other.edits.is_none()) {
         let state = match other.values {
-            Some(_) => "is Apache's broker or an earlier release, so set retention and quorum there too",
+            Some(_) => "is Apache's broker, so set retention and quorum there too",
             None => "has not reported its settings; check that it runs and accepts this broker's credentials",
         };
         problems.push(format!("{} {state}", other.address));

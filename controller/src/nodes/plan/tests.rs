@@ -140,6 +140,4 @@ fn impossible_changes_are_refused() {
     assert_eq!(three.next("d", "x"), Err(Refusal::Unknown { host: "x".into(), members: "a, b, c".into() }));
     assert_eq!(three.next("", "c"), Err(Refusal::TooFew(2)));
     assert_eq!(three.next("defghijklmnop", ""), Err(Refusal::TooMany));
-    let mixed = three.with_controller("b", ControllerState::OfOldRelease);
-    assert_eq!(mixed.next("d", ""), Err(Refusal::OldRelease("b".into())));
 }

@@ -124,17 +124,6 @@ fn a_node_that_cannot_reach_itself_counts_only_if_a_peer_agrees() {
 }
 
 #[test]
-fn a_node_without_reports_is_unchecked_and_may_refuse_its_ha_port() {
-    let beside = |port| [refused("mq1", &[("mq3", port)]), refused("mq2", &[("mq3", port)]), Report::Unsupported];
-    assert!(lines(&beside(10912), State::Fail).is_empty());
-    assert_eq!(
-        lines(&beside(10912), State::Unchecked),
-        ["node mq3: not checked: its links to its peers: it cannot probe them; upgrade it"]
-    );
-    assert_eq!(lines(&beside(9877), State::Fail).len(), 1);
-}
-
-#[test]
 fn a_port_that_only_one_node_has_is_unchecked() {
     let mut other = report("mq3", &[("mq1", 8082), ("mq2", 8082)]);
     other.ports[4] = 8082;

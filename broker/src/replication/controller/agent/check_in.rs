@@ -321,7 +321,7 @@ impl Agent {
             }
             None => {
                 let text = "the controllers cannot recognize an old copy of a store, or recover from the loss of their \
-                            files; upgrade them";
+                            files; replace them with UringMQ's";
                 (Level::Warning, text.to_owned())
             }
         }
