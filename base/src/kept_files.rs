@@ -38,7 +38,6 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Returns the files that `find` locates, which are remembered like content. So a file that appears or vanishes cannot
 /// change the next process's start either. `place` identifies the search, and `find` must not call [`read`].
-#[doc(hidden)]
 pub fn list<E>(place: &Path, find: impl FnOnce() -> Result<Vec<PathBuf>, E>) -> Result<Vec<PathBuf>, E> {
     // No path contains a zero byte, so the key is not that of a file.
     let terminated = |path: &Path| [path.as_os_str().as_bytes(), b"\0"].concat();

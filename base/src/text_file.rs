@@ -2,7 +2,8 @@
 //! block.
 #![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 use crate::kept_files;
-use std::borrow::Cow;
+use encoding_rs::UTF_8;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
@@ -10,65 +11,30 @@ use std::path::Path;
 
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
-    /// UTF-8, or any other superset of ASCII.
-    Bytes,
-    Utf16 {
-        big_endian: bool,
-    },
-}
+/// Says why input with a zero byte is refused. UTF-32, and UTF-16 without a mark, have one in each ASCII character.
+pub const NOT_TEXT: &str =
+    "it has a zero byte, so it is neither UTF-8 nor UTF-16 with a byte order mark; save it as UTF-8";
 
-impl Encoding {
-    /// Detects the encoding from the byte order mark, or from the zero byte that an ASCII character has in UTF-16.
-    /// Fails for UTF-32.
-    pub fn of(bytes: &[u8]) -> io::Result<Self> {
-        match bytes {
-            [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] | [1..=255, 0, 0, 0, ..] | [0, 0, 0, 1..=255, ..] => {
-                Err(io::Error::new(ErrorKind::InvalidData, "its encoding is UTF-32; save it as UTF-8"))
-            }
-            [0xff, 0xfe, ..] | [1..=255, 0, ..] => Ok(Encoding::Utf16 { big_endian: false }),
-            [0xfe, 0xff, ..] | [0, 1..=255, ..] => Ok(Encoding::Utf16 { big_endian: true }),
-            _ => Ok(Encoding::Bytes),
-        }
-    }
-
-    /// Decodes `bytes`, keeping any byte order mark. Comments in old files may be in any encoding, so bytes that are
-    /// not UTF-8 become U+FFFD. The caller must reject that character in a value.
-    pub fn decode(self, bytes: &[u8]) -> io::Result<String> {
-        let Encoding::Utf16 { big_endian } = self else { return Ok(decode_lossily(bytes)) };
-        let (pairs, odd) = bytes.as_chunks();
-        let unit = if big_endian { u16::from_be_bytes } else { u16::from_le_bytes };
-        let text = String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>());
-        let broken =
-            || io::Error::new(ErrorKind::InvalidData, "it starts as UTF-16 but is not valid UTF-16; save it as UTF-8");
-        if odd.is_empty() { text.map_err(|_| broken()) } else { Err(broken()) }
-    }
-
-    pub fn encode(self, text: &str) -> Vec<u8> {
-        match self {
-            Encoding::Bytes => text.into(),
-            Encoding::Utf16 { big_endian: true } => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            Encoding::Utf16 { big_endian: false } => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        }
-    }
-}
-
-fn decode_lossily(bytes: &[u8]) -> String {
-    // GBK bytes can decode to these characters by chance. YAML either rejects them or treats them as the end of a
-    // comment.
-    let breaks_yaml = |c| matches!(c, '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}');
-    match String::from_utf8_lossy(bytes) {
-        Cow::Borrowed(valid) => valid.to_owned(),
-        Cow::Owned(text) => text.replace(breaks_yaml, "\u{fffd}"),
-    }
-}
-
-/// The text of a file's bytes, as [`Encoding::decode`] returns it, but without byte order marks. Files that were
-/// concatenated have such a mark at the start of a later line.
+/// Decodes UTF-8, or the encoding that a byte order mark names. Comments may be in any encoding that extends ASCII, so
+/// bytes that are not UTF-8 become U+FFFD. The caller must refuse that character in a value.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let text = Encoding::of(bytes)?.decode(bytes)?;
-    Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches(BYTE_ORDER_MARK)).collect())
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed && encoding != UTF_8 {
+        return Err(io::Error::new(
+            ErrorKind::InvalidData,
+            "it starts as UTF-16 but is not valid UTF-16; save it as UTF-8",
+        ));
+    }
+    if text.contains('\0') {
+        return Err(io::Error::new(ErrorKind::InvalidData, NOT_TEXT));
+    }
+    Ok(text.into_owned())
+}
+
+/// Drops a byte order mark, and converts the UTF-16 that it announces to UTF-8. Any other bytes pass unchanged. The
+/// first read waits for three bytes.
+pub fn transcoded(input: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)
 }
 
 /// Reads a file and [`decode`]s it.
@@ -96,18 +62,15 @@ pub fn save(path: &Path, mode: u32, edit: impl FnOnce(&[u8]) -> io::Result<Vec<u
         // The backup is best effort: the file may be writable although its directory is not.
         let _ = back_up(path, &old, metadata.permissions().mode());
     }
-    // Line feeds pad the shorter text, so the file is valid between any two of the following steps.
+    // Line feeds pad the shorter text, so a file in UTF-8 is valid between any two of the following steps.
     let length = old.len().max(new.len());
-    let padding = |text: &[u8]| {
-        let line_feed = Encoding::of(text)?.encode("\n");
-        io::Result::Ok(Vec::from_iter(line_feed.into_iter().cycle().take(length - text.len())))
-    };
+    let padding = |text: &[u8]| vec![b'\n'; length - text.len()];
     // Extend the file first, so that a full disk causes a failure before any existing line is overwritten.
-    if let Err(error) = file.write_all(&padding(&old)?) {
+    if let Err(error) = file.write_all(&padding(&old)) {
         file.set_len(old.len() as u64)?;
         return Err(error);
     }
-    file.write_all_at(&[new.as_slice(), padding(&new)?.as_slice()].concat(), 0)?;
+    file.write_all_at(&[new.as_slice(), padding(&new).as_slice()].concat(), 0)?;
     file.set_len(new.len() as u64)?;
     file.sync_all()?;
     if is_new { File::open(dir)?.sync_all() } else { Ok(()) }
@@ -121,4 +84,43 @@ fn back_up(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(mode & 0o600).open(name)?;
     file.write_all(bytes)?;
     file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "a=\u{4e2d}\u{1f600}\r\n";
+
+    fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(unit).collect()
+    }
+
+    #[test]
+    fn a_mark_names_the_encoding_and_is_dropped() {
+        let marked = format!("{BYTE_ORDER_MARK}{TEXT}");
+        for bytes in [TEXT.into(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into()] {
+            assert_eq!(decode(&bytes).unwrap(), TEXT);
+            assert_eq!(io::read_to_string(transcoded(bytes.as_slice())).unwrap(), TEXT);
+        }
+    }
+
+    #[test]
+    fn utf32_and_unmarked_utf16_are_refused() {
+        let utf32 = |unit: fn(u32) -> [u8; 4]| Vec::from_iter("\u{feff}a=1".chars().flat_map(|c| unit(c.into())));
+        let unmarked = [utf16(TEXT, u16::to_le_bytes), utf16(TEXT, u16::to_be_bytes)];
+        for bytes in [utf32(u32::to_le_bytes), utf32(u32::to_be_bytes)].iter().chain(&unmarked) {
+            assert_eq!(decode(bytes).unwrap_err().to_string(), NOT_TEXT);
+        }
+    }
+
+    #[test]
+    fn half_a_character_of_utf16_is_refused() {
+        assert!(decode(b"\xff\xfea\0b").unwrap_err().to_string().contains("not valid UTF-16"));
+    }
+
+    #[test]
+    fn bytes_of_another_encoding_become_replacement_characters() {
+        assert_eq!(decode(b"# \xd6\xd0\na=1").unwrap(), "# \u{fffd}\u{fffd}\na=1");
+    }
 }

@@ -3,6 +3,7 @@
 //! trailing whitespace never become part of a key or value.
 use std::fmt::Write;
 use thiserror::Error;
+use uringmq_base::text_file::BYTE_ORDER_MARK;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
@@ -23,14 +24,14 @@ fn is_blank(c: char) -> bool {
 }
 
 /// Parses `key=value` lines. Supports `#` and `!` comments, `=`, `:` or whitespace as the separator, `\` continuations
-/// and `\uXXXX` escapes. Drops a byte order mark, carriage returns, and whitespace around keys and values. Returns all
+/// and `\uXXXX` escapes. Drops byte order marks, carriage returns, and whitespace around keys and values. Returns all
 /// pairs in order, including duplicates, so that the caller can let the last one win.
 pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut lines = lines(text);
     let mut pairs = Vec::new();
     while let Some((line, first)) = lines.next() {
-        let first = first.trim_start_matches(is_blank);
+        // Files that were concatenated have a mark at the start of a later line.
+        let first = first.trim_start_matches(BYTE_ORDER_MARK).trim_start_matches(is_blank);
         if first.is_empty() || first.starts_with(['#', '!']) {
             continue;
         }
@@ -55,7 +56,6 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
 /// other lines are kept.
 pub fn edit(text: &str, changes: &[(String, String)]) -> Result<String, PropertiesError> {
     let pairs = parse(text)?;
-    let (mark, text) = text.split_at(if text.starts_with('\u{feff}') { '\u{feff}'.len_utf8() } else { 0 });
     let ending = if text.contains("\r\n") { "\r\n" } else { "\n" };
     let mut edited: Vec<Option<String>> = lines(text).map(|(_, line)| Some(line.to_owned())).collect();
     edited.pop_if(|last| last.as_deref() == Some(""));
@@ -78,7 +78,7 @@ pub fn edit(text: &str, changes: &[(String, String)]) -> Result<String, Properti
     if !added.is_empty() && kept.last().is_some_and(|last| continues(last)) {
         kept.push(String::new());
     }
-    Ok(kept.iter().chain(&added).fold(mark.to_owned(), |text, line| text + line + ending))
+    Ok(kept.iter().chain(&added).fold(String::new(), |text, line| text + line + ending))
 }
 
 /// Yields each line with its 1-based number. A line ends with LF, CR or CRLF.
@@ -222,9 +222,18 @@ mod tests {
 
     #[test]
     fn blanks_bom_and_carriage_returns_do_not_reach_the_value() {
-        for text in
-            ["k=v", "k=v ", "k = v\t", "\u{feff}k=v", "k=v\r\n", "  k :v \r", "k v", "k\t=\tv \t \n", "k=v\u{c}"]
-        {
+        for text in [
+            "k=v",
+            "k=v ",
+            "k = v\t",
+            "\u{feff}k=v",
+            "#\n\u{feff}k=v",
+            "k=v\r\n",
+            "  k :v \r",
+            "k v",
+            "k\t=\tv \t \n",
+            "k=v\u{c}",
+        ] {
             assert_eq!(one(text), ("k".into(), "v".into()), "{text:?}");
         }
         assert_eq!(one("k="), ("k".into(), "".into()));

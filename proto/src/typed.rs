@@ -1,10 +1,10 @@
 //! Parses the durations, sizes and lists that people type into flags, attributes and forms.
 use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 /// Why typed text was refused, and what would be accepted. The caller adds the field's name and the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum InputError {
     #[error("expected a number of {unit}, or {examples}")]
     Malformed { unit: &'static str, examples: &'static str },
@@ -44,20 +44,7 @@ impl Quantity {
     /// Returns the nanoseconds or bytes of a suffix in lower case.
     fn factor(self, suffix: &str) -> Option<u128> {
         Some(match self {
-            Quantity::Duration => match suffix {
-                "ns" | "nsec" | "nanos" => 1,
-                "us" | "µs" | "usec" => 1000,
-                "ms" | "msec" | "millis" | "millisecond" | "milliseconds" | "毫秒" => Unit::MILLISECONDS.factor,
-                "s" | "sec" | "secs" | "second" | "seconds" | "秒" => SECOND,
-                "m" | "min" | "mins" | "minute" | "minutes" | "分钟" => Unit::MINUTES.factor,
-                "h" | "hr" | "hrs" | "hour" | "hours" | "小时" => Unit::HOURS.factor,
-                "d" | "day" | "days" | "天" => Unit::DAYS.factor,
-                "w" | "wk" | "wks" | "week" | "weeks" | "周" => 7 * Unit::DAYS.factor,
-                // The averages: 30.44 and 365.25 days.
-                "month" | "months" => Unit::DAYS.factor * 3044 / 100,
-                "y" | "yr" | "yrs" | "year" | "years" => Unit::DAYS.factor * 36_525 / 100,
-                _ => return None,
-            },
+            Quantity::Duration => unit_of_time(suffix)?.as_nanos(),
             Quantity::Size if matches!(suffix, "b" | "byte" | "bytes") => 1,
             Quantity::Size => {
                 let power = "kmgt".find(suffix.chars().next()?)? as u32 + 1;
@@ -71,9 +58,23 @@ impl Quantity {
     }
 }
 
+/// Looks a suffix up in humantime. That parser gets no whole text, because it reads `1 2h` as 12 hours, and panics on
+/// some sums that overflow.
+fn unit_of_time(suffix: &str) -> Option<Duration> {
+    let suffix = match suffix {
+        "millisecond" | "milliseconds" | "毫秒" => "ms",
+        "秒" => "s",
+        "分钟" => "m",
+        "小时" => "h",
+        "天" => "d",
+        "周" => "w",
+        other => other,
+    };
+    humantime::parse_duration(&format!("1{suffix}")).ok()
+}
+
 /// The unit of a field. A bare number is in this unit, and text with suffixes, such as `1h30m`, is converted to it.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Unit {
     quantity: Quantity,
     name: &'static str,
@@ -193,6 +194,8 @@ mod tests {
             (Unit::HOURS, "-1", -1),
             (Unit::HOURS, "1y", 8766),
             (Unit::HOURS, "7天", 168),
+            (Unit::DAYS, "25months", 761),
+            (Unit::SECONDS, "2000 milliseconds", 2),
             (Unit::SECONDS, "0.1H", 360),
             (Unit::SECONDS, "1 hour 30min", 5400),
             (Unit::BYTES, "4k", 4096),

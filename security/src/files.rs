@@ -49,9 +49,10 @@ fn open_reserve(path: &Path) -> io::Result<(fs::File, PathBuf)> {
     Ok((fs::File::options().write(true).create(true).truncate(false).mode(0o600).open(&reserve)?, reserve))
 }
 
-/// A Unicode character that looks like an ASCII space or colon but breaks YAML, as in text copied from a web page.
+/// A character that breaks YAML, but looks like an ASCII space or colon, or like nothing. Text that is copied from a
+/// web page has such characters, and so have files that were concatenated.
 #[derive(Debug, thiserror::Error)]
-#[error("line {line} has U+{code:04X} in place of a plain space or colon")]
+#[error("line {line} has U+{code:04X}, which YAML does not take for a space or colon")]
 pub struct Lookalike {
     line: usize,
     code: u32,
@@ -61,8 +62,10 @@ impl Lookalike {
     /// Returns the first lookalike character outside comments.
     pub(crate) fn find(yaml: &str) -> Option<Self> {
         yaml.lines().zip(1..).find_map(|(text, line)| {
-            let found =
-                text.chars().take_while(|c| *c != '#').find(|c| matches!(c, '\u{a0}' | '\u{3000}' | '\u{ff1a}'));
+            let found = text
+                .chars()
+                .take_while(|c| *c != '#')
+                .find(|c| matches!(c, '\u{a0}' | '\u{3000}' | '\u{feff}' | '\u{ff1a}'));
             found.map(|c| Lookalike { line, code: c.into() })
         })
     }

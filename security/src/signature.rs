@@ -20,7 +20,6 @@ const SOMETIMES_UNSIGNED: &str = "_UNIQUE_KEY_QUERY";
 
 /// Why a file of credentials cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CredentialsError {
     #[error("{path}: {source}")]
     Read { path: PathBuf, source: std::io::Error },
@@ -55,6 +54,7 @@ impl Credentials {
         let text = text_file::read(path).map_err(|source| CredentialsError::Read { path: path.to_owned(), source })?;
         let malformed = || match Lookalike::find(&text) {
             Some(source) => CredentialsError::Lookalike { path: path.to_owned(), source },
+            None if text.contains(char::REPLACEMENT_CHARACTER) => CredentialsError::NotUtf8 { path: path.to_owned() },
             None => CredentialsError::Malformed { path: path.to_owned() },
         };
         let keys: Option<HashMap<String, String>> = serde_norway::from_str(&text).map_err(|_| malformed())?;

@@ -46,7 +46,7 @@ pub(super) enum Error {
     #[error(transparent)]
     Secure(#[from] SecureError),
     #[error(
-        "{0} is not a node of this release, so the NameServers and controllers know only the users in their own files; \
+        "{0} is not a node, so the NameServers and controllers know only the users in their own files; \
          see docs/deploy/security.md"
     )]
     NotANode(String),
@@ -56,11 +56,6 @@ pub(super) enum Error {
     Input(io::Error),
     #[error("standard input is empty, and a message needs a body")]
     InputEmpty,
-    #[error(
-        "the input looks like UTF-16 or UTF-32 without a byte order mark; save it as UTF-8, or send binary data \
-         with --whole"
-    )]
-    InputUnmarked,
     #[error("a message must have less than {LARGE_FRAME_BYTES_MAX} bytes")]
     InputTooLarge,
     #[error("line {number}: {why}")]

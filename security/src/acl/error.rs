@@ -9,7 +9,6 @@ use thiserror::Error;
 
 /// Why the sender of a request is not authenticated.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum AuthError {
     /// An unknown user gets this error too, so that names cannot be probed.
     #[error("check signature failed. User:{user} is not found, or has another password.")]
@@ -20,7 +19,6 @@ pub enum AuthError {
 
 /// Why a user, a policy or an account of ACL 1.0 is invalid.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum RuleError {
     #[error("user '{name}': {source}")]
     InUser { name: String, source: Box<RuleError> },
@@ -85,7 +83,6 @@ pub enum RuleError {
 
 /// Why the table of users cannot be loaded, changed or saved.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum AclError {
     #[error("aclEnable and migrateAuthFromV1Enabled need aclFilePath or ROCKETMQ_HOME")]
     NoPlainFile,
@@ -119,7 +116,7 @@ pub enum AclError {
 
     #[error("cannot read the ACL file {path}: {source}")]
     ReadPlainFile { path: PathBuf, source: io::Error },
-    #[error("{path} has a value that is not UTF-8; save the file as UTF-8")]
+    #[error("{path} is not UTF-8; save the file as UTF-8")]
     NotUtf8 { path: PathBuf },
     #[error("{path}{}: {source}", position(*.line_and_column))]
     Yaml { path: PathBuf, line_and_column: Option<(usize, usize)>, source: YamlError },
@@ -139,7 +136,6 @@ fn position(line_and_column: Option<(usize, usize)>) -> String {
 
 /// Why an ACL 1.0 file cannot be parsed. The error never quotes the file, which contains secrets.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum YamlError {
     #[error("a value of the wrong type")]
     WrongType,

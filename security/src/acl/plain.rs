@@ -203,15 +203,22 @@ impl Files {
     pub(super) fn parse(texts: &Texts) -> Result<Self, AclError> {
         let parse = |(path, text): &(PathBuf, String)| {
             let parsed = serde_norway::from_str::<Option<Document>>(text);
+            let has_invalid_bytes = text.contains(char::REPLACEMENT_CHARACTER);
             // Do not pass on the parser's message, which may contain a secret.
             let wrong = |error: serde_norway::Error| AclError::Yaml {
                 path: path.clone(),
                 line_and_column: error.location().map(|at| (at.line(), at.column())),
                 source: Lookalike::find(text).map_or_else(|| fault_of(&error.to_string()), YamlError::Lookalike),
             };
-            let document = parsed.map_err(wrong)?.unwrap_or_default();
+            let document = match parsed.map_err(wrong) {
+                // A few characters of a comment in GBK are line breaks in UTF-8.
+                Err(AclError::Yaml { source: YamlError::Syntax, .. }) if has_invalid_bytes => {
+                    return Err(AclError::NotUtf8 { path: path.clone() });
+                }
+                parsed => parsed?.unwrap_or_default(),
+            };
             // Invalid UTF-8 is tolerated only in comments, which are not part of the parsed document.
-            if text.contains(char::REPLACEMENT_CHARACTER) && document.to_text().contains(char::REPLACEMENT_CHARACTER) {
+            if has_invalid_bytes && document.to_text().contains(char::REPLACEMENT_CHARACTER) {
                 return Err(AclError::NotUtf8 { path: path.clone() });
             }
             Ok((path.clone(), document))

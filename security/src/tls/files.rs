@@ -30,9 +30,14 @@ fn read(key: &str, path: &Path) -> Result<Content, TlsError> {
         }
         [0x30, ..] if str::from_utf8(&bytes).is_err() => Ok(Content::Der(bytes)),
         _ => {
-            // Trim each line, because PEM copied out of a YAML file is indented.
+            // Trim each line, because PEM copied out of a YAML file is indented. Files that were concatenated have a
+            // mark at the start of a later line.
             let text = text_file::decode(&bytes).map_err(failed)?;
-            Ok(Content::Pem(text.lines().flat_map(|line| [line.trim(), "\n"]).collect()))
+            Ok(Content::Pem(
+                text.lines()
+                    .flat_map(|line| [line.trim_start_matches(text_file::BYTE_ORDER_MARK).trim(), "\n"])
+                    .collect(),
+            ))
         }
     }
 }

@@ -65,20 +65,24 @@ fn a_doubtful_name_only_warns_over_an_existing_store_and_its_pops_are_acknowledg
 }
 
 #[test]
-fn utf16_is_read_and_utf32_is_named() {
+fn a_marked_file_gives_the_same_settings_and_any_other_encoding_is_refused() {
     let dir = test_dir("config-encodings");
+    let text = "# 端口\r\nlistenPort=1234\r\n";
+    let marked = format!("\u{feff}{text}");
+    let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+    let utf32 = Vec::from_iter(marked.chars().flat_map(|c| u32::from(c).to_le_bytes()));
     for server in ["broker", "namesrv", "controller"] {
-        // Little-endian and big-endian with a byte order mark, and little-endian without one.
-        for (mark, unit) in
-            [("\u{feff}", u16::to_le_bytes as fn(u16) -> _), ("\u{feff}", u16::to_be_bytes), ("", u16::to_le_bytes)]
-        {
-            let bytes: Vec<u8> = format!("{mark}listenPort=1234\r\n").encode_utf16().flat_map(unit).collect();
+        let (ok, expected, said) = print(&dir, server, text);
+        assert!(ok && expected.contains("\nlistenPort=1234\n"), "{said}");
+        for bytes in [marked.clone().into(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes)] {
             let (ok, printed, said) = print(&dir, server, bytes);
-            assert!(ok && printed.contains("\nlistenPort=1234\n"), "{said}");
+            assert!(ok, "{said}");
+            assert_eq!(printed, expected);
         }
-        let bytes: Vec<u8> = "\u{feff}a=1".chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
-        let (ok, _, said) = print(&dir, server, bytes);
-        assert!(!ok && said.contains("my.conf") && said.contains("UTF-32"), "{said}");
+        for bytes in [utf32.clone(), utf16(text, u16::to_le_bytes)] {
+            let (ok, _, said) = print(&dir, server, bytes);
+            assert!(!ok && said.contains("my.conf") && said.contains("save it as UTF-8"), "{said}");
+        }
     }
 }
 

@@ -22,8 +22,7 @@ fn marked(text: &str) -> [Vec<u8>; 3] {
 }
 
 fn yaml_forms(text: &str) -> impl Iterator<Item = Vec<u8>> {
-    // The first character of this GBK comment is a line break if it is read as UTF-8.
-    marked(text).into_iter().chain([[&b"# \xc2\x85\xd6\xd0\xce\xc4\n"[..], text.as_bytes()].concat()])
+    marked(text).into_iter().chain([[&b"# \xd6\xd0\xce\xc4\n"[..], text.as_bytes()].concat()])
 }
 
 fn with_accounts(name: &str) -> Server {
@@ -47,6 +46,11 @@ fn yaml_files_may_be_utf16_or_have_gbk_comments_but_no_gbk_values() {
     let [acl, tools] = ["conf/plain_acl.yml", "conf/tools.yml"].map(|name| server.dir.join(name));
     fs::write(&acl, b"accounts:\n- accessKey: operator\n  secretKey: secret-\xd6\xd0\n").unwrap();
     assert!(server.refusal().contains("not UTF-8"));
+    // The first character of this GBK comment is a line break in UTF-8.
+    fs::write(&acl, [&b"# \xc2\x85\xd6\xd0\n"[..], ACCOUNTS.as_bytes()].concat()).unwrap();
+    assert!(server.refusal().contains("not UTF-8"));
+    fs::write(&acl, utf16(ACCOUNTS, u16::to_le_bytes)).unwrap();
+    assert!(server.refusal().contains("save it as UTF-8"));
     fs::write(&acl, ACCOUNTS.replace("admin: ", "admin:\u{a0}")).unwrap();
     assert!(server.refusal().contains("line 4 has U+00A0"));
     for (accounts, keys) in yaml_forms(ACCOUNTS).zip(yaml_forms("accessKey: newcomer\nsecretKey: newcomer-s3cret\n")) {
@@ -146,7 +150,9 @@ fn produce_decodes_marked_lines_and_keeps_other_bytes() {
         assert_sends(&bytes, &[], &lines.map(str::as_bytes));
         assert_sends(&bytes, &["--whole"], &[&bytes]);
     }
-    produce(&server).stdin(input(&utf16("订单\n", u16::to_le_bytes))).run().fails_with("UTF-16");
-    produce(&server).stdin(input(b"\xff\xfe\0\0a\0\0\0")).run().fails_with("UTF-32");
-    assert_sends(b"a\0\xd6\xd0\n", &[], &[b"a\0\xd6\xd0"]);
+    for bytes in [&utf16("order\n", u16::to_le_bytes)[..], b"\xff\xfe\0\0a\0\0\0"] {
+        produce(&server).stdin(input(bytes)).run().fails_with("line 1: it has a zero byte");
+    }
+    assert_sends(b"a\xd6\xd0\n", &[], &[b"a\xd6\xd0"]);
+    assert_sends(b"a\0\n", &["--whole"], &[b"a\0\n"]);
 }

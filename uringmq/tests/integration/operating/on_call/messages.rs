@@ -138,6 +138,26 @@ fn a_hundred_thousand_messages_are_exported_and_imported() {
 }
 
 #[test]
+fn an_import_is_the_same_with_a_mark_and_as_utf16_and_refuses_other_encodings() {
+    let (server, _client) = start("import-encodings", "");
+    let text = "{\"body\":\"订单\"}\r\n{\"body\":\"\u{a05}😀\"}\r\n";
+    let marked = format!("\u{feff}{text}");
+    let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+    let import = |bytes: &[u8]| {
+        std::fs::write(server.dir.join("in"), bytes).unwrap();
+        run(&server, "import in -t T")
+    };
+    import(&utf16(text, u16::to_le_bytes)).fails_with("line 1: it has a zero byte");
+    import(b"{\"body\":\"\xb6\xa9\xb5\xa5\"}\r\n").fails_with("line 1: byte 10 is not UTF-8");
+    for bytes in [text.into(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into()] {
+        import(&bytes).succeeds();
+    }
+    let mut bodies = Vec::from_iter(run(&server, "consume -t T").succeeds().lines().map(str::to_owned));
+    bodies.sort();
+    assert_eq!(bodies, [["\u{a05}😀"; 4], ["订单"; 4]].concat());
+}
+
+#[test]
 fn a_bad_line_is_reported_by_number_before_anything_is_sent() {
     let (server, mut client) = start("bad-lines", "maxMessageSize=2048");
     let write = |last: &str| {
