@@ -34,7 +34,7 @@ mod users;
 mod waiting;
 
 pub use crate::cluster::health::Check;
-pub use doctor::CheckFile;
+pub(crate) use doctor::CheckFile;
 pub use nodes::node_host;
 pub use options::NAMESRV_DEFAULT;
 

@@ -5,7 +5,7 @@ pub mod cli;
 pub mod cluster;
 mod json;
 mod line;
-pub mod secure;
+mod secure;
 pub mod store;
 mod time;
 

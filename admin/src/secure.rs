@@ -34,7 +34,7 @@ const SETTINGS: &str = "security.conf";
 
 /// Set up a cluster
 #[derive(Args, Debug)]
-pub struct AdminArgs {
+pub(crate) struct AdminArgs {
     #[command(subcommand)]
     what: What,
 }
@@ -95,7 +95,7 @@ fn host(text: &str) -> Result<String, SecureError> {
 }
 
 /// Runs the subcommand and returns the exit status.
-pub fn main(args: AdminArgs) -> i32 {
+pub(crate) fn main(args: AdminArgs) -> i32 {
     let (name, outcome) = match &args.what {
         What::Secure(args) => ("secure", secure(args)),
         What::RenewCertificate(args) => ("renewCertificate", certificates::renew(args)),

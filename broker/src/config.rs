@@ -22,14 +22,14 @@ mod io_mode;
 mod keys;
 mod machine;
 pub(crate) mod memory;
-mod rates;
+pub(crate) mod rates;
 mod risks;
 mod rules;
 mod system_properties;
 mod tier;
 
 /// The maximum number of queues per topic. It is limited because routes, pops and statistics list every queue.
-pub const QUEUES_MAX: i64 = 65_536;
+pub(crate) const QUEUES_MAX: i64 = 65_536;
 /// The upper limit of `timerPrecisionMs`.
 pub(crate) const TIMER_PRECISION_MAX_MS: i64 = 60_000;
 
@@ -40,19 +40,16 @@ mod values;
 pub(crate) use addresses::check_host;
 pub(crate) use group_ids::GroupIds;
 pub(crate) use group_keys::GROUP_KEYS;
-pub use grpc::GrpcConfig;
+pub(crate) use grpc::GrpcConfig;
 pub(crate) use io_mode::IoMode;
 pub use keys::BrokerConfig;
-pub use machine::{Address, Machine};
-pub use rates::Rates;
-pub use tier::TierConfig;
+pub use machine::Machine;
+pub(crate) use tier::TierConfig;
 pub use uringmq_proto::settings::key::Effect;
-pub use uringmq_proto::settings::listed::UpdateError;
-pub use uringmq_proto::settings::{ConfigError, ConfigValue, ValueSource};
-pub use values::{
-    AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, HostPort, HostPortError, Hours, NamesrvAddrs,
-    RequestMode,
-};
+pub(crate) use uringmq_proto::settings::listed::UpdateError;
+pub(crate) use uringmq_proto::settings::{ConfigError, ConfigValue, ValueSource};
+pub use values::HostPort;
+pub(crate) use values::{AsyncFlushAck, BrokerRole, CpuSet, FlushDiskType, HostPortError, NamesrvAddrs, RequestMode};
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -91,9 +88,9 @@ const IMPORTANT: [&str; 15] = [
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Updated {
     /// The updated keys in request order, each with when its new value takes effect.
-    pub set: Vec<(String, Effect)>,
+    pub(crate) set: Vec<(String, Effect)>,
     /// Unknown keys, which were discarded.
-    pub ignored: Vec<String>,
+    pub(crate) ignored: Vec<String>,
 }
 
 impl Settings for BrokerConfig {
@@ -291,7 +288,7 @@ impl BrokerConfig {
     }
 
     /// The replication address that slaves connect to: `brokerIP2:haListenPort`.
-    pub fn ha_addr(&self) -> String {
+    pub(crate) fn ha_addr(&self) -> String {
         bracketed(&self.broker_ip2, self.ha_listen_port)
     }
 
@@ -302,7 +299,7 @@ impl BrokerConfig {
 
     /// The store host written to records and offset message ids. `port` is the port that the broker actually listens
     /// on.
-    pub fn store_host(&self, port: u16) -> SocketAddr {
+    pub(crate) fn store_host(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.store_ip, port)
     }
 
@@ -312,7 +309,7 @@ impl BrokerConfig {
     }
 
     /// The bind address of the fast (VIP) listener, on `listenPort - 2`.
-    pub fn fast_listen_addr(&self) -> SocketAddr {
+    pub(crate) fn fast_listen_addr(&self) -> SocketAddr {
         SocketAddr::new(self.bind_ip(), self.listen_port.saturating_sub(2))
     }
 
@@ -350,13 +347,13 @@ impl BrokerConfig {
     }
 
     /// Whether an acknowledgement waits for slaves when `in_sync` replicas, including the master, are in sync.
-    pub fn awaits_slaves(&self, in_sync: u32) -> bool {
+    pub(crate) fn awaits_slaves(&self, in_sync: u32) -> bool {
         self.role == BrokerRole::SyncMaster && (self.copies(in_sync) > 1 || self.all_in_sync())
     }
 
     /// The number of copies, including the master's, that an acknowledgement waits for when `in_sync` replicas are in
     /// sync.
-    pub fn copies(&self, in_sync: u32) -> u32 {
+    pub(crate) fn copies(&self, in_sync: u32) -> u32 {
         if self.auto_in_sync_replicas && self.slave_acting_master && !self.controller_mode {
             self.in_sync_replicas.min(in_sync).max(self.min_in_sync_replicas)
         } else {
@@ -374,17 +371,17 @@ impl BrokerConfig {
     }
 
     /// Whether a message must reach every member of the SyncStateSet before it is acknowledged or visible to consumers.
-    pub fn all_in_sync(&self) -> bool {
+    pub(crate) fn all_in_sync(&self) -> bool {
         self.controller_mode && self.all_ack_in_sync_state_set
     }
 
     /// Whether consumers can read only up to the confirm offset, which the whole SyncStateSet has reached.
-    pub fn confirms(&self) -> bool {
+    pub(crate) fn confirms(&self) -> bool {
         self.controller_mode && (self.role == BrokerRole::Slave || self.all_ack_in_sync_state_set)
     }
 
     /// Whether sends are acknowledged once they are in the shared-memory ring, before the disk write.
-    pub fn uses_ring(&self) -> bool {
+    pub(crate) fn uses_ring(&self) -> bool {
         self.flush_disk_type == FlushDiskType::AsyncFlush && self.async_flush_ack == AsyncFlushAck::Memory
     }
 

@@ -25,7 +25,7 @@ struct LastRun {
 
 impl ClusterChecks {
     /// Adds the result of the last run to a master's metrics, and starts the next run if it is due.
-    pub fn add_to(&self, status: &mut ServerStatus, watch: &Watch) {
+    pub(crate) fn add_to(&self, status: &mut ServerStatus, watch: &Watch) {
         let Some(broker) = status.broker.as_ref() else { return };
         if !broker.own.broker_addrs.contains_key(&MASTER_ID) {
             return;

@@ -14,7 +14,7 @@ pub(crate) enum AllowedHosts {
 
 impl AllowedHosts {
     /// `list` is the value of `consoleAllowedHosts`.
-    pub fn new(list: &str, bound: IpAddr) -> Self {
+    pub(crate) fn new(list: &str, bound: IpAddr) -> Self {
         let items = Vec::from_iter(list.split([',', ';', ' ']).filter(|item| !item.is_empty()));
         if items.contains(&ANY) || (items.is_empty() && !bound.to_canonical().is_loopback()) {
             return AllowedHosts::Any;
@@ -24,7 +24,7 @@ impl AllowedHosts {
 
     /// Whether the request's `Host` is allowed. A request without `Host` is allowed, because it does not come from a
     /// browser.
-    pub fn admits(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn admits(&self, headers: &HeaderMap) -> bool {
         let AllowedHosts::Listed(names) = self else { return true };
         let fits_pattern =
             |host: &str| host.split_once('.').is_some_and(|(_, rest)| names.contains(&format!("*.{rest}")));

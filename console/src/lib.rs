@@ -48,22 +48,13 @@ struct Port {
     checks: checks::ClusterChecks,
 }
 
-/// Serves until the process ends. Returns the address that it listens on.
-pub fn start(settings: Settings) -> io::Result<SocketAddr> {
-    start_for_hosts(settings, hosts::ANY)
-}
-
-/// Like [`start`], but rejects requests whose `Host` is not in `allowed_hosts`, the value of `consoleAllowedHosts`.
-pub fn start_for_hosts(settings: Settings, allowed_hosts: &str) -> io::Result<SocketAddr> {
-    serve(settings, allowed_hosts, "")
-}
-
-/// Like [`start`], but applies `consoleAllowedHosts` and `metricsToken`.
-pub fn start_restricted(settings: Settings, config: &ConsoleConfig) -> io::Result<SocketAddr> {
-    serve(settings, &config.allowed_hosts, config.metrics_token.expose())
-}
-
-fn serve(settings: Settings, allowed_hosts: &str, metrics_token: &str) -> io::Result<SocketAddr> {
+/// Serves until the process ends. Returns the address that it listens on. `config` has `consoleAllowedHosts` and
+/// `metricsToken`, if the server knows these keys.
+pub fn start(settings: Settings, config: Option<&ConsoleConfig>) -> io::Result<SocketAddr> {
+    let (allowed_hosts, metrics_token) = match config {
+        Some(config) => (config.allowed_hosts.as_str(), config.metrics_token.expose()),
+        None => (hosts::ANY, ""),
+    };
     let (http_host, http_port) = (&settings.monitor.http_host, settings.monitor.http_port);
     let host = if http_host.is_empty() { &settings.bind_address } else { http_host }.trim_matches(['[', ']']);
     let named =

@@ -110,7 +110,7 @@ impl Sessions {
     }
 
     /// Whether `from` may attempt another login. The attempt counts as failed unless [`Sessions::open`] is called next.
-    pub fn may_try(&self, from: IpAddr, now: Instant) -> bool {
+    pub(crate) fn may_try(&self, from: IpAddr, now: Instant) -> bool {
         let attempts = &mut self.tables().attempts;
         attempts.retain(|_, (first, _)| now.duration_since(*first) < FAILURES_SPAN);
         if attempts.len() >= ADDRESSES_MAX && !from.is_loopback() {
@@ -122,7 +122,7 @@ impl Sessions {
     }
 
     /// Opens a session after a successful login and returns its token.
-    pub fn open(&self, user: Credentials, from: IpAddr, now: Instant) -> Result<String, LoginError> {
+    pub(crate) fn open(&self, user: Credentials, from: IpAddr, now: Instant) -> Result<String, LoginError> {
         let token = generate_secret()?;
         let mut tables = self.tables();
         tables.attempts.entry(from).and_modify(|(_, count)| *count = count.saturating_sub(1));
@@ -133,7 +133,7 @@ impl Sessions {
         Ok(token)
     }
 
-    pub fn user(&self, token: &str, now: Instant) -> Option<Credentials> {
+    pub(crate) fn user(&self, token: &str, now: Instant) -> Option<Credentials> {
         let token = Credentials::new("", token);
         self.tables()
             .open
@@ -142,7 +142,7 @@ impl Sessions {
             .map(|open| open.1.clone())
     }
 
-    pub fn close(&self, token: &str) {
+    pub(crate) fn close(&self, token: &str) {
         let token = Credentials::new("", token);
         self.tables().open.retain(|open| !open.0.matches(&token));
     }

@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use uringmq_proto::command::Command;
 
 /// A request and the connection that it came from.
-pub struct Call<'a> {
+pub(crate) struct Call<'a> {
     pub cmd: &'a Command<'a>,
     /// The connection's unique number.
     pub connection: u64,

@@ -11,11 +11,11 @@ const READ_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Clock(Mutex<(Duration, Instant)>);
 
 impl Clock {
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Clock(Mutex::new((Duration::ZERO, Instant::now())))
     }
 
-    pub fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         self.read_at(Instant::now())
     }
 
@@ -27,7 +27,7 @@ impl Clock {
     }
 
     /// Reads the clock often enough that an idle time does not pass for a pause.
-    pub async fn keep_running(&self) {
+    pub(crate) async fn keep_running(&self) {
         loop {
             tokio::time::sleep(READ_INTERVAL).await;
             self.now_ms();

@@ -177,7 +177,7 @@ impl ControllerConfig {
     }
 
     /// Whether this controller is embedded in a NameServer. It then refuses configuration updates.
-    pub fn is_inside(&self) -> bool {
+    pub(crate) fn is_inside(&self) -> bool {
         self.embedded
     }
 
@@ -186,17 +186,17 @@ impl ControllerConfig {
         SocketAddr::new(ip, port)
     }
 
-    pub fn all_peers(&self) -> Peers {
+    pub(crate) fn all_peers(&self) -> Peers {
         Peers::read(&self.peers).expect("checked when the configuration was read")
     }
 
     /// Returns this controller's Raft node id: 2 for `n2`, and 0 if it has no peers.
-    pub fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         Peers::number(&self.self_id).unwrap_or_default()
     }
 
     /// Returns the addresses to listen on. The first has the port that is advertised to others.
-    pub fn listen_addrs(&self) -> Vec<SocketAddr> {
+    pub(crate) fn listen_addrs(&self) -> Vec<SocketAddr> {
         match self.all_peers().port(self.number()) {
             None => vec![self.bound(self.listen_port)],
             Some(port) if self.listen_port_given && port != self.listen_port => {
@@ -207,7 +207,7 @@ impl ControllerConfig {
     }
 
     /// Returns this controller's own subdirectory of `controllerStorePath`.
-    pub fn own_dir(&self) -> PathBuf {
+    pub(crate) fn own_dir(&self) -> PathBuf {
         self.store_dir.join(format!("uringmq-n{}", self.number()))
     }
 }

@@ -40,7 +40,7 @@ impl Alive {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub(crate) enum Choice {
     /// The present master stays.
     Keep(i64),
     New(i64),
@@ -52,7 +52,7 @@ pub enum Choice {
 /// lost.
 ///
 /// A group that never had a master elects the first broker that asks, because none has acknowledged anything.
-pub fn choose(group: &Group, by: Option<i64>, designate: bool, unclean: bool, alive: &[Alive]) -> Choice {
+pub(crate) fn choose(group: &Group, by: Option<i64>, designate: bool, unclean: bool, alive: &[Alive]) -> Choice {
     let wanted = if designate { by } else { None };
     if group.is_new() {
         return match by {
@@ -70,7 +70,7 @@ pub fn choose(group: &Group, by: Option<i64>, designate: bool, unclean: bool, al
 }
 
 /// What [`keep_candidates`] has done.
-pub(crate) struct Screening {
+pub struct Screening {
     /// The [`substitute`], which is then the only candidate. It is no member, so [`choose`] accepts it only if the
     /// caller sets `unclean`.
     pub substitute: Option<i64>,
@@ -79,7 +79,7 @@ pub(crate) struct Screening {
 }
 
 /// Step 1: reduces `alive` to the substitute if there is one, and otherwise removes the withheld members.
-pub(crate) fn keep_candidates(group: &Group, alive: &mut Vec<Alive>, is_unverified: impl Fn(i64) -> bool) -> Screening {
+pub fn keep_candidates(group: &Group, alive: &mut Vec<Alive>, is_unverified: impl Fn(i64) -> bool) -> Screening {
     let substitute = substitute(group, alive, &is_unverified);
     let withheld = withheld(group, alive, &is_unverified);
     match substitute {
@@ -94,7 +94,7 @@ pub(crate) fn keep_candidates(group: &Group, alive: &mut Vec<Alive>, is_unverifi
 ///
 /// `is_unfit` tests for one defect that heartbeats report. The leader calls this first for brokers that lack data which
 /// a peer may have, and then for those that would serve badly, as with a full disk.
-pub(crate) fn pass_over(
+pub fn pass_over(
     group: &Group,
     alive: &mut Vec<Alive>,
     is_unverified: impl Fn(i64) -> bool,
@@ -109,7 +109,7 @@ pub(crate) fn pass_over(
 
 /// The SyncStateSet that the winner inherits, given the group `before` and `after` an election. The former members so
 /// stay eligible until the winner removes them, which it must do before it acknowledges anything without them.
-pub(crate) fn inherited_set(before: &Group, after: &Group) -> Option<BTreeSet<i64>> {
+pub fn inherited_set(before: &Group, after: &Group) -> Option<BTreeSet<i64>> {
     let was_member = before.sync_state_set.contains(&after.master?);
     if !was_member || before.sync_state_set == after.sync_state_set {
         return None;

@@ -343,7 +343,7 @@ mod tests {
         let is_lost = |heartbeats: &[(i64, i64)], now_ms| {
             let mut live = Live::default();
             for (id, at_ms) in heartbeats {
-                live.heard(&beat, *id, *id as u64, *at_ms);
+                live.heard(&beat, None, *id, *id as u64, *at_ms);
             }
             live.expire(now_ms);
             is_master_lost(&live, "g", &group, 1, 2_000, now_ms)

@@ -16,7 +16,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::refusal_log::RefusalLog;
 
-pub struct Front {
+pub(crate) struct Front {
     /// The configuration at startup, without run-time updates.
     pub config: ControllerConfig,
     pub controller: OnceLock<Arc<Controller>>,
@@ -25,28 +25,28 @@ pub struct Front {
 }
 
 impl Front {
-    pub fn new(config: ControllerConfig) -> Self {
+    pub(crate) fn new(config: ControllerConfig) -> Self {
         Front { config, controller: OnceLock::new(), connections: AtomicU64::new(0), refusals: Mutex::default() }
     }
 
-    pub fn next_connection(&self) -> u64 {
+    pub(crate) fn next_connection(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub fn connection_closed(&self, connection: u64) {
+    pub(crate) fn connection_closed(&self, connection: u64) {
         if let Some(controller) = self.controller.get() {
             controller.connection_closed(connection);
         }
     }
 
     /// Logs the warning that `line` returns, if any. `line` gets the shared rate limiter.
-    pub fn warn(&self, line: impl FnOnce(&mut RefusalLog) -> Option<String>) {
+    pub(crate) fn warn(&self, line: impl FnOnce(&mut RefusalLog) -> Option<String>) {
         if let Some(line) = line(&mut self.refusals.lock().expect("a panic ends the process")) {
             warn!("{line}");
         }
     }
 
-    pub async fn respond(&self, call: &Call<'_>) -> Response {
+    pub(crate) async fn respond(&self, call: &Call<'_>) -> Response {
         let admitted = self.config.transport.check_node(call.peer.ip(), call.cmd);
         let response = match admitted {
             Ok(()) => self.dispatch(call).await,

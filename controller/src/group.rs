@@ -27,11 +27,11 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn address(&self, id: i64) -> Option<&str> {
+    pub(crate) fn address(&self, id: i64) -> Option<&str> {
         self.brokers.get(&id).map(|broker| broker.address.as_str())
     }
 
-    pub fn master_address(&self) -> Option<&str> {
+    pub(crate) fn master_address(&self) -> Option<&str> {
         self.master.and_then(|id| self.address(id))
     }
 

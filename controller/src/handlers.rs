@@ -24,7 +24,7 @@ type Handled = Result<Response, ControllerError>;
 /// The longest accepted name or address. The limit matters because they are stored permanently.
 const TEXT_BYTES_MAX: usize = 1024;
 
-pub fn bounded(field: &'static str, text: &str) -> Result<String, ControllerError> {
+pub(crate) fn bounded(field: &'static str, text: &str) -> Result<String, ControllerError> {
     match text.len() {
         0 => Err(ControllerError::Blank(field)),
         bytes if bytes > TEXT_BYTES_MAX => Err(ControllerError::TooLong { field, bytes, max: TEXT_BYTES_MAX }),
@@ -59,7 +59,7 @@ fn with_members(response: Response, server: &Controller) -> Response {
     }
 }
 
-pub fn member_group(name: &str, group: &Group) -> BrokerMemberGroup {
+pub(crate) fn member_group(name: &str, group: &Group) -> BrokerMemberGroup {
     BrokerMemberGroup {
         broker_addrs: group.brokers.iter().map(|(id, broker)| (*id, broker.address.clone())).collect(),
         broker_name: name.to_owned(),
@@ -70,7 +70,7 @@ pub fn member_group(name: &str, group: &Group) -> BrokerMemberGroup {
 // -- requests from brokers
 
 /// Handles `BROKER_HEARTBEAT`. Followers record heartbeats too, because any of them may become the leader.
-pub async fn heartbeat(server: &Controller, header: BrokerHeartbeat<'_>, call: &Call<'_>) -> Handled {
+pub(crate) async fn heartbeat(server: &Controller, header: BrokerHeartbeat<'_>, call: &Call<'_>) -> Handled {
     let id = header.broker_id.ok_or(ControllerError::HeartbeatWithoutId)?;
     bounded("clusterName", header.cluster_name)?;
     bounded("brokerName", header.broker_name)?;
@@ -81,7 +81,7 @@ pub async fn heartbeat(server: &Controller, header: BrokerHeartbeat<'_>, call: &
     if let Some(standing) = &standing {
         server.tenures().record_take_over(header.broker_name, standing.led_epoch);
     }
-    if !server.live().heard_with(&header, standing, id, call.connection, server.now_ms()) {
+    if !server.live().heard(&header, standing, id, call.connection, server.now_ms()) {
         warn!("too many brokers; ignoring the heartbeat of {} {id}", header.broker_name);
     }
     Ok(Response::ok())
@@ -91,14 +91,14 @@ fn parse_standing(text: &str) -> Result<Standing, ControllerError> {
     Ok(serde_json::from_str(&bounded(standing::FIELD, text)?).map_err(BodyError::Json)?)
 }
 
-pub async fn next_broker_id(server: &Controller, header: GetNextBrokerId<'_>, _: &Call<'_>) -> Handled {
+pub(crate) async fn next_broker_id(server: &Controller, header: GetNextBrokerId<'_>, _: &Call<'_>) -> Handled {
     server.node.up_to_date().await?;
     let next = server.node.applied().state.next_id(header.broker_name);
     let response = Response::ok().with("clusterName", header.cluster_name.to_owned());
     Ok(response.with("brokerName", header.broker_name.to_owned()).with("nextBrokerId", next))
 }
 
-pub async fn apply_broker_id(server: &Controller, header: ApplyBrokerId<'_>, _: &Call<'_>) -> Handled {
+pub(crate) async fn apply_broker_id(server: &Controller, header: ApplyBrokerId<'_>, _: &Call<'_>) -> Handled {
     let req = ChangeRequest::ApplyBrokerId {
         cluster: bounded("clusterName", header.cluster_name)?,
         group: bounded("brokerName", header.broker_name)?,
@@ -112,7 +112,7 @@ pub async fn apply_broker_id(server: &Controller, header: ApplyBrokerId<'_>, _: 
 
 /// Handles `CONTROLLER_REGISTER_BROKER`. The response names the master only while it is alive; otherwise the broker
 /// requests an election.
-pub async fn register_broker(server: &Controller, header: RegisterToController<'_>, _: &Call<'_>) -> Handled {
+pub(crate) async fn register_broker(server: &Controller, header: RegisterToController<'_>, _: &Call<'_>) -> Handled {
     let name = bounded("brokerName", header.broker_name)?;
     let address = bounded("brokerAddress", header.broker_address)?;
     if server.other_holder(&name, header.broker_id, &address).await.is_some() {
@@ -136,7 +136,7 @@ pub async fn register_broker(server: &Controller, header: RegisterToController<'
     Ok(with_members(response, server))
 }
 
-pub async fn elect_master(server: &Controller, header: ElectMaster<'_>, call: &Call<'_>) -> Handled {
+pub(crate) async fn elect_master(server: &Controller, header: ElectMaster<'_>, call: &Call<'_>) -> Handled {
     let by = Some(header.broker_id).filter(|id| *id != NO_BROKER_ID);
     if header.designate_elect
         && let Some(id) = by
@@ -181,7 +181,11 @@ fn elected(name: &str, outcome: &Outcome) -> Response {
     }
 }
 
-pub async fn alter_sync_state_set(server: &Controller, header: AlterSyncStateSet<'_>, call: &Call<'_>) -> Handled {
+pub(crate) async fn alter_sync_state_set(
+    server: &Controller,
+    header: AlterSyncStateSet<'_>,
+    call: &Call<'_>,
+) -> Handled {
     let wanted: SyncStateSet = body::parse_request(call.cmd.body)?;
     // Only its last member can ever lead the group, so the others must not merely be out of this controller's hearing.
     if wanted.sync_state_set.len() == 1 {
@@ -212,7 +216,7 @@ pub async fn alter_sync_state_set(server: &Controller, header: AlterSyncStateSet
 
 // -- queries
 
-pub async fn replica_info(server: &Controller, header: GetReplicaInfo<'_>, _: &Call<'_>) -> Handled {
+pub(crate) async fn replica_info(server: &Controller, header: GetReplicaInfo<'_>, _: &Call<'_>) -> Handled {
     let _guard = server.node.between_elections().await?;
     let response = with_members(Response::ok(), server);
     let applied = server.node.applied();
@@ -224,7 +228,7 @@ pub async fn replica_info(server: &Controller, header: GetReplicaInfo<'_>, _: &C
 
 /// Handles `CONTROLLER_GET_METADATA_INFO`. Every controller serves it, because brokers and tools use it to find the
 /// leader.
-pub async fn metadata(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
+pub(crate) async fn metadata(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
     let node = &server.node;
     let members = node.members().all;
     // A standalone controller has no configured address, so it reports the one that this caller connected to.
@@ -244,7 +248,7 @@ pub async fn metadata(server: &Controller, _: NoHeader, call: &Call<'_>) -> Hand
 
 /// Handles `CONTROLLER_GET_SYNC_STATE_DATA`. The request body lists broker names; unknown names are omitted from the
 /// response.
-pub async fn sync_state_data(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
+pub(crate) async fn sync_state_data(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
     let mut names: Vec<String> = body::parse_request_list(call.cmd.body)?;
     server.node.up_to_date().await?;
     let groups: Vec<(String, Group)> = {
@@ -283,7 +287,7 @@ fn replicas_info(name: &str, group: &Group, living: &BTreeSet<i64>) -> ReplicasI
 
 // -- requests from operators
 
-pub async fn clean_broker_data(server: &Controller, header: CleanBrokerData<'_>, call: &Call<'_>) -> Handled {
+pub(crate) async fn clean_broker_data(server: &Controller, header: CleanBrokerData<'_>, call: &Call<'_>) -> Handled {
     let listed = header.broker_controller_ids_to_clean.unwrap_or_default();
     let ids: Result<BTreeSet<i64>, _> = listed.split(';').filter(|id| !id.trim().is_empty()).map(parse_id).collect();
     let req = ChangeRequest::Clean {
@@ -304,7 +308,7 @@ fn parse_id(text: &str) -> Result<i64, ControllerError> {
 }
 
 /// Handles `UPDATE_CONTROLLER_CONFIG`. It affects only this controller, which need not be the leader.
-pub async fn update_config(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
+pub(crate) async fn update_config(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
     let text = std::str::from_utf8(call.cmd.body).map_err(|_| UpdateError::Syntax)?;
     if text.trim().is_empty() {
         return Ok(Response::ok());
@@ -325,18 +329,18 @@ pub async fn update_config(server: &Controller, _: NoHeader, call: &Call<'_>) ->
     Ok(response)
 }
 
-pub async fn get_config(server: &Controller, _: NoHeader, _: &Call<'_>) -> Handled {
+pub(crate) async fn get_config(server: &Controller, _: NoHeader, _: &Call<'_>) -> Handled {
     let pending = server.pending.lock().await;
     Ok(update::show(&*server.config(), &pending, 1))
 }
 
 // -- requests from other controllers
 
-pub fn is_from_peer(code: i32) -> bool {
+pub(crate) fn is_from_peer(code: i32) -> bool {
     matches!(code, network::APPEND | network::VOTE | network::SNAPSHOT | network::ACKNOWLEDGED)
 }
 
-pub async fn peer(server: &Controller, call: &Call<'_>) -> Handled {
+pub(crate) async fn peer(server: &Controller, call: &Call<'_>) -> Handled {
     network::ToPeer::decode(call.cmd)?.check(&server.node.group, server.node.number)?;
     let answer = network::receive(&server.node.raft, call.cmd.code, call.cmd.body).await;
     Ok(Response::ok().body(answer.map_err(BodyError::Json)?))

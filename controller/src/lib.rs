@@ -3,7 +3,7 @@
 //! the controller runs on its own tokio runtime and shares nothing with the shards.
 mod call;
 mod clock;
-pub mod config;
+mod config;
 pub mod elect;
 mod elections;
 mod front;
@@ -12,12 +12,12 @@ mod hand_over;
 mod handlers;
 mod identity;
 mod lead;
-pub mod live;
+mod live;
 mod members;
-pub mod node;
+mod node;
 mod nodes;
 mod notify;
-pub mod peers;
+mod peers;
 pub mod raft;
 mod reach;
 pub mod requests;
@@ -62,7 +62,7 @@ const NOT_LEADING: i64 = -1;
 
 /// Why a controller does not start.
 #[derive(Debug, Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     #[error("cannot listen on {addr} (listenPort, or controllerDLegerPeers): {source}")]
     Bind { addr: SocketAddr, source: io::Error },
     #[error(transparent)]
@@ -74,7 +74,7 @@ pub enum StartError {
 /// Why a request failed; [`ControllerError::response`] builds the caller's response. Refusals by the state machine are
 /// separate: see [`state::Refusal`].
 #[derive(Debug, Error)]
-pub enum ControllerError {
+pub(crate) enum ControllerError {
     #[error(" request type {0} not supported")]
     UnknownCode(i32),
     #[error(transparent)]
@@ -97,8 +97,6 @@ pub enum ControllerError {
     Update(#[from] UpdateError),
     #[error("a controller embedded in a NameServer can only be configured in the NameServer's file")]
     Inside,
-    #[error("changed in memory, but not saved: {0}")]
-    NotSaved(io::Error),
     #[error(
         "misdirected request: this is not controller n{to} of {group} (controllerDLegerSelfId, controllerDLegerGroup)"
     )]
@@ -107,7 +105,7 @@ pub enum ControllerError {
 
 impl ControllerError {
     /// Maps the error to a response code and remark.
-    pub fn response(&self) -> Response {
+    pub(crate) fn response(&self) -> Response {
         let code = match self {
             ControllerError::UnknownCode(_) => response::REQUEST_CODE_NOT_SUPPORTED,
             ControllerError::Node(NodeError::NotLeader(_)) => response::CONTROLLER_NOT_LEADER,
@@ -121,7 +119,6 @@ impl ControllerError {
             | ControllerError::Blank(_)
             | ControllerError::TooLong { .. }
             | ControllerError::Node(NodeError::NoMajority | NodeError::Failed(_))
-            | ControllerError::NotSaved(_)
             | ControllerError::Astray { .. } => response::SYSTEM_ERROR,
         };
         Response::err(code, self.to_string())
@@ -130,7 +127,7 @@ impl ControllerError {
 
 /// A running controller. Its blocking mutexes are held briefly, and never across an await. Only the async ones,
 /// such as `pending` and `changing`, are held longer.
-pub struct Controller {
+pub(crate) struct Controller {
     node: Node,
     live: Mutex<Live>,
     identities: identity::Identities,
@@ -309,7 +306,7 @@ async fn serve(
         }
     }
     let server = Arc::new(Controller {
-        node: Node::start_locked(&config, lock).await?,
+        node: Node::start(&config, lock).await?,
         live: Mutex::default(),
         identities: Default::default(),
         tenures: Mutex::default(),

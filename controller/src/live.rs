@@ -8,7 +8,7 @@ use uringmq_proto::headers::route::BrokerHeartbeat;
 use uringmq_proto::standing::Standing;
 
 /// The heartbeat timeout of a broker whose heartbeat does not specify one.
-pub const DEFAULT_TIMEOUT_MS: i64 = 10_000;
+pub(crate) const DEFAULT_TIMEOUT_MS: i64 = 10_000;
 /// The upper limit on the timeout that a heartbeat may specify.
 const TIMEOUT_MS_MAX: i64 = 600_000;
 /// How long a dead broker stays in the table.
@@ -17,7 +17,7 @@ const DEAD_KEPT_MS: i64 = 600_000;
 const BROKERS_MAX: usize = 100_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Key {
+pub(crate) struct Key {
     pub cluster: String,
     pub group: String,
     pub id: i64,
@@ -38,15 +38,11 @@ enum Liveness {
 }
 
 #[derive(Debug, Default)]
-pub struct Live(HashMap<Key, Liveness>);
+pub(crate) struct Live(HashMap<Key, Liveness>);
 
 impl Live {
     /// Records a heartbeat that arrived on `connection`. Returns false if the table is full.
-    pub fn heard(&mut self, beat: &BrokerHeartbeat<'_>, id: i64, connection: u64, now_ms: i64) -> bool {
-        self.heard_with(beat, None, id, connection, now_ms)
-    }
-
-    pub(crate) fn heard_with(
+    pub(crate) fn heard(
         &mut self,
         beat: &BrokerHeartbeat<'_>,
         standing: Option<Standing>,
@@ -73,7 +69,7 @@ impl Live {
 
     /// Marks the brokers whose last heartbeat used the closed `connection` as dead until their next heartbeat, and
     /// returns them.
-    pub fn closed(&mut self, connection: u64, now_ms: i64) -> Vec<Key> {
+    pub(crate) fn closed(&mut self, connection: u64, now_ms: i64) -> Vec<Key> {
         let mut gone = Vec::new();
         for (key, entry) in &mut self.0 {
             match entry {
@@ -88,7 +84,7 @@ impl Live {
     }
 
     /// Returns the brokers whose heartbeats have timed out since the last call, and marks them as dead.
-    pub fn expire(&mut self, now_ms: i64) -> Vec<Key> {
+    pub(crate) fn expire(&mut self, now_ms: i64) -> Vec<Key> {
         let mut expired = Vec::new();
         self.0.retain(|key, entry| match entry {
             Liveness::Heard { at_ms, until_ms, .. } => {
@@ -104,7 +100,7 @@ impl Live {
     }
 
     /// Returns a group's live brokers.
-    pub fn alive(&self, cluster: &str, group: &str, now_ms: i64) -> Vec<Alive> {
+    pub(crate) fn alive(&self, cluster: &str, group: &str, now_ms: i64) -> Vec<Alive> {
         let of_group = self.0.iter().filter(|(key, _)| key.group == group && key.cluster == cluster);
         of_group
             .filter_map(|(_, entry)| match entry {
@@ -175,7 +171,7 @@ impl Live {
 
     /// Whether a controller that has led since `since_ms` can be sure that the broker is dead: its connection closed,
     /// or it sent a heartbeat since then and timed out. A broker without any heartbeat may just not have connected yet.
-    pub fn is_lost(&self, cluster: &str, group: &str, id: i64, since_ms: i64) -> bool {
+    pub(crate) fn is_lost(&self, cluster: &str, group: &str, id: i64, since_ms: i64) -> bool {
         match self.entry(cluster, group, id) {
             Some(Liveness::Gone { closed, heard_ms, .. }) => *closed || *heard_ms >= since_ms,
             _ => false,
@@ -210,13 +206,13 @@ mod tests {
     #[test]
     fn a_broker_is_alive_until_its_heartbeat_times_out() {
         let mut live = Live::default();
-        assert!(live.heard(&beat(None), 1, 7, 0));
-        assert!(live.heard(&beat(Some(3_000)), 2, 8, 0));
+        assert!(live.heard(&beat(None), None, 1, 7, 0));
+        assert!(live.heard(&beat(Some(3_000)), None, 2, 8, 0));
         assert_eq!((ids(&live, 3_000), ids(&live, 3_001), ids(&live, 10_001)), (vec![1, 2], vec![1], vec![]));
         assert_eq!(live.alive("c", "g", 0)[0].epoch, 2);
         assert!(live.alive("other", "g", 0).is_empty());
         assert_eq!(live.expire(3_001).iter().map(|key| key.id).collect::<Vec<_>>(), [2]);
-        live.heard(&beat(None), 1, 7, 9_000);
+        live.heard(&beat(None), None, 1, 7, 9_000);
         assert_eq!((ids(&live, 19_000), live.expire(19_000).len(), live.expire(19_001).len()), (vec![1], 0, 1));
         assert!(live.is_lost("c", "g", 1, 9_000), "timed out after a heartbeat");
         assert!(!live.is_lost("c", "g", 1, 9_001), "a newer leader must wait for a heartbeat");
@@ -226,13 +222,13 @@ mod tests {
     #[test]
     fn a_closed_connection_marks_a_broker_dead_unless_it_has_reconnected() {
         let mut live = Live::default();
-        live.heard(&beat(None), 1, 7, 0);
-        live.heard(&beat(None), 2, 8, 0);
+        live.heard(&beat(None), None, 1, 7, 0);
+        live.heard(&beat(None), None, 2, 8, 0);
         assert_eq!(live.closed(7, 5).iter().map(|key| key.id).collect::<Vec<_>>(), [1]);
         assert_eq!((ids(&live, 5), live.is_lost("c", "g", 1, 99), live.closed(7, 6).len()), (vec![2], true, 0));
-        live.heard(&beat(None), 1, 9, 10);
+        live.heard(&beat(None), None, 1, 9, 10);
         assert_eq!((ids(&live, 10), live.is_lost("c", "g", 1, 0)), (vec![1, 2], false));
-        live.heard(&beat(None), 2, 9, 10);
+        live.heard(&beat(None), None, 2, 9, 10);
         assert!(live.closed(8, 11).is_empty(), "its heartbeats come on 9 now");
         assert_eq!(live.closed(9, 11).len(), 2);
         assert_eq!(live.expire(11 + DEAD_KEPT_MS).len() + live.0.len(), 2);
@@ -243,8 +239,8 @@ mod tests {
     #[test]
     fn heartbeat_timeouts_are_clamped() {
         let mut live = Live::default();
-        live.heard(&beat(Some(i64::MAX)), 1, 7, 0);
-        live.heard(&beat(Some(-5)), 2, 7, 0);
+        live.heard(&beat(Some(i64::MAX)), None, 1, 7, 0);
+        live.heard(&beat(Some(-5)), None, 2, 7, 0);
         assert_eq!(
             (ids(&live, TIMEOUT_MS_MAX), ids(&live, TIMEOUT_MS_MAX + 1), ids(&live, 0)),
             (vec![1], vec![], vec![1, 2])

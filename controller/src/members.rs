@@ -119,7 +119,7 @@ fn read_peer(text: &str) -> Result<(u64, String), Refused> {
 }
 
 /// Handles a peer's `STATUS` request.
-pub fn status(server: &Controller, call: &Call<'_>) -> Result<Response, ControllerError> {
+pub(crate) fn status(server: &Controller, call: &Call<'_>) -> Result<Response, ControllerError> {
     ToPeer::decode(call.cmd)?.check(&server.node.group, server.node.number)?;
     if call.cmd.body == OUTLOOK_REQUEST {
         return Ok(Response::ok().body(server.outlook()));
@@ -156,7 +156,7 @@ async fn unresponsive(server: &Controller, members: &Peers) -> BTreeMap<u64, Str
     asked.join_all().await.into_iter().flatten().collect()
 }
 
-pub async fn list(server: &Controller, _: NoHeader, _: &Call<'_>) -> Result<Response, ControllerError> {
+pub(crate) async fn list(server: &Controller, _: NoHeader, _: &Call<'_>) -> Result<Response, ControllerError> {
     server.node.up_to_date().await?;
     let members = server.node.members();
     let unresponsive = unresponsive(server, &members.all).await;
@@ -173,7 +173,7 @@ pub async fn list(server: &Controller, _: NoHeader, _: &Call<'_>) -> Result<Resp
 
 /// Handles `CONTROLLER_CHANGE_MEMBERS`. A change that is already in effect succeeds, so a caller may repeat a request
 /// whose response was lost.
-pub async fn change(
+pub(crate) async fn change(
     server: &Controller,
     header: ChangeControllerMembers<'_>,
     call: &Call<'_>,
@@ -323,7 +323,7 @@ async fn retry<T, F: Future<Output = Result<T, String>>>(until: Instant, attempt
 
 /// Runs forever, and on the leader completes any membership change that was interrupted. Until a change is complete,
 /// every decision needs a majority of both the old and the new voters.
-pub async fn finish_changes(server: Arc<Controller>) {
+pub(crate) async fn finish_changes(server: Arc<Controller>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         if server.node.leader() == Some(server.node.number)

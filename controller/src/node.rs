@@ -3,10 +3,10 @@
 use crate::config::ControllerConfig;
 use crate::peers::Peers;
 use crate::raft::Raft;
-use crate::raft::journal::{self, DiskError};
+use crate::raft::journal::DiskError;
 use crate::raft::log_store::{LogStore, blocking};
 use crate::raft::machine::{Applied, Machine};
-use crate::raft::network::{Network, Secured};
+use crate::raft::network::Network;
 use crate::raft::rejoin::History;
 use crate::state::{ChangeRequest, Outcome};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, Fatal, RaftError};
@@ -35,7 +35,7 @@ const NO_TERM: u64 = u64::MAX;
 
 /// Why a controller does not start.
 #[derive(Debug, Error)]
-pub enum NodeStartError {
+pub(crate) enum NodeStartError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error("controllerDLegerPeers names {configured}, but {dir} belongs to the group of {stored}")]
@@ -46,7 +46,7 @@ pub enum NodeStartError {
 
 /// Why a request could not be decided here.
 #[derive(Debug, Error)]
-pub enum NodeError {
+pub(crate) enum NodeError {
     #[error("this controller is not the leader{}", leader_text(*.0))]
     NotLeader(Option<u64>),
     #[error("no controller quorum within {} s; the request may still be applied later", QUORUM_TIMEOUT.as_secs())]
@@ -76,7 +76,7 @@ pub(crate) struct Members {
 pub(crate) type ElectionLock = OwnedRwLockWriteGuard<()>;
 
 /// This controller's Raft node.
-pub struct Node {
+pub(crate) struct Node {
     pub raft: Raft,
     pub number: u64,
     pub group: String,
@@ -95,19 +95,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the stored files and starts Raft.
+    /// Opens the stored files and starts Raft. The caller passes the directory's `lock`. Closing that and locking again
+    /// could fail, because a child process that is being started shares the lock until `exec`.
     ///
     /// # Errors
     /// Fails if the files are unusable, if Raft cannot start, or if the files list other members but no peers are
     /// configured.
-    pub async fn start(config: &ControllerConfig) -> Result<Node, NodeStartError> {
-        let dir = config.own_dir();
-        Node::start_locked(config, blocking(move || journal::lock(&dir)).await?).await
-    }
-
-    /// As [`Node::start`], for a caller that holds the directory's lock. Closing that and locking again could fail,
-    /// because a child process that is being started shares the lock until `exec`.
-    pub(crate) async fn start_locked(config: &ControllerConfig, lock: File) -> Result<Node, NodeStartError> {
+    pub(crate) async fn start(config: &ControllerConfig, lock: File) -> Result<Node, NodeStartError> {
         let dir = config.own_dir();
         let number = config.number();
         let peers = config.all_peers();
@@ -120,8 +114,9 @@ impl Node {
             Ok::<_, DiskError>((log, machine))
         };
         let (log, machine) = blocking(open).await?;
-        let network = Secured {
-            network: Network { group: config.group.clone(), peers: peers.clone() },
+        let network = Network {
+            group: config.group.clone(),
+            peers: peers.clone(),
             transport: config.transport.clone(),
             pool: Arc::default(),
         };
@@ -174,11 +169,11 @@ impl Node {
     }
 
     /// Locks the applied state. Hold the guard only briefly.
-    pub fn applied(&self) -> MutexGuard<'_, Applied> {
+    pub(crate) fn applied(&self) -> MutexGuard<'_, Applied> {
         self.machine.applied()
     }
 
-    pub fn metrics(&self) -> watch::Receiver<Metrics> {
+    pub(crate) fn metrics(&self) -> watch::Receiver<Metrics> {
         self.raft.metrics()
     }
 
@@ -226,7 +221,7 @@ impl Node {
 
     /// Returns the leader, as far as this controller knows. It reports none once the leader or its quorum has been
     /// silent for long enough to elect another. A non-voter may get no updates, so it reports no leader.
-    pub fn leader(&self) -> Option<u64> {
+    pub(crate) fn leader(&self) -> Option<u64> {
         let has_quorum = self.has_quorum();
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
@@ -251,7 +246,7 @@ impl Node {
 
     /// Confirms leadership for a linearizable read. Once this returns, [`Node::applied`] includes everything committed
     /// before the call.
-    pub async fn up_to_date(&self) -> Result<(), NodeError> {
+    pub(crate) async fn up_to_date(&self) -> Result<(), NodeError> {
         let read = async {
             self.raft.ensure_linearizable().await?;
             let applied =
@@ -290,7 +285,7 @@ impl Node {
     }
 
     /// Evaluates a request, and commits it through the Raft log if it changes the state. The returned outcome is final.
-    pub async fn decide(&self, req: ChangeRequest) -> Result<Outcome, NodeError> {
+    pub(crate) async fn decide(&self, req: ChangeRequest) -> Result<Outcome, NodeError> {
         let _guard = self.between_elections().await?;
         match self.outcome_without_change(&req) {
             Some(outcome) => Ok(outcome),
@@ -363,6 +358,7 @@ fn members(number: u64, peers: &Peers, config: &ControllerConfig) -> BTreeMap<u6
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::journal;
 
     #[tokio::test]
     async fn a_node_starts_while_a_child_process_shares_its_lock_and_keeps_the_lock() {
@@ -371,8 +367,8 @@ mod tests {
         root.path().clone_into(&mut config.store_dir);
         let lock = journal::lock(&config.own_dir()).unwrap();
         let inherited = lock.try_clone().unwrap();
-        let _node = Node::start_locked(&config, lock).await.unwrap();
+        let _node = Node::start(&config, lock).await.unwrap();
         drop(inherited);
-        assert!(matches!(Node::start(&config).await, Err(NodeStartError::Disk(DiskError::InUse { .. }))));
+        assert!(matches!(journal::lock(&config.own_dir()), Err(DiskError::InUse { .. })));
     }
 }

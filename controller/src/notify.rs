@@ -18,7 +18,7 @@ use uringmq_security::tls::Purpose;
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Encodes the `NOTIFY_BROKER_ROLE_CHANGED` request that announces `group`'s master.
-pub fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
+pub(crate) fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
     let header = NotifyBrokerRoleChanged {
         master_address: group.master_address(),
         master_epoch: Some(group.master_epoch),
@@ -38,7 +38,7 @@ pub fn notice(transport: &Transport, group: &Group) -> Vec<u8> {
 }
 
 /// Sends `frame` to the broker at `address`.
-pub async fn send(transport: Arc<Transport>, address: String, frame: Vec<u8>) {
+pub(crate) async fn send(transport: Arc<Transport>, address: String, frame: Vec<u8>) {
     let sent = async {
         let mut stream = connect_peer(&address, transport.client_tls(Purpose::Remoting)).await?;
         stream.write_all(&frame).await?;

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 /// Controller addresses by node id: `n2-host:port` has the id 2.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Peers(BTreeMap<u64, String>);
+pub(crate) struct Peers(BTreeMap<u64, String>);
 
 impl Peers {
     /// Parses `n0-host:port;n1-host:port`.
     ///
     /// # Errors
     /// Fails on a malformed or duplicate entry. The message is worded to follow the setting's name and value.
-    pub fn read(text: &str) -> Result<Peers, String> {
+    pub(crate) fn read(text: &str) -> Result<Peers, String> {
         let mut peers = BTreeMap::new();
         for item in text.split(';').map(str::trim).filter(|item| !item.is_empty()) {
             let wrong = || format!("has '{item}', which is not of the form n0-host:port");
@@ -44,28 +44,28 @@ impl Peers {
     }
 
     /// Parses a controller id: `n2` gives 2.
-    pub fn number(id: &str) -> Option<u64> {
+    pub(crate) fn number(id: &str) -> Option<u64> {
         id.strip_prefix('n').filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn address(&self, number: u64) -> Option<&str> {
+    pub(crate) fn address(&self, number: u64) -> Option<&str> {
         self.0.get(&number).map(String::as_str)
     }
 
-    pub fn port(&self, number: u64) -> Option<u16> {
+    pub(crate) fn port(&self, number: u64) -> Option<u16> {
         self.address(number)?.rsplit_once(':')?.1.parse().ok()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (u64, &str)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &str)> {
         self.0.iter().map(|(number, address)| (*number, address.as_str()))
     }
 
     /// Formats the peers for a `CONTROLLER_GET_METADATA_INFO` response: `n0:host:port;n1:host:port;`.
-    pub fn to_listing(&self) -> String {
+    pub(crate) fn to_listing(&self) -> String {
         self.iter().map(|(number, address)| format!("n{number}:{address};")).collect()
     }
 }

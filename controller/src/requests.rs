@@ -21,7 +21,7 @@ macro_rules! requests {
         pub const ROWS: &[Row] = &[$(Row { code: codes::$code, name: stringify!($code) }),*];
 
         /// Decodes the header of a request and hands it to its handler.
-        pub async fn dispatch(server: &Controller, call: &Call<'_>) -> Result<Response, ControllerError> {
+        pub(crate) async fn dispatch(server: &Controller, call: &Call<'_>) -> Result<Response, ControllerError> {
             match call.cmd.code {
                 $(codes::$code => $handler(server, <$header as Header>::decode(call.cmd)?, call).await,)*
                 code if h::is_from_peer(code) => h::peer(server, call).await,

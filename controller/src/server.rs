@@ -31,7 +31,7 @@ struct Endpoints {
 }
 
 /// Accepts connections until the task is dropped.
-pub async fn accept(server: Arc<Front>, listener: TcpListener) {
+pub(crate) async fn accept(server: Arc<Front>, listener: TcpListener) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let acceptor = Acceptor {
         listener,

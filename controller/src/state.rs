@@ -7,15 +7,15 @@
 //! no disk writes. The request is evaluated again when it is applied in log order, which takes intervening changes into
 //! account.
 use crate::elect::{self, Alive, Choice};
+use crate::group::Broker;
+pub use crate::group::Group;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 use uringmq_proto::codes::response;
 
-pub use crate::group::{Broker, Group};
-
 /// The id that the first broker of a group gets.
-pub const FIRST_BROKER_ID: i64 = 1;
+pub(crate) const FIRST_BROKER_ID: i64 = 1;
 
 /// Epochs at or above this value in a broker's log are ignored, so that future elections cannot overflow the epoch.
 const FOREIGN_EPOCH_MAX: i32 = 1 << 30;
@@ -43,7 +43,7 @@ pub enum ChangeRequest {
 }
 
 impl ChangeRequest {
-    pub fn group(&self) -> &str {
+    pub(crate) fn group(&self) -> &str {
         match self {
             ChangeRequest::ApplyBrokerId { group, .. }
             | ChangeRequest::Register { group, .. }
@@ -103,7 +103,7 @@ fn text_of(master: Option<i64>) -> String {
 
 impl Refusal {
     /// Returns the response code. The match has no `_` arm, so that each new variant must choose a code.
-    pub fn code(&self) -> i32 {
+    pub(crate) fn code(&self) -> i32 {
         match self {
             Refusal::FirstId { .. } | Refusal::IdTaken { .. } | Refusal::IdTooSmall(_) => {
                 response::CONTROLLER_BROKER_ID_INVALID
@@ -150,7 +150,7 @@ enum Change {
 /// The result of evaluating a request: its refusal and its change of state, each if any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    pub refusal: Option<Refusal>,
+    pub(crate) refusal: Option<Refusal>,
     change: Option<Change>,
 }
 
@@ -181,7 +181,7 @@ pub struct Outcome {
 /// All groups, by broker name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct State {
-    pub groups: BTreeMap<String, Group>,
+    pub(crate) groups: BTreeMap<String, Group>,
 }
 
 impl State {
@@ -190,7 +190,7 @@ impl State {
     }
 
     /// Returns the id to propose in response to `CONTROLLER_GET_NEXT_BROKER_ID`.
-    pub fn next_id(&self, group: &str) -> i64 {
+    pub(crate) fn next_id(&self, group: &str) -> i64 {
         self.group(group).map_or(FIRST_BROKER_ID, |group| group.next_id)
     }
 
@@ -226,7 +226,7 @@ impl State {
     }
 
     /// The outcome of a request that changes nothing.
-    pub fn outcome(&self, req: &ChangeRequest, verdict: Verdict) -> Outcome {
+    pub(crate) fn outcome(&self, req: &ChangeRequest, verdict: Verdict) -> Outcome {
         assert!(!verdict.changes(), "a change has to be applied");
         Outcome { refusal: verdict.refusal, group: self.group(req.group()).cloned(), role_changed: false }
     }

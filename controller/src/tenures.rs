@@ -44,7 +44,7 @@ pub(crate) struct Tenures {
 
 impl Tenures {
     /// Records that master `id` has not yet taken over in `epoch`. The first call for an epoch starts its time.
-    pub fn await_winner(&mut self, group: &str, id: i64, epoch: i32, now_ms: i64) {
+    pub(crate) fn await_winner(&mut self, group: &str, id: i64, epoch: i32, now_ms: i64) {
         let winner = self.winners.entry(group.to_owned()).or_default();
         if winner.epoch != epoch {
             // A winner that has taken over leaves no entry.
@@ -56,19 +56,19 @@ impl Tenures {
         }
     }
 
-    pub fn record_take_over(&mut self, group: &str, epoch: i32) {
+    pub(crate) fn record_take_over(&mut self, group: &str, epoch: i32) {
         if self.winners.get(group).is_some_and(|winner| winner.epoch <= epoch) {
             self.winners.remove(group);
         }
     }
 
     /// Whether the winner of `epoch` keeps its role although its heartbeats have timed out.
-    pub fn may_be_silent(&self, group: &str, epoch: i32, now_ms: i64) -> bool {
+    pub(crate) fn may_be_silent(&self, group: &str, epoch: i32, now_ms: i64) -> bool {
         self.winners.get(group).is_some_and(|winner| winner.epoch == epoch && winner.has_extra_time(now_ms))
     }
 
     /// Returns those of `members` that may now replace the winner. Members that have not been tried go first.
-    pub fn next_in_turn(&self, group: &str, members: BTreeSet<i64>, now_ms: i64) -> BTreeSet<i64> {
+    pub(crate) fn next_in_turn(&self, group: &str, members: BTreeSet<i64>, now_ms: i64) -> BTreeSet<i64> {
         match self.winners.get(group).filter(|winner| now_ms - winner.since_ms >= TAKE_OVER_MS) {
             None => BTreeSet::new(),
             Some(winner) if winner.has_extra_time(now_ms) => &members - &winner.tried,
@@ -77,7 +77,7 @@ impl Tenures {
     }
 
     /// Records whether a member is better reached than the master of `epoch`, and returns whether that has lasted.
-    pub fn stays_unreached(&mut self, group: &str, epoch: i32, is_unreached: bool, now_ms: i64) -> bool {
+    pub(crate) fn stays_unreached(&mut self, group: &str, epoch: i32, is_unreached: bool, now_ms: i64) -> bool {
         let earlier = self.unreached.remove(group).filter(|(of, _)| *of == epoch);
         if !is_unreached {
             return false;
@@ -87,12 +87,12 @@ impl Tenures {
         now_ms - since_ms >= UNREACHED_MS
     }
 
-    pub fn record_relief(&mut self, group: &str, id: i64, now_ms: i64) {
+    pub(crate) fn record_relief(&mut self, group: &str, id: i64, now_ms: i64) {
         self.relieved_ms.retain(|_, at_ms| now_ms - *at_ms < REST_MS);
         self.relieved_ms.insert((group.to_owned(), id), now_ms);
     }
 
-    pub fn is_resting(&self, group: &str, id: i64, now_ms: i64) -> bool {
+    pub(crate) fn is_resting(&self, group: &str, id: i64, now_ms: i64) -> bool {
         self.relieved_ms.get(&(group.to_owned(), id)).is_some_and(|at_ms| now_ms - at_ms < REST_MS)
     }
 }

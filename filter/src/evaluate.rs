@@ -15,10 +15,10 @@ pub enum EvaluateError {
 }
 
 /// Looks up a message property by name.
-pub type Lookup<'v> = &'v dyn Fn(&str) -> Option<&'v str>;
+pub(crate) type Lookup<'v> = &'v dyn Fn(&str) -> Option<&'v str>;
 
 /// Evaluates `node` as a condition; `None` is SQL's unknown. A string, and therefore a bare property, is never TRUE.
-pub fn truth<'v>(node: &'v Node, property: Lookup<'v>) -> Result<Option<bool>, EvaluateError> {
+pub(crate) fn truth<'v>(node: &'v Node, property: Lookup<'v>) -> Result<Option<bool>, EvaluateError> {
     Ok(match value(node, property)? {
         Value::Null => None,
         Value::Bool(b) => Some(b),

@@ -26,8 +26,9 @@ mod token;
 mod value;
 
 pub use cache::Cache;
-pub use evaluate::EvaluateError;
-pub use parse::{DEPTH_MAX, ParseError, TEXT_BYTES_MAX};
+pub(crate) use evaluate::EvaluateError;
+pub(crate) use parse::ParseError;
+pub use parse::TEXT_BYTES_MAX;
 pub use token::normalize;
 
 use parse::Node;

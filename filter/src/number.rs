@@ -16,7 +16,7 @@ fn digit(c: char) -> Option<i64> {
 }
 
 /// Parses like `Long.parseLong`: an optional sign, then decimal digits of any script.
-pub fn long(text: &str) -> Option<i64> {
+pub(crate) fn long(text: &str) -> Option<i64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),
@@ -31,13 +31,13 @@ pub fn long(text: &str) -> Option<i64> {
 }
 
 /// Parses like `Integer.parseInt`.
-pub fn int(text: &str) -> Option<i32> {
+pub(crate) fn int(text: &str) -> Option<i32> {
     long(text).and_then(|value| value.try_into().ok())
 }
 
 /// Parses like `Double.parseDouble`. Accepts surrounding whitespace, a sign, decimal or hexadecimal digits, an exponent
 /// and a type suffix.
-pub fn double(text: &str) -> Option<f64> {
+pub(crate) fn double(text: &str) -> Option<f64> {
     let text = text.trim_matches(|c| c <= ' ');
     let (negative, body) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),

@@ -17,7 +17,7 @@ use std::cmp::Ordering;
 pub const TEXT_BYTES_MAX: usize = 8192;
 /// The maximum nesting depth. Each parenthesis, sign, NOT and chained comparison (`a = b = c`) adds a level. A chain of
 /// AND or OR is flat, however long it is.
-pub const DEPTH_MAX: usize = 100;
+pub(crate) const DEPTH_MAX: usize = 100;
 
 /// Why an expression failed to compile.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum ParseError {
 }
 
 #[derive(Debug)]
-pub enum Constant {
+pub(crate) enum Constant {
     Null,
     Bool(bool),
     Int(i32),
@@ -47,7 +47,7 @@ pub enum Constant {
 }
 
 impl Constant {
-    pub fn value(&self) -> Value<'_> {
+    pub(crate) fn value(&self) -> Value<'_> {
         match self {
             Constant::Null => Value::Null,
             Constant::Bool(b) => Value::Bool(*b),
@@ -60,7 +60,7 @@ impl Constant {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub(crate) enum Order {
     Greater,
     GreaterEqual,
     Less,
@@ -68,7 +68,7 @@ pub enum Order {
 }
 
 impl Order {
-    pub fn holds(self, ordering: Ordering) -> bool {
+    pub(crate) fn holds(self, ordering: Ordering) -> bool {
         match self {
             Order::Greater => ordering.is_gt(),
             Order::GreaterEqual => ordering.is_ge(),
@@ -79,7 +79,7 @@ impl Order {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Search {
+pub(crate) enum Search {
     Contains,
     StartsWith,
     EndsWith,
@@ -87,7 +87,7 @@ pub enum Search {
 
 /// A node of the syntax tree.
 #[derive(Debug)]
-pub enum Node {
+pub(crate) enum Node {
     Constant(Constant),
     Property(Box<str>),
     Negate(Box<Node>),
@@ -139,7 +139,7 @@ impl Node {
     }
 }
 
-pub fn parse(text: &str) -> Result<Node, ParseError> {
+pub(crate) fn parse(text: &str) -> Result<Node, ParseError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(ParseError::TooLong { bytes: text.len() });
     }

@@ -7,7 +7,7 @@ use logos::Logos;
 #[logos(skip r"[ \t\n\r\f]+")]
 #[logos(skip("--[^\\n\\r]*(\\n|\\r|\\r\\n)", allow_greedy = true))]
 #[logos(skip r"/\*([^*]|\*+[^*/])*\*+/")]
-pub enum Token<'t> {
+pub(crate) enum Token<'t> {
     #[regex("(?i-u:NOT)", priority = 10)]
     Not,
     #[regex("(?i-u:AND)", priority = 10)]

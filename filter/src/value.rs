@@ -3,7 +3,7 @@ use std::cmp::Ordering;
 
 /// A constant or a property's value.
 #[derive(Clone, Copy, Debug)]
-pub enum Value<'v> {
+pub(crate) enum Value<'v> {
     Null,
     Bool(bool),
     Int(i32),
@@ -13,7 +13,7 @@ pub enum Value<'v> {
 }
 
 /// Compares two numbers in the wider of their types. Returns `None` if either value is not a number.
-pub fn compare_numbers(left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
+pub(crate) fn compare_numbers(left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
     let whole = |value| match value {
         Value::Int(n) => Some(i64::from(n)),
         Value::Long(n) => Some(n),

@@ -153,11 +153,14 @@ fn binary(bytes: &[u8]) {
 fn access(text: &[u8]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut config = AclConfig::default();
-    config.plain_file = dir.path().join("accessControl.json");
+    config.plain_file = dir.path().join("config/accessControl.json");
+    std::fs::create_dir(dir.path().join("config")).expect("a temporary directory");
     std::fs::write(&config.plain_file, text).expect("a temporary file");
     for plain in [false, true] {
         config.plain = plain;
-        let Ok(acl_store) = AclStore::load(&SecurityConfig::default(), &config, dir.path(), None) else { continue };
+        let Ok(acl_store) = AclStore::load(&SecurityConfig::default(), &config, dir.path(), None, false) else {
+            continue;
+        };
         let (table, peer) = (acl_store.table(), Ipv4Addr::new(10, 3, 0, 1).into());
         let _ = (
             table.caller(None, peer),

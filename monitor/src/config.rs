@@ -83,7 +83,7 @@ impl MonitorConfig {
 
 /// A log filter in the syntax of tracing's `Targets`, such as `warn,uringmq_broker=debug`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogLevel(pub(crate) String);
+pub(crate) struct LogLevel(pub(crate) String);
 
 impl ConfigValue for LogLevel {
     fn read(text: &str) -> Result<Self, String> {
@@ -108,7 +108,7 @@ impl ConfigValue for LogLevel {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     Text,
     Json,
 }

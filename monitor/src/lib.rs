@@ -2,7 +2,7 @@
 //! `uringmq admin`. This crate has no sockets; `uringmq-console` serves its data over HTTP.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod build;
-pub mod config;
+mod config;
 pub mod conflicts;
 pub mod findings;
 pub mod host;

@@ -199,7 +199,7 @@ impl Subscription {
 }
 
 impl Group {
-    pub fn members_differ(&self) -> bool {
+    pub(crate) fn members_differ(&self) -> bool {
         self.members.windows(2).any(|pair| pair[0].subscribes != pair[1].subscribes)
     }
 }

@@ -154,7 +154,7 @@ impl NamesrvConfig {
     }
 
     /// Returns the settings that affect the route table.
-    pub fn rules(&self) -> Rules {
+    pub(crate) fn rules(&self) -> Rules {
         Rules {
             delete_topic_with_broker_registration: self.delete_topic_with_broker_registration,
             notify_min_broker_id_changed: self.notify_min_broker_id_changed,

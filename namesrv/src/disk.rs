@@ -32,7 +32,7 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
 
 /// Replaces the file durably. At any moment, either the file or its `.bak` is complete. Blocks.
 #[expect(clippy::disallowed_methods, reason = "runs on the blocking thread")]
-pub fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
     AtomicFile::new(path, beside(path, ".tmp")).with_backup(beside(path, ".bak")).create_dir()?.write(bytes)?;
     Ok(())
 }
@@ -40,7 +40,7 @@ pub fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Loads and parses the file, falling back to its `.bak`. Returns the value (`None` if neither file exists), and a
 /// warning if the main file was damaged. Blocks.
 #[expect(clippy::disallowed_methods, reason = "runs on the blocking thread")]
-pub fn load<T>(
+pub(crate) fn load<T>(
     path: &Path,
     parse: impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<(Option<T>, Option<String>), DiskError> {
@@ -74,7 +74,7 @@ struct Job {
 /// Writes files one at a time, in submission order. Jobs submitted during a write are coalesced: only the newest
 /// content of each path is written.
 #[derive(Default)]
-pub struct Saver {
+pub(crate) struct Saver {
     jobs: RefCell<Vec<Job>>,
     running: Cell<bool>,
     /// Incremented each time the job queue becomes empty.
@@ -84,7 +84,12 @@ pub struct Saver {
 impl Saver {
     /// Queues a write. `done` is called on this executor once `bytes`, or newer content for the same file, is durable
     /// or has failed to be written.
-    pub fn submit(self: &Rc<Self>, path: &Path, bytes: Vec<u8>, done: impl FnOnce(&Result<(), String>) + 'static) {
+    pub(crate) fn submit(
+        self: &Rc<Self>,
+        path: &Path,
+        bytes: Vec<u8>,
+        done: impl FnOnce(&Result<(), String>) + 'static,
+    ) {
         self.jobs.borrow_mut().push(Job { path: path.to_owned(), bytes, done: Box::new(done) });
         if !self.running.replace(true) {
             spawn_local(self.clone().work()).detach();
@@ -92,7 +97,7 @@ impl Saver {
     }
 
     /// Waits until all queued writes have finished.
-    pub async fn idle(&self) {
+    pub(crate) async fn idle(&self) {
         if self.running.get() {
             self.drained.changed().await;
         }

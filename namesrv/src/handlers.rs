@@ -52,7 +52,7 @@ fn for_port<T: HasAddresses>(server: &Namesrv, req: &Request<'_>, mut body: T) -
 
 // Handlers for the key-value table.
 
-pub fn put_kv(server: &Namesrv, header: PutKvConfig<'_>, req: &Request<'_>) -> Handled {
+pub(crate) fn put_kv(server: &Namesrv, header: PutKvConfig<'_>, req: &Request<'_>) -> Handled {
     if header.namespace.is_empty() || header.key.is_empty() {
         return Err(NamesrvError::KvNull);
     }
@@ -62,14 +62,14 @@ pub fn put_kv(server: &Namesrv, header: PutKvConfig<'_>, req: &Request<'_>) -> H
     Ok(Answer::Later)
 }
 
-pub fn get_kv(server: &Namesrv, header: KvKey<'_>, _: &Request<'_>) -> Handled {
+pub(crate) fn get_kv(server: &Namesrv, header: KvKey<'_>, _: &Request<'_>) -> Handled {
     match server.kv.borrow().get(header.namespace, header.key) {
         Some(value) => now(Response::ok().with("value", value.to_owned())),
         None => Err(NamesrvError::NoKv(format!("Namespace: {} Key: {}", header.namespace, header.key))),
     }
 }
 
-pub fn delete_kv(server: &Namesrv, header: KvKey<'_>, req: &Request<'_>) -> Handled {
+pub(crate) fn delete_kv(server: &Namesrv, header: KvKey<'_>, req: &Request<'_>) -> Handled {
     // The request may repeat one whose save failed.
     if !server.kv.borrow_mut().delete(header.namespace, header.key) && !server.is_kv_unsaved.get() {
         return now(Response::ok());
@@ -79,7 +79,7 @@ pub fn delete_kv(server: &Namesrv, header: KvKey<'_>, req: &Request<'_>) -> Hand
     Ok(Answer::Later)
 }
 
-pub fn list_kv(server: &Namesrv, header: KvNamespace<'_>, _: &Request<'_>) -> Handled {
+pub(crate) fn list_kv(server: &Namesrv, header: KvNamespace<'_>, _: &Request<'_>) -> Handled {
     match server.kv.borrow().list(header.namespace) {
         Some(table) => json(&KvTable { table: table.clone() }),
         None => Err(NamesrvError::NoKv(format!("Namespace: {}", header.namespace))),
@@ -93,7 +93,7 @@ pub(crate) fn all_kv(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled 
 
 // Handlers for broker registration and liveness.
 
-pub fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Request<'_>) -> Handled {
+pub(crate) fn register_broker(server: &Namesrv, header: RegisterBroker<'_>, req: &Request<'_>) -> Handled {
     // Such a broker would take its own outside address for another replica.
     if is_from_outside(server, req) {
         let remark = "this is namesrvOutsidePort; a broker's namesrvAddr must name the NameServer's listenPort";
@@ -174,7 +174,7 @@ fn registration_body(header: &RegisterBroker<'_>, req: &Request<'_>) -> Result<R
     })
 }
 
-pub fn unregister_broker(server: &Namesrv, header: UnregisterBroker<'_>, req: &Request<'_>) -> Handled {
+pub(crate) fn unregister_broker(server: &Namesrv, header: UnregisterBroker<'_>, req: &Request<'_>) -> Handled {
     let UnregisterBroker { broker_name, broker_addr, cluster_name, broker_id } = header;
     let gone = server.table.borrow_mut().unregister(cluster_name, broker_addr, broker_name, broker_id, req.conn.id());
     info!(broker = broker_name, id = broker_id, addr = broker_addr, "broker unregistered");
@@ -182,7 +182,7 @@ pub fn unregister_broker(server: &Namesrv, header: UnregisterBroker<'_>, req: &R
     now(Response::ok())
 }
 
-pub fn query_data_version(server: &Namesrv, header: QueryDataVersion<'_>, req: &Request<'_>) -> Handled {
+pub(crate) fn query_data_version(server: &Namesrv, header: QueryDataVersion<'_>, req: &Request<'_>) -> Handled {
     let version: DataVersion = body::parse_request(req.cmd.body)?;
     let mut table = server.table.borrow_mut();
     let answer = table.query_data_version(header.cluster_name, header.broker_addr, version, server.now_ms());
@@ -190,26 +190,26 @@ pub fn query_data_version(server: &Namesrv, header: QueryDataVersion<'_>, req: &
     now(Response::ok().with("changed", answer.changed).body(body))
 }
 
-pub fn broker_heartbeat(server: &Namesrv, header: BrokerHeartbeat<'_>, _: &Request<'_>) -> Handled {
+pub(crate) fn broker_heartbeat(server: &Namesrv, header: BrokerHeartbeat<'_>, _: &Request<'_>) -> Handled {
     server.table.borrow_mut().heartbeat(header.cluster_name, header.broker_addr, server.now_ms());
     now(Response::ok())
 }
 
 // Handlers for topics and routes.
 
-pub fn register_topic(server: &Namesrv, header: RegisterTopic<'_>, req: &Request<'_>) -> Handled {
+pub(crate) fn register_topic(server: &Namesrv, header: RegisterTopic<'_>, req: &Request<'_>) -> Handled {
     let route: TopicRouteData = body::parse_request(req.cmd.body)?;
     server.table.borrow_mut().register_topic(require_non_blank("topic", header.topic)?, &route);
     now(Response::ok())
 }
 
-pub fn delete_topic(server: &Namesrv, header: DeleteTopicInNamesrv<'_>, _: &Request<'_>) -> Handled {
+pub(crate) fn delete_topic(server: &Namesrv, header: DeleteTopicInNamesrv<'_>, _: &Request<'_>) -> Handled {
     server.table.borrow_mut().delete_topic(header.topic, header.cluster_name);
     info!(topic = header.topic, cluster = header.cluster_name, "topic deleted");
     now(Response::ok())
 }
 
-pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, req: &Request<'_>) -> Handled {
+pub(crate) fn route(server: &Namesrv, header: GetRouteInfo<'_>, req: &Request<'_>) -> Handled {
     let config = server.config.borrow();
     if server.waits_for_brokers() {
         return Err(NamesrvError::NotReady);
@@ -240,11 +240,11 @@ pub fn route(server: &Namesrv, header: GetRouteInfo<'_>, req: &Request<'_>) -> H
     now(response.with(ABSENT_QUEUES, String::from_utf8_lossy(&absent).into_owned()).with(UPTIME_MS, server.now_ms()))
 }
 
-pub fn cluster_info(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
+pub(crate) fn cluster_info(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
     json(&for_port(server, req, server.table.borrow().cluster_info()))
 }
 
-pub fn member_group(server: &Namesrv, header: GetBrokerMemberGroup<'_>, req: &Request<'_>) -> Handled {
+pub(crate) fn member_group(server: &Namesrv, header: GetBrokerMemberGroup<'_>, req: &Request<'_>) -> Handled {
     let group = server.table.borrow().member_group(header.cluster_name, header.broker_name);
     json(&BrokerMemberGroupBody { broker_member_group: for_port(server, req, group) })
 }
@@ -279,13 +279,13 @@ pub(crate) fn probe_links(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> H
     }
 }
 
-pub fn wipe_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Request<'_>) -> Handled {
+pub(crate) fn wipe_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Request<'_>) -> Handled {
     let count = server.table.borrow_mut().wipe_write_perm(header.broker_name);
     info!(broker = header.broker_name, topics = count, "write permission wiped");
     now(Response::ok().with("wipeTopicCount", count as u64))
 }
 
-pub fn add_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Request<'_>) -> Handled {
+pub(crate) fn add_write_perm(server: &Namesrv, header: BrokerNameOnly<'_>, _: &Request<'_>) -> Handled {
     let count = server.table.borrow_mut().add_write_perm(header.broker_name);
     info!(broker = header.broker_name, topics = count, "write permission added");
     now(Response::ok().with("addTopicCount", count as u64))
@@ -296,19 +296,19 @@ fn list(enabled: bool, list: impl FnOnce() -> TopicList) -> Handled {
     if enabled { json(&list()) } else { Err(NamesrvError::Disabled) }
 }
 
-pub fn all_topics(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {
+pub(crate) fn all_topics(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {
     list(server.config.borrow().all_topic_list, || server.table.borrow().all_topics())
 }
 
-pub fn topics_of_cluster(server: &Namesrv, header: GetTopicsByCluster<'_>, _: &Request<'_>) -> Handled {
+pub(crate) fn topics_of_cluster(server: &Namesrv, header: GetTopicsByCluster<'_>, _: &Request<'_>) -> Handled {
     list(server.config.borrow().topic_list, || server.table.borrow().topics_of_cluster(header.cluster))
 }
 
-pub fn system_topics(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
+pub(crate) fn system_topics(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
     json(&for_port(server, req, server.table.borrow().system_topics()))
 }
 
-pub fn unit_topics(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
+pub(crate) fn unit_topics(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
     let which = match req.cmd.code {
         request::GET_UNIT_TOPIC_LIST => UnitTopics::Unit,
         request::GET_HAS_UNIT_SUB_TOPIC_LIST => UnitTopics::UnitSub,
@@ -319,7 +319,7 @@ pub fn unit_topics(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled 
 
 // Handlers for the NameServer's configuration.
 
-pub fn update_config(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
+pub(crate) fn update_config(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handled {
     if req.cmd.body.is_empty() {
         return Err(body::BodyError::Missing.into());
     }
@@ -341,6 +341,6 @@ pub fn update_config(server: &Namesrv, _: NoHeader, req: &Request<'_>) -> Handle
     Ok(Answer::Later)
 }
 
-pub fn get_config(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {
+pub(crate) fn get_config(server: &Namesrv, _: NoHeader, _: &Request<'_>) -> Handled {
     now(update::show(&*server.config.borrow(), &server.pending.borrow(), 1))
 }

@@ -21,7 +21,7 @@ pub(crate) struct KnownBrokers {
 }
 
 impl KnownBrokers {
-    pub async fn load(config: &NamesrvConfig) -> Self {
+    pub(crate) async fn load(config: &NamesrvConfig) -> Self {
         let path = config.kv_path.with_extension("brokers");
         let file = path.clone();
         let parse = |text: &[u8]| fastjson::from_slice::<Vec<MissingBroker>>(text).map_err(|error| error.to_string());
@@ -37,7 +37,7 @@ impl KnownBrokers {
 
     /// Call before each registration. The first one makes the saved brokers count as missing until they register. A
     /// shared file counts only if it lists this broker, and the broker has outlived the restart (`is_repeated`).
-    pub fn restore(&mut self, table: &mut RouteTable, address: &str, is_repeated: bool) {
+    pub(crate) fn restore(&mut self, table: &mut RouteTable, address: &str, is_repeated: bool) {
         if !std::mem::take(&mut self.is_pending) {
             return;
         }
@@ -47,7 +47,7 @@ impl KnownBrokers {
     }
 
     /// Saves the table's brokers if they have changed.
-    pub fn save(&mut self, table: &RouteTable, saver: &Rc<Saver>) {
+    pub(crate) fn save(&mut self, table: &RouteTable, saver: &Rc<Saver>) {
         let mut known = table.known_brokers();
         // The absence of a lone broker shows without a list, and its next start may use another name.
         if known.len() == 1 {

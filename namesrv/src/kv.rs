@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use uringmq_proto::fastjson;
 
 /// The namespace for ordered topics. It maps a topic to its queue counts per broker, such as `brokerA:4;brokerB:4`.
-pub const ORDER_TOPIC_CONFIG: &str = uringmq_proto::names::ORDER_NAMESPACE;
+pub(crate) const ORDER_TOPIC_CONFIG: &str = uringmq_proto::names::ORDER_NAMESPACE;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kv {
@@ -32,24 +32,24 @@ impl Kv {
         Ok(Kv { namespaces: tables.filter_map(|(name, table)| Some((name, values(table?)))).collect() })
     }
 
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         fastjson::to_vec(&KvFile { config_table: Some(self.namespaces.clone()) })
     }
 
-    pub fn put(&mut self, namespace: &str, key: &str, value: &str) {
+    pub(crate) fn put(&mut self, namespace: &str, key: &str, value: &str) {
         self.namespaces.entry(namespace.to_owned()).or_default().insert(key.to_owned(), value.to_owned());
     }
 
-    pub fn get(&self, namespace: &str, key: &str) -> Option<&str> {
+    pub(crate) fn get(&self, namespace: &str, key: &str) -> Option<&str> {
         self.namespaces.get(namespace)?.get(key).map(String::as_str)
     }
 
     /// Returns whether the key existed. A namespace that becomes empty is kept, as in Apache's NameServer.
-    pub fn delete(&mut self, namespace: &str, key: &str) -> bool {
+    pub(crate) fn delete(&mut self, namespace: &str, key: &str) -> bool {
         self.namespaces.get_mut(namespace).is_some_and(|table| table.remove(key).is_some())
     }
 
-    pub fn list(&self, namespace: &str) -> Option<&BTreeMap<String, String>> {
+    pub(crate) fn list(&self, namespace: &str) -> Option<&BTreeMap<String, String>> {
         self.namespaces.get(namespace)
     }
 }

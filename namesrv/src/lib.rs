@@ -2,13 +2,13 @@
 //! own process or, in standalone mode, on the broker's shard 0.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod config;
-pub mod disk;
+mod disk;
 mod handlers;
 mod known;
 pub mod kv;
 mod links;
 pub mod requests;
-pub mod route_table;
+mod route_table;
 mod warm_up;
 mod watch;
 
@@ -75,7 +75,7 @@ fn bind_failure(addr: &SocketAddr, source: &io::Error) -> String {
 
 /// Why a request failed. [`NamesrvError::response`] converts it to the client's response.
 #[derive(Debug, Error)]
-pub enum NamesrvError {
+pub(crate) enum NamesrvError {
     #[error(" request type {0} not supported")]
     UnknownCode(i32),
     #[error(transparent)]
@@ -104,7 +104,7 @@ pub enum NamesrvError {
 
 impl NamesrvError {
     /// Builds the error response, with the matching response code and the error text as its remark.
-    pub fn response(&self) -> Response {
+    pub(crate) fn response(&self) -> Response {
         let code = match self {
             NamesrvError::UnknownCode(_) => response::REQUEST_CODE_NOT_SUPPORTED,
             NamesrvError::NoKv(_) => response::QUERY_NOT_FOUND,
@@ -124,20 +124,20 @@ impl NamesrvError {
 }
 
 /// A request with the connection that it came on.
-pub struct Request<'a> {
+pub(crate) struct Request<'a> {
     pub conn: &'a Rc<Conn>,
     pub cmd: &'a Command<'a>,
 }
 
 /// A handler's result: an immediate or a deferred response.
-pub enum Answer {
+pub(crate) enum Answer {
     Now(Response),
     /// A background task sends the response.
     Later,
 }
 
 /// The state of one name server. Borrows never cross an await: every handler is synchronous.
-pub struct Namesrv {
+pub(crate) struct Namesrv {
     table: RefCell<RouteTable>,
     kv: RefCell<Kv>,
     config: RefCell<NamesrvConfig>,
@@ -158,7 +158,7 @@ pub struct Namesrv {
 }
 
 impl Namesrv {
-    pub fn new(config: NamesrvConfig, kv: Kv, conns: Rc<Conns>) -> Rc<Self> {
+    pub(crate) fn new(config: NamesrvConfig, kv: Kv, conns: Rc<Conns>) -> Rc<Self> {
         let transport = config.transport.clone();
         conns.secure(&transport);
         Rc::new(Namesrv {

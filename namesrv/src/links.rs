@@ -23,7 +23,7 @@ pub(crate) struct LinkProbes {
 }
 
 impl LinkProbes {
-    pub fn request(self: &Rc<Self>, node: Arc<dyn Greeter>, req: &Request<'_>) -> Answer {
+    pub(crate) fn request(self: &Rc<Self>, node: Arc<dyn Greeter>, req: &Request<'_>) -> Answer {
         if self.waiting.borrow().len() >= WAITING_MAX {
             return Answer::Now(Response::err(response::SYSTEM_BUSY, "too many requests wait for a probe"));
         }

@@ -33,7 +33,7 @@ macro_rules! requests {
         }
 
         /// Decodes the header of a request and hands it to its handler.
-        pub fn dispatch(server: &Namesrv, req: &Request<'_>) -> Result<Answer, NamesrvError> {
+        pub(crate) fn dispatch(server: &Namesrv, req: &Request<'_>) -> Result<Answer, NamesrvError> {
             match req.cmd.code {
                 $(codes::$code => $handler(server, <$header as Header>::decode(req.cmd)?, req),)*
                 other => Err(NamesrvError::UnknownCode(other)),

@@ -18,7 +18,7 @@ mod outside;
 #[cfg(test)]
 mod tests;
 
-pub use lookup::{UnitTopics, keep_zone};
+pub(crate) use lookup::{UnitTopics, keep_zone};
 pub(crate) use outside::HasAddresses;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -30,7 +30,7 @@ use uringmq_proto::names::perm;
 use uringmq_remoting::ConnId;
 
 /// The heartbeat timeout for a broker that does not specify one in its registration.
-pub const BROKER_EXPIRY_MS: i64 = 120_000;
+pub(crate) const BROKER_EXPIRY_MS: i64 = 120_000;
 /// The id of a master.
 const MASTER_ID: i64 = 0;
 
@@ -69,7 +69,7 @@ struct BrokerLiveInfo {
 
 /// The settings that affect the route table. Each field mirrors the configuration key of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rules {
+pub(crate) struct Rules {
     pub delete_topic_with_broker_registration: bool,
     pub notify_min_broker_id_changed: bool,
     pub support_acting_master: bool,
@@ -77,7 +77,7 @@ pub struct Rules {
 
 /// REGISTER_BROKER with its body decoded.
 #[derive(Clone, Debug)]
-pub struct Registration<'a> {
+pub(crate) struct Registration<'a> {
     pub cluster: &'a str,
     pub name: &'a str,
     pub addr: &'a str,
@@ -94,7 +94,7 @@ pub struct Registration<'a> {
 
 /// The result of a registration: data for the response, and a notification to send to the broker's group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Registered {
+pub(crate) struct Registered {
     /// The master's address and HA address, if the registering broker is a slave and its master is alive.
     pub master: Option<(String, String)>,
     pub notice: Option<MinIdNotice>,
@@ -103,7 +103,7 @@ pub struct Registered {
 /// A `NOTIFY_MIN_BROKER_ID_CHANGE` request to send on the connections in `to`, because the smallest id of a broker
 /// group changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MinIdNotice {
+pub(crate) struct MinIdNotice {
     pub to: Vec<ConnId>,
     pub broker_name: String,
     pub min_id: i64,
@@ -114,13 +114,13 @@ pub struct MinIdNotice {
 
 /// The result of `QUERY_DATA_VERSION`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VersionAnswer {
+pub(crate) struct VersionAnswer {
     pub changed: bool,
     pub stored: Option<DataVersion>,
 }
 
 #[derive(Debug, Default)]
-pub struct RouteTable {
+pub(crate) struct RouteTable {
     rules: Rules,
     /// Queue data by topic, then by broker name.
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
@@ -144,7 +144,7 @@ pub struct RouteTable {
 }
 
 impl RouteTable {
-    pub fn new(rules: Rules) -> Self {
+    pub(crate) fn new(rules: Rules) -> Self {
         RouteTable { rules, ..RouteTable::default() }
     }
 
@@ -154,22 +154,12 @@ impl RouteTable {
     }
 
     /// Replaces the settings. They apply to later operations; existing entries are not revisited.
-    pub fn set_rules(&mut self, rules: Rules) {
+    pub(crate) fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
     }
 
-    /// Applies a broker's registration, which covers either all its topics or a single one.
-    pub fn register(&mut self, reg: &Registration<'_>, now_ms: i64) -> Registered {
-        self.register_part(reg, None, now_ms)
-    }
-
-    /// Like `register`. `part` identifies the request as an incremental update or as one part of a multi-part
-    /// registration.
-    pub fn register_part(&mut self, reg: &Registration<'_>, part: Option<Part>, now_ms: i64) -> Registered {
-        self.register_covering(reg, part, None, now_ms)
-    }
-
-    /// Like `register_part`, and removes the group's routes that `coverage` includes but the registration lacks.
+    /// Applies a broker's registration. `part` identifies it as an incremental update or as one part of a multi-part
+    /// registration. Removes the group's routes that `coverage` includes but the registration lacks.
     pub(crate) fn register_covering(
         &mut self,
         reg: &Registration<'_>,
@@ -349,7 +339,14 @@ impl RouteTable {
 
     /// Handles `UNREGISTER_BROKER` received on `conn`. The request is ignored if a newer registration has replaced that
     /// connection or broker id, so that a late request cannot remove current routes.
-    pub fn unregister(&mut self, cluster: &str, addr: &str, name: &str, id: i64, conn: ConnId) -> Option<MinIdNotice> {
+    pub(crate) fn unregister(
+        &mut self,
+        cluster: &str,
+        addr: &str,
+        name: &str,
+        id: i64,
+        conn: ConnId,
+    ) -> Option<MinIdNotice> {
         let key = BrokerKey::new(cluster, addr);
         if self.live.get(&key).is_some_and(|live| live.former == Some(conn)) {
             return None;
@@ -359,7 +356,7 @@ impl RouteTable {
     }
 
     /// Removes the brokers whose latest registration arrived on the closed connection.
-    pub fn connection_closed(&mut self, conn: ConnId) -> Vec<MinIdNotice> {
+    pub(crate) fn connection_closed(&mut self, conn: ConnId) -> Vec<MinIdNotice> {
         for live in self.live.values_mut().filter(|live| live.former == Some(conn)) {
             live.former = None;
         }
@@ -368,7 +365,7 @@ impl RouteTable {
 
     /// Removes the brokers whose heartbeat has timed out. Returns their connections, which the caller must close, and
     /// the notifications to send.
-    pub fn expire(&mut self, now_ms: i64) -> (Vec<ConnId>, Vec<MinIdNotice>) {
+    pub(crate) fn expire(&mut self, now_ms: i64) -> (Vec<ConnId>, Vec<MinIdNotice>) {
         self.missing.expire();
         self.absent.expire();
         self.expire_outside();
@@ -461,7 +458,7 @@ impl RouteTable {
     }
 
     /// Handles `BROKER_HEARTBEAT`: restarts the timeout of a registered broker. Unknown brokers are ignored.
-    pub fn heartbeat(&mut self, cluster: &str, addr: &str, now_ms: i64) {
+    pub(crate) fn heartbeat(&mut self, cluster: &str, addr: &str, now_ms: i64) {
         if let Some(live) = self.live.get_mut(&BrokerKey::new(cluster, addr)) {
             live.seen_ms = now_ms;
         }
@@ -469,7 +466,7 @@ impl RouteTable {
 
     /// Handles `QUERY_DATA_VERSION`: reports whether the broker must register again. If not, the request counts as a
     /// heartbeat.
-    pub fn query_data_version(
+    pub(crate) fn query_data_version(
         &mut self,
         cluster: &str,
         addr: &str,
@@ -487,7 +484,7 @@ impl RouteTable {
     }
 
     /// Handles `REGISTER_TOPIC_IN_NAMESRV`. Changes nothing unless every broker in `route` is registered.
-    pub fn register_topic(&mut self, topic: &str, route: &TopicRouteData) {
+    pub(crate) fn register_topic(&mut self, topic: &str, route: &TopicRouteData) {
         let known = |data: &QueueData| self.brokers.contains_key(&data.broker_name);
         if topic.is_empty() || !route.queue_datas.iter().all(known) {
             return;
@@ -504,7 +501,7 @@ impl RouteTable {
 
     /// Deletes a topic's routes: only those on the brokers of `cluster` if it is given, otherwise all. A broker that
     /// still has the topic restores its route with its next whole table.
-    pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
+    pub(crate) fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         self.missing.delete_topic(topic);
         self.absent.delete_topic(topic);
         let Some(groups) = self.topics.get(topic) else { return };
@@ -520,7 +517,7 @@ impl RouteTable {
 
     /// Removes write permission from all topics of a broker, including those in later registrations. Returns the number
     /// of topics.
-    pub fn wipe_write_perm(&mut self, broker: &str) -> usize {
+    pub(crate) fn wipe_write_perm(&mut self, broker: &str) -> usize {
         if self.brokers.contains_key(broker) {
             self.wiped.insert(broker.to_owned());
         }
@@ -528,7 +525,7 @@ impl RouteTable {
     }
 
     /// Sets the permission of all topics of a broker to exactly read and write. Returns the number of topics.
-    pub fn add_write_perm(&mut self, broker: &str) -> usize {
+    pub(crate) fn add_write_perm(&mut self, broker: &str) -> usize {
         self.wiped.remove(broker);
         self.each_queue_data(broker, |data| data.perm = perm::READ | perm::WRITE)
     }

@@ -20,12 +20,12 @@ pub(crate) struct WarmUp {
 }
 
 impl WarmUp {
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.free_bytes.set(HELD_BYTES_MAX);
     }
 
     /// Holds a request until `end`. Returns false if the caller must serve it now.
-    pub fn hold(&self, conn: &Rc<Conn>, frame: &[u8]) -> bool {
+    pub(crate) fn hold(&self, conn: &Rc<Conn>, frame: &[u8]) -> bool {
         // Even an empty frame counts, so that nothing is held outside the warm-up.
         let Some(free_bytes) = self.free_bytes.get().checked_sub(frame.len().max(1)) else { return false };
         self.free_bytes.set(free_bytes);
@@ -34,7 +34,7 @@ impl WarmUp {
     }
 
     /// Passes the held requests to `server`.
-    pub fn end(&self, server: &impl Service) {
+    pub(crate) fn end(&self, server: &impl Service) {
         self.free_bytes.set(0);
         for (conn, bytes) in self.held.take() {
             if let Ok(Split::Whole { frame, .. }) = frame::split_within(&bytes, false, usize::MAX)

@@ -60,7 +60,7 @@ fn with_port(found: Found, port: u16) -> io::Result<Addresses> {
 }
 
 /// As [`look_up`], for `HOST:PORT`. An IPv6 address may lack its brackets, as in routes.
-pub async fn look_up_address(address: &str) -> io::Result<Addresses> {
+pub(crate) async fn look_up_address(address: &str) -> io::Result<Addresses> {
     match address.rsplit_once(':').map(|(host, port)| (host, port.parse())) {
         Some((host, Ok(port))) => look_up(host, port).await,
         _ => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not HOST:PORT")),

@@ -9,11 +9,11 @@ pub const FLAG_RESPONSE: i32 = 1;
 pub const FLAG_ONEWAY: i32 = 2;
 
 /// Language names, indexed by language code.
-pub const LANGUAGE_NAMES: [&str; 14] = [
+pub(crate) const LANGUAGE_NAMES: [&str; 14] = [
     "JAVA", "CPP", "DOTNET", "PYTHON", "DELPHI", "ERLANG", "RUBY", "OTHER", "HTTP", "GO", "PHP", "OMS", "RUST",
     "NODE_JS",
 ];
-pub const LANGUAGE_OTHER: u8 = 7;
+pub(crate) const LANGUAGE_OTHER: u8 = 7;
 
 /// Returns the code of a language given by name or number, or `LANGUAGE_OTHER` if it is unknown.
 pub fn language_code(text: &str) -> u8 {
@@ -48,7 +48,7 @@ pub struct Command<'a> {
 }
 
 /// The maximum number of ext fields in a header. Each takes 48 bytes, and lookups scan them linearly.
-pub const EXT_FIELDS_MAX: usize = 10_000;
+pub(crate) const EXT_FIELDS_MAX: usize = 10_000;
 pub(crate) const TOO_MANY_FIELDS: &str = "more than 10000 extFields";
 
 /// extFields in the order received; a later duplicate wins on look-up.

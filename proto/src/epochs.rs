@@ -9,7 +9,7 @@ use thiserror::Error;
 
 /// The maximum number of epoch entries. Only an election followed by messages adds an entry, so real brokers stay below
 /// the limit. Apache's HA handshake can carry about as many.
-pub const EPOCHS_MAX: usize = 1000;
+pub(crate) const EPOCHS_MAX: usize = 1000;
 
 /// A master epoch, and the commit log offset at which it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -158,7 +158,7 @@ impl Rewriter<'_> {
 }
 
 /// Marks a map key, an integer or a JSON object, so that [`to_vec`] writes it without quotes.
-pub fn bare_key(key: impl std::fmt::Display) -> String {
+pub(crate) fn bare_key(key: impl std::fmt::Display) -> String {
     format!("{MARK}{key}")
 }
 

@@ -20,9 +20,9 @@ pub const HEADER_ROOM_BYTES: usize = 1024 * 1024;
 /// The maximum total size of the records in a response with several records.
 pub const RECORDS_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_ROOM_BYTES;
 /// The size of the fields before the header: frame length, serialize type and header length.
-pub const PREFIX_BYTES: usize = 8;
+pub(crate) const PREFIX_BYTES: usize = 8;
 /// The largest header size that the 24-bit length field can express.
-pub const HEADER_BYTES_MAX: usize = 0xFF_FFFF;
+pub(crate) const HEADER_BYTES_MAX: usize = 0xFF_FFFF;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Serialize {

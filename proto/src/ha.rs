@@ -13,7 +13,7 @@
 //! | 12 | n     | raw log bytes from one segment, not aligned to record boundaries |
 use thiserror::Error;
 
-pub const REPORT_BYTES: usize = 8;
+pub(crate) const REPORT_BYTES: usize = 8;
 pub const HEAD_BYTES: usize = 12;
 /// The maximum body size of a transfer frame. Apache's master sends 32 KiB by default, and its slave has a 4 MiB
 /// buffer.

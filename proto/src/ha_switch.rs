@@ -44,7 +44,7 @@ use thiserror::Error;
 
 pub const HANDSHAKE_BYTES: usize = 16;
 pub const REPLY_HEAD_BYTES: usize = 20;
-pub const REPORT_BYTES: usize = 12;
+pub(crate) const REPORT_BYTES: usize = 12;
 pub const HEAD_BYTES: usize = 36;
 const ENTRY_BYTES: usize = 12;
 

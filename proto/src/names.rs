@@ -4,7 +4,7 @@ use thiserror::Error;
 /// Longest ordinary topic; retry and dead-letter topics may reach [`TOPIC_BYTES_MAX`].
 pub const PLAIN_TOPIC_BYTES_MAX: usize = 127;
 pub const TOPIC_BYTES_MAX: usize = crate::record::TOPIC_BYTES_MAX;
-pub const GROUP_BYTES_MAX: usize = 120;
+pub(crate) const GROUP_BYTES_MAX: usize = 120;
 
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";
@@ -17,16 +17,16 @@ pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
 /// The template of auto-created topics.
 pub const AUTO_CREATE_TOPIC: &str = "TBW102";
 pub const SELF_TEST_TOPIC: &str = "SELF_TEST_TOPIC";
-pub const BENCHMARK_TOPIC: &str = "BenchmarkTest";
-pub const OFFSET_MOVED_EVENT: &str = "OFFSET_MOVED_EVENT";
+pub(crate) const BENCHMARK_TOPIC: &str = "BenchmarkTest";
+pub(crate) const OFFSET_MOVED_EVENT: &str = "OFFSET_MOVED_EVENT";
 pub const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 pub const TRANS_HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 pub const TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
-pub const ROCKSDB_TRANS_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";
-pub const ROCKSDB_TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOPIC";
+pub(crate) const ROCKSDB_TRANS_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";
+pub(crate) const ROCKSDB_TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOPIC";
 pub const TRANS_CHECK_MAX_TIME_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
-pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
+pub(crate) const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const WHEEL_TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 /// UringMQ only: the topic that replicates state from a master to its slaves. It is not in the topic table, so clients
 /// cannot use it.
@@ -221,7 +221,6 @@ pub fn revive_topic(cluster: &str) -> String {
 
 /// Permission bits of a topic.
 pub mod perm {
-    pub const PRIORITY: i32 = 8;
     pub const READ: i32 = 4;
     pub const WRITE: i32 = 2;
     pub const INHERIT: i32 = 1;

@@ -105,7 +105,7 @@ impl Checksums {
 /// Longest topic of a V1 record; Java reads the length byte as signed.
 const TOPIC_V1_BYTES_MAX: usize = 127;
 /// The maximum topic length in any record version.
-pub const TOPIC_BYTES_MAX: usize = 255;
+pub(crate) const TOPIC_BYTES_MAX: usize = 255;
 
 const MAGIC_AT: usize = 4;
 const QUEUE_OFFSET_AT: usize = 20;

@@ -577,21 +577,10 @@ impl std::fmt::Debug for Conn {
     }
 }
 
-/// Serves an accepted or connected glommio socket until it closes. Dispatches requests to `service`, and responses to
-/// their callers.
-pub async fn run<S: Service>(
-    stream: glommio::net::TcpStream,
-    shard: u16,
-    conns: Rc<Conns>,
-    service: Rc<S>,
-    limits: Limits,
-) {
-    run_for(None, stream.into(), shard, conns, service, limits).await;
-}
-
-/// Like [`run`]. `party` is set for an in-process connection, which has no TCP options, PROXY protocol header or TLS
+/// Serves an accepted or connected socket until it closes. Dispatches requests to `service`, and responses to their
+/// callers. `party` is set for an in-process connection, which has no TCP options, PROXY protocol header or TLS
 /// handshake.
-pub(crate) async fn run_for<S: Service>(
+pub(crate) async fn run<S: Service>(
     party: Option<Party>,
     stream: Stream,
     shard: u16,

@@ -138,8 +138,8 @@ impl ConnectionBalancer {
         (&queue.sender, ConnectionGuard { count: queue.count.clone(), _permit: permit })
     }
 
-    /// Connections of each shard, for logs and metrics.
-    pub fn counts(&self) -> Vec<usize> {
+    #[cfg(test)]
+    fn counts(&self) -> Vec<usize> {
         self.queues.iter().map(|queue| queue.count.load(Ordering::Relaxed)).collect()
     }
 }
@@ -332,7 +332,7 @@ impl QueuedSocket {
             }
         };
         match stream {
-            Ok(stream) => connection::run_for(party, stream, shard, conns, service, limits).await,
+            Ok(stream) => connection::run(party, stream, shard, conns, service, limits).await,
             Err(error) => warn!(%error, "closed a connection that epoll cannot watch; see fs.epoll.max_user_watches"),
         }
     }

@@ -23,7 +23,8 @@ mod watchdog;
 pub use executor::{Executor, ExecutorThread};
 /// A semaphore for the tasks of one thread. It uses no I/O, so it works on both back ends.
 pub use glommio::sync::Semaphore;
-pub use probe::{Unavailable, check_io_uring};
+pub use probe::Unavailable;
+pub(crate) use probe::check_io_uring;
 pub use selection::{IoBackend, Selection, configure_tools};
 pub use task::{Background, JoinHandle, Task, spawn_local, spawn_unboxed};
 pub use timer::{Timer, sleep, timeout, yield_if_needed, yield_to_io};

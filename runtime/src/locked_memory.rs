@@ -46,9 +46,9 @@ fn raise_to(wanted_bytes: u64) -> u64 {
     limits::raise(libc::RLIMIT_MEMLOCK, wanted_bytes).map_or(u64::MAX, enforced_bytes)
 }
 
-/// Raises the limit, and fails if the rings of `executors` do not fit. Returns a warning if their registered buffers do
-/// not fit.
-pub fn check(executors: usize) -> Result<Option<String>, Unavailable> {
+/// Raises the limit, and fails if the rings of `executors` do not fit. Returns whether their registered buffers fit
+/// too.
+pub fn check(executors: usize) -> Result<bool, Unavailable> {
     let executors = executors.max(1);
     let need_bytes = needed_bytes(executors);
     let wanted_bytes = wanted_bytes(executors);
@@ -56,13 +56,7 @@ pub fn check(executors: usize) -> Result<Option<String>, Unavailable> {
     if limit_bytes < need_bytes {
         return Err(Unavailable::LockedMemory { limit_bytes, need_bytes, executors });
     }
-    Ok((limit_bytes < wanted_bytes).then(|| {
-        format!(
-            "the locked-memory limit is {limit_bytes} bytes; with {wanted_bytes} the buffers of {executors} executors could be \
-             registered with the kernel (ulimit -l {}, LimitMEMLOCK= in a systemd unit)",
-            wanted_bytes >> 10
-        )
-    }))
+    Ok(limit_bytes >= wanted_bytes)
 }
 
 /// Caps the default shard count at what the limit allows. Also returns a warning if the count was lowered.

@@ -48,7 +48,7 @@ impl Unavailable {
 }
 
 /// Checks that this thread may use io_uring, by creating a small ring and making each of the three system calls.
-pub fn check_io_uring() -> Result<(), Unavailable> {
+pub(crate) fn check_io_uring() -> Result<(), Unavailable> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let release = read("/proc/sys/kernel/osrelease").trim().to_owned();
     if is_too_old(&release) {

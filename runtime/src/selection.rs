@@ -21,15 +21,15 @@ impl IoBackend {
     /// Chooses the back end for a process with this number of `executors`, and raises the locked-memory limit where
     /// that helps. Fails only if io_uring is demanded.
     pub fn select(self, executors: usize) -> Result<Selection, Unavailable> {
-        let epoll = |fallback| Selection { backend: Backend::Epoll, fallback, advice: None };
+        let epoll = |fallback| Selection { backend: Backend::Epoll, fallback };
         if self == Self::Epoll {
             return Ok(epoll(None));
         }
         // Raise the locked-memory limit before probing io_uring, because the probe's ring counts against it. If both
         // checks fail, report the probe's error, because a higher limit would not help.
-        let advice = locked_memory::check(executors);
-        match check_io_uring().and(advice) {
-            Ok(advice) => Ok(Selection { backend: Backend::IoUring, fallback: None, advice }),
+        let memory = locked_memory::check(executors);
+        match check_io_uring().and(memory) {
+            Ok(_) => Ok(Selection { backend: Backend::IoUring, fallback: None }),
             Err(why) if self == Self::Auto => Ok(epoll(Some(why))),
             Err(why) => Err(why),
         }
@@ -66,7 +66,6 @@ impl ConfigValue for IoBackend {
 pub struct Selection {
     pub backend: Backend,
     fallback: Option<Unavailable>,
-    advice: Option<String>,
 }
 
 impl Selection {
@@ -74,12 +73,6 @@ impl Selection {
     pub fn fallback_warning(&self) -> Option<String> {
         let why = self.fallback.as_ref()?;
         Some(format!("using epoll instead of io_uring: {why}. Set ioBackend=epoll to accept this without a warning"))
-    }
-
-    /// If the locked-memory limit is too low to register buffers with io_uring, returns advice on raising it. The
-    /// broker does not need them.
-    pub fn locked_memory_advice(&self) -> Option<&str> {
-        self.advice.as_deref()
     }
 }
 

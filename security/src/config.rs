@@ -267,7 +267,7 @@ impl SecurityConfig {
 
     /// Checks that the authentication keys are consistent. The TLS keys are checked at startup, together with their
     /// files.
-    pub fn check(&self) -> Result<(), Fault> {
+    pub(crate) fn check(&self) -> Result<(), Fault> {
         if self.authorization && !self.authentication {
             let why = "needs authenticationEnabled=true: without it, a client can claim any user's name";
             return Err(("authorizationEnabled", why.to_owned()));

@@ -13,5 +13,5 @@ pub mod tls;
 pub mod transport;
 
 pub use config::{AclConfig, SecurityConfig};
-pub use files::{Lookalike, write_private};
+pub use files::write_private;
 pub use transport::Transport;

@@ -23,16 +23,16 @@ impl Networks {
             .map(Self)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn contains(&self, address: IpAddr) -> bool {
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(&address.to_canonical()))
     }
 
     /// Like `contains`, but an empty list allows every address.
-    pub fn admits(&self, address: IpAddr) -> bool {
+    pub(crate) fn admits(&self, address: IpAddr) -> bool {
         self.is_empty() || self.contains(address)
     }
 
@@ -45,7 +45,7 @@ impl Networks {
         self.0.iter().find(is_impossible).map(IpNet::to_string)
     }
 
-    pub fn texts(&self) -> Vec<String> {
+    pub(crate) fn texts(&self) -> Vec<String> {
         let text = |net: &IpNet| {
             if net.prefix_len() == net.max_prefix_len() { net.addr().to_string() } else { net.to_string() }
         };

@@ -14,7 +14,7 @@ use uringmq_base::text_file;
 use uringmq_proto::command::{self, Command, Value};
 
 pub const ACCESS_KEY: &str = "AccessKey";
-pub const SIGNATURE: &str = "Signature";
+pub(crate) const SIGNATURE: &str = "Signature";
 /// Some clients add this field after they have signed the request, so a signature is valid with or without it.
 const SOMETIMES_UNSIGNED: &str = "_UNIQUE_KEY_QUERY";
 

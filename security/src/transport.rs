@@ -255,3 +255,27 @@ impl fmt::Debug for Transport {
         f.debug_struct("Transport").finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::error::Error;
+    use std::io::{self, ErrorKind};
+    use uringmq_proto::settings::listed::Listed;
+
+    #[test]
+    fn a_missing_certificate_is_reported_with_its_key_and_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("missing.pem").display().to_string();
+        let mut config = SecurityConfig::default();
+        for (key, value) in [("tls.config.file", ""), ("tls.server.mode", "enforcing"), ("tls.server.certPath", &path)]
+        {
+            assert_eq!(config.assign(key, value), Some(Ok(())));
+        }
+        let error = Transport::load(&config).unwrap_err();
+        let cause: &io::Error = error.source().unwrap().downcast_ref().unwrap();
+        assert_eq!(cause.kind(), ErrorKind::NotFound);
+        let expected = format!("tls.server.certPath: cannot read '{path}': {cause}");
+        assert_eq!(error.to_string(), expected);
+    }
+}

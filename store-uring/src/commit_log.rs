@@ -9,7 +9,7 @@
 //! - Warming (writing zeros ahead of the tail) never overwrites appended bytes. It starts after everything submitted to
 //!   the disk, and a write that would overlap a range being warmed waits for it.
 //! - At most one closed segment is unsynced (two during a roll). Opening the log syncs that far back.
-pub mod batch;
+pub(crate) mod batch;
 pub mod dirs;
 mod flight;
 mod keeper;
@@ -31,7 +31,7 @@ use crate::io::seeded::{Bug, bug};
 use crate::io::turn::AsyncLock;
 use crate::io::{File, Io, write_all, write_whole, write_zeros};
 use crate::{StoreConfig, StoreError};
-pub use flight::{Flight, WriteOutcome};
+pub use flight::WriteOutcome;
 use hashbrown::HashMap;
 pub use keeper::Keeper;
 use std::cell::{Cell, RefCell};

@@ -11,7 +11,7 @@ mod plain;
 pub(crate) mod seeded;
 #[cfg(feature = "seeded-bugs")]
 pub mod seeded;
-pub mod shared;
+pub(crate) mod shared;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod space;
@@ -64,7 +64,7 @@ impl Space {
     /// Computes the space from the fields of statvfs(3). Blocks reserved for root count as neither used nor free, as in
     /// df(1) and Apache's `UtilAll.getDiskPartitionSpaceUsedPercent`, so the ratios in `broker.conf` mean the same for
     /// both brokers.
-    pub fn of_blocks(block_bytes: u64, blocks: u64, free: u64, available: u64) -> Self {
+    pub(crate) fn of_blocks(block_bytes: u64, blocks: u64, free: u64, available: u64) -> Self {
         let used = blocks.saturating_sub(free);
         Space {
             total_bytes: used.saturating_add(available).saturating_mul(block_bytes),
@@ -173,7 +173,7 @@ pub trait File: 'static {
 }
 
 /// Writes zeros over a range (aligned for a direct file), in pieces.
-pub async fn write_zeros<F: File + ?Sized>(file: &F, from: u64, to: u64) -> io::Result<()> {
+pub(crate) async fn write_zeros<F: File + ?Sized>(file: &F, from: u64, to: u64) -> io::Result<()> {
     let mut buf = None;
     let mut at = from;
     while at < to {

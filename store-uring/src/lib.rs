@@ -143,14 +143,14 @@ pub struct StoreConfig {
 
 impl StoreConfig {
     /// Returns the consume queue file size for queue type `form`.
-    pub fn file_bytes_of(&self, form: QueueType) -> u64 {
+    pub(crate) fn file_bytes_of(&self, form: QueueType) -> u64 {
         match form {
             QueueType::Plain => self.queue_file_bytes,
             QueueType::Batch => self.batch_file_bytes,
         }
     }
     /// Returns the directory of a consume queue's files.
-    pub fn queue_dir(&self, form: QueueType, topic: &str, queue: u32) -> PathBuf {
+    pub(crate) fn queue_dir(&self, form: QueueType, topic: &str, queue: u32) -> PathBuf {
         self.root.join(form.dir()).join(topic).join(queue.to_string())
     }
     /// Constructs the consume queue with bounds `at`, attaching its `consumequeue_ext` files if enabled. `pending`

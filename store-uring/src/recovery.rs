@@ -132,7 +132,13 @@ struct Start {
 }
 
 impl<'a, I: Io> Recovery<'a, I> {
-    pub fn new(io: I, config: &'a StoreConfig, segments: &'a Segments, clean: bool, report: RepairReport) -> Self {
+    pub(crate) fn new(
+        io: I,
+        config: &'a StoreConfig,
+        segments: &'a Segments,
+        clean: bool,
+        report: RepairReport,
+    ) -> Self {
         Recovery {
             io,
             config,
@@ -159,7 +165,7 @@ impl<'a, I: Io> Recovery<'a, I> {
         }
     }
 
-    pub async fn run(mut self, mut progress: impl FnMut(Progress)) -> Result<Opened, StoreError> {
+    pub(crate) async fn run(mut self, mut progress: impl FnMut(Progress)) -> Result<Opened, StoreError> {
         self.reported_ms = self.io.now_ms();
         self.checkpoint = checkpoint::read_or_nothing(&self.io, &self.config.root).await?;
         self.deleted = deleted_topics::read(&self.io, &self.config.root).await?;

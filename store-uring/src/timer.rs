@@ -53,30 +53,9 @@ pub fn floor_ms(ms: i64, precision_ms: i64) -> i64 {
 }
 
 /// Opens the timer log and wheel, and makes them consistent with each other and with the commit log, which ends at
-/// `log_end`.
-pub async fn open<I: Io>(
-    io: I,
-    files: &TimerFiles,
-    check: &TimerCheck,
-    log_end: PhyOffset,
-) -> Result<TimerStore<I>, StoreError> {
-    let now_ms = io.now_ms();
-    open_at(io, files, check, None, log_end, now_ms).await
-}
-
-/// Like [`open`], for a wheel whose own clock shows `now_ms`. Keeps every unprocessed slot, however long the downtime.
+/// `log_end`. The wheel's own clock shows `now_ms`. Keeps every unprocessed slot, however long the downtime. If `seal`
+/// covers `check`, reads only the parts of the wheel that are in use.
 pub async fn resume<I: Io>(
-    io: I,
-    files: &TimerFiles,
-    check: &TimerCheck,
-    log_end: PhyOffset,
-    now_ms: i64,
-) -> Result<TimerStore<I>, StoreError> {
-    resume_sealed(io, files, check, None, log_end, now_ms).await
-}
-
-/// Like [`resume`]. If `seal` covers `check`, reads only the parts of the wheel that are in use.
-pub async fn resume_sealed<I: Io>(
     io: I,
     files: &TimerFiles,
     check: &TimerCheck,
@@ -105,7 +84,7 @@ async fn open_at<I: Io>(
     let log = TimerLog::open(io.clone(), store_files::TIMER_LOG.path(&files.root), files.log_file_bytes).await?;
     let pages = seal.map_or(Pages::ALL, |seal| seal.pages_from(read_ms, files.precision_ms));
     let wheel =
-        Wheel::open_pages(io, store_files::TIMER_WHEEL.path(&files.root), files.precision_ms, read_ms, &pages).await?;
+        Wheel::open(io, store_files::TIMER_WHEEL.path(&files.root), files.precision_ms, read_ms, &pages).await?;
     // A negative position can only be damage, and proves nothing to be synced.
     let flushed = u64::try_from(check.log_at).unwrap_or(0);
     let lost = |unit: &Unit| is_lost(unit, log_end);
@@ -375,7 +354,7 @@ mod tests {
         io
     }
     fn start(io: &SimIo, check: TimerCheck, log_end: PhyOffset) -> TimerStore<SimIo> {
-        block_on(open(io.clone(), &files(), &check, log_end)).unwrap()
+        block_on(open_at(io.clone(), &files(), &check, None, log_end, io.now_ms())).unwrap()
     }
     /// Adds a timer for message `n`, due in `in_s` seconds.
     fn add(store: &TimerStore<SimIo>, n: u64, in_s: i64) {
@@ -496,7 +475,7 @@ mod tests {
     }
     fn start_sealed(io: &SimIo, check: TimerCheck) -> TimerStore<SimIo> {
         let seal = block_on(Seal::read(io, Path::new(CHECK))).unwrap();
-        block_on(resume_sealed(io.after_kill(), &files(), &check, seal.as_ref(), EVERYTHING, NOW)).unwrap()
+        block_on(resume(io.after_kill(), &files(), &check, seal.as_ref(), EVERYTHING, NOW)).unwrap()
     }
 
     #[test]
@@ -599,7 +578,7 @@ mod tests {
     #[test]
     fn a_crash_anywhere_leaves_whole_chains() {
         let work = |io: &SimIo| -> Result<u64, StoreError> {
-            let store = block_on(open(io.clone(), &files(), &TimerCheck::default(), EVERYTHING))?;
+            let store = block_on(open_at(io.clone(), &files(), &TimerCheck::default(), None, EVERYTHING, io.now_ms()))?;
             let mut synced = 0;
             for n in 0..50u64 {
                 let slot_ms = floor_ms(NOW, 1000) + (n as i64 % 4) * 1000;

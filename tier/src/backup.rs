@@ -29,8 +29,6 @@ use std::time::Duration;
 use uringmq_proto::body::identity::RandomId;
 
 const PACKS_AT_ONCE: usize = 8;
-/// The maximum number of attempts to claim the tier. An attempt fails if another writer commits at the same time.
-const CLAIM_TRIES: usize = 5;
 
 /// The state of a tier that a restore reads.
 pub struct Backup<'t> {
@@ -53,34 +51,6 @@ impl Tier {
     /// Whether no master has ever claimed the tier.
     pub fn is_unused(&self) -> bool {
         self.replica.with_state(|state| state.number == 0)
-    }
-
-    /// The address of the last master that claimed the tier, unless a restore has claimed it since.
-    pub fn last_master(&self) -> Option<Arc<str>> {
-        self.replica.with_state(|state| Some(state.claim.address.clone()).filter(|address| !address.is_empty()))
-    }
-
-    /// Claims the tier with the epoch 0, so that any later master can claim it in turn.
-    ///
-    /// # Errors
-    /// Fails if the bucket cannot be read or written, as do the methods of [`Backup`].
-    pub fn claim_for_restore(&self) -> Result<Backup<'_>> {
-        let claim = async || {
-            self.replica.refresh().await?;
-            commits::append(self.replica.bucket(), self.replica.state(), 0, vec![claim_of_restore()]).await
-        };
-        let mut tries = 0;
-        let state = loop {
-            tries += 1;
-            match self.threads.block_on(claim()) {
-                Err(TierError::Conflict) if tries < CLAIM_TRIES => {}
-                outcome => break outcome?,
-            }
-        };
-        self.threads.block_on(self.replica.install(state.clone()))?;
-        let state = Arc::new(state);
-        let packs = state.restore_packs.to_vec();
-        Ok(Backup { tier: self, head: state.clone(), state, packs, is_partial: false, shortfalls: Vec::new() })
     }
 
     /// Selects the state at the time `at_ms`, or else the newest whole one, and makes this tier read it. Writes
@@ -106,7 +76,7 @@ impl Tier {
 }
 
 impl Backup<'_> {
-    /// As [`Tier::last_master`], for the newest state.
+    /// The address of the last master that claimed the tier, unless a restore has claimed it since.
     pub fn last_master(&self) -> Option<&str> {
         Some(&*self.head.claim.address).filter(|address| !address.is_empty())
     }
@@ -233,14 +203,8 @@ impl Backup<'_> {
     }
 
     /// Records in the manifest that the restored commit log begins at `log_start`, and saves a copy of the manifest's
-    /// state in the new store.
-    pub fn finish(self, log_start: u64) -> Result<()> {
-        let group = self.group_id();
-        self.hand_over(log_start, group, false)
-    }
-
-    /// As [`Backup::finish`], for a store with the id `group`. One commit makes it the owner, so a restore that fails
-    /// before has changed nothing. If the manifest has moved on since it was read, fails unless `is_forced`.
+    /// state in the new store, whose id is `group`. One commit makes it the owner, so a restore that fails before has
+    /// changed nothing. If the manifest has moved on since it was read, fails unless `is_forced`.
     pub fn hand_over(self, log_start: u64, group: Option<RandomId>, is_forced: bool) -> Result<()> {
         let replica = &self.tier.replica;
         let restored = self.tier.threads.block_on(async {
@@ -270,7 +234,7 @@ impl Backup<'_> {
         replica.membership.save(&restored, Part::Restored)
     }
 
-    /// As [`Backup::finish`], but only the new store learns of the restore.
+    /// As [`Backup::hand_over`], but only the new store learns of the restore.
     pub fn finish_read_only(self, log_start: u64) -> Result<()> {
         let mut state = State::clone(&self.state);
         state.apply(&Change::Restored(log_start)).map_err(|what| what.of("that holds the manifest"))?;

@@ -85,7 +85,7 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    pub fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         let (directory, prefix) = settings.location.root();
         let prefix = Path::parse(prefix).unwrap_or_default().join(&*settings.cluster).join(&*settings.broker);
         Bucket {
@@ -102,7 +102,7 @@ impl Bucket {
     }
 
     /// Sends later requests through `client`, which is for the same location.
-    pub fn reconnect(&self, client: Client) {
+    pub(crate) fn reconnect(&self, client: Client) {
         self.connection.store(Arc::new(Connection { client: Arc::new(client).into(), chosen: OnceCell::new() }));
     }
 
@@ -206,7 +206,7 @@ impl Bucket {
 
     /// Writes an object. A name is never reused for other contents, so it is no error if an earlier attempt has already
     /// created the object.
-    pub async fn put(&self, name: &str, payload: PutPayload) -> Result<()> {
+    pub(crate) async fn put(&self, name: &str, payload: PutPayload) -> Result<()> {
         let client = self.client().await?;
         match self.put_as(name, payload, PutMode::Overwrite).await {
             Err(TierError::Conflict) if client.forbids_overwrites => Ok(()),
@@ -215,7 +215,7 @@ impl Bucket {
     }
 
     /// Writes an object whose contents change.
-    pub async fn replace(&self, name: &str, payload: PutPayload) -> Result<()> {
+    pub(crate) async fn replace(&self, name: &str, payload: PutPayload) -> Result<()> {
         if self.client().await?.forbids_overwrites {
             self.delete(&[name.to_owned()]).await?;
         }
@@ -223,12 +223,12 @@ impl Bucket {
     }
 
     /// Writes an object, or fails with [`TierError::Conflict`] if it exists.
-    pub async fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
+    pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
         let mode = if self.client().await?.forbids_overwrites { PutMode::Overwrite } else { PutMode::Create };
         self.put_as(name, bytes.into(), mode).await
     }
 
-    pub async fn get(&self, name: &str) -> Result<Bytes> {
+    pub(crate) async fn get(&self, name: &str) -> Result<Bytes> {
         self.counters.gets.fetch_add(1, Relaxed);
         let response = self.request(name, 0, self.store().await?.get(&self.path(name))).await?;
         let bytes = self.request(name, response.meta.size, response.bytes()).await?;
@@ -236,7 +236,7 @@ impl Bucket {
         Ok(bytes)
     }
 
-    pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes> {
+    pub(crate) async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes> {
         self.counters.gets.fetch_add(1, Relaxed);
         let bytes =
             self.request(name, range.end - range.start, self.store().await?.get_range(&self.path(name), range)).await?;
@@ -245,7 +245,7 @@ impl Bucket {
     }
 
     /// Lists the names in `folder` that sort after `after`, in any order and without the folder.
-    pub fn list<'a>(&'a self, folder: &'a str, after: Option<&str>) -> BoxStream<'a, Result<String>> {
+    pub(crate) fn list<'a>(&'a self, folder: &'a str, after: Option<&str>) -> BoxStream<'a, Result<String>> {
         self.counters.lists.fetch_add(1, Relaxed);
         let prefix = self.path(folder);
         let after = after.map(|name| prefix.clone().join(name));
@@ -261,7 +261,7 @@ impl Bucket {
     }
 
     /// Deletes the objects. It is not an error if one does not exist.
-    pub async fn delete(&self, names: &[String]) -> Result<()> {
+    pub(crate) async fn delete(&self, names: &[String]) -> Result<()> {
         for names in names.chunks(DELETES_AT_ONCE) {
             self.counters.deletes.fetch_add(names.len() as u64, Relaxed);
             let paths = Vec::from_iter(names.iter().map(|name| Ok(self.path(name))));
@@ -276,7 +276,7 @@ impl Bucket {
         Ok(())
     }
 
-    pub fn traffic(&self) -> TierTraffic {
+    pub(crate) fn traffic(&self) -> TierTraffic {
         let c = &self.counters;
         TierTraffic {
             puts: c.puts.load(Relaxed),

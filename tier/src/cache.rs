@@ -91,11 +91,11 @@ impl<T> Clone for Pending<T> {
 
 impl<T: Decode> Pending<T> {
     /// The outcome of the fetch, if it has completed.
-    pub fn now(&self) -> Option<Result<Arc<T>>> {
+    pub(crate) fn now(&self) -> Option<Result<Arc<T>>> {
         tokio::task::unconstrained(self.clone().wait()).now_or_never()
     }
 
-    pub async fn wait(self) -> Result<Arc<T>> {
+    pub(crate) async fn wait(self) -> Result<Arc<T>> {
         let value = self.0.await.map_err(|_| TierError::Stopping)??;
         value.downcast().map_err(|_| Malformed("two references disagree about a section").of("in the cache"))
     }
@@ -135,7 +135,7 @@ pub(crate) fn runs<T>(items: &[T], section: impl Fn(&T) -> Section) -> impl Iter
 }
 
 impl Cache {
-    pub fn new(bucket: Bucket, bytes_max: usize) -> Arc<Self> {
+    pub(crate) fn new(bucket: Bucket, bytes_max: usize) -> Arc<Self> {
         let entries = Mutex::new(Entries { by_use: LruCache::unbounded(), bytes: 0 });
         Arc::new(Cache { bucket, bytes_max, entries, fetches: Semaphore::new(FETCHES_MAX) })
     }
@@ -144,36 +144,36 @@ impl Cache {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub async fn load<T: Decode>(self: &Arc<Self>, id: ObjectId, section: Section) -> Result<Arc<T>> {
+    pub(crate) async fn load<T: Decode>(self: &Arc<Self>, id: ObjectId, section: Section) -> Result<Arc<T>> {
         self.request(id, &[section]).remove(0).wait().await
     }
 
-    pub async fn root<T: Decode>(self: &Arc<Self>, object: ObjectRef) -> Result<Arc<T>> {
+    pub(crate) async fn root<T: Decode>(self: &Arc<Self>, object: ObjectRef) -> Result<Arc<T>> {
         let is_small = (1..=SMALL_OBJECT_BYTES).contains(&object.bytes());
         self.start(object.id, &[object.root], is_small).remove(0).wait().await
     }
 
     /// Returns a section if it is cached and its fetch has completed. Never starts a fetch.
-    pub fn ready<T: Decode>(&self, id: ObjectId, section: Section) -> Option<Arc<T>> {
+    pub(crate) fn ready<T: Decode>(&self, id: ObjectId, section: Section) -> Option<Arc<T>> {
         self.entries().look_up((id, section.at))?.now()?.ok()
     }
 
     /// Whether a section is cached or being fetched.
-    pub fn has(&self, key: Key) -> bool {
+    pub(crate) fn has(&self, key: Key) -> bool {
         self.entries().by_use.contains(&key)
     }
 
     /// How many more requests could start without waiting.
-    pub fn free_fetches(&self) -> usize {
+    pub(crate) fn free_fetches(&self) -> usize {
         self.fetches.available_permits()
     }
 
-    pub fn evict_first(&self, key: Key) {
+    pub(crate) fn evict_first(&self, key: Key) {
         self.entries().by_use.demote(&key);
     }
 
     /// Starts to fetch the sections that are not cached.
-    pub fn request<T: Decode>(self: &Arc<Self>, id: ObjectId, sections: &[Section]) -> Vec<Pending<T>> {
+    pub(crate) fn request<T: Decode>(self: &Arc<Self>, id: ObjectId, sections: &[Section]) -> Vec<Pending<T>> {
         self.start(id, sections, false)
     }
 

@@ -33,7 +33,7 @@ impl Replica {
     }
 
     /// Why a store with this group id and commit log may not use the tier, if it may not.
-    pub async fn objection(&self, group: Option<RandomId>, log: Range<u64>) -> Result<Option<TierError>> {
+    pub(crate) async fn objection(&self, group: Option<RandomId>, log: Range<u64>) -> Result<Option<TierError>> {
         let state = self.state();
         if state.number > 0
             && let Some(why) = self.membership.objection(&state)
@@ -56,7 +56,7 @@ impl Replica {
     }
 
     /// Whether the tier's messages, if any, are known to be this group's.
-    pub async fn is_related(&self, group: Option<RandomId>, log: &Range<u64>) -> Result<bool> {
+    pub(crate) async fn is_related(&self, group: Option<RandomId>, log: &Range<u64>) -> Result<bool> {
         let state = self.state();
         let has_id = group.is_some() && group == state.owner.group;
         let is_new_slave = group.is_none() && log.end == 0;
@@ -66,17 +66,17 @@ impl Replica {
     }
 
     /// The refusal for a diverged store that cannot show that it has been a member since the last restore or takeover.
-    pub fn objection_to_rewind(&self, state: &State) -> Option<TierError> {
+    pub(crate) fn objection_to_rewind(&self, state: &State) -> Option<TierError> {
         (state.owner.term > 0 && self.membership.record.load().is_none()).then(|| not_owner(state, REPLACED))
     }
 
-    pub fn set_refusal(&self, refusal: Option<TierError>) {
+    pub(crate) fn set_refusal(&self, refusal: Option<TierError>) {
         self.membership.refusal.store(refusal.map(Arc::new));
     }
 
     /// Records this store's part in the claim of `state`. A full disk must not stop uploads, so a failure is only
     /// logged.
-    pub async fn record_part(self: &Arc<Self>, state: Arc<State>, part: Part) -> Result<()> {
+    pub(crate) async fn record_part(self: &Arc<Self>, state: Arc<State>, part: Part) -> Result<()> {
         let replica = self.clone();
         if let Err(error) = blocking(move || replica.membership.save(&state, part)).await? {
             warn!(%error, "failed to record the store's part in the tier; its next claim may wait or be refused");

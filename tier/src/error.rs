@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-pub type Result<T> = std::result::Result<T, TierError>;
+pub(crate) type Result<T> = std::result::Result<T, TierError>;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TierError {

@@ -55,14 +55,14 @@ mod verify;
 mod write;
 
 pub use backup::Backup;
-pub use compacted::{CompactedPiece, CompactedPieces};
-pub use error::{Malformed, TierError};
+pub use compacted::CompactedPiece;
+pub use error::TierError;
 pub use format::row::{QueueId, Row};
 pub use grace::Undeletion;
 pub use host::{Clocks, DELETIONS_FAULT, ERASURE_FAULT, Host, Progress, Retention, Role, Settings, Snapshot};
 pub use location::{Access, Location, check_endpoint};
 pub use loss::Loss;
-pub use read::lookup::{KeyMatches, KeyQuery};
+pub use read::lookup::KeyQuery;
 pub use read::replay::{Batch, Cursor};
 pub use tier::Tier;
 pub use write::claim::Consent;

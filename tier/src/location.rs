@@ -42,7 +42,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub fn plain(store: Arc<dyn ObjectStore>) -> Self {
+    pub(crate) fn plain(store: Arc<dyn ObjectStore>) -> Self {
         Client { store, by_path: None, forbids_overwrites: false }
     }
 }

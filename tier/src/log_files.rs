@@ -28,15 +28,15 @@ pub(crate) struct LogBuffer {
 }
 
 impl LogBuffer {
-    pub fn of(memory: Vec<u8>) -> Self {
+    pub(crate) fn of(memory: Vec<u8>) -> Self {
         LogBuffer { used: 0..memory.len(), memory }
     }
 
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.memory[self.used.clone()]
     }
 
-    pub fn bytes_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.used.clone()]
     }
 }
@@ -51,7 +51,7 @@ pub(crate) enum Agreement {
 }
 
 impl LogFiles {
-    pub fn of(settings: &Settings) -> Self {
+    pub(crate) fn of(settings: &Settings) -> Self {
         let Settings { segment_bytes, reads_direct, .. } = *settings;
         LogFiles { dirs: settings.log_dirs.clone(), segment_bytes, reads_direct }
     }
@@ -69,7 +69,7 @@ impl LogFiles {
         Err(TierError::file("open the segment", name.as_ref(), &ErrorKind::NotFound.into()))
     }
 
-    pub fn read(&self, range: Range<u64>, buffer: &mut LogBuffer) -> Result<()> {
+    pub(crate) fn read(&self, range: Range<u64>, buffer: &mut LogBuffer) -> Result<()> {
         let from = range.start - range.start % ALIGN as u64;
         let to = range.end.next_multiple_of(ALIGN as u64);
         let needed = (to - from) as usize + ALIGN;
@@ -101,7 +101,7 @@ impl LogFiles {
     }
 
     /// Compares the local commit log with a tier that ends at log offset `tier_end`, and whose last record is `last`.
-    pub fn compare(&self, progress: &Progress, tier_end: u64, last: Option<Fingerprint>) -> Result<Agreement> {
+    pub(crate) fn compare(&self, progress: &Progress, tier_end: u64, last: Option<Fingerprint>) -> Result<Agreement> {
         if progress.log_min > tier_end {
             return Ok(Agreement::BeginsLater);
         }

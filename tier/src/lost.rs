@@ -19,11 +19,11 @@ pub(crate) struct Lost {
 }
 
 impl Lost {
-    pub fn objects(&self) -> Arc<Vec<ObjectRef>> {
+    pub(crate) fn objects(&self) -> Arc<Vec<ObjectRef>> {
         self.objects.load_full()
     }
 
-    pub fn add(&self, object: ObjectRef) {
+    pub(crate) fn add(&self, object: ObjectRef) {
         self.objects.rcu(|all| {
             let mut all = [&all[..], &[object]].concat();
             all.sort_by_key(|of| Reverse((is_of_snapshot(of), of.id.log_offset, of.id.claim, of.id.serial)));
@@ -33,7 +33,7 @@ impl Lost {
         });
     }
 
-    pub fn remove(&self, object: ObjectRef) {
+    pub(crate) fn remove(&self, object: ObjectRef) {
         if self.objects().contains(&object) {
             self.objects.rcu(|all| Vec::from_iter(all.iter().copied().filter(|other| *other != object)));
         }

@@ -97,7 +97,7 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Blocks. A damaged record counts as missing, which only makes the next claim wait.
-    pub fn load(root: &Path, place: &str) -> Self {
+    pub(crate) fn load(root: &Path, place: &str) -> Self {
         let path = root.join(FILE);
         let parse = |stored: Vec<u8>| section::parse::<Record>(&section::open(&stored).ok()?).ok();
         let record = store_reads::read(&path).ok().and_then(parse).filter(|record| record.place == place);
@@ -112,21 +112,21 @@ impl Membership {
     }
 
     /// If the site is unknown, this and `as_writer` return [`Part::Restored`], which neither proves nor refuses.
-    pub fn as_member(&self) -> Part {
+    pub(crate) fn as_member(&self) -> Part {
         self.site.clone().map_or(Part::Restored, Part::Member)
     }
 
-    pub fn as_writer(&self) -> Part {
+    pub(crate) fn as_writer(&self) -> Part {
         self.site.clone().map_or(Part::Restored, Part::Writer)
     }
 
     /// Deletes the stored record, which works on a full disk. The next claim then waits. Blocks.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         let _ = std::fs::remove_file(&self.path); // it may be gone already
     }
 
     /// Blocks. The record is in force even if it cannot be written.
-    pub fn save(&self, state: &State, part: Part) -> Result<()> {
+    pub(crate) fn save(&self, state: &State, part: Part) -> Result<()> {
         let record =
             Record { place: self.place.clone(), term: state.owner.term, claim_number: state.claim_number, part };
         let stored = section::seal_value(&record);
@@ -137,14 +137,14 @@ impl Membership {
 
     /// The last claim that this store was part of, if it has stayed on one device of a running host since. It is then
     /// certainly no clone.
-    pub fn proven_claim(&self) -> Option<u64> {
+    pub(crate) fn proven_claim(&self) -> Option<u64> {
         let site = self.site.clone().filter(|site| site.boot_id.is_some())?;
         let record = self.record.load_full()?;
         matches!(&record.part, Part::Member(then) | Part::Writer(then) if *then == site).then_some(record.claim_number)
     }
 
     /// Why the record rules this store out, if it does.
-    pub fn objection(&self, state: &State) -> Option<&'static str> {
+    pub(crate) fn objection(&self, state: &State) -> Option<&'static str> {
         let record = self.record.load_full()?;
         match &record.part {
             _ if record.term < state.owner.term => Some(REPLACED),
@@ -158,16 +158,16 @@ impl Membership {
     }
 
     /// Fails if this store is refused.
-    pub fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         self.refusal.load().as_deref().cloned().map_or(Ok(()), Err)
     }
 
     /// Whether the manifest describes another group's queues.
-    pub fn is_foreign(&self) -> bool {
+    pub(crate) fn is_foreign(&self) -> bool {
         matches!(self.refusal.load().as_deref(), Some(TierError::Foreign(_)))
     }
 
-    pub fn is_frozen(&self) -> bool {
+    pub(crate) fn is_frozen(&self) -> bool {
         self.is_frozen.load(Ordering::Relaxed)
     }
 }

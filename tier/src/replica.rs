@@ -84,7 +84,7 @@ pub(crate) struct Replica {
 
 impl Replica {
     /// Loads the saved state, if there is one. Blocks.
-    pub fn open(settings: &Settings) -> Self {
+    pub(crate) fn open(settings: &Settings) -> Self {
         let place =
             format!("{}/{}/{}", settings.location.to_string().trim_end_matches('/'), settings.cluster, settings.broker);
         let saved = load(&settings.store_root.join(SAVED), &place);
@@ -121,25 +121,25 @@ impl Replica {
         }
     }
 
-    pub fn bucket(&self) -> &Bucket {
+    pub(crate) fn bucket(&self) -> &Bucket {
         &self.cache.bucket
     }
 
-    pub fn state(&self) -> Arc<State> {
+    pub(crate) fn state(&self) -> Arc<State> {
         self.state.load_full()
     }
 
     /// The state that the broker reads and acts on.
-    pub fn shown_state(&self) -> Arc<State> {
+    pub(crate) fn shown_state(&self) -> Arc<State> {
         self.own_state.load_full().unwrap_or_else(|| self.state())
     }
 
     /// As [`Replica::shown_state`], without a write to shared memory.
-    pub fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+    pub(crate) fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         read(self.own_state.load().as_ref().unwrap_or(&self.state.load()))
     }
 
-    pub fn save(&self, state: &State) -> Result<()> {
+    pub(crate) fn save(&self, state: &State) -> Result<()> {
         let path = self.store_root.join(SAVED);
         let file = AtomicFile::new(&path, path.with_extension("tmp")).create_dir();
         let saved = file.and_then(|file| Ok(file.write(&section::seal_value(&(&self.place, state)))?));
@@ -147,7 +147,7 @@ impl Replica {
     }
 
     /// Saves and publishes `state`, unless a newer one is known.
-    pub async fn install(self: &Arc<Self>, state: State) -> Result<()> {
+    pub(crate) async fn install(self: &Arc<Self>, state: State) -> Result<()> {
         let mut previous = self.installing.lock().await;
         let replica = self.clone();
         if state.number <= self.state().number && self.has_manifest.load(Ordering::Acquire) {
@@ -182,7 +182,7 @@ impl Replica {
     }
 
     /// Goes back to `own` as the state that is saved, and that the broker sees.
-    pub async fn keep_own(self: &Arc<Self>, own: Arc<State>) -> Result<()> {
+    pub(crate) async fn keep_own(self: &Arc<Self>, own: Arc<State>) -> Result<()> {
         let _installing = self.installing.lock().await;
         if self.own_claim.get().is_some() && self.own_state.load().is_none() {
             self.own_state.store(Some(own.clone()));
@@ -205,13 +205,13 @@ impl Replica {
     }
 
     /// Makes `state` the one that is read, for good.
-    pub fn pin(&self, state: Arc<State>) {
+    pub(crate) fn pin(&self, state: Arc<State>) {
         self.membership.is_frozen.store(true, Ordering::Relaxed);
         self.state.store(state);
     }
 
     /// Reads the commits that this broker lacks.
-    pub async fn refresh(self: &Arc<Self>) -> Result<()> {
+    pub(crate) async fn refresh(self: &Arc<Self>) -> Result<()> {
         if self.membership.is_frozen() {
             return Ok(());
         }
@@ -225,7 +225,7 @@ impl Replica {
 
     /// Compares the commit log with the tier. Lets retention delete the uploaded part of the log, or nothing if the two
     /// have diverged.
-    pub async fn compare_log(self: &Arc<Self>, progress: Progress, log_of: LogOf) -> Result<Agreement> {
+    pub(crate) async fn compare_log(self: &Arc<Self>, progress: Progress, log_of: LogOf) -> Result<Agreement> {
         let replica = self.clone();
         let state = self.state();
         let (tier_end, last) = (state.log_end, state.last_record);
@@ -238,7 +238,7 @@ impl Replica {
     }
 
     /// Reads the store time of the oldest record that is not in the tier, once for each committed end.
-    pub async fn measure_lag(self: &Arc<Self>, progress: &Progress) -> Result<()> {
+    pub(crate) async fn measure_lag(self: &Arc<Self>, progress: &Progress) -> Result<()> {
         let tier_end = self.state().log_end;
         let replica = self.clone();
         let at = tier_end.max(progress.log_min);
@@ -256,7 +256,7 @@ impl Replica {
     }
 
     /// Records the background task's latest error, or `None` after a success. Logs only when the kind of error changes.
-    pub fn set_problem(&self, problem: Option<TierError>) {
+    pub(crate) fn set_problem(&self, problem: Option<TierError>) {
         let kind = |problem: &TierError| std::mem::discriminant(problem);
         let before = self.problem.swap(problem.clone().map(Arc::new));
         match problem {
@@ -271,7 +271,7 @@ impl Replica {
     }
 
     /// Returns the tier's status for a commit log of `log_min..log_end`. Takes no lock, so a shard may call it.
-    pub fn status(&self, log_min: u64, log_end: u64, now_ms: i64) -> TierStatus {
+    pub(crate) fn status(&self, log_min: u64, log_end: u64, now_ms: i64) -> TierStatus {
         let state = self.state.load();
         let problem = self.membership.refusal.load_full().or_else(|| self.problem.load_full());
         let mut status = TierStatus::default();

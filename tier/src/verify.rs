@@ -113,7 +113,7 @@ async fn check(replica: &Replica, object: ObjectRef) -> Result<Option<TierError>
 
 impl Replica {
     /// Lists the object that `error` names as lost, so that a master replaces it, and a slave reports it.
-    pub async fn report_loss(&self, error: &TierError) {
+    pub(crate) async fn report_loss(&self, error: &TierError) {
         let (TierError::Missing(name) | TierError::Damaged { name, .. }) = error else { return };
         let parse = |kind: Kind| ObjectId::parse(kind, name.strip_prefix(kind.folder())?.strip_prefix('/')?);
         let Some(id) = Kind::ALL.into_iter().find_map(parse) else { return };
@@ -129,7 +129,7 @@ impl Replica {
     }
 
     /// Whether the current state refers to the object.
-    pub async fn needs(&self, object: ObjectRef) -> Result<bool> {
+    pub(crate) async fn needs(&self, object: ObjectRef) -> Result<bool> {
         let state = self.state();
         if state.loose_objects().any(|loose| loose == object) {
             return Ok(true);

@@ -16,7 +16,7 @@ unsafe extern "C" {
 
 /// With tiered storage, makes the allocator return freed pages soon. By default it keeps them for a second, during
 /// which uploads free about 100 MiB. Call this before other threads start.
-pub fn tune_for(config: &BrokerConfig) {
+pub(crate) fn tune_for(config: &BrokerConfig) {
     if config.get("tieredStoreUrl", 1).is_some_and(|url| !url.is_empty()) {
         // SAFETY: the call stores a number in mimalloc's table of options, which has this index.
         unsafe { mi_option_set(PURGE_DELAY, SHORT_DELAY_MS) };

@@ -6,19 +6,19 @@ use std::path::PathBuf;
 use uringmq_admin::cli::node_host;
 
 /// The commit comes from `build.rs`.
-pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("URINGMQ_COMMIT"), ")");
+pub(crate) const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("URINGMQ_COMMIT"), ")");
 
 /// A message broker that speaks RocketMQ's protocol and writes with direct I/O through io_uring
 #[derive(Parser, Debug)]
 #[command(name = "uringmq", version = VERSION)]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(subcommand)]
     pub what: Command,
 }
 
 impl Cli {
     /// Also accepts a subcommand of `admin` without that word, or in other case, if the line has no other meaning.
-    pub fn parse_as_meant(mut words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    pub(crate) fn parse_as_meant(mut words: Vec<OsString>) -> Result<Cli, clap::Error> {
         let error = match Cli::try_parse_from(&words) {
             Err(error) if error.kind() == ErrorKind::InvalidSubcommand => error,
             parsed => return parsed,
@@ -42,7 +42,7 @@ impl Cli {
 }
 
 #[derive(Subcommand, Debug)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run a NameServer and a broker in one process; without a configuration file, data is stored in ./uringmq-data
     Standalone(StandaloneArgs),
     /// Run one host of a cluster with automatic failover: a NameServer, a controller, a broker, gRPC and the console
@@ -69,7 +69,7 @@ pub enum Command {
 }
 
 #[derive(Args, Debug)]
-pub struct StandaloneArgs {
+pub(crate) struct StandaloneArgs {
     /// Broker properties file; the NameServer listens on the first address in its namesrvAddr
     #[arg(short, long = "configFile", value_name = "FILE")]
     pub config_file: Option<PathBuf>,
@@ -91,7 +91,7 @@ pub struct StandaloneArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct NodeArgs {
+pub(crate) struct NodeArgs {
     /// The names or IP addresses of the hosts that found the group, three or more, spelled alike on each of them
     #[arg(long, required = true, value_name = "HOST,HOST,HOST", value_delimiter = ',', value_parser = node_host)]
     pub peers: Vec<String>,
@@ -122,7 +122,7 @@ pub struct NodeArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct NamesrvArgs {
+pub(crate) struct NamesrvArgs {
     /// Properties file
     #[arg(short, long = "configFile", value_name = "FILE")]
     pub config_file: Option<PathBuf>,
@@ -135,7 +135,7 @@ pub struct NamesrvArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct ControllerArgs {
+pub(crate) struct ControllerArgs {
     /// Properties file; run-time updates are written back to it
     #[arg(short, long = "configFile", value_name = "FILE")]
     pub config_file: Option<PathBuf>,
@@ -145,7 +145,7 @@ pub struct ControllerArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct BrokerArgs {
+pub(crate) struct BrokerArgs {
     /// Properties file; run-time updates are written back to it
     #[arg(short, long = "configFile", value_name = "FILE")]
     pub config_file: Option<PathBuf>,

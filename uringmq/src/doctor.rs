@@ -9,7 +9,7 @@ use uringmq_monitor::host;
 use uringmq_runtime::{Backend, IoBackend};
 use uringmq_store::commit_log::known_dirs;
 
-pub fn check_file(file: &Path) -> Vec<Check> {
+pub(crate) fn check_file(file: &Path) -> Vec<Check> {
     let machine = Machine::this();
     let (config, warnings) = match BrokerConfig::load(Some(file), None, &machine) {
         Ok(loaded) => loaded,

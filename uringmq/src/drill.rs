@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use uringmq_broker::config::BrokerConfig;
 
 /// Moves all ports of a read-only store to loopback, or to `readOnlyBindAddress`.
-pub fn confine(config: &mut BrokerConfig) -> Result<(), String> {
+pub(crate) fn confine(config: &mut BrokerConfig) -> Result<(), String> {
     if uringmq_broker::is_read_only_store(&config.store_root)
         && let Some(ip) = address_of(config)?
     {

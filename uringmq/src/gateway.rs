@@ -11,14 +11,14 @@ use uringmq_store::store_files;
 
 /// What happens if the gRPC port cannot be bound.
 #[derive(Clone, Copy, PartialEq)]
-pub enum IfUnbound {
+pub(crate) enum IfUnbound {
     FailStart,
     RunWithoutGrpc,
 }
 
 /// A gRPC gateway that is started together with its broker.
 #[derive(Clone)]
-pub struct Gateway {
+pub(crate) struct Gateway {
     pub watch: Watch,
     wanted: SocketAddr,
     if_unbound: IfUnbound,
@@ -71,19 +71,19 @@ impl Broker for Hosted {
 
 impl Gateway {
     /// Prepares the gateway, or returns `None` if `grpcPort` is not set.
-    pub fn of(config: &BrokerConfig, if_unbound: IfUnbound) -> Option<Self> {
+    pub(crate) fn of(config: &BrokerConfig, if_unbound: IfUnbound) -> Option<Self> {
         let wanted = SocketAddr::new(config.listen_addr().ip(), config.grpc.grpc_port.try_into().ok()?);
         Some(Gateway { watch: Watch::default(), wanted, if_unbound, bound: Arc::default() })
     }
 
     /// Returns the bound address, or `None` if the broker is not ready yet or the port could not be bound.
-    pub fn address(&self) -> Option<SocketAddr> {
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.bound.get().copied()
     }
 
     /// Returns the callback with which the broker starts the gateway. The port opens only once the broker is serving,
     /// so that a client with several endpoints does not wait on this broker during recovery.
-    pub fn into_embedded_service(self) -> EmbeddedService {
+    pub(crate) fn into_embedded_service(self) -> EmbeddedService {
         Box::new(move |mut host| {
             let stop = host.shutdown.clone();
             let listened = host.listen(self.wanted);

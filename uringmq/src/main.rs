@@ -44,7 +44,7 @@ fn main() {
         Command::Controller(args) => servers::controller(args).unwrap_or_else(|why| refuse("controller", &why)),
         Command::Broker(args) => servers::broker(args).unwrap_or_else(|why| refuse("broker", &why)),
         Command::Bench(args) => uringmq_bench::main(*args),
-        Command::Store(args) => uringmq_admin::store::main_with(*args, servers::store_config, restore::run),
+        Command::Store(args) => uringmq_admin::store::main(*args, servers::store_config, restore::run),
         Command::Admin(args) => uringmq_admin::cli::main(args, doctor::check_file),
         Command::Completions { shell } => reference::completions(shell),
         Command::Man { dir } => reference::man(dir.as_deref()),

@@ -11,13 +11,13 @@ fn status(outcome: io::Result<()>) -> i32 {
     })
 }
 
-pub fn completions(shell: clap_complete::Shell) -> i32 {
+pub(crate) fn completions(shell: clap_complete::Shell) -> i32 {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "uringmq", &mut script);
     status(io::stdout().write_all(&script))
 }
 
-pub fn man(dir: Option<&Path>) -> i32 {
+pub(crate) fn man(dir: Option<&Path>) -> i32 {
     status(match dir {
         Some(dir) => std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir)),
         None => clap_mangen::Man::new(Cli::command()).render(&mut io::stdout()),

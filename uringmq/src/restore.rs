@@ -5,7 +5,7 @@ use uringmq_admin::store::RestoreJob;
 use uringmq_broker::RestoreOptions;
 use uringmq_broker::config::{BrokerConfig, Machine};
 
-pub fn run(job: &RestoreJob<'_>) -> Result<String, String> {
+pub(crate) fn run(job: &RestoreJob<'_>) -> Result<String, String> {
     let (config, _) =
         BrokerConfig::load(Some(job.config_file), None, &Machine::this()).map_err(|error| error.to_string())?;
     if std::path::absolute(job.root).ok() != std::path::absolute(&config.store_root).ok() {
@@ -20,8 +20,7 @@ pub fn run(job: &RestoreJob<'_>) -> Result<String, String> {
     options.is_read_only = job.is_read_only;
     options.at_ms = job.at_ms;
     options.may_drop = job.may_drop;
-    let done =
-        uringmq_broker::restore_with(config, job.root, options, job.progress).map_err(|error| error.to_string())?;
+    let done = uringmq_broker::restore(config, job.root, options, job.progress).map_err(|error| error.to_string())?;
     warn_of(&done.shortfalls);
     let left_out = match done.left_out.dropped_messages {
         0 => String::new(),

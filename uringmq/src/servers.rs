@@ -30,10 +30,10 @@ use uringmq_store::store_files;
 const STANDALONE: &str = "storePathRootDir=uringmq-data\nnamesrvAddr=127.0.0.1:9876\n";
 
 /// The start of the line that announces a broker. The line ends with its address.
-pub const BROKER_READY: &str = "uringmq ready: broker";
+pub(crate) const BROKER_READY: &str = "uringmq ready: broker";
 
 /// The file that marks the directory of `uringmq node`.
-pub const NODE_FILE: &str = store_files::NODE_CARD.name();
+pub(crate) const NODE_FILE: &str = store_files::NODE_CARD.name();
 
 /// A server's exit status, or why it cannot start.
 type Exit = Result<i32, Box<dyn std::error::Error>>;
@@ -51,13 +51,13 @@ fn check_not_of_node(config: &BrokerConfig) -> Result<(), String> {
 }
 
 /// Prints why a server cannot start, and returns the exit status.
-pub fn refuse(server: &str, why: &dyn std::fmt::Display) -> i32 {
+pub(crate) fn refuse(server: &str, why: &dyn std::fmt::Display) -> i32 {
     eprintln!("uringmq {server}: {why}");
     1
 }
 
 /// Writes to standard output, ignoring errors such as a closed pipe.
-pub fn say(text: &str) {
+pub(crate) fn say(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
@@ -68,13 +68,13 @@ fn announce(text: &str) {
     watching::notify_ready();
 }
 
-pub fn warn_of(warnings: &[String]) {
+pub(crate) fn warn_of(warnings: &[String]) {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
 }
 
-pub fn broker(args: BrokerArgs) -> Exit {
+pub(crate) fn broker(args: BrokerArgs) -> Exit {
     let machine = Machine::this();
     let read = || BrokerConfig::load_marked(args.config_file.as_deref(), args.namesrv_addr.as_deref(), &machine);
     let loaded = kept_config::load(read)?;
@@ -93,7 +93,7 @@ pub fn broker(args: BrokerArgs) -> Exit {
 }
 
 /// Calls `on_ready` after the broker has announced that it serves.
-pub fn serve_broker(config: BrokerConfig, on_ready: impl FnOnce() + Send + 'static) -> Exit {
+pub(crate) fn serve_broker(config: BrokerConfig, on_ready: impl FnOnce() + Send + 'static) -> Exit {
     allocator::tune_for(&config);
     let gateway = Gateway::of(&config, IfUnbound::FailStart);
     let (stop, _) = watching::start(watching::http_of_broker(&config, gateway.iter().map(|it| &it.watch)))?;
@@ -109,7 +109,7 @@ pub fn serve_broker(config: BrokerConfig, on_ready: impl FnOnce() + Send + 'stat
         on_ready();
     };
     let embedded = gateway.map(Gateway::into_embedded_service);
-    end(uringmq_broker::run_with(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, embedded))
+    end(uringmq_broker::run(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, embedded))
 }
 
 /// Returns the exit status or, if the broker requested a restart, re-executes the program. That keeps the PID,
@@ -125,7 +125,7 @@ fn end(ended: Ended) -> Exit {
 }
 
 /// The command that started this process, even if its file has been replaced since.
-pub fn this_program() -> Command {
+pub(crate) fn this_program() -> Command {
     let mut arguments = std::env::args_os();
     let mut command = Command::new("/proc/self/exe");
     command.arg0(arguments.next().unwrap_or_else(|| "uringmq".into())).args(arguments);
@@ -146,14 +146,14 @@ pub(crate) fn restore_process_name() {
 }
 
 /// Reads the store configuration from a broker's properties file, or returns Apache's defaults if `file` is `None`.
-pub fn store_config(file: Option<&Path>) -> Result<uringmq_store::StoreConfig, String> {
+pub(crate) fn store_config(file: Option<&Path>) -> Result<uringmq_store::StoreConfig, String> {
     let (config, warnings) = BrokerConfig::load_offline(file, &Machine::this()).map_err(|error| error.to_string())?;
     warn_of(&warnings);
     uringmq_runtime::configure_tools(config.io_backend);
     Ok(config.to_store_config())
 }
 
-pub fn namesrv(args: NamesrvArgs) -> Exit {
+pub(crate) fn namesrv(args: NamesrvArgs) -> Exit {
     let file = args.config_file.as_deref();
     let mut loaded = NamesrvConfig::load_marked(file)?;
     let inside = loaded.config.controller_inside.then(|| ControllerConfig::load_inside(file)).transpose()?;
@@ -193,7 +193,7 @@ fn merge_warnings(of_namesrv: &mut Vec<String>, of_controller: &[String]) {
 
 /// Runs the embedded controller on its own thread, which returns the exit status. When either the controller or the
 /// NameServer stops, the other stops too.
-pub fn controller_inside(config: ControllerConfig, stop: StopHandle, ready: fn(SocketAddr)) -> JoinHandle<i32> {
+pub(crate) fn controller_inside(config: ControllerConfig, stop: StopHandle, ready: fn(SocketAddr)) -> JoinHandle<i32> {
     let run = move || {
         let ends = stop.clone();
         let status = uringmq_controller::run(config, async move { ends.wait().await }, ready);
@@ -203,7 +203,7 @@ pub fn controller_inside(config: ControllerConfig, stop: StopHandle, ready: fn(S
     std::thread::Builder::new().name("controller".to_owned()).spawn(run).expect("cannot start the controller")
 }
 
-pub fn controller(args: ControllerArgs) -> Exit {
+pub(crate) fn controller(args: ControllerArgs) -> Exit {
     let loaded = ControllerConfig::load_marked(args.config_file.as_deref())?;
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
@@ -278,7 +278,7 @@ fn namesrv_variable_warning(machine: &Machine, config: &BrokerConfig) -> Option<
     ))
 }
 
-pub fn standalone(args: StandaloneArgs) -> Exit {
+pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
     let loaded = kept_config::load(|| load_standalone(&args, &Machine::this()))?;
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print {
@@ -306,7 +306,7 @@ pub fn standalone(args: StandaloneArgs) -> Exit {
         announce(&set_off(banner));
     };
     let run = BrokerRun { config, beside: Some(in_process(namesrv)), stop, ready: Box::new(ready) };
-    end(uringmq_broker::run_with(run, embedded))
+    end(uringmq_broker::run(run, embedded))
 }
 
 /// The banner's line that says who can reach its ports. Their addresses there are only those for a client on this host.
@@ -320,7 +320,7 @@ fn exposure(config: &BrokerConfig) -> String {
 }
 
 /// On a terminal, makes a banner stand out from the log lines before it.
-pub fn set_off(banner: String) -> String {
+pub(crate) fn set_off(banner: String) -> String {
     if std::io::stdout().is_terminal() { format!("\n{banner}\n") } else { banner }
 }
 

@@ -10,26 +10,30 @@ use uringmq_monitor::{ConsoleConfig, MonitorConfig, Watch, logs};
 use uringmq_store::store_files;
 
 /// Sets up logging, and logs the configuration warnings.
-pub fn start_log(config: &MonitorConfig, warnings: &[String]) {
+pub(crate) fn start_log(config: &MonitorConfig, warnings: &[String]) {
     logs::start(config);
     warnings.iter().chain(&config.extra_labels().1).for_each(|warning| warn!("{warning}"));
 }
 
 /// The settings of the HTTP port.
-pub struct Http {
+pub(crate) struct Http {
     settings: Settings,
     /// The keys that restrict the port. Only a broker has them, because only its port exposes topic and group names.
     restrictions: Option<ConsoleConfig>,
 }
 
 /// Builds the HTTP settings for a process's main server and the servers embedded in it (`inside`).
-pub fn http<'a>(monitor: &'a MonitorConfig, bind_address: &str, inside: impl IntoIterator<Item = &'a Watch>) -> Http {
+pub(crate) fn http<'a>(
+    monitor: &'a MonitorConfig,
+    bind_address: &str,
+    inside: impl IntoIterator<Item = &'a Watch>,
+) -> Http {
     let servers = [&monitor.watch].into_iter().chain(inside).cloned().collect();
     let settings = Settings { monitor: monitor.clone(), bind_address: bind_address.to_owned(), servers, console: None };
     Http { settings, restrictions: None }
 }
 
-pub fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<Item = &'a Watch>) -> Http {
+pub(crate) fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<Item = &'a Watch>) -> Http {
     let password = Password {
         configured: config.console.password.clone(),
         file: store_files::CONSOLE_PASSWORD.path(&config.store_root),
@@ -43,12 +47,12 @@ pub fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<It
 
 /// Starts signal handling, log summaries and the HTTP port. Must be called before any other thread exists. Returns the
 /// shutdown handle that signals trigger, and the HTTP address if the port is open.
-pub fn start(http: Http) -> io::Result<(StopHandle, Option<SocketAddr>)> {
+pub(crate) fn start(http: Http) -> io::Result<(StopHandle, Option<SocketAddr>)> {
     Ok((handle_signals()?, open_http(http)))
 }
 
 /// The first half of [`start`].
-pub fn handle_signals() -> io::Result<StopHandle> {
+pub(crate) fn handle_signals() -> io::Result<StopHandle> {
     let stop = StopHandle::new();
     stop_signal::on_signals(stop.clone())?;
     logs::summarise_periodically()?;
@@ -56,14 +60,11 @@ pub fn handle_signals() -> io::Result<StopHandle> {
 }
 
 /// The second half of [`start`].
-pub fn open_http(Http { settings, restrictions }: Http) -> Option<SocketAddr> {
+pub(crate) fn open_http(Http { settings, restrictions }: Http) -> Option<SocketAddr> {
     if !settings.monitor.serves_http() {
         return None;
     }
-    let opened = match restrictions {
-        Some(config) => uringmq_console::start_restricted(settings, &config),
-        None => uringmq_console::start(settings),
-    };
+    let opened = uringmq_console::start(settings, restrictions.as_ref());
     match &opened {
         Ok(addr) => info!(%addr, "HTTP port is open"),
         Err(error) => warn!("running without metrics and console: {error} (metricsPromExporterPort)"),
@@ -72,7 +73,7 @@ pub fn open_http(Http { settings, restrictions }: Http) -> Option<SocketAddr> {
 }
 
 /// Does nothing unless systemd has started the process.
-pub fn notify_ready() {
+pub(crate) fn notify_ready() {
     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
         warn!(%error, "failed to notify systemd");
     }

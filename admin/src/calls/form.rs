@@ -9,31 +9,36 @@ use std::ops::RangeInclusive;
 pub(super) struct Form<'a>(pub &'a HashMap<String, String>);
 
 impl Form<'_> {
-    pub fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str).filter(|text| !text.is_empty())
     }
 
-    pub fn need(&self, name: &str) -> Outcome<&str> {
+    pub(crate) fn need(&self, name: &str) -> Outcome<&str> {
         self.get(name).ok_or_else(|| format!("the field {name} is missing").into())
     }
 
-    pub fn parsed<T>(&self, name: &str, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Outcome<Option<T>> {
+    pub(crate) fn parsed<T>(
+        &self,
+        name: &str,
+        expected: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Outcome<Option<T>> {
         self.typed(name, |text| parse(text).ok_or_else(|| format!("expected {expected}")))
     }
 
     /// As [`Form::parsed`], for a function whose error says what is wrong with the text.
-    pub fn typed<T, E: Display>(&self, name: &str, parse: impl Fn(&str) -> Result<T, E>) -> Outcome<Option<T>> {
+    pub(crate) fn typed<T, E: Display>(&self, name: &str, parse: impl Fn(&str) -> Result<T, E>) -> Outcome<Option<T>> {
         let parsed =
             |text: &str| parse(text.trim()).map_err(|why| format!("the field {name} is '{text}'; {why}").into());
         self.get(name).map(parsed).transpose()
     }
 
     /// The time zone of the form's dates.
-    pub fn zone(&self) -> Outcome<Zone> {
+    pub(crate) fn zone(&self) -> Outcome<Zone> {
         Ok(self.parsed("zone", Zone::FORM, Zone::parse)?.unwrap_or(Zone::Host))
     }
 
-    pub fn time(&self, name: &str) -> Outcome<Option<i64>> {
+    pub(crate) fn time(&self, name: &str) -> Outcome<Option<i64>> {
         // The page always sends its zone, so a request without one comes from a script.
         if self.get("zone").is_none()
             && let Some(ms) = self.get(name).and_then(time::of_small_number)
@@ -44,22 +49,22 @@ impl Form<'_> {
         self.typed(name, |text| time::parse_in(text, &zone))
     }
 
-    pub fn number(&self, name: &str, range: RangeInclusive<i32>) -> Outcome<Option<i32>> {
+    pub(crate) fn number(&self, name: &str, range: RangeInclusive<i32>) -> Outcome<Option<i32>> {
         let expected = format!("a number from {} to {}", range.start(), range.end());
         self.parsed(name, &expected, |text| text.parse().ok().filter(|number| range.contains(number)))
     }
 
-    pub fn flag(&self, name: &str) -> Outcome<Option<bool>> {
+    pub(crate) fn flag(&self, name: &str) -> Outcome<Option<bool>> {
         self.parsed(name, "true or false", |text| text.parse().ok())
     }
 
     /// Whether dead letters go to their topic, and not to their group alone.
-    pub fn is_to_topic(&self, name: &str) -> Outcome<bool> {
+    pub(crate) fn is_to_topic(&self, name: &str) -> Outcome<bool> {
         let is_topic = |text: &str| ["group", "topic"].contains(&text).then_some(text == "topic");
         Ok(self.parsed(name, "group or topic", is_topic)?.unwrap_or(false))
     }
 
-    pub fn filter(&self) -> Outcome<Filter> {
+    pub(crate) fn filter(&self) -> Outcome<Filter> {
         let text = |name| self.get(name).map(str::to_owned);
         let filter = Filter {
             from_ms: self.time("from")?,

@@ -43,7 +43,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::ClusterList(args) if args.more_stats => {
                 out.repeat(args.interval.get()?, || daily_totals(cluster, args))

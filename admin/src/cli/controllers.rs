@@ -43,7 +43,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::GetControllerMetaData(args) => out.finish(args.metadata(cluster)?),
             Self::GetControllerMembers(args) => out.finish(members(cluster, args)?),

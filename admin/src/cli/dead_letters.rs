@@ -101,7 +101,7 @@ pub(super) struct RedriveArgs {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         let Self::Dlq(action) = self;
         let (selection, pending, order, cursor) = match action {
             Action::List(args) => (&args.selection, args.pending, Order::NewestFirst, args.page.cursor.as_deref()),

@@ -26,7 +26,7 @@ pub(super) struct DoctorArgs {
 }
 
 /// A function that checks whether this machine can run a broker with the given configuration file.
-pub type CheckFile = fn(&Path) -> Vec<Check>;
+pub(crate) type CheckFile = fn(&Path) -> Vec<Check>;
 
 fn to_text(check: &Check) -> String {
     let state = match check.state {
@@ -42,7 +42,7 @@ fn to_text(check: &Check) -> String {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>, check_file: CheckFile) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>, check_file: CheckFile) -> Result<()> {
         let Self::Doctor(args) = self;
         let checks = match (&args.config_file, &args.latency) {
             (Some(file), _) => check_file(Path::new(file)),

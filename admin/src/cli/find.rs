@@ -28,7 +28,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::Find(args) => find(cluster, args, out),
             Self::MessageState(args) => {
@@ -92,7 +92,7 @@ pub(super) fn hint_for_key(key: &str) -> Option<String> {
 }
 
 impl FilterArgs {
-    pub fn get(&self) -> Result<Filter> {
+    pub(crate) fn get(&self) -> Result<Filter> {
         let (from_ms, to_ms) = (self.from.get()?, self.to.get()?);
         filter::check_range(from_ms, to_ms)?;
         if from_ms.is_some() && from_ms == to_ms {
@@ -215,7 +215,7 @@ fn to_json(message: &Message, filter: &Filter, is_redriven: IsRedriven<'_>) -> V
 
 impl PageArgs {
     /// Prints the next page of `scan`, and how to get the one after it.
-    pub fn print(
+    pub(crate) fn print(
         &self,
         out: &Output<'_>,
         scan: &mut Scan<'_>,

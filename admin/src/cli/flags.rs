@@ -26,7 +26,7 @@ pub(super) fn with_conventions(arg: Arg) -> Arg {
 pub(super) struct Parsed<T>(Result<T, Box<InvalidValue>>);
 
 impl<T: Clone> Parsed<T> {
-    pub fn get(&self) -> Result<T> {
+    pub(crate) fn get(&self) -> Result<T> {
         self.0.clone().map_err(|invalid| (*invalid).into())
     }
 }
@@ -56,13 +56,13 @@ pub(super) struct Parser<T> {
 
 impl<T> Parser<T> {
     /// `expected` describes the valid values for the error message.
-    pub fn new(expected: impl Into<String>, parse: impl Fn(&str) -> Option<T> + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(expected: impl Into<String>, parse: impl Fn(&str) -> Option<T> + Send + Sync + 'static) -> Self {
         let expected = expected.into();
         Self::explaining(move |text| parse(text).ok_or_else(|| format!("expected {expected}")))
     }
 
     /// For a function whose error says what is wrong with the text.
-    pub fn explaining<E: Display>(parse: impl Fn(&str) -> Result<T, E> + Send + Sync + 'static) -> Self {
+    pub(crate) fn explaining<E: Display>(parse: impl Fn(&str) -> Result<T, E> + Send + Sync + 'static) -> Self {
         Parser { parse: Arc::new(move |text| parse(text).map_err(|why| why.to_string())) }
     }
 }

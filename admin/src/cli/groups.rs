@@ -47,7 +47,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::UpdateSubGroup(args) => out.finish(update(cluster, args)?),
             Self::DeleteSubGroup(args) => out.finish(delete(cluster, args, out)?),

@@ -14,7 +14,7 @@ extern "C" fn on_signal(_: libc::c_int) {
 pub(super) struct Interrupt([libc::sigaction; 3]);
 
 impl Interrupt {
-    pub fn catch() -> Self {
+    pub(crate) fn catch() -> Self {
         IS_REQUESTED.store(false, Relaxed);
         Interrupt(SIGNALS.map(|signal| {
             // SAFETY: all zeros are a valid `sigaction`, the pointers are valid or null, and the handler only writes
@@ -34,7 +34,7 @@ impl Interrupt {
         }))
     }
 
-    pub fn is_requested(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         IS_REQUESTED.load(Relaxed)
     }
 }

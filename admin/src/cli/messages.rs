@@ -40,7 +40,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::QueryMsgById(args) => out.finish(by_id(cluster, args)?),
             Self::QueryMsgByUniqueKey(args) => out.finish(by_unique_key(cluster, args)?),

@@ -107,7 +107,7 @@ struct NewGroup {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         let (add, remove, common): (&[String], &[String], _) = match self {
             Self::AddNode(args) => (&args.new, &[], &args.common),
             Self::ReplaceNode(args) => (&args.new, &args.removal.old, &args.removal.common),

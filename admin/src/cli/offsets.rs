@@ -23,7 +23,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::ResetOffsetByTime(args) => out.finish(reset(cluster, args, out)?),
             Self::SkipAccumulatedMessage(args) => out.finish(skip(cluster, args, out)?),

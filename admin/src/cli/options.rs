@@ -60,7 +60,7 @@ fn checked_hosts(text: &str) -> std::result::Result<String, String> {
 impl Connection {
     /// Returns these options, completed from the profile `saved`. Options that belong together (the user and password
     /// file, the client certificate and key, the CA and hosts) all come from the same source.
-    pub fn or(&self, saved: &Self) -> Self {
+    pub(crate) fn or(&self, saved: &Self) -> Self {
         let user = if self.credentials.is_some() || self.user.is_some() { self } else { saved };
         let key = if self.tls_cert.is_some() { self } else { saved };
         let trust = if self.tls_ca.is_some() { self } else { saved };
@@ -81,7 +81,7 @@ impl Connection {
     }
 
     /// Returns these options with absolute paths, and with `tls` set if another option implies it.
-    pub fn to_profile(&self) -> Self {
+    pub(crate) fn to_profile(&self) -> Self {
         let mut all = Connection { tls: self.uses_tls(), ..self.clone() };
         let Connection { credentials, user_password_file, tls_ca, tls_cert, tls_key, tls_key_password_file, .. } =
             &mut all;
@@ -94,7 +94,7 @@ impl Connection {
     }
 
     /// Creates the cluster client. `namesrv` is used only if these options name no NameServer.
-    pub fn client(&self, namesrv: Option<&str>) -> Result<Cluster> {
+    pub(crate) fn client(&self, namesrv: Option<&str>) -> Result<Cluster> {
         let credentials = self.credentials()?;
         let transport = self.transport()?;
         Ok(Cluster::new(self.namesrv_addr.as_deref().or(namesrv).unwrap_or(NAMESRV_DEFAULT), transport, credentials))

@@ -18,13 +18,13 @@ pub(super) struct Output<'a> {
 }
 
 impl Output<'_> {
-    pub fn print(&self, result: &impl Serialize) -> Result<()> {
+    pub(crate) fn print(&self, result: &impl Serialize) -> Result<()> {
         let value = serde_json::to_value(result).expect("the keys of a result are strings");
         write(if self.is_json { json::line(&value) } else { text(&value) }.as_bytes())
     }
 
     /// Prints the warnings that have come up since the last call.
-    pub fn print_warnings(&self) {
+    pub(crate) fn print_warnings(&self) {
         let problems = self.cluster.take_problems();
         if !problems.is_empty() {
             let warned = self.warned.replace(problems.clone());
@@ -36,19 +36,23 @@ impl Output<'_> {
     }
 
     /// Says what a subcommand has understood, and what it affects. Scripts read standard output, so this is not there.
-    pub fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         self.print_warnings();
         eprintln!("note: {}", visible(text));
     }
 
     /// Prints a subcommand's result, after its warnings. The subcommand goes on if the output is closed.
-    pub fn finish(&self, result: impl Serialize) -> Result<()> {
+    pub(crate) fn finish(&self, result: impl Serialize) -> Result<()> {
         self.print_warnings();
         ignore_closed(self.print(&result))
     }
 
     /// Prints the result of `query` at an interval until it fails, or once if there is no interval.
-    pub fn repeat<T: Serialize>(&self, interval_seconds: Option<u64>, query: impl Fn() -> Result<T>) -> Result<()> {
+    pub(crate) fn repeat<T: Serialize>(
+        &self,
+        interval_seconds: Option<u64>,
+        query: impl Fn() -> Result<T>,
+    ) -> Result<()> {
         let Some(seconds) = interval_seconds else { return self.finish(query()?) };
         loop {
             let result = query()?;

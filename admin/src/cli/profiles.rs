@@ -59,7 +59,7 @@ pub(super) fn load() -> Result<Profiles> {
 }
 
 impl Command {
-    pub fn run(&self, given: &Connection, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, given: &Connection, out: &Output<'_>) -> Result<()> {
         let (Self::Profile(action), mut all) = (self, load()?);
         match action {
             Action::List => return out.finish(all),

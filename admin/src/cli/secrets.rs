@@ -43,7 +43,7 @@ enum Holder {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         let Self::ReplacePassword(args) = self;
         let dir = Directory::open(&args.dir)?;
         let secrets = Secrets::read(&dir)?;

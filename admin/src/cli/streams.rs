@@ -32,7 +32,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::Produce(args) => produce(cluster, args, out),
             Self::Consume(args) => consume(cluster, args, out),

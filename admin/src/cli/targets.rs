@@ -18,12 +18,12 @@ pub(super) struct Targets {
 
 impl Targets {
     /// Returns the broker given with `-b`, or the masters of the cluster given with `-c`.
-    pub fn masters(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
+    pub(crate) fn masters(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
         self.select(cluster, |name| masters_of(cluster, name))
     }
 
     /// Returns the broker given with `-b`, or the masters and slaves of the cluster given with `-c`.
-    pub fn replicas(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
+    pub(crate) fn replicas(&self, cluster: &Cluster) -> Result<Vec<Broker>> {
         self.select(cluster, |name| replicas_of(cluster, name))
     }
 

@@ -74,7 +74,7 @@ fn per_broker<T>(broker: &Broker, result: T) -> PerBroker<T> {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         let Self::Tier(action) = self;
         match action {
             Action::Status(selection) => {

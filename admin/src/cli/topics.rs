@@ -42,7 +42,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::TopicList(args) if args.cluster_model => out.finish(list_with_groups(cluster, args)?),
             Self::TopicList(args) => {

@@ -70,7 +70,7 @@ pub(super) struct ImportArgs {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::Export(args) => {
                 let filter = args.filter.get()?;

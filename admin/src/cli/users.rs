@@ -34,7 +34,7 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::CreateUser(args) => out.finish(args.put(cluster, request::AUTH_CREATE_USER, true, None)?),
             Self::UpdateUser(args) => out.finish(update_user(cluster, args)?),

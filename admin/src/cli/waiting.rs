@@ -43,7 +43,7 @@ pub(super) struct ListArgs {
 }
 
 impl Command {
-    pub fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
+    pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         let Self::Waiting(action) = self;
         match action {
             Action::List(args) => {

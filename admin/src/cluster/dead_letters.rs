@@ -26,7 +26,7 @@ pub(super) enum Claim {
 
 impl Marks {
     /// Fetches the offsets of the redriven dead letters in the queues of `scan`.
-    pub fn of(cluster: &Cluster, group: &str, scan: &Scan<'_>) -> Outcome<Self> {
+    pub(crate) fn of(cluster: &Cluster, group: &str, scan: &Scan<'_>) -> Outcome<Self> {
         let mut all = HashMap::new();
         for (broker, queue) in scan.queues() {
             all.extend(cluster.redriven(broker, group, queue)?.map(|offsets| ((broker.name.clone(), queue), offsets)));
@@ -35,7 +35,7 @@ impl Marks {
     }
 
     /// Whether the dead letter was redriven, or `None` if its broker does not record that.
-    pub fn has(&self, letter: &Message) -> Option<bool> {
+    pub(crate) fn has(&self, letter: &Message) -> Option<bool> {
         self.0.get(&(letter.broker.clone(), letter.queue)).map(|offsets| offsets.contains(letter.offset as u64))
     }
 }

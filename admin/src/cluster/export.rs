@@ -74,7 +74,7 @@ impl Cluster {
 
 impl Scheduled<'_> {
     /// Call this for each message that is exported, so that one which has just been delivered is exported only once.
-    pub fn note_exported(&self, message: &Message) {
+    pub(crate) fn note_exported(&self, message: &Message) {
         let mut arrivals_ms = self.arrivals_ms.borrow_mut();
         if let Some(newest_ms) = message.property(prop::UNIQ_KEY).and_then(|id| arrivals_ms.get_mut(id)) {
             *newest_ms = message.stored_ms.max(*newest_ms);
@@ -86,7 +86,7 @@ impl Scheduled<'_> {
     }
 
     /// Reads each message that still waits, as one of its topic that names its time of delivery.
-    pub fn messages(&self) -> impl Iterator<Item = Outcome<Message>> {
+    pub(crate) fn messages(&self) -> impl Iterator<Item = Outcome<Message>> {
         self.rows.iter().filter(|row| !self.has_arrived(row)).map(|row| {
             let (broker, _) =
                 self.holders.iter().find(|(broker, _)| broker.name == row.broker).expect("it listed the row");

@@ -80,11 +80,11 @@ impl Message {
 
 impl Filter {
     /// A cursor replaces the start time. A relative time would move on with each page, and skip messages.
-    pub fn resumed_at(self, cursor: Option<&str>) -> Self {
+    pub(crate) fn resumed_at(self, cursor: Option<&str>) -> Self {
         if cursor.is_some() { Filter { from_ms: None, ..self } } else { self }
     }
 
-    pub fn matches(&self, message: &Message) -> bool {
+    pub(crate) fn matches(&self, message: &Message) -> bool {
         let contains = |text: &str| match self.charset {
             Some(charset) => charset.decode_without_bom_handling(&message.body()).0.contains(text),
             None => memchr::memmem::find(&message.body(), text.as_bytes()).is_some(),

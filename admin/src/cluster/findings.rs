@@ -17,9 +17,9 @@ const IDLE_MS: i64 = 30_000;
 const KEEPING_UP_RATIO: f64 = 0.9;
 
 #[derive(Serialize)]
-pub struct Finding {
-    pub cause: String,
-    pub remedy: &'static str,
+pub(crate) struct Finding {
+    pub(crate) cause: String,
+    pub(crate) remedy: &'static str,
 }
 
 /// The remedy for a conflict between the members of a group.
@@ -41,13 +41,8 @@ pub(crate) fn remedy(kind: Kind) -> &'static str {
     }
 }
 
-pub fn of(report: &Report) -> Vec<Finding> {
-    let is_limited = false;
-    beside_limit(report, is_limited)
-}
-
-/// As [`of`]. If the group `is_limited` by its consume rate, leaves out the signs of slowness that the limit explains.
-pub(super) fn beside_limit(report: &Report, is_limited: bool) -> Vec<Finding> {
+/// If the group `is_limited` by its consume rate, leaves out the signs of slowness that the limit explains.
+pub(super) fn of(report: &Report, is_limited: bool) -> Vec<Finding> {
     let Some(group) = report.groups.first() else { return Vec::new() };
     let mut found = of_group(report, group);
     for row in report.subscriptions.iter().filter(|row| has_lag(row)) {
@@ -213,7 +208,7 @@ mod tests {
             put: Traffic { rate: 5.0, ..Traffic::default() },
             ..Topic::default()
         });
-        of(&report).into_iter().map(|finding| finding.cause).collect()
+        of(&report, false).into_iter().map(|finding| finding.cause).collect()
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub(super) struct KeyQueues(HashMap<String, Vec<QueueName>>);
 
 impl KeyQueues {
     /// Reads the whole topic.
-    pub fn read(cluster: &Cluster, topic: &str) -> Outcome<Self> {
+    pub(crate) fn read(cluster: &Cluster, topic: &str) -> Outcome<Self> {
         let mut keys = KeyQueues::default();
         let mut scan = Scan::open(cluster, topic, &Filter::default(), Order::OldestFirst, None)?;
         while let Some(message) = scan.next()? {
@@ -28,14 +28,14 @@ impl KeyQueues {
         Ok(keys)
     }
 
-    pub fn add(&mut self, key: &str, broker: &str, queue: i32) {
+    pub(crate) fn add(&mut self, key: &str, broker: &str, queue: i32) {
         let queues = self.0.entry(key.to_owned()).or_default();
         if !queues.iter().any(|(name, id)| name == broker && *id == queue) {
             queues.push((broker.to_owned(), queue));
         }
     }
 
-    pub fn queues_of(&self, key: &str) -> &[QueueName] {
+    pub(crate) fn queues_of(&self, key: &str) -> &[QueueName] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }
 }

@@ -22,7 +22,7 @@ use uringmq_proto::record::{self, Found};
 const INFLATED_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Clone)]
-pub struct Message {
+pub(crate) struct Message {
     pub broker: String,
     pub topic: String,
     pub queue: i32,
@@ -78,7 +78,7 @@ pub(crate) enum Body {
 
 /// The message property that a lookup matches: `KEYS`, `UNIQ_KEY` or `TAGS`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Index {
+pub(crate) enum Index {
     Keys,
     Id,
     Tags,
@@ -91,8 +91,8 @@ const QUERY_LIMIT_DEFAULT: i32 = 64;
 pub(crate) const COPIES_MAX: i32 = 32;
 
 /// An inclusive range of store times, in ms since the epoch.
-pub type Span = (i64, i64);
-pub const ALWAYS: Span = (0, i64::MAX);
+pub(crate) type Span = (i64, i64);
+pub(crate) const ALWAYS: Span = (0, i64::MAX);
 
 impl Message {
     /// Decodes the records in a response body. A batch that is stored as one record is split into its messages.
@@ -148,7 +148,7 @@ impl Message {
         message::batch_items(&body).zip(self.offset..).map(item).collect()
     }
 
-    pub fn property(&self, name: &str) -> Option<&str> {
+    pub(crate) fn property(&self, name: &str) -> Option<&str> {
         message::property(&self.properties, name)
     }
 
@@ -157,19 +157,19 @@ impl Message {
         if names::is_system_topic(&self.topic) { self.property(prop::REAL_TOPIC) } else { None }
     }
 
-    pub fn offset_id(&self) -> String {
+    pub(crate) fn offset_id(&self) -> String {
         let mut id = String::new();
         message::write_offset_id(&mut id, self.store_host, self.position);
         id
     }
 
     /// Returns the producer-assigned id (`UNIQ_KEY`), or the offset id if the message has none.
-    pub fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         self.property(prop::UNIQ_KEY).map_or_else(|| self.offset_id(), str::to_owned)
     }
 
     /// Returns the decompressed body, or the stored bytes if decompression fails.
-    pub fn body(&self) -> Cow<'_, [u8]> {
+    pub(crate) fn body(&self) -> Cow<'_, [u8]> {
         let stored = self.stored_body.as_slice();
         if self.sys_flag & sys_flag::COMPRESSED == 0 {
             return Cow::Borrowed(stored);
@@ -179,7 +179,7 @@ impl Message {
 
     /// Returns the message as JSON, with the body truncated to `body_bytes_max`. The body is in the field `body` if it
     /// is UTF-8, and otherwise in `bodyBase64`.
-    pub fn to_json(&self, body_bytes_max: usize) -> Value {
+    pub(crate) fn to_json(&self, body_bytes_max: usize) -> Value {
         json!(self.view(body_bytes_max))
     }
 
@@ -221,7 +221,7 @@ impl Message {
 impl Cluster {
     /// Queries each broker's key index for its newest `most` matches. The result is sorted oldest first.
     /// `brokers` has the form of `Cluster::holders`, but the numbers of queues are not used.
-    pub fn find_by_key(
+    pub(crate) fn find_by_key(
         &self,
         brokers: &[(Broker, i32)],
         topic: &str,
@@ -284,7 +284,7 @@ impl Cluster {
     /// Looks up a message by offset id or producer-assigned id. Only the topic's brokers are queried, never the address
     /// inside an offset id: the id is untrusted input, and after a failover the message is served from another address.
     /// A timer, delayed or half message is found while it waits.
-    pub fn find_by_id(&self, topic: &str, via: Option<&str>, id: &str) -> Outcome<Vec<Message>> {
+    pub(crate) fn find_by_id(&self, topic: &str, via: Option<&str>, id: &str) -> Outcome<Vec<Message>> {
         let holders = self.holders(topic, via)?;
         for (broker, _) in &holders {
             if let Some(found) = self.view_message(broker, topic, id)? {
@@ -312,10 +312,5 @@ impl Cluster {
         )?;
         let found = answer.and_then(|answer| Message::all(&broker.name, &answer.body).ok());
         Ok(found.filter(|found| found.first().is_some_and(|message| message.offset_id().eq_ignore_ascii_case(id))))
-    }
-
-    /// Returns a topic's messages with the given key, at most `most` per broker.
-    pub fn search(&self, topic: &str, key: &str, most: i32) -> Outcome<Vec<Message>> {
-        self.find_by_key(&self.holders(topic, None)?, topic, (Index::Keys, key), ALWAYS, most)
     }
 }

@@ -48,18 +48,18 @@ pub(super) struct Writable {
 }
 
 impl Writable {
-    pub fn queue_count(&self) -> usize {
+    pub(crate) fn queue_count(&self) -> usize {
         self.queues.len()
     }
 
     /// The queue with this broker name and id, if it is writable.
-    pub fn exactly(&self, broker: &str, queue: i32) -> Option<&(Broker, i32)> {
+    pub(crate) fn exactly(&self, broker: &str, queue: i32) -> Option<&(Broker, i32)> {
         let found = self.queues.binary_search_by(|(master, id)| (master.name.as_str(), *id).cmp(&(broker, queue)));
         found.ok().map(|index| &self.queues[index])
     }
 
     /// The queue with this broker name and id, if it is writable. Otherwise another, which is always the same.
-    pub fn like(&self, broker: &str, queue: i32) -> &(Broker, i32) {
+    pub(crate) fn like(&self, broker: &str, queue: i32) -> &(Broker, i32) {
         if let Some(own) = self.exactly(broker, queue) {
             return own;
         }
@@ -72,7 +72,7 @@ impl Writable {
 
     /// The queue that the gRPC gateway gives the message's group or lite topic, if it has one. The next message of that
     /// group goes there, even if the topic has other queues than when this one was first sent.
-    pub fn of_group(&self, message: &Message) -> Option<&(Broker, i32)> {
+    pub(crate) fn of_group(&self, message: &Message) -> Option<&(Broker, i32)> {
         let key = message.property(prop::SHARDING_KEY).or(message.property(prop::LITE_TOPIC))?;
         Some(&self.queues[sharding::queue_of(key, self.queues.len())])
     }
@@ -175,7 +175,7 @@ pub(super) struct Outbox<'a, T> {
 }
 
 impl<'a, T> Outbox<'a, T> {
-    pub fn new(cluster: &'a Cluster) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster) -> Self {
         Outbox {
             cluster,
             routes: HashMap::new(),
@@ -188,7 +188,7 @@ impl<'a, T> Outbox<'a, T> {
     }
 
     /// Looks a topic up only once, so that no change of its route moves a sequence of messages to another queue.
-    pub fn writable(&mut self, topic: &str) -> Outcome<Rc<Writable>> {
+    pub(crate) fn writable(&mut self, topic: &str) -> Outcome<Rc<Writable>> {
         if !self.routes.contains_key(topic) {
             let mut queues = Vec::new();
             let first = Sender::choose(self.cluster, topic, "", |all| {
@@ -201,7 +201,7 @@ impl<'a, T> Outbox<'a, T> {
         Ok(self.routes[topic].clone())
     }
 
-    pub fn lane(&mut self, topic: &str, broker: &Broker, queue: i32) -> LaneId {
+    pub(crate) fn lane(&mut self, topic: &str, broker: &Broker, queue: i32) -> LaneId {
         *self.lane_ids.entry((topic.to_owned(), broker.name.clone(), queue)).or_insert_with(|| {
             let sender = Sender::to_queue(self.cluster, topic, broker.clone(), queue);
             self.lanes.push(Lane { sender, unsent: VecDeque::new(), batch_max: BATCH_MAX });
@@ -209,11 +209,11 @@ impl<'a, T> Outbox<'a, T> {
         })
     }
 
-    pub fn sender(&self, lane: LaneId) -> &Sender<'a> {
+    pub(crate) fn sender(&self, lane: LaneId) -> &Sender<'a> {
         &self.lanes[lane.0].sender
     }
 
-    pub fn push(&mut self, lane: LaneId, label: T, message: Message) {
+    pub(crate) fn push(&mut self, lane: LaneId, label: T, message: Message) {
         let lane = &mut self.lanes[lane.0];
         let properties = lane.sender.properties_of_copy(&message);
         lane.unsent.push_back(Unsent {
@@ -225,12 +225,12 @@ impl<'a, T> Outbox<'a, T> {
     }
 
     /// The labels of the messages that a failure has left waiting.
-    pub fn unsent(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn unsent(&self) -> impl Iterator<Item = &T> {
         self.lanes.iter().flat_map(|lane| &lane.unsent).map(|one| &one.label)
     }
 
     /// Sends until nothing waits or a request fails. Another flush continues after the failed messages.
-    pub fn flush(&mut self) -> Flushed<T> {
+    pub(crate) fn flush(&mut self) -> Flushed<T> {
         let mut flushed = Flushed { stored: Vec::new(), failed: Vec::new() };
         let mut by_address = BTreeMap::<String, Vec<usize>>::new();
         for (id, lane) in self.lanes.iter().enumerate().filter(|(_, lane)| !lane.unsent.is_empty()) {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Ranges(BTreeMap<u64, u64>);
 
 impl Ranges {
-    pub fn add(&mut self, mut from: u64, mut to: u64) {
+    pub(crate) fn add(&mut self, mut from: u64, mut to: u64) {
         while let Some((start, end)) =
             self.0.range(..=to).next_back().map(|(start, end)| (*start, *end)).filter(|range| range.1 >= from)
         {
@@ -16,16 +16,16 @@ impl Ranges {
         self.0.insert(from, to);
     }
 
-    pub fn contains(&self, offset: u64) -> bool {
+    pub(crate) fn contains(&self, offset: u64) -> bool {
         self.0.range(..=offset).next_back().is_some_and(|(_, end)| offset < *end)
     }
 
     /// The ranges in ascending order, each with an exclusive end.
-    pub fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
         self.0.iter().map(|(from, to)| (*from, *to))
     }
 
-    pub fn count_from(&self, first: u64) -> u64 {
+    pub(crate) fn count_from(&self, first: u64) -> u64 {
         self.0.iter().map(|(from, to)| to.saturating_sub(first.max(*from))).sum()
     }
 }

@@ -16,13 +16,11 @@ pub(super) const PULLED_MAX: i32 = 32;
 
 /// The position at which reading a queue starts.
 #[derive(Clone, Copy)]
-pub enum Start {
+pub(crate) enum Start {
     First,
     End,
     Time(i64),
     Offset(i64),
-    /// The given number of messages before the end of the queue.
-    Last(i64),
 }
 
 /// The reader's place in one queue.
@@ -50,7 +48,7 @@ impl Cursor {
     }
 }
 
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     cluster: &'a Cluster,
     topic: &'a str,
     pub group: &'a str,
@@ -64,7 +62,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(cluster: &'a Cluster, topic: &'a str) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster, topic: &'a str) -> Self {
         Reader {
             cluster,
             topic,
@@ -77,7 +75,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Opens the topic's queues that are not open yet, and points the open queues at their current master.
-    pub fn open_all(&mut self, via: Option<&str>, start: Start) -> Outcome<()> {
+    pub(crate) fn open_all(&mut self, via: Option<&str>, start: Start) -> Outcome<()> {
         for (broker, queues) in self.cluster.holders(self.topic, via)? {
             (0..queues).try_for_each(|queue| self.open(&broker, queue, start))?;
         }
@@ -101,7 +99,6 @@ impl<'a> Reader<'a> {
             (None, Start::End) => ask(Bound::End)?,
             (None, Start::Time(time_ms)) => ask(Bound::Time(time_ms))?,
             (None, Start::Offset(offset)) => offset,
-            (None, Start::Last(count)) => ask(Bound::End)? - count,
         };
         self.cursors.push(Cursor {
             broker: broker.clone(),
@@ -116,13 +113,9 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    pub fn queues(&self) -> usize {
-        self.cursors.len()
-    }
-
     /// Returns the oldest unread message, or `None` once every queue has been read to its end. The call after that
     /// polls all queues again.
-    pub fn read(&mut self) -> Outcome<Option<Message>> {
+    pub(crate) fn read(&mut self) -> Outcome<Option<Message>> {
         for index in 0..self.cursors.len() {
             // A pull that only confirms an offset reset makes no progress, so treat a queue as drained only after two
             // pulls without progress.

@@ -91,7 +91,7 @@ impl<'a> Redrive<'a> {
     /// Prepares a redrive of the dead letters that exist now. Later ones are not included, so a message that fails
     /// again cannot make the redrive endless. While another redrive runs, `waits` is told so, and decides whether to
     /// wait for it.
-    pub fn open(
+    pub(crate) fn open(
         cluster: &'a Cluster,
         group: &'a str,
         filter: &'a Filter,
@@ -135,7 +135,7 @@ impl<'a> Redrive<'a> {
 
     /// Processes dead letters until none is left, the limit is reached, or `proceed`, which is called after each send,
     /// returns false. Saves the marks even after a failure.
-    pub fn run(&mut self, proceed: impl FnMut(&Self) -> bool) -> Outcome<()> {
+    pub(crate) fn run(&mut self, proceed: impl FnMut(&Self) -> bool) -> Outcome<()> {
         let outcome = self.send_all(proceed);
         let saved = self.save();
         outcome.and(saved).map_err(|failure| Failure {

@@ -30,7 +30,7 @@ struct Fetched {
 
 impl Cluster {
     /// Fetches a complete report, which needs Get on the cluster.
-    pub fn report(&self, broker: &Broker, scope: &Scope) -> Outcome<Report> {
+    pub(crate) fn report(&self, broker: &Broker, scope: &Scope) -> Outcome<Report> {
         Ok(self.fetch_report(broker, scope, Rows::All)?.report)
     }
 
@@ -115,7 +115,7 @@ impl Cluster {
 
     /// Fetches one report per broker group. Failed brokers cause only warnings, unless all brokers fail. A user
     /// without rights on the cluster gets only their own topics and groups, with a warning.
-    pub fn reports(&self, scope: &Scope) -> Outcome<Vec<Report>> {
+    pub(crate) fn reports(&self, scope: &Scope) -> Outcome<Vec<Report>> {
         self.reports_with_conflicts(scope).map(|(reports, _)| reports)
     }
 

@@ -32,7 +32,7 @@ pub(super) struct Targets<'a> {
 }
 
 impl<'a> Targets<'a> {
-    pub fn new(cluster: &'a Cluster, group: &'a str, to_topic: bool) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster, group: &'a str, to_topic: bool) -> Self {
         let outbox = Outbox::new(cluster);
         Targets {
             cluster,
@@ -46,7 +46,7 @@ impl<'a> Targets<'a> {
     }
 
     /// Finds the queue in which each letter was first stored, if it is to go back there. Takes at most 128 letters.
-    pub fn origins(&mut self, letters: &[Message]) -> Outcome<Vec<Option<QueueName>>> {
+    pub(crate) fn origins(&mut self, letters: &[Message]) -> Outcome<Vec<Option<QueueName>>> {
         let mut origins = vec![None; letters.len()];
         if !self.to_topic {
             return Ok(origins);
@@ -68,7 +68,7 @@ impl<'a> Targets<'a> {
         Ok(origins)
     }
 
-    pub fn lane(&mut self, letter: &Message, origin: Option<QueueName>) -> Outcome<LaneId> {
+    pub(crate) fn lane(&mut self, letter: &Message, origin: Option<QueueName>) -> Outcome<LaneId> {
         if self.to_topic {
             return self.lane_to_topic(letter, origin);
         }
@@ -159,7 +159,7 @@ impl Cluster {
 
     /// Resends a dead letter to its group's retry topic or, with `to_all_groups`, to its original topic. The dead
     /// letter is not removed, but marked as redriven.
-    pub fn resend(&self, group: &str, offset_id: &str, to_all_groups: bool) -> Outcome<Value> {
+    pub(crate) fn resend(&self, group: &str, offset_id: &str, to_all_groups: bool) -> Outcome<Value> {
         let dead = names::dlq_topic(group);
         let found = self.find_by_id(&dead, None, offset_id)?.into_iter().find(|message| message.topic == dead);
         let letter = found.ok_or_else(|| format!("group {group} has no dead letter {offset_id}"))?;

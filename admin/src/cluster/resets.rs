@@ -61,10 +61,10 @@ fn add(total: &mut Option<u64>, count: Option<u64>) {
 }
 
 impl Effect {
-    pub const NONE: Effect = Effect { skipped: Some(0), repeated: Some(0), retries: Some(0) };
+    pub(crate) const NONE: Effect = Effect { skipped: Some(0), repeated: Some(0), retries: Some(0) };
 
     /// Counts the move of a group's position in one queue.
-    pub fn add_move(&mut self, from: Option<i64>, to: Option<i64>) {
+    pub(crate) fn add_move(&mut self, from: Option<i64>, to: Option<i64>) {
         add(&mut self.skipped, from.zip(to).map(|(from, to)| between(from, to)));
         add(&mut self.repeated, from.zip(to).map(|(from, to)| between(to, from)));
     }

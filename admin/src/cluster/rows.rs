@@ -312,7 +312,7 @@ pub(crate) fn group_details(reports: &[Report], conflicts: Vec<Conflict>, name: 
         conflicts.iter().map(|it| findings::Finding { remedy: findings::remedy(it.kind), cause: it.text.clone() });
     let of_report = |report: &Report| {
         let limits = |it: &Conflict| it.kind == Kind::RateLimit && it.broker.as_ref() == Some(&report.node.name);
-        findings::beside_limit(report, conflicts.iter().any(limits))
+        findings::of(report, conflicts.iter().any(limits))
     };
     let all = of_members.chain(reports.iter().flat_map(of_report).filter(applies));
     let findings = all.filter(|finding| seen.insert(finding.cause.clone())).collect();

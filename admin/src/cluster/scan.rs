@@ -101,7 +101,7 @@ pub(crate) struct Budget {
 
 impl<'a> Scan<'a> {
     /// Starts a scan of the filter's time range or, with `cursor`, continues an earlier scan.
-    pub fn open(
+    pub(crate) fn open(
         cluster: &'a Cluster,
         topic: &str,
         filter: &Filter,
@@ -147,13 +147,13 @@ impl<'a> Scan<'a> {
         Ok(Scan { cluster, topic: topic.to_owned(), order, sources, scanned: 0, skipped: 0 })
     }
 
-    pub fn of_nothing(cluster: &'a Cluster, order: Order) -> Self {
+    pub(crate) fn of_nothing(cluster: &'a Cluster, order: Order) -> Self {
         Scan { cluster, topic: String::new(), order, sources: Vec::new(), scanned: 0, skipped: 0 }
     }
 
     /// Makes the scan skip the messages that, by their broker's key index, lack the filter's key. It still reads all
     /// that the index does not cover. The scan's range is fixed before this, so the index has seen all of that range.
-    pub fn use_index(&mut self, filter: &Filter) -> Outcome<()> {
+    pub(crate) fn use_index(&mut self, filter: &Filter) -> Outcome<()> {
         let Some(key) = filter.key.as_deref().filter(|key| !key.is_empty() && self.order != Order::Live) else {
             return Ok(());
         };
@@ -175,26 +175,26 @@ impl<'a> Scan<'a> {
     }
 
     /// The brokers that have unread offsets, sorted by name.
-    pub fn unread_brokers(&self) -> Vec<Broker> {
+    pub(crate) fn unread_brokers(&self) -> Vec<Broker> {
         let unread = self.sources.iter().filter(|source| !source.unread(self.order).is_empty());
         let mut brokers = Vec::from_iter(unread.map(|source| source.broker.clone()));
         brokers.dedup();
         brokers
     }
 
-    pub fn queues(&self) -> impl Iterator<Item = (&Broker, i32)> {
+    pub(crate) fn queues(&self) -> impl Iterator<Item = (&Broker, i32)> {
         self.sources.iter().map(|source| (&source.broker, source.queue))
     }
 
     /// The number of unread offsets. It has no meaning for a live scan.
-    pub fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         let lengths =
             self.sources.iter().map(|source| source.unread(self.order)).map(|left| (left.end - left.start).max(0));
         lengths.fold(0, |sum: u64, length| sum.saturating_add(length as u64))
     }
 
     /// Returns the unread ranges as text for [`Scan::open`], or `None` if nothing is left.
-    pub fn cursor(&self) -> Option<String> {
+    pub(crate) fn cursor(&self) -> Option<String> {
         let mut text = String::new();
         let mut last_broker = "";
         for source in &self.sources {
@@ -214,7 +214,7 @@ impl<'a> Scan<'a> {
 
     /// Returns the next message, or `None` at the end. After `None`, the next call of a live scan polls the queues
     /// again.
-    pub fn next(&mut self) -> Outcome<Option<Message>> {
+    pub(crate) fn next(&mut self) -> Outcome<Option<Message>> {
         let ahead = PULLED_MAX.max((READ_AHEAD / self.sources.len().max(1)) as i32);
         for source in &mut self.sources {
             let mut step = i64::from(PULLED_MAX);
@@ -244,7 +244,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the next messages that satisfy `is_wanted`.
-    pub fn page(&mut self, budget: &Budget, is_wanted: impl Fn(&Message) -> bool) -> Outcome<Vec<Message>> {
+    pub(crate) fn page(&mut self, budget: &Budget, is_wanted: impl Fn(&Message) -> bool) -> Outcome<Vec<Message>> {
         let mut found = Vec::new();
         let mut bytes = 0;
         let end = self.scanned.saturating_add(budget.scanned);

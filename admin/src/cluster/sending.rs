@@ -55,11 +55,11 @@ pub(super) struct Envelope {
 
 impl Envelope {
     /// An envelope without flags.
-    pub fn born_at(born_ms: i64) -> Self {
+    pub(crate) fn born_at(born_ms: i64) -> Self {
         Envelope { born_ms, ..Envelope::default() }
     }
 
-    pub fn of_copy(message: &Message) -> Self {
+    pub(crate) fn of_copy(message: &Message) -> Self {
         Envelope { flag: message.flag, sys_flag: message.sys_flag & !sys_flag::OF_BROKER, born_ms: message.born_ms }
     }
 }
@@ -67,7 +67,7 @@ impl Envelope {
 impl SendResult {
     /// Fails unless the status is `SEND_OK`. With any other status, the broker has stored the message but could not
     /// confirm its flush or replication.
-    pub fn confirmed(&self) -> Outcome<()> {
+    pub(crate) fn confirmed(&self) -> Outcome<()> {
         match self.status {
             "SEND_OK" => Ok(()),
             status => Err(format!("{} stored the message, but could not confirm it: {status}", self.broker).into()),
@@ -90,7 +90,7 @@ pub(crate) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     /// Picks at random among the writable queues that fit `broker` and `queue`.
-    pub fn new(cluster: &'a Cluster, topic: &str, broker: Option<&str>, queue: Option<i32>) -> Outcome<Self> {
+    pub(crate) fn new(cluster: &'a Cluster, topic: &str, broker: Option<&str>, queue: Option<i32>) -> Outcome<Self> {
         let such = if queue.is_some() || broker.is_some() { "such " } else { "" };
         Self::choose(cluster, topic, such, |mut queues| {
             queues.retain(|(master, id)| {
@@ -136,7 +136,7 @@ impl<'a> Sender<'a> {
         Ok(Sender { creates, ..Sender::to_queue(cluster, topic, broker, queue) })
     }
 
-    pub fn to_queue(cluster: &'a Cluster, topic: &str, broker: Broker, queue: i32) -> Self {
+    pub(crate) fn to_queue(cluster: &'a Cluster, topic: &str, broker: Broker, queue: i32) -> Self {
         let ids = UniqKeys::new(Ipv4Addr::from_bits(fastrand::u32(..)).into(), std::process::id(), fastrand::u32(..));
         Sender {
             cluster,
@@ -149,13 +149,13 @@ impl<'a> Sender<'a> {
         }
     }
 
-    pub fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<SendResult> {
+    pub(crate) fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<SendResult> {
         let mut properties = properties.to_owned();
         message::push_property(&mut properties, prop::UNIQ_KEY, &self.ids.next(now_ms()));
         self.send_with(request::SEND_MESSAGE_V2, Envelope::born_at(now_ms()), &properties, body)
     }
 
-    pub fn send_copy(&self, message: &Message) -> Outcome<SendResult> {
+    pub(crate) fn send_copy(&self, message: &Message) -> Outcome<SendResult> {
         let properties = self.properties_of_copy(message);
         self.send_with(request::SEND_MESSAGE_V2, Envelope::of_copy(message), &properties, &message.stored_body)
     }
@@ -200,7 +200,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Sends a copy of a message of a compaction topic. Only a batch can carry one without a body or a key.
-    pub fn send_state(&self, message: &Message) -> Outcome<SendResult> {
+    pub(crate) fn send_state(&self, message: &Message) -> Outcome<SendResult> {
         let Message { flag, stored_body, properties, born_ms, .. } = message;
         if !stored_body.is_empty() && message.property(prop::KEYS).is_some() {
             return self.send_copy(message);

@@ -5,7 +5,6 @@ use super::messages::{COPIES_MAX, Message};
 use super::waiting::{Query, Waiting};
 use super::{Broker, Cluster, Outcome, none_if_code};
 use serde::Serialize;
-use serde_json::{Value, json};
 use uringmq_monitor::report::{Scope, Subscription};
 use uringmq_proto::body::stats::QuerySubscriptionBody;
 use uringmq_proto::codes::{request, response};
@@ -40,11 +39,6 @@ pub(crate) struct GroupState {
 }
 
 impl Cluster {
-    /// Returns the state of `message` in each group: waiting, pulled, committed, filtered, retrying, dead or redriven.
-    pub fn progress_of(&self, message: &Message) -> Outcome<Vec<Value>> {
-        Ok(self.states_of(message)?.iter().map(|state| json!(state)).collect())
-    }
-
     pub(crate) fn states_of(&self, message: &Message) -> Outcome<Vec<GroupState>> {
         let broker = self.leaders()?.into_iter().find(|broker| broker.name == message.broker);
         let broker = broker.ok_or_else(|| format!("broker {} is gone", message.broker))?;

@@ -74,7 +74,7 @@ fn event(line: &str, id: &str) -> Option<TraceEvent> {
 
 impl Cluster {
     /// Returns the trace events of the message `id`, sorted by time.
-    pub fn trace(&self, trace_topic: &str, id: &str, span: Span, most: i32) -> Outcome<Vec<Value>> {
+    pub(crate) fn trace(&self, trace_topic: &str, id: &str, span: Span, most: i32) -> Outcome<Vec<Value>> {
         Ok(self.trace_events(trace_topic, id, span, most)?.iter().map(|event| json!(event)).collect())
     }
 

@@ -112,11 +112,11 @@ pub(crate) struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    pub fn new(cluster: &'a Cluster, is_dry_run: bool) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster, is_dry_run: bool) -> Self {
         Checker { cluster, is_dry_run, topics: HashMap::new(), limits: HashMap::new() }
     }
 
-    pub fn check(&mut self, message: &Message) -> Result<(), String> {
+    pub(crate) fn check(&mut self, message: &Message) -> Result<(), String> {
         if !self.topics.contains_key(&message.topic) {
             self.check_topic(&message.topic)?;
             self.topics.insert(message.topic.clone(), settings_of(self.cluster, &message.topic));
@@ -204,12 +204,12 @@ pub(crate) struct Stopped {
 
 impl Stopped {
     /// For a failure when all earlier lines are confirmed, and no later one was sent.
-    pub fn at(line: u64, why: String) -> Self {
+    pub(crate) fn at(line: u64, why: String) -> Self {
         Stopped { line, why, resume_at: line, done: Ranges::default() }
     }
 
     /// Lists the lines from `resume_at` on that need no sending, as in `7,9-12`.
-    pub fn later_lines(&self) -> Option<String> {
+    pub(crate) fn later_lines(&self) -> Option<String> {
         let show =
             |(from, to): (u64, u64)| if to == from + 1 { from.to_string() } else { format!("{from}-{}", to - 1) };
         let later = Vec::from_iter(self.done.iter().filter(|(from, _)| *from >= self.resume_at).map(show));
@@ -244,7 +244,7 @@ pub(crate) struct Importer<'a> {
 }
 
 impl<'a> Importer<'a> {
-    pub fn new(cluster: &'a Cluster) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster) -> Self {
         Importer {
             cluster,
             outbox: Outbox::new(cluster),
@@ -258,7 +258,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Takes the messages of one line. They may wait for [`Importer::flush`].
-    pub fn push(&mut self, line: u64, messages: Vec<Message>) -> Result<(), Stopped> {
+    pub(crate) fn push(&mut self, line: u64, messages: Vec<Message>) -> Result<(), Stopped> {
         let Some(largest) = messages.iter().max_by_key(|message| message.stored_body.len()) else { return Ok(()) };
         // A topic's first line and its largest one so far are the likeliest to be refused. They are sent alone, so that
         // the import then stops exactly there.
@@ -356,7 +356,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Returns once all messages are confirmed.
-    pub fn flush(&mut self) -> Result<(), Stopped> {
+    pub(crate) fn flush(&mut self) -> Result<(), Stopped> {
         let Flushed { stored, failed } = self.outbox.flush();
         self.sent += stored.len() as u64;
         self.waiting = 0;

@@ -64,7 +64,7 @@ fn refuse_blank(name: &str, text: Option<&str>) -> Outcome<()> {
 
 impl<'a> Change<'a> {
     /// `code` is `AUTH_CREATE_USER` or `AUTH_UPDATE_USER`.
-    pub fn put_user(code: i32, user: &UserBody<'a>) -> Outcome<Self> {
+    pub(crate) fn put_user(code: i32, user: &UserBody<'a>) -> Outcome<Self> {
         refuse_blank("password", user.password)?;
         let alters = (code == request::AUTH_UPDATE_USER).then_some(user.username);
         Ok(Change { code, fields: vec![("username", user.username.into())], body: json!(user).to_string(), alters })
@@ -72,12 +72,12 @@ impl<'a> Change<'a> {
 
     /// Marks the new password as an applied value of `initAuthenticationUser`. A file with it then changes nothing,
     /// even if a broker first reads it after a later change.
-    pub fn for_initial_user(mut self) -> Self {
+    pub(crate) fn for_initial_user(mut self) -> Self {
         self.fields.push((uringmq_security::acl::wire::AS_INITIAL_FIELD, true.into()));
         self
     }
 
-    pub fn delete_user(name: &'a str) -> Self {
+    pub(crate) fn delete_user(name: &'a str) -> Self {
         Change {
             code: request::AUTH_DELETE_USER,
             fields: vec![("username", name.into())],
@@ -87,7 +87,7 @@ impl<'a> Change<'a> {
     }
 
     /// `code` is `AUTH_CREATE_ACL` or `AUTH_UPDATE_ACL`. Both replace the entries that the resources have.
-    pub fn put_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
+    pub(crate) fn put_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
         let list = |name: &str, text: &'a str| typed::list(text).map_err(|why| format!("{name} is '{text}'; {why}"));
         let actions = list("actions", given.actions)?;
         let sources = given.source_ips.filter(|text| !text.trim().is_empty());
@@ -104,7 +104,11 @@ impl<'a> Change<'a> {
     }
 
     /// Deletes the entries for one resource, or else all of the subject's entries.
-    pub fn delete_entries(subject: &'a str, policy_type: Option<&'a str>, resource: Option<&'a str>) -> Outcome<Self> {
+    pub(crate) fn delete_entries(
+        subject: &'a str,
+        policy_type: Option<&'a str>,
+        resource: Option<&'a str>,
+    ) -> Outcome<Self> {
         refuse_blank("resource", resource)?;
         let fields = present(&[("subject", Some(subject)), ("policyType", policy_type), ("resource", resource)]);
         Ok(Change { code: request::AUTH_DELETE_ACL, fields, body: String::new(), alters: None })

@@ -4,26 +4,22 @@ use super::{Cluster, Outcome};
 use serde_json::{Value, json};
 use uringmq_monitor::report::{Node, Report, Scope};
 
-pub fn topics(reports: &[Report]) -> Vec<Value> {
+pub(crate) fn topics(reports: &[Report]) -> Vec<Value> {
     rows::topics(reports).iter().map(|row| json!(row)).collect()
 }
 
-pub fn groups(reports: &[Report]) -> Vec<Value> {
-    rows::groups(reports).iter().map(|row| json!(row)).collect()
-}
-
 /// Returns a row for each group and topic, largest lag first. A system group is left out unless `scope` names it.
-pub fn lags(reports: &[Report], scope: &Scope) -> Vec<Value> {
+pub(crate) fn lags(reports: &[Report], scope: &Scope) -> Vec<Value> {
     rows::lags(reports, scope).iter().map(|row| json!(row)).collect()
 }
 
-pub fn node(node: &Node) -> Value {
+pub(crate) fn node(node: &Node) -> Value {
     json!(rows::broker(node))
 }
 
 impl Cluster {
     /// Returns the status of every replica. If a replica cannot be queried, its `unready` field holds the error.
-    pub fn nodes(&self) -> Outcome<Vec<Node>> {
+    pub(crate) fn nodes(&self) -> Outcome<Vec<Node>> {
         let node = |broker: super::Broker| match self.report(&broker, &Scope::Node) {
             // The report has the inside address, which a caller from outside cannot use.
             Ok(report) => Node { address: broker.address, ..report.node },
@@ -40,7 +36,7 @@ impl Cluster {
     }
 
     /// Returns a consumer group's queues and members, and the causes of its lag.
-    pub fn group_view(&self, name: &str, topic: Option<&str>) -> Outcome<Value> {
+    pub(crate) fn group_view(&self, name: &str, topic: Option<&str>) -> Outcome<Value> {
         Ok(json!(self.diagnose(name, topic)?))
     }
 
@@ -53,7 +49,7 @@ impl Cluster {
     }
 
     /// Returns a topic's totals, its rates on each broker, and its groups' lags.
-    pub fn topic_view(&self, name: &str) -> Outcome<Value> {
+    pub(crate) fn topic_view(&self, name: &str) -> Outcome<Value> {
         let scope = Scope::Topic(name.to_owned());
         let mut reports = self.reports(&scope)?;
         let total = topics(&reports).pop().ok_or_else(|| format!("topic {name} does not exist"))?;

@@ -45,7 +45,7 @@ pub(crate) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    pub fn of(topic: &'a str) -> Self {
+    pub(crate) fn of(topic: &'a str) -> Self {
         Query { topic, id: None, kind: None, listed_max: 100, pages_max: LOOKUP_PAGES_MAX, delay_levels_only: false }
     }
 

@@ -112,7 +112,7 @@ pub(crate) struct ReadLine<'a> {
 
 impl<'a> ReadLine<'a> {
     /// Refuses an unknown field unless `ignores_unknown` is set, because its value would be lost.
-    pub fn parse(text: &'a [u8], ignores_unknown: bool) -> Result<Self, String> {
+    pub(crate) fn parse(text: &'a [u8], ignores_unknown: bool) -> Result<Self, String> {
         let mut line = ReadLine::default();
         for (Text(name), value) in members_of(text)?.0 {
             if !line.take_field(&name, value)? && !ignores_unknown {
@@ -166,7 +166,7 @@ impl<'a> ReadLine<'a> {
         Ok(())
     }
 
-    pub fn take_body(&mut self) -> Result<Vec<u8>, String> {
+    pub(crate) fn take_body(&mut self) -> Result<Vec<u8>, String> {
         let body = match (self.body.take(), &self.body_base64) {
             (Some(text), None) => text.into_bytes(),
             (None, Some(text)) => BASE64_STANDARD.decode(text).map_err(|error| format!("bodyBase64: {error}"))?,
@@ -176,7 +176,7 @@ impl<'a> ReadLine<'a> {
         if body.is_empty() && self.body_bytes != Some(0) { Err("the body is empty".to_owned()) } else { Ok(body) }
     }
 
-    pub fn encoded_properties(&self) -> Result<String, String> {
+    pub(crate) fn encoded_properties(&self) -> Result<String, String> {
         let bytes = self.properties.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
         if bytes > PROPERTIES_BYTES_MAX {
             return Err(format!("the properties have {bytes} bytes, limit {PROPERTIES_BYTES_MAX}"));

@@ -14,26 +14,26 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    pub fn open(path: &Path) -> Result<Self, SecureError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, SecureError> {
         let lock = File::open(path).map_err(|cause| SecureError::File { path: path.to_owned(), cause })?;
         lock.try_lock().map_err(|cause| SecureError::File { path: path.to_owned(), cause: cause.into() })?;
         Ok(Directory { path: path.to_owned(), _lock: lock })
     }
 
-    pub fn path_of(&self, name: &str) -> PathBuf {
+    pub(crate) fn path_of(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.path_of(name).exists()
     }
 
-    pub fn read(&self, name: &str) -> Result<String, SecureError> {
+    pub(crate) fn read(&self, name: &str) -> Result<String, SecureError> {
         self.with_file(name, text_file::read)
     }
 
     /// An existing file keeps its owner and mode, because servers may read it in place.
-    pub fn write(&self, name: &str, text: &str) -> Result<(), SecureError> {
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), SecureError> {
         self.with_file(name, |path| {
             let Ok(path) = fs::canonicalize(path) else { return write_private(path, text.as_bytes()) };
             let old = fs::metadata(&path)?;
@@ -45,7 +45,7 @@ impl Directory {
         })
     }
 
-    pub fn rename(&self, from: &str, to: &str) -> Result<(), SecureError> {
+    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), SecureError> {
         self.with_file(to, |path| rename_durably(&self.path_of(from), path))
     }
 

@@ -16,7 +16,7 @@ pub(crate) struct Secrets {
 }
 
 impl Secrets {
-    pub fn read(dir: &Directory) -> Result<Self, SecureError> {
+    pub(crate) fn read(dir: &Directory) -> Result<Self, SecureError> {
         let lacks = |key| SecureError::NoUser { path: dir.path_of(SETTINGS), key };
         let mut config = SecurityConfig::default();
         for pair in properties::parse(&dir.read(SETTINGS)?).unwrap_or_default() {
@@ -33,12 +33,12 @@ impl Secrets {
     }
 
     /// Writes both users into the directory's settings.
-    pub fn save(&self, dir: &Directory) -> Result<(), SecureError> {
+    pub(crate) fn save(&self, dir: &Directory) -> Result<(), SecureError> {
         let edited = properties::edit(&dir.read(SETTINGS)?, &self.settings()).expect("`read` has parsed this file");
         dir.write(SETTINGS, &edited)
     }
 
-    pub fn save_for_tools(&self, dir: &Directory) -> Result<(), SecureError> {
+    pub(crate) fn save_for_tools(&self, dir: &Directory) -> Result<(), SecureError> {
         dir.write(TOOLS, &self.for_tools())
     }
 

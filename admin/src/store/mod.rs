@@ -17,7 +17,8 @@ mod report;
 mod restore;
 mod stat;
 
-pub use restore::{Restore, RestoreJob};
+pub(crate) use restore::Restore;
+pub use restore::RestoreJob;
 
 use clap::{Args, Subcommand};
 use files::SegmentFiles;
@@ -118,13 +119,8 @@ const SOUND: i32 = 0;
 const DAMAGED: i32 = 1;
 const FAILED: i32 = 2;
 
-/// Like [`main_with`], for a program that does not link the broker crate. The subcommand `restore` then fails.
-pub fn main(args: StoreArgs, read_config: ReadConfig) -> i32 {
-    main_with(args, read_config, |_| Err("this program cannot restore a store".to_owned()))
-}
-
 /// Runs the subcommand and returns the exit status.
-pub fn main_with(args: StoreArgs, read_config: ReadConfig, restore: Restore) -> i32 {
+pub fn main(args: StoreArgs, read_config: ReadConfig, restore: Restore) -> i32 {
     let outcome = match args.what {
         StoreCommand::Check(args) => check::main(args, read_config),
         StoreCommand::Dump(args) => dump::main(args, read_config),

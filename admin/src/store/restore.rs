@@ -42,7 +42,7 @@ pub struct RestoreJob<'a> {
 }
 
 /// A function that restores a store, and returns its report.
-pub type Restore = fn(&RestoreJob<'_>) -> Result<String, String>;
+pub(crate) type Restore = fn(&RestoreJob<'_>) -> Result<String, String>;
 
 pub(super) fn main(args: &RestoreArgs, restore: Restore) -> Result<i32, ToolError> {
     if let Some(at_ms) = args.at {

@@ -8,10 +8,10 @@ pub(crate) enum Zone {
 }
 
 impl Zone {
-    pub const FORM: &str = "minutes east of UTC, then each change as MS:MINUTES, as in 60,1774746000000:120";
+    pub(crate) const FORM: &str = "minutes east of UTC, then each change as MS:MINUTES, as in 60,1774746000000:120";
 
     /// Parses [`Zone::FORM`]. A zone's name would not do, because the server may have no time zone database.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let period = |item: &str| match item.split_once(':') {
             Some((since_ms, minutes)) => Some((since_ms.parse().ok()?, minutes.parse().ok()?)),
             None => Some((i64::MIN, item.parse().ok()?)),

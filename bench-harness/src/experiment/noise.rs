@@ -22,7 +22,7 @@ pub(super) struct Test {
 impl Test {
     /// `figures` is the number of figures in which the two sides are compared. Returns `None` unless both sides have
     /// two rounds, and all values are positive.
-    pub fn of(first: &[f64], second: &[f64], figures: usize, ratio_min: f64) -> Option<Test> {
+    pub(crate) fn of(first: &[f64], second: &[f64], figures: usize, ratio_min: f64) -> Option<Test> {
         let (first, second) = (Logarithms::of(first)?, Logarithms::of(second)?);
         let freedom = first.count + second.count - 2.0;
         let variance = (first.squares + second.squares) / freedom;
@@ -32,11 +32,11 @@ impl Test {
         Some(Test { ratio: (second.mean - first.mean).exp(), noise: (t * standard_error).exp().max(ratio_min) })
     }
 
-    pub fn differs(self) -> bool {
+    pub(crate) fn differs(self) -> bool {
         self.ratio.max(1.0 / self.ratio) > self.noise
     }
 
-    pub fn is_higher(self) -> bool {
+    pub(crate) fn is_higher(self) -> bool {
         self.ratio > 1.0
     }
 }

@@ -24,7 +24,7 @@ impl Paragraph {
         Paragraph { headline, details: Vec::new() }
     }
 
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         self.details.iter().fold(self.headline.clone(), |text, detail| format!("{text}\n  - {detail}"))
     }
 }

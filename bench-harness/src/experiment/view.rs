@@ -35,7 +35,7 @@ pub(super) struct Row<'v> {
 }
 
 impl<'v> Row<'v> {
-    pub fn floor(&self) -> Option<&'v Times> {
+    pub(crate) fn floor(&self) -> Option<&'v Times> {
         self.load.waits_for.floor(self.entry.run.floor.as_ref()?)
     }
 }
@@ -51,7 +51,7 @@ pub(super) struct Comparison<'r> {
 
 impl Comparison<'_> {
     /// How the entry compares with its baseline, or `None` unless the difference exceeds the noise.
-    pub fn judgement(&self) -> Option<Judgement> {
+    pub(crate) fn judgement(&self) -> Option<Judgement> {
         let test = self.test.filter(|test| test.differs())?;
         let [_, own] = self.figures;
         let change = if test.is_higher() { Better::Higher } else { Better::Lower };
@@ -67,7 +67,7 @@ pub(super) enum Judgement {
 
 impl Judgement {
     /// Also the name of its class in `page.css`.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Judgement::Better => "better",
             Judgement::Worse => "worse",
@@ -77,7 +77,7 @@ impl Judgement {
 
 impl<'r> View<'r> {
     /// Each side is compared with the first.
-    pub fn of(run: &'r Run) -> View<'r> {
+    pub(crate) fn of(run: &'r Run) -> View<'r> {
         let first = run.sides.iter().position(|side| !side.is_yardstick);
         let entry = |(index, side): (usize, &'r Side)| {
             let is_compared = !side.is_yardstick && first != Some(index);
@@ -87,7 +87,7 @@ impl<'r> View<'r> {
     }
 
     /// Each side is compared with the side of its name in the earlier run. Single sides are compared in any case.
-    pub fn before_and_after(before: &'r Run, after: &'r Run) -> View<'r> {
+    pub(crate) fn before_and_after(before: &'r Run, after: &'r Run) -> View<'r> {
         let are_single = before.sides.len() == 1 && after.sides.len() == 1;
         let entry = |label: &str, run, side: &'r Side, baseline| {
             let name = if are_single && before.sides[0].name == after.sides[0].name {
@@ -109,15 +109,15 @@ impl<'r> View<'r> {
         View { runs: vec![("before", before), ("after", after)], entries }
     }
 
-    pub fn baseline_of(&self, entry: &Entry<'_>) -> Option<&Entry<'r>> {
+    pub(crate) fn baseline_of(&self, entry: &Entry<'_>) -> Option<&Entry<'r>> {
         self.entries.get(entry.baseline?)
     }
 
-    pub fn ratio_min(&self) -> f64 {
+    pub(crate) fn ratio_min(&self) -> f64 {
         if self.runs.len() == 1 { RATIO_MIN } else { RATIO_MIN_BETWEEN_RUNS }
     }
 
-    pub fn comparisons(&self, entry: &Entry<'r>) -> Vec<Comparison<'r>> {
+    pub(crate) fn comparisons(&self, entry: &Entry<'r>) -> Vec<Comparison<'r>> {
         let Some(baseline) = self.baseline_of(entry) else { return Vec::new() };
         let mut all = Vec::new();
         for load in &entry.side.loads {
@@ -134,7 +134,7 @@ impl<'r> View<'r> {
         all
     }
 
-    pub fn panels(&self) -> Vec<Panel<'_>> {
+    pub(crate) fn panels(&self) -> Vec<Panel<'_>> {
         if let [entry] = &self.entries[..] {
             let rows = entry.side.loads.iter().map(|load| Row { name: &load.name, entry, load }).collect();
             return vec![Panel { title: "Results".to_owned(), rows }];

@@ -92,14 +92,14 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    pub fn new(plan: Plan) -> Self {
+    pub(crate) fn new(plan: Plan) -> Self {
         let waits = Duration::from_millis(if let Kind::Timed(ms) = plan.kind { ms.into() } else { 0 });
         let (run, (tally, arrived, failed)) = (fastrand::u64(..), Default::default());
         Arrivals { run, load: Load::new(Plan { stamp: Some(run), ..plan }), waits, tally, arrived, failed }
     }
 
     /// After the load has ended, waits for each message to arrive `groups` times.
-    pub async fn finish(&self, groups: u32) -> Tally {
+    pub(crate) async fn finish(&self, groups: u32) -> Tally {
         let pause_watch = PauseWatch::start();
         let deadline = Instant::now() + ARRIVAL_MAX + self.waits;
         let expected = || self.load.acknowledged() * u64::from(groups);
@@ -112,7 +112,7 @@ impl Arrivals {
         Tally { missing, late_ns, lateness, codes, totals, pauses, ..self.tally.borrow().clone() }
     }
 
-    pub fn check_none_missing(missing: u64) -> Result<(), BenchError> {
+    pub(crate) fn check_none_missing(missing: u64) -> Result<(), BenchError> {
         match missing {
             0 => Ok(()),
             count => Err(BenchError::Wrong(format!("{count} acknowledged messages never arrived"))),

@@ -80,7 +80,7 @@ fn default_jobs() -> usize {
         return most;
     }
     // The servers share one limit of locked memory, so the buffers of one could leave none for the rings of another.
-    let fits = |jobs: &usize| matches!(locked_memory::check(jobs * JOB_EXECUTORS), Ok(None));
+    let fits = |jobs: &usize| matches!(locked_memory::check(jobs * JOB_EXECUTORS), Ok(true));
     (1..=most).rfind(fits).unwrap_or(1)
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Generator<'a> {
 
 impl Generator<'_> {
     /// Creates the topic and the consumer group.
-    pub fn prepare(&self) -> Result<(), BenchError> {
+    pub(crate) fn prepare(&self) -> Result<(), BenchError> {
         let (topic, queues, needs_group) = (self.topic.clone(), self.args.queues, self.args.receipt);
         query(self.broker, async move |caller| {
             caller.provide_topic(&topic, queues).await?;
@@ -38,7 +38,7 @@ impl Generator<'_> {
     }
 
     /// Sends at `rate`, and measures after `lead_in`.
-    pub fn run(&self, rate: f64, lead_in: Duration, measured: Duration) -> Result<Tally, BenchError> {
+    pub(crate) fn run(&self, rate: f64, lead_in: Duration, measured: Duration) -> Result<Tally, BenchError> {
         let size = self.args.size as usize;
         if let Some(gateway) = self.gateway {
             return block_on(self.by_grpc(gateway, rate, lead_in, measured));

@@ -13,11 +13,11 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub fn new(first: f64, last: f64) -> Search {
+    pub(crate) fn new(first: f64, last: f64) -> Search {
         Search { first, last, highest_held: None, lowest_missed: None, refinements: 0 }
     }
 
-    pub fn next_rate(&self) -> Option<f64> {
+    pub(crate) fn next_rate(&self) -> Option<f64> {
         match (self.highest_held, self.lowest_missed) {
             (None, None) => Some(self.first),
             (None, Some(_)) => None,
@@ -29,7 +29,7 @@ impl Search {
         }
     }
 
-    pub fn record(&mut self, rate: f64, has_held: bool) {
+    pub(crate) fn record(&mut self, rate: f64, has_held: bool) {
         self.refinements += usize::from(self.lowest_missed.is_some());
         if has_held {
             self.highest_held = Some(rate);

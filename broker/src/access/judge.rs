@@ -11,9 +11,9 @@ use uringmq_security::acl::{Actions, Caller, Entry, Kind, User};
 
 const NAME_CHARS_SHOWN: usize = 300;
 
-pub type Verdict = Result<(), BrokerError>;
+pub(crate) type Verdict = Result<(), BrokerError>;
 
-pub struct Judge<'a> {
+pub(crate) struct Judge<'a> {
     shard: &'a Shard,
     user: &'a User,
     peer: IpAddr,
@@ -61,7 +61,7 @@ impl Judge<'_> {
         }
     }
 
-    pub fn cluster(&self, actions: Actions) -> Verdict {
+    pub(crate) fn cluster(&self, actions: Actions) -> Verdict {
         self.verdict(Kind::Cluster, &self.shard.config.borrow().cluster_name, actions)
     }
 
@@ -71,11 +71,11 @@ impl Judge<'_> {
     }
 
     /// Refuses with a remark that a super user is required. Super users never get here, because `run` lets them pass.
-    pub fn super_user(&self) -> Verdict {
+    pub(crate) fn super_user(&self) -> Verdict {
         self.refuse(Kind::Cluster, &self.shard.config.borrow().cluster_name, "this needs a super user.")
     }
 
-    pub fn group(&self, name: &str, actions: Actions) -> Verdict {
+    pub(crate) fn group(&self, name: &str, actions: Actions) -> Verdict {
         self.verdict(Kind::Group, name, actions)
     }
 
@@ -85,12 +85,12 @@ impl Judge<'_> {
         entry.is_some_and(|entry| !entry.allows() && !entry.name().is_empty())
     }
 
-    pub fn topic(&self, name: &str, actions: Actions) -> Verdict {
+    pub(crate) fn topic(&self, name: &str, actions: Actions) -> Verdict {
         self.topic_of(None, name, actions)
     }
 
     /// Checks `actions` on both the group and a topic that the group consumes.
-    pub fn both(&self, group: &str, topic: &str, actions: Actions) -> Verdict {
+    pub(crate) fn both(&self, group: &str, topic: &str, actions: Actions) -> Verdict {
         self.group(group, actions)?;
         self.topic_of(Some(group), topic, actions)
     }
@@ -146,7 +146,7 @@ impl Judge<'_> {
     }
 
     /// As [`Judge::topic`], for a request that returns or copies the topic's messages.
-    pub fn messages(&self, group: Option<&str>, topic: &str, actions: Actions) -> Verdict {
+    pub(crate) fn messages(&self, group: Option<&str>, topic: &str, actions: Actions) -> Verdict {
         if is_internal_topic(topic) {
             self.refuse(Kind::Topic, topic, "only a super user can read the broker's internal topics.")
         } else {
@@ -156,7 +156,7 @@ impl Judge<'_> {
 
     /// Checks `actions` on the topic of a stored record that was looked up by offset. A message that waits in an
     /// internal topic is checked against its real topic.
-    pub fn record(&self, group: Option<&str>, bytes: &[u8], actions: Actions) -> Verdict {
+    pub(crate) fn record(&self, group: Option<&str>, bytes: &[u8], actions: Actions) -> Verdict {
         let Ok(Found::Record(record)) = record::parse(bytes, false) else { return self.super_user() };
         let property = |name| message::property(record.properties, name);
         let real_topic = if is_internal_topic(record.topic) { property(prop::REAL_TOPIC) } else { None };
@@ -174,7 +174,7 @@ impl Judge<'_> {
 
     /// Checks Pub on the topic of a send, and on other topics that its properties affect: the light queues in
     /// `INNER_MULTI_DISPATCH`, and the topic of the timer message that `TIMER_DEL_UNIQKEY` cancels.
-    pub fn send(&self, topic: &str, properties: &str) -> Verdict {
+    pub(crate) fn send(&self, topic: &str, properties: &str) -> Verdict {
         self.topic(topic, Actions::PUB)?;
         // Fast path: few messages have either property. A substring search is several times cheaper than parsing. A
         // search for `M`, which both names contain and the clients' standard properties lack, is cheaper still.

@@ -2,10 +2,10 @@
 //! layer maps each request to the resources that it accesses, and closes the connections of a user who has lost a
 //! right.
 mod audit;
-pub mod judge;
+pub(crate) mod judge;
 mod queued;
-pub mod rules;
-pub mod upkeep;
+pub(crate) mod rules;
+pub(crate) mod upkeep;
 
 use crate::base::error::BrokerError;
 use crate::shard::Shard;
@@ -32,7 +32,7 @@ const USERS_PER_CONN_MAX: usize = 256;
 const PLAIN_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
 /// A shard's access control state. Every shard has an instance.
-pub struct Access {
+pub(crate) struct Access {
     pub keeper: Arc<AclStore>,
     /// The connections that may get deferred deliveries, such as long-poll responses, with the users who requested
     /// them.
@@ -67,19 +67,19 @@ struct ConnectionUsers {
 /// The user and address of a request that has passed [`admit`]. Kept for later access checks, such as on a message that
 /// the handler finds by offset.
 #[derive(Clone, Debug)]
-pub struct Sender {
+pub(crate) struct Sender {
     name: Option<Box<str>>,
     peer: IpAddr,
     code: i32,
 }
 
 impl Sender {
-    pub fn of(cmd: &Command<'_>, peer: IpAddr) -> Self {
+    pub(crate) fn of(cmd: &Command<'_>, peer: IpAddr) -> Self {
         Sender { name: cmd.ext.get(ACCESS_KEY).map(Box::from), peer, code: cmd.code }
     }
 
     /// Runs `check` with the sender's current rights. Passes if the request code is exempt from authorization.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         shard: &Shard,
         check: impl FnOnce(&Judge<'_>) -> Result<(), BrokerError>,
@@ -94,19 +94,19 @@ impl Sender {
 
     /// Whether `record`, read at an offset that the sender chose, may be treated as a stored message. A normal user
     /// could have embedded a forged record in a message body.
-    pub async fn may_trust(&self, shard: &Rc<Shard>, record: &[u8]) -> Result<bool, StoreError> {
+    pub(crate) async fn may_trust(&self, shard: &Rc<Shard>, record: &[u8]) -> Result<bool, StoreError> {
         let is_checked = shard.get::<Access>().keeper.needs_policy(self.code) && !self.is_super(shard);
         if is_checked { queued::is_in_its_queue(shard, record).await } else { Ok(true) }
     }
 
-    pub fn is_super(&self, shard: &Shard) -> bool {
+    pub(crate) fn is_super(&self, shard: &Shard) -> bool {
         let keeper = &shard.get::<Access>().keeper;
         keeper.authenticates() && keeper.table().caller(self.name.as_deref(), self.peer).is_super()
     }
 }
 
 impl Access {
-    pub fn new(keeper: Arc<AclStore>) -> Self {
+    pub(crate) fn new(keeper: Arc<AclStore>) -> Self {
         Access {
             keeper,
             delivery_conns: RefCell::default(),
@@ -137,7 +137,7 @@ impl Access {
     }
 
     /// Records the client id and the signer of a heartbeat. Must run on shard 0.
-    pub fn note_client(&self, conn: ConnId, id: &str, sender: impl FnOnce() -> Sender) {
+    pub(crate) fn note_client(&self, conn: ConnId, id: &str, sender: impl FnOnce() -> Sender) {
         if !self.keeper.authenticates() {
             return;
         }
@@ -150,14 +150,14 @@ impl Access {
     }
 
     /// Drops the state of a closed connection. Must run both on the connection's shard and on shard 0.
-    pub fn forget(&self, conn: ConnId) {
+    pub(crate) fn forget(&self, conn: ConnId) {
         self.delivery_conns.borrow_mut().remove(&conn);
         self.clients.borrow_mut().remove(&conn);
     }
 
     /// Returns the last of `conns` whose user owns the client id `id`. A heartbeat can name any client id, so the owner
     /// is the connected user who presented it first. Must run on shard 0.
-    pub fn last_of_owner(&self, id: &str, conns: &[ConnId]) -> Option<ConnId> {
+    pub(crate) fn last_of_owner(&self, id: &str, conns: &[ConnId]) -> Option<ConnId> {
         if !self.keeper.authenticates() {
             return conns.last().copied();
         }
@@ -177,15 +177,10 @@ pub(crate) enum Rejection {
     Other(BrokerError),
 }
 
-/// Authenticates a request and checks that its sender has the rights that `rule` requires.
+/// Authenticates a request and checks that its sender has the rights that `rule` requires. The error says whether a
+/// policy has refused it.
 #[inline]
-pub fn admit(shard: &Shard, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), BrokerError> {
-    admit_or_reject(shard, conn, cmd, rule).map_err(|(Rejection::ByPolicy(error) | Rejection::Other(error))| error)
-}
-
-/// As [`admit`], but also says whether a policy has refused the request.
-#[inline]
-pub(crate) fn admit_or_reject(shard: &Shard, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), Rejection> {
+pub(crate) fn admit(shard: &Shard, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), Rejection> {
     let access = shard.get::<Access>();
     if access.keeper.authenticates() { admit_checked(shard, access, conn, cmd, rule) } else { Ok(()) }
 }
@@ -225,7 +220,7 @@ fn admit_checked(shard: &Shard, access: &Access, conn: &Conn, cmd: &Command<'_>,
 
 /// Whether the client on `conn` may send to `topic`. Membership of a producer group proves nothing, because anyone can
 /// join. Must run on shard 0.
-pub fn client_may_send(shard: &Shard, conn: ConnId, topic: &str) -> bool {
+pub(crate) fn client_may_send(shard: &Shard, conn: ConnId, topic: &str) -> bool {
     let access = shard.get::<Access>();
     let may_send = |sender: &Sender| {
         let sender = Sender { code: uringmq_proto::codes::request::END_TRANSACTION, ..sender.clone() };

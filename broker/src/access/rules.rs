@@ -119,132 +119,134 @@ fn pop(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
 }
 
 // Rules for producers' requests.
-pub const SEND: Rule = rule("Pub on the topic and on its light queues", |j, cmd| {
+pub(crate) const SEND: Rule = rule("Pub on the topic and on its light queues", |j, cmd| {
     let (topic, properties) = SendMessage::topic_and_properties(cmd)?;
     j.send(topic, properties)
 });
-pub const REPLY: Rule = rule("Pub on the topic and on the cluster's reply topic", |j, cmd| {
+pub(crate) const REPLY: Rule = rule("Pub on the topic and on the cluster's reply topic", |j, cmd| {
     (SEND.check)(j, cmd)?;
     j.topic(&j.reply_topic(), A::PUB)
 });
-pub const RECALL: Rule = rule("Pub on the topic", |j, cmd| topic(j, cmd, A::PUB));
-pub const END: Rule = rule("Pub on the half message's real topic", |_, _| Ok(()));
-pub const RESUME: Rule = rule("Update on the named topic and on the half message's real topic", |j, cmd| {
+pub(crate) const RECALL: Rule = rule("Pub on the topic", |j, cmd| topic(j, cmd, A::PUB));
+pub(crate) const END: Rule = rule("Pub on the half message's real topic", |_, _| Ok(()));
+pub(crate) const RESUME: Rule = rule("Update on the named topic and on the half message's real topic", |j, cmd| {
     j.topic(optional(cmd, "topic").unwrap_or(names::TRANS_CHECK_MAX_TIME_TOPIC), A::UPDATE)
 })
 .change();
 
 // Rules for consumers' requests.
-pub const RECEIVE: Rule = rule("Sub on group and topic", consume).with_deferred_deliveries();
+pub(crate) const RECEIVE: Rule = rule("Sub on group and topic", consume).with_deferred_deliveries();
 pub(crate) const PULL: Rule =
     rule("Sub on group and topic; Sub or Get on the topic to browse as `TOOLS_CONSUMER`", pull)
         .with_deferred_deliveries();
-pub const POP: Rule = rule("Sub on group and topic", pop).with_deferred_deliveries();
-pub const CONSUME: Rule = rule("Sub on group and topic", pop);
-pub const HEARTBEAT: Rule = rule("Sub on each consumer group and its topics", |j, cmd| {
+pub(crate) const POP: Rule = rule("Sub on group and topic", pop).with_deferred_deliveries();
+pub(crate) const CONSUME: Rule = rule("Sub on group and topic", pop);
+pub(crate) const HEARTBEAT: Rule = rule("Sub on each consumer group and its topics", |j, cmd| {
     body::<HeartbeatData>(cmd)?.consumer_data_set.iter().try_for_each(|consumer| {
         j.group(&consumer.group_name, A::SUB)?;
         consumer.subscription_data_set.iter().try_for_each(|sub| j.both(&consumer.group_name, &sub.topic, A::SUB))
     })
 })
 .with_deferred_deliveries();
-pub const LEAVE: Rule = rule("Sub on the consumer group", |j, cmd| {
+pub(crate) const LEAVE: Rule = rule("Sub on the consumer group", |j, cmd| {
     optional(cmd, "consumerGroup").map_or(Ok(()), |group| j.group(group, A::SUB))
 });
-pub const MEMBERS: Rule =
+pub(crate) const MEMBERS: Rule =
     rule("Sub or Get on the group", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::SUB | A::GET));
-pub const CHECK_FILTER: Rule =
+pub(crate) const CHECK_FILTER: Rule =
     rule("Sub on the group", |j, cmd| j.group(&body::<CheckClientRequest>(cmd)?.group, A::SUB));
-pub const ASSIGN: Rule = rule("Sub on group and topic", |j, cmd| {
+pub(crate) const ASSIGN: Rule = rule("Sub on group and topic", |j, cmd| {
     let asked: QueryAssignmentRequest = body(cmd)?;
     j.both(&asked.consumer_group, &asked.topic, A::SUB)
 });
-pub const LOCK: Rule = rule("Sub on the group and each topic", |j, cmd| {
+pub(crate) const LOCK: Rule = rule("Sub on the group and each topic", |j, cmd| {
     let asked: LockBatchRequest = body(cmd)?;
     j.group(&asked.consumer_group, A::SUB)?;
     asked.mq_set.iter().try_for_each(|queue| j.both(&asked.consumer_group, &queue.topic, A::SUB))
 });
-pub const SEND_BACK: Rule =
+pub(crate) const SEND_BACK: Rule =
     rule("Sub on the group and on the message's topic", |j, cmd| j.group(field(cmd, "group")?, A::SUB));
-pub const BATCH_ACK: Rule = rule("Sub on each group and topic", |j, cmd| {
+pub(crate) const BATCH_ACK: Rule = rule("Sub on each group and topic", |j, cmd| {
     // An empty body passes, so that the handler can return its own error.
     let acks = if cmd.body.is_empty() { Vec::new() } else { body::<BatchAckRequest>(cmd)?.acks };
     acks.iter().try_for_each(|ack| j.both(&ack.consumer_group, &ack.topic, A::SUB))
 });
-pub const SUBSCRIBE_LITE: Rule = rule("Sub on each group and topic", |j, cmd| {
+pub(crate) const SUBSCRIBE_LITE: Rule = rule("Sub on each group and topic", |j, cmd| {
     let changes = body::<SubscriptionChanges>(cmd)?.subscription_set;
     changes.iter().try_for_each(|change| j.both(&change.group, &change.topic, A::SUB))
 })
 .with_deferred_deliveries();
-pub const READ_OFFSET: Rule =
+pub(crate) const READ_OFFSET: Rule =
     rule("Sub or Get on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::SUB | A::GET));
-pub const COMMIT: Rule =
+pub(crate) const COMMIT: Rule =
     rule("Sub or Update on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::SUB | A::UPDATE));
-pub const QUEUE_BOUNDS: Rule = rule("Sub or Get on the topic", |j, cmd| topic(j, cmd, A::SUB | A::GET));
+pub(crate) const QUEUE_BOUNDS: Rule = rule("Sub or Get on the topic", |j, cmd| topic(j, cmd, A::SUB | A::GET));
 
 // Rules for requests that look up stored messages.
-pub const QUERY: Rule =
+pub(crate) const QUERY: Rule =
     rule("Sub or Get on the topic", |j, cmd| j.messages(None, field(cmd, "topic")?, A::SUB | A::GET));
-pub const VIEW: Rule = rule("Sub or Get on the message's topic", |_, _| Ok(()));
-pub const DELIVER: Rule =
+pub(crate) const VIEW: Rule = rule("Sub or Get on the message's topic", |_, _| Ok(()));
+pub(crate) const DELIVER: Rule =
     rule("Sub on the group and on the message's topic", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::SUB));
-pub const ENTRIES: Rule = rule("Get on group and topic", |j, cmd| {
+pub(crate) const ENTRIES: Rule = rule("Get on group and topic", |j, cmd| {
     optional(cmd, "consumerGroup").map_or(Ok(()), |group| j.group(group, A::GET))?;
     topic(j, cmd, A::GET)
 });
 
 // Rules for topic administration.
-pub const GET_TOPIC: Rule = rule("Get on the topic", |j, cmd| topic(j, cmd, A::GET));
-pub const GET_PARENT: Rule = rule("Get on the topic", |j, cmd| j.topic(field(cmd, "parentTopic")?, A::GET));
-pub const CREATE_TOPIC: Rule = rule("Create on the topic", |j, cmd| topic(j, cmd, A::CREATE)).change();
-pub const CREATE_TOPICS: Rule = rule("Create on each topic", |j, cmd| {
+pub(crate) const GET_TOPIC: Rule = rule("Get on the topic", |j, cmd| topic(j, cmd, A::GET));
+pub(crate) const GET_PARENT: Rule = rule("Get on the topic", |j, cmd| j.topic(field(cmd, "parentTopic")?, A::GET));
+pub(crate) const CREATE_TOPIC: Rule = rule("Create on the topic", |j, cmd| topic(j, cmd, A::CREATE)).change();
+pub(crate) const CREATE_TOPICS: Rule = rule("Create on each topic", |j, cmd| {
     body::<CreateTopicList>(cmd)?.topic_config_list.iter().try_for_each(|topic| j.topic(&topic.topic_name, A::CREATE))
 })
 .change();
-pub const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE)).change();
+pub(crate) const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE)).change();
 pub(crate) const DELETE_TOPICS: Rule = rule("Delete on each topic", |j, cmd| {
     body::<TopicList>(cmd)?.topic_list.iter().try_for_each(|topic| j.topic(topic, A::DELETE))
 })
 .change();
 
 // Rules for consumer group administration.
-pub const GET_GROUP: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::GET));
-pub const GET_CONSUMERS: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::GET));
-pub const GET_BOTH: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "group", A::GET));
+pub(crate) const GET_GROUP: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::GET));
+pub(crate) const GET_CONSUMERS: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::GET));
+pub(crate) const GET_BOTH: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "group", A::GET));
 pub(crate) const GET_SUBSCRIPTION: Rule =
     rule("Sub or Get on group and topic", |j, cmd| both(j, cmd, "group", A::SUB | A::GET));
-pub const GET_POLLING: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::GET));
-pub const GET_PROGRESS: Rule = rule("Get on the group and each topic that is named", |j, cmd| {
+pub(crate) const GET_POLLING: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "consumerGroup", A::GET));
+pub(crate) const GET_PROGRESS: Rule = rule("Get on the group and each topic that is named", |j, cmd| {
     let group = field(cmd, "consumerGroup")?;
     let listed = optional(cmd, "topicList").into_iter().flat_map(|list| list.split(';').map(str::trim));
     let mut topics = listed.chain(optional(cmd, "topic")).filter(|topic| !topic.is_empty());
     j.group(group, A::GET)?;
     topics.try_for_each(|topic| j.both(group, topic, A::GET))
 });
-pub const COMPARE: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "compareGroup", A::GET));
-pub const UPDATE_GROUP: Rule = rule("Update on the group", |j, cmd| j.group(field(cmd, "group")?, A::UPDATE)).change();
-pub const UPDATE_BOTH: Rule = rule("Update on group and topic", |j, cmd| both(j, cmd, "group", A::UPDATE)).change();
-pub const SET_MODE: Rule = rule("Update on group and topic", |j, cmd| {
+pub(crate) const COMPARE: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "compareGroup", A::GET));
+pub(crate) const UPDATE_GROUP: Rule =
+    rule("Update on the group", |j, cmd| j.group(field(cmd, "group")?, A::UPDATE)).change();
+pub(crate) const UPDATE_BOTH: Rule =
+    rule("Update on group and topic", |j, cmd| both(j, cmd, "group", A::UPDATE)).change();
+pub(crate) const SET_MODE: Rule = rule("Update on group and topic", |j, cmd| {
     let mode: SetMessageRequestMode = body(cmd)?;
     j.both(&mode.consumer_group, &mode.topic, A::UPDATE)
 })
 .change();
-pub const CLONE: Rule =
+pub(crate) const CLONE: Rule =
     rule("Get on the source group; Update on the other, and on the topic if one is named", |j, cmd| {
         j.group(field(cmd, "srcGroup")?, A::GET | A::UPDATE)?;
         j.group(field(cmd, "destGroup")?, A::UPDATE)?;
         optional(cmd, "topic").map_or(Ok(()), |topic| j.topic(topic, A::UPDATE))
     })
     .change();
-pub const CREATE_GROUP: Rule =
+pub(crate) const CREATE_GROUP: Rule =
     rule("Create on the group", |j, cmd| j.group(&body::<SubscriptionGroupConfig>(cmd)?.group_name, A::CREATE))
         .change();
-pub const CREATE_GROUPS: Rule = rule("Create on each group", |j, cmd| {
+pub(crate) const CREATE_GROUPS: Rule = rule("Create on each group", |j, cmd| {
     let groups = body::<SubscriptionGroupList>(cmd)?.group_config_list;
     groups.iter().try_for_each(|group| j.group(&group.group_name, A::CREATE))
 })
 .change();
-pub const DELETE_GROUP: Rule =
+pub(crate) const DELETE_GROUP: Rule =
     rule("Delete on the group", |j, cmd| j.group(field(cmd, "groupName")?, A::DELETE)).change();
 pub(crate) const DELETE_GROUPS: Rule = rule("Delete on each group", |j, cmd| {
     body::<DeleteGroupList>(cmd)?.group_name_list.iter().try_for_each(|group| j.group(group, A::DELETE))
@@ -256,14 +258,14 @@ pub(crate) const MARK_REDRIVEN: Rule =
     rule("Sub on the group", |j, cmd| j.group(field(cmd, "group")?, A::SUB)).change();
 
 // Rules for broker and cluster administration.
-pub const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.inspection());
+pub(crate) const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.inspection());
 pub(crate) const REPORT: Rule = rule("Get or List on the cluster, or Sub or Get on each topic and group shown", report);
 pub(crate) const STATISTICS: Rule =
     rule("Get or List on the cluster, or Sub or Get on the key's topic and group", statistics);
-pub const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE)).change();
+pub(crate) const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE)).change();
 /// Changing an address needs a super user, because the new peer receives the node's signed requests and can replay
 /// them.
-pub const CONFIGURE: Rule = rule("Update on the cluster; a super user to change an address", |j, cmd| {
+pub(crate) const CONFIGURE: Rule = rule("Update on the cluster; a super user to change an address", |j, cmd| {
     j.cluster(A::UPDATE)?;
     let pairs = uringmq_proto::properties::parse(&String::from_utf8_lossy(cmd.body)).unwrap_or_default();
     let is_address = |key: &str| {
@@ -272,8 +274,8 @@ pub const CONFIGURE: Rule = rule("Update on the cluster; a super user to change 
     if pairs.iter().any(|pair| is_address(&pair.key)) { j.super_user() } else { Ok(()) }
 })
 .change();
-pub const NODE: Rule = rule("A super user", |j, _| j.super_user());
-pub const READ_USERS: Rule = INSPECT.of_users();
-pub const CHANGE_USERS: Rule = OPERATE.of_users();
-pub const SUPER: Rule = NODE.of_users();
+pub(crate) const NODE: Rule = rule("A super user", |j, _| j.super_user());
+pub(crate) const READ_USERS: Rule = INSPECT.of_users();
+pub(crate) const CHANGE_USERS: Rule = OPERATE.of_users();
+pub(crate) const SUPER: Rule = NODE.of_users();
 pub(crate) const CHANGE_ACCOUNTS: Rule = SUPER.change();

@@ -18,7 +18,7 @@ use uringmq_security::acl::{AclStore, Caller, Table};
 const RELOAD_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs a blocking call to the user store on another thread. On return, its changes are enforced on every connection.
-pub async fn with_keeper<T: Send + 'static>(
+pub(crate) async fn with_keeper<T: Send + 'static>(
     shard: &Rc<Shard>,
     call: impl FnOnce(&AclStore) -> T + Send + 'static,
 ) -> T {
@@ -41,7 +41,7 @@ pub async fn with_keeper<T: Send + 'static>(
 }
 
 /// Reloads the files of ACL 1.0 until the broker stops.
-pub async fn watch_files(shard: Rc<Shard>) {
+pub(crate) async fn watch_files(shard: Rc<Shard>) {
     while shard.get::<Access>().keeper.is_plain() && !shard.stopping.is_closed() {
         with_keeper(&shard, |_| ()).await;
         sleep(RELOAD_PERIOD).await;

@@ -60,7 +60,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
-    pub fn start(saved: Option<Timeline>, end: LogEnd, is_master: bool) -> Self {
+    pub(crate) fn start(saved: Option<Timeline>, end: LogEnd, is_master: bool) -> Self {
         let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok();
         let skew_ms = saved.as_ref().map_or(0, |saved| saved.own.skew_ms());
         let now = exact_sample();
@@ -99,7 +99,7 @@ impl Clock {
     }
 
     /// Looks for a step, and returns the timeline for saving. Frequent calls narrow down when a step happened.
-    pub fn check(&self) -> Arc<Timeline> {
+    pub(crate) fn check(&self) -> Arc<Timeline> {
         let (timeline, now) = self.observe();
         self.position.checked_ms.store(timeline.steady_ms(now.boot_ns), Ordering::Relaxed);
         timeline.clone()
@@ -107,93 +107,93 @@ impl Clock {
 
     /// Tells the clock that the records below `phy` have their store times, so that a later step does not apply to
     /// them.
-    pub fn stamped_to(&self, phy: u64) {
+    pub(crate) fn stamped_to(&self, phy: u64) {
         self.position.phy.fetch_max(phy, Ordering::Relaxed);
     }
 
     /// Records that a clean stop has ended the log at `phy`.
-    pub fn stop(&self, phy: PhyOffset) {
+    pub(crate) fn stop(&self, phy: PhyOffset) {
         self.change(|timeline, _| timeline.stopped_phy = Some(phy.0));
     }
 
     /// The store time for the next records. It goes back only at a recorded step.
-    pub fn store_ms(&self) -> i64 {
+    pub(crate) fn store_ms(&self) -> i64 {
         let (timeline, now) = self.observe();
         timeline.steady_ms(now.boot_ns) + timeline.own.skew_ms()
     }
 
-    pub fn steady_ms(&self) -> i64 {
+    pub(crate) fn steady_ms(&self) -> i64 {
         self.timeline.load().steady_ms(boot_ns())
     }
 
-    pub fn skew_ms(&self) -> i64 {
+    pub(crate) fn skew_ms(&self) -> i64 {
         self.observe().0.own.skew_ms()
     }
 
     /// The steady time of a reading of the wall clock that is in the record at `phy`. For a reading that is in no
     /// record, `phy` is `u64::MAX`.
-    pub fn steady_of(&self, reading_ms: i64, phy: PhyOffset) -> i64 {
+    pub(crate) fn steady_of(&self, reading_ms: i64, phy: PhyOffset) -> i64 {
         // The writer has looked for a step before it stored any record.
         let timeline = if phy.0 == u64::MAX { self.observe().0 } else { self.timeline.load() };
         timeline.log.eras.steady_of(reading_ms, phy.0, || self.steady_ms())
     }
 
     /// The steady time of a date that a user gave.
-    pub fn steady_of_date(&self, date_ms: i64) -> i64 {
+    pub(crate) fn steady_of_date(&self, date_ms: i64) -> i64 {
         self.observe().0.log.eras.steady_of_date(date_ms, self.steady_ms())
     }
 
     /// The steady time at which a file was modified, which was before the log grew beyond `phy`.
-    pub fn steady_of_file(&self, modified_ms: i64, phy: PhyOffset) -> i64 {
+    pub(crate) fn steady_of_file(&self, modified_ms: i64, phy: PhyOffset) -> i64 {
         self.observe().0.own.steady_of(modified_ms, phy.0, || self.steady_ms())
     }
 
     /// The part of the steady time since `then_ms` that fell into reboots, and does not count toward expiry.
-    pub fn downtime_since(&self, then_ms: i64) -> i64 {
+    pub(crate) fn downtime_since(&self, then_ms: i64) -> i64 {
         self.timeline.load().downtime_since(then_ms)
     }
 
     /// Extends an age at which something expires by the reboots within it.
-    pub fn with_downtime(&self, age_ms: i64) -> i64 {
+    pub(crate) fn with_downtime(&self, age_ms: i64) -> i64 {
         self.timeline.load().with_downtime(age_ms, self.steady_ms())
     }
 
     /// Every record with a store time below the result is older than `age_ms`.
-    pub fn cutoff_ms(&self, age_ms: i64) -> i64 {
+    pub(crate) fn cutoff_ms(&self, age_ms: i64) -> i64 {
         self.observe().0.log.eras.lowest_since(self.steady_ms() - age_ms)
     }
 
     /// No record from `phy` on has a store time above the result.
-    pub fn highest_store_ms(&self, phy: PhyOffset) -> i64 {
+    pub(crate) fn highest_store_ms(&self, phy: PhyOffset) -> i64 {
         self.observe().0.log.eras.highest_from(phy.0, self.steady_ms())
     }
 
     /// How far a store time can be below that of an earlier record.
-    pub fn setback_ms(&self) -> i64 {
+    pub(crate) fn setback_ms(&self) -> i64 {
         self.timeline.load().log.eras.setback_ms()
     }
 
-    pub fn steps(&self) -> LogSteps {
+    pub(crate) fn steps(&self) -> LogSteps {
         self.observe().0.log.clone()
     }
 
     /// The steps for the state log, if there are any.
-    pub fn steps_to_log(&self) -> Option<LogSteps> {
+    pub(crate) fn steps_to_log(&self) -> Option<LogSteps> {
         self.has_stepped().then(|| self.steps())
     }
 
-    pub fn has_stepped(&self) -> bool {
+    pub(crate) fn has_stepped(&self) -> bool {
         self.observe().0.log.eras.has_steps()
     }
 
     /// Merges the steps in a record of the state log.
-    pub fn apply(&self, steps: &LogSteps) {
+    pub(crate) fn apply(&self, steps: &LogSteps) {
         self.change(|timeline, phy| timeline.apply(steps.clone(), sample(), phy));
     }
 
     /// Adopts the master's steps and its steady time, which was `master_ms` at some moment of this slave's `during`.
     /// Only this makes steady time jump, usually when a slave first joins.
-    pub fn follow(&self, steps: &LogSteps, master_ms: i64, during: RangeInclusive<i64>) {
+    pub(crate) fn follow(&self, steps: &LogSteps, master_ms: i64, during: RangeInclusive<i64>) {
         let agrees = (during.start() - STEP_MIN_MS..=during.end() + STEP_MIN_MS).contains(&master_ms);
         // A slave that is slightly behind cuts no wait short when it takes over.
         let lead_ms = if agrees { 0 } else { master_ms - during.end() };

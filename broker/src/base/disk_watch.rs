@@ -33,7 +33,7 @@ impl DiskWatch {
         self.progress_ms.store(self.origin.elapsed().as_millis() as u64, Relaxed);
     }
 
-    pub fn begin(&self) -> Pending<'_> {
+    pub(crate) fn begin(&self) -> Pending<'_> {
         if self.pending.load(Relaxed) == 0 {
             self.record_progress();
         }
@@ -42,16 +42,16 @@ impl DiskWatch {
     }
 
     /// Records that the commit log has failed and accepts no more writes until a restart.
-    pub fn record_failure(&self) {
+    pub(crate) fn record_failure(&self) {
         self.has_failed.store(true, Relaxed);
     }
 
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed.load(Relaxed)
     }
 
     /// Whether the log has failed, or pending I/O has made no progress for `limit_ms`. A limit of 0 disables the check.
-    pub fn is_stalled(&self, limit_ms: u64) -> bool {
+    pub(crate) fn is_stalled(&self, limit_ms: u64) -> bool {
         let deadline = || Duration::from_millis(self.progress_ms.load(Relaxed).saturating_add(limit_ms));
         let is_late = self.pending.load(Relaxed) > 0 && self.origin.elapsed() > deadline();
         limit_ms > 0 && (is_late || self.has_failed())

@@ -31,13 +31,13 @@ pub enum BrokerError {
 }
 
 impl BrokerError {
-    pub fn refused(code: i32, remark: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn refused(code: i32, remark: impl Into<Cow<'static, str>>) -> Self {
         BrokerError::Refused { code, remark: remark.into() }
     }
 }
 
 /// The error for a job that another shard did not run because the broker is shutting down.
-pub fn stopping() -> StoreError {
+pub(crate) fn stopping() -> StoreError {
     StoreError::File { op: "work while stopping", path: PathBuf::new(), source: std::io::ErrorKind::Interrupted.into() }
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct Findings(ArcSwap<Table>);
 
 impl Findings {
     /// Replaces the finding of this kind, and logs it if it has changed. The text of a problem includes its remedy.
-    pub fn set(&self, kind: &'static str, level: Level, text: impl Into<String>) {
+    pub(crate) fn set(&self, kind: &'static str, level: Level, text: impl Into<String>) {
         let finding = (level, text.into());
         if self.0.load().get(kind) == Some(&finding) {
             return;
@@ -35,7 +35,7 @@ impl Findings {
         self.change(|table| drop(table.insert(kind, finding.clone())));
     }
 
-    pub fn clear(&self, kind: &'static str) {
+    pub(crate) fn clear(&self, kind: &'static str) {
         if self.is_problem(kind) {
             info!("finding {kind} is settled");
         }
@@ -44,24 +44,24 @@ impl Findings {
         }
     }
 
-    pub fn level(&self, kind: &str) -> Option<Level> {
+    pub(crate) fn level(&self, kind: &str) -> Option<Level> {
         self.0.load().get(kind).map(|(level, _)| *level)
     }
 
-    pub fn text(&self, kind: &str) -> Option<String> {
+    pub(crate) fn text(&self, kind: &str) -> Option<String> {
         self.0.load().get(kind).map(|(_, text)| text.clone())
     }
 
     /// Says what this replica lacks that a peer may have; `None` if it is complete.
-    pub fn missing(&self) -> Option<String> {
+    pub(crate) fn missing(&self) -> Option<String> {
         self.0.load().values().find(|(level, _)| *level == Level::Incomplete).map(|(_, text)| text.clone())
     }
 
-    pub fn runtime_info(&self) -> Vec<(String, String)> {
+    pub(crate) fn runtime_info(&self) -> Vec<(String, String)> {
         self.0.load().iter().map(|(kind, (level, text))| runtime_info_row(kind, *level, text)).collect()
     }
 
-    pub fn add_metrics(&self, out: &mut Metrics) {
+    pub(crate) fn add_metrics(&self, out: &mut Metrics) {
         for (kind, (level, _)) in self.0.load().iter() {
             out.add(names::FINDING, &[kind, level.name()], 1.0);
         }

@@ -14,7 +14,7 @@ pub(crate) struct MasterLease {
 }
 
 impl MasterLease {
-    pub fn new(origin: Instant) -> Self {
+    pub(crate) fn new(origin: Instant) -> Self {
         MasterLease { origin, by_controller: 0.into(), by_members: 0.into(), is_revoked: false.into() }
     }
 
@@ -22,29 +22,29 @@ impl MasterLease {
         time.saturating_duration_since(self.origin).as_millis() as u64
     }
 
-    pub fn renew_by_controller(&self, until: Instant) {
+    pub(crate) fn renew_by_controller(&self, until: Instant) {
         self.by_controller.store(self.ms(until), Ordering::Relaxed);
     }
 
     /// Renews the lease until the earliest deadline granted by the other members; `None` stands for a disconnected
     /// member. A master that is the only member gets no deadline, because no other replica can be elected.
-    pub fn renew_by_members(&self, members: impl Iterator<Item = Option<Instant>>) {
+    pub(crate) fn renew_by_members(&self, members: impl Iterator<Item = Option<Instant>>) {
         let until = members.map(|until| until.map_or(0, |until| self.ms(until))).min();
         self.by_members.store(until.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Ends the lease permanently. Called when a newer master epoch has begun.
-    pub fn revoke(&self) {
+    pub(crate) fn revoke(&self) {
         self.is_revoked.store(true, Ordering::Relaxed);
     }
 
     /// Whether another member could have been elected without this master's knowledge.
-    pub fn is_unconfirmed(&self, now: Instant) -> bool {
+    pub(crate) fn is_unconfirmed(&self, now: Instant) -> bool {
         self.ms(now) >= self.by_controller.load(Ordering::Relaxed)
             && self.by_members.load(Ordering::Relaxed) != u64::MAX
     }
 
-    pub fn is_held(&self, now: Instant) -> bool {
+    pub(crate) fn is_held(&self, now: Instant) -> bool {
         let until = self.by_controller.load(Ordering::Relaxed).max(self.by_members.load(Ordering::Relaxed));
         self.ms(now) < until && !self.is_revoked.load(Ordering::Relaxed)
     }

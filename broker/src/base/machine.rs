@@ -37,7 +37,7 @@ pub(crate) fn process_cpu_time() -> std::time::Duration {
 }
 
 /// Physical memory in bytes. The Apache broker uses a percentage of it to decide whether a message counts as in memory.
-pub fn memory_bytes() -> u64 {
+pub(crate) fn memory_bytes() -> u64 {
     // SAFETY: sysconf takes no pointers.
     let (pages, page) = unsafe { (libc::sysconf(libc::_SC_PHYS_PAGES), libc::sysconf(libc::_SC_PAGESIZE)) };
     u64::try_from(pages).unwrap_or(0) * u64::try_from(page).unwrap_or(0)
@@ -68,19 +68,19 @@ fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
 }
 
 /// Returns this process's soft and hard limit for `resource`.
-pub fn limit(resource: uringmq_runtime::limits::Resource) -> io::Result<libc::rlimit> {
+pub(crate) fn limit(resource: uringmq_runtime::limits::Resource) -> io::Result<libc::rlimit> {
     uringmq_runtime::limits::get(resource)
 }
 
 /// The soft limit on open files, or 0 if it cannot be read.
-pub fn open_files_max() -> usize {
+pub(crate) fn open_files_max() -> usize {
     limit(libc::RLIMIT_NOFILE).map_or(0, |limit| usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX))
 }
 
 /// Disables transparent huge pages for the process. The kernel zeroes a whole huge page on first access, which stalls a
 /// shard for hundreds of microseconds, or for 5 ms in a virtual machine whose host must first allocate the memory. Old
 /// kernels reject the call, and huge pages then stay enabled.
-pub fn small_pages() {
+pub(crate) fn small_pages() {
     // SAFETY: the call takes only integers. It changes how memory is mapped from here on, not the memory's contents.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
 }

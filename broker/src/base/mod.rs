@@ -2,17 +2,17 @@
 pub(crate) mod clock;
 pub mod descriptors;
 pub(crate) mod disk_watch;
-pub mod error;
+pub(crate) mod error;
 pub(crate) mod findings;
 pub(crate) mod lease;
 pub mod machine;
 pub(crate) mod off_shard;
 pub(crate) mod pace;
-pub mod placement;
+pub(crate) mod placement;
 pub(crate) mod poll;
-pub mod quiet;
+pub(crate) mod quiet;
 pub(crate) mod reply;
-pub mod responses;
+pub(crate) mod responses;
 pub mod sealed_file;
 pub mod stop_signal;
 #[cfg(test)]

@@ -2,7 +2,7 @@
 use std::ops::Range;
 use uringmq_proto::types::QueueKey;
 
-pub type ShardId = u16;
+pub(crate) type ShardId = u16;
 
 /// With at least this many shards, shard 0 and the writer shard are dedicated: they own no queues and no connections.
 const DEDICATED_SHARDS_MIN: u16 = 8;
@@ -33,7 +33,7 @@ pub(crate) fn serving(shards: u16) -> Range<ShardId> {
 
 /// Returns the shard that owns a queue. Consecutive queues of a topic map to consecutive shards, so that even a topic
 /// with few queues is spread across cores.
-pub fn owner(key: QueueKey, shards: u16) -> ShardId {
+pub(crate) fn owner(key: QueueKey, shards: u16) -> ShardId {
     /// A prime, so that the first queues of different topics are spread over all shards regardless of the shard count.
     const TOPIC_STRIDE: u32 = 307;
     let serving = serving(shards);

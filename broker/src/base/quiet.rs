@@ -4,13 +4,13 @@ use uringmq_base::log_limiter::LogLimiter;
 
 /// A [`LogLimiter`] that allows one log line per time window, and that the tasks of a shard can share.
 #[derive(Default)]
-pub struct SharedLogLimiter {
+pub(crate) struct SharedLogLimiter {
     limiter: Cell<LogLimiter<1>>,
 }
 
 impl SharedLogLimiter {
     /// Returns how many occurrences to report, including this one, or `None` if the line is suppressed.
-    pub fn note(&self, now_ms: i64) -> Option<u64> {
+    pub(crate) fn note(&self, now_ms: i64) -> Option<u64> {
         let mut limiter = self.limiter.get();
         let suppressed = limiter.admit(now_ms);
         self.limiter.set(limiter);

@@ -6,7 +6,7 @@ use uringmq_proto::command::Response;
 use uringmq_store::StoreError;
 use uringmq_tier::TierError;
 
-pub fn code_of(e: &BrokerError) -> i32 {
+pub(crate) fn code_of(e: &BrokerError) -> i32 {
     match e {
         BrokerError::UnknownCode(_) => code::REQUEST_CODE_NOT_SUPPORTED,
         BrokerError::Header(_) | BrokerError::Body(_) => code::SYSTEM_ERROR,
@@ -31,7 +31,7 @@ pub fn code_of(e: &BrokerError) -> i32 {
 }
 
 /// Builds the response for an error, with a human-readable remark.
-pub fn of_error(e: &BrokerError) -> Response {
+pub(crate) fn of_error(e: &BrokerError) -> Response {
     let remark = match e {
         BrokerError::Store(
             s @ (StoreError::NoSpace(_) | StoreError::DiskFull | StoreError::Slave | StoreError::Poisoned { .. }),

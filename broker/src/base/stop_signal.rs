@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// Set when graceful shutdown has finished and only the runtime's own threads remain.
 static DONE: AtomicBool = AtomicBool::new(false);
 
-pub fn note_done() {
+pub(crate) fn note_done() {
     DONE.store(true, Ordering::SeqCst);
 }
 
@@ -68,7 +68,7 @@ impl StopHandle {
     }
 
     /// Requests a graceful shutdown followed by a restart. Does nothing if a shutdown was already requested.
-    pub fn request_restart(&self) {
+    pub(crate) fn request_restart(&self) {
         if !self.requested.swap(true, Ordering::SeqCst) {
             self.again.store(true, Ordering::SeqCst);
             drop(self.wake_tx.try_recv());

@@ -2,13 +2,13 @@
 use uringmq_proto::record::{self, NewRecord};
 
 /// A small stored record of queue 0 with the body `x`.
-pub fn record(topic: &str, properties: &str) -> Vec<u8> {
+pub(crate) fn record(topic: &str, properties: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     record::encode(&mut bytes, &new_record(topic, properties, b"x")).expect("a small record");
     bytes
 }
 
-pub fn new_record<'a>(topic: &'a str, properties: &'a str, body: &'a [u8]) -> NewRecord<'a> {
+pub(crate) fn new_record<'a>(topic: &'a str, properties: &'a str, body: &'a [u8]) -> NewRecord<'a> {
     let host = "127.0.0.1:1".parse().expect("an address");
     NewRecord {
         topic,

@@ -16,29 +16,29 @@ impl<K> Default for Unlogged<K> {
 
 impl<K: Eq + Hash> Unlogged<K> {
     /// Starts to track changes, and adds `keys`.
-    pub fn track(&mut self, keys: impl IntoIterator<Item = K>) {
+    pub(crate) fn track(&mut self, keys: impl IntoIterator<Item = K>) {
         self.0.get_or_insert_default().extend(keys);
     }
 
     /// Marks a row as changed. Does nothing, and does not call `key`, while tracking is off.
-    pub fn add(&mut self, key: impl FnOnce() -> K) {
+    pub(crate) fn add(&mut self, key: impl FnOnce() -> K) {
         if let Some(keys) = &mut self.0 {
             keys.insert(key());
         }
     }
 
-    pub fn remove(&mut self, key: &K) {
+    pub(crate) fn remove(&mut self, key: &K) {
         if let Some(keys) = &mut self.0 {
             keys.remove(key);
         }
     }
 
-    pub fn take(&mut self) -> HashSet<K> {
+    pub(crate) fn take(&mut self) -> HashSet<K> {
         self.0.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Returns the tracked keys and turns tracking off.
-    pub fn finish(&mut self) -> HashSet<K> {
+    pub(crate) fn finish(&mut self) -> HashSet<K> {
         self.0.take().unwrap_or_default()
     }
 }

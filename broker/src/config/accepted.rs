@@ -5,7 +5,7 @@ use uringmq_proto::settings::listed::ByCores;
 use uringmq_proto::settings::refused::Refused;
 
 /// Unsupported settings that stop startup, because ignoring them would lose replicas or hide stored data.
-pub const REFUSED: &[Refused] = &[
+pub(crate) const REFUSED: &[Refused] = &[
     Refused::unless("configManagerVersion", "v1", uringmq_store::state::rocksdb_tables::ADVICE),
     Refused::when(
         "enableDLegerCommitLog",
@@ -20,7 +20,7 @@ pub const REFUSED: &[Refused] = &[
 ];
 
 /// The ignored Apache keys with their defaults, sorted by key.
-pub const IGNORED_KEYS: &[(&str, &str)] = &[
+pub(crate) const IGNORED_KEYS: &[(&str, &str)] = &[
     ("accessMessageInMemoryHotRatio", "26"),
     ("accountStatsEnable", "true"),
     ("accountStatsPrintZeroValues", "true"),
@@ -345,7 +345,7 @@ pub const IGNORED_KEYS: &[(&str, &str)] = &[
 ];
 
 /// The ignored keys for Apache's thread pool sizes, whose defaults depend on the number of cores.
-pub const POOLS: &[ByCores] = &[
+pub(crate) const POOLS: &[ByCores] = &[
     ("endTransactionThreadPoolNums", |cpus| (8 + 2 * cpus).max(4 * cpus.min(4))),
     ("heartbeatThreadPoolNums", |cpus| cpus.min(32)),
     ("litePullMessageThreadPoolNums", |cpus| 16 + 2 * cpus),
@@ -357,7 +357,7 @@ pub const POOLS: &[ByCores] = &[
 ];
 
 /// Keys that appear in old tutorials but are not recognized, each paired with the correct key.
-pub const MISSPELT: &[(&str, &str)] = &[
+pub(crate) const MISSPELT: &[(&str, &str)] = &[
     ("mapedFileSizeCommitLog", "mappedFileSizeCommitLog"),
     ("mapedFileSizeConsumeQueue", "mappedFileSizeConsumeQueue"),
     ("storePathConsumeQueue", "storePathRootDir"),

@@ -14,7 +14,7 @@ pub(crate) struct GroupIds {
 }
 
 impl GroupIds {
-    pub fn known(&self) -> Option<RandomId> {
+    pub(crate) fn known(&self) -> Option<RandomId> {
         self.in_store.get().or(self.at_controllers.get())
     }
 }
@@ -23,12 +23,12 @@ impl GroupIds {
 pub(crate) struct SharedId(ArcSwapOption<RandomId>);
 
 impl SharedId {
-    pub fn get(&self) -> Option<RandomId> {
+    pub(crate) fn get(&self) -> Option<RandomId> {
         self.0.load().as_deref().copied()
     }
 
     /// Returns the previous id.
-    pub fn replace(&self, id: Option<RandomId>) -> Option<RandomId> {
+    pub(crate) fn replace(&self, id: Option<RandomId>) -> Option<RandomId> {
         self.0.swap(id.map(Arc::new)).as_deref().copied()
     }
 }

@@ -10,7 +10,7 @@ pub(crate) struct IoMode {
 
 impl IoMode {
     /// Returns a warning, with cause and remedy, for each fallback to epoll or to buffered writes.
-    pub fn fallbacks(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn fallbacks(&self) -> impl Iterator<Item = String> {
         self.selection.fallback_warning().into_iter().chain(self.buffered.iter().cloned())
     }
 }

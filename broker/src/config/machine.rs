@@ -18,8 +18,8 @@ pub struct Machine {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    pub interface: String,
-    pub ip: IpAddr,
+    pub(crate) interface: String,
+    pub(crate) ip: IpAddr,
 }
 
 impl Machine {
@@ -38,7 +38,7 @@ impl Machine {
     /// The address to advertise when none is configured; `None` if there are only loopback and link-local addresses.
     /// Other hosts cannot reach a container bridge, and an address on `lo` is often shared behind a load balancer, so
     /// those rank last. Otherwise IPv4 is preferred to IPv6.
-    pub fn own_address(&self) -> Option<IpAddr> {
+    pub(crate) fn own_address(&self) -> Option<IpAddr> {
         let rank = |Address { interface, ip }: &&Address| (is_loopback(interface), is_bridge(interface), ip.is_ipv6());
         self.addresses.iter().filter(|address| is_global(address.ip)).min_by_key(rank).map(|address| address.ip)
     }

@@ -21,7 +21,7 @@ enum RateError {
 
 /// Rate limits in messages per second, by topic name or client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rates<K> {
+pub(crate) struct Rates<K> {
     named: BTreeMap<K, u32>,
     /// The rate given for `*`, which applies to each name that is not listed.
     others: Option<u32>,
@@ -34,11 +34,11 @@ impl<K> Default for Rates<K> {
 }
 
 impl<K: Ord + Display> Rates<K> {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.named.is_empty() && self.others.is_none()
     }
 
-    pub fn of<Q: Ord + ?Sized>(&self, name: &Q) -> Option<u32>
+    pub(crate) fn of<Q: Ord + ?Sized>(&self, name: &Q) -> Option<u32>
     where
         K: Borrow<Q>,
     {

@@ -1,3 +1,4 @@
+use super::machine::Address;
 use super::*;
 use std::path::PathBuf;
 

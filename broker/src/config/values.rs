@@ -166,7 +166,7 @@ impl ConfigValue for NamesrvAddrs {
 
 /// The value of `messageDelayLevel`: each level's delay in ms, starting at level 1, and the original text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DelayLevels {
+pub(crate) struct DelayLevels {
     pub ms: Vec<u64>,
     text: String,
 }
@@ -207,7 +207,7 @@ impl Default for DelayLevels {
 
 /// `deleteWhen`: hours of the local day, separated by `;`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hours(pub Vec<u8>);
+pub(crate) struct Hours(pub Vec<u8>);
 
 impl ConfigValue for Hours {
     fn read(text: &str) -> Result<Self, String> {
@@ -229,7 +229,7 @@ impl ConfigValue for Hours {
 
 /// `diskRefuseEarlyTopics`: names of topics, separated by `;`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TopicNames(pub Vec<String>);
+pub(crate) struct TopicNames(pub Vec<String>);
 
 impl ConfigValue for TopicNames {
     fn read(text: &str) -> Result<Self, String> {
@@ -250,7 +250,7 @@ impl ConfigValue for TopicNames {
 
 /// `cpuSet`: cores as `0-3,5`; empty means all that the process may use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CpuSet(pub Vec<usize>);
+pub(crate) struct CpuSet(pub Vec<usize>);
 
 /// The upper bound on core numbers, so that a typo in a range cannot allocate a huge list.
 const CPUS_MAX: usize = 4096;

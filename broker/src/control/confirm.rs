@@ -49,14 +49,14 @@ pub(crate) struct LogQueue {
 
 impl LogQueue {
     /// Wakes the state log task to write all changes so far. Returns the sequence number to wait for on `served`.
-    pub fn wake(&self) -> u64 {
+    pub(crate) fn wake(&self) -> u64 {
         self.wanted.set(self.wanted.get() + 1);
         self.wakeup.set();
         self.wanted.get()
     }
 
     /// Waits until all state changes so far have been appended to the state log, or the append has failed.
-    pub async fn flush(&self) {
+    pub(crate) async fn flush(&self) {
         if self.is_running.get() {
             self.served.reached(self.wake()).await;
         }

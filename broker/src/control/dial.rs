@@ -34,7 +34,7 @@ impl Checked {
     /// If either broker has no id, the check has compared at most the names, which another group can have too. A slave
     /// can still notice that by comparing its log with its master's, and then sets the finding `groupIdentity` to a
     /// fault. While that fault lasts, only connections with two ids are trusted.
-    pub fn close_if_in_doubt(&self, findings: &Findings) -> bool {
+    pub(crate) fn close_if_in_doubt(&self, findings: &Findings) -> bool {
         let is_in_doubt = !self.has_ids && findings.level(identity::FINDING) == Some(Level::Fault);
         if is_in_doubt {
             self.conn.close("the peer may belong to another group");
@@ -52,7 +52,7 @@ pub(crate) struct Dialer<'a, S> {
 
 impl<S: Service> Dialer<'_, S> {
     /// Connects to the first address of `HOST:PORT` that accepts.
-    pub async fn any_server(&self, address: &str) -> Result<Rc<Conn>, DialError> {
+    pub(crate) async fn any_server(&self, address: &str) -> Result<Rc<Conn>, DialError> {
         let host_port = address.parse::<HostPort>().map_err(|error| DialError::Address(error.to_string()))?;
         let found = look_up(&host_port).await.map_err(|error| DialError::Address(error.to_string()))?;
         let connect = |peer| client::connect(peer, self.conns, self.service.clone(), Limits::default(), self.timeout);
@@ -63,7 +63,7 @@ impl<S: Service> Dialer<'_, S> {
 
     /// As [`Dialer::any_server`], but fails if the broker there may belong to another group, or does not name its group
     /// within `response_timeout`.
-    pub async fn replica(
+    pub(crate) async fn replica(
         &self,
         address: &str,
         group: &OwnGroup,

@@ -114,17 +114,17 @@ pub(crate) struct OwnGroup {
 }
 
 impl OwnGroup {
-    pub fn of(config: &BrokerConfig) -> Self {
+    pub(crate) fn of(config: &BrokerConfig) -> Self {
         let (cluster, name) = (config.cluster_name.clone(), config.broker_name.clone());
         OwnGroup { cluster, name, ids: config.group_ids.clone() }
     }
 
-    pub fn identity(&self) -> GroupIdentity {
+    pub(crate) fn identity(&self) -> GroupIdentity {
         GroupIdentity { cluster: self.cluster.clone(), name: self.name.clone(), id: self.ids.in_store.get() }
     }
 
     /// Fails if the names differ, or if both groups have an id and those differ.
-    pub fn check(&self, theirs: &GroupIdentity) -> Result<(), IdentifyError> {
+    pub(crate) fn check(&self, theirs: &GroupIdentity) -> Result<(), IdentifyError> {
         let own = GroupIdentity { id: self.ids.known(), ..self.identity() };
         if own.has_names_of(theirs) && !own.contradicts(theirs.id) {
             Ok(())
@@ -135,7 +135,7 @@ impl OwnGroup {
 
     /// Returns the group id of the broker at the other end, if it has one. Closes the connection if that broker belongs
     /// to another group, or if this future is dropped. A broker that will not name its group passes, without an id.
-    pub async fn check_peer(&self, conn: &Conn, timeout: Duration) -> Result<Option<RandomId>, IdentifyError> {
+    pub(crate) async fn check_peer(&self, conn: &Conn, timeout: Duration) -> Result<Option<RandomId>, IdentifyError> {
         let mut unchecked = CloseOnDrop(Some(conn));
         let theirs = ask(conn, timeout).await?;
         if let Some(theirs) = &theirs {

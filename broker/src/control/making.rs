@@ -30,19 +30,19 @@ use uringmq_remoting::memory::Charge;
 const CONFIRM_WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub struct PendingCreations {
+pub(crate) struct PendingCreations {
     waiting: RefCell<HashMap<String, Vec<Forward>>>,
     charges: RefCell<HashMap<String, Vec<Charge>>>,
 }
 
 impl PendingCreations {
     /// Marks `topic` as being created, and queues the request that triggered the creation.
-    pub fn begin(&self, topic: &str, request: Forward) {
+    pub(crate) fn begin(&self, topic: &str, request: Forward) {
         self.waiting.borrow_mut().entry(topic.to_owned()).or_default().push(request);
     }
 
     /// Queues `request` behind the others that wait for `topic`. Returns it as `Err` if the topic is not being created.
-    pub fn join(&self, topic: &str, request: Forward) -> Result<(), Forward> {
+    pub(crate) fn join(&self, topic: &str, request: Forward) -> Result<(), Forward> {
         match self.waiting.borrow_mut().get_mut(topic) {
             Some(waiting) => waiting.push(request),
             None => return Err(request),
@@ -56,7 +56,7 @@ impl PendingCreations {
     }
 
     /// Ends the creation of `topic` and returns the waiting requests in arrival order.
-    pub fn end(&self, topic: &str) -> Vec<Forward> {
+    pub(crate) fn end(&self, topic: &str) -> Vec<Forward> {
         self.charges.borrow_mut().remove(topic);
         self.waiting.borrow_mut().remove(topic).unwrap_or_default()
     }
@@ -64,7 +64,7 @@ impl PendingCreations {
 
 /// Tracks topic deletions whose files have not yet been removed on every shard.
 #[derive(Default)]
-pub struct Deletions {
+pub(crate) struct Deletions {
     begun: Cell<u64>,
     ended: Progress,
     /// The topic or group that one of the deletions is about. The others may concern any topic.
@@ -72,13 +72,13 @@ pub struct Deletions {
 }
 
 /// A guard that marks a deletion as in progress. Hold it until the files are removed.
-pub struct Deleting {
+pub(crate) struct Deleting {
     deletions: Rc<Deletions>,
     has_subject: bool,
 }
 
 impl Deletions {
-    pub fn begin(self: &Rc<Self>) -> Deleting {
+    pub(crate) fn begin(self: &Rc<Self>) -> Deleting {
         self.begun.set(self.begun.get() + 1);
         Deleting { deletions: self.clone(), has_subject: false }
     }
@@ -106,13 +106,13 @@ impl Deletions {
         }
     }
 
-    pub fn pending(&self) -> bool {
+    pub(crate) fn pending(&self) -> bool {
         self.ended.at() < self.begun.get()
     }
 
     /// Waits until no deletion is in progress. A topic created before the next await cannot find a deleted topic's
     /// files.
-    pub async fn over(&self) {
+    pub(crate) async fn over(&self) {
         while self.pending() {
             self.ended.reached(self.begun.get()).await;
         }
@@ -137,7 +137,7 @@ pub(crate) fn ids_of<'a>(shard: &Shard, topics: impl Iterator<Item = &'a str>) -
 ///
 /// # Errors
 /// Fails if the topic table cannot be saved.
-pub async fn finish_deletion(
+pub(crate) async fn finish_deletion(
     shard: &Rc<Shard>,
     deleting: Deleting,
     gone: &[Arc<str>],

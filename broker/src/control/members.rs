@@ -175,7 +175,7 @@ async fn end_graces_and_save(shard: Rc<Shard>) {
 }
 
 /// Removes a closed connection's client from its groups and notifies the remaining members. Must run on shard 0.
-pub fn on_conn_closed(shard: &Rc<Shard>, conn: ConnId) {
+pub(crate) fn on_conn_closed(shard: &Rc<Shard>, conn: ConnId) {
     let Some(control) = shard.try_get::<Control>() else { return };
     if shard.stopping.is_closed() {
         return; // the broker has closed the connection, and its next start awaits the client
@@ -187,7 +187,7 @@ pub fn on_conn_closed(shard: &Rc<Shard>, conn: ConnId) {
 
 /// Publishes the groups that lost a member, and notifies their remaining members. `by_request` means that the client
 /// unregistered explicitly; the group's own `notifyConsumerIdsChangedEnable` then applies.
-pub fn members_left(shard: &Shard, left: &[Left], by_request: bool) {
+pub(crate) fn members_left(shard: &Shard, left: &[Left], by_request: bool) {
     if left.is_empty() {
         return;
     }
@@ -204,7 +204,7 @@ pub fn members_left(shard: &Shard, left: &[Left], by_request: bool) {
 
 /// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to every member of a group, unless notifications are disabled or the group uses
 /// broadcasting. The group's own setting applies only if `by_request` is true.
-pub fn notify_members(shard: &Shard, name: &str, by_request: bool) {
+pub(crate) fn notify_members(shard: &Shard, name: &str, by_request: bool) {
     let control = shard.get::<Control>();
     if !shard.config.borrow().notify_consumer_ids_changed {
         return;

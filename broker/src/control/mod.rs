@@ -8,14 +8,14 @@ pub(crate) mod generations;
 pub(crate) mod identity;
 mod journaled;
 pub(crate) mod listing;
-pub mod making;
+pub(crate) mod making;
 pub(crate) mod members;
 pub(crate) mod offsets_file;
-pub mod peers;
+pub(crate) mod peers;
 mod pending_resets;
-pub mod persist;
+pub(crate) mod persist;
 pub(crate) mod redrives;
-pub mod registration;
+pub(crate) mod registration;
 pub(crate) mod resets;
 mod rows_file;
 pub(crate) mod settings;
@@ -71,8 +71,8 @@ use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::recovery::open::QueueState;
 
-pub use members::{members_left, notify_members, on_conn_closed};
-pub use persist::load_offsets;
+pub(crate) use members::{members_left, notify_members, on_conn_closed};
+pub(crate) use persist::load_offsets;
 
 /// The interval between scans for expired clients, queue locks and filters.
 const SCAN: Duration = Duration::from_secs(10);
@@ -83,29 +83,29 @@ type SaverOf = fn(&Control) -> &Saver;
 type TextOf = fn(&Control) -> Vec<u8>;
 
 /// State of the control role. No cell is borrowed across an await.
-pub struct Control {
-    pub topics: RefCell<Topics>,
-    pub groups: RefCell<Groups>,
-    pub clients: RefCell<Clients>,
+pub(crate) struct Control {
+    pub(crate) topics: RefCell<Topics>,
+    pub(crate) groups: RefCell<Groups>,
+    pub(crate) clients: RefCell<Clients>,
     pub(crate) members: members::Members,
-    pub locks: RefCell<Locks<MessageQueue>>,
-    pub modes: RefCell<Modes>,
+    pub(crate) locks: RefCell<Locks<MessageQueue>>,
+    pub(crate) modes: RefCell<Modes>,
     /// The queue mappings of static topics.
-    pub mappings: RefCell<Mappings>,
+    pub(crate) mappings: RefCell<Mappings>,
     /// The groups' filter expressions, used to compute filter bitmaps.
-    pub filters: RefCell<Filters>,
+    pub(crate) filters: RefCell<Filters>,
     /// Set when `filters` changes.
     filters_changed: Event,
     /// Set on a slave when the replicated commit log contains an unknown topic.
-    pub new_topic: Event,
+    pub(crate) new_topic: Event,
     /// Per-group cold read thresholds.
-    pub cold: RefCell<Thresholds>,
-    pub registration: Registration,
-    pub peers: Peers,
-    pub making: PendingCreations,
-    pub deletions: Rc<Deletions>,
+    pub(crate) cold: RefCell<Thresholds>,
+    pub(crate) registration: Registration,
+    pub(crate) peers: Peers,
+    pub(crate) making: PendingCreations,
+    pub(crate) deletions: Rc<Deletions>,
     /// An async lock that serializes writes to the file of deleted topics.
-    pub deleted_turn: AsyncLock,
+    pub(crate) deleted_turn: AsyncLock,
     /// An async lock, held while building a response that lists a large table.
     pub(crate) listing_lock: AsyncLock,
     pub(crate) redrives: redrives::Redrives,
@@ -136,7 +136,7 @@ impl Component for Control {
 /// Tickets for a published topic change. Pass them to [`Control::settle`] to wait until it is saved and registered.
 #[must_use]
 #[derive(Clone, Copy, Debug)]
-pub struct Change {
+pub(crate) struct Change {
     saved: u64,
     announced: u64,
 }
@@ -146,7 +146,7 @@ impl Control {
     ///
     /// # Errors
     /// Fails if a table and its backup are both unreadable, because the broker must not start with empty metadata.
-    pub async fn load(io: &Io, config: &BrokerConfig, queues: &[QueueState]) -> Result<Self, StoreError> {
+    pub(crate) async fn load(io: &Io, config: &BrokerConfig, queues: &[QueueState]) -> Result<Self, StoreError> {
         let now_ms = io.now_ms();
         let (file, topics_file) = JournaledFile::load(io, config, metadata::topics::decode_file).await?;
         let (mut topics, mut topics_made) =
@@ -220,7 +220,7 @@ impl Control {
     }
 
     /// Publishes all metadata tables to every shard at startup.
-    pub fn publish(&self, shard: &Shard) {
+    pub(crate) fn publish(&self, shard: &Shard) {
         self.topics.borrow_mut().take_changes();
         let topics = self.topics.borrow().snapshot();
         let groups = self.groups.borrow();
@@ -241,7 +241,7 @@ impl Control {
     }
 
     /// Publishes pending topic changes to every shard. The calling shard sees them immediately.
-    pub fn publish_topics(&self, shard: &Shard) {
+    pub(crate) fn publish_topics(&self, shard: &Shard) {
         let changes: Arc<[_]> = self.topics.borrow_mut().take_changes().into();
         if changes.is_empty() {
             return;
@@ -259,7 +259,7 @@ impl Control {
     }
 
     /// Publishes the `changed` groups to every shard. The calling shard sees them immediately.
-    pub fn publish_groups(&self, shard: &Shard, changed: &[Arc<str>]) {
+    pub(crate) fn publish_groups(&self, shard: &Shard, changed: &[Arc<str>]) {
         let change_of = |name: &Arc<str>| GroupChange {
             name: name.clone(),
             group: self.group(name),
@@ -283,7 +283,7 @@ impl Control {
     }
 
     /// Publishes created or updated topics, and starts saving them and registering them with the NameServers.
-    pub fn topics_changed(&self, shard: &Shard, names: &[Arc<str>]) -> Change {
+    pub(crate) fn topics_changed(&self, shard: &Shard, names: &[Arc<str>]) -> Change {
         // If the caller has waited since its change, a registration of other topics may have sent the current version.
         // A NameServer ignores changes of known topics under a version that it already has.
         if self.registration.sent_version.get() == Some(self.topics.borrow().version()) {
@@ -306,13 +306,13 @@ impl Control {
 
     /// Requests a save of new topics that must not be published until they are durable. Returns a ticket for
     /// [`Control::topics_saved`].
-    pub fn topics_made(&self) -> u64 {
+    pub(crate) fn topics_made(&self) -> u64 {
         self.topics_file.want()
     }
 
     /// Waits until the topic change with `ticket` is saved. Also flushes the state log, so that slaves receive a new
     /// topic's configuration before its messages.
-    pub async fn topics_saved(&self, ticket: u64) -> Result<(), BrokerError> {
+    pub(crate) async fn topics_saved(&self, ticket: u64) -> Result<(), BrokerError> {
         self.log_queue.flush().await;
         self.topics_file.saved(ticket).await
     }
@@ -321,7 +321,7 @@ impl Control {
     ///
     /// # Errors
     /// Fails if the topic table cannot be saved.
-    pub async fn settle(&self, change: Change) -> Result<(), BrokerError> {
+    pub(crate) async fn settle(&self, change: Change) -> Result<(), BrokerError> {
         self.topics_file.saved(change.saved).await?;
         self.registration.settled(change.announced, REGISTRATION_WAIT_MAX).await;
         Ok(())
@@ -329,18 +329,18 @@ impl Control {
 
     /// Publishes created, updated or deleted groups and requests a save. Returns a ticket for
     /// [`Control::groups_saved`].
-    pub fn groups_changed(&self, shard: &Shard, names: &[Arc<str>]) -> u64 {
+    pub(crate) fn groups_changed(&self, shard: &Shard, names: &[Arc<str>]) -> u64 {
         self.publish_groups(shard, names);
         self.log_queue.wake();
         self.groups_file.want()
     }
 
-    pub async fn groups_saved(&self, ticket: u64) -> Result<(), BrokerError> {
+    pub(crate) async fn groups_saved(&self, ticket: u64) -> Result<(), BrokerError> {
         self.groups_file.saved(ticket).await
     }
 
     /// Saves the message request modes and waits until they are durable.
-    pub async fn modes_changed(&self) -> Result<(), BrokerError> {
+    pub(crate) async fn modes_changed(&self) -> Result<(), BrokerError> {
         let ticket = self.modes_file.want();
         self.modes_file.saved(ticket).await
     }
@@ -380,14 +380,14 @@ impl Control {
     }
 
     /// Updates a group's filters from a heartbeat that includes its subscriptions.
-    pub fn filters_heard(&self, consumer: &ConsumerData, now_ms: i64) {
+    pub(crate) fn filters_heard(&self, consumer: &ConsumerData, now_ms: i64) {
         if self.filters.borrow_mut().update_from_heartbeat(consumer, now_ms) {
             self.filters_changed.set();
         }
     }
 
     /// Publishes the static topic mappings to every shard and waits until they are saved.
-    pub async fn mappings_changed(&self, shard: &Shard) -> Result<(), BrokerError> {
+    pub(crate) async fn mappings_changed(&self, shard: &Shard) -> Result<(), BrokerError> {
         self.mappings_file.saved(self.mappings_copied(shard)).await
     }
 
@@ -415,12 +415,12 @@ impl Control {
     }
 
     /// Requests a save of the request modes after they were copied from the master.
-    pub fn modes_copied(&self) {
+    pub(crate) fn modes_copied(&self) {
         self.modes_file.want();
     }
 
     /// Whether the group holds an unexpired queue lock, which indicates orderly consumption. `now_ms` is the steady time.
-    pub fn is_locked(&self, group: &str, now_ms: i64) -> bool {
+    pub(crate) fn is_locked(&self, group: &str, now_ms: i64) -> bool {
         self.locks.borrow().any_live(group, now_ms)
     }
 }
@@ -430,12 +430,12 @@ fn push_to_others(shard: &Shard, make: impl Fn() -> Msg) {
 }
 
 /// The configured restrictions on creating and updating topics.
-pub fn policy(config: &BrokerConfig) -> Policy {
+pub(crate) fn policy(config: &BrokerConfig) -> Policy {
     Policy { guard_system_topics: config.validate_system_topic, mixed: config.mixed_message_type }
 }
 
 /// The configured rules for creating groups on first use.
-pub fn auto_create(config: &BrokerConfig) -> AutoCreate {
+pub(crate) fn auto_create(config: &BrokerConfig) -> AutoCreate {
     AutoCreate { any: config.auto_create_group, system: config.create_sys_group }
 }
 
@@ -458,7 +458,7 @@ fn boot_names(config: &BrokerConfig) -> BootNames<'_> {
 ///
 /// # Errors
 /// Fails if `name` is not a valid topic name.
-pub fn ensure_topic(shard: &Shard, name: &str, queues: i32, sys_flag: i32) -> Result<Arc<Topic>, BrokerError> {
+pub(crate) fn ensure_topic(shard: &Shard, name: &str, queues: i32, sys_flag: i32) -> Result<Arc<Topic>, BrokerError> {
     let control = shard.get::<Control>();
     let ensured = control.topics.borrow_mut().ensure(name, queues, sys_flag, None, shard.now_ms());
     let (topic, made) = ensured.map_err(|e| BrokerError::refused(e.code(), e.to_string()))?;
@@ -508,7 +508,7 @@ pub(crate) fn request_mode(shard: &Shard, topic: &str, group: &str) -> (MessageR
 ///
 /// # Errors
 /// As [`Control::load`].
-pub async fn topic_forms(
+pub(crate) async fn topic_forms(
     io: &Io,
     config: &BrokerConfig,
 ) -> Result<std::collections::HashMap<String, QueueType>, StoreError> {
@@ -519,7 +519,7 @@ pub async fn topic_forms(
 
 /// Adds placeholders for topics that a slave finds in the replicated log before it has their configuration. On return,
 /// every shard builds their queues. `names` gives each topic's observed queue count and format. Must run on shard 0.
-pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<String, (u32, QueueType)>) {
+pub(crate) async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<String, (u32, QueueType)>) {
     let control = shard.get::<Control>();
     control.deletions.over().await;
     let names = names.into_iter().map(|(name, (queues, form))| (name, queues, form));
@@ -534,7 +534,7 @@ pub async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<S
 ///
 /// # Errors
 /// Fails if that would exceed `maxQueues`, or `maxLmqConsumeQueueNum` when `enableLmqQuota` is on.
-pub fn create_light_queues<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
+pub(crate) fn create_light_queues<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     let config = shard.config();
     let max = if config.lmq_quota { config.lmq_queues_max } else { usize::MAX };
@@ -582,7 +582,7 @@ pub(crate) fn restore_light_queues<'a>(shard: &Shard, names: impl IntoIterator<I
 }
 
 /// Returns a group's configuration, creating the group if auto-creation allows it. Must run on shard 0.
-pub fn ensure_group(shard: &Shard, name: &str) -> Option<SubscriptionGroupConfig> {
+pub(crate) fn ensure_group(shard: &Shard, name: &str) -> Option<SubscriptionGroupConfig> {
     try_ensure_group(shard, name).ok().flatten()
 }
 
@@ -615,13 +615,13 @@ fn on_disk(queues: &[QueueState]) -> impl Iterator<Item = (String, u32, QueueTyp
     topics.into_iter().map(|(name, (count, form))| (name.to_owned(), count, form))
 }
 
-pub fn is_stopping(shard: &Shard) -> bool {
+pub(crate) fn is_stopping(shard: &Shard) -> bool {
     shard.get::<Control>().stopping.get()
 }
 
 /// Starts the save tasks, the periodic tasks and NameServer registration. Returns when the reachable NameServers know
 /// the broker, or after one second. Call on shard 0, once the broker accepts connections.
-pub async fn start(shard: &Rc<Shard>) {
+pub(crate) async fn start(shard: &Rc<Shard>) {
     start_unregistered(shard);
     registration::start(shard);
     registration::wait_for_first(shard, REGISTRATION_WAIT_MAX).await;
@@ -644,7 +644,7 @@ pub(crate) fn start_unregistered(shard: &Rc<Shard>) {
 }
 
 /// Unregisters the broker from the NameServers, with a timeout, and stops further registrations.
-pub async fn unregister(shard: &Rc<Shard>) {
+pub(crate) async fn unregister(shard: &Rc<Shard>) {
     shard.get::<Control>().stopping.set(true);
     shard.get::<Control>().peers.close();
     registration::stop(shard).await;
@@ -660,7 +660,7 @@ pub(crate) fn stop_registering(shard: &Shard) -> Vec<std::os::fd::OwnedFd> {
 }
 
 /// Saves the metadata tables and the consumer offsets at shutdown. The delay service saves its offsets separately.
-pub async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
+pub(crate) async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let control = shard.get::<Control>();
     control.stopping.set(true);
     control.members.save(shard).await;
@@ -680,12 +680,6 @@ pub async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     }
     persist::save_offsets(shard).await?;
     Ok(deletions_file::save(shard).await?)
-}
-
-/// Unregisters from the NameServers, then saves all metadata and consumer offsets.
-pub async fn stop(shard: &Rc<Shard>) -> Result<(), BrokerError> {
-    unregister(shard).await;
-    save_all(shard).await
 }
 
 /// Saves the group filters and publishes them to the shards whenever they change. [`filters`] explains the order of the

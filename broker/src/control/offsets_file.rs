@@ -7,7 +7,7 @@ use uringmq_proto::body::topic::DataVersion;
 
 /// The save state and data version of `consumerOffset.json`.
 #[derive(Default)]
-pub struct OffsetsFile {
+pub(crate) struct OffsetsFile {
     pub(super) table: TableFile,
     pub(super) version: Cell<DataVersion>,
     /// The version that the file had at startup.

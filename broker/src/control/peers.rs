@@ -29,7 +29,7 @@ use uringmq_security::Transport;
 const FAILED_MAX: usize = 1024;
 
 #[derive(Debug, Error)]
-pub enum PeerError {
+pub(crate) enum PeerError {
     /// No address is known for the broker name. The text matches the Apache broker's.
     #[error("cannot find addr for broker {0}")]
     Unknown(String),
@@ -45,7 +45,7 @@ pub enum PeerError {
 
 /// Connections to other brokers.
 #[derive(Default)]
-pub struct Peers {
+pub(crate) struct Peers {
     conns: Rc<Conns>,
     /// By address, the connections to the replicas of this group.
     replicas: RefCell<HashMap<String, Checked>>,
@@ -76,7 +76,7 @@ impl Peers {
     ///
     /// # Errors
     /// Fails if the master is unknown to the NameServers, is unreachable, or does not respond within `timeout`.
-    pub async fn ask(
+    pub(crate) async fn ask(
         &self,
         shard: &Shard,
         broker: &str,
@@ -105,7 +105,7 @@ impl Peers {
     ///
     /// # Errors
     /// Fails if connecting or the call fails, or if either takes longer than `timeout`.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         broker: &str,
         addr: &str,
@@ -137,7 +137,7 @@ impl Peers {
     /// # Errors
     /// Fails if `addr` does not resolve, or none of its addresses is reachable. Each address gets the whole `timeout`.
     /// If `broker` is this broker's own name, also fails if the peer may belong to another group.
-    pub async fn connect(&self, broker: &str, addr: &str, timeout: Duration) -> Result<Rc<Conn>, PeerError> {
+    pub(crate) async fn connect(&self, broker: &str, addr: &str, timeout: Duration) -> Result<Rc<Conn>, PeerError> {
         let is_replica = broker == self.group.name;
         if let Some(conn) = self.kept(addr, is_replica) {
             return Ok(conn);
@@ -171,7 +171,7 @@ impl Peers {
         if is_replica { replicas.get(addr).map(|checked| checked.conn.clone()) } else { others.get(addr).cloned() }
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.conns.close_all("the broker is shutting down");
     }
 }

@@ -2,23 +2,21 @@
 //! mappings and filters are saved as soon as they change, and so are topics and groups (`journaled.rs`). One save runs
 //! at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
 //! every `flushConsumerOffsetInterval`.
-pub use crate::control::offsets_file::OffsetsFile;
-use crate::control::table_file::TableFile;
-pub use crate::control::table_file::{Watch, path};
-use crate::shard::periodic::Task;
-use uringmq_runtime::{sleep, spawn_local, timeout};
-
 use crate::base::error::{BrokerError, stopping};
 use crate::base::off_shard::run_off_shard;
 use crate::config::BrokerConfig;
+use crate::control::offsets_file::OffsetsFile;
 use crate::control::offsets_file::{step_offsets_version, step_version};
 use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
+use crate::control::table_file::TableFile;
+use crate::control::table_file::path;
 use crate::control::{
     Control, deletions_file, generations, is_stopping, pending_resets, resets, restore_light_queues, slave_commits,
     table_file,
 };
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
+use crate::shard::periodic::Task;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -31,6 +29,7 @@ use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
+use uringmq_runtime::{sleep, spawn_local, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 
@@ -78,7 +77,7 @@ fn offsets_file(config: &BrokerConfig) -> &'static str {
 }
 
 /// Saves a [`TableFile`] as soon as its table changes, for requests that wait for the save.
-pub struct Saver {
+pub(crate) struct Saver {
     file: &'static str,
     pub(super) table: TableFile,
     wanted: Cell<u64>,
@@ -90,7 +89,7 @@ pub struct Saver {
 }
 
 impl Saver {
-    pub fn new(file: &'static str) -> Self {
+    pub(crate) fn new(file: &'static str) -> Self {
         Saver {
             file,
             table: TableFile::default(),
@@ -102,7 +101,7 @@ impl Saver {
     }
 
     /// Marks the table as changed and requests a save. Returns a ticket for [`Saver::saved`].
-    pub fn want(&self) -> u64 {
+    pub(crate) fn want(&self) -> u64 {
         self.wanted.set(self.wanted.get() + 1);
         self.table.mark_changed();
         self.wakeup.set();
@@ -113,7 +112,7 @@ impl Saver {
     ///
     /// # Errors
     /// Fails if the save failed. The change stays in memory, and the save is retried.
-    pub async fn saved(&self, ticket: u64) -> Result<(), BrokerError> {
+    pub(crate) async fn saved(&self, ticket: u64) -> Result<(), BrokerError> {
         self.done.reached(ticket).await;
         match &*self.failed.borrow() {
             None => Ok(()),
@@ -149,7 +148,7 @@ impl Saver {
 }
 
 /// Runs a saver until the executor ends.
-pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Control) -> Vec<u8>) {
+pub(crate) async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Control) -> Vec<u8>) {
     let control = shard.get::<Control>();
     let saver = saver(control);
     saver.table.note(&shard, saver.file).await;
@@ -164,7 +163,7 @@ pub async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Cont
 
 /// Loads `consumerOffset.json` and gives each shard the offsets of its queues. Call on shard 0, before serving
 /// requests.
-pub async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
     let config = shard.config();
     let name = offsets_file(&shard.config());
@@ -232,7 +231,7 @@ pub(crate) fn offsets_saved_ms(shard: &Shard) -> Option<i64> {
 
 /// Saves the consumer offsets of all shards if any changed. A call first waits for a save in progress, so every offset
 /// committed before the call is durable on return.
-pub async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let file = &shard.get::<Control>().offsets_file;
     let name = offsets_file(&shard.config());
     let dirty = shard.run_on_all(|s| async move { s.offsets.dirty() }).await;
@@ -322,11 +321,6 @@ fn table_of(
     table
 }
 
-/// Returns the current consumer offsets of all shards.
-pub async fn offsets_table(shard: &Rc<Shard>) -> ConsumerOffsetTable {
-    with_offsets_table(shard, |table| table).await
-}
-
 /// Calls `then` with the current consumer offsets of all shards, on another thread if the table is large.
 pub(crate) async fn with_offsets_table<T: Send + 'static>(
     shard: &Rc<Shard>,
@@ -363,7 +357,7 @@ pub(crate) async fn save_and_report(shard: &Rc<Shard>) {
 
 /// Saves the consumer offsets every `flushConsumerOffsetInterval`, or earlier on request, until shutdown. While the
 /// state log is in use, it saves them instead, together with its position.
-pub async fn save_offsets_periodically(shard: Rc<Shard>) {
+pub(crate) async fn save_offsets_periodically(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1));
     let mut shortest = Duration::ZERO;
     let mut longest = OFFSETS_FIRST.min(period);

@@ -65,7 +65,7 @@ type RouteSeen = (Instant, Option<Rc<TopicRouteData>>);
 
 /// The registration state for all NameServers in use, and caches of their responses.
 #[derive(Default)]
-pub struct Registration {
+pub(crate) struct Registration {
     servers: RefCell<Vec<Rc<Server>>>,
     discovery: Discovery,
     aliases: aliases::Aliases,
@@ -93,7 +93,7 @@ pub struct Registration {
 
 /// The addresses at which a slave reaches its master.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Master {
+pub(crate) struct Master {
     /// The replication address, `brokerIP2:haListenPort`.
     pub ha: String,
     /// The address for remoting requests.
@@ -107,17 +107,17 @@ impl Registration {
         if self.up().0 > 0 { own } else { self.former.take().into_iter().chain(own).collect() }
     }
 
-    pub fn master(&self) -> Option<Master> {
+    pub(crate) fn master(&self) -> Option<Master> {
         self.master.borrow().clone()
     }
 
     /// Sets the master's addresses in controller mode, where the NameServers' view is ignored.
-    pub fn set_master(&self, master: Master) {
+    pub(crate) fn set_master(&self, master: Master) {
         *self.master.borrow_mut() = Some(master);
     }
 
     /// Records the master's addresses as reported by a NameServer or the master. Does nothing unless both are given.
-    pub fn take_master(&self, ha: Option<&str>, broker: Option<&str>) {
+    pub(crate) fn take_master(&self, ha: Option<&str>, broker: Option<&str>) {
         let [Some(ha), Some(broker)] = [ha, broker].map(|given| given.filter(|text| !text.is_empty())) else { return };
         let master = Some(Master { ha: ha.to_owned(), broker: broker.to_owned() });
         let previous = self.master.replace(master.clone());
@@ -126,19 +126,19 @@ impl Registration {
         }
     }
 
-    pub fn master_ha_address(&self) -> Option<String> {
+    pub(crate) fn master_ha_address(&self) -> Option<String> {
         self.master().map(|master| master.ha)
     }
 
     /// Schedules the registration of `topics` with every NameServer. Returns a ticket for [`Registration::settled`].
-    pub fn announce(&self, topics: &[Arc<str>]) -> u64 {
+    pub(crate) fn announce(&self, topics: &[Arc<str>]) -> u64 {
         self.ticket.set(self.ticket.get() + 1);
         self.servers.borrow().iter().for_each(|server| server.queue(topics));
         self.ticket.get()
     }
 
     /// Schedules the registration of all topics with every NameServer. Returns a ticket for `settled`.
-    pub fn announce_all(&self) -> u64 {
+    pub(crate) fn announce_all(&self) -> u64 {
         self.ticket.set(self.ticket.get() + 1);
         self.servers.borrow().iter().for_each(|server| server.queue_all());
         self.ticket.get()
@@ -146,7 +146,7 @@ impl Registration {
 
     /// Waits up to `limit` until the change with `ticket` was sent to every healthy NameServer. A slower NameServer is
     /// marked down, and is not waited for again until a registration with it succeeds.
-    pub async fn settled(&self, ticket: u64, limit: Duration) {
+    pub(crate) async fn settled(&self, ticket: u64, limit: Duration) {
         let up = |server: &&Rc<Server>| server.health.get() == Health::Up;
         let waited: Vec<Rc<Server>> = self.servers.borrow().iter().filter(up).cloned().collect();
         wait_for(&waited, ticket, limit).await;
@@ -156,14 +156,14 @@ impl Registration {
     }
 
     /// Waits up to `limit` until registration has been attempted once with every NameServer.
-    pub async fn first(&self, limit: Duration) {
+    pub(crate) async fn first(&self, limit: Duration) {
         let all = self.servers.borrow().clone();
         wait_for(&all, self.ticket.get(), limit).await;
     }
 
     /// Returns the numbers of healthy and of all NameServers. Discovery without a result counts as one NameServer that
     /// is down.
-    pub fn up(&self) -> (usize, usize) {
+    pub(crate) fn up(&self) -> (usize, usize) {
         let servers = self.servers.borrow();
         let all = servers.len().max(self.uses_discovery.get().into());
         (servers.iter().filter(|server| server.health.get() == Health::Up).count(), all)
@@ -171,12 +171,12 @@ impl Registration {
 
     /// Returns the master's address for a broker name, cached for a few seconds. `None` if no NameServer responds or
     /// the master is unknown.
-    pub async fn master_of(&self, broker: &str) -> Option<String> {
+    pub(crate) async fn master_of(&self, broker: &str) -> Option<String> {
         self.replicas_of(broker).await?.remove(&0)
     }
 
     /// Returns the addresses of the replicas of a broker name, by broker id. The result is cached for `CLUSTER_TTL`.
-    pub async fn replicas_of(&self, broker: &str) -> Option<BTreeMap<i64, String>> {
+    pub(crate) async fn replicas_of(&self, broker: &str) -> Option<BTreeMap<i64, String>> {
         let fresh = self.cluster.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < CLUSTER_TTL);
         if !fresh {
             let answer = self.ask(request::GET_BROKER_CLUSTER_INFO, &[]).await?;
@@ -189,12 +189,12 @@ impl Registration {
     }
 
     /// Returns a topic's route, cached for up to 30 s. `None` if no NameServer responds or the topic has no route.
-    pub async fn route(&self, topic: &str) -> Option<Rc<TopicRouteData>> {
+    pub(crate) async fn route(&self, topic: &str) -> Option<Rc<TopicRouteData>> {
         self.route_within(topic, ROUTE_TTL).await
     }
 
     /// As `route`, but uses a cached route only if it is younger than `max_age`.
-    pub async fn route_within(&self, topic: &str, max_age: Duration) -> Option<Rc<TopicRouteData>> {
+    pub(crate) async fn route_within(&self, topic: &str, max_age: Duration) -> Option<Rc<TopicRouteData>> {
         if let Some((at, route)) = self.routes.borrow().get(topic)
             && at.elapsed() < max_age
         {
@@ -217,7 +217,7 @@ impl Registration {
     }
 
     /// Returns each responding NameServer's list of the live replicas of a broker name.
-    pub async fn groups(&self, cluster: &str, broker: &str) -> Vec<BrokerMemberGroup> {
+    pub(crate) async fn groups(&self, cluster: &str, broker: &str) -> Vec<BrokerMemberGroup> {
         let ext = [("clusterName", Value::from(cluster)), ("brokerName", Value::from(broker))];
         let servers = self.servers.borrow().clone();
         let mut groups = Vec::with_capacity(servers.len());
@@ -265,7 +265,7 @@ async fn wait_for(servers: &[Rc<Server>], ticket: u64, limit: Duration) {
 
 /// Starts a registration task for each NameServer, and the tasks that track changes of their list and addresses. Must
 /// run on shard 0.
-pub fn start(shard: &Rc<Shard>) {
+pub(crate) fn start(shard: &Rc<Shard>) {
     shard.get::<Control>().registration.has_started.set(true);
     moving::follow_updates(shard); // a broker that has restarted itself inherits the updates
     discovery::start(shard);
@@ -303,7 +303,7 @@ fn resolve_period(config: &BrokerConfig) -> Duration {
 }
 
 /// Returns the configuration with `namesrvAddr` set to the NameServers in use. Must run on shard 0.
-pub fn config_in_use(shard: &Shard) -> Arc<BrokerConfig> {
+pub(crate) fn config_in_use(shard: &Shard) -> Arc<BrokerConfig> {
     let mut config = shard.config();
     if discovery::is_on(&config) {
         Arc::make_mut(&mut config).namesrv_addr = discovery::name_servers(shard);
@@ -312,7 +312,7 @@ pub fn config_in_use(shard: &Shard) -> Arc<BrokerConfig> {
 }
 
 /// Applies a run-time update of `namesrvAddr`: registers with added NameServers and unregisters from removed ones.
-pub fn reload(shard: &Rc<Shard>) {
+pub(crate) fn reload(shard: &Rc<Shard>) {
     shard.get::<Control>().registration.discovery.changed.set();
     follow_list(shard);
 }
@@ -347,7 +347,7 @@ fn follow_list(shard: &Rc<Shard>) {
 }
 
 /// Registers all topics again after a change of the broker's permission, which masks the registered topic permissions.
-pub fn permission_changed(shard: &Rc<Shard>) {
+pub(crate) fn permission_changed(shard: &Rc<Shard>) {
     shard.get::<Control>().topics.borrow_mut().step_version(shard.now_ms());
     shard.get::<Control>().registration.announce_all();
 }
@@ -372,7 +372,7 @@ pub(crate) fn report_members(shard: &Shard, members: BTreeSet<i64>) {
 }
 
 /// Unregisters the broker from the NameServers, waiting at most one second.
-pub async fn stop(shard: &Rc<Shard>) {
+pub(crate) async fn stop(shard: &Rc<Shard>) {
     let registration = &shard.get::<Control>().registration;
     let servers = registration.servers.borrow().clone();
     let leaving: Vec<_> = servers.into_iter().map(|server| spawn_local(unregister(shard.clone(), server))).collect();

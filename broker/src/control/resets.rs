@@ -30,17 +30,17 @@ pub(crate) struct Resets {
 pub(crate) struct Recent(BTreeSet<String>);
 
 impl Recent {
-    pub fn has(&self, topic: &str, group: &str) -> bool {
+    pub(crate) fn has(&self, topic: &str, group: &str) -> bool {
         !self.0.is_empty() && [topic, ""].iter().any(|topic| self.0.contains(&format!("{topic}@{group}")))
     }
 }
 
 impl Resets {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.times.borrow().is_empty()
     }
 
-    pub fn recent(&self) -> Recent {
+    pub(crate) fn recent(&self) -> Recent {
         Recent(self.times.borrow().keys().cloned().collect())
     }
 

@@ -54,18 +54,18 @@ pub(super) struct RowsFile<T: Table> {
 
 impl<T: Table> RowsFile<T> {
     /// Call after loading the table. The next save merges the journal that a killed broker has left.
-    pub async fn adopt(&self, shard: &Shard) {
+    pub(crate) async fn adopt(&self, shard: &Shard) {
         let path = journal::path::<Versioned<T::Part>>(&shard.config().store_root);
         self.has_journal.set(shard.io.metadata(&path).await.is_ok());
         self.want_no_journal();
     }
 
-    pub fn mark_changed(&self, names: impl IntoIterator<Item = Arc<str>>) {
+    pub(crate) fn mark_changed(&self, names: impl IntoIterator<Item = Arc<str>>) {
         self.unsaved.borrow_mut().extend(names);
     }
 
     /// Makes the next save rewrite the table.
-    pub fn want_whole(&self) {
+    pub(crate) fn want_whole(&self) {
         self.wants_whole.set(true);
     }
 
@@ -78,7 +78,7 @@ impl<T: Table> RowsFile<T> {
 
     /// Makes all changes that were marked before the call durable. `current` copies the table, if a save is due.
     /// A stopping broker leaves no journal.
-    pub async fn save(&self, shard: &Shard, current: impl FnOnce() -> T) -> Result<(), StoreError> {
+    pub(crate) async fn save(&self, shard: &Shard, current: impl FnOnce() -> T) -> Result<(), StoreError> {
         let _turn = self.saving.take().await;
         // A journal must not extend a file that someone else has written.
         let is_foreign = self.file.is_foreign(shard, T::Part::FILE).await;

@@ -38,7 +38,7 @@ pub(crate) enum Basis {
 
 impl Commit {
     /// Returns the key of the commit's queue, if `shard` owns that queue.
-    pub fn key_on(&self, shard: &Shard) -> Option<QueueKey> {
+    pub(crate) fn key_on(&self, shard: &Shard) -> Option<QueueKey> {
         let key = QueueKey { topic: shard.topics.borrow().get(&self.topic)?.id, queue: self.queue };
         (shard.owner(key) == shard.id).then_some(key)
     }
@@ -46,7 +46,7 @@ impl Commit {
     /// Whether this commit should replace the master's offset `at_master` (-1 for none). `was_reset` means that
     /// `at_master` may come from a reset that the slave has not copied. In doubt the master's offset stays, which at
     /// worst repeats messages.
-    pub fn replaces(&self, at_master: i64, was_reset: bool) -> bool {
+    pub(crate) fn replaces(&self, at_master: i64, was_reset: bool) -> bool {
         match self.basis {
             // A lower offset means a reset on the slave. It wins unless the group has since advanced on the master.
             Basis::Copied(copied) if self.offset < at_master => at_master <= copied,

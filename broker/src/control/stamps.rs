@@ -105,11 +105,11 @@ impl Files {
         })
     }
 
-    pub fn at_start(&self, file: &str) -> Condition {
+    pub(crate) fn at_start(&self, file: &str) -> Condition {
         self.at_start[file]
     }
 
-    pub fn was_usable(&self, file: &str) -> bool {
+    pub(crate) fn was_usable(&self, file: &str) -> bool {
         stamp_of(self.at_start(file)).is_some()
     }
 
@@ -120,13 +120,13 @@ impl Files {
         }
     }
 
-    pub fn stamps(&self, counters: Counters, journaled_generations: usize) -> Stamps {
+    pub(crate) fn stamps(&self, counters: Counters, journaled_generations: usize) -> Stamps {
         Stamps { files: self.latest.borrow().clone(), counters, journaled_generations }
     }
 
     /// The files that the start found neither as `expected` nor in a later version that this broker saved. `expected`
     /// is `None` if no stamps were stored.
-    pub fn differences(&self, expected: Option<&Stamps>) -> BTreeMap<&'static str, Difference> {
+    pub(crate) fn differences(&self, expected: Option<&Stamps>) -> BTreeMap<&'static str, Difference> {
         let mut found: BTreeMap<_, _> =
             logged_files().filter_map(|file| Some((file, self.difference(file, expected)?))).collect();
         let Some(expected) = expected else { return found };

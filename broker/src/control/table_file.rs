@@ -13,7 +13,7 @@ use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::state::json_table::{self, Broken};
 
-pub fn path(store_root: &Path, file: &str) -> PathBuf {
+pub(crate) fn path(store_root: &Path, file: &str) -> PathBuf {
     store_root.join("config").join(file)
 }
 
@@ -75,7 +75,7 @@ async fn load_or<T, E: Display>(
 /// Detects that another process changed a table's file since it was loaded or saved. An Apache broker that is started
 /// on this store by mistake rewrites tables, and empties some, even though its startup fails.
 #[derive(Default)]
-pub struct Watch {
+pub(crate) struct Watch {
     /// The file's modification time in ms and size in bytes; `None` if the file does not exist.
     seen: Cell<Option<(i64, u64)>>,
 }
@@ -87,12 +87,12 @@ impl Watch {
     }
 
     /// Records the file's modification time and size as the baseline for `is_foreign`.
-    pub async fn note(&self, shard: &Shard, file: &str) {
+    pub(crate) async fn note(&self, shard: &Shard, file: &str) {
         self.seen.set(Watch::look(shard, file).await);
     }
 
     /// Whether another process has modified the file since the last call of `note`. Logs a warning if so.
-    pub async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
+    pub(crate) async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
         let foreign = Watch::look(shard, file).await != self.seen.get();
         if foreign {
             warn!(file, "table file was modified by another process while the store is open; overwriting it");

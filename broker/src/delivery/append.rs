@@ -114,7 +114,7 @@ impl<'a> NewCopy<'a> {
     ///
     /// A held source survives only with [`To::Wait`]; with any other destination it is obsolete. So the caller must ask
     /// [`is_held`] or [`held_until`] before it chooses `to`.
-    pub fn new(shard: &'a Shard, source: Source<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
+    pub(crate) fn new(shard: &'a Shard, source: Source<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
         let waits_again = matches!(to, To::Wait(..));
         let stays_held = waits_again && matches!(&source, Source::Waiting(record, _) if is_held(shard, record));
         let real_queue = if stays_held { None } else { check_source(shard, &source, waits_again)? };
@@ -171,21 +171,21 @@ impl<'a> NewCopy<'a> {
     }
 
     /// Sets the prepared transaction offset, by which a copy names its source.
-    pub fn linked(self, link: i64) -> Self {
+    pub(crate) fn linked(self, link: i64) -> Self {
         NewCopy { link, ..self }
     }
 
     /// Sets whether the result waits for a sync and for the replicas, as a send does.
-    pub fn durable(self, wait_durable: bool) -> Self {
+    pub(crate) fn durable(self, wait_durable: bool) -> Self {
         NewCopy { wait_durable, ..self }
     }
 
-    pub fn properties(&self) -> &str {
+    pub(crate) fn properties(&self) -> &str {
         &self.contents.properties
     }
 
     /// As [`gather`], but a copy for a moved queue is sent at once. After any error the caller must keep the source.
-    pub fn gather(&self) -> Result<PendingCopy, StoreError> {
+    pub(crate) fn gather(&self) -> Result<PendingCopy, StoreError> {
         let queue = match self.place {
             Place::Here(queue) => queue,
             Place::Moved(logical) => return Ok(self.send_to_leader(logical)),
@@ -221,7 +221,7 @@ impl<'a> NewCopy<'a> {
     }
 
     /// As [`store`]. After any error the caller must keep the source.
-    pub async fn store(&self) -> Result<Receipt, StoreError> {
+    pub(crate) async fn store(&self) -> Result<Receipt, StoreError> {
         let gathered = self.gather()?;
         self.shard.push_appends();
         gathered.stored().await
@@ -253,7 +253,7 @@ pub(crate) enum PendingCopy {
 }
 
 impl PendingCopy {
-    pub async fn stored(self) -> Result<Receipt, StoreError> {
+    pub(crate) async fn stored(self) -> Result<Receipt, StoreError> {
         match self {
             PendingCopy::Here(gathered) => gathered.stored().await,
             PendingCopy::Moved(outcome, receipt) => {
@@ -337,7 +337,7 @@ pub(super) async fn store_batch<T: Send + 'static>(
 /// Returns the real topic and queue of a message that waits in the system topic `waits_in`, or the reason why it can
 /// never be delivered. The properties can stay unchanged: a leftover `DELAY` does not delay the message again, because
 /// only send requests are checked for it.
-pub fn destination(
+pub(crate) fn destination(
     record: &Record<'_>,
     waits_in: &str,
     topic: impl FnOnce(&str) -> Option<Arc<Topic>>,
@@ -379,7 +379,7 @@ pub(crate) fn is_orphan(shard: &Shard, record: &Record<'_>) -> bool {
 
 /// Returns the `REAL_TOPIC` of a message that waits in the system topic `waits_in`, or the reason why it can never be
 /// delivered.
-pub fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'static str> {
+pub(crate) fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'static str> {
     if record.topic != waits_in {
         return Err("record belongs to a different topic");
     }
@@ -388,7 +388,7 @@ pub fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'
 }
 
 /// Submits one message to the writer immediately, and waits until it is stored.
-pub async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreError> {
+pub(crate) async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreError> {
     let gathered = gather(shard, &m)?;
     shard.push_appends();
     gathered.stored().await
@@ -396,6 +396,6 @@ pub async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreErr
 
 /// Adds one message to the shard's append group, the records that it will submit to the writer together. The caller
 /// must call `push_appends` before awaiting the result.
-pub fn gather(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
+pub(crate) fn gather(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
     shard.gather_in(m, &light_queues::keys_of(shard, m)?)
 }

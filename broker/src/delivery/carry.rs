@@ -47,7 +47,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    pub fn add_copy(&mut self, bytes: usize) {
+    pub(crate) fn add_copy(&mut self, bytes: usize) {
         self.carried += 1;
         self.bytes += bytes as u64;
     }
@@ -69,9 +69,9 @@ static DROPPED: [AtomicU64; Kind::ALL.len()] = [const { AtomicU64::new(0) }; Kin
 impl Kind {
     /// The kinds in processing order. POP is last, because consumers keep popping from the expiring segment while the
     /// other kinds are copied.
-    pub const ALL: [Kind; 4] = [Kind::Timer, Kind::Delay, Kind::Half, Kind::Pop];
+    pub(crate) const ALL: [Kind; 4] = [Kind::Timer, Kind::Delay, Kind::Half, Kind::Pop];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Timer => "timer",
             Kind::Delay => "delay",
@@ -80,11 +80,11 @@ impl Kind {
         }
     }
 
-    pub fn count_carried(self, messages: u64) {
+    pub(crate) fn count_carried(self, messages: u64) {
         CARRIED[self as usize].fetch_add(messages, Ordering::Relaxed);
     }
 
-    pub fn count_dropped(self, messages: u64) {
+    pub(crate) fn count_dropped(self, messages: u64) {
         DROPPED[self as usize].fetch_add(messages, Ordering::Relaxed);
     }
 }

@@ -66,7 +66,7 @@ const STORED_LEVELS_MAX: usize = 4096;
 
 /// The delivery progress of all delay levels. Lives on shard 0.
 #[derive(Default)]
-pub struct Delay {
+pub(crate) struct Delay {
     /// Indexed by level - 1. Empty until loaded.
     levels: RefCell<Vec<Progress>>,
     version: Cell<DataVersion>,
@@ -98,23 +98,23 @@ struct Progress {
 
 impl Delay {
     /// Returns `(level, next offset)` for each level used so far.
-    pub fn progress(&self) -> Vec<(u32, u64)> {
+    pub(crate) fn progress(&self) -> Vec<(u32, u64)> {
         let levels = self.levels.borrow();
         levels.iter().zip(1..).filter(|(level, _)| level.used).map(|(level, number)| (number, level.offset)).collect()
     }
 
     /// The number of undeliverable entries skipped since startup.
-    pub fn skipped(&self) -> u64 {
+    pub(crate) fn skipped(&self) -> u64 {
         self.skipped.get()
     }
 
     /// The number of messages delivered since startup.
-    pub fn delivered(&self) -> u64 {
+    pub(crate) fn delivered(&self) -> u64 {
         self.delivered.get()
     }
 
     /// Whether [`start`] has loaded the levels' offsets.
-    pub fn is_loaded(&self) -> bool {
+    pub(crate) fn is_loaded(&self) -> bool {
         !self.levels.borrow().is_empty()
     }
 
@@ -136,7 +136,7 @@ impl Delay {
     }
 
     /// On a slave, adopts the master's delay offsets. The next periodic save persists them.
-    pub fn copy(&self, table: &DelayOffsetTable) {
+    pub(crate) fn copy(&self, table: &DelayOffsetTable) {
         let mut levels = self.levels.borrow_mut();
         for (level, now) in (1..).zip(levels.iter_mut()) {
             let offset = table.offset_table.get(&level).and_then(|offset| u64::try_from(*offset).ok());
@@ -166,7 +166,7 @@ impl Delay {
 }
 
 /// The delay offsets as JSON, for `delayOffset.json` and the `GET_ALL_DELAY_OFFSET` response.
-pub fn table_text(delay: &Delay) -> Vec<u8> {
+pub(crate) fn table_text(delay: &Delay) -> Vec<u8> {
     fastjson::to_vec_pretty(&delay.table())
 }
 
@@ -174,7 +174,7 @@ const FILE: &str = store_files::DELAY_OFFSETS.name();
 
 /// Writes `delayOffset.json` if an offset has changed since the last save, or if the file was changed externally. Does
 /// nothing until [`start`] has read the file.
-pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let delay = shard.get::<Delay>();
     if delay.levels.borrow().is_empty() {
@@ -185,7 +185,7 @@ pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 /// Loads the delay offsets and starts one task per level, which runs until shutdown begins. Call on shard 0, after
 /// every shard has loaded its queues. `handed_over` maps each level to the offset that acting slaves reached.
-pub async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Result<(), StoreError> {
+pub(crate) async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let config = shard.config();
     let parse = |text: &[u8]| fastjson::from_slice::<DelayOffsetTable>(text);
@@ -263,7 +263,7 @@ fn queue_of(shard: &Shard, level: usize) -> Option<(ShardId, QueueKey)> {
 }
 
 /// The minimum and (exclusive) maximum offset of a level's queue.
-pub async fn bounds_of(shard: &Rc<Shard>, level: usize) -> Result<(u64, u64), StoreError> {
+pub(crate) async fn bounds_of(shard: &Rc<Shard>, level: usize) -> Result<(u64, u64), StoreError> {
     let Some((owner, key)) = queue_of(shard, level) else { return Ok((0, 0)) };
     shard.run_on(owner, move |s| async move { crate::shard::queue_info::bounds(&s, key) }).await.ok_or_else(stopping)
 }
@@ -534,16 +534,6 @@ fn due_copy<'a>(shard: &'a Shard, stored: &'a [u8]) -> Result<NewCopy<'a>, NotSt
     Ok(copy.linked(delivered::link_to(shard, &record)))
 }
 
-/// Returns the properties and the schedule topic's queue id with which a message for `topic` and `queue` is delayed by
-/// `level` (clamped to `1..=top`). Existing delay and destination properties are replaced.
-pub fn divert(properties: &str, level: i32, top: usize, topic: &str, queue: u32) -> (String, u32) {
-    let mut edits = Edits::removing(&[]);
-    let level_queue = set_level(&mut edits, level, top);
-    edits.set(prop::REAL_TOPIC, topic);
-    edits.set(prop::REAL_QID, &queue.to_string());
-    (edits.apply(properties), level_queue)
-}
-
 /// Delays a copy by `level`, clamped to `1..=top`. Returns its queue id in the schedule topic.
 pub(crate) fn set_level(edits: &mut Edits, level: i32, top: usize) -> u32 {
     let level = level.clamp(1, top.max(1) as i32);
@@ -553,7 +543,7 @@ pub(crate) fn set_level(edits: &mut Edits, level: i32, top: usize) -> u32 {
 }
 
 /// Logs how many delayed messages were delivered and skipped. Called once at shutdown.
-pub fn log_totals(shard: &Shard) {
+pub(crate) fn log_totals(shard: &Shard) {
     let delay = shard.get::<Delay>();
     if delay.delivered() + delay.skipped() > 0 {
         info!(delivered = delay.delivered(), skipped = delay.skipped(), "delayed message totals since startup");
@@ -561,7 +551,7 @@ pub fn log_totals(shard: &Shard) {
 }
 
 /// Saves the delay offsets periodically until shutdown.
-pub async fn save_periodically(shard: Rc<Shard>) {
+pub(crate) async fn save_periodically(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().flush_delay_offset_ms.max(1));
     shard.every(Task::Save(FILE), || period, save).await;
 }
@@ -658,12 +648,12 @@ mod tests {
     }
 
     #[test]
-    fn divert_sets_the_level_and_the_real_destination() {
-        let before = "TAGS\u{1}a\u{2}DELAY\u{1}99\u{2}REAL_TOPIC\u{1}old\u{2}TIMER_DELAY_SEC\u{1}5\u{2}";
-        let (text, queue) = divert(before, 99, 18, "%RETRY%g", 2);
-        assert_eq!(queue, 17);
-        assert_eq!(text, "TAGS\u{1}a\u{2}DELAY\u{1}18\u{2}REAL_TOPIC\u{1}%RETRY%g\u{2}REAL_QID\u{1}2\u{2}");
-        assert_eq!(divert("", 3, 18, "T", 0).1, 2);
+    fn a_level_is_clamped_and_replaces_other_delays() {
+        let mut edits = Edits::removing(&[]);
+        assert_eq!(set_level(&mut edits, 99, 18), 17);
+        let before = "TAGS\u{1}a\u{2}DELAY\u{1}99\u{2}TIMER_DELAY_SEC\u{1}5\u{2}";
+        assert_eq!(edits.apply(before), "TAGS\u{1}a\u{2}DELAY\u{1}18\u{2}");
+        assert_eq!(set_level(&mut Edits::removing(&[]), 3, 18), 2);
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub(crate) struct Delivery<'s> {
 }
 
 impl<'s> Delivery<'s> {
-    pub fn begin(shard: &'s Shard) -> Self {
+    pub(crate) fn begin(shard: &'s Shard) -> Self {
         Delivery { shard, key: Delivered::of(shard).begin(shard) }
     }
 }
@@ -85,7 +85,7 @@ impl Component for Delivered {
 }
 
 impl Delivered {
-    pub fn of(shard: &Shard) -> &Self {
+    pub(crate) fn of(shard: &Shard) -> &Self {
         shard.assert_shard_zero();
         shard.get()
     }
@@ -108,7 +108,7 @@ impl Delivered {
     /// Takes the finished deliveries that are not in the state log yet, and returns them with a commit log offset. Once
     /// they are logged, the state log covers every delivery stored before that offset, so a new master needs to scan
     /// the commit log only from there.
-    pub fn take_unlogged(&self, shard: &Shard) -> (Finished, u64) {
+    pub(crate) fn take_unlogged(&self, shard: &Shard) -> (Finished, u64) {
         let written = shard.marks.written.load(Ordering::Acquire);
         // A delivery in progress is in no list yet, and its copy can be anywhere after the point where it began.
         let listed_to = self.in_progress.borrow().iter().map(|(_, began_at)| *began_at).fold(written, u64::min);
@@ -117,7 +117,7 @@ impl Delivered {
 
     /// Registers the messages that the previous master delivered and the transactions that it ended, so that they are
     /// not processed again. Call before the delivery services start.
-    pub fn inherit(&self, finished: &Finished) {
+    pub(crate) fn inherit(&self, finished: &Finished) {
         let mut records = self.inherited_records.borrow_mut();
         let capacity = FINISHED_MAX.saturating_sub(records.len());
         records.extend(finished.records.iter().take(capacity));
@@ -126,7 +126,7 @@ impl Delivered {
 
     /// Like `inherit`, for the previous master's deliveries that were found in the commit log but are missing from the
     /// state log. Also queues them to be written to the state log.
-    pub fn inherit_unlisted(&self, finished: Finished) {
+    pub(crate) fn inherit_unlisted(&self, finished: Finished) {
         self.inherit(&finished);
         let mut unlogged = self.unlogged.borrow_mut();
         unlogged.records.extend(finished.records);

@@ -21,13 +21,13 @@ use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_store::StoreError;
 
 /// The light queues that one message is dispatched to.
-pub type LightKeys = SmallVec<[QueueKey; 2]>;
+pub(crate) type LightKeys = SmallVec<[QueueKey; 2]>;
 
 /// The maximum number of light queues per message.
 const COUNT_MAX: usize = 1000;
 
 /// Returns `lights`, the value of `INNER_MULTI_DISPATCH`, if light queues are enabled and `topic` may dispatch to them.
-pub fn wanted<'a>(config: &BrokerConfig, topic: &str, lights: Option<&'a str>) -> Option<&'a str> {
+pub(crate) fn wanted<'a>(config: &BrokerConfig, topic: &str, lights: Option<&'a str>) -> Option<&'a str> {
     let lights = lights?;
     if config.light_queues() && names::may_dispatch(topic) { Some(lights) } else { None }
 }
@@ -36,7 +36,7 @@ pub fn wanted<'a>(config: &BrokerConfig, topic: &str, lights: Option<&'a str>) -
 ///
 /// # Errors
 /// Fails if a name is invalid or repeated, or if there are too many names.
-pub fn check(lights: &str) -> Result<(), BrokerError> {
+pub(crate) fn check(lights: &str) -> Result<(), BrokerError> {
     let refused = |what: String| {
         let remark = format!("the message is illegal: INNER_MULTI_DISPATCH {what}");
         Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark))
@@ -60,7 +60,7 @@ pub fn check(lights: &str) -> Result<(), BrokerError> {
 ///
 /// # Errors
 /// Fails if light queues are enabled and the properties contain `INNER_MULTI_QUEUE_OFFSET`.
-pub fn check_item(config: &BrokerConfig, properties: &str) -> Result<(), BrokerError> {
+pub(crate) fn check_item(config: &BrokerConfig, properties: &str) -> Result<(), BrokerError> {
     if !config.light_queues() || !properties.contains(prop::INNER_MULTI_QUEUE_OFFSET) {
         return Ok(());
     }
@@ -70,7 +70,7 @@ pub fn check_item(config: &BrokerConfig, properties: &str) -> Result<(), BrokerE
 
 /// Resolves a validated list of light queue names. Returns `None` if any queue is not yet known on this shard, or is
 /// about to expire.
-pub fn keys(shard: &Shard, topics: &TopicTable, lights: &str) -> Option<LightKeys> {
+pub(crate) fn keys(shard: &Shard, topics: &TopicTable, lights: &str) -> Option<LightKeys> {
     let open = |name| topics.get(name).filter(|queue| admit(shard, queue));
     lights.split(',').map(|name| Some(QueueKey { topic: open(name)?.id, queue: 0 })).collect()
 }
@@ -87,7 +87,7 @@ pub(crate) fn are_named_in(shard: &Shard, stored: &[u8]) -> bool {
 /// # Errors
 /// Fails if a queue must be created while a deletion is in progress. A later attempt succeeds.
 /// Also fails if a queue is missing and this is not shard 0, which alone can create it.
-pub fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
+pub(crate) fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
     keys_for(shard, m.topic, m.properties, Limits::Apply)
 }
 
@@ -135,7 +135,7 @@ pub(crate) const MINUTE_MS: i64 = 60_000;
 
 /// Tracks one shard's recent sends to lite topics, so that a topic does not expire during a send.
 #[derive(Default)]
-pub struct Sends {
+pub(crate) struct Sends {
     last_ms: RefCell<HashMap<TopicId, i64>>,
     closed: RefCell<Arc<HashSet<TopicId>>>,
 }
@@ -164,7 +164,7 @@ impl Sends {
 
 /// Whether a message may be stored in this queue now; false for a lite topic that is about to expire. Also records the
 /// send, which keeps a lite topic from expiring.
-pub fn admit(shard: &Shard, queue: &Topic) -> bool {
+pub(crate) fn admit(shard: &Shard, queue: &Topic) -> bool {
     names::lite_parts(&queue.name).is_none() || shard.get::<Sends>().admit(queue.id, shard.steady_ms())
 }
 

@@ -2,11 +2,11 @@
 //! topics.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
-pub mod light_queues;
+pub(crate) mod light_queues;
 
-pub mod escape;
+pub(crate) mod escape;
 
-pub mod append;
+pub(crate) mod append;
 
 pub(crate) mod carry;
 
@@ -14,14 +14,14 @@ pub(crate) mod system_queue;
 
 pub(crate) mod delivered;
 
-pub mod transaction;
+pub(crate) mod transaction;
 
-pub mod timer;
+pub(crate) mod timer;
 
 pub(crate) mod dedup;
 
-pub mod delay;
+pub(crate) mod delay;
 
-pub mod pop;
+pub(crate) mod pop;
 
-pub mod lite;
+pub(crate) mod lite;

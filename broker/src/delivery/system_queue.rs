@@ -14,7 +14,7 @@ use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::derived::dispatch;
 
 /// The consumer offset of a system group, clamped to the queue's bounds. Defaults to the queue's minimum offset.
-pub async fn stored_progress(shard: &Rc<Shard>, key: QueueKey, group: &'static str) -> Result<u64, StoreError> {
+pub(crate) async fn stored_progress(shard: &Rc<Shard>, key: QueueKey, group: &'static str) -> Result<u64, StoreError> {
     let asked = shard.run_on(shard.owner(key), move |owner| async move {
         let (min, max) = bounds(&owner, key);
         let stored = owner.offsets.get(key, group).and_then(|offset| u64::try_from(offset).ok());
@@ -28,7 +28,7 @@ pub async fn stored_progress(shard: &Rc<Shard>, key: QueueKey, group: &'static s
 ///
 /// # Errors
 /// Fails if a read fails, shutdown begins, or the slave stops acting as master.
-pub async fn each_record(
+pub(crate) async fn each_record(
     shard: &Rc<Shard>,
     key: QueueKey,
     mut at: u64,
@@ -101,7 +101,7 @@ pub(crate) async fn skip_below(
 }
 
 /// The result of reading a queue at an offset.
-pub enum Step {
+pub(crate) enum Step {
     /// The next entries; none at the end of the queue.
     Entries(Vec<Entry>),
     /// The offset is outside the queue, after retention or a truncation. Holds the nearest valid offset.
@@ -110,7 +110,7 @@ pub enum Step {
 
 impl Step {
     /// Returns the entries, or an empty list if the offset was outside the queue.
-    pub fn into_entries(self) -> Vec<Entry> {
+    pub(crate) fn into_entries(self) -> Vec<Entry> {
         match self {
             Step::Entries(entries) => entries,
             Step::Outside(_) => Vec::new(),
@@ -120,7 +120,7 @@ impl Step {
 
 /// Reads a queue from an offset, on any shard. The caller keeps the offset, since each service saves its progress in
 /// its own way.
-pub async fn step(shard: &Rc<Shard>, key: QueueKey, from: u64) -> Result<Step, StoreError> {
+pub(crate) async fn step(shard: &Rc<Shard>, key: QueueKey, from: u64) -> Result<Step, StoreError> {
     let fetched = shard.run_on(shard.owner(key), move |owner| fetch(owner, key, from)).await.ok_or_else(stopping)??;
     Ok(match from.clamp(fetched.min, fetched.max) {
         inside if inside == from => Step::Entries(fetched.entries),
@@ -216,7 +216,7 @@ pub(crate) async fn await_entry(shard: &Rc<Shard>, key: QueueKey, from: u64) {
 const FETCH_ENTRIES: usize = 256;
 
 /// A queue's offset bounds and a batch of its entries.
-pub struct Fetched {
+pub(crate) struct Fetched {
     pub min: u64,
     pub max: u64,
     /// The entries starting at the requested offset. Empty if that offset is not in `min..max`.
@@ -224,7 +224,7 @@ pub struct Fetched {
 }
 
 /// Reads a batch of entries starting at `from`. Call on the queue's owner.
-pub async fn fetch(owner: Rc<Shard>, key: QueueKey, from: u64) -> Result<Fetched, StoreError> {
+pub(crate) async fn fetch(owner: Rc<Shard>, key: QueueKey, from: u64) -> Result<Fetched, StoreError> {
     owner.assert_owns(key);
     let Some(queue) = owner.queues.get(key) else {
         return Ok(Fetched { min: 0, max: 0, entries: Vec::new() });

@@ -26,14 +26,14 @@
 pub(crate) mod carry;
 pub(crate) mod census;
 pub(crate) mod ending;
-pub mod halves;
+pub(crate) mod halves;
 mod op_search;
 mod passed;
 mod policy;
 mod producers;
 pub(crate) mod senders;
 
-pub use policy::immunity_ms;
+pub(crate) use policy::immunity_ms;
 
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
@@ -86,7 +86,7 @@ const SETTLED_BEHIND_MAX: usize = 65_536;
 
 /// The state of the transaction service. Lives on shard 0.
 #[derive(Default)]
-pub struct HalfMessages {
+pub(crate) struct HalfMessages {
     halves: RefCell<Halves>,
     /// The outcomes of the half messages that the scan has passed, for late commits.
     passed: RefCell<Passed>,
@@ -124,17 +124,17 @@ impl Component for HalfMessages {
 impl HalfMessages {
     /// Reserves the half message at this queue offset for a commit or rollback. After [`Claim::Open`], the caller must
     /// call `end` or `give_back`.
-    pub fn claim(&self, offset: u64) -> Claim {
+    pub(crate) fn claim(&self, offset: u64) -> Claim {
         self.halves.borrow_mut().claim(offset)
     }
 
-    pub fn give_back(&self, offset: u64) {
+    pub(crate) fn give_back(&self, offset: u64) {
         self.halves.borrow_mut().give_back(offset);
     }
 
     /// Marks a half message that `claim` reserved as committed or rolled back. Triggers an immediate op message once
     /// the pending offsets exceed `op_bytes` of text.
-    pub fn end(&self, offset: u64, op_bytes: usize) {
+    pub(crate) fn end(&self, offset: u64, op_bytes: usize) {
         let mut halves = self.halves.borrow_mut();
         halves.end(offset);
         // Each offset takes at least two bytes: a digit and a comma.
@@ -153,7 +153,7 @@ fn queue_of(shard: &Shard, topic: &str) -> Result<(Arc<Topic>, ShardId, QueueKey
 }
 
 /// Parses the record at the start of `bytes`. Returns `None` unless it is a half message.
-pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
+pub(crate) fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
     match record::parse(bytes, false) {
         Ok(Found::Record(record)) if record.topic == names::TRANS_HALF_TOPIC => Some(record),
         _ => None,
@@ -162,7 +162,7 @@ pub fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
 
 /// On a master, rebuilds the transaction state from the half and op queues, and starts the task that writes op
 /// messages. Call on shard 0, after every shard has loaded its queues and offsets, and before serving clients.
-pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     if shard.config().broker_id == 0 {
         let service = shard.get::<HalfMessages>();
@@ -185,7 +185,7 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 /// On a master, starts the periodic transaction checks. Call once it is known which half messages acting slaves sent to
 /// other masters.
-pub fn start_checks(shard: &Rc<Shard>) {
+pub(crate) fn start_checks(shard: &Rc<Shard>) {
     shard.assert_shard_zero();
     if shard.config().broker_id == 0 {
         let halves = shard.get::<HalfMessages>().halves.borrow();
@@ -198,7 +198,7 @@ pub fn start_checks(shard: &Rc<Shard>) {
 
 /// Whether an acting slave sent this half message, or a newer copy of it, to another master. That master's check then
 /// decides the outcome.
-pub fn has_escaped(shard: &Shard, offset: u64) -> bool {
+pub(crate) fn has_escaped(shard: &Shard, offset: u64) -> bool {
     escape::was_done(shard, &Item::Half(offset)) || shard.get::<HalfMessages>().escaped.borrow().contains(&offset)
 }
 
@@ -227,7 +227,7 @@ async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
 }
 
 /// Calls `each` with the queue offset and entry of every open half message, except those that the master would discard.
-pub async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> Result<(), StoreError> {
+pub(crate) async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> Result<(), StoreError> {
     let halves = read_halves(shard).await?;
     let policy = Policy::of(shard);
     let walked = system_queue::each_record(
@@ -280,7 +280,7 @@ async fn write_ops(shard: Rc<Shard>) {
 }
 
 /// Writes op messages for all transactions ended so far.
-pub async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let bytes = shard.config.borrow().transaction_op_bytes;
     // The state log lists ended transactions too, for a new master that lacks their op messages. All that it has listed
@@ -558,7 +558,7 @@ async fn discard(shard: &Rc<Shard>, half: &Record<'_>, why: &str) -> Result<(), 
 }
 
 /// Puts a discarded half message back into the half queue, with its check count reset.
-pub async fn resume(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), StoreError> {
+pub(crate) async fn resume(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), StoreError> {
     transfer(shard, half, names::TRANS_HALF_TOPIC, Edits::removing(OF_CHECKS)).await
 }
 
@@ -578,7 +578,7 @@ pub(crate) fn discarded(shard: &Shard) -> u64 {
 }
 
 /// Logs the totals of checks and discards. Called once at shutdown.
-pub fn log_totals(shard: &Shard) {
+pub(crate) fn log_totals(shard: &Shard) {
     let service = shard.get::<HalfMessages>();
     if service.checks.get() + service.discarded.get() > 0 {
         info!(

@@ -166,7 +166,7 @@ impl AckTarget {
 }
 
 /// Handles `ACK_MESSAGE`. Responds once the acknowledgement is stored.
-pub async fn ack_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn ack_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = AckMessage::decode(req.cmd)?;
     if h.lite_topic.is_some() && shard.topic(h.topic).is_some() {
         lite::check_bound(shard, h.consumer_group, h.topic)?;
@@ -193,7 +193,7 @@ fn acknowledged(req: &Request<'_>, expired: &[String]) -> Response {
 type Part = (usize, Handle, Vec<i64>);
 
 /// Handles `BATCH_ACK_MESSAGE`. Responds once all acknowledgements are stored.
-pub async fn batch_ack(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn batch_ack(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let nothing = || BrokerError::refused(code::NO_MESSAGE, "no acknowledgements");
     if req.cmd.body.is_empty() {
         return Err(nothing());
@@ -272,7 +272,7 @@ fn offsets_of(ack: &BatchAck) -> Result<Vec<i64>, BrokerError> {
 
 /// Handles `CHANGE_MESSAGE_INVISIBLETIME`. Stores a new checkpoint for the message, then acknowledges the old
 /// checkpoint, and responds once both are stored.
-pub async fn change_invisible_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn change_invisible_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ChangeInvisibleTime::decode(req.cmd)?;
     let changed = change(shard, req, &h).await;
     let (response, c) = match changed {

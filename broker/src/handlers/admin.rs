@@ -1,5 +1,4 @@
 //! Broker administration requests: runtime information, cleanup, delay offsets and replication status.
-pub use super::configuration::{get_config, update_config};
 
 use crate::base::error::{BrokerError, stopping};
 use crate::base::machine;
@@ -10,10 +9,11 @@ use crate::delivery::timer::{self, Timers};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::security_findings;
 use crate::handlers::stats::traffic_history::TrafficHistory;
-use crate::handlers::stats::{self, AdminState, Totals};
+use crate::handlers::stats::{self, AdminState};
 use crate::replication::Replication;
 use crate::replication::acting::hand_over;
 use crate::shard::queue_info::bounds;
+use crate::shard::traffic::Totals;
 use crate::shard::{Shard, stages};
 use crate::writer::Writer;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ const VERSION_NAME: &str = "V5_5_0";
 const GIB: f64 = (1u64 << 30) as f64;
 
 /// Handles `CLEAN_EXPIRED_CONSUMEQUEUE`: drops consume queue entries below the commit log's minimum offset.
-pub async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let min = shard.marks.min();
     let trimmed = shard.run_on_all(move |owner| async move {
         for queue in owner.queues.all() {
@@ -51,7 +51,7 @@ pub async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> Result<
 }
 
 /// Handles `CLEAN_UNUSED_TOPIC` on shard 0: deletes the queue files of topics that are not in the topic table.
-pub async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let control = shard.get::<Control>();
     control.deletions.over().await;
     let deleting = control.deletions.begin();
@@ -64,7 +64,7 @@ pub async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<R
 }
 
 /// Handles `DELETE_EXPIRED_COMMITLOG`: the next retention run deletes expired segments regardless of `deleteWhen`.
-pub async fn delete_expired_log(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn delete_expired_log(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let asked = shard.run_on(shard.writer_shard, |s| async move {
         s.get::<Writer>().clean_now.set(true);
     });
@@ -73,7 +73,7 @@ pub async fn delete_expired_log(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Re
 }
 
 /// Handles `GET_BROKER_HA_STATUS`. A master reports its slaves, and a slave reports its connection to the master.
-pub async fn ha_status(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn ha_status(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let status = |s: Rc<Shard>| async move { (s.get::<Replication>().status(&s), s.get::<Replication>().slave_ids()) };
     let (body, ids) = shard.run_on(shard.ha_shard, status).await.ok_or_else(stopping)?;
     let response = Response::ok().body(fastjson::to_vec(&body));
@@ -81,14 +81,14 @@ pub async fn ha_status(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, B
 }
 
 /// Handles `RESET_MASTER_FLUSH_OFFSET`. The request is validated and has no effect.
-pub fn reset_master_flush_offset(_: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn reset_master_flush_offset(_: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     ResetMasterFlushOffset::decode(req.cmd)?;
     Ok(Response::ok().into())
 }
 
 /// Handles `GET_ALL_DELAY_OFFSET` on shard 0, returning each delay level's offset. With the UringMQ-only field
 /// `handOver`, a starting master gets the delivery progress that this slave made while acting as master.
-pub async fn all_delay_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn all_delay_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     if !shard.get::<Delay>().is_loaded() {
         // Do not return the still empty table. A slave would copy it, and lose the delay offsets that it reached while
         // acting as master.
@@ -103,7 +103,7 @@ pub async fn all_delay_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<R
 
 /// Handles `GET_BROKER_RUNTIME_INFO` on shard 0. The UringMQ-only field `resetStages=true` resets the per-stage latency
 /// histograms after reading them.
-pub async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let mut table = BTreeMap::new();
     let totals = stats::totals(shard).await;
     let reset = req.cmd.ext.get("resetStages").is_some_and(|value| value == "true");

@@ -31,7 +31,7 @@ pub(super) fn shows_earlier_broker(name: &str) -> bool {
 }
 
 impl<'a> Arrival<'a> {
-    pub fn of(shard: &'a Shard, header: &SendMessage<'a>) -> Self {
+    pub(crate) fn of(shard: &'a Shard, header: &SendMessage<'a>) -> Self {
         Arrival {
             topic: header.topic,
             producer_group: header.producer_group,
@@ -41,7 +41,7 @@ impl<'a> Arrival<'a> {
     }
 
     /// Returns the properties to store, given those that were `sent`.
-    pub fn cleaned(&self, sent: &str) -> String {
+    pub(crate) fn cleaned(&self, sent: &str) -> String {
         if self.is_passed_on(sent) {
             return message::with_only(sent, |name| prop::owner(name) != Owner::Broker);
         }

@@ -19,7 +19,7 @@ use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, perm};
 
 /// Handles `QUERY_ASSIGNMENT`. A response without an assignment list makes the client keep its current queues.
-pub async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask: QueryAssignmentRequest = body(req)?;
     not_blank("topic", &ask.topic)?;
     not_blank("consumerGroup", &ask.consumer_group)?;
@@ -50,7 +50,7 @@ fn queues_on(topic: &str, broker: &str, count: i32) -> impl Iterator<Item = Mess
 }
 
 /// Returns the route's queues that allow `access` (`perm::READ` or `perm::WRITE`), sorted.
-pub fn queues_of_route(topic: &str, route: &TopicRouteData, access: i32) -> Vec<MessageQueue> {
+pub(crate) fn queues_of_route(topic: &str, route: &TopicRouteData, access: i32) -> Vec<MessageQueue> {
     let mut all = Vec::new();
     for queues in route.queue_datas.iter().filter(|queues| queues.perm & access != 0) {
         let count = if access == perm::WRITE { queues.write_queue_nums } else { queues.read_queue_nums };
@@ -89,7 +89,7 @@ fn share(
 }
 
 /// Handles `SET_MESSAGE_REQUEST_MODE`.
-pub async fn set_request_mode(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn set_request_mode(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let mode: SetMessageRequestMode = body(req)?;
     if mode.topic.starts_with(names::RETRY_PREFIX) {
         return Err(BrokerError::refused(code::NO_PERMISSION, "retry topic is not allowed to set mode"));
@@ -107,7 +107,7 @@ pub async fn set_request_mode(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
 }
 
 /// Handles `GET_ALL_MESSAGE_REQUEST_MODE`.
-pub fn all_request_modes(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn all_request_modes(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(json_answer(shard.get::<Control>().modes.borrow().table()))
 }
 

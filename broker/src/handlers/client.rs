@@ -25,13 +25,13 @@ use uringmq_proto::headers::client::{ConsumerGroupOnly, ProducerGroupOnly, Unreg
 use uringmq_proto::{fastjson, names};
 
 /// Parses the request body, which must be a JSON object.
-pub fn body<T: DeserializeOwned>(req: &Request<'_>) -> Result<T, BrokerError> {
+pub(crate) fn body<T: DeserializeOwned>(req: &Request<'_>) -> Result<T, BrokerError> {
     uringmq_proto::body::parse_request(req.cmd.body)
         .map_err(|e| BrokerError::refused(code::SYSTEM_ERROR, e.to_string()))
 }
 
 /// Fails if `text`, the value of the JSON body field `member`, is blank.
-pub fn not_blank(member: &str, text: &str) -> Result<(), BrokerError> {
+pub(crate) fn not_blank(member: &str, text: &str) -> Result<(), BrokerError> {
     if text.trim().is_empty() {
         Err(BrokerError::refused(code::SYSTEM_ERROR, format!("the request body's {member} is blank")))
     } else {
@@ -40,7 +40,7 @@ pub fn not_blank(member: &str, text: &str) -> Result<(), BrokerError> {
 }
 
 /// Returns a success response with `value` as its JSON body.
-pub fn json_answer<T: serde::Serialize>(value: &T) -> Answer {
+pub(crate) fn json_answer<T: serde::Serialize>(value: &T) -> Answer {
     Response::ok().body(fastjson::to_vec(value)).into()
 }
 
@@ -61,7 +61,7 @@ struct Changes {
 
 /// Handles `HEART_BEAT`. The response waits for neither the disk nor the NameServers, so an unresponsive NameServer
 /// cannot delay it.
-pub fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let data: HeartbeatData = body(req)?;
     not_blank("clientID", &data.client_id)?;
     ranges::check_length("clientID", &data.client_id)?;
@@ -166,7 +166,7 @@ fn register_consumer(
     ensure_retry_topic(shard, beat, consumer, config.retry_queue_nums, changes);
     let mut clients = control.clients.borrow_mut();
     let memory = &shard.memory.subscriptions;
-    let Ok(outcome) = clients.register_consumer_within(beat, consumer, shard.steady_ms(), memory) else {
+    let Ok(outcome) = clients.register_consumer(beat, consumer, shard.steady_ms(), memory) else {
         let remark = format!(
             "no memory for the subscriptions of consumer group[{}]: all subscriptions take {} KiB of {}; raise \
              memoryLimitBytes",
@@ -194,7 +194,7 @@ fn register_consumer(
 }
 
 /// Handles `UNREGISTER_CLIENT`. Succeeds even if the client is not registered.
-pub fn unregister_client(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn unregister_client(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = UnregisterClient::decode(req.cmd)?;
     let control = shard.get::<Control>();
     if let Some(group) = h.producer_group {
@@ -209,7 +209,7 @@ pub fn unregister_client(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
 }
 
 /// Handles `GET_CONSUMER_LIST_BY_GROUP`.
-pub fn consumer_list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn consumer_list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerGroupOnly::decode(req.cmd)?;
     let Some(consumer_id_list) = members::sharing_ids(shard, h.consumer_group) else {
         let remark = format!("no consumer for this group, {}", h.consumer_group);
@@ -220,7 +220,7 @@ pub fn consumer_list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Bro
 
 /// Handles `CHECK_CLIENT_CONFIG`. Tag filters always pass. An SQL92 filter needs `enablePropertyFilter` and must
 /// compile.
-pub fn check_client_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn check_client_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let request: CheckClientRequest = body(req)?;
     let Some(sub) = request.subscription_data.filter(|sub| !sub.is_tag()) else { return Ok(Response::ok().into()) };
     let kind = &sub.expression_type;
@@ -238,7 +238,7 @@ pub fn check_client_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answe
 }
 
 /// Handles `GET_CONSUMER_CONNECTION_LIST`.
-pub fn consumer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn consumer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerGroupOnly::decode(req.cmd)?;
     let clients = shard.get::<Control>().clients.borrow();
     let Some(group) = clients.group(h.consumer_group) else {
@@ -255,7 +255,7 @@ pub fn consumer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answ
 }
 
 /// Handles `GET_PRODUCER_CONNECTION_LIST`.
-pub fn producer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn producer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ProducerGroupOnly::decode(req.cmd)?;
     let clients = shard.get::<Control>().clients.borrow();
     let Some(members) = clients.producers(h.producer_group) else {
@@ -266,7 +266,7 @@ pub fn producer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answ
 }
 
 /// Handles `GET_ALL_PRODUCER_INFO`.
-pub fn all_producers(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn all_producers(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let mut data = shard.get::<Control>().clients.borrow().producer_infos();
     let skew_ms = shard.skew_ms();
     data.values_mut().flatten().for_each(|producer| producer.last_update_timestamp += skew_ms);

@@ -4,7 +4,7 @@
 use crate::base::error::BrokerError;
 use crate::control::Control;
 use crate::handlers::request::{Answer, Request};
-pub use crate::metadata::groups::Thresholds;
+use crate::metadata::groups::Thresholds;
 use crate::shard::Shard;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ fn text<'a>(req: &Request<'a>) -> Result<&'a str, BrokerError> {
 
 /// Handles `UPDATE_COLD_DATA_FLOW_CTR_CONFIG`. The body has `group=bytes` lines; a line with a non-numeric value is
 /// skipped.
-pub fn update_thresholds(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn update_thresholds(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let pairs = properties::parse(text(req)?).map_err(|e| BrokerError::Body(e.to_string()))?;
     let mut table = shard.get::<Control>().cold.borrow_mut();
     for pair in pairs {
@@ -52,7 +52,7 @@ pub fn update_thresholds(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
 }
 
 /// Handles `REMOVE_COLD_DATA_FLOW_CTR_CONFIG`. The body is a group name. Succeeds even if the group has no threshold.
-pub fn remove_threshold(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn remove_threshold(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let group = text(req)?;
     if shard.get::<Control>().cold.borrow_mut().remove(group).is_some() {
         info!(group, by = %req.origin.peer, "cold read threshold removed");
@@ -61,7 +61,7 @@ pub fn remove_threshold(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
 }
 
 /// Handles `GET_COLD_DATA_FLOW_CTR_INFO`.
-pub fn thresholds(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn thresholds(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let config = shard.config();
     let table = shard.get::<Control>().cold.borrow();
     let info = Info {
@@ -76,7 +76,7 @@ pub fn thresholds(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerEr
 
 /// Handles `SET_COMMITLOG_READ_MODE`. Both modes are accepted and ignored, because the broker manages read-ahead
 /// itself.
-pub fn set_read_ahead_mode(_: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn set_read_ahead_mode(_: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     const WHAT: &str = "set commitlog readahead mode";
     let refused = |code: i32, what: String| Err(BrokerError::refused(code, format!("{WHAT} {what}")));
     match req.cmd.ext.get(READ_AHEAD_MODE) {

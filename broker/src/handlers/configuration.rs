@@ -47,7 +47,7 @@ enum Replicas {
 
 /// Handles `UPDATE_BROKER_CONFIG` on shard 0. Either all values are applied or none. Values that need a restart are
 /// also validated and written to the file.
-pub async fn update_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn update_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let text = std::str::from_utf8(req.cmd.body)
         .map_err(|_| BrokerError::refused(code::SYSTEM_ERROR, UpdateError::Syntax.to_string()))?;
     if text.trim().is_empty() {
@@ -253,7 +253,7 @@ fn refused_update(e: UpdateError) -> BrokerError {
 
 /// Handles `GET_BROKER_CONFIG` on shard 0, returning the running values. The UringMQ-only field `withSources=true` adds
 /// a line `KEY.source` for each honoured key. With it, `withDescriptions=true` adds the lines of [`describe`].
-pub fn get_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn get_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     if req.cmd.ext.get(report::FIELD) == Some("true") {
         return Ok(report::respond(shard).into());
     }

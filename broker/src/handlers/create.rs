@@ -48,7 +48,7 @@ const OWN_LIMIT_FROM_VERSION: i32 = 121;
 ///
 /// # Errors
 /// Returns the error for the client if creation is not allowed.
-pub fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     match req.cmd.code {
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => make_for_pull(shard, req),
         request::POP_MESSAGE | request::PEEK_MESSAGE | request::NOTIFICATION => Ok(make_for_pop(shard, req)),
@@ -329,7 +329,7 @@ impl DeadLetter {
 }
 
 /// Passes a request to the control shard, which creates the missing topic or group and returns the request for a retry.
-pub fn ask_control(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn ask_control(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     if shard.id == 0 {
         return match make_missing(shard, req)? {
             Answer::Retry => {

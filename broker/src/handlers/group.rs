@@ -18,20 +18,18 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::{DeleteSubscriptionGroup, GroupForbidden, GroupOnly};
 use uringmq_proto::{fastjson, names};
 
-pub use super::listing::all_group_configs;
-
 fn refused(e: GroupError) -> BrokerError {
     BrokerError::refused(e.code(), e.to_string())
 }
 
 /// Handles `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP`. Responds once the change is on stable storage.
-pub async fn create_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let config: SubscriptionGroupConfig = body(req)?;
     create_all(shard, req, vec![config]).await
 }
 
 /// Handles `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST`. One invalid group fails the whole request.
-pub async fn create_groups(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create_groups(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let list: SubscriptionGroupList = body(req)?;
     create_all(shard, req, list.group_config_list).await
 }
@@ -71,7 +69,7 @@ async fn create_all(
 }
 
 /// Handles `DELETE_SUBSCRIPTIONGROUP`. Succeeds even if the group does not exist.
-pub async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = DeleteSubscriptionGroup::decode(req.cmd)?;
     delete_one(shard, req, h.group_name, h.clean_offset).await?;
     Ok(Response::ok())
@@ -97,7 +95,7 @@ async fn delete_one(shard: &Rc<Shard>, req: &Request<'_>, name: &str, with_offse
 }
 
 /// Handles `GET_SUBSCRIPTIONGROUP_CONFIG`. Creates the group if auto-creation allows it.
-pub fn group_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn group_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GroupOnly::decode(req.cmd)?;
     match control::try_ensure_group(shard, h.group)? {
         Some(config) => Ok(json_answer(&config)),
@@ -106,7 +104,7 @@ pub fn group_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
 }
 
 /// Handles `UPDATE_AND_GET_GROUP_FORBIDDEN`. Without the `readable` field, it only returns the current setting.
-pub async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GroupForbidden::decode(req.cmd)?;
     let control = shard.get::<Control>();
     if let Some(readable) = h.readable {

@@ -83,7 +83,7 @@ fn answer(
 }
 
 /// Handles `GET_ALL_TOPIC_CONFIG`.
-pub fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetAllTopicConfig::decode(req.cmd)?;
     let range = range_of(req, h.topic_seq, h.max_topic_num);
     let total = shard.get::<Control>().topics.borrow().count();
@@ -107,7 +107,7 @@ pub fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
 }
 
 /// Handles `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.
-pub fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetAllSubscriptionGroup::decode(req.cmd)?;
     let total = shard.get::<Control>().groups.borrow().listed_count();
     answer(shard, req, (range_of(req, h.group_seq, h.max_group_num), "totalGroupNum", total), async |shard, range| {
@@ -125,7 +125,7 @@ pub fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
 
 /// Handles `GET_ALL_CONSUMER_OFFSET`. An oversized response omits `groupTopicMap`, which can be derived from the
 /// offsets.
-pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let may_compress = req.cmd.ext.get(COMPRESSED) == Some("true");
     let _reserved = shard.reserve_response(req.origin, OFFSETS_BYTES).await?;
     let _turn = shard.get::<Control>().listing_lock.take().await;

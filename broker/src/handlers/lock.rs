@@ -27,7 +27,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 /// Handles `LOCK_BATCH_MQ` on shard 0. Queues that could not be locked are omitted from the response. In strict mode, a
 /// lock needs a majority of `totalReplicas`. Without a majority, the local lock still stays until it expires, as in the
 /// Apache broker.
-pub async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask = parse_request(shard, req)?;
     let LockBatchRequest { client_id, consumer_group, mq_set, .. } = &ask;
     let names = mq_set.iter().flat_map(|queue| [("topic", &queue.topic), ("brokerName", &queue.broker_name)]);
@@ -62,7 +62,7 @@ async fn keep_confirmed(shard: &Rc<Shard>, ask: &LockBatchRequest, locked: &mut 
 }
 
 /// Handles `UNLOCK_BATCH_MQ` on shard 0. In strict mode, it also unlocks on the other replicas.
-pub async fn unlock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn unlock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask = parse_request(shard, req)?;
     shard.get::<Control>().locks.borrow_mut().unlock(&ask.consumer_group, &ask.client_id, &ask.mq_set);
     if is_strict(shard, &ask) {

@@ -7,21 +7,18 @@
 //! A consumer that keeps running while its topic is deleted and recreated still has the old topic's offsets. So a group
 //! that consumed the deleted topic *inherits* the start of each new queue, and `reset_if_stale` moves it back there.
 use crate::base::error::BrokerError;
-pub use crate::base::error::stopping;
+use crate::base::error::stopping;
 use crate::base::responses;
 use crate::control::{self, Control, confirm, persist, resets};
-pub use crate::handlers::relay::reset_body;
 use crate::handlers::request::{Answer, Request};
-pub use crate::handlers::time_search::{Boundary, offset_by_time, search, time_target};
+use crate::handlers::reset_notice::reset_body;
+use crate::handlers::time_search::{Boundary, offset_by_time, time_target};
 use crate::handlers::{lifecycle, relay, replicated, untaken_resets};
 use crate::metadata::ranges;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
-pub use crate::shard::queue_info::{
-    base_at, bounds, entry_at, groups_of_topic, queue_key, store_time_at, topics_of_group,
-};
+use crate::shard::queue_info::{bounds, queue_key, store_time_at, topics_of_group};
 use crate::shard::queues::Queue;
-use hashbrown::HashMap;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -53,7 +50,7 @@ fn offset_answer(offset: u64) -> Response {
 /// A group without a stored offset gets 0 as long as message 0 has not expired. So a new group on a young queue starts
 /// at the beginning whatever its `consumeFromWhere`, which deliberately matches the Apache broker. Apache also requires
 /// the message to be in the page cache, and assumes so when it cannot tell; UringMQ only requires it to exist.
-pub fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = QueryConsumerOffset::decode(req.cmd)?;
     let key = queue_key(shard, h.topic, h.queue_id);
     if let Some(offset) = key.and_then(|key| shard.offsets.get(key, h.consumer_group)) {
@@ -101,7 +98,7 @@ fn starts_at_zero(shard: &Shard, key: QueueKey) -> bool {
 }
 
 /// Handles `UPDATE_CONSUMER_OFFSET` on the queue's owner shard.
-pub fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = UpdateConsumerOffset::decode(req.cmd).map_err(bad_update)?;
     replicated::refuse_on_slave(shard)?;
     let has_light_queues = shard.config.borrow().light_queues();
@@ -236,21 +233,21 @@ fn bad_update(e: HeaderError) -> BrokerError {
 
 /// Handles `GET_MAX_OFFSET` on the queue's owner shard. The `committed` field is ignored, because undispatched messages
 /// cannot be read.
-pub fn max_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn max_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetMaxOffset::decode(req.cmd)?;
     let max = find_queue(shard, h.topic, h.queue_id).map_or(0, |queue| queue.cq.max().0);
     Ok(offset_answer(max).into())
 }
 
 /// Handles `GET_MIN_OFFSET` on the queue's owner shard.
-pub fn min_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn min_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetMinOffset::decode(req.cmd)?;
     let min = find_queue(shard, h.topic, h.queue_id).map_or(0, |queue| queue.min());
     Ok(offset_answer(min).into())
 }
 
 /// Handles `GET_EARLIEST_MSG_STORETIME` on the queue's owner shard. Returns -1 for an empty queue.
-pub async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetEarliestMsgStoretime::decode(req.cmd)?;
     let mut time_ms = -1;
     if let Some(queue) = find_queue(shard, h.topic, h.queue_id) {
@@ -261,7 +258,7 @@ pub async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result
 
 /// Handles `SEARCH_OFFSET_BY_TIMESTAMP`. The request arrives on the shard that owns the queue of `topic`. A lite
 /// topic's queue may have another owner, so the search is passed to that shard.
-pub async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = SearchOffset::decode(req.cmd)?;
     let boundary = Boundary::of(h.boundary_type)?;
     let lite = h.lite_topic.map(|lite| names::lite_queue(h.topic, lite));
@@ -279,8 +276,6 @@ pub async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
     Ok(offset_answer(found.await.ok_or_else(stopping)??))
 }
 
-pub use super::replicas::all_consumer_offsets;
-
 /// The position to which an offset reset moves a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
@@ -296,7 +291,7 @@ enum Reset {
 }
 
 /// Handles `INVOKE_BROKER_TO_RESET_OFFSET` on shard 0.
-pub async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ResetConsumerOffset::decode(req.cmd)?;
     let topic = shard
         .topic(h.topic)
@@ -407,7 +402,7 @@ struct Committed {
 
 /// Handles `QUERY_CORRECTION_OFFSET` on shard 0: returns each queue's smallest consumer offset, ignoring the groups in
 /// `filterGroups`. The query must leave those groups' stored offsets intact.
-pub async fn query_correction_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_correction_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = QueryCorrectionOffset::decode(req.cmd)?;
     let filtered: Vec<&str> =
         h.filter_groups.unwrap_or("").split(',').map(str::trim).filter(|g| !g.is_empty()).collect();
@@ -451,7 +446,7 @@ fn correct(committed: &[Committed], filtered: &[&str], compare: &str) -> BTreeMa
 
 /// Handles `CLONE_GROUP_OFFSET` on shard 0. Skips topics that an online source group does not subscribe to, unless the
 /// request sets `offline`.
-pub async fn clone_group_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn clone_group_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = CloneGroupOffset::decode(req.cmd)?;
     let checked = shard.get::<Control>().groups.borrow().check_name(h.dest_group);
     checked.map_err(|e| BrokerError::refused(code::INVALID_PARAMETER, format!("destGroup: {e}")))?;
@@ -485,18 +480,6 @@ pub async fn clone_group_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
         .await;
     lifecycle::settle_reset(shard, cloned, h.dest_group.into()).await?;
     Ok(Response::ok())
-}
-
-/// Removes a group's offsets on every queue, as `DELETE_SUBSCRIPTIONGROUP` does with `cleanOffset`.
-pub async fn clean_group(shard: &Rc<Shard>, group: &str) {
-    let group: Arc<str> = group.into();
-    shard.run_on(0, move |first| async move { lifecycle::remove_offsets(&first, &group).await }).await;
-}
-
-/// Returns a group's committed offsets on one topic, by queue id.
-pub async fn committed_by(shard: &Rc<Shard>, topic: TopicId, group: &str) -> HashMap<u32, i64> {
-    let rows = committed_on(shard, topic).await.into_iter().filter(|c| &*c.group == group);
-    rows.map(|c| (c.queue, c.offset)).collect()
 }
 
 #[cfg(test)]

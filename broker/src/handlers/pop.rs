@@ -23,7 +23,7 @@ use uringmq_proto::names::{self, perm};
 use uringmq_runtime::spawn_local;
 
 /// The maximum number of messages per pop. A checkpoint has one bit for each.
-pub const MESSAGES_MAX: i32 = 32;
+pub(crate) const MESSAGES_MAX: i32 = 32;
 
 /// The fields shared by pop, peek and notification requests. `what` names the request in error remarks.
 struct PopTarget<'a> {
@@ -76,7 +76,7 @@ pub(super) fn deadline_ms(shard: &Shard, poll_ms: i64) -> i64 {
 ///
 /// # Errors
 /// Fails if `brokerPermission` forbids reading.
-pub fn readable(shard: &Shard, what: &str) -> Result<(), BrokerError> {
+pub(crate) fn readable(shard: &Shard, what: &str) -> Result<(), BrokerError> {
     let config = shard.config.borrow();
     match config.broker_permission as i32 & perm::READ {
         0 => {
@@ -107,7 +107,7 @@ fn filter_of(
 }
 
 /// Handles `POP_MESSAGE`.
-pub fn pop_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn pop_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = PopMessage::decode(req.cmd)?;
     // Error responses need the POP header fields too, because clients unbox them without a null check.
     try_pop(shard, req, &h).or_else(|e| Ok(no_pop(responses::of_error(&e), 0).into()))
@@ -170,7 +170,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
 }
 
 /// Handles `PEEK_MESSAGE`.
-pub fn peek_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn peek_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = PeekMessage::decode(req.cmd)?;
     try_peek(shard, req, &h).or_else(|e| Ok(no_pop(responses::of_error(&e), 0).into()))
 }
@@ -215,7 +215,7 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
 }
 
 /// Handles `NOTIFICATION`.
-pub fn notification(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn notification(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = Notification::decode(req.cmd)?;
     let refused = |e: BrokerError| responses::of_error(&e).with("hasMsg", false).with("pollingFull", false);
     try_notify(shard, req, &h).or_else(|e| Ok(refused(e).into()))
@@ -262,7 +262,7 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
 }
 
 /// Handles `POLLING_INFO`: counts the long-polling requests for a topic, group and queue on all shards.
-pub async fn polling_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn polling_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = PollingInfo::decode(req.cmd)?;
     let found = readable(shard, "polling info").and_then(|()| {
         let topic = shard.topic(h.topic).ok_or_else(|| BrokerError::NoTopic(h.topic.into()))?;

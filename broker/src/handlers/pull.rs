@@ -41,7 +41,7 @@ enum Forbidden {
     Subscription = 5,
 }
 
-pub fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let mut h = PullMessage::decode(req.cmd)?;
     let place = match static_topic::for_pull(shard, req.cmd, (h.topic, h.queue_id, h.queue_offset)) {
         Ok(static_topic::PullPlace::Here(place)) => place,

@@ -46,7 +46,7 @@ const REPLICA_VERSION_MIN: i32 = 513;
 
 /// Handles `VIEW_MESSAGE_BY_ID` on the connection's shard. The commit log has no index of record boundaries, so the
 /// record's own physical offset must match the requested offset.
-pub async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewMessage::decode(req.cmd)?;
     let _reserved = shard.reserve_response(req.origin, shard.config().message_bytes_max).await?;
     // Replicas compare their logs with this request, so they must also see the records of deleted topics. A replica is
@@ -98,7 +98,7 @@ pub(super) async fn read_for(shard: &Rc<Shard>, sender: &Sender, offset: i64) ->
 }
 
 /// The stored bytes of the record that begins at a commit-log offset; `None` when none does.
-pub async fn read_at(shard: &Shard, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
+pub(crate) async fn read_at(shard: &Shard, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     let Ok(phy) = u64::try_from(offset) else { return Ok(None) };
     let Some(bytes) = shard.stored_record(PhyOffset(phy), 0).await? else { return Ok(None) };
     match record::parse(&bytes, false) {
@@ -159,7 +159,7 @@ fn wanted(max_num: i32, kind: KeyKind, cap: u32, default: u32) -> usize {
 }
 
 /// `QUERY_MESSAGE`: finds messages by key. Runs on the control shard.
-pub async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = QueryMessage::decode(req.cmd)?;
     let kind = KeyKind::of(h.index_type, h.unique_key)?;
     let config = shard.config();
@@ -317,7 +317,7 @@ async fn read_match(
 }
 
 /// Handles `QUERY_CONSUME_QUEUE` on the queue's owner shard.
-pub async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = QueryConsumeQueue::decode(req.cmd)?;
     let queue = queue_key(shard, h.topic, h.queue_id).and_then(|key| shard.queues.get(key));
     let range = queue.as_ref().map_or(0..0, |queue| queue.cq.min().0..queue.cq.max().0);

@@ -3,7 +3,7 @@
 use crate::base::error::{BrokerError, stopping};
 use crate::control::Control;
 use crate::handlers::request::Request;
-pub use crate::handlers::reset_notice::reset_body;
+use crate::handlers::reset_notice::reset_body;
 use crate::handlers::time_search::time_target;
 use crate::handlers::{query, reset_notice};
 use crate::metadata::snapshot::Topic;
@@ -75,7 +75,7 @@ fn owned(ext: Vec<(&'static str, Value<'_>)>) -> Vec<(&'static str, Value<'stati
 }
 
 /// Converts a peer's response into the response to the original requester, unchanged.
-pub fn passed_on(answer: OwnedCommand) -> Response {
+pub(crate) fn passed_on(answer: OwnedCommand) -> Response {
     let ext = answer.ext.into_iter().map(|(key, value)| (key.into(), Value::from(value))).collect();
     Response { code: answer.code, remark: answer.remark.map(Into::into), ext, body: answer.body }
 }
@@ -101,14 +101,14 @@ async fn relay(
 }
 
 /// Relays `GET_CONSUMER_RUNNING_INFO` to the named client.
-pub async fn consumer_running_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consumer_running_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetConsumerRunningInfo::decode(req.cmd)?;
     let member = find_member(shard, h.consumer_group, Some(h.client_id))?;
     relay(shard, (h.consumer_group, member), request::GET_CONSUMER_RUNNING_INFO, h.ext(), Vec::new()).await
 }
 
 /// Relays `CONSUME_MESSAGE_DIRECTLY` to a client, with the stored message that `msgId` (an offset id) identifies.
-pub async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let mut h = ConsumeMessageDirectly::decode(req.cmd)?;
     let member = find_member(shard, h.consumer_group, h.client_id)?;
     let mut body = Vec::new();
@@ -132,7 +132,7 @@ pub async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
 
 /// Handles `INVOKE_BROKER_TO_GET_CONSUMER_STATUS`: collects the offsets on a topic from all group members, or from the
 /// named member.
-pub async fn consumer_status(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consumer_status(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetConsumerStatus::decode(req.cmd)?;
     let members = members(shard, h.group);
     if members.is_empty() {
@@ -170,7 +170,7 @@ fn legacy_target(by_time: u64, committed: i64, force: bool) -> u64 {
 
 /// Resets offsets when `useServerSideResetOffset` is off, by sending `RESET_CONSUMER_CLIENT_OFFSET` to every group
 /// member.
-pub async fn reset_by_clients(
+pub(crate) async fn reset_by_clients(
     shard: &Rc<Shard>,
     topic: &Arc<Topic>,
     h: &ResetConsumerOffset<'_>,

@@ -54,7 +54,7 @@ pub(crate) fn act_for_address(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
 /// - With `generations::FIELD`, the table of generations instead of offsets.
 /// - With `hand_over::FIELD`, which a starting master sends, only the offsets that were committed on this slave.
 /// - Otherwise, or if this broker does not record such commits, all offsets.
-pub async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let control = shard.get::<Control>();
     if req.cmd.ext.get(generations::FIELD).is_some() {
         return all_generations(shard, req).await;
@@ -86,7 +86,7 @@ async fn all_generations(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
 }
 
 /// Handles `GET_BROKER_EPOCH_CACHE`: lists the commit log range of each master epoch.
-pub async fn epochs(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn epochs(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     check_controller_mode(shard)?;
     let epochs = shard.run_on(shard.ha_shard, |s| async move {
         let switch = s.try_get::<Replication>().and_then(|replication| replication.switch.as_ref());
@@ -119,7 +119,7 @@ fn listed(epochs: &Epochs, end: u64) -> Vec<EpochEntry> {
 
 /// Handles `NOTIFY_BROKER_ROLE_CHANGED`. Anyone can send it, so its contents are ignored and the broker queries the
 /// controller. Has no effect outside controller mode.
-pub fn role_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn role_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     if let Some(replicas) = shard.try_get::<Replicas>() {
         replicas.look();
     }
@@ -128,7 +128,7 @@ pub fn role_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, Broker
 
 /// Handles `NOTIFY_MIN_BROKER_ID_CHANGE` on shard 0. The slave immediately queries all NameServers to decide whether to
 /// act as master.
-pub fn smallest_id_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn smallest_id_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     shard.get::<Escape>().news.set();
     Ok(Response::ok().into())
 }
@@ -136,7 +136,7 @@ pub fn smallest_id_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer,
 /// Handles `EXCHANGE_BROKER_HA_INFO` on shard 0. A master returns its replication address. A slave that may act as
 /// master records the addresses in the request, because a restarted Apache master does not register with the
 /// NameServers until its slaves have reconnected.
-pub fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     if shard.is_slave() {
         let header = ExchangeHaInfo::decode(req.cmd)?;
         if escape::may_act(shard) {

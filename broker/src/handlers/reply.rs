@@ -33,7 +33,7 @@ const PASSED_ON: &str = "passedOn";
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Handles `SEND_REPLY_MESSAGE` and `SEND_REPLY_MESSAGE_V2`.
-pub async fn send_reply(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn send_reply(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let answer = try_send(shard, req).await.unwrap_or_else(|e| responses::of_error(&e));
     Ok(with_region(shard, answer))
 }

@@ -8,13 +8,13 @@ use uringmq_proto::command::{Command, Response};
 
 /// A decoded request, on the shard that handles it.
 pub struct Request<'a> {
-    pub cmd: &'a Command<'a>,
+    pub(crate) cmd: &'a Command<'a>,
     /// The encoded frame, kept so that the request can be forwarded.
-    pub frame: &'a [u8],
-    pub origin: Origin,
+    pub(crate) frame: &'a [u8],
+    pub(crate) origin: Origin,
     /// Whether the control shard has already tried to create the missing topic or group. If so, a failed lookup is an
     /// error.
-    pub retried: bool,
+    pub(crate) retried: bool,
 }
 
 impl Request<'_> {

@@ -29,7 +29,7 @@ pub(super) fn body_for(language: u8, shard: &Shard, topic: &Topic, offsets: &BTr
 }
 
 /// Encodes the new offsets by queue, for the response to a reset and for `RESET_CONSUMER_CLIENT_OFFSET`.
-pub fn reset_body(shard: &Shard, topic: &Topic, offsets: &BTreeMap<u32, u64>) -> Vec<u8> {
+pub(crate) fn reset_body(shard: &Shard, topic: &Topic, offsets: &BTreeMap<u32, u64>) -> Vec<u8> {
     let broker = shard.config().broker_name.clone();
     let table = offsets.iter().map(|(queue, offset)| {
         (

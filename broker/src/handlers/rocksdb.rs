@@ -15,13 +15,13 @@ const NOT_CHECKED: &[u8] = b"{\"checkStatus\":2}";
 const TABLES: [&str; 3] = ["topics", "subscriptionGroups", "consumerOffsets"];
 
 /// Handles `CHECK_ROCKSDB_CQ_WRITE_PROGRESS`.
-pub fn check_progress(_: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn check_progress(_: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(Response::ok().body(NOT_CHECKED.to_vec()).into())
 }
 
 /// Handles `EXPORT_ROCKSDB_CONFIG_TO_JSON`. Only consumer offsets need saving, because topics and groups are saved on
 /// every change.
-pub async fn export_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn export_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let wanted = req.cmd.ext.get("configType").ok_or_else(|| {
         BrokerError::refused(code::SYSTEM_ERROR, format!("header field configType is missing, one of {TABLES:?}"))
     })?;
@@ -42,6 +42,6 @@ pub async fn export_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
 }
 
 /// Handles `POP_ROLLBACK` as a no-op, because every in-flight pop already has its checkpoint in the revive topic.
-pub fn roll_back_pops(_: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn roll_back_pops(_: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(Response::ok().into())
 }

@@ -66,7 +66,7 @@ impl<'a> TargetQueue<'a> {
     }
 }
 
-pub fn send_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn send_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     try_send(shard, req).or_else(|e| Ok(refuse(shard, &e).into()))
 }
 
@@ -197,7 +197,7 @@ pub(crate) fn answer_overdue(shard: &Shard, send: &PendingSend) {
 }
 
 /// Writes the response to a send, given the log writer's result.
-pub fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Receipt, Refusal>) {
+pub(crate) fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Receipt, Refusal>) {
     send.conn.release(send.held_bytes);
     if send.oneway {
         return;

@@ -32,7 +32,7 @@ const FIRST_LEVEL: i32 = 3;
 
 /// Handles `CONSUMER_SEND_MSG_BACK` on the connection's shard. The control shard creates a missing group or retry topic
 /// and returns the request.
-pub fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerSendMsgBack::decode(req.cmd)?;
     let group = shard.groups.borrow().get(h.group).cloned();
     let Some(group) = group else {

@@ -69,7 +69,7 @@ fn admit_at(config: &BrokerConfig, topic: &str, client: IpAddr, messages: u64, n
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{ConfigValue, Rates};
+    use crate::config::{ConfigValue, rates::Rates};
 
     #[test]
     fn each_name_gets_its_rate_after_a_burst_of_one_second() {

@@ -49,7 +49,7 @@ fn refused(e: MappingError) -> BrokerError {
 
 /// Handles `UPDATE_AND_CREATE_STATIC_TOPIC`. Without a body it acts like `UPDATE_AND_CREATE_TOPIC`. An invalid mapping
 /// creates no topic.
-pub async fn create(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = CreateTopic::decode(req.cmd)?;
     let config = config_of_header(&h).map_err(topic::refused)?;
     let detail: Option<TopicQueueMappingDetail> = if req.cmd.body.is_empty() { None } else { Some(body(req)?) };
@@ -91,7 +91,7 @@ fn not_here(shard: &Shard, topic: &str, queue: i32) -> BrokerError {
 ///
 /// # Errors
 /// `NOT_LEADER_FOR_QUEUE` if this broker does not lead the queue.
-pub fn for_send(
+pub(crate) fn for_send(
     shard: &Shard,
     cmd: &Command<'_>,
     topic: &str,
@@ -114,7 +114,7 @@ pub fn for_send(
 }
 
 /// The location that a pull reads from: this broker or another.
-pub enum PullPlace {
+pub(crate) enum PullPlace {
     /// A physical queue on this broker; `None` if the topic is not static.
     Here(Option<PhysicalQueue>),
     Elsewhere(Part),
@@ -125,7 +125,7 @@ pub enum PullPlace {
 /// # Errors
 /// Returns the response for the client: `NOT_LEADER_FOR_QUEUE` if this broker neither holds the offset nor leads the
 /// queue, or `PULL_OFFSET_MOVED` if the offset lies between two parts of the queue.
-pub fn for_pull(
+pub(crate) fn for_pull(
     shard: &Shard,
     cmd: &Command<'_>,
     (topic, queue, offset): (&str, i32, i64),
@@ -165,7 +165,7 @@ pub(crate) fn is_in(shard: &Shard, (topic, queue, offset): (&str, i32, i64), pla
 }
 
 /// Forwards a pull to the broker that holds `part` of the logical queue, without long polling or an offset commit.
-pub fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMessage<'_>) {
+pub(crate) fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMessage<'_>) {
     let physical = part.place;
     let left = part.end.map_or(i64::from(h.max_msg_nums), |end| end.saturating_sub(h.queue_offset));
     let mut ext = rewritten_ext(req.cmd, physical);
@@ -235,7 +235,7 @@ fn pull_translated(mut response: Response, physical: PhysicalQueue) -> Response 
 }
 
 /// Intercepts and serves an offset request that names a logical queue. Returns `None` for any other request.
-pub fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<Result<Answer, BrokerError>> {
+pub(crate) fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<Result<Answer, BrokerError>> {
     if row.home != Home::Owner || shard.mappings.borrow().is_empty() {
         return None;
     }

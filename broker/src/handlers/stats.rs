@@ -18,11 +18,10 @@ pub(crate) mod traffic_history;
 mod visible;
 mod waiting_metrics;
 
-pub use crate::shard::traffic::Totals;
-pub use admin_state::{AdminState, sample};
+pub(crate) use admin_state::{AdminState, sample};
 pub(crate) use expired::{report_expired, unconsumed_below};
-pub use expiring::unconsumed_expiry;
-pub use traffic_history::totals;
+pub(crate) use expiring::unconsumed_expiry;
+pub(crate) use traffic_history::totals;
 
 use crate::base::error::{BrokerError, stopping};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
@@ -31,7 +30,7 @@ use crate::handlers::request::Request;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
 use crate::shard::queue_info::{self, groups_of_topic, tier_deadline, topics_of_group};
-pub use crate::shard::queue_info::{Facts, Wanted, facts_of};
+use crate::shard::queue_info::{Facts, Wanted, facts_of};
 use crate::shard::traffic::Series;
 use backlog::is_unsubscribed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,7 +78,7 @@ fn find_topic(shard: &Shard, name: &str) -> Result<Arc<Topic>, BrokerError> {
 }
 
 /// Handles `GET_TOPIC_STATS_INFO`.
-pub async fn topic_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn topic_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
     let topic = find_topic(shard, h.topic)?;
     let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums);
@@ -93,7 +92,7 @@ pub async fn topic_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
 
 /// Builds one queue's row of `GET_CONSUME_STATS`. A committed offset beyond the queue's end, left by a deleted topic of
 /// the same name, is clamped so that lag is never negative. Expired messages do not count as lag.
-pub fn lag(facts: &Facts) -> OffsetWrapper {
+pub(crate) fn lag(facts: &Facts) -> OffsetWrapper {
     let broker_offset = facts.max as i64;
     let consumer_offset = facts.committed.unwrap_or(0).max(facts.min as i64).min(broker_offset);
     OffsetWrapper {
@@ -171,7 +170,7 @@ async fn topics_of(shard: &Rc<Shard>, group: &str) -> Vec<Arc<Topic>> {
 }
 
 /// Handles `GET_CONSUME_STATS`.
-pub async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetConsumeStats::decode(req.cmd)?;
     let listed = h.topic_list.map(|list| list.split(';').map(str::trim).filter(|t| !t.is_empty()).collect::<Vec<_>>());
     let topics: Vec<Arc<Topic>> = match (&listed, h.topic) {
@@ -191,7 +190,7 @@ pub async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
 }
 
 /// Handles `GET_BROKER_CONSUME_STATS`.
-pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetBrokerConsumeStats::decode(req.cmd)?;
     let groups = shard.groups.borrow().clone();
     let mut body = BrokerConsumeStats { broker_addr: broker_addr(shard), ..BrokerConsumeStats::default() };
@@ -226,7 +225,7 @@ pub async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
 }
 
 /// This broker's client address: `brokerIP1` and the listening port.
-pub fn broker_addr(shard: &Shard) -> String {
+pub(crate) fn broker_addr(shard: &Shard) -> String {
     shard.address()
 }
 
@@ -249,7 +248,7 @@ fn time_span(queue: MessageQueue, facts: &Facts, now_ms: i64) -> ConsumeTimeSpan
 }
 
 /// Handles `QUERY_CONSUME_TIME_SPAN`.
-pub async fn consume_time_span(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consume_time_span(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicAndGroup::decode(req.cmd)?;
     let topic = find_topic(shard, h.topic)?;
     let wanted = Wanted { first: true, last: true, before: true, at: true };
@@ -261,7 +260,7 @@ pub async fn consume_time_span(shard: &Rc<Shard>, req: &Request<'_>) -> Result<R
 }
 
 /// Handles `QUERY_TOPIC_CONSUME_BY_WHO`: lists the groups that subscribe to the topic or have offsets on it.
-pub async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
     let groups = shard.groups.borrow().clone();
     let subscribes =
@@ -275,7 +274,7 @@ pub async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
 }
 
 /// Handles `QUERY_TOPICS_BY_CONSUMER`: lists the topics that a group has offsets on.
-pub async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GroupOnly::decode(req.cmd)?;
     let ids = topics_of_group(shard, h.group).await;
     let topics = shard.topics.borrow().clone();
@@ -286,7 +285,7 @@ pub async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
 }
 
 /// Handles `QUERY_SUBSCRIPTION_BY_CONSUMER`: returns an online group's subscription to a topic.
-pub async fn subscription_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn subscription_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicAndGroup::decode(req.cmd)?;
     let group = find_group(shard, h.group);
     let online = group.as_ref().and_then(|group| group.online.as_ref());
@@ -300,7 +299,7 @@ pub async fn subscription_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> R
 }
 
 /// Converts a subscription to the wire format used in heartbeats.
-pub fn subscription_data(topic: &str, subscription: &Subscription) -> SubscriptionData {
+pub(crate) fn subscription_data(topic: &str, subscription: &Subscription) -> SubscriptionData {
     let tags = subscription.expression.split("||").map(str::trim).filter(|tag| !tag.is_empty());
     SubscriptionData {
         class_filter_mode: false,
@@ -315,7 +314,7 @@ pub fn subscription_data(topic: &str, subscription: &Subscription) -> Subscripti
 
 /// Handles `VIEW_BROKER_STATS_DATA` on shard 0: returns counts for the last minute, hour and day. A name or key without
 /// traffic gets a "not exist" error, which tools expect.
-pub async fn broker_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn broker_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewBrokerStats::decode(req.cmd)?;
     let history = shard.get::<TrafficHistory>();
     history.collect(shard).await;
@@ -437,7 +436,6 @@ mod tests {
             config: Default::default(),
             online: Some(crate::metadata::snapshot::OnlineGroup {
                 broadcasting: false,
-                pulling: false,
                 subscriptions: topics.iter().map(|t| ((*t).into(), Arc::new(Subscription::everything()))).collect(),
             }),
             forbidden: Vec::new(),

@@ -10,7 +10,7 @@ use uringmq_store::derived::consume_queue::QueueType;
 
 /// The `boundaryType` of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Boundary {
+pub(crate) enum Boundary {
     /// The first message stored at or after the timestamp; the queue's max offset if all messages are older.
     Lower,
     /// The last message stored at or before the timestamp; the first message if all are newer.
@@ -33,7 +33,7 @@ impl Boundary {
 
 /// Searches a queue of this shard by store time; see [`search`]. It compares steady times, which ascend even where the
 /// clock was set back.
-pub async fn offset_by_time(
+pub(crate) async fn offset_by_time(
     shard: &Shard,
     queue: &Queue,
     timestamp_ms: i64,
@@ -75,7 +75,7 @@ async fn tiered_offset(
 
 /// The offset in `min..=max` that `boundary` asks for. `time_at` gives the store time of an offset, or `None` if the
 /// message has expired. Expired offsets are at the start of the queue and are skipped.
-pub async fn search<E>(
+pub(crate) async fn search<E>(
     min: u64,
     max: u64,
     timestamp_ms: i64,
@@ -108,7 +108,7 @@ pub async fn search<E>(
 }
 
 /// The target offset of a reset by time, on the queue's owner. A negative time means the end of the queue.
-pub async fn time_target(owner: &Shard, key: QueueKey, timestamp_ms: i64) -> Result<u64, StoreError> {
+pub(crate) async fn time_target(owner: &Shard, key: QueueKey, timestamp_ms: i64) -> Result<u64, StoreError> {
     match owner.queues.get(key) {
         None => Ok(0),
         Some(queue) if timestamp_ms < 0 => Ok(queue.cq.max().0),

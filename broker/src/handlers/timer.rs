@@ -26,19 +26,19 @@ fn no_timer() -> BrokerError {
 }
 
 /// Handles `GET_TIMER_CHECK_POINT` on shard 0.
-pub fn check_point(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn check_point(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let check = shard.get::<Timers>().polled_check().ok_or_else(no_timer)?;
     Ok(Response::ok().body(check.encode().to_vec()).into())
 }
 
 /// Handles `GET_TIMER_METRICS` on shard 0.
-pub fn metrics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn metrics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     shard.get::<Timers>().check().ok_or_else(no_timer)?;
     Ok(Response::ok().body(fastjson::to_vec(&timer::reported_counts(shard))).into())
 }
 
 /// Handles `RECALL_MESSAGE`, which cancels a timer message.
-pub async fn recall_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn recall_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let outcome = try_recall(shard, req).await;
     let response = outcome.unwrap_or_else(|e| responses::of_error(&e));
     Ok(response.with(prop::MSG_REGION, shard.config.borrow().region_id.clone()))

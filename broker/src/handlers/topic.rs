@@ -19,22 +19,20 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::topic::{CreateTopic, GetTopicConfig, TopicOnly};
 use uringmq_proto::names;
 
-pub use super::listing::all_topic_configs;
-
 pub(super) fn refused(e: TopicError) -> BrokerError {
     BrokerError::refused(e.code(), e.to_string())
 }
 
 /// Handles `UPDATE_AND_CREATE_TOPIC`. Responds once the change is on stable storage and registered with the reachable
 /// NameServers.
-pub async fn create_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = CreateTopic::decode(req.cmd)?;
     let config = config_of_header(&h).map_err(refused)?;
     create_all(shard, req, vec![config]).await
 }
 
 /// Handles `UPDATE_AND_CREATE_TOPIC_LIST`. One invalid topic fails the whole request.
-pub async fn create_topics(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create_topics(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let list: CreateTopicList = body(req)?;
     create_all(shard, req, list.topic_config_list).await
 }
@@ -90,7 +88,7 @@ fn check_all(shard: &Shard, req: &Request<'_>, wanted: &[TopicConfig]) -> Result
 
 /// Handles `DELETE_TOPIC_IN_BROKER`. Succeeds even if the topic does not exist. Responds once the table is saved and no
 /// shard has the topic's queues, held pulls or offsets, so that a recreated topic starts at offset 0.
-pub async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
     check_delete(shard, h.topic)?;
     delete_one(shard, req, h.topic).await?;
@@ -122,7 +120,7 @@ async fn delete_one(shard: &Rc<Shard>, req: &Request<'_>, name: &str) -> Result<
 }
 
 /// Handles `GET_TOPIC_CONFIG`.
-pub fn topic_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn topic_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetTopicConfig::decode(req.cmd)?;
     let config = match shard.topic(h.topic) {
         Some(topic) => topic.config.clone(),
@@ -135,7 +133,7 @@ pub fn topic_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Brok
 }
 
 /// Handles `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`.
-pub fn system_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn system_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let topic_list = shard.get::<Control>().topics.borrow().system_names();
     Ok(json_answer(&TopicList { topic_list, ..TopicList::default() }))
 }

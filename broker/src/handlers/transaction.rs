@@ -48,7 +48,7 @@ fn failed(remark: impl Into<String>) -> BrokerError {
 }
 
 /// Handles `END_TRANSACTION`: commits or rolls back a half message.
-pub fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = EndTransaction::decode(req.cmd)?;
     if shard.is_slave() {
         let remark = "Message store is slave mode, so end transaction is forbidden. ";
@@ -271,7 +271,7 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
 
 /// Handles `RESUME_CHECK_HALF_MESSAGE`: restarts checks for a half message that reached `transactionCheckMax`. `msgId`
 /// is the offset id of its copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
-pub async fn resume_check(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn resume_check(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ResumeCheckHalfMessage::decode(req.cmd)?;
     let id = h.msg_id.unwrap_or_default();
     let offset = message::parse_offset_id(id).and_then(|(_, offset)| i64::try_from(offset).ok());

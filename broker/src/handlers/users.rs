@@ -16,12 +16,12 @@ use uringmq_security::signature::ACCESS_KEY;
 
 /// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`. `change` also uses it to execute
 /// updates.
-pub async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let cmd = OwnedCommand::from(req.cmd);
     let may_repeat = relay::may_repeat(shard);
     let by_super = req.sender().is_super(shard);
     let cluster = shard.config().cluster_name.clone();
-    let response = with_keeper(shard, move |keeper| keeper.manage_in(Some(&cluster), &cmd, by_super, may_repeat)).await;
+    let response = with_keeper(shard, move |keeper| keeper.manage(Some(&cluster), &cmd, by_super, may_repeat)).await;
     Ok(if req.cmd.ext.get(INNER_USER).is_some() { with_configured_users(shard, response) } else { response })
 }
 
@@ -38,7 +38,7 @@ fn with_configured_users(shard: &Shard, mut response: Response) -> Response {
 
 /// Handles the `AUTH_*` requests that create, update or delete users and ACLs. A slave passes them to its master,
 /// and gets the result by replication.
-pub async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     if shard.is_slave()
         && let Some(response) = relay::to_master(shard, req).await?
     {
@@ -57,7 +57,7 @@ pub async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
 }
 
 /// Handles `UPDATE_AND_CREATE_ACL_CONFIG`, `DELETE_ACL_CONFIG` and `UPDATE_GLOBAL_WHITE_ADDRS_CONFIG`.
-pub async fn change_accounts(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn change_accounts(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let cmd = OwnedCommand::from(req.cmd);
     let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;
     log_change(req, &response);
@@ -65,7 +65,7 @@ pub async fn change_accounts(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Res
 }
 
 /// Handles `GET_BROKER_CLUSTER_ACL_INFO`.
-pub async fn account_versions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn account_versions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let cmd = OwnedCommand::from(req.cmd);
     let config = shard.config();
     let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;

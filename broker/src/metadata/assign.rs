@@ -3,7 +3,7 @@
 
 /// A strategy for allocating queues to group members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strategy {
+pub(crate) enum Strategy {
     /// Each member gets a contiguous range. If the queues do not divide evenly, the first members get one extra.
     Avg,
     /// Queues are allocated round-robin.
@@ -12,7 +12,7 @@ pub enum Strategy {
 
 impl Strategy {
     /// Parses the strategy name sent by a client. `None` if the broker does not implement it.
-    pub fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         match name {
             "AVG" => Some(Strategy::Avg),
             "AVG_BY_CIRCLE" => Some(Strategy::AvgByCircle),
@@ -22,7 +22,7 @@ impl Strategy {
 
     /// Returns the indexes of the queues allocated to member `index`. With more members than queues, the last members
     /// get none.
-    pub fn share(self, queues: usize, members: usize, index: usize) -> Vec<usize> {
+    pub(crate) fn share(self, queues: usize, members: usize, index: usize) -> Vec<usize> {
         if index >= members {
             return Vec::new();
         }
@@ -40,7 +40,7 @@ impl Strategy {
 
 /// Returns the indexes of the queues that member `index` may pop, given `popShareQueueNum` as `share_with`. `None`
 /// means all queues of each broker (queue id -1 on the wire).
-pub fn pop_share(
+pub(crate) fn pop_share(
     strategy: Strategy,
     queues: usize,
     members: usize,

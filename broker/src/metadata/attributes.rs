@@ -64,10 +64,10 @@ struct Rule {
     kind: Kind,
 }
 
-pub const MESSAGE_TYPE: &str = "message.type";
-pub const MIXED: &str = "MIXED";
+pub(crate) const MESSAGE_TYPE: &str = "message.type";
+pub(crate) const MIXED: &str = "MIXED";
 
-pub const PRIORITY: &str = "PRIORITY";
+pub(crate) const PRIORITY: &str = "PRIORITY";
 const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(crate) const RESERVE_TIME: &str = "reserve.time";
 const COMPACTION: &str = "COMPACTION";
@@ -132,12 +132,12 @@ fn known_keys() -> String {
 }
 
 /// Whether this is a priority topic, where each queue is a priority level.
-pub fn is_priority(topic: &TopicConfig) -> bool {
+pub(crate) fn is_priority(topic: &TopicConfig) -> bool {
     topic.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == PRIORITY)
 }
 
 /// Whether the topic is compacted, keeping only the newest message per key. Its messages must have a key.
-pub fn is_compaction(topic: &TopicConfig) -> bool {
+pub(crate) fn is_compaction(topic: &TopicConfig) -> bool {
     topic.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACTION)
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn reserve_hours(topic: &TopicConfig) -> Option<u32> {
 }
 
 /// The percentage of the group's pops that read queues in priority order.
-pub fn priority_factor(group: &Attributes) -> u32 {
+pub(crate) fn priority_factor(group: &Attributes) -> u32 {
     group.get(PRIORITY_FACTOR).and_then(|text| text.parse().ok()).unwrap_or(PRIORITY_FACTOR_DEFAULT)
 }
 
@@ -162,23 +162,23 @@ pub(crate) fn consume_rate(group: &Attributes) -> Option<u32> {
 }
 
 /// Whether the topic is a parent of lite topics.
-pub fn is_lite(topic: &TopicConfig) -> bool {
+pub(crate) fn is_lite(topic: &TopicConfig) -> bool {
     topic.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == LITE)
 }
 
 /// The minutes without a message after which the topic's lite topics expire. 0 or less means never.
-pub fn lite_minutes(topic: &TopicConfig) -> i32 {
+pub(crate) fn lite_minutes(topic: &TopicConfig) -> i32 {
     topic.attributes.get(LITE_EXPIRATION).and_then(|text| text.parse().ok()).unwrap_or(-1)
 }
 
 /// The topic whose lite topics the group consumes.
-pub fn lite_parent(group: &Attributes) -> Option<&str> {
+pub(crate) fn lite_parent(group: &Attributes) -> Option<&str> {
     group.get(LITE_PARENT).map(String::as_str)
 }
 
 /// A group's settings for lite topic subscriptions.
 #[derive(Clone, Copy)]
-pub struct LiteRules {
+pub(crate) struct LiteRules {
     /// A new subscriber evicts the lite topic's previous subscriber.
     pub exclusive: bool,
     /// An eviction resets the group's offset to the lite topic's first message.
@@ -191,7 +191,7 @@ pub struct LiteRules {
 
 impl LiteRules {
     /// Reads the settings from a group's attributes.
-    pub fn of(group: &Attributes) -> Self {
+    pub(crate) fn of(group: &Attributes) -> Self {
         let is = |key: &str, value| group.get(key).is_some_and(|text| text.eq_ignore_ascii_case(value));
         LiteRules {
             exclusive: is(LITE_MODEL, EXCLUSIVE),
@@ -203,7 +203,7 @@ impl LiteRules {
 }
 
 /// Returns the topic's consume queue format, from its `queue.type` attribute.
-pub fn form_of(topic: &TopicConfig) -> QueueType {
+pub(crate) fn form_of(topic: &TopicConfig) -> QueueType {
     if topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH) {
         QueueType::Batch
     } else {
@@ -338,7 +338,7 @@ fn check_value(rule: &Rule, value: &str) -> Result<(), AttributeError> {
 }
 
 /// Whether the changes set `message.type` to `MIXED`.
-pub fn asks_mixed(signed: &Attributes) -> bool {
+pub(crate) fn asks_mixed(signed: &Attributes) -> bool {
     ["+message.type", MESSAGE_TYPE].iter().any(|key| signed.get(*key).is_some_and(|value| value == MIXED))
 }
 

@@ -2,7 +2,7 @@
 //! steady time. This module sends nothing; it reports which groups changed.
 mod group;
 
-pub use group::ConsumerGroup;
+pub(crate) use group::ConsumerGroup;
 pub(crate) use group::Member;
 
 use crate::metadata::senders::Senders;
@@ -15,11 +15,11 @@ use uringmq_proto::body::heartbeat::{ConsumerData, MessageModel};
 use uringmq_proto::body::stats::{Connection, ProducerInfo};
 use uringmq_proto::command::language_name;
 use uringmq_remoting::ConnId;
-use uringmq_remoting::memory::{Account, Pool};
+use uringmq_remoting::memory::Account;
 
 /// One client connection's membership in a producer or consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Client {
+pub(crate) struct Client {
     pub client_id: Arc<str>,
     pub conn: ConnId,
     pub peer: SocketAddr,
@@ -34,7 +34,7 @@ impl Client {
         Client { client_id: client_id.into(), conn, peer, language, version, last_beat_ms: now_ms }
     }
 
-    pub fn connection(&self) -> Connection {
+    pub(crate) fn connection(&self) -> Connection {
         Connection {
             client_addr: self.peer.to_string(),
             client_id: self.client_id.to_string(),
@@ -56,7 +56,7 @@ impl Client {
 
 /// The client-level fields of a heartbeat, shared by all its groups.
 #[derive(Clone, Copy, Debug)]
-pub struct Beat<'a> {
+pub(crate) struct Beat<'a> {
     pub client_id: &'a str,
     pub conn: ConnId,
     pub peer: SocketAddr,
@@ -70,7 +70,7 @@ pub struct Beat<'a> {
 
 /// The actions required after registering one consumer of a heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HeartbeatOutcome {
+pub(crate) struct HeartbeatOutcome {
     /// Notify the group's members, because a connection joined or the subscriptions changed.
     pub notify: bool,
     /// Publish the group to the shards, because its snapshot changed.
@@ -92,14 +92,14 @@ struct Memberships {
 
 /// A consumer group that lost a member. `gone` means that it has no members left.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Left {
+pub(crate) struct Left {
     pub group: Arc<str>,
     pub model: MessageModel,
     pub gone: bool,
 }
 
 #[derive(Debug, Default)]
-pub struct Clients {
+pub(crate) struct Clients {
     consumers: HashMap<Arc<str>, ConsumerGroup>,
     producers: BTreeMap<Arc<str>, BTreeMap<ConnId, Client>>,
     by_conn: HashMap<ConnId, Memberships>,
@@ -107,7 +107,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn group(&self, group: &str) -> Option<&ConsumerGroup> {
+    pub(crate) fn group(&self, group: &str) -> Option<&ConsumerGroup> {
         self.consumers.get(group)
     }
 
@@ -115,20 +115,8 @@ impl Clients {
         self.consumers.get_mut(group)
     }
 
-    pub fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
-        self.consumers.iter()
-    }
-
-    /// Returns the online groups that subscribe to `topic`, sorted.
-    pub fn groups_on(&self, topic: &str) -> Vec<Arc<str>> {
-        let on = self.consumers.iter().filter(|(_, group)| group.subscriptions.contains_key(topic));
-        let mut names: Vec<Arc<str>> = on.map(|(name, _)| name.clone()).collect();
-        names.sort_unstable();
-        names
-    }
-
     /// Returns the members of a producer group; `None` if none is connected.
-    pub fn producers(&self, group: &str) -> Option<impl Iterator<Item = &Client>> {
+    pub(crate) fn producers(&self, group: &str) -> Option<impl Iterator<Item = &Client>> {
         self.producers.get(group).map(BTreeMap::values)
     }
 
@@ -141,12 +129,6 @@ impl Clients {
         self.producers.len()
     }
 
-    /// Returns the newest connection of the producer with `client_id`, in any group.
-    pub fn find_producer(&self, client_id: &str) -> Option<&Client> {
-        let all = self.producers.values().flat_map(BTreeMap::values);
-        all.filter(|client| &*client.client_id == client_id).max_by_key(|client| client.conn.serial)
-    }
-
     /// The connections of a producer, the oldest first.
     pub(crate) fn producer_conns(&self, client_id: &str) -> Vec<ConnId> {
         let all = self.producers.values().flat_map(BTreeMap::values);
@@ -156,20 +138,14 @@ impl Clients {
     }
 
     /// Returns all producers by group, for `GET_ALL_PRODUCER_INFO`.
-    pub fn producer_infos(&self) -> BTreeMap<String, Vec<ProducerInfo>> {
+    pub(crate) fn producer_infos(&self) -> BTreeMap<String, Vec<ProducerInfo>> {
         let infos = |members: &BTreeMap<ConnId, Client>| members.values().map(Client::producer_info).collect();
         self.producers.iter().map(|(group, members)| (group.to_string(), infos(members))).collect()
     }
 
-    /// Registers or refreshes one consumer of a heartbeat.
-    pub fn register_consumer(&mut self, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> HeartbeatOutcome {
-        let unlimited = Account::new(Pool::new(usize::MAX));
-        self.register_consumer_within(beat, data, now_ms, &unlimited).expect("there is no limit")
-    }
-
-    /// As [`Clients::register_consumer`], but charges the subscriptions to `memory`. After a refusal, a member keeps its
-    /// previous subscriptions, and any other client stays outside the group.
-    pub(crate) fn register_consumer_within(
+    /// Registers or refreshes one consumer of a heartbeat, and charges its subscriptions to `memory`. After a refusal,
+    /// a member keeps its previous subscriptions, and any other client stays outside the group.
+    pub(crate) fn register_consumer(
         &mut self,
         beat: &Beat<'_>,
         data: &ConsumerData,
@@ -189,26 +165,26 @@ impl Clients {
     }
 
     /// Registers or refreshes one producer of a heartbeat.
-    pub fn register_producer(&mut self, beat: &Beat<'_>, group: &str, now_ms: i64) {
+    pub(crate) fn register_producer(&mut self, beat: &Beat<'_>, group: &str, now_ms: i64) {
         let name = self.producers.get_key_value(group).map_or_else(|| group.into(), |(name, _)| name.clone());
         self.producers.entry(name.clone()).or_default().insert(beat.conn, Client::of(beat, now_ms));
         self.by_conn.entry(beat.conn).or_default().producer.insert(name);
     }
 
     /// Removes a connection from a consumer group. Returns `None` if it was not a member.
-    pub fn leave_consumer(&mut self, conn: ConnId, group: &str) -> Option<Left> {
+    pub(crate) fn leave_consumer(&mut self, conn: ConnId, group: &str) -> Option<Left> {
         let left = self.remove_member(conn, group)?;
         self.forget(conn, |of_conn| _ = of_conn.consumer.remove(group));
         Some(left)
     }
 
-    pub fn leave_producer(&mut self, conn: ConnId, group: &str) {
+    pub(crate) fn leave_producer(&mut self, conn: ConnId, group: &str) {
         self.remove_producer(conn, group);
         self.forget(conn, |of_conn| _ = of_conn.producer.remove(group));
     }
 
     /// Removes a closed connection from all its groups, and returns the affected consumer groups.
-    pub fn close(&mut self, conn: ConnId) -> Vec<Left> {
+    pub(crate) fn close(&mut self, conn: ConnId) -> Vec<Left> {
         self.senders.close(conn);
         let Some(of_conn) = self.by_conn.remove(&conn) else { return Vec::new() };
         of_conn.producer.iter().for_each(|group| self.remove_producer(conn, group));
@@ -217,7 +193,7 @@ impl Clients {
 
     /// Removes clients without a heartbeat for more than `expiry_ms`. Returns the affected consumer groups and the
     /// connections to close.
-    pub fn expire(&mut self, expiry_ms: i64, now_ms: i64) -> (Vec<Left>, Vec<ConnId>) {
+    pub(crate) fn expire(&mut self, expiry_ms: i64, now_ms: i64) -> (Vec<Left>, Vec<ConnId>) {
         let old = |client: &&Client| now_ms.saturating_sub(client.last_beat_ms) > expiry_ms;
         let consumers = self.consumers.iter().flat_map(|(name, group)| {
             group.members().filter(old).map(|client| (client.conn, name.clone(), true)).collect::<Vec<_>>()
@@ -276,6 +252,7 @@ mod tests {
     use crate::metadata::subscriptions::filter_of;
     use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, SubscriptionData};
     use uringmq_proto::message;
+    use uringmq_remoting::memory::Pool;
 
     fn conn(serial: u64) -> ConnId {
         ConnId { shard: (serial % 2) as u16, serial }
@@ -309,13 +286,17 @@ mod tests {
         ConsumerData { group_name: group.into(), subscription_data_set: subs.to_vec(), ..ConsumerData::default() }
     }
 
+    fn register(clients: &mut Clients, beat: &Beat<'_>, data: &ConsumerData, now_ms: i64) -> HeartbeatOutcome {
+        clients.register_consumer(beat, data, now_ms, &Account::new(Pool::new(usize::MAX))).unwrap()
+    }
+
     #[test]
     fn members_are_notified_when_one_joins_or_leaves() {
         let mut clients = Clients::default();
         let data = consumer("g", &[sub("t", "*", 1)]);
-        assert!(clients.register_consumer(&beat("b", 1), &data, 0).notify);
-        assert!(clients.register_consumer(&beat("a", 2), &data, 0).notify, "a new member");
-        assert_eq!(clients.register_consumer(&beat("b", 1), &data, 1), HeartbeatOutcome::default(), "the same again");
+        assert!(register(&mut clients, &beat("b", 1), &data, 0).notify);
+        assert!(register(&mut clients, &beat("a", 2), &data, 0).notify, "a new member");
+        assert_eq!(register(&mut clients, &beat("b", 1), &data, 1), HeartbeatOutcome::default(), "the same again");
         assert_eq!(clients.group("g").unwrap().client_ids(), ["a", "b"]);
         let left = clients.close(conn(1));
         assert_eq!(left, [Left { group: "g".into(), model: MessageModel::Clustering, gone: false }]);
@@ -325,15 +306,13 @@ mod tests {
     }
 
     #[test]
-    fn a_client_on_two_connections_is_listed_once_and_found_on_the_newer() {
+    fn a_client_on_two_connections_is_listed_once() {
         let mut clients = Clients::default();
         let data = consumer("g", &[]);
-        clients.register_consumer(&beat("a", 1), &data, 0);
-        clients.register_consumer(&beat("a", 2), &data, 0);
+        register(&mut clients, &beat("a", 1), &data, 0);
+        register(&mut clients, &beat("a", 2), &data, 0);
         let group = clients.group("g").unwrap();
         assert_eq!(group.client_ids(), ["a"]);
-        assert_eq!(group.find("a").unwrap().conn, conn(2));
-        assert!(group.find("b").is_none());
         assert!(!clients.close(conn(1))[0].gone);
     }
 
@@ -343,15 +322,14 @@ mod tests {
         let text = |clients: &Clients, topic: &str| {
             clients.group("g").unwrap().subscriptions.get(topic).map(|s| (s.sub_string.clone(), s.sub_version))
         };
-        clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "A", 5), sub("u", "*", 5)]), 0);
-        let outcome =
-            clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 4), sub("u", "*", 5)]), 1);
+        register(&mut clients, &beat("a", 1), &consumer("g", &[sub("t", "A", 5), sub("u", "*", 5)]), 0);
+        let outcome = register(&mut clients, &beat("a", 1), &consumer("g", &[sub("t", "B", 4), sub("u", "*", 5)]), 1);
         assert!(!outcome.notify, "older than what is stored");
         assert_eq!(text(&clients, "t"), Some(("A".into(), 5)));
-        let outcome = clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 6)]), 2);
+        let outcome = register(&mut clients, &beat("a", 1), &consumer("g", &[sub("t", "B", 6)]), 2);
         assert!(outcome.notify && outcome.visible);
         assert_eq!((text(&clients, "t"), text(&clients, "u")), (Some(("B".into(), 6)), None));
-        let outcome = clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "B", 7)]), 3);
+        let outcome = register(&mut clients, &beat("a", 1), &consumer("g", &[sub("t", "B", 7)]), 3);
         assert!(!outcome.notify && outcome.visible, "the shards check the version");
     }
 
@@ -360,7 +338,7 @@ mod tests {
     fn the_newest_version_of_the_others_returns_when_a_member_with_another_filter_leaves() {
         let mut clients = Clients::default();
         for (serial, id, text, version) in [(2, "a", "*", 1), (4, "b", "*", 2), (6, "c", "A", 3)] {
-            clients.register_consumer(&beat(id, serial), &consumer("g", &[sub("t", text, version)]), 0);
+            register(&mut clients, &beat(id, serial), &consumer("g", &[sub("t", text, version)]), 0);
         }
         clients.close(conn(6));
         assert_eq!(clients.group("g").unwrap().online().subscriptions["t"].version, 2);
@@ -372,14 +350,14 @@ mod tests {
         let full = Beat { fingerprint: 77, ..beat("a", 1) };
         let light = Beat { without_sub: true, ..full };
         let data = consumer("g", &[sub("t", "*", 1)]);
-        let outcome = clients.register_consumer(&light, &consumer("g", &[]), 0);
+        let outcome = register(&mut clients, &light, &consumer("g", &[]), 0);
         assert!(outcome.send_all, "the broker was restarted and knows no subscription");
-        assert!(!clients.register_consumer(&full, &data, 1).send_all);
-        let outcome = clients.register_consumer(&light, &consumer("g", &[]), 2);
+        assert!(!register(&mut clients, &full, &data, 1).send_all);
+        let outcome = register(&mut clients, &light, &consumer("g", &[]), 2);
         assert_eq!(outcome, HeartbeatOutcome::default());
         assert_eq!(clients.group("g").unwrap().subscriptions.len(), 1);
         let other = Beat { fingerprint: 78, ..light };
-        assert!(clients.register_consumer(&other, &consumer("g", &[]), 3).send_all, "another set than the one stored");
+        assert!(register(&mut clients, &other, &consumer("g", &[]), 3).send_all, "another set than the one stored");
         assert_eq!(clients.expire(120_000, 120_002).0, []);
         assert_eq!(clients.expire(120_000, 120_004).0.len(), 1, "it counted as a sign of life");
     }
@@ -388,7 +366,7 @@ mod tests {
     #[test]
     fn leaving_twice_is_harmless() {
         let mut clients = Clients::default();
-        clients.register_consumer(&beat("a", 1), &consumer("g", &[]), 0);
+        register(&mut clients, &beat("a", 1), &consumer("g", &[]), 0);
         clients.register_producer(&beat("a", 1), "p", 0);
         assert!(clients.leave_consumer(conn(1), "g").is_some_and(|left| left.gone));
         assert_eq!(clients.leave_consumer(conn(1), "g"), None);
@@ -402,9 +380,9 @@ mod tests {
     #[test]
     fn a_client_without_heartbeats_is_removed_from_all_its_groups() {
         let mut clients = Clients::default();
-        clients.register_consumer(&beat("a", 1), &consumer("g", &[]), 0);
+        register(&mut clients, &beat("a", 1), &consumer("g", &[]), 0);
         clients.register_producer(&beat("a", 1), "p", 0);
-        clients.register_consumer(&beat("b", 2), &consumer("g", &[]), 50_000);
+        register(&mut clients, &beat("b", 2), &consumer("g", &[]), 50_000);
         assert_eq!(clients.expire(120_000, 120_000), (vec![], vec![]));
         let (left, conns) = clients.expire(120_000, 120_001);
         assert_eq!(left, [Left { group: "g".into(), model: MessageModel::Clustering, gone: false }]);
@@ -437,7 +415,7 @@ mod tests {
         };
         let mut clients = Clients::default();
         let mut compiled = |text: &str, version| {
-            clients.register_consumer(&beat("a", 1), &consumer("g", &[data(text, version)]), 0);
+            register(&mut clients, &beat("a", 1), &consumer("g", &[data(text, version)]), 0);
             let filter = clients.group("g").unwrap().online().subscriptions["t"].clone();
             (filter.version, filter.sql.as_ref().map(|sql| sql.version))
         };
@@ -445,9 +423,9 @@ mod tests {
         assert_eq!(compiled("a > 1", 2), (2, Some(2)));
         assert_eq!(compiled("a >", 3), (3, Some(2)));
         assert_eq!(compiled("a > 2", 4), (4, Some(4)));
-        let outcome = clients.register_consumer(&beat("a", 1), &consumer("g", &[sub("t", "*", 5)]), 0);
+        let outcome = register(&mut clients, &beat("a", 1), &consumer("g", &[sub("t", "*", 5)]), 0);
         assert!(outcome.visible && clients.group("g").unwrap().online().subscriptions["t"].sql.is_none());
-        clients.register_consumer(&beat("a", 1), &consumer("g", &[]), 0);
+        register(&mut clients, &beat("a", 1), &consumer("g", &[]), 0);
         assert!(clients.group("g").unwrap().online().subscriptions.is_empty());
     }
 
@@ -456,7 +434,7 @@ mod tests {
         let mut clients = Clients::default();
         for version in [5, 3, 8] {
             let sql = SubscriptionData { expression_type: EXPRESSION_SQL92.into(), ..sub("t", "a > 1", version) };
-            clients.register_consumer(&beat("a", version as u64), &consumer("g", &[sql]), 0);
+            register(&mut clients, &beat("a", version as u64), &consumer("g", &[sql]), 0);
         }
         let group = clients.group("g").unwrap();
         let of_group = group.online().subscriptions["t"].sql.clone().unwrap();
@@ -474,7 +452,7 @@ mod tests {
         let mut clients = Clients::default();
         let memory = Account::new(Pool::new(10_000));
         let mut is_accepted = |serial, group: &str, subs: &[SubscriptionData], now_ms| {
-            clients.register_consumer_within(&beat("a", serial), &consumer(group, subs), now_ms, &memory).is_ok()
+            clients.register_consumer(&beat("a", serial), &consumer(group, subs), now_ms, &memory).is_ok()
         };
         assert!(is_accepted(1, "g", &[sub("t", "A", 1), sub("u", "A", 1)], 0));
         let others = memory.pool().charge(10_000);
@@ -500,7 +478,7 @@ mod tests {
         let names: Vec<&str> = infos["p"].iter().map(|info| info.language.as_str()).collect();
         assert!(names.contains(&"GO") && names.contains(&"JAVA"));
         assert_eq!(infos["p"][0].remote_ip, "/10.0.0.5:4321");
-        assert_eq!(clients.find_producer("b").unwrap().conn, conn(2));
-        assert!(clients.find_producer("c").is_none());
+        assert_eq!(clients.producer_conns("b"), [conn(2)]);
+        assert!(clients.producer_conns("c").is_empty());
     }
 }

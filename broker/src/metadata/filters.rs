@@ -38,7 +38,7 @@ struct Filter {
 
 /// The born time of a filter that not all shards have yet. It is later than any store time, so no bitmap applies to the
 /// filter.
-pub const UNBORN_MS: i64 = i64::MAX;
+pub(crate) const UNBORN_MS: i64 = i64::MAX;
 
 #[derive(Debug)]
 pub struct Filters {
@@ -91,7 +91,7 @@ impl Filters {
     }
 
     /// Encodes `consumerFilter.json`, omitting the filters that not all shards have yet.
-    pub fn file_text(&self) -> Vec<u8> {
+    pub(crate) fn file_text(&self) -> Vec<u8> {
         let mut file = ConsumerFilterFile::default();
         for (topic, groups) in &self.all {
             let born = groups.iter().filter(|(_, filter)| filter.data.born_time != UNBORN_MS);
@@ -102,12 +102,12 @@ impl Filters {
         fastjson::to_vec_pretty(&file)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
     /// Returns the table to publish and its sequence number for [`Filters::born`]; `None` if the shards are up to date.
-    pub fn unpublished_table(&self) -> Option<(FilterTable, u64)> {
+    pub(crate) fn unpublished_table(&self) -> Option<(FilterTable, u64)> {
         (self.changes > self.shown).then(|| (self.table(), self.changes))
     }
 
@@ -126,7 +126,7 @@ impl Filters {
     /// Enables bitmap filtering for new filters, for messages stored after `stored_ms` (their `born_time`). Call once
     /// every shard has the table numbered `shown` by [`Filters::unpublished_table`]. `stored_ms` must be at least the
     /// store time of every message dispatched before then.
-    pub fn born(&mut self, shown: u64, stored_ms: i64) {
+    pub(crate) fn born(&mut self, shown: u64, stored_ms: i64) {
         self.shown = self.shown.max(shown);
         for filter in self.all.values_mut().flat_map(BTreeMap::values_mut) {
             if filter.data.born_time == UNBORN_MS && filter.change <= shown {
@@ -140,7 +140,7 @@ impl Filters {
     }
 
     /// Updates a group's filters from a full heartbeat. Returns true if there are changes to publish to the shards.
-    pub fn update_from_heartbeat(&mut self, said: &ConsumerData, now_ms: i64) -> bool {
+    pub(crate) fn update_from_heartbeat(&mut self, said: &ConsumerData, now_ms: i64) -> bool {
         let before = self.changes;
         for sub in &said.subscription_data_set {
             if sub.expression_type == EXPRESSION_SQL92 && !sub.sub_string.is_empty() {
@@ -195,17 +195,12 @@ impl Filters {
     }
 
     /// Marks a group's filters as inactive after its last member has left.
-    pub fn left(&mut self, group: &str, now_ms: i64) {
+    pub(crate) fn left(&mut self, group: &str, now_ms: i64) {
         for groups in self.all.values_mut() {
             if let Some(filter) = groups.get_mut(group) {
                 self.unsaved |= filter.deactivate(now_ms);
             }
         }
-    }
-
-    /// Removes filters that have been inactive for at least `keep_ms` (`filterDataCleanTimeSpan`).
-    pub fn clean(&mut self, keep_ms: i64, now_ms: i64) {
-        self.remove(|data| data.dead && now_ms.saturating_sub(data.dead_time) >= keep_ms);
     }
 
     /// Removes the filters that `is_gone` selects. Returns whether there were any.
@@ -222,7 +217,7 @@ impl Filters {
     }
 
     /// Returns whether there are changes that need saving but no publishing, and clears that flag.
-    pub fn take_unsaved(&mut self) -> bool {
+    pub(crate) fn take_unsaved(&mut self) -> bool {
         std::mem::take(&mut self.unsaved)
     }
 }
@@ -296,6 +291,10 @@ mod tests {
         assert_eq!(filters.table().by_topic["TopicTest"]["GroupA"].data.expression, "a > 2");
     }
 
+    fn remove_dead_since(filters: &mut Filters, time_ms: i64) {
+        filters.remove(|data| data.dead && data.dead_time <= time_ms);
+    }
+
     #[test]
     fn the_filter_of_a_long_absent_group_is_removed() {
         let mut filters = Filters::load(bloom(), None, 0);
@@ -303,15 +302,15 @@ mod tests {
         filters.left("GroupA", 10);
         let (_, shown) = filters.unpublished_table().unwrap();
         filters.born(shown, 20);
-        filters.clean(100, 119);
+        remove_dead_since(&mut filters, 19);
         assert!(filters.unpublished_table().is_none());
         filters.update_from_heartbeat(&said("a > 1", 1), 119);
-        filters.clean(100, 500);
+        remove_dead_since(&mut filters, 400);
         assert!(!filters.is_empty(), "it came back");
         filters.update_from_heartbeat(&ConsumerData { subscription_data_set: vec![], ..said("", 0) }, 600);
-        filters.clean(100, 699);
+        remove_dead_since(&mut filters, 599);
         assert!(!filters.is_empty());
-        filters.clean(100, 700);
+        remove_dead_since(&mut filters, 600);
         assert!(filters.is_empty() && filters.unpublished_table().is_some());
     }
 

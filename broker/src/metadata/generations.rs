@@ -104,47 +104,47 @@ pub(crate) struct Generations {
 }
 
 impl Generations {
-    pub fn version(&self) -> i64 {
+    pub(crate) fn version(&self) -> i64 {
         self.version
     }
 
     /// Roughly the number of entries.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.topics.len() + self.groups.len() + self.resets.len()
     }
 
-    pub fn topic(&self, name: &str) -> Generation {
+    pub(crate) fn topic(&self, name: &str) -> Generation {
         self.topics.get(name).copied().unwrap_or_default()
     }
 
     /// Returns the commit log offset below which records of this topic are deleted. A lite topic uses its parent's
     /// generation.
-    pub fn queue_begins(&self, name: &str) -> u64 {
+    pub(crate) fn queue_begins(&self, name: &str) -> u64 {
         self.topic(names::lite_parts(name).map_or(name, |(parent, _)| parent)).phy
     }
 
     /// Each deleted topic, with the commit log offset of its last deletion.
-    pub fn deleted_topics(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+    pub(crate) fn deleted_topics(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
         self.topics.iter().map(|(name, generation)| (name.clone(), generation.phy))
     }
 
-    pub fn deleted_groups(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn deleted_groups(&self) -> impl Iterator<Item = &Arc<str>> {
         self.groups.iter().map(|(name, _)| name)
     }
 
     /// As [`Generations::deleted_topics`], for the topics that had opted out of the tier.
-    pub fn deleted_opt_outs(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+    pub(crate) fn deleted_opt_outs(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
         self.opt_outs.iter().map(|(name, generation)| (name.clone(), generation.phy))
     }
 
     /// Records that a topic which has just been deleted had opted out of the tier.
-    pub fn keep_opt_out(&mut self, name: Arc<str>) {
+    pub(crate) fn keep_opt_out(&mut self, name: Arc<str>) {
         let generation = self.topic(&name);
         self.opt_outs.set(&name, Some(generation));
         self.changed.insert(name);
     }
 
-    pub fn group(&self, name: &str) -> Generation {
+    pub(crate) fn group(&self, name: &str) -> Generation {
         self.groups.get(name).copied().unwrap_or_default()
     }
 
@@ -154,7 +154,7 @@ impl Generations {
 
     /// Whether `real_topic` was deleted after the pending record at `phy` was stored. For a retry, deleting its group
     /// or its original topic also counts.
-    pub fn is_orphan(&self, real_topic: &str, properties: &str, phy: PhyOffset) -> bool {
+    pub(crate) fn is_orphan(&self, real_topic: &str, properties: &str, phy: PhyOffset) -> bool {
         let is_orphaned_retry = |group| {
             let origin = message::property(properties, prop::RETRY_TOPIC);
             phy.0 < self.group(group).phy || origin.is_some_and(|topic| self.is_deleted(topic, phy.0))
@@ -165,53 +165,53 @@ impl Generations {
 
     /// Returns the time before which pops are never retried, because the topic or group was deleted or the backlog was
     /// skipped.
-    pub fn void_before_ms(&self, topic: &str, group: &str) -> i64 {
+    pub(crate) fn void_before_ms(&self, topic: &str, group: &str) -> i64 {
         self.topic(topic).ms.max(self.group(group).ms).max(self.reset(topic, group).skipped_before)
     }
 
     /// Returns the time before which pops must not affect the group's offsets, because of a reset or deletion.
-    pub fn moved_before_ms(&self, topic: &str, group: &str) -> i64 {
+    pub(crate) fn moved_before_ms(&self, topic: &str, group: &str) -> i64 {
         self.void_before_ms(topic, group).max(self.reset(topic, group).moved_before)
     }
 
-    pub fn has_former_consumers(&self) -> bool {
+    pub(crate) fn has_former_consumers(&self) -> bool {
         !self.heirs.by_topic().is_empty()
     }
 
     /// Whether the group consumed a deleted topic of this name. If so, it consumes the recreated topic from the
     /// beginning.
-    pub fn was_former_consumer(&self, topic: &str, group: &str) -> bool {
+    pub(crate) fn was_former_consumer(&self, topic: &str, group: &str) -> bool {
         self.heirs.by_topic().get(topic).is_some_and(|groups| groups.contains(group))
     }
 
-    pub fn former_consumers_of(&self, topic: &str) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn former_consumers_of(&self, topic: &str) -> impl Iterator<Item = &Arc<str>> {
         self.heirs.by_topic().get(topic).into_iter().flat_map(|groups| groups.iter())
     }
 
-    pub fn formerly_consumed_by(&self, group: &str) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn formerly_consumed_by(&self, group: &str) -> impl Iterator<Item = &Arc<str>> {
         self.heirs.topics_of(group)
     }
 
     /// Records a deletion. A topic's generation never moves back, so a deletion may be applied twice.
-    pub fn end_topic(&mut self, name: Arc<str>, next: Generation) {
+    pub(crate) fn end_topic(&mut self, name: Arc<str>, next: Generation) {
         self.topics.set(&name, Some(self.topic(&name).later(next)));
         self.changed.insert(name);
     }
 
-    pub fn add_former_consumers(&mut self, topic: &Arc<str>, groups: impl IntoIterator<Item = Arc<str>>) {
+    pub(crate) fn add_former_consumers(&mut self, topic: &Arc<str>, groups: impl IntoIterator<Item = Arc<str>>) {
         let groups = self.former_consumers_of(topic).cloned().chain(groups).collect();
         self.heirs.set(topic, Some(Arc::new(groups)));
         self.changed.insert(topic.clone());
     }
 
-    pub fn end_group(&mut self, name: Arc<str>, next: Generation) {
+    pub(crate) fn end_group(&mut self, name: Arc<str>, next: Generation) {
         self.groups.set(&name, Some(next));
         self.changed.insert(name);
     }
 
     /// Removes `group` from the former consumers of deleted topics. A former consumer starts at the first message of a
     /// recreated topic, as if it had an offset there, so this is called when the group's offsets are deleted.
-    pub fn remove_former_consumer(&mut self, group: &str) {
+    pub(crate) fn remove_former_consumer(&mut self, group: &str) {
         let topics = Vec::from_iter(self.heirs.topics_of(group).cloned());
         for topic in topics {
             let others = self.former_consumers_of(&topic).filter(|other| other.as_ref() != group).cloned().collect();
@@ -227,11 +227,11 @@ impl Generations {
         self.changed.insert(topic.clone());
     }
 
-    pub fn record_move(&mut self, topic: Arc<str>, group: Arc<str>, before_ms: i64) {
+    pub(crate) fn record_move(&mut self, topic: Arc<str>, group: Arc<str>, before_ms: i64) {
         self.set_reset(&topic, &group, Reset { moved_before: before_ms, ..self.reset(&topic, &group) });
     }
 
-    pub fn record_skip(&mut self, topic: Arc<str>, group: Arc<str>, before_ms: i64) {
+    pub(crate) fn record_skip(&mut self, topic: Arc<str>, group: Arc<str>, before_ms: i64) {
         let reset = self.reset(&topic, &group);
         self.set_reset(&topic, &group, Reset { skipped_before: reset.skipped_before.max(before_ms), ..reset });
     }
@@ -266,7 +266,7 @@ impl Generations {
 
     /// Lowers the recorded deletion offsets to `end` after the commit log lost its tail. Otherwise new records below
     /// those offsets would count as deleted. Returns whether any offset was lowered.
-    pub fn lower_to(&mut self, end: PhyOffset) -> bool {
+    pub(crate) fn lower_to(&mut self, end: PhyOffset) -> bool {
         self.changed.clear();
         self.clamp(Generation { phy: end.0, ms: i64::MAX });
         !self.take_changed().is_empty()
@@ -274,12 +274,12 @@ impl Generations {
 
     /// Whether the table may have times after `now_ms`, which would invalidate new pops. A cutoff may be one
     /// millisecond ahead, because it includes the pops of its own millisecond.
-    pub fn is_ahead_of(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_ahead_of(&self, now_ms: i64) -> bool {
         self.version > now_ms + 1
     }
 
     /// Advances the version for a change at `now_ms`, and lowers later times.
-    pub fn advance_version(&mut self, now_ms: i64) {
+    pub(crate) fn advance_version(&mut self, now_ms: i64) {
         if self.is_ahead_of(now_ms) {
             self.clamp(Generation { phy: u64::MAX, ms: now_ms + 1 });
         }
@@ -287,7 +287,7 @@ impl Generations {
     }
 
     /// Completes a change, and returns the edited names. Removes their empty rows, and those of forgotten topics.
-    pub fn take_changed(&mut self) -> BTreeSet<Arc<str>> {
+    pub(crate) fn take_changed(&mut self) -> BTreeSet<Arc<str>> {
         let changed = std::mem::take(&mut self.changed);
         for name in &changed {
             let is_forgotten = !self.topics.contains_key(name);

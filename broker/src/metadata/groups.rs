@@ -18,7 +18,7 @@ const FORBID_READ: i32 = 1 << 2;
 
 /// An invalid request to create or update a group. The table is left unchanged.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum GroupError {
+pub(crate) enum GroupError {
     #[error("{0}")]
     Name(#[from] names::NameError),
     #[error("{0}")]
@@ -32,7 +32,7 @@ impl From<attributes::AttributeError> for GroupError {
 }
 
 impl GroupError {
-    pub fn code(&self) -> i32 {
+    pub(crate) fn code(&self) -> i32 {
         match self {
             GroupError::Name(_) => code::INVALID_PARAMETER,
             GroupError::Attributes(_) => code::SYSTEM_ERROR,
@@ -42,7 +42,7 @@ impl GroupError {
 
 /// The settings for creating groups on first use.
 #[derive(Clone, Copy, Debug)]
-pub struct AutoCreate {
+pub(crate) struct AutoCreate {
     /// Whether any group may be auto-created (`autoCreateSubscriptionGroup`).
     pub any: bool,
     /// Whether `CID_RMQ_SYS_*` groups may be auto-created (`enableCreateSysGroup`).
@@ -114,15 +114,15 @@ impl Groups {
     }
 
     /// Enables light queue groups (`enableLmq`), which are created on first use, and are neither saved nor listed.
-    pub fn enable_light_queues(&mut self) {
+    pub(crate) fn enable_light_queues(&mut self) {
         self.light = true;
     }
 
-    pub fn get(&self, name: &str) -> Option<&SubscriptionGroupConfig> {
+    pub(crate) fn get(&self, name: &str) -> Option<&SubscriptionGroupConfig> {
         self.configs.get(name)
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.configs.len()
     }
 
@@ -171,7 +171,7 @@ impl Groups {
         Some(Patch { names, table })
     }
 
-    pub fn version(&self) -> DataVersion {
+    pub(crate) fn version(&self) -> DataVersion {
         self.version
     }
 
@@ -199,7 +199,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`GroupError`] for an invalid name or attribute.
-    pub fn check(&self, mut wanted: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, GroupError> {
+    pub(crate) fn check(&self, mut wanted: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, GroupError> {
         self.check_name(&wanted.group_name)?;
         let current = self.configs.get(wanted.group_name.as_str()).map(|config| &config.attributes);
         wanted.attributes = attributes::apply_to_group(current, &wanted.attributes)?;
@@ -214,7 +214,7 @@ impl Groups {
     }
 
     /// Creates or updates a group. Returns false if nothing changed.
-    pub fn put(&mut self, wanted: SubscriptionGroupConfig, now_ms: i64) -> Result<bool, GroupError> {
+    pub(crate) fn put(&mut self, wanted: SubscriptionGroupConfig, now_ms: i64) -> Result<bool, GroupError> {
         let config = self.check(wanted)?;
         if self.configs.get(config.group_name.as_str()) == Some(&config) {
             return Ok(false);
@@ -225,7 +225,7 @@ impl Groups {
     }
 
     /// Returns the group, creating it with defaults if `auto` allows that. The flag is true if it was created.
-    pub fn find_or_make(
+    pub(crate) fn find_or_make(
         &mut self,
         name: &str,
         auto: AutoCreate,
@@ -247,7 +247,7 @@ impl Groups {
     }
 
     /// Removes a group and its forbidden topics. Returns false if neither existed.
-    pub fn delete(&mut self, name: &str, now_ms: i64) -> bool {
+    pub(crate) fn delete(&mut self, name: &str, now_ms: i64) -> bool {
         let gone = self.configs.remove(name).is_some() | self.forbidden.remove(name).is_some();
         if gone {
             self.changed(name, now_ms);
@@ -255,18 +255,18 @@ impl Groups {
         gone
     }
 
-    pub fn may_read(&self, group: &str, topic: &str) -> bool {
+    pub(crate) fn may_read(&self, group: &str, topic: &str) -> bool {
         self.forbidden.get(group).and_then(|topics| topics.get(topic)).is_none_or(|bits| bits & FORBID_READ == 0)
     }
 
     /// Topics that the group may not read.
-    pub fn unreadable(&self, group: &str) -> Vec<String> {
+    pub(crate) fn unreadable(&self, group: &str) -> Vec<String> {
         let topics = self.forbidden.get(group).into_iter().flatten();
         topics.filter(|(_, bits)| **bits & FORBID_READ != 0).map(|(topic, _)| topic.clone()).collect()
     }
 
     /// Allows or forbids a group to read a topic. Returns false if nothing changed.
-    pub fn set_readable(&mut self, group: &str, topic: &str, readable: bool, now_ms: i64) -> bool {
+    pub(crate) fn set_readable(&mut self, group: &str, topic: &str, readable: bool, now_ms: i64) -> bool {
         if self.may_read(group, topic) == readable {
             return false;
         }
@@ -282,7 +282,7 @@ impl Groups {
     }
 
     /// Replaces the table and its version with the master's. Returns the names of added, changed and removed groups.
-    pub fn copy(&mut self, table: SubscriptionGroupWrapper) -> Vec<Arc<str>> {
+    pub(crate) fn copy(&mut self, table: SubscriptionGroupWrapper) -> Vec<Arc<str>> {
         let configs: BTreeMap<Arc<str>, SubscriptionGroupConfig> =
             table.subscription_group_table.into_iter().map(|(name, config)| (name.into(), config)).collect();
         let forbidden: Vec<Arc<str>> =
@@ -336,7 +336,7 @@ impl Groups {
 }
 
 /// The cold-read limit of each group that has its own, in bytes per 5 s.
-pub type Thresholds = BTreeMap<String, i64>;
+pub(crate) type Thresholds = BTreeMap<String, i64>;
 
 #[cfg(test)]
 mod tests {

@@ -7,11 +7,11 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 /// The default time after which a lock expires unless it is renewed, in ms.
-pub const LOCK_LIVE_MS: i64 = 60_000;
+pub(crate) const LOCK_LIVE_MS: i64 = 60_000;
 
 /// The locks of all groups; `Q` names a queue.
 #[derive(Debug)]
-pub struct Locks<Q> {
+pub(crate) struct Locks<Q> {
     groups: HashMap<Arc<str>, HashMap<Q, Lock>>,
     count: usize,
     live_ms: i64,
@@ -57,7 +57,7 @@ impl Lock {
 impl<Q: Clone + Eq + Hash> Locks<Q> {
     /// Acquires or renews the locks on `queues` that are free, expired or already the client's. Returns the queues that
     /// the client then holds.
-    pub fn lock(&mut self, group: &str, client_id: &str, queues: &[Q], now_ms: i64) -> Vec<Q> {
+    pub(crate) fn lock(&mut self, group: &str, client_id: &str, queues: &[Q], now_ms: i64) -> Vec<Q> {
         if queues.is_empty() {
             return Vec::new();
         }
@@ -94,7 +94,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
     }
 
     /// Releases the client's locks on `queues`. Other clients' locks are left alone.
-    pub fn unlock(&mut self, group: &str, client_id: &str, queues: &[Q]) {
+    pub(crate) fn unlock(&mut self, group: &str, client_id: &str, queues: &[Q]) {
         let Some(held) = self.groups.get_mut(group) else { return };
         for queue in queues {
             if held.get(queue).is_some_and(|lock| lock.client_id == client_id) {
@@ -110,7 +110,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
 
     /// Whether the group holds an unexpired lock, and so is consuming orderly. Its failed messages then go straight to
     /// the dead-letter queue.
-    pub fn any_live(&self, group: &str, now_ms: i64) -> bool {
+    pub(crate) fn any_live(&self, group: &str, now_ms: i64) -> bool {
         self.groups.get(group).is_some_and(|held| held.values().any(|lock| lock.is_live(now_ms)))
     }
 
@@ -121,7 +121,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
     }
 
     /// Removes expired locks, except those replicated from the master. Called periodically to free memory.
-    pub fn drop_dead(&mut self, now_ms: i64) {
+    pub(crate) fn drop_dead(&mut self, now_ms: i64) {
         self.retain(|_, _, lock| lock.is_live(now_ms) || lock.state == LockState::Copied);
     }
 

@@ -15,7 +15,7 @@ use uringmq_proto::fastjson;
 
 /// An invalid or outdated static topic mapping.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum MappingError {
+pub(crate) enum MappingError {
     #[error("the mapping is for topic {found}, but the request is for topic {wanted}")]
     Topic { wanted: String, found: String },
     #[error("Can't accept data with small epoch {new} < {known}")]
@@ -55,7 +55,7 @@ pub(crate) enum Successor {
 
 /// A physical queue that backs a logical queue, with its offset translation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PhysicalQueue {
+pub(crate) struct PhysicalQueue {
     pub queue: u32,
     /// The logical offset minus the physical offset.
     pub delta: i64,
@@ -63,7 +63,7 @@ pub struct PhysicalQueue {
 
 /// One range of a logical queue, stored in a single physical queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
+pub(crate) struct Part {
     /// The name of the broker that holds this part; `None` for this broker.
     pub broker: Option<String>,
     pub place: PhysicalQueue,
@@ -73,7 +73,7 @@ pub struct Part {
 
 /// The location of a logical offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub(crate) enum Found {
     Here(PhysicalQueue),
     /// The offset lies in a gap between two parts. The value is the logical offset at which the next part starts.
     Behind(i64),
@@ -101,12 +101,12 @@ impl Mapping {
     }
 
     /// Returns the physical queue that takes a logical queue's writes; `None` if this broker is not its leader.
-    pub fn leader(&self, queue: i32) -> Option<PhysicalQueue> {
+    pub(crate) fn leader(&self, queue: i32) -> Option<PhysicalQueue> {
         self.place(self.queues.get(&queue)?.last()?)
     }
 
     /// Returns the logical queues that this broker leads, with their current physical queues.
-    pub fn led(&self) -> impl Iterator<Item = (i32, PhysicalQueue)> {
+    pub(crate) fn led(&self) -> impl Iterator<Item = (i32, PhysicalQueue)> {
         self.queues.iter().filter_map(|(queue, items)| Some((*queue, self.place(items.last()?)?)))
     }
 
@@ -124,7 +124,7 @@ impl Mapping {
     }
 
     /// Returns the parts of a logical queue that have offsets, oldest first.
-    pub fn parts(&self, queue: i32) -> impl DoubleEndedIterator<Item = Part> {
+    pub(crate) fn parts(&self, queue: i32) -> impl DoubleEndedIterator<Item = Part> {
         let items = self.queues.get(&queue).into_iter().flatten();
         items.filter(|item| is_decided(item)).filter_map(|item| self.part(item))
     }
@@ -144,7 +144,7 @@ impl Mapping {
     }
 
     /// Locates an offset of a logical queue; `None` if the queue is not in the mapping.
-    pub fn at(&self, queue: i32, offset: i64) -> Option<Found> {
+    pub(crate) fn at(&self, queue: i32, offset: i64) -> Option<Found> {
         let items = self.queues.get(&queue)?;
         let index = index_at(items, offset);
         let item = items.get(index)?;
@@ -179,19 +179,19 @@ impl Mappings {
         Mappings { file: file.unwrap_or_default() }
     }
 
-    pub fn file_text(&self) -> Vec<u8> {
+    pub(crate) fn file_text(&self) -> Vec<u8> {
         fastjson::to_vec_pretty(&self.file)
     }
 
-    pub fn version(&self) -> DataVersion {
+    pub(crate) fn version(&self) -> DataVersion {
         self.file.data_version
     }
 
-    pub fn get(&self, topic: &str) -> Option<&TopicQueueMappingDetail> {
+    pub(crate) fn get(&self, topic: &str) -> Option<&TopicQueueMappingDetail> {
         self.file.topic_queue_mapping_info_map.get(topic)
     }
 
-    pub fn all(&self) -> &BTreeMap<String, TopicQueueMappingDetail> {
+    pub(crate) fn all(&self) -> &BTreeMap<String, TopicQueueMappingDetail> {
         &self.file.topic_queue_mapping_info_map
     }
 
@@ -199,7 +199,7 @@ impl Mappings {
     ///
     /// # Errors
     /// [`MappingError`] if the mapping is inconsistent, or has an older epoch and `force` is not set.
-    pub fn check(&self, topic: &str, detail: &TopicQueueMappingDetail, force: bool) -> Result<(), MappingError> {
+    pub(crate) fn check(&self, topic: &str, detail: &TopicQueueMappingDetail, force: bool) -> Result<(), MappingError> {
         if detail.topic != topic {
             return Err(MappingError::Topic { wanted: topic.to_owned(), found: detail.topic.clone() });
         }
@@ -213,13 +213,13 @@ impl Mappings {
     }
 
     /// Stores a mapping that has passed `check`.
-    pub fn put(&mut self, detail: TopicQueueMappingDetail, now_ms: i64) {
+    pub(crate) fn put(&mut self, detail: TopicQueueMappingDetail, now_ms: i64) {
         self.file.topic_queue_mapping_info_map.insert(detail.topic.clone(), detail);
         self.step(now_ms);
     }
 
     /// Replaces all mappings with the master's if the version differs, as an Apache slave does. Returns whether it did.
-    pub fn copy(&mut self, version: DataVersion, details: BTreeMap<String, TopicQueueMappingDetail>) -> bool {
+    pub(crate) fn copy(&mut self, version: DataVersion, details: BTreeMap<String, TopicQueueMappingDetail>) -> bool {
         if self.file.data_version == version {
             return false;
         }
@@ -229,7 +229,7 @@ impl Mappings {
     }
 
     /// Removes the mappings of deleted topics. Returns whether there were any.
-    pub fn remove<'a>(&mut self, topics: impl Iterator<Item = &'a str>, now_ms: i64) -> bool {
+    pub(crate) fn remove<'a>(&mut self, topics: impl Iterator<Item = &'a str>, now_ms: i64) -> bool {
         let table = &mut self.file.topic_queue_mapping_info_map;
         let removed = topics.filter(|topic| table.remove(*topic).is_some()).count() > 0;
         if removed {
@@ -265,7 +265,7 @@ impl Mappings {
 
     /// Returns a topic's mapping for NameServer registration: the physical queue of each logical queue that `broker`
     /// leads.
-    pub fn info(&self, topic: &str, broker: &str) -> Option<TopicQueueMappingInfo> {
+    pub(crate) fn info(&self, topic: &str, broker: &str) -> Option<TopicQueueMappingInfo> {
         let detail = self.get(topic)?;
         let led = detail.hosted_queues.iter().filter_map(|(queue, items)| {
             let last = items.last().filter(|item| item.bname == broker)?;

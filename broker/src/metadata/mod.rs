@@ -1,12 +1,12 @@
 //! The tables of topics, groups and clients, and their snapshots. No I/O: `control` saves and publishes them.
-pub mod assign;
+pub(crate) mod assign;
 pub mod attributes;
-pub mod clients;
-pub mod error;
+pub(crate) mod clients;
+pub(crate) mod error;
 pub mod filters;
 pub(crate) mod generations;
 pub mod groups;
-pub mod locks;
+pub(crate) mod locks;
 pub mod mappings;
 pub mod modes;
 pub(crate) mod ranges;

@@ -8,7 +8,7 @@ use uringmq_proto::fastjson;
 use uringmq_proto::names::RETRY_PREFIX;
 
 #[derive(Debug, Default)]
-pub struct Modes {
+pub(crate) struct Modes {
     table: MessageRequestModeTable,
     /// The `(topic, group)` entries whose changes are not yet in the state log.
     pub(crate) unlogged: Unlogged<(String, String)>,
@@ -20,26 +20,26 @@ pub fn decode_file(text: &[u8]) -> Result<MessageRequestModeTable, BodyError> {
 }
 
 impl Modes {
-    pub fn load(file: Option<MessageRequestModeTable>) -> Self {
+    pub(crate) fn load(file: Option<MessageRequestModeTable>) -> Self {
         Modes { table: file.unwrap_or_default(), unlogged: Unlogged::default() }
     }
 
-    pub fn table(&self) -> &MessageRequestModeTable {
+    pub(crate) fn table(&self) -> &MessageRequestModeTable {
         &self.table
     }
 
-    pub fn file_text(&self) -> Vec<u8> {
+    pub(crate) fn file_text(&self) -> Vec<u8> {
         fastjson::to_vec_pretty(&self.table)
     }
 
     /// Replaces the table with the master's. Returns whether anything changed.
-    pub fn copy(&mut self, table: MessageRequestModeTable) -> bool {
+    pub(crate) fn copy(&mut self, table: MessageRequestModeTable) -> bool {
         let changed = self.table != table;
         self.table = table;
         changed
     }
 
-    pub fn set(&mut self, mode: SetMessageRequestMode) {
+    pub(crate) fn set(&mut self, mode: SetMessageRequestMode) {
         self.unlogged.add(|| (mode.topic.clone(), mode.consumer_group.clone()));
         let groups = self.table.message_request_mode_map.entry(mode.topic.clone()).or_default();
         groups.insert(mode.consumer_group.clone(), mode);
@@ -88,7 +88,7 @@ impl Modes {
     }
 
     /// The mode of a group on a topic and its popShareQueueNum. Retry topics are always pulled.
-    pub fn get(&self, topic: &str, group: &str) -> (MessageRequestMode, i32) {
+    pub(crate) fn get(&self, topic: &str, group: &str) -> (MessageRequestMode, i32) {
         let stored = self.table.message_request_mode_map.get(topic).and_then(|groups| groups.get(group));
         match stored {
             Some(mode) if !topic.starts_with(RETRY_PREFIX) => (mode.mode, mode.pop_share_queue_num),

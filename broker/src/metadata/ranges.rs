@@ -10,14 +10,14 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::names;
 
 /// The largest queue offset. The byte position of its 20-byte consume queue entry must fit in an `i64`.
-pub const OFFSET_MAX: i64 = i64::MAX / 20;
+pub(crate) const OFFSET_MAX: i64 = i64::MAX / 20;
 const ANY_INT: i64 = i32::MAX as i64;
 const LOCKS_MAX: u64 = 1_000_000;
 /// The length limit for names without a rule of their own, such as client ids.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Refuses a number outside its range.
-pub fn check(field: &str, value: impl Into<i64>, range: RangeInclusive<i64>) -> Result<(), BrokerError> {
+pub(crate) fn check(field: &str, value: impl Into<i64>, range: RangeInclusive<i64>) -> Result<(), BrokerError> {
     let value = value.into();
     if range.contains(&value) {
         return Ok(());
@@ -26,7 +26,7 @@ pub fn check(field: &str, value: impl Into<i64>, range: RangeInclusive<i64>) -> 
     Err(BrokerError::refused(code::INVALID_PARAMETER, remark))
 }
 
-pub fn check_topic(topic: &TopicConfig) -> Result<(), BrokerError> {
+pub(crate) fn check_topic(topic: &TopicConfig) -> Result<(), BrokerError> {
     check("readQueueNums", topic.read_queue_nums, 0..=QUEUES_MAX)?;
     check("writeQueueNums", topic.write_queue_nums, 0..=QUEUES_MAX)?;
     check("perm", topic.perm, 0..=15)
@@ -34,7 +34,7 @@ pub fn check_topic(topic: &TopicConfig) -> Result<(), BrokerError> {
 
 /// Refuses a name longer than `maxTopicLength`. Retry topics, dead-letter topics and light queues have their own
 /// limits.
-pub fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), BrokerError> {
+pub(crate) fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), BrokerError> {
     let is_derived = name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
     let is_light = config.light_queues() && names::is_light_queue(name);
     if is_derived || is_light || name.len() <= config.topic_bytes_max {
@@ -45,7 +45,7 @@ pub fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), BrokerEr
     Err(BrokerError::refused(code::INVALID_PARAMETER, remark))
 }
 
-pub fn check_length(field: &str, name: &str) -> Result<(), BrokerError> {
+pub(crate) fn check_length(field: &str, name: &str) -> Result<(), BrokerError> {
     check(&format!("the length of {field}"), name.len() as i64, 0..=NAME_BYTES_MAX as i64)
 }
 
@@ -61,22 +61,22 @@ fn check_count(what: &str, (total, more): (u64, u64), (most, key): (u64, &str)) 
     ))
 }
 
-pub fn check_lock_count((total, new): (usize, usize)) -> Result<(), BrokerError> {
+pub(crate) fn check_lock_count((total, new): (usize, usize)) -> Result<(), BrokerError> {
     check_count("queue locks", (total as u64, new as u64), (LOCKS_MAX, ""))
 }
 
 /// Fails if adding `new` groups to the existing `count` would exceed `maxGroups`.
-pub fn check_group_count(config: &BrokerConfig, count: usize, new: usize) -> Result<(), BrokerError> {
+pub(crate) fn check_group_count(config: &BrokerConfig, count: usize, new: usize) -> Result<(), BrokerError> {
     check_count("groups", ((count + new) as u64, new as u64), (config.groups_max as u64, " (maxGroups)"))
 }
 
 /// Fails if adding `more` queues would exceed `maxQueues`.
-pub fn check_queue_count(config: &BrokerConfig, topics: &Topics, more: u64) -> Result<(), BrokerError> {
+pub(crate) fn check_queue_count(config: &BrokerConfig, topics: &Topics, more: u64) -> Result<(), BrokerError> {
     check_count("queues", (topics.queue_count() + more, more), (config.queues_max, " (maxQueues)"))
 }
 
 /// Fails if creating or resizing the `(topic, queue count)` pairs in `wanted` would exceed `maxTopics` or `maxQueues`.
-pub fn check_topic_count<'a>(
+pub(crate) fn check_topic_count<'a>(
     config: &BrokerConfig,
     topics: &Topics,
     wanted: impl IntoIterator<Item = (&'a str, u64)>,
@@ -91,7 +91,7 @@ pub fn check_topic_count<'a>(
     check_queue_count(config, topics, more)
 }
 
-pub fn check_group(group: &SubscriptionGroupConfig) -> Result<(), BrokerError> {
+pub(crate) fn check_group(group: &SubscriptionGroupConfig) -> Result<(), BrokerError> {
     check("retryQueueNums", group.retry_queue_nums, 0..=QUEUES_MAX)?;
     check("retryMaxTimes", group.retry_max_times, -1..=ANY_INT)?;
     check("consumeTimeoutMinute", group.consume_timeout_minute, 0..=ANY_INT)?;

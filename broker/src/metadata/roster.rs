@@ -33,7 +33,7 @@ pub(crate) struct Roster {
 impl Roster {
     /// Returns `None` if the shards need no roster, because the group's merged subscriptions hold for every member.
     /// `group` is `None` while no member is connected, and `required` holds the terms of a strict group.
-    pub fn of(group: Option<&ConsumerGroup>, required: Option<Arc<Terms>>) -> Option<Self> {
+    pub(crate) fn of(group: Option<&ConsumerGroup>, required: Option<Arc<Terms>>) -> Option<Self> {
         let known = || group.into_iter().flat_map(ConsumerGroup::subscribers).filter(|it| it.subscriptions.are_known());
         // There are no rivals in a strict group, which refuses them, nor among members that all broadcast, since each
         // of those has its own offsets. Both kinds of group still need a roster.
@@ -55,13 +55,13 @@ impl Roster {
         Some(Roster { members, is_uniform, required, rivals })
     }
 
-    pub fn disagrees(&self) -> bool {
+    pub(crate) fn disagrees(&self) -> bool {
         !self.rivals.is_empty()
     }
 
     /// Returns the filters on `topic` that differ from `filter`, among the members that share their offsets with the
     /// reader on `conn`.
-    pub fn rival_filters(&self, conn: ConnId, topic: &str, filter: &Subscription) -> Vec<Arc<Subscription>> {
+    pub(crate) fn rival_filters(&self, conn: ConnId, topic: &str, filter: &Subscription) -> Vec<Arc<Subscription>> {
         if topic.starts_with(RETRY_PREFIX) || self.members.get(&conn).is_some_and(|own| own.is_broadcasting) {
             return Vec::new();
         }
@@ -71,14 +71,14 @@ impl Roster {
     }
 
     /// Returns the remark with which a strict group refuses the member on `conn`, if it does.
-    pub fn member_refusal(&self, group: &str, conn: ConnId) -> Option<String> {
+    pub(crate) fn member_refusal(&self, group: &str, conn: ConnId) -> Option<String> {
         let required = self.required.as_ref()?;
         let own = self.members.get(&conn).filter(|own| required.refuses(own))?;
         Some(refusal(group, required, &own.terms.text))
     }
 
     /// As [`Roster::member_refusal`] for the filter of one request, whose sender need not have sent a heartbeat.
-    pub fn filter_refusal(&self, group: &str, topic: &str, filter: &Subscription) -> Option<String> {
+    pub(crate) fn filter_refusal(&self, group: &str, topic: &str, filter: &Subscription) -> Option<String> {
         let required = self.required.as_ref()?;
         if topic.starts_with(RETRY_PREFIX) {
             return None;

@@ -57,7 +57,7 @@ fn process_of(id: &str) -> Option<&str> {
 
 impl Senders {
     /// Records that `conn` has sent the half message `id` to `topic`.
-    pub fn note(&mut self, conn: ConnId, topic: TopicId, id: &str) {
+    pub(crate) fn note(&mut self, conn: ConnId, topic: TopicId, id: &str) {
         let new = || Sent { process: process_of(id).map(Box::from), topics: Vec::new() };
         let topics = &mut self.by_conn.entry(conn).or_insert_with(new).topics;
         if topics.contains(&topic) || topics.len() >= TOPICS_EACH_MAX {
@@ -70,12 +70,12 @@ impl Senders {
         topics.push(topic);
     }
 
-    pub fn close(&mut self, conn: ConnId) {
+    pub(crate) fn close(&mut self, conn: ConnId) {
         self.by_conn.remove(&conn);
     }
 
     /// Returns `None` for a member that sends only to unrelated topics, and so must not be asked.
-    pub fn closeness(&self, conn: ConnId, peer: SocketAddr, asked: &Transaction<'_>) -> Option<Closeness> {
+    pub(crate) fn closeness(&self, conn: ConnId, peer: SocketAddr, asked: &Transaction<'_>) -> Option<Closeness> {
         if peer == asked.born_host {
             return Some(Closeness::Sender);
         }

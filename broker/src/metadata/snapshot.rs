@@ -13,21 +13,21 @@ use uringmq_store::derived::consume_queue::QueueType;
 /// An immutable snapshot of one topic, shared by all shards.
 #[derive(Debug)]
 pub struct Topic {
-    pub id: TopicId,
-    pub name: Arc<str>,
-    pub config: TopicConfig,
+    pub(crate) id: TopicId,
+    pub(crate) name: Arc<str>,
+    pub(crate) config: TopicConfig,
 }
 
 impl Topic {
     /// The topic's consume queue format: plain or batch.
-    pub fn form(&self) -> QueueType {
+    pub(crate) fn form(&self) -> QueueType {
         attributes::form_of(&self.config)
     }
 }
 
 /// A shard's index of all topics. A deleted and recreated topic gets a new id.
 #[derive(Clone, Debug, Default)]
-pub struct TopicTable {
+pub(crate) struct TopicTable {
     pub by_name: HashMap<Arc<str>, Arc<Topic>>,
     /// Topics that have queues but no configuration. Their queues are kept, but clients see only the light queues among
     /// them.
@@ -62,14 +62,14 @@ impl TopicTable {
         }
         old
     }
-    pub fn get(&self, name: &str) -> Option<&Arc<Topic>> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(name)
     }
     /// Looks up a topic, including unlisted topics, which have queues but no configuration.
-    pub fn stored(&self, name: &str) -> Option<&Arc<Topic>> {
+    pub(crate) fn stored(&self, name: &str) -> Option<&Arc<Topic>> {
         self.get(name).or_else(|| self.unlisted.get(name))
     }
-    pub fn by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
+    pub(crate) fn by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.by_id.get(id.0 as usize)?.as_ref()
     }
 }
@@ -92,10 +92,10 @@ pub struct Subscription {
 /// A compiled SQL92 subscription.
 #[derive(Clone, Debug)]
 pub struct Sql {
-    pub expression: Arc<Expression>,
+    pub(crate) expression: Arc<Expression>,
     /// The subscription's version when it was compiled. A newer text that does not compile leaves the older expression
     /// in place.
-    pub version: i64,
+    pub(crate) version: i64,
 }
 
 impl Subscription {
@@ -118,19 +118,19 @@ impl Subscription {
 /// The groups' SQL92 filters, used to compute each message's filter bitmap.
 #[derive(Debug, Default)]
 pub struct FilterTable {
-    pub map_bytes: usize,
+    pub(crate) map_bytes: usize,
     /// The filters, keyed by topic and then by group.
-    pub by_topic: HashMap<Arc<str>, HashMap<Arc<str>, Arc<GroupFilter>>>,
+    pub(crate) by_topic: HashMap<Arc<str>, HashMap<Arc<str>, Arc<GroupFilter>>>,
 }
 
 #[derive(Debug)]
-pub struct GroupFilter {
+pub(crate) struct GroupFilter {
     pub data: ConsumerFilterData,
     pub expression: Arc<Expression>,
 }
 
 impl FilterTable {
-    pub fn get(&self, topic: &str, group: &str) -> Option<&Arc<GroupFilter>> {
+    pub(crate) fn get(&self, topic: &str, group: &str) -> Option<&Arc<GroupFilter>> {
         self.by_topic.get(topic)?.get(group)
     }
     /// Computes the filter bitmap of a message with these properties. It is empty if no group filters the topic.
@@ -147,14 +147,14 @@ impl FilterTable {
 impl GroupFilter {
     /// Whether the bitmap proves that a message stored at `stored_ms` does not match. False if the bitmap is empty, has
     /// a different length, or predates the filter.
-    pub fn excludes(&self, stored_ms: i64, map: &[u8]) -> bool {
+    pub(crate) fn excludes(&self, stored_ms: i64, map: &[u8]) -> bool {
         let bits = &self.data.bloom_filter_data;
         stored_ms > self.data.born_time && map.len() * 8 == bits.bit_num as usize && !bloom::is_set(map, &bits.bit_pos)
     }
 }
 
 #[derive(Debug)]
-pub struct Group {
+pub(crate) struct Group {
     pub name: Arc<str>,
     pub config: SubscriptionGroupConfig,
     /// The group's live state; `Some` while at least one consumer is registered by heartbeat.
@@ -164,20 +164,18 @@ pub struct Group {
 }
 
 #[derive(Clone, Debug)]
-pub struct OnlineGroup {
+pub(crate) struct OnlineGroup {
     pub broadcasting: bool,
-    /// Whether the members are pull consumers (`CONSUME_ACTIVELY`).
-    pub pulling: bool,
     pub subscriptions: HashMap<Arc<str>, Arc<Subscription>>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct GroupTable {
+pub(crate) struct GroupTable {
     pub by_name: HashMap<Arc<str>, Arc<Group>>,
 }
 
 impl GroupTable {
-    pub fn get(&self, name: &str) -> Option<&Arc<Group>> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Arc<Group>> {
         self.by_name.get(name)
     }
 }

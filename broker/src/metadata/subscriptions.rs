@@ -123,22 +123,22 @@ impl Subscribed {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
-    pub fn topic(&self) -> &str {
+    pub(crate) fn topic(&self) -> &str {
         &self.shared.data.topic
     }
 
     /// See [`normal_form`].
-    pub fn form(&self) -> &str {
+    pub(crate) fn form(&self) -> &str {
         &self.shared.form
     }
 
     /// The subscription as this member sent it.
-    pub fn data(&self) -> SubscriptionData {
+    pub(crate) fn data(&self) -> SubscriptionData {
         SubscriptionData { sub_version: self.version, ..self.shared.data.clone() }
     }
 
     /// The compiled filter, with this member's version.
-    pub fn filter(&self) -> Arc<Subscription> {
+    pub(crate) fn filter(&self) -> Arc<Subscription> {
         let compiled = &self.shared.compiled;
         if compiled.version == self.version {
             return compiled.clone();
@@ -189,7 +189,7 @@ impl Terms {
     }
 
     /// Whether a group with these terms refuses a member.
-    pub fn refuses(&self, member: &Subscriptions) -> bool {
+    pub(crate) fn refuses(&self, member: &Subscriptions) -> bool {
         member.are_known() && *member.terms != *self
     }
 }
@@ -206,7 +206,7 @@ pub(crate) struct Subscriptions {
 
 impl Subscriptions {
     /// The subscriptions of a member that has named no topic yet.
-    pub fn none(model: MessageModel, pool: &Arc<Pool>) -> Self {
+    pub(crate) fn none(model: MessageModel, pool: &Arc<Pool>) -> Self {
         Subscriptions {
             topics: Box::default(),
             is_broadcasting: model == MessageModel::Broadcasting,
@@ -215,13 +215,13 @@ impl Subscriptions {
         }
     }
 
-    pub fn get(&self, topic: &str) -> Option<&Subscribed> {
+    pub(crate) fn get(&self, topic: &str) -> Option<&Subscribed> {
         self.topics.binary_search_by_key(&topic, Subscribed::topic).ok().map(|index| &self.topics[index])
     }
 
     /// Returns the subscriptions after a full heartbeat, or `None` if it changes nothing. They share what they can with
     /// the group's subscriptions and its members' terms. The rest is charged to `pool`.
-    pub fn after<'a>(
+    pub(crate) fn after<'a>(
         &self,
         heard: &ConsumerData,
         of_group: &BTreeMap<String, Subscribed>,
@@ -252,18 +252,18 @@ impl Subscriptions {
     }
 
     /// Whether these subscriptions have a filter that `before` lacks.
-    pub fn have_filter_beyond(&self, before: &Self) -> bool {
+    pub(crate) fn have_filter_beyond(&self, before: &Self) -> bool {
         self.topics.iter().any(|own| before.get(own.topic()).is_none_or(|old| !old.shares_filter_with(own)))
     }
 
     /// False until the member has named a topic. Such a member disagrees with nobody.
-    pub fn are_known(&self) -> bool {
+    pub(crate) fn are_known(&self) -> bool {
         !self.terms.filters.is_empty()
     }
 
     /// Whether the member is a gRPC client, which pops from all queues and may be connected through several gateways.
     /// Only a gateway sends subscriptions without versions.
-    pub fn are_from_gateway(&self) -> bool {
+    pub(crate) fn are_from_gateway(&self) -> bool {
         self.are_known() && self.topics.iter().all(|subscribed| subscribed.version == 0)
     }
 }

@@ -25,14 +25,14 @@ use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::state::journal::Patch;
 
 /// The `topicSysFlag` bit for a topic whose subscribers use RocketMQ's `unitMode`.
-pub const UNIT_SUB: i32 = 2;
+pub(crate) const UNIT_SUB: i32 = 2;
 /// The `topicSysFlag` bit for a topic created by a client in RocketMQ's `unitMode`.
-pub const UNIT: i32 = 1;
+pub(crate) const UNIT: i32 = 1;
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
 
 /// An invalid request to create, update or delete a topic. The table is left unchanged.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum TopicError {
+pub(crate) enum TopicError {
     #[error("{0}")]
     Name(#[from] names::NameError),
     #[error("The topic[{0}] is conflict with system topic.")]
@@ -55,7 +55,7 @@ impl From<attributes::AttributeError> for TopicError {
 
 impl TopicError {
     /// The response code.
-    pub fn code(&self) -> i32 {
+    pub(crate) fn code(&self) -> i32 {
         match self {
             TopicError::Name(_) | TopicError::System(_) | TopicError::Mixed | TopicError::Number { .. } => {
                 code::INVALID_PARAMETER
@@ -69,14 +69,14 @@ impl TopicError {
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// Whether changes to system topics are refused (`validateSystemTopicWhenUpdateTopic`).
-    pub guard_system_topics: bool,
+    pub(crate) guard_system_topics: bool,
     /// Whether `message.type=MIXED` is allowed (`enableMixedMessageType`).
-    pub mixed: bool,
+    pub(crate) mixed: bool,
 }
 
 /// The parameters for auto-creating the topic of a send.
 #[derive(Clone, Copy, Debug)]
-pub struct Template<'a> {
+pub(crate) struct Template<'a> {
     pub default_topic: &'a str,
     /// `defaultTopicQueueNums` of the client.
     pub queues: i32,
@@ -175,15 +175,15 @@ impl Topics {
     }
 
     /// Makes light queues visible to clients (`enableLmq`).
-    pub fn enable_light_queues(&mut self) {
+    pub(crate) fn enable_light_queues(&mut self) {
         self.light = true;
     }
 
-    pub fn get(&self, name: &str) -> Option<&Arc<Topic>> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Arc<Topic>> {
         self.listed.get(name)
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.listed.len()
     }
 
@@ -237,12 +237,12 @@ impl Topics {
         self.unpublished.insert(id);
     }
 
-    pub fn version(&self) -> DataVersion {
+    pub(crate) fn version(&self) -> DataVersion {
         self.version
     }
 
     /// Whether `name` is a well-known system topic or one of this broker's built-in topics.
-    pub fn is_system(&self, name: &str) -> bool {
+    pub(crate) fn is_system(&self, name: &str) -> bool {
         names::is_system_topic(name) || self.boot.contains(name)
     }
 
@@ -252,7 +252,7 @@ impl Topics {
     }
 
     /// Returns the sorted names for `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`.
-    pub fn system_names(&self) -> Vec<String> {
+    pub(crate) fn system_names(&self) -> Vec<String> {
         let mut names: Vec<String> = self.boot.iter().cloned().collect();
         // Include system topics that do not exist yet, as Apache 5.5.0 does.
         names.extend(names::SYSTEM_TOPICS.iter().map(ToString::to_string));
@@ -263,7 +263,7 @@ impl Topics {
     }
 
     /// Builds the full table that is published to the shards.
-    pub fn snapshot(&self) -> Arc<TopicTable> {
+    pub(crate) fn snapshot(&self) -> Arc<TopicTable> {
         let by_name = |table: &BTreeMap<Arc<str>, Arc<Topic>>| -> HashMap<Arc<str>, Arc<Topic>> {
             table.values().map(|t| (t.name.clone(), t.clone())).collect()
         };
@@ -294,7 +294,12 @@ impl Topics {
     ///
     /// # Errors
     /// [`TopicError`] if the configuration is invalid or `policy` forbids it.
-    pub fn put(&mut self, wanted: TopicConfig, policy: Policy, now_ms: i64) -> Result<Option<Arc<Topic>>, TopicError> {
+    pub(crate) fn put(
+        &mut self,
+        wanted: TopicConfig,
+        policy: Policy,
+        now_ms: i64,
+    ) -> Result<Option<Arc<Topic>>, TopicError> {
         let config = self.check(wanted, policy)?;
         if self.light && names::is_light_queue(&config.topic_name) {
             return Ok(None); // light queues have no stored configuration
@@ -306,7 +311,7 @@ impl Topics {
     }
 
     /// Validates `wanted` and returns the configuration to store. Names are checked by the same rule as in sends.
-    pub fn check(&self, mut wanted: TopicConfig, policy: Policy) -> Result<TopicConfig, TopicError> {
+    pub(crate) fn check(&self, mut wanted: TopicConfig, policy: Policy) -> Result<TopicConfig, TopicError> {
         let name = &wanted.topic_name;
         if !(self.light && names::is_light_queue(name)) {
             names::check_topic(name)?;
@@ -332,7 +337,7 @@ impl Topics {
     ///
     /// # Errors
     /// Fails if the name is invalid or the requested queue count is not positive.
-    pub fn auto_create(
+    pub(crate) fn auto_create(
         &mut self,
         name: &str,
         template: Template<'_>,
@@ -364,7 +369,7 @@ impl Topics {
     /// Returns a topic that the broker itself needs, such as a retry or dead-letter topic, and whether anything
     /// changed. A missing topic is created readable and writable. For an existing topic, only the order flag is
     /// updated, if `order` is given.
-    pub fn ensure(
+    pub(crate) fn ensure(
         &mut self,
         name: &str,
         queues: i32,
@@ -394,7 +399,7 @@ impl Topics {
     }
 
     /// Sets the order flag on the existing topics in `names`, and never clears it. Returns the changed topics.
-    pub fn set_order<'a>(&mut self, names: impl Iterator<Item = &'a str>, now_ms: i64) -> Vec<Arc<Topic>> {
+    pub(crate) fn set_order<'a>(&mut self, names: impl Iterator<Item = &'a str>, now_ms: i64) -> Vec<Arc<Topic>> {
         let unordered = names.filter_map(|name| self.listed.get(name).filter(|topic| !topic.config.order).cloned());
         let unordered: Vec<Arc<Topic>> = unordered.collect();
         let changed = unordered.iter().map(|t| TopicConfig { order: true, ..t.config.clone() });
@@ -402,7 +407,7 @@ impl Topics {
     }
 
     /// Refuses the deletion of a blank name or a protected system topic.
-    pub fn check_delete(&self, name: &str, policy: Policy) -> Result<(), TopicError> {
+    pub(crate) fn check_delete(&self, name: &str, policy: Policy) -> Result<(), TopicError> {
         if name.trim().is_empty() {
             return Err(names::NameError::Blank("topic").into());
         }
@@ -413,7 +418,7 @@ impl Topics {
     }
 
     /// Removes the named topics and returns them. Unknown names are skipped, and the ids are never reused.
-    pub fn delete<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, now_ms: i64) -> Vec<Arc<Topic>> {
+    pub(crate) fn delete<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, now_ms: i64) -> Vec<Arc<Topic>> {
         let light = self.light;
         let take = |name: &str| {
             if light && names::is_light_queue(name) {
@@ -484,37 +489,6 @@ impl Topics {
         self.unlogged.track(self.listed.keys().cloned());
     }
 
-    /// Removes the topics that have queues but no configuration, except light queues and the state log, and returns
-    /// their names. Publishing the change deletes their queue files.
-    pub fn delete_unlisted(&mut self) -> Vec<Arc<str>> {
-        let gone = self.unused();
-        for name in &gone {
-            self.remove_unlisted(name);
-        }
-        gone
-    }
-
-    /// Returns the existing POP retry topics of `topic` for `groups`. The V1 name `%RETRY%<group>_<topic>` is skipped
-    /// if a group `<group>_<topic>` exists, because it is also that group's ordinary retry topic.
-    pub fn pop_retry_topics(
-        &self,
-        topic: &str,
-        groups: impl Iterator<Item = Arc<str>>,
-        is_group: impl Fn(&str) -> bool,
-    ) -> Vec<Arc<str>> {
-        let mut found = Vec::new();
-        for group in groups {
-            for v2 in [false, true] {
-                let name = names::pop_retry_topic(&group, topic, v2);
-                let of_a_group = name.strip_prefix(names::RETRY_PREFIX).is_some_and(&is_group);
-                if !of_a_group && let Some((name, _)) = self.listed.get_key_value(name.as_str()) {
-                    found.push(name.clone());
-                }
-            }
-        }
-        found
-    }
-
     /// Returns the topics that may hold a group's retries: its ordinary retry topic, and its V1 and V2 POP retry
     /// topics.
     pub(crate) fn retry_topics_of(&self, group: &str) -> Vec<Arc<Topic>> {
@@ -528,13 +502,13 @@ impl Topics {
     }
 
     /// Advances the table's data version, so that NameServers treat the topics as changed.
-    pub fn step_version(&mut self, now_ms: i64) {
+    pub(crate) fn step_version(&mut self, now_ms: i64) {
         self.version = self.version.next(self.version.state_version, now_ms);
     }
 
     /// Sets the state version to a new master epoch, so that NameServers prefer this table to any from an earlier
     /// epoch.
-    pub fn begin_epoch(&mut self, epoch: i32, now_ms: i64) {
+    pub(crate) fn begin_epoch(&mut self, epoch: i32, now_ms: i64) {
         if self.version.state_version != i64::from(epoch) {
             self.version = self.version.next(epoch.into(), now_ms);
         }
@@ -565,7 +539,7 @@ impl Topics {
 
     /// Replaces the table and its version with the master's. Returns the names of added or changed topics, and of
     /// removed topics.
-    pub fn copy(&mut self, table: TopicConfigSerializeWrapper) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
+    pub(crate) fn copy(&mut self, table: TopicConfigSerializeWrapper) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
         let gone = self.missing_from(&table);
         for name in &gone {
             let topic = self.listed.remove(name).or_else(|| self.unlisted.remove(name)).expect("one of their keys");
@@ -585,7 +559,7 @@ impl Topics {
 
     /// Gives each unknown topic an id, so that a slave can build its queues before the master's configuration for it
     /// arrives. Returns whether any topic was added.
-    pub fn adopt(&mut self, names: impl IntoIterator<Item = (String, u32, QueueType)>) -> bool {
+    pub(crate) fn adopt(&mut self, names: impl IntoIterator<Item = (String, u32, QueueType)>) -> bool {
         let before = self.by_id.len();
         names.into_iter().for_each(|(name, queues, form)| self.insert_unlisted(&name, queues, form));
         self.by_id.len() > before
@@ -593,7 +567,7 @@ impl Topics {
 
     /// Creates a light queue by assigning it an id; it has no stored configuration. Returns false if it exists, the
     /// name is invalid, or there are already `max` light queues.
-    pub fn create_light_queue(&mut self, name: &str, max: usize) -> bool {
+    pub(crate) fn create_light_queue(&mut self, name: &str, max: usize) -> bool {
         if self.unlisted.contains_key(name) || !names::is_light_queue(name) || self.lights >= max {
             return false;
         }
@@ -601,7 +575,7 @@ impl Topics {
         true
     }
 
-    pub fn has_light(&self, name: &str) -> bool {
+    pub(crate) fn has_light(&self, name: &str) -> bool {
         self.unlisted.contains_key(name)
     }
 
@@ -611,14 +585,14 @@ impl Topics {
     }
 
     /// The queues of a topic's lite topics.
-    pub fn lites_of(&self, parent: &str) -> impl Iterator<Item = &Arc<Topic>> {
+    pub(crate) fn lites_of(&self, parent: &str) -> impl Iterator<Item = &Arc<Topic>> {
         let prefix = names::lite_queue(parent, "");
         let from = self.unlisted.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
         from.map(|(_, queue)| queue).take_while(move |queue| queue.name.starts_with(&prefix))
     }
 
     /// The id that the next new topic or light queue will get.
-    pub fn next_id(&self) -> TopicId {
+    pub(crate) fn next_id(&self) -> TopicId {
         self.next_id
     }
 
@@ -630,7 +604,7 @@ impl Topics {
 
     /// Returns the lite topic queues whose parent topic has an id but no configuration. Only queues created before the
     /// id `before` was assigned are included.
-    pub fn orphans(&self, before: TopicId) -> Vec<Arc<str>> {
+    pub(crate) fn orphans(&self, before: TopicId) -> Vec<Arc<str>> {
         let parents = self.unlisted.keys().filter(|name| !names::is_light_queue(name));
         let queues = parents.flat_map(|parent| self.lites_of(parent)).filter(|queue| self.light && queue.id < before);
         queues.map(|queue| queue.name.clone()).collect()
@@ -657,7 +631,7 @@ fn unlisted_config(name: &str, queues: u32, form: QueueType) -> TopicConfig {
 
 /// Converts the paging fields of a topic or group listing to `(skip, take)`. Without `seq`, selects all entries.
 /// Otherwise selects up to `max` entries from index `seq`; `max` defaults to, and is capped at, 2000.
-pub fn page_range(seq: Option<i32>, max: Option<i32>) -> (usize, usize) {
+pub(crate) fn page_range(seq: Option<i32>, max: Option<i32>) -> (usize, usize) {
     const PAGE_MAX: usize = 2000;
     match seq {
         None => (0, usize::MAX),
@@ -672,7 +646,7 @@ pub fn page_range(seq: Option<i32>, max: Option<i32>) -> (usize, usize) {
 ///
 /// # Errors
 /// Fails if the filter type is unknown or the attributes are malformed.
-pub fn config_of_header(h: &uringmq_proto::headers::topic::CreateTopic<'_>) -> Result<TopicConfig, TopicError> {
+pub(crate) fn config_of_header(h: &uringmq_proto::headers::topic::CreateTopic<'_>) -> Result<TopicConfig, TopicError> {
     let filter = TopicFilterType::from_name(h.topic_filter_type);
     let attributes: Attributes = attributes::parse_changes(h.attributes.unwrap_or_default())?;
     Ok(TopicConfig {

@@ -20,7 +20,7 @@ use uringmq_store::state::checkpoint;
 
 /// Why a slave cannot replicate from its master.
 #[derive(Debug, thiserror::Error)]
-pub enum Disagreement {
+pub(crate) enum Disagreement {
     #[error("slave is ahead of master: its commit log ends at {own}, the master's at {master}")]
     Ahead { own: u64, master: u64 },
     #[error("slave is too far behind: its commit log ends at {own}, but the master's now starts at {master}; {CURE}")]
@@ -38,10 +38,10 @@ pub enum Disagreement {
     Store(#[from] StoreError),
 }
 
-pub const CURE: &str = "stop this slave, move its store away and start it with an empty one";
+pub(crate) const CURE: &str = "stop this slave, move its store away and start it with an empty one";
 
 /// A connection to the master's broker port, for queries about its commit log.
-pub struct MasterLogClient<'a> {
+pub(crate) struct MasterLogClient<'a> {
     shard: &'a Rc<Shard>,
     master: &'a Master,
     conns: Rc<Conns>,
@@ -51,13 +51,13 @@ pub struct MasterLogClient<'a> {
 
 /// The start and end offsets of a commit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub(crate) struct Bounds {
     pub min: u64,
     pub max: u64,
 }
 
 impl<'a> MasterLogClient<'a> {
-    pub async fn connect(shard: &'a Rc<Shard>, master: &'a Master) -> Result<Self, SyncError> {
+    pub(crate) async fn connect(shard: &'a Rc<Shard>, master: &'a Master) -> Result<Self, SyncError> {
         Self::open(shard, master, true).await
     }
 
@@ -83,7 +83,7 @@ impl<'a> MasterLogClient<'a> {
     }
 
     /// Queries the bounds of the master's commit log with `GET_BROKER_RUNTIME_INFO`.
-    pub async fn bounds(&self) -> Result<Bounds, SyncError> {
+    pub(crate) async fn bounds(&self) -> Result<Bounds, SyncError> {
         let answer = calls::call(&self.conn(), request::GET_BROKER_RUNTIME_INFO, &[]).await?;
         let unreadable = |why: String| SyncError::Body { code: request::GET_BROKER_RUNTIME_INFO, why };
         let info: KvTable = fastjson::from_slice(&answer.body).map_err(|e| unreadable(e.to_string()))?;
@@ -100,7 +100,7 @@ impl<'a> MasterLogClient<'a> {
     /// # Errors
     /// Fails if the master does not show its log to this broker's user. Callers truncate on `false`, so a refusal must
     /// never pass for it.
-    pub async fn has(&self, at: u64, ours: &[u8]) -> Result<bool, SyncError> {
+    pub(crate) async fn has(&self, at: u64, ours: &[u8]) -> Result<bool, SyncError> {
         if let Some(theirs) = self.record_at(at).await? {
             return Ok(theirs == ours);
         }
@@ -160,7 +160,7 @@ impl Drop for MasterLogClient<'_> {
 }
 
 /// Checks that the master can continue this slave's log, which ends at offset `own`. An empty log always passes.
-pub async fn check(shard: &Rc<Shard>, master: &Master, own: u64) -> Result<(), Disagreement> {
+pub(crate) async fn check(shard: &Rc<Shard>, master: &Master, own: u64) -> Result<(), Disagreement> {
     if own == 0 {
         return Ok(());
     }
@@ -185,7 +185,7 @@ fn compare_ends(own: u64, there: Bounds) -> Result<(), Disagreement> {
 
 /// Returns the log offset of the last known record: the last that this shard dispatched or the checkpoint's, whichever
 /// is later.
-pub async fn last_record(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
+pub(crate) async fn last_record(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
     let root = shard.config().store_root.clone();
     let checkpointed = checkpoint::read(&shard.io, &root).await?.logics_phy;
     shard.take_quiet_hints();

@@ -32,7 +32,7 @@ const OFFSET_BYTES: usize = 100;
 
 /// Why a request to the master, or to a slave, failed.
 #[derive(Debug, thiserror::Error)]
-pub enum SyncError {
+pub(crate) enum SyncError {
     #[error("{0}")]
     Address(String),
     #[error("{0}")]
@@ -95,7 +95,7 @@ pub(super) fn not_identified(error: IdentifyError) -> SyncError {
 }
 
 /// Connects to another replica. Fails if the broker at that address belongs to another group.
-pub async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<Rc<Conn>, SyncError> {
+pub(crate) async fn connect(shard: &Shard, conns: &Rc<Conns>, master: &str) -> Result<Rc<Conn>, SyncError> {
     connect_with(shard, conns, master, Rc::new(NoService)).await
 }
 
@@ -157,7 +157,7 @@ pub(super) async fn while_followed<T>(
     future::or(work, watch).await
 }
 
-pub async fn call(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<OwnedCommand, SyncError> {
+pub(crate) async fn call(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<OwnedCommand, SyncError> {
     call_within(conn, code, ext, TIMEOUT).await
 }
 
@@ -175,7 +175,11 @@ pub(super) async fn call_within(
 }
 
 /// As [`call`], and decodes the response's JSON body.
-pub async fn ask<T: DeserializeOwned>(conn: &Conn, code: i32, ext: &[(&str, Value<'_>)]) -> Result<T, SyncError> {
+pub(crate) async fn ask<T: DeserializeOwned>(
+    conn: &Conn,
+    code: i32,
+    ext: &[(&str, Value<'_>)],
+) -> Result<T, SyncError> {
     let answer = call(conn, code, ext).await?;
     fastjson::from_slice(&answer.body).map_err(SyncError::body(code))
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
 
 /// One connection from a slave.
-pub struct Slave {
+pub(crate) struct Slave {
     pub link: Link,
     /// The first log offset that the slave reported: where its log ended when it connected. Without controllers, slaves
     /// have no ids, and this is how the master avoids counting a reconnected slave twice (`confirmed_per_slave`).
@@ -38,7 +38,7 @@ pub struct Slave {
 }
 
 /// Bytes per second, over the last whole second.
-pub struct Rate {
+pub(crate) struct Rate {
     since: Cell<Instant>,
     bytes: Cell<u64>,
     last: Cell<u64>,
@@ -51,12 +51,12 @@ impl Default for Rate {
 }
 
 impl Rate {
-    pub fn add(&self, bytes: usize) {
+    pub(crate) fn add(&self, bytes: usize) {
         self.roll_window();
         self.bytes.set(self.bytes.get() + bytes as u64);
     }
 
-    pub fn per_second(&self) -> u64 {
+    pub(crate) fn per_second(&self) -> u64 {
         self.roll_window();
         self.last.get()
     }
@@ -113,7 +113,7 @@ impl Slave {
     /// Once the master's log has grown past a divergent slave's, the master cannot tell that from the offset alone. So
     /// the slave must check before it reports: it compares epochs in controller mode, and otherwise its last record
     /// (`agree.rs`). A slave that makes neither check is credited with its first report.
-    pub fn confirmed(&self, shard: &Shard) -> u64 {
+    pub(crate) fn confirmed(&self, shard: &Shard) -> u64 {
         match self.next.get() {
             Some(next) if next <= shard.marks.written.load(Ordering::Acquire) => self.acked.get().min(next),
             _ => 0,

@@ -18,7 +18,7 @@ use uringmq_store::state::json_table;
 use uringmq_store::store_files::EPOCHS;
 
 #[derive(Debug, Error)]
-pub enum EpochFileError {
+pub(crate) enum EpochFileError {
     #[error("{}: {source}", .path.display())]
     Io { path: PathBuf, source: std::io::Error },
     #[error("{}: {what}; its .bak is also unusable, so the commit log's epochs are unknown", .path.display())]
@@ -30,7 +30,7 @@ pub enum EpochFileError {
     Old { given: i32, own: i32 },
 }
 
-pub fn path(root: &Path) -> PathBuf {
+pub(crate) fn path(root: &Path) -> PathBuf {
     EPOCHS.path(root)
 }
 
@@ -44,7 +44,7 @@ fn backup_path(root: &Path) -> PathBuf {
 /// # Errors
 /// Fails if the file is unreadable or malformed and has no usable backup.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
-pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
+pub(crate) fn read(root: &Path) -> Result<Epochs, EpochFileError> {
     let path = path(root);
     let one = |path: &Path| match fs::read_to_string(path).inspect(|text| store_reads::count(text.len())) {
         Ok(text) => Epochs::parse(&text)
@@ -69,7 +69,7 @@ pub fn read(root: &Path) -> Result<Epochs, EpochFileError> {
 ///
 /// # Errors
 /// Fails if the file cannot be written or synced.
-pub async fn save(io: &Io, root: &Path, epochs: &Epochs) -> Result<(), StoreError> {
+pub(crate) async fn save(io: &Io, root: &Path, epochs: &Epochs) -> Result<(), StoreError> {
     let text = epochs.to_text();
     let save = async |path: PathBuf| json_table::save_without_backup(io, &path, text.as_bytes()).await;
     let (main, backup) = future::zip(save(path(root)), save(backup_path(root))).await;
@@ -81,7 +81,7 @@ pub async fn save(io: &Io, root: &Path, epochs: &Epochs) -> Result<(), StoreErro
 ///
 /// # Errors
 /// Returns `Old` if the master's epoch is lower than the log's last epoch.
-pub fn in_role(mut epochs: Epochs, end: u64, role: &Role) -> Result<Epochs, EpochFileError> {
+pub(crate) fn in_role(mut epochs: Epochs, end: u64, role: &Role) -> Result<Epochs, EpochFileError> {
     let own = epochs.last().map_or(0, |last| last.epoch);
     if let Role::Master { epoch: given } = role {
         if *given < own {

@@ -12,7 +12,7 @@ use uringmq_security::Transport;
 use uringmq_security::tls::{Purpose, Session};
 use uringmq_security::transport::{HANDSHAKE_MAX, TLS_HANDSHAKE};
 
-pub struct Link {
+pub(crate) struct Link {
     pub peer: SocketAddr,
     /// Borrowed only within a single poll, so that the reading and writing futures can share it.
     stream: RefCell<Stream>,
@@ -22,18 +22,13 @@ pub struct Link {
 }
 
 impl Link {
-    /// Wraps a connected glommio socket.
-    pub fn new(stream: glommio::net::TcpStream) -> io::Result<Self> {
-        Link::over(stream.into())
-    }
-
     pub(super) fn over(stream: Stream) -> io::Result<Self> {
         stream.socket().set_tcp_nodelay(true)?;
         let peer = uringmq_net::listen::canonical(stream.peer_addr()?);
         Ok(Link { peer, stream: RefCell::new(stream), tls: None, first_byte: Cell::new(None) })
     }
 
-    pub async fn connect(peer: SocketAddr, timeout: Duration) -> io::Result<Self> {
+    pub(crate) async fn connect(peer: SocketAddr, timeout: Duration) -> io::Result<Self> {
         Link::over(Stream::connect(peer, timeout).await?)
     }
 
@@ -77,7 +72,7 @@ impl Link {
     }
 
     /// Reads at least one byte. Fails with `UnexpectedEof` if the peer has closed the connection.
-    pub async fn read(&self, buf: &mut [u8]) -> io::Result<usize> {
+    pub(crate) async fn read(&self, buf: &mut [u8]) -> io::Result<usize> {
         if let Some(first) = buf.first_mut()
             && let Some(byte) = self.first_byte.take()
         {
@@ -94,7 +89,7 @@ impl Link {
         }
     }
 
-    pub async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(crate) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let written = poll_fn(|cx| match (&self.tls, &mut *self.stream.borrow_mut()) {
                 (Some(tls), stream) => tls.borrow_mut().poll_write(cx, stream, bytes),

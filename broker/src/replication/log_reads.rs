@@ -32,7 +32,11 @@ fn wanted_range(header: &ReadCommitLog<'_>) -> Result<Range<u64>, BrokerError> {
 }
 
 impl<'a> LogRead<'a> {
-    pub fn validate(shard: &Shard, header: ReadCommitLog<'a>, cmd: &'a Command<'_>) -> Result<Self, BrokerError> {
+    pub(crate) fn validate(
+        shard: &Shard,
+        header: ReadCommitLog<'a>,
+        cmd: &'a Command<'_>,
+    ) -> Result<Self, BrokerError> {
         let wanted = wanted_range(&header)?;
         let (group, own_group) = (cmd.ext.get(GROUP), group_of(&shard.config()));
         if group.is_some_and(|group| group != own_group) {
@@ -42,19 +46,19 @@ impl<'a> LogRead<'a> {
     }
 
     /// Returns the response if this is a slave's announcement of its address.
-    pub fn take_announcement(&self, shard: &Shard) -> Result<Option<Response>, BrokerError> {
+    pub(crate) fn take_announcement(&self, shard: &Shard) -> Result<Option<Response>, BrokerError> {
         let Some(address) = self.announced else { return Ok(None) };
         Ok(Some(Response::ok().with(ALL_ADDRESSES, healing::take_announcement(shard, address)?.join(";"))))
     }
 
-    pub async fn repair_if_asked(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn repair_if_asked(&self, shard: &Rc<Shard>) {
         if self.header.repair {
             healing::repair_from(shard.clone(), self.wanted.start).await;
         }
     }
 
     /// The body may end early: at the end of the segment or of the log, or before an unreadable block.
-    pub async fn respond(&self, shard: &Rc<Shard>) -> Result<Response, BrokerError> {
+    pub(crate) async fn respond(&self, shard: &Rc<Shard>) -> Result<Response, BrokerError> {
         if self.names_group { self.fetch(shard).await } else { self.compare(shard).await }
     }
 

@@ -14,9 +14,8 @@
 //! - `replica` is the slave's broker id. Only the handshake of controller mode sets it.
 //!
 //! `switch` is the state of controller mode, named after Apache's auto-switch HA protocol, and `None` outside it.
-pub use crate::replication::connected_slave::{Rate, Slave};
-
 use crate::replication::backlog::Backlog;
+use crate::replication::connected_slave::Slave;
 use crate::replication::link::Link;
 use crate::replication::pace::Pace;
 use crate::replication::sync_set::{self, ControllerModeState};
@@ -79,7 +78,7 @@ fn closing(shard: &Shard) -> &Rc<Gate> {
 
 /// Accepts slaves on the HA port until the broker stops. A connection that ends before its first byte is only a probe of
 /// the port, and is not logged. A slave closes every connection.
-pub async fn serve(shard: Rc<Shard>, bound: Bound) {
+pub(crate) async fn serve(shard: Rc<Shard>, bound: Bound) {
     let mut accepting = Accepting::new(bound, closing(&shard).clone());
     let refusals = Rc::new(RefCell::new(RefusalLog::default()));
     let pending = Rc::default();

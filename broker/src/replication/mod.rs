@@ -11,23 +11,23 @@
 //! | Controller mode | `controller/` for the role, `sync_set.rs` and `qualify.rs` for the members |
 //! | Repairs | `healing/` for records, `whole_log/` for segments, `derived/` for the files built from the log |
 //! | A slave in place of a dead master | `acting/` |
-pub mod acting;
-pub mod agree;
+pub(crate) mod acting;
+pub(crate) mod agree;
 mod backlog;
 pub(crate) mod calls;
 mod compacted;
-mod connected_slave;
+pub(crate) mod connected_slave;
 pub mod controller;
 pub(crate) mod derived;
-pub mod epoch_file;
+pub(crate) mod epoch_file;
 pub(crate) mod forward;
 mod greeting;
 pub(crate) mod group_settings;
 pub(crate) mod healing;
 pub(crate) mod last_copies;
-pub mod link;
+pub(crate) mod link;
 pub(crate) mod log_reads;
-pub mod master;
+pub(crate) mod master;
 pub(crate) mod master_clock;
 mod master_identity;
 pub(crate) mod node_members;
@@ -35,9 +35,9 @@ mod older_data;
 mod outdated;
 pub(crate) mod own_writes;
 mod pace;
-pub mod piece;
+pub(crate) mod piece;
 mod polling;
-pub mod pre_online;
+pub(crate) mod pre_online;
 pub(crate) mod probe;
 mod qualify;
 mod queue_ends;
@@ -45,11 +45,11 @@ mod record_start;
 pub(crate) mod replica;
 pub(crate) mod replica_state;
 mod scrub_schedule;
-pub mod slave;
+pub(crate) mod slave;
 pub(crate) mod state_log;
-pub mod sync_set;
-pub mod tables;
-pub mod truncate;
+pub(crate) mod sync_set;
+pub(crate) mod tables;
+pub(crate) mod truncate;
 pub(crate) mod undeleted;
 mod users;
 pub(crate) mod whole_log;
@@ -70,7 +70,7 @@ use uringmq_proto::in_sync::ALONE;
 
 /// Chooses the replication shard. Avoids the writer's shard if there are at least two, and also shard 0 if there are at
 /// least three.
-pub fn shard_of(shards: u16, writer: ShardId) -> ShardId {
+pub(crate) fn shard_of(shards: u16, writer: ShardId) -> ShardId {
     if let Some(dedicated) = placement::dedicated_replication(shards).filter(|shard| *shard != writer) {
         return dedicated;
     }
@@ -80,7 +80,7 @@ pub fn shard_of(shards: u16, writer: ShardId) -> ShardId {
 
 /// The replication state, kept on the replication shard.
 #[derive(Default)]
-pub struct Replication {
+pub(crate) struct Replication {
     /// On a master: the connected slaves, in connection order.
     pub slaves: RefCell<Vec<Rc<Slave>>>,
     /// On a slave: the status of its connection to the master.
@@ -97,12 +97,12 @@ impl Component for Replication {
 }
 
 impl Replication {
-    pub fn new(stop: StopHandle, switch: Option<ControllerModeState>) -> Self {
+    pub(crate) fn new(stop: StopHandle, switch: Option<ControllerModeState>) -> Self {
         Replication { stop, switch, ..Replication::default() }
     }
 
     /// Wakes each slave's sending task after the log has grown.
-    pub fn wake_senders(&self) {
+    pub(crate) fn wake_senders(&self) {
         self.slaves.borrow().iter().for_each(|slave| slave.bell.set());
     }
 
@@ -199,7 +199,7 @@ impl Replication {
     }
 
     /// Builds the response body for `GET_BROKER_HA_STATUS`.
-    pub fn status(&self, shard: &Shard) -> HaRuntimeInfo {
+    pub(crate) fn status(&self, shard: &Shard) -> HaRuntimeInfo {
         let end = shard.marks.written.load(Ordering::Acquire) as i64;
         if shard.is_slave() {
             let client = HaClientRuntimeInfo {

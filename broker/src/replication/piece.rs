@@ -7,7 +7,7 @@
 use crate::replication::state_log;
 use crate::shard::committed::Entry;
 use crate::shard::dispatch::{LiteStartOffsets, entry_of, is_former};
-pub use crate::writer::copy::Piece;
+use crate::writer::copy::Piece;
 use std::collections::BTreeMap;
 use std::mem;
 use uringmq_proto::types::{PhyOffset, TopicId};
@@ -18,7 +18,7 @@ use uringmq_store::derived::dispatch::{self, Dispatch};
 
 /// The topic changes that a slave must make before it can build queue entries for received records.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Needs {
+pub(crate) struct Needs {
     /// Topics to register locally, each with its minimum queue count and its consume queue type.
     pub topics: BTreeMap<String, (u32, QueueType)>,
     /// The lite topics among `topics` that the master has recreated, each with the commit log offset of its first
@@ -48,7 +48,7 @@ impl Needs {
 
 /// A topic that this broker has.
 #[derive(Clone, Copy)]
-pub struct Known {
+pub(crate) struct Known {
     pub id: TopicId,
     /// Whether `id` is safe from expiry, so that queue entries can be built with it. False for a lite topic that may be
     /// expiring right now. Such a topic must be registered again first, or its new entries could be deleted with it.
@@ -56,7 +56,7 @@ pub struct Known {
 }
 
 /// The topic lookup and the settings needed to validate received records and build their entries.
-pub struct Rules<'a> {
+pub(crate) struct Rules<'a> {
     pub topic: &'a dyn Fn(&str) -> Option<Known>,
     pub delay_levels_ms: &'a [u64],
     pub light_queues: bool,
@@ -69,7 +69,7 @@ pub struct Rules<'a> {
 
 /// Log bytes received but not yet passed to the writer. They start at a record boundary and may end inside a record.
 #[derive(Default)]
-pub struct Received {
+pub(crate) struct Received {
     pub bytes: Vec<u8>,
     /// The length of the prefix of `bytes` that holds complete, validated records.
     whole: usize,
@@ -80,14 +80,14 @@ pub struct Received {
 }
 
 impl Received {
-    pub fn has_piece(&self) -> bool {
+    pub(crate) fn has_piece(&self) -> bool {
         self.whole > 0
     }
 
     /// Validates the newly completed records. `end` is the log offset where the received bytes end. If the result lists
     /// topics, no record was accepted: the caller must register them and check again. Fails with `Corrupt` if the bytes
     /// are not a valid log.
-    pub fn check(&mut self, end: u64, rules: &Rules<'_>) -> Result<Needs, StoreError> {
+    pub(crate) fn check(&mut self, end: u64, rules: &Rules<'_>) -> Result<Needs, StoreError> {
         let fresh = &self.bytes[self.whole..];
         let from = end - fresh.len() as u64;
         let (entries, hashes) = (&mut self.entries, &mut self.hashes);
@@ -149,7 +149,7 @@ impl Received {
     /// Removes and returns the validated records; `end` is as for [`Received::check`]. A mostly full buffer moves into
     /// the result, and `spare` supplies its replacement. Otherwise the bytes are copied: the tail cache will keep the
     /// buffer, and does not count unused capacity against its memory budget.
-    pub fn take(&mut self, end: u64, spare: impl FnOnce() -> Vec<u8>) -> Piece {
+    pub(crate) fn take(&mut self, end: u64, spare: impl FnOnce() -> Vec<u8>) -> Piece {
         let at = PhyOffset(end - self.bytes.len() as u64);
         let whole = mem::take(&mut self.whole);
         let bytes = if whole < self.bytes.capacity() / 4 * 3 {

@@ -68,15 +68,8 @@ struct Accepted {
     last: Option<PhyOffset>,
 }
 
-/// Merges the slaves' consumer offsets into this master's. A failure is logged and startup continues, because it only
-/// causes redelivery.
-pub async fn take_offsets(shard: &Rc<Shard>) {
-    if let Err(error) = meet_replicas(shard).await {
-        warn!(%error, "took no consumer offsets from slaves");
-    }
-}
-
-/// As [`take_offsets`], but fails if the group's master runs at another address, as when this store is a copy of its.
+/// Merges the slaves' consumer offsets into this master's. A failure of that is only logged, because it just causes
+/// redelivery. Fails if the group's master runs at another address, as when this store is a copy of its.
 pub(crate) async fn meet_replicas(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let config = shard.config();
     if shard.is_slave() || config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {

@@ -71,7 +71,7 @@ pub(super) struct Replica {
 
 impl Replica {
     /// Uses the connection that shard 0 keeps to `address`, or opens it.
-    pub async fn connect(shard: &Shard, address: &str, timeout: Duration) -> Result<Self, SyncError> {
+    pub(crate) async fn connect(shard: &Shard, address: &str, timeout: Duration) -> Result<Self, SyncError> {
         let config = shard.config();
         let connected = shard.get::<Control>().peers.connect(&config.broker_name, address, timeout).await;
         let conn = connected.map_err(|error| SyncError::Address(error.to_string()))?;
@@ -79,7 +79,7 @@ impl Replica {
     }
 
     /// As [`Replica::connect`], before the shards exist. The caller closes `conns`.
-    pub async fn connect_at_start(
+    pub(crate) async fn connect_at_start(
         config: &BrokerConfig,
         findings: &Findings,
         conns: &Rc<Conns>,
@@ -95,24 +95,24 @@ impl Replica {
         Replica { address: address.to_owned(), conn, group: group_of(config), lineage: None, timeout }
     }
 
-    pub fn with_lineage(self, lineage: Option<String>) -> Self {
+    pub(crate) fn with_lineage(self, lineage: Option<String>) -> Self {
         Replica { lineage, ..self }
     }
 
     /// Returns `None` for a peer without [`STATUS`].
-    pub async fn status(&self) -> Result<Option<Status>, SyncError> {
+    pub(crate) async fn status(&self) -> Result<Option<Status>, SyncError> {
         let response = self.call(self.header(0, 0), Some((GROUP, &self.group)), self.timeout).await?;
         Ok(response.get(STATUS).and_then(|text| serde_json::from_str(text).ok()))
     }
 
     /// Returns fewer bytes if the peer's log or segment has no more.
-    pub async fn read(&self, at: u64, bytes: usize) -> Result<Vec<u8>, SyncError> {
+    pub(crate) async fn read(&self, at: u64, bytes: usize) -> Result<Vec<u8>, SyncError> {
         Ok(self.call(self.header(at, bytes), Some((GROUP, &self.group)), calls::TIMEOUT).await?.body)
     }
 
     /// Returns the peer's copy of the bytes `own`, which are sent only if they differ. It also ends early before a
     /// block that the peer cannot read.
-    pub async fn copy_of(&self, at: u64, own: &[u8]) -> Result<Vec<u8>, SyncError> {
+    pub(crate) async fn copy_of(&self, at: u64, own: &[u8]) -> Result<Vec<u8>, SyncError> {
         let header = ReadCommitLog { crc: Some(record::body_crc(own).into()), ..self.header(at, own.len()) };
         let mut response = self.call(header, None, self.timeout).await?;
         response.body.truncate(own.len());
@@ -120,12 +120,12 @@ impl Replica {
     }
 
     /// Has the peer repair its log, from the record at `at` on.
-    pub async fn repair(&self, at: PhyOffset) -> Result<(), SyncError> {
+    pub(crate) async fn repair(&self, at: PhyOffset) -> Result<(), SyncError> {
         self.call(ReadCommitLog { repair: true, ..self.header(at.0, 0) }, None, calls::TIMEOUT).await.map(drop)
     }
 
     /// Gives a master this slave's address, and returns those of all its slaves.
-    pub async fn announce(&self, own: &str) -> Result<Vec<String>, SyncError> {
+    pub(crate) async fn announce(&self, own: &str) -> Result<Vec<String>, SyncError> {
         let response = self.call(self.header(0, 0), Some((OWN_ADDRESS, own)), self.timeout).await?;
         Ok(response.get(ALL_ADDRESSES).into_iter().flat_map(|all| all.split(';')).map(str::to_owned).collect())
     }

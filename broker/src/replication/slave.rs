@@ -15,9 +15,9 @@ use crate::base::findings::Level;
 use crate::control::registration::Master;
 use crate::control::{Control, identity};
 use crate::replication::agree::{self, Disagreement};
+use crate::replication::connected_slave::Rate;
 use crate::replication::healing::{self, fresh_start};
 use crate::replication::link::Link;
-use crate::replication::master::Rate;
 use crate::replication::sync_set::ControllerModeState;
 use crate::replication::whole_log::peers::first_offset;
 use crate::replication::{Replication, calls, own_writes, qualify, truncate};
@@ -47,7 +47,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// The status of a slave's connection to its master, as reported to operators.
 #[derive(Default)]
-pub struct Following {
+pub(crate) struct Following {
     pub master: RefCell<Option<String>>,
     pub last_read_ms: Cell<i64>,
     pub last_write_ms: Cell<i64>,
@@ -97,7 +97,7 @@ impl Ended {
 }
 
 /// Replicates from the master, reconnecting as needed, until shutdown begins.
-pub async fn follow(shard: Rc<Shard>) {
+pub(crate) async fn follow(shard: Rc<Shard>) {
     let mut last_error = String::new();
     let mut last_master = String::new();
     // When the master last changed, or replication last ended with a new error.

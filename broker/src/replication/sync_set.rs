@@ -66,7 +66,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const CUT_OFF_SECONDS: u32 = 3;
 
 /// A broker's replication state in controller mode.
-pub struct ControllerModeState {
+pub(crate) struct ControllerModeState {
     pub replicas: Replicas,
     pub epochs: RefCell<Epochs>,
     /// Whether `epochs` has changed since it was last saved.
@@ -105,7 +105,7 @@ pub struct ControllerModeState {
 }
 
 impl ControllerModeState {
-    pub fn new(replicas: Replicas, epochs: Epochs) -> Self {
+    pub(crate) fn new(replicas: Replicas, epochs: Epochs) -> Self {
         ControllerModeState {
             view: RefCell::new(replicas.first.clone()),
             replica_state: ReplicaStateFile::new(replicas.replica_state),
@@ -133,7 +133,7 @@ impl ControllerModeState {
 
     /// Returns the log offset up to which sends may be acknowledged. `before` is the previous value, and `shown` is the
     /// offset up to which consumers can read.
-    pub fn mark(&self, shard: &Shard, slaves: &[Rc<Slave>], before: u64, shown: u64) -> u64 {
+    pub(crate) fn mark(&self, shard: &Shard, slaves: &[Rc<Slave>], before: u64, shown: u64) -> u64 {
         let (view, joining) = (self.view.borrow(), self.joining.borrow());
         let confirmed_by = |id: i64| {
             let connections =
@@ -196,7 +196,7 @@ impl ControllerModeState {
     }
 
     /// Makes heartbeats report this log's last epoch.
-    pub fn tell_epoch(&self) {
+    pub(crate) fn tell_epoch(&self) {
         let last = self.epochs.borrow().last().map_or(0, |last| last.epoch);
         self.replicas.told.epoch.store(last.into(), Ordering::Relaxed);
     }
@@ -230,7 +230,7 @@ impl ControllerModeState {
         self.replicas.is_in_sync.store(is_member && self.has_qualified.get(), Ordering::Relaxed);
     }
 
-    pub fn note_report(&self, id: i64, caught_up: Option<Instant>) {
+    pub(crate) fn note_report(&self, id: i64, caught_up: Option<Instant>) {
         if let Some(at) = caught_up {
             self.caught_up.borrow_mut().insert(id, at);
         }
@@ -239,7 +239,7 @@ impl ControllerModeState {
         self.reported.set();
     }
 
-    pub fn note_gone(&self, id: i64) {
+    pub(crate) fn note_gone(&self, id: i64) {
         let grace = if self.qualifying.borrow().contains(&id) { RECONNECT_MAX } else { Duration::ZERO };
         self.left.borrow_mut().insert(id, Instant::now() + grace);
         self.last_report.borrow_mut().remove(&id);
@@ -318,7 +318,7 @@ impl ControllerModeState {
 }
 
 /// Periodically refreshes the heartbeat fields and the master's lease, until the broker stops.
-pub async fn refresh_periodically(shard: Rc<Shard>) {
+pub(crate) async fn refresh_periodically(shard: Rc<Shard>) {
     spawn_local(save_replica_state(shard.clone())).detach();
     let mut held_lease = true;
     while !shard.gate.is_closed() {
@@ -364,7 +364,7 @@ async fn save_replica_state(shard: Rc<Shard>) {
 }
 
 /// Applies the views that the agent receives from the controller, until shutdown begins.
-pub async fn watch(shard: Rc<Shard>) {
+pub(crate) async fn watch(shard: Rc<Shard>) {
     switch(&shard).count_in_sync(&shard);
     replication(&shard).update_replicated(&shard); // lets a master that is the only member acknowledge at once
     let views = switch(&shard).replicas.views.clone();
@@ -380,7 +380,7 @@ pub async fn watch(shard: Rc<Shard>) {
 }
 
 /// On a master: takes over, then periodically removes lagging members from the SyncStateSet, and drops expired epochs.
-pub async fn check(shard: Rc<Shard>) {
+pub(crate) async fn check(shard: Rc<Shard>) {
     let period = Duration::from_millis(shard.config().check_sync_state_set_ms);
     take_over::run(&shard).await;
     spawn_local(watch_delays(shard.clone())).detach();
@@ -488,7 +488,7 @@ fn consider_all(shard: &Rc<Shard>) {
 }
 
 /// Handles a replica's offset report: if it has caught up and is not a member, starts adding it to the SyncStateSet.
-pub fn consider(shard: &Rc<Shard>, slave: &Slave) {
+pub(crate) fn consider(shard: &Rc<Shard>, slave: &Slave) {
     let switch = switch(shard);
     let Some(id) = slave.replica.get() else { return };
     let is_member = switch.view.borrow().set.contains(&id);
@@ -597,6 +597,6 @@ fn replication(shard: &Shard) -> &Replication {
     shard.get::<Replication>()
 }
 
-pub fn switch(shard: &Shard) -> &ControllerModeState {
+pub(crate) fn switch(shard: &Shard) -> &ControllerModeState {
     replication(shard).switch.as_ref().expect("in controller mode")
 }

@@ -1,8 +1,7 @@
 //! Keeps a slave connected to its master's broker port, and chooses how its tables follow the master's: by the state
 //! log, or by polling if the master has none. Runs on shard 0.
-pub use crate::replication::calls::{SyncError, ask, call, connect};
-
 use crate::control::Control;
+use crate::replication::calls::connect;
 use crate::replication::calls::{CopyError, followed_master, while_followed};
 use crate::replication::polling::Polled;
 use crate::replication::state_log::join::Session;
@@ -50,7 +49,7 @@ impl Source {
 }
 
 /// Syncs metadata from the current master until shutdown begins.
-pub async fn follow(shard: Rc<Shard>) {
+pub(crate) async fn follow(shard: Rc<Shard>) {
     let conns = Rc::new(Conns::default());
     let mut source = None::<Source>;
     let mut failing = false;

@@ -40,7 +40,7 @@ const UNKNOWN_SIZE: u32 = 0;
 
 /// The slave reconnects about once a second, and meets the same divergence each time. These results spare it the reads.
 #[derive(Default)]
-pub struct Truncation {
+pub(crate) struct Truncation {
     last_search: RefCell<Option<CachedSearch>>,
     last_refused: Cell<Option<RefusedCut>>,
 }
@@ -78,7 +78,7 @@ struct Divergence {
 /// Handles a mismatch between the master's log and this one, which ends at `own_end`. If truncation resolves it and is
 /// allowed, orders the truncation and requests a restart. Always returns the error to report, which is `Settled` if the
 /// mismatch was one that a truncation could resolve.
-pub async fn settle(shard: &Rc<Shard>, master: &Master, own_end: u64, found: Disagreement) -> Disagreement {
+pub(crate) async fn settle(shard: &Rc<Shard>, master: &Master, own_end: u64, found: Disagreement) -> Disagreement {
     if !diverges(&found) {
         return found;
     }
@@ -142,7 +142,7 @@ async fn search_and_order(
 ///
 /// # Errors
 /// Returns `Settled` if confirmed records would be removed and `slaveTruncateBytesMax` does not allow that.
-pub async fn cut_at(shard: &Rc<Shard>, own_end: u64, common_end: u64, why: &str) -> Result<u64, Disagreement> {
+pub(crate) async fn cut_at(shard: &Rc<Shard>, own_end: u64, common_end: u64, why: &str) -> Result<u64, Disagreement> {
     let replication = shard.get::<Replication>();
     let bytes_max = shard.config().slave_truncate_bytes_max;
     let refusal = || {

@@ -5,7 +5,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use tracing::info;
 
-pub struct Cores {
+pub(crate) struct Cores {
     /// The CPU of each shard, indexed by shard id.
     pub cpus: Vec<usize>,
     pub writer: ShardId,
@@ -17,7 +17,12 @@ impl Cores {
     /// Assigns the cores. The writer prefers the core that handles the disk's interrupts: whenever it waits, the
     /// kernel's completion worker can run, whereas another busy thread would delay that worker by a scheduler tick. If
     /// another broker's writer has that core, an unclaimed core is used. `writerCpu` overrides both rules.
-    pub fn place(config: &BrokerConfig, allowed: &[usize], shards: usize, disk_interrupt_cpu: Option<usize>) -> Cores {
+    pub(crate) fn place(
+        config: &BrokerConfig,
+        allowed: &[usize],
+        shards: usize,
+        disk_interrupt_cpu: Option<usize>,
+    ) -> Cores {
         let wanted = WriterCpuPreference::of(config, disk_interrupt_cpu);
         let mut cores = Cores::choose("uringmq/writer", wanted, allowed, shards);
         if let Some(writer) = placement::dedicated_writer(shards as u16) {
@@ -39,7 +44,7 @@ impl Cores {
 
     /// The CPUs for the process's other threads. A large host keeps them off all shards' CPUs, if that leaves them as
     /// many as the shards have. Otherwise they only avoid the writer's.
-    pub fn spare(&self, allowed: &[usize]) -> Vec<usize> {
+    pub(crate) fn spare(&self, allowed: &[usize]) -> Vec<usize> {
         let is_roomy = allowed.len() > DEFAULT_SHARDS_MAX && allowed.len() >= 2 * self.cpus.len();
         let avoided = if is_roomy { &self.cpus[..] } else { &[self.cpus[usize::from(self.writer)]] };
         let spare = Vec::from_iter(allowed.iter().copied().filter(|cpu| !avoided.contains(cpu)));

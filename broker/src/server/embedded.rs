@@ -7,7 +7,6 @@ use crate::replication::controller::Reach;
 use crate::server::error::RunError;
 use crate::server::inherited::Ports;
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 use arc_swap::ArcSwap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -45,7 +44,6 @@ pub struct Host {
     pub parallelism: usize,
     /// The memory pools for incoming requests, outgoing responses and long polls, in that order.
     pub pools: [Arc<Pool>; 3],
-    pub(super) shard_zero: flume::Sender<Msg>,
     /// Signalled when the shards are about to close their connections.
     pub shutdown: StopHandle,
     pub(super) ports: Ports,
@@ -72,12 +70,6 @@ impl Host {
     /// Opens a port. In controller mode it stays open while the broker restarts for a new role. Blocking.
     pub fn listen(&mut self, addr: SocketAddr) -> std::io::Result<Bound> {
         self.ports.listen(addr, || listener::bind(addr))
-    }
-
-    /// Runs `job`, which must not block, on shard 0. This is how a program that embeds the broker accesses a [`Shard`].
-    /// Blocks while the shard's inbox is full, and returns false if the broker has stopped.
-    pub fn with_shard(&self, job: impl FnOnce(Rc<Shard>) + Send + 'static) -> bool {
-        self.shard_zero.send(Msg::Run(Box::new(job))).is_ok()
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    pub fn listen(&mut self, addr: SocketAddr, bind: impl FnOnce() -> io::Result<Bound>) -> io::Result<Bound> {
+    pub(crate) fn listen(&mut self, addr: SocketAddr, bind: impl FnOnce() -> io::Result<Bound>) -> io::Result<Bound> {
         let kind = Kind::Listener(addr);
         let inherited = self.inherited.extract_if(.., |socket| socket.kind == kind).next();
         let listener = match inherited {

@@ -29,7 +29,7 @@ use uringmq_remoting::connection::Conn;
 use uringmq_runtime::{spawn_local, spawn_unboxed};
 
 /// The broker's service on one shard, for the main port or the fast one (listenPort - 2).
-pub struct BrokerService {
+pub(crate) struct BrokerService {
     pub shard: Rc<Shard>,
     pub fast: bool,
 }
@@ -125,7 +125,7 @@ fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>, diverts: impl
         conn.note_refused(req.frame.len());
         return finish(shard, req, Err(refusal));
     }
-    match access::admit_or_reject(shard, conn, req.cmd, rule) {
+    match access::admit(shard, conn, req.cmd, rule) {
         Ok(()) => {}
         Err(access::Rejection::ByPolicy(refusal)) => return deny(shard, req, &refusal),
         Err(access::Rejection::Other(refusal)) => return finish(shard, req, Err(refusal)),

@@ -37,13 +37,13 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Gives every CPU a shard.
-    pub fn flat(cpus: Vec<usize>) -> Layout {
+    pub(crate) fn flat(cpus: Vec<usize>) -> Layout {
         Layout { shard_cpus: cpus.len(), cpus }
     }
 
     /// Lays out a host with more CPUs than shards. A shard shares no physical core with another, prefers the disk's
     /// NUMA node, and there prefers isolated cores.
-    pub fn of(topology: &Topology) -> Layout {
+    pub(crate) fn of(topology: &Topology) -> Layout {
         let writer = topology.cpus.iter().find(|cpu| Some(cpu.id) == topology.writer_cpu);
         let near_disk = topology.cpus.iter().find(|cpu| Some(cpu.node) == topology.disk_node);
         let home = near_disk.or(writer).or(topology.cpus.first()).map(|cpu| cpu.node);

@@ -72,14 +72,14 @@ requests! {
     DELETE_TOPIC_IN_BROKER   => Control, Light, edit, DELETE_TOPIC, h::topic::delete_topic;
     DELETE_TOPIC_IN_BROKER_LIST => Control, Light, edit, DELETE_TOPICS, h::topic::delete_topics;
     GET_TOPIC_CONFIG         => Control, Light, sync, GET_TOPIC, h::topic::topic_config;
-    GET_ALL_TOPIC_CONFIG     => Control, Light, sync, INSPECT, h::topic::all_topic_configs;
+    GET_ALL_TOPIC_CONFIG     => Control, Light, sync, INSPECT, h::listing::all_topic_configs;
     GET_SYSTEM_TOPIC_LIST_FROM_BROKER => Control, Light, sync, INSPECT, h::topic::system_topics;
     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => Control, Light, edit, CREATE_GROUP, h::group::create_group;
     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => Control, Light, edit, CREATE_GROUPS, h::group::create_groups;
     DELETE_SUBSCRIPTIONGROUP => Control, Light, edit, DELETE_GROUP, h::group::delete_group;
     DELETE_SUBSCRIPTION_GROUP_LIST => Control, Light, edit, DELETE_GROUPS, h::group::delete_groups;
     GET_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, GET_GROUP, h::group::group_config;
-    GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, INSPECT, h::group::all_group_configs;
+    GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, INSPECT, h::listing::all_group_configs;
     UPDATE_AND_GET_GROUP_FORBIDDEN => Control, Light, task, UPDATE_BOTH, h::group::group_forbidden;
     CONSUMER_SEND_MSG_BACK   => Local,   Write, sync, SEND_BACK, h::send_back::send_back;
 
@@ -109,7 +109,7 @@ requests! {
     GET_MAX_OFFSET           => Owner,   Light, sync, QUEUE_BOUNDS, h::offset::max_offset;
     GET_MIN_OFFSET           => Owner,   Light, sync, QUEUE_BOUNDS, h::offset::min_offset;
     GET_EARLIEST_MSG_STORETIME => Owner, Read,  task, QUEUE_BOUNDS, h::offset::earliest_store_time;
-    GET_ALL_CONSUMER_OFFSET  => Control, Read,  task, INSPECT, h::offset::all_consumer_offsets;
+    GET_ALL_CONSUMER_OFFSET  => Control, Read,  task, INSPECT, h::replicas::all_consumer_offsets;
     INVOKE_BROKER_TO_RESET_OFFSET => Control, Light, edit, UPDATE_BOTH, h::offset::reset_offset;
     QUERY_CORRECTION_OFFSET  => Control, Light, task, COMPARE, h::offset::query_correction_offset;
     CLONE_GROUP_OFFSET       => Control, Light, edit, CLONE, h::offset::clone_group_offset;
@@ -128,8 +128,8 @@ requests! {
     VIEW_BROKER_STATS_DATA   => Control, Light, task, STATISTICS, h::stats::broker_stats;
     GET_BROKER_REPORT        => Control, Read,  task, REPORT, h::stats::report::report;
 
-    UPDATE_BROKER_CONFIG     => Control, Light, task, CONFIGURE, h::admin::update_config;
-    GET_BROKER_CONFIG        => Control, Light, sync, INSPECT, h::admin::get_config;
+    UPDATE_BROKER_CONFIG     => Control, Light, task, CONFIGURE, h::configuration::update_config;
+    GET_BROKER_CONFIG        => Control, Light, sync, INSPECT, h::configuration::get_config;
     GET_BROKER_RUNTIME_INFO  => Control, Light, task, INSPECT, h::admin::runtime_info;
     CLEAN_EXPIRED_CONSUMEQUEUE => Control, Light, task, OPERATE, h::admin::clean_expired_queues;
     CLEAN_UNUSED_TOPIC       => Control, Light, task, OPERATE, h::admin::clean_unused_topics;
@@ -192,7 +192,7 @@ requests! {
     UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => Control, Light, task, CHANGE_ACCOUNTS, h::users::change_accounts;
 }
 
-pub fn row(code: i32) -> Option<&'static Row> {
+pub(crate) fn row(code: i32) -> Option<&'static Row> {
     ROWS.iter().find(|r| r.code == code)
 }
 

@@ -25,8 +25,7 @@ fn read(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError> {
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     let position = store_reads::read(table_file::path(&config.store_root, stamps::POSITION)).unwrap_or_default();
     let is_shared = table_file::is_member(config, &position);
-    let acl_store =
-        AclStore::load_in_store(&config.security, &config.acl, &config.store_root, home.as_deref(), is_shared)?;
+    let acl_store = AclStore::load(&config.security, &config.acl, &config.store_root, home.as_deref(), is_shared)?;
     let exposures = [
         (
             !acl_store.authenticates() || acl_store.admits_unsigned(),

@@ -18,8 +18,6 @@ use uringmq_store::commit_log::known_dirs;
 use uringmq_store::io::direct::{self, MemoryFilesystem};
 use uringmq_store::state::lock::StoreLock;
 
-/// The buffer memory that each shard registers with io_uring.
-pub const IO_MEMORY_BYTES: usize = uringmq_runtime::locked_memory::IO_MEMORY_BYTES;
 /// The open-file limit below which startup warns. A busy broker needs this many for connections, segments and queue
 /// files.
 const OPEN_FILES_WANTED: u64 = 4096;
@@ -43,7 +41,7 @@ pub enum StartError {
 
 /// The result of successful startup checks.
 #[derive(Debug)]
-pub struct Checked {
+pub(crate) struct Checked {
     /// Held as long as the broker runs.
     pub lock: StoreLock,
     /// Non-fatal problems for the caller to log.
@@ -112,7 +110,7 @@ pub fn buffered_writes(choice: IoBackend, dir: &Path) -> Result<Option<String>, 
 
 /// Creates `dir` and checks that it supports `O_DIRECT` writes. Returns a warning for tmpfs, where writes are buffered
 /// and lost on reboot.
-pub fn direct_io(dir: &Path) -> Result<Option<String>, StartError> {
+pub(crate) fn direct_io(dir: &Path) -> Result<Option<String>, StartError> {
     let directory = |source| StartError::Directory { path: dir.to_owned(), source };
     fs::create_dir_all(dir).map_err(directory)?;
     let name = CString::new(dir.as_os_str().as_bytes()).map_err(|error| directory(error.into()))?;
@@ -188,7 +186,7 @@ fn open_unnamed(dir: &CString, flags: i32) -> io::Result<OwnedFd> {
 
 /// Returns the core that handles the interrupts of the block device holding `path`. `None` if several cores do, or the
 /// device is unknown.
-pub fn disk_interrupt_cpu(path: &Path) -> Option<usize> {
+pub(crate) fn disk_interrupt_cpu(path: &Path) -> Option<usize> {
     let interrupts = fs::read_to_string("/proc/interrupts").ok()?;
     let affinity = |irq: &str| fs::read_to_string(format!("/proc/irq/{irq}/effective_affinity_list")).ok();
     interrupt_cpu(&interrupts, &interrupt_prefix(&only_disk(path)?)?, affinity)

@@ -109,13 +109,8 @@ pub enum Ended {
     Again { variable: &'static str, value: String },
 }
 
-/// Runs the broker until it is stopped.
-pub fn run(run: BrokerRun) -> Ended {
-    run_with(run, None)
-}
-
-/// As [`run`], and also starts an in-process service such as the gRPC gateway.
-pub fn run_with(run: BrokerRun, embedded: Option<EmbeddedService>) -> Ended {
+/// Runs the broker until it is stopped. `embedded` starts an in-process service such as the gRPC gateway.
+pub fn run(run: BrokerRun, embedded: Option<EmbeddedService>) -> Ended {
     let (stop, updates) = (run.stop.clone(), run.config.updates.clone());
     let (restart_tx, sockets) = flume::unbounded(); // unbounded is safe: at most one entry per open socket
     match try_run(run, embedded, restart_tx) {
@@ -220,7 +215,7 @@ fn try_run(
         marks: Arc::new(marks_at_start(&opened, replicas.as_ref().map(|(of, _)| of))),
         store,
         opened: Arc::new(opened),
-        wires: Wires::new(shards as u16).within(pools.work.clone()),
+        wires: Wires::new(shards as u16, pools.work.clone()),
         pools,
         tier,
         balancer: balancer(),
@@ -300,7 +295,6 @@ impl ShardContext {
     /// What an embedded service gets of the broker that listens on `port`.
     fn host(&self, ports: Ports, port: u16, cpus: Vec<usize>) -> Host {
         Host {
-            shard_zero: self.wires.sender(0),
             shutdown: StopHandle::new(),
             cut_off: Arc::default(),
             reach: self.replicas.as_ref().map(|(replicas, _)| replicas.reach.clone()),

@@ -148,7 +148,7 @@ pub(super) struct ShutdownContext {
 impl ShutdownContext {
     /// Begins shutdown: pops finish. In controller mode, a master also resigns in favour of an in-sync slave, and
     /// client requests are diverted from the store.
-    pub async fn begin(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn begin(&self, shard: &Rc<Shard>) {
         let forwards = shard.config().controller_mode;
         let is_exiting_master = !shard.is_slave() && !self.stop.should_restart();
         if forwards && is_exiting_master && has_other_members(shard).await {
@@ -182,7 +182,7 @@ impl ShutdownContext {
 
     /// Stops NameServer registration. A restarting broker keeps its routes. An exiting master unregisters only after
     /// waiting for its successor to serve.
-    pub async fn leave_routes(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn leave_routes(&self, shard: &Rc<Shard>) {
         if self.stop.should_restart() {
             let sockets = control::stop_registering(shard).into_iter();
             return self.keep(sockets.map(|fd| Socket { kind: Kind::NameServer, fd, unread: Vec::new() }));
@@ -195,7 +195,7 @@ impl ShutdownContext {
 
     /// Forwards the remaining requests, then closes the connections or keeps them for the restart. Call after the store
     /// is closed.
-    pub async fn finish(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn finish(&self, shard: &Rc<Shard>) {
         let restarts = self.stop.should_restart();
         let ids = 0..shard.shards;
         let flush = move |each: Rc<Shard>| async move { parting::flush(&each, restarts).await };

@@ -5,7 +5,7 @@ use uringmq_store::StoreError;
 
 /// The data needed to build one record's consume queue and key index entries.
 #[derive(Clone, Copy, Debug)]
-pub struct RecordMeta {
+pub(crate) struct RecordMeta {
     pub bytes: u32,
     /// Tag hash; for the schedule topic the delay in ms, to which the store time is added.
     pub tags_code: i64,
@@ -17,7 +17,7 @@ pub struct RecordMeta {
 
 /// Describes the properties that the writer appends to a record, because they contain queue offsets.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct WriterProperties {
+pub(crate) struct WriterProperties {
     /// The bytes reserved in the record for these properties; 0 if there are none.
     pub reserved: u32,
     /// The number of messages in an inner batch; 0 for any other record.
@@ -54,7 +54,7 @@ impl Link {
 
 /// Records that are stored and acknowledged together: one message, or a client batch.
 #[derive(Clone, Copy, Debug)]
-pub struct Run {
+pub(crate) struct Run {
     pub token: u32,
     pub key: QueueKey,
     pub numbered: bool,
@@ -81,7 +81,7 @@ impl Run {
 
 /// All records that one shard sends to the writer in one message.
 #[derive(Debug)]
-pub struct AppendGroup {
+pub(crate) struct AppendGroup {
     pub from: crate::base::placement::ShardId,
     pub bytes: Vec<u8>,
     pub lens: Vec<u32>,
@@ -125,7 +125,7 @@ impl AppendGroup {
     }
 
     /// Moves the sends from index `run` on into a new group, with their records, key hashes and light queues.
-    pub fn split_off(&mut self, run: usize) -> AppendGroup {
+    pub(crate) fn split_off(&mut self, run: usize) -> AppendGroup {
         let mut runs = self.runs.split_off(run);
         let Run { at, first_record, late, .. } = runs[0];
         for run in &mut runs {
@@ -153,7 +153,7 @@ impl AppendGroup {
 
 /// When an `AppendGroup` got its first record, was sent to the writer, and was received there.
 #[derive(Clone, Copy, Debug)]
-pub struct Stamps {
+pub(crate) struct Stamps {
     pub begun: Instant,
     pub pushed: Instant,
     pub taken: Instant,
@@ -161,7 +161,7 @@ pub struct Stamps {
 
 /// Where and when a message or a client batch was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Receipt {
+pub(crate) struct Receipt {
     pub phy: PhyOffset,
     pub queue_offset: QueueOffset,
     pub store_timestamp_ms: i64,
@@ -171,7 +171,7 @@ pub struct Receipt {
 
 /// Why the writer refused an append. It crosses cores, so the store's error is reduced to what the sender needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     TooLarge {
         bytes: usize,
         max: usize,
@@ -188,7 +188,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    pub fn of(e: &StoreError) -> Self {
+    pub(crate) fn of(e: &StoreError) -> Self {
         match e {
             StoreError::TooLarge { bytes, max } => Refusal::TooLarge { bytes: *bytes, max: *max },
             StoreError::NoSpace(at) => Refusal::NoSpace(*at),
@@ -201,7 +201,7 @@ impl Refusal {
             StoreError::Refused { .. } => Refusal::Poisoned { op: "append", at: PhyOffset(0) },
         }
     }
-    pub fn to_error(self) -> StoreError {
+    pub(crate) fn to_error(self) -> StoreError {
         match self {
             Refusal::TooLarge { bytes, max } => StoreError::TooLarge { bytes, max },
             Refusal::NoSpace(at) => StoreError::NoSpace(at),
@@ -213,7 +213,7 @@ impl Refusal {
     }
 }
 
-pub struct Appended {
+pub(crate) struct Appended {
     /// When the writer sent these acknowledgements.
     pub sent: Instant,
     pub acks: Vec<(u32, Result<Receipt, Refusal>)>,

@@ -11,7 +11,7 @@ use crate::config::BrokerConfig;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 pub(crate) use crate::shard::append_messages::Link;
-pub use crate::shard::append_messages::{
+pub(crate) use crate::shard::append_messages::{
     AppendGroup, Appended, Receipt, RecordMeta, Refusal, Run, Stamps, WriterProperties,
 };
 use crate::shard::append_messages::{CHECKED, TOKEN_INDEX};
@@ -56,7 +56,7 @@ const NUMBER_CHARS_MAX: usize = 20;
 const SPARE_BUFFERS: usize = 16;
 
 /// A client waiting for its append.
-pub struct PendingSend {
+pub(crate) struct PendingSend {
     pub conn: Rc<Conn>,
     pub opaque: i32,
     pub oneway: bool,
@@ -92,7 +92,7 @@ struct InFlight {
 }
 
 /// One shard's appends: the group being filled, and those that await the writer's acknowledgement.
-pub struct Appends {
+pub(crate) struct Appends {
     group: RefCell<Option<Box<AppendGroup>>>,
     pending: RefCell<Slab<InFlight>>,
     in_flight_bytes: Cell<usize>,
@@ -106,7 +106,7 @@ pub struct Appends {
 }
 
 impl Appends {
-    pub fn new(delay_levels_ms: Vec<u64>, pool: Arc<Pool>) -> Self {
+    pub(crate) fn new(delay_levels_ms: Vec<u64>, pool: Arc<Pool>) -> Self {
         Appends {
             group: RefCell::default(),
             pending: RefCell::default(),
@@ -118,19 +118,19 @@ impl Appends {
             delay_levels_ms,
         }
     }
-    pub fn in_flight_bytes(&self) -> usize {
+    pub(crate) fn in_flight_bytes(&self) -> usize {
         self.in_flight_bytes.get()
     }
     pub(crate) fn sends_in_flight(&self) -> u64 {
         self.pending.borrow().iter().filter(|(_, run)| matches!(run.pending, Pending::Send(_))).count() as u64
     }
 
-    pub fn delay_levels_ms(&self) -> &[u64] {
+    pub(crate) fn delay_levels_ms(&self) -> &[u64] {
         &self.delay_levels_ms
     }
 
     /// Gives a buffer back for reuse (the tail cache dropped its last reference).
-    pub fn recycle(&self, mut buffer: Vec<u8>) {
+    pub(crate) fn recycle(&self, mut buffer: Vec<u8>) {
         let mut spare = self.spare.borrow_mut();
         if (BUFFER_BYTES..=2 * GROUP_BYTES).contains(&buffer.capacity()) {
             if spare.len() == SPARE_BUFFERS {
@@ -142,7 +142,7 @@ impl Appends {
     }
 
     /// Returns an empty buffer with a capacity of at least `bytes`, reusing a spare one if possible.
-    pub fn buffer(&self, bytes: usize) -> Vec<u8> {
+    pub(crate) fn buffer(&self, bytes: usize) -> Vec<u8> {
         let used = self.spare.borrow_mut().pop().filter(|used| used.capacity() >= bytes);
         used.unwrap_or_else(|| Vec::with_capacity(bytes))
     }
@@ -197,7 +197,7 @@ pub(crate) fn checksums(config: &BrokerConfig) -> Checksums {
 
 /// A message that the broker itself stores, such as a due delayed message or a send-back.
 #[derive(Clone)]
-pub struct NewMessage<'a> {
+pub(crate) struct NewMessage<'a> {
     pub topic: &'a Arc<Topic>,
     pub queue: u32,
     pub flag: i32,
@@ -232,7 +232,7 @@ impl<'a> NewMessage<'a> {
 
     /// Copies a stored message to another topic and queue, with new properties. Its acknowledgement does not wait for a
     /// sync.
-    pub fn copy_of(record: &Record<'a>, topic: &'a Arc<Topic>, queue: u32, properties: &'a str) -> Self {
+    pub(crate) fn copy_of(record: &Record<'a>, topic: &'a Arc<Topic>, queue: u32, properties: &'a str) -> Self {
         NewMessage {
             topic,
             queue,
@@ -250,10 +250,10 @@ impl<'a> NewMessage<'a> {
 }
 
 /// A handle for awaiting the append of a message that the broker itself stores.
-pub struct Gathered(flume::Receiver<Result<Receipt, Refusal>>);
+pub(crate) struct Gathered(flume::Receiver<Result<Receipt, Refusal>>);
 
 impl Gathered {
-    pub async fn stored(self) -> Result<Receipt, StoreError> {
+    pub(crate) async fn stored(self) -> Result<Receipt, StoreError> {
         match self.outcome().await {
             Some(outcome) => outcome.map_err(Refusal::to_error),
             None => Err(StoreError::Poisoned { op: "append while stopping", at: PhyOffset(0) }),
@@ -268,7 +268,7 @@ impl Gathered {
 
 /// Adds one message or client batch to the shard's current `AppendGroup`. Dropping it without `finish` removes the
 /// records again.
-pub struct RunBuilder<'s> {
+pub(crate) struct RunBuilder<'s> {
     appends: &'s Appends,
     /// Always `Some`, until `drop` returns the group to `appends`.
     group: Option<Box<AppendGroup>>,
@@ -282,7 +282,7 @@ pub struct RunBuilder<'s> {
 }
 
 impl<'s> RunBuilder<'s> {
-    pub fn new(shard: &'s Shard, key: QueueKey) -> Self {
+    pub(crate) fn new(shard: &'s Shard, key: QueueKey) -> Self {
         let appends = &shard.appends;
         let group = appends.group.borrow_mut().take().unwrap_or_else(|| appends.new_group(shard.id));
         let late = WriterProperties { first_light: group.lights.len() as u32, ..WriterProperties::default() };
@@ -314,7 +314,7 @@ impl<'s> RunBuilder<'s> {
     }
 
     /// Encodes one record, and computes its tag code and index key hashes.
-    pub fn record(&mut self, r: &NewRecord<'_>, keys: &KeyProps<'_>) -> Result<(), EncodeError> {
+    pub(crate) fn record(&mut self, r: &NewRecord<'_>, keys: &KeyProps<'_>) -> Result<(), EncodeError> {
         let delay_levels = &self.appends.delay_levels_ms;
         let group = self.group.as_mut().expect("held until drop");
         let before = group.bytes.len();
@@ -339,7 +339,7 @@ impl<'s> RunBuilder<'s> {
     /// Like `record`, but reserves property space for the queue offsets that the writer fills in. They are needed for
     /// an inner batch of `messages` messages (0 if it is not one), and for the light queues `lights`. Such a record
     /// must be the only one of its run.
-    pub fn record_late(
+    pub(crate) fn record_late(
         &mut self,
         r: &NewRecord<'_>,
         keys: &KeyProps<'_>,
@@ -367,7 +367,7 @@ impl<'s> RunBuilder<'s> {
         Ok(())
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.start.bytes as usize
     }
     /// The size that `maxMessageSize` limits.
@@ -392,7 +392,7 @@ impl<'s> RunBuilder<'s> {
         self.checksum_bytes = 0;
         true
     }
-    pub fn lens(&self) -> &[u32] {
+    pub(crate) fn lens(&self) -> &[u32] {
         let group = self.group.as_ref().expect("held until drop");
         &group.lens[self.start.first_record as usize..]
     }
@@ -440,7 +440,7 @@ impl Drop for RunBuilder<'_> {
 
 /// The properties that determine a record's consume queue and key index entries, parsed in one pass.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct KeyProps<'a> {
+pub(crate) struct KeyProps<'a> {
     pub uniq_key: Option<&'a str>,
     pub keys: Option<&'a str>,
     pub tags: Option<&'a str>,
@@ -450,7 +450,7 @@ pub struct KeyProps<'a> {
 }
 
 impl<'a> KeyProps<'a> {
-    pub fn of(properties: &'a str, indexed: bool) -> Self {
+    pub(crate) fn of(properties: &'a str, indexed: bool) -> Self {
         let mut found = KeyProps { indexed, ..KeyProps::default() };
         for (name, value) in message::properties(properties) {
             match name {
@@ -480,7 +480,7 @@ impl Shard {
     }
 
     /// Sends the records gathered in this event loop iteration to the writer.
-    pub fn push_appends(&self) {
+    pub(crate) fn push_appends(&self) {
         self.appends.cached_now_ms.set(None);
         let group = {
             let mut slot = self.appends.group.borrow_mut();
@@ -533,7 +533,7 @@ impl Shard {
     }
 
     /// Queues the records of a client's send. The client gets its response once they are stored.
-    pub fn append_send(&self, run: RunBuilder<'_>, pending: PendingSend, numbered: bool, wait_durable: bool) {
+    pub(crate) fn append_send(&self, run: RunBuilder<'_>, pending: PendingSend, numbered: bool, wait_durable: bool) {
         let is_group_full = run.finish(Pending::Send(pending), numbered, wait_durable);
         if is_group_full {
             self.push_appends();
@@ -542,7 +542,7 @@ impl Shard {
 
     /// Adds a message that the broker itself stores to the shard's current `AppendGroup`. It is also dispatched to the
     /// light queues (LMQ) in `lights`. The caller must call `push_appends` before awaiting the result.
-    pub fn gather_in(&self, m: &NewMessage<'_>, lights: &[QueueKey]) -> Result<Gathered, StoreError> {
+    pub(crate) fn gather_in(&self, m: &NewMessage<'_>, lights: &[QueueKey]) -> Result<Gathered, StoreError> {
         self.gather_checked(m, lights, false)
     }
 

@@ -1,7 +1,7 @@
 //! Sends error responses, one-way requests and calls to a client from any shard.
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
-pub use crate::shard::origin::Origin;
+pub(crate) use crate::shard::origin::Origin;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ impl Shard {
     }
 
     /// Sends a one-way request to a client connected to any shard.
-    pub fn push_oneway(&self, to: ConnId, code: i32, ext: Vec<(&'static str, Value<'static>)>, body: Vec<u8>) {
+    pub(crate) fn push_oneway(&self, to: ConnId, code: i32, ext: Vec<(&'static str, Value<'static>)>, body: Vec<u8>) {
         if to.shard == self.id {
             if let Some(conn) = self.conns.get(to) {
                 conn.oneway(code, &ext, &body);
@@ -57,7 +57,7 @@ impl Shard {
     }
 
     /// Sends a request to a client connected to any shard, and waits for the response.
-    pub async fn call_client(
+    pub(crate) async fn call_client(
         self: &Rc<Self>,
         to: ConnId,
         code: i32,

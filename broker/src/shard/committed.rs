@@ -7,7 +7,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 
 /// A contiguous range of the log, held in a shared buffer.
 #[derive(Clone, Debug)]
-pub struct Span {
+pub(crate) struct Span {
     pub phy: PhyOffset,
     pub at: u32,
     pub bytes: u32,
@@ -16,7 +16,7 @@ pub struct Span {
 
 /// One record of the batch.
 #[derive(Clone, Copy, Debug)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub key: QueueKey,
     pub queue_offset: QueueOffset,
     pub phy: PhyOffset,
@@ -33,7 +33,7 @@ pub struct Entry {
 
 /// A written (SYNC_FLUSH: durable) range of the log with its records. Immutable.
 #[derive(Debug)]
-pub struct Committed {
+pub(crate) struct Committed {
     /// When the batch became readable.
     pub since: Instant,
     pub from: PhyOffset,

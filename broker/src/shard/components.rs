@@ -4,7 +4,7 @@ use std::any::{Any, type_name};
 
 /// Identifies one component of a shard's state.
 #[derive(Clone, Copy, Debug)]
-pub enum Slot {
+pub(crate) enum Slot {
     /// Present only on the writer shard.
     Writer,
     /// Present only on shard 0.
@@ -33,7 +33,7 @@ pub enum Slot {
 }
 
 /// Per-shard state of a higher layer, which `Shard::get` finds by its `SLOT`.
-pub trait Component: Any {
+pub(crate) trait Component: Any {
     const SLOT: Slot;
 }
 
@@ -44,16 +44,16 @@ pub(crate) trait ComponentSet {
 }
 
 /// A shard's components, created once at startup.
-pub struct Components(pub(crate) Box<dyn ComponentSet>);
+pub(crate) struct Components(pub(crate) Box<dyn ComponentSet>);
 
 impl super::Shard {
     /// Returns this shard's component of type `T`. Panics if this shard does not have it.
-    pub fn get<T: Component>(&self) -> &T {
+    pub(crate) fn get<T: Component>(&self) -> &T {
         self.try_get().unwrap_or_else(|| panic!("shard {} has no {}", self.id, type_name::<T>()))
     }
 
     /// Returns a component, or `None` if this shard does not have it.
-    pub fn try_get<T: Component>(&self) -> Option<&T> {
+    pub(crate) fn try_get<T: Component>(&self) -> Option<&T> {
         self.components.0.slot(T::SLOT)?.downcast_ref()
     }
 }

@@ -38,7 +38,7 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
-    pub fn unlimited(wanted: usize) -> Self {
+    pub(crate) fn unlimited(wanted: usize) -> Self {
         Permit { left: wanted as i64, limited: None }
     }
 
@@ -46,16 +46,16 @@ impl Permit {
         Permit { left: messages as i64, limited: Some((shard.clone(), group.clone())) }
     }
 
-    pub fn messages(&self) -> usize {
+    pub(crate) fn messages(&self) -> usize {
         self.left.max(0) as usize
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.left <= 0
     }
 
     /// Counts delivered messages. They may exceed the permit, because a batch record is never split.
-    pub fn spend(&mut self, messages: usize) {
+    pub(crate) fn spend(&mut self, messages: usize) {
         self.left -= messages as i64;
     }
 }

@@ -36,7 +36,7 @@ const CATCH_UP_BYTES: usize = 1024 * 1024;
 /// The most hints that wait for a catch-up. The batches of further ones are read from the log.
 const WAITING_HINTS_MAX: usize = 64;
 
-pub struct Cursor {
+pub(crate) struct Cursor {
     /// The log offset up to which this shard has dispatched every record.
     at: Cell<u64>,
     /// The log offset and store time of the last dispatched record. A checkpoint must not go beyond it.
@@ -68,7 +68,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    pub fn new(at: PhyOffset, last_store_timestamp_ms: i64) -> Self {
+    pub(crate) fn new(at: PhyOffset, last_store_timestamp_ms: i64) -> Self {
         let visible = Progress::default();
         visible.raise(at.0);
         Cursor {
@@ -88,7 +88,7 @@ impl Cursor {
             lite_starts: RefCell::default(),
         }
     }
-    pub fn at(&self) -> PhyOffset {
+    pub(crate) fn at(&self) -> PhyOffset {
         PhyOffset(self.at.get())
     }
     /// The cursor only grows, except in [`Shard::dispatch_again`].
@@ -97,13 +97,13 @@ impl Cursor {
         assert!(from <= to, "the dispatch cursor moved back from {from} to {to}");
         self.visible.raise(to);
     }
-    pub fn last(&self) -> (PhyOffset, i64) {
+    pub(crate) fn last(&self) -> (PhyOffset, i64) {
         self.last.get()
     }
 }
 
 /// Builds the consume queue and key index data for a record that was read from the log.
-pub fn entry_of(d: &dispatch::Dispatch<'_>, topic: TopicId, hash_from: u32, hash_count: u16) -> Entry {
+pub(crate) fn entry_of(d: &dispatch::Dispatch<'_>, topic: TopicId, hash_from: u32, hash_count: u16) -> Entry {
     Entry {
         key: QueueKey { topic, queue: d.queue },
         queue_offset: QueueOffset(d.queue_offset),
@@ -368,7 +368,7 @@ impl Shard {
 
     /// Starts a task that dispatches the log from the cursor to the readable watermark. The shard's timer also calls
     /// this, in case the writer's last announcement was dropped.
-    pub fn start_catch_up(self: &Rc<Self>) {
+    pub(crate) fn start_catch_up(self: &Rc<Self>) {
         if self.dispatch.catching_up.replace(true) {
             return;
         }
@@ -474,10 +474,10 @@ impl Shard {
 }
 
 /// Lite topics that expired on the master, each with the commit log offset at which the recreated topic starts.
-pub type LiteStartOffsets = HashMap<Arc<str>, PhyOffset>;
+pub(crate) type LiteStartOffsets = HashMap<Arc<str>, PhyOffset>;
 
 /// Whether the record at log offset `phy` was stored before the lite topic `queue` expired and was recreated.
-pub fn is_former(lives: &LiteStartOffsets, queue: &str, phy: PhyOffset) -> bool {
+pub(crate) fn is_former(lives: &LiteStartOffsets, queue: &str, phy: PhyOffset) -> bool {
     lives.get(queue).is_some_and(|begins| phy < *begins)
 }
 

@@ -9,7 +9,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 
 pub(crate) type Repairing = flume::Receiver<Result<Option<Vec<u8>>, uringmq_store::StoreError>>;
 
-pub trait ShardEvents {
+pub(crate) trait ShardEvents {
     /// The commit log has new bytes for slaves.
     fn log_grew(&self, shard: &Shard);
     /// The queue in `Cursor::watched`, which is the timer queue, has new entries.

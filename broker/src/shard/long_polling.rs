@@ -181,7 +181,7 @@ impl Shard {
 
     /// Responds to the held pulls that have timed out. Every `RECHECK_MS`, also responds to those whose queue has
     /// grown, even if no new message matches their filter. `now_ms` is the steady time.
-    pub fn check_held(self: &Rc<Self>, now_ms: i64) {
+    pub(crate) fn check_held(self: &Rc<Self>, now_ms: i64) {
         while let Some(queue) = self.queues.take_due(now_ms) {
             let queue_end = queue.cq.max().0 as i64;
             let due: Vec<Held> = queue.held.borrow_mut().extract_if(.., |held| held.check(now_ms, queue_end)).collect();
@@ -195,7 +195,7 @@ impl Shard {
     }
 
     /// Responds at once to every held pull of the queue, for example on topic deletion or shutdown.
-    pub fn release_held(self: &Rc<Self>, queue: &Rc<Queue>) {
+    pub(crate) fn release_held(self: &Rc<Self>, queue: &Rc<Queue>) {
         for held in queue.held.take() {
             self.look_and_answer(self.unhold(held), Attempt::AfterHold);
         }

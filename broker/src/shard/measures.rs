@@ -26,7 +26,7 @@ pub(crate) enum Measure {
 }
 
 impl Measure {
-    pub fn empty(self) -> Buckets {
+    pub(crate) fn empty(self) -> Buckets {
         match self {
             Measure::MessageBytes => Buckets::SIZES,
             Measure::TransactionMs => Buckets::TRANSACTIONS,
@@ -52,7 +52,7 @@ pub(crate) struct Measures {
 }
 
 impl Measures {
-    pub fn distribution(&mut self, measure: Measure, topic: TopicId) -> &mut Buckets {
+    pub(crate) fn distribution(&mut self, measure: Measure, topic: TopicId) -> &mut Buckets {
         let own = (measure, Some(topic));
         let fits = self.distributions.len() < SERIES_MAX || self.distributions.contains_key(&own);
         let key = if fits { own } else { (measure, None) };

@@ -29,10 +29,10 @@ pub(crate) const QUIET_HINTS_MAX: usize = 2048;
 const BATCH_MESSAGES: usize = 256;
 
 /// A piece of work for another shard (slow paths only).
-pub type Job = Box<dyn FnOnce(Rc<Shard>) + Send>;
+pub(crate) type Job = Box<dyn FnOnce(Rc<Shard>) + Send>;
 
 /// A message between shards. Each variant says what happens if it is lost or late.
-pub enum Msg {
+pub(crate) enum Msg {
     /// Records from a shard to the writer, which replies with `Appended`. Never lost while the process runs.
     Append(Box<AppendGroup>),
     /// The writer's acknowledgements, sent once per batch to each shard that appended to it.
@@ -81,14 +81,14 @@ impl Msg {
 }
 
 /// A request frame on its way to the shard that handles it.
-pub struct Forward {
+pub(crate) struct Forward {
     pub frame: Vec<u8>,
     pub origin: Origin,
 }
 
 /// The channel ends of all shards, created before the shards start.
 #[derive(Clone)]
-pub struct Wires {
+pub(crate) struct Wires {
     senders: Vec<flume::Sender<Msg>>,
     receivers: Vec<flume::Receiver<Msg>>,
     quiet_senders: Vec<flume::Sender<Arc<Committed>>>,
@@ -98,25 +98,21 @@ pub struct Wires {
 }
 
 impl Wires {
-    pub fn new(shards: u16) -> Self {
+    /// Requests in transit between shards are charged to the memory pool `work`.
+    pub(crate) fn new(shards: u16, work: Arc<Pool>) -> Self {
         let (senders, receivers) = (0..shards).map(|_| flume::bounded(CHANNEL_MESSAGES)).unzip();
         let (quiet_senders, quiet_receivers) = (0..shards).map(|_| flume::bounded(QUIET_HINTS_MAX)).unzip();
-        Wires { senders, receivers, quiet_senders, quiet_receivers, work: Arc::default(), announced: Arc::default() }
+        Wires { senders, receivers, quiet_senders, quiet_receivers, work, announced: Arc::default() }
     }
 
     /// A sender to a shard, for a thread that is not a shard.
     pub(crate) fn sender(&self, to: ShardId) -> flume::Sender<Msg> {
         self.senders[usize::from(to)].clone()
     }
-
-    /// Charges requests in transit between shards to the memory pool `work`.
-    pub(crate) fn within(self, work: Arc<Pool>) -> Self {
-        Wires { work, ..self }
-    }
 }
 
 /// One shard's end of the mesh.
-pub struct Mesh {
+pub(crate) struct Mesh {
     me: ShardId,
     senders: Vec<flume::Sender<Msg>>,
     receiver: flume::Receiver<Msg>,
@@ -136,7 +132,7 @@ struct Outbox {
 }
 
 impl Mesh {
-    pub fn new(me: ShardId, wires: &Wires) -> Self {
+    pub(crate) fn new(me: ShardId, wires: &Wires) -> Self {
         Mesh {
             me,
             senders: wires.senders.clone(),
@@ -152,7 +148,7 @@ impl Mesh {
     }
 
     /// Sends without waiting; messages to one shard arrive in the order of pushing.
-    pub fn push(&self, to: ShardId, msg: Msg) {
+    pub(crate) fn push(&self, to: ShardId, msg: Msg) {
         if let Some(bytes) = msg.request_bytes() {
             self.work.add(bytes);
         }
@@ -197,7 +193,7 @@ impl Mesh {
         self.announced.load(Ordering::Acquire)
     }
 
-    pub fn push_all(&self, make: impl Fn() -> Msg) {
+    pub(crate) fn push_all(&self, make: impl Fn() -> Msg) {
         for to in 0..self.senders.len() {
             self.push(to as ShardId, make());
         }
@@ -205,7 +201,7 @@ impl Mesh {
 
     /// Returns the number of messages in the outbox for shard `to`. The writer drops batch announcements when there are
     /// many.
-    pub fn backlog(&self, to: ShardId) -> usize {
+    pub(crate) fn backlog(&self, to: ShardId) -> usize {
         self.outboxes[to as usize].waiting.borrow().len()
     }
 
@@ -220,7 +216,7 @@ impl Mesh {
     }
 
     /// Drains the outbox for shard `to` as its channel gets free space. One task runs per destination.
-    pub async fn run_outbox(&self, to: ShardId) {
+    pub(crate) async fn run_outbox(&self, to: ShardId) {
         let outbox = &self.outboxes[to as usize];
         loop {
             outbox.ready.wait().await;
@@ -241,7 +237,7 @@ impl Mesh {
     /// Passes up to `BATCH_MESSAGES` messages to `on`, or waits if there are none. `on` is synchronous, so no receive
     /// loop waits for another. The shard's own messages go first, so that a peer's pull cannot overtake the writer's
     /// batch announcement to its own shard.
-    pub async fn receive(&self, mut on: impl FnMut(Msg)) {
+    pub(crate) async fn receive(&self, mut on: impl FnMut(Msg)) {
         let mut on = |msg: Msg| {
             if let Some(bytes) = msg.request_bytes() {
                 self.work.sub(bytes);

@@ -2,43 +2,43 @@
 //! borrowed across an await.
 pub(crate) mod addresses;
 mod append_messages;
-pub mod appends;
-pub mod clients;
+pub(crate) mod appends;
+pub(crate) mod clients;
 pub(crate) mod clock_file;
 mod cold_pace;
-pub mod committed;
-pub mod components;
+pub(crate) mod committed;
+pub(crate) mod components;
 pub(crate) mod consume_rate;
-pub mod dispatch;
-pub mod events;
+pub(crate) mod dispatch;
+pub(crate) mod events;
 pub(crate) mod history;
 mod long_polling;
 pub(crate) mod measures;
 pub(crate) mod memory;
-pub mod mesh;
-pub mod offsets;
+pub(crate) mod mesh;
+pub(crate) mod offsets;
 mod origin;
 pub(crate) mod periodic;
 mod prefetch;
-pub mod property_filter;
+pub(crate) mod property_filter;
 mod pull_messages;
-pub mod pulls;
-pub mod queue_info;
-pub mod queues;
+pub(crate) mod pulls;
+pub(crate) mod queue_info;
+pub(crate) mod queues;
 pub(crate) mod records;
 pub(crate) mod rosters;
 pub(crate) mod slow;
 pub(crate) mod sparse_reads;
-pub mod stages;
+pub(crate) mod stages;
 pub(crate) mod tables;
-pub mod tail_cache;
+pub(crate) mod tail_cache;
 mod tiered;
 pub(crate) mod traffic;
 mod unflushed;
-pub mod upkeep;
+pub(crate) mod upkeep;
 mod visibility;
 
-pub use traffic::Counters;
+pub(crate) use traffic::Counters;
 
 use crate::base::clock::Clock;
 use crate::base::findings::Findings;
@@ -77,7 +77,7 @@ use uringmq_store::io::turn::AsyncLock;
 /// cache line, so that requests can read them without touching the first.
 #[derive(Debug, Default)]
 #[repr(C, align(64))]
-pub struct Marks {
+pub(crate) struct Marks {
     /// The log survives a process crash up to this offset: it is written to its files or to the shared-memory ring.
     pub written: AtomicU64,
     pub durable: AtomicU64,
@@ -106,51 +106,51 @@ pub struct Marks {
 }
 
 impl Marks {
-    pub fn in_sync(&self) -> u32 {
+    pub(crate) fn in_sync(&self) -> u32 {
         self.in_sync.load(Ordering::Relaxed) as u32
     }
-    pub fn min(&self) -> PhyOffset {
+    pub(crate) fn min(&self) -> PhyOffset {
         PhyOffset(self.min.load(Ordering::Acquire))
     }
-    pub fn readable(&self) -> PhyOffset {
+    pub(crate) fn readable(&self) -> PhyOffset {
         PhyOffset(self.readable.load(Ordering::Acquire))
     }
-    pub fn durable(&self) -> PhyOffset {
+    pub(crate) fn durable(&self) -> PhyOffset {
         PhyOffset(self.durable.load(Ordering::Acquire))
     }
 }
 
 pub struct Shard {
-    pub id: ShardId,
-    pub shards: u16,
+    pub(crate) id: ShardId,
+    pub(crate) shards: u16,
     /// The shard that has the writer role.
-    pub writer_shard: ShardId,
+    pub(crate) writer_shard: ShardId,
     /// The shard that has the replication role.
-    pub ha_shard: ShardId,
-    pub config: RefCell<Arc<BrokerConfig>>,
+    pub(crate) ha_shard: ShardId,
+    pub(crate) config: RefCell<Arc<BrokerConfig>>,
     /// The IP address and port in every record and message id. Others connect to `Shard::address`.
-    pub store_host: SocketAddr,
+    pub(crate) store_host: SocketAddr,
     /// The machine's memory. As in Apache's broker, a share of it decides which messages count as "in memory".
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     pub(crate) memory: memory::Memory,
-    pub mesh: Mesh,
-    pub conns: Rc<Conns>,
+    pub(crate) mesh: Mesh,
+    pub(crate) conns: Rc<Conns>,
     /// The second shutdown signal, which stops the remaining background tasks.
-    pub gate: Rc<Gate>,
+    pub(crate) gate: Rc<Gate>,
     /// The first shutdown signal, which stops the listeners.
-    pub stopping: Rc<Gate>,
-    pub topics: RefCell<Arc<TopicTable>>,
+    pub(crate) stopping: Rc<Gate>,
+    pub(crate) topics: RefCell<Arc<TopicTable>>,
     /// The ids in `topics`, for [`Shard::each_topic`].
     pub(crate) topic_ids: RefCell<BTreeSet<TopicId>>,
     /// How many deletions of topics and groups this shard has applied to its tables.
     pub(crate) deleted_names: Cell<u64>,
     /// The queue mappings of static topics.
-    pub mappings: RefCell<Arc<MappingTable>>,
-    pub groups: RefCell<Arc<GroupTable>>,
+    pub(crate) mappings: RefCell<Arc<MappingTable>>,
+    pub(crate) groups: RefCell<Arc<GroupTable>>,
     pub(crate) rosters: rosters::Rosters,
     pub(crate) consume_rates: consume_rate::ConsumeRates,
     pub(crate) generations: Rc<RefCell<Arc<Generations>>>,
-    pub marks: Arc<Marks>,
+    pub(crate) marks: Arc<Marks>,
     pub(crate) findings: Arc<Findings>,
     pub(crate) failures: periodic::Failures,
     pub(crate) clock: Arc<Clock>,
@@ -165,35 +165,35 @@ pub struct Shard {
     pub(crate) on_disk: Arc<records::OnDisk>,
     /// Wakes the shard's timer from its idle interval, for example after new entries or a held pull.
     pub(crate) timer_wake: uringmq_base::wake::Event,
-    pub io: Io,
-    pub reader: LogReader,
+    pub(crate) io: Io,
+    pub(crate) reader: LogReader,
     pub(crate) prefetch: prefetch::Prefetch,
     pub(crate) cold_pace: cold_pace::ColdPace,
-    pub tail: RefCell<tail_cache::TailCache>,
-    pub appends: appends::Appends,
-    pub queues: queues::Queues,
-    pub offsets: offsets::Offsets,
-    pub dispatch: dispatch::Cursor,
+    pub(crate) tail: RefCell<tail_cache::TailCache>,
+    pub(crate) appends: appends::Appends,
+    pub(crate) queues: queues::Queues,
+    pub(crate) offsets: offsets::Offsets,
+    pub(crate) dispatch: dispatch::Cursor,
     /// The consumer groups' SQL92 filters, used to compute filter bitmaps.
-    pub group_filters: RefCell<Arc<FilterTable>>,
+    pub(crate) group_filters: RefCell<Arc<FilterTable>>,
     /// A cache of the parsed SQL92 expressions from requests.
-    pub filters: uringmq_filter::Cache,
+    pub(crate) filters: uringmq_filter::Cache,
     /// Traffic since startup. Only the `count_*` methods write it.
-    pub counters: Counters,
+    pub(crate) counters: Counters,
     /// Traffic by topic and group since shard 0 last collected it.
     pub(crate) traffic: RefCell<traffic::Counted>,
-    pub stages: Stages,
+    pub(crate) stages: Stages,
     pub(crate) slow: slow::Slow,
     /// The key index, on one shard only, and only with `messageIndexEnable`.
-    pub index: Option<Index>,
+    pub(crate) index: Option<Index>,
     /// An async lock, held while the checkpoint is written. Used only on shard 0.
-    pub checkpoint_turn: AsyncLock,
-    pub components: components::Components,
-    pub events: &'static dyn events::ShardEvents,
+    pub(crate) checkpoint_turn: AsyncLock,
+    pub(crate) components: components::Components,
+    pub(crate) events: &'static dyn events::ShardEvents,
 }
 
 impl Shard {
-    pub fn config(&self) -> Arc<BrokerConfig> {
+    pub(crate) fn config(&self) -> Arc<BrokerConfig> {
         self.config.borrow().clone()
     }
     /// The address under which NameServers, controllers and replicas know this broker. Its host may be a name.
@@ -206,7 +206,7 @@ impl Shard {
         address == self.address() || address.parse() == Ok(self.store_host)
     }
     /// Wall time, for dates that users give or see. It can step either way, so it measures no duration.
-    pub fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         self.io.now_ms()
     }
     /// [Steady time](crate::base::clock), for durations and deadlines.
@@ -222,7 +222,7 @@ impl Shard {
     pub(crate) fn skew_ms(&self) -> i64 {
         self.clock.skew_ms()
     }
-    pub fn owner(&self, key: QueueKey) -> ShardId {
+    pub(crate) fn owner(&self, key: QueueKey) -> ShardId {
         placement::owner(key, self.shards)
     }
     /// Panics unless this shard owns the queue. Use it only where the work was routed by this same key. A request that
@@ -235,11 +235,11 @@ impl Shard {
     pub(crate) fn assert_shard_zero(&self) {
         assert_eq!(self.id, 0, "only shard 0 may use this state");
     }
-    pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
+    pub(crate) fn topic(&self, name: &str) -> Option<Arc<Topic>> {
         self.topics.borrow().get(name).cloned()
     }
     /// Whether this broker is a slave.
-    pub fn is_slave(&self) -> bool {
+    pub(crate) fn is_slave(&self) -> bool {
         self.config.borrow().role == BrokerRole::Slave
     }
     /// Whether this is a master that writes the state log.
@@ -254,7 +254,7 @@ impl Shard {
     }
 
     /// Whether this slave is currently replicating from its master.
-    pub fn master_is_there(&self) -> bool {
+    pub(crate) fn master_is_there(&self) -> bool {
         self.marks.following.load(Ordering::Relaxed) != 0
     }
     /// Returns the bytes that the whole process uses in each memory pool. The caches are not included.
@@ -270,7 +270,7 @@ impl Shard {
         ]
     }
     /// Sleeps for `time`, or until shutdown begins.
-    pub async fn sleep(&self, time: Duration) {
+    pub(crate) async fn sleep(&self, time: Duration) {
         timeout(time, self.stopping.closed()).await;
     }
 
@@ -285,7 +285,7 @@ impl Shard {
 
     /// Runs `job` on shard `to` and returns its result, or `None` during shutdown. It allocates, so use it only on slow
     /// paths.
-    pub async fn run_on<T, F, Fut>(self: &Rc<Self>, to: ShardId, job: F) -> Option<T>
+    pub(crate) async fn run_on<T, F, Fut>(self: &Rc<Self>, to: ShardId, job: F) -> Option<T>
     where
         T: Send + 'static,
         F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
@@ -324,7 +324,7 @@ impl Shard {
     }
 
     /// Runs `job` on every shard in sequence, and returns the results in shard order.
-    pub async fn run_on_all<T, F, Fut>(self: &Rc<Self>, job: F) -> Vec<T>
+    pub(crate) async fn run_on_all<T, F, Fut>(self: &Rc<Self>, job: F) -> Vec<T>
     where
         T: Send + 'static,
         F: Fn(Rc<Shard>) -> Fut + Clone + Send + 'static,
@@ -349,12 +349,12 @@ impl Shard {
 
     /// Waits until every shard has processed the messages that this shard sent earlier; the channels preserve order.
     /// Once this returns, clients see an earlier table change on every shard.
-    pub async fn barrier(self: &Rc<Self>) {
+    pub(crate) async fn barrier(self: &Rc<Self>) {
         self.run_on_all(|_| async {}).await;
     }
 
     /// Sends a response from any shard. Does nothing for a one-way request or a closed connection.
-    pub fn respond(&self, origin: Origin, response: Response) {
+    pub(crate) fn respond(&self, origin: Origin, response: Response) {
         if origin.oneway {
             return;
         }
@@ -367,7 +367,7 @@ impl Shard {
         }
     }
 
-    pub fn forward(&self, to: ShardId, frame: &[u8], origin: Origin) {
+    pub(crate) fn forward(&self, to: ShardId, frame: &[u8], origin: Origin) {
         self.mesh.push(to, Msg::Forward(Box::new(Forward { frame: frame.to_vec(), origin })));
     }
 }

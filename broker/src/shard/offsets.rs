@@ -153,7 +153,7 @@ impl Rows {
 
 /// One shard's consumer offsets.
 #[derive(Default)]
-pub struct Offsets {
+pub(crate) struct Offsets {
     tables: RefCell<Tables>,
     dirty: Cell<bool>,
     commits: Cell<u64>,
@@ -163,7 +163,7 @@ pub struct Offsets {
 impl Offsets {
     /// Returns the committed offset, or the target of a pending reset. `None` if the group never committed on this
     /// queue.
-    pub fn get(&self, key: QueueKey, group: &str) -> Option<i64> {
+    pub(crate) fn get(&self, key: QueueKey, group: &str) -> Option<i64> {
         self.tables.borrow().find(key, group).map(|row| row.committed).filter(|offset| *offset >= 0)
     }
 
@@ -178,7 +178,7 @@ impl Offsets {
 
     /// Stores a client's offset commit, even if it moves backwards. Returns false and ignores the commit while a reset
     /// is pending. A negative or impossibly large offset changes nothing.
-    pub fn commit(&self, key: QueueKey, group: &str, offset: i64) -> bool {
+    pub(crate) fn commit(&self, key: QueueKey, group: &str, offset: i64) -> bool {
         let is_possible = (0..=crate::metadata::ranges::OFFSET_MAX).contains(&offset);
         let mut tables = self.tables.borrow_mut();
         if let Some(row) = tables.find_mut(key, group) {
@@ -202,7 +202,7 @@ impl Offsets {
 
     /// Stores an offset and cancels any pending reset. Used, for example, for cloned offsets and a new group's first
     /// offset.
-    pub fn set(&self, key: QueueKey, group: &str, offset: i64) {
+    pub(crate) fn set(&self, key: QueueKey, group: &str, offset: i64) {
         let mut tables = self.tables.borrow_mut();
         let row = tables.row(key, group);
         (row.committed, row.reset) = (offset.max(0), NONE);
@@ -212,7 +212,7 @@ impl Offsets {
 
     /// Resets the group to `offset`, and redirects its next pull of this queue there. Commits are ignored until that
     /// pull.
-    pub fn reset(&self, key: QueueKey, group: &str, offset: i64) {
+    pub(crate) fn reset(&self, key: QueueKey, group: &str, offset: i64) {
         let offset = offset.max(0);
         let mut tables = self.tables.borrow_mut();
         let row = tables.row(key, group);
@@ -256,7 +256,7 @@ impl Offsets {
     }
 
     /// Clears a pending reset and returns its target offset, which a pull reports with `PULL_OFFSET_MOVED`.
-    pub fn take_reset(&self, key: QueueKey, group: &str) -> Option<i64> {
+    pub(crate) fn take_reset(&self, key: QueueKey, group: &str) -> Option<i64> {
         let mut tables = self.tables.borrow_mut();
         let row = tables.find_mut(key, group)?;
         let target = std::mem::replace(&mut row.reset, NONE);
@@ -269,12 +269,12 @@ impl Offsets {
     }
 
     /// Whether the group has an offset reset on this queue that no pull has picked up yet.
-    pub fn reset_waits(&self, key: QueueKey, group: &str) -> bool {
+    pub(crate) fn reset_waits(&self, key: QueueKey, group: &str) -> bool {
         self.tables.borrow().find(key, group).is_some_and(|row| row.reset != NONE)
     }
 
     /// Records the offset that a pull reached. Not persisted.
-    pub fn pulled(&self, key: QueueKey, group: &str, next: i64) {
+    pub(crate) fn pulled(&self, key: QueueKey, group: &str, next: i64) {
         self.tables.borrow_mut().row(key, group).pulled = next;
     }
 
@@ -314,7 +314,7 @@ impl Offsets {
     }
 
     /// How far the group's newest pull of this queue read.
-    pub fn pull_offset(&self, key: QueueKey, group: &str) -> Option<i64> {
+    pub(crate) fn pull_offset(&self, key: QueueKey, group: &str) -> Option<i64> {
         self.tables.borrow().find(key, group).map(|row| row.pulled).filter(|offset| *offset >= 0)
     }
 
@@ -325,25 +325,18 @@ impl Offsets {
     }
 
     /// Whether the offsets have changed since the last export.
-    pub fn dirty(&self) -> bool {
+    pub(crate) fn dirty(&self) -> bool {
         self.dirty.get()
     }
 
     /// Makes the offsets due for saving again, for example after a failed write.
-    pub fn mark_dirty(&self) {
+    pub(crate) fn mark_dirty(&self) {
         self.dirty.set(true);
     }
 
     /// The number of offset changes since startup, which advances the stored table's data version.
-    pub fn commits(&self) -> u64 {
+    pub(crate) fn commits(&self) -> u64 {
         self.commits.get()
-    }
-
-    /// Returns every committed offset as (`topic@group`, queue, offset), including those of unknown topics, and clears
-    /// the dirty flag.
-    pub fn export(&self, topics: &TopicTable) -> Vec<(String, u32, i64)> {
-        self.dirty.set(false);
-        self.rows(topics).into_named().collect()
     }
 
     /// Like `export`, but keeps the dirty flag and leaves the slow formatting of names to [`Rows::into_named`].
@@ -374,7 +367,7 @@ impl Offsets {
     }
 
     /// Loads the stored offsets of the queues that shard `me` owns. Shard 0 also keeps the offsets of unknown topics.
-    pub fn import<'a>(
+    pub(crate) fn import<'a>(
         &self,
         me: ShardId,
         shards: u16,
@@ -399,7 +392,7 @@ impl Offsets {
 
     /// Imports the master's offsets on a slave, and marks the table dirty if any differ. Commits that still have to
     /// reach the master are kept.
-    pub fn copy<'a>(
+    pub(crate) fn copy<'a>(
         &self,
         me: ShardId,
         shards: u16,
@@ -420,7 +413,7 @@ impl Offsets {
 
     /// Lowers committed offsets that are past the end of their queue (`end_of`) to that end. Returns how many were
     /// lowered.
-    pub fn lower_to(&self, end_of: impl Fn(QueueKey) -> u64) -> usize {
+    pub(crate) fn lower_to(&self, end_of: impl Fn(QueueKey) -> u64) -> usize {
         let mut lowered = 0;
         for ((key, _), row) in self.tables.borrow_mut().progress.iter_mut() {
             let end = i64::try_from(end_of(*key)).unwrap_or(i64::MAX);
@@ -437,7 +430,7 @@ impl Offsets {
 
     /// Removes the offsets of deleted topics. Also removes the stored offsets of a formerly unknown topic that exists
     /// again, so that a recreated topic does not inherit stale offsets.
-    pub fn drop_deleted(&self, topics: &TopicTable) {
+    pub(crate) fn drop_deleted(&self, topics: &TopicTable) {
         let mut tables = self.tables.borrow_mut();
         let unknown = tables.unknown.len();
         tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(topic, _)| topics.get(topic).is_none()));
@@ -463,14 +456,14 @@ impl Offsets {
     }
 
     /// Removes all groups' offsets for a queue whose offsets restart at 0.
-    pub fn remove_queue(&self, queue: QueueKey) {
+    pub(crate) fn remove_queue(&self, queue: QueueKey) {
         if self.tables.borrow_mut().remove(|key, _, _| key == queue) {
             self.mark_changed();
         }
     }
 
     /// Removes all offsets of a group, as for `DELETE_SUBSCRIPTIONGROUP` with `cleanOffset`.
-    pub fn remove_group(&self, group: &str) {
+    pub(crate) fn remove_group(&self, group: &str) {
         let mut tables = self.tables.borrow_mut();
         let unknown = tables.unknown.len();
         tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(_, of)| of != group));
@@ -502,7 +495,7 @@ impl Offsets {
     }
 
     /// Groups with a committed offset on any queue of the topic that this shard owns.
-    pub fn groups_of(&self, topic: TopicId) -> Vec<Arc<str>> {
+    pub(crate) fn groups_of(&self, topic: TopicId) -> Vec<Arc<str>> {
         let tables = self.tables.borrow();
         if !tables.rows.contains_key(&topic) {
             return Vec::new();
@@ -515,7 +508,7 @@ impl Offsets {
     }
 
     /// Topics on which the group has a committed offset here.
-    pub fn topics_of(&self, group: &str) -> Vec<TopicId> {
+    pub(crate) fn topics_of(&self, group: &str) -> Vec<TopicId> {
         let tables = self.tables.borrow();
         let Some(no) = tables.numbers.get(group) else { return Vec::new() };
         let rows = tables.progress.iter().filter(|((_, of), row)| *of == no && row.committed >= 0);
@@ -526,7 +519,7 @@ impl Offsets {
     }
 
     /// All committed offsets on queues of `topic` here: (group, queue, offset).
-    pub fn of_topic(&self, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
+    pub(crate) fn of_topic(&self, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
         let tables = self.tables.borrow();
         let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);
         rows.map(|((key, no), row)| (tables.numbers.name(*no), key.queue, row.committed)).collect()
@@ -560,6 +553,12 @@ mod tests {
     fn sorted(mut rows: Vec<(String, u32, i64)>) -> Vec<(String, u32, i64)> {
         rows.sort();
         rows
+    }
+
+    /// What a save takes: every committed offset, as `topic@group`, queue and offset.
+    fn export(offsets: &Offsets, topics: &TopicTable) -> Vec<(String, u32, i64)> {
+        offsets.dirty.set(false);
+        offsets.rows(topics).into_named().collect()
     }
 
     #[test]
@@ -607,7 +606,7 @@ mod tests {
         let (offsets, topics) = (Offsets::default(), topic_table(&[Some("T")]));
         offsets.pulled(key(0, 0), "g", 32);
         assert_eq!((offsets.pull_offset(key(0, 0), "g"), offsets.get(key(0, 0), "g")), (Some(32), None));
-        assert!(!offsets.dirty() && offsets.export(&topics).is_empty());
+        assert!(!offsets.dirty() && export(&offsets, &topics).is_empty());
         assert!(offsets.groups_of(TopicId(0)).is_empty() && offsets.topics_of("g").is_empty());
     }
 
@@ -624,7 +623,7 @@ mod tests {
                 offsets
             })
             .collect();
-        let exported = all.iter().flat_map(|offsets| offsets.export(&topics)).collect();
+        let exported = all.iter().flat_map(|offsets| export(offsets, &topics)).collect();
         let want = stored.map(|(name, queue, offset)| (name.to_owned(), queue, offset)).to_vec();
         assert_eq!(sorted(exported), sorted(want));
         for (me, offsets) in all.iter().enumerate() {
@@ -655,7 +654,7 @@ mod tests {
         offsets.drop_deleted(&after);
         assert!(offsets.dirty());
         assert_eq!((offsets.get(key(0, 0), "g"), offsets.get(key(2, 0), "g")), (None, None));
-        assert_eq!(sorted(offsets.export(&after)), [("U@g".to_owned(), 0, 5), ("other@g".to_owned(), 0, 9)]);
+        assert_eq!(sorted(export(&offsets, &after)), [("U@g".to_owned(), 0, 5), ("other@g".to_owned(), 0, 9)]);
         offsets.drop_deleted(&after);
         assert!(!offsets.dirty(), "nothing was left to drop");
     }
@@ -665,11 +664,11 @@ mod tests {
         let (offsets, topics) = (Offsets::default(), topic_table(&[Some("T")]));
         offsets.commit(key(0, 0), "g", 5);
         offsets.commit(key(0, 0), "mine", 9);
-        assert_eq!(offsets.export(&topics).len(), 2);
+        assert_eq!(export(&offsets, &topics).len(), 2);
         let rows = [("T@g", 0, 8), ("T@h", 1, 2)];
         offsets.copy(0, 1, &topics, rows.into_iter());
         assert!(offsets.dirty());
-        let all = sorted(offsets.export(&topics));
+        let all = sorted(export(&offsets, &topics));
         assert_eq!(all, [("T@g".to_owned(), 0, 8), ("T@h".to_owned(), 1, 2), ("T@mine".to_owned(), 0, 9)]);
         offsets.copy(0, 1, &topics, rows.into_iter());
         assert!(!offsets.dirty(), "the same again");
@@ -713,6 +712,6 @@ mod tests {
         offsets.remove_group("g");
         offsets.remove_group("nobody");
         assert_eq!(names(1), Vec::<String>::new());
-        assert_eq!(offsets.export(&topics), [("T@h".to_owned(), 0, 2)]);
+        assert_eq!(export(&offsets, &topics), [("T@h".to_owned(), 0, 2)]);
     }
 }

@@ -5,12 +5,12 @@ use uringmq_remoting::ConnId;
 /// What any shard needs to respond to a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    pub conn: ConnId,
-    pub opaque: i32,
-    pub oneway: bool,
-    pub peer: SocketAddr,
-    pub version: i32,
-    pub language: u8,
+    pub(crate) conn: ConnId,
+    pub(crate) opaque: i32,
+    pub(crate) oneway: bool,
+    pub(crate) peer: SocketAddr,
+    pub(crate) version: i32,
+    pub(crate) language: u8,
     /// Whether the request arrived on the fast (VIP) port, `listenPort - 2`.
-    pub fast: bool,
+    pub(crate) fast: bool,
 }

@@ -90,7 +90,7 @@ impl Failures {
         self.0.borrow_mut().remove(&task).is_some()
     }
 
-    pub fn has(&self, task: Task) -> bool {
+    pub(crate) fn has(&self, task: Task) -> bool {
         self.0.borrow().contains_key(&task)
     }
 }

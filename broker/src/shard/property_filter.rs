@@ -4,7 +4,7 @@ use crate::metadata::filters::UNBORN_MS;
 use crate::metadata::snapshot::GroupFilter;
 use crate::shard::Shard;
 use crate::shard::addresses::is_address;
-pub use crate::shard::pull_messages::PropertyFilter;
+pub(crate) use crate::shard::pull_messages::PropertyFilter;
 use crate::shard::pull_messages::PullAsk;
 use crate::shard::queues::Queue;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) fn is_foreign_pop_retry(record: &Record<'_>, group: &str) -> bool {
 }
 
 impl PropertyFilter {
-    pub fn is_none(&self) -> bool {
+    pub(crate) fn is_none(&self) -> bool {
         matches!(self, PropertyFilter::None)
     }
 
@@ -58,7 +58,7 @@ impl PropertyFilter {
 pub(super) struct Excluded(Vec<bool>);
 
 impl Excluded {
-    pub fn has(&self, index: usize) -> bool {
+    pub(crate) fn has(&self, index: usize) -> bool {
         self.0.get(index).copied().unwrap_or(false)
     }
     fn check(&mut self, filter: &GroupFilter, index: usize, (stored_ms, map): (i64, &[u8])) {
@@ -195,7 +195,6 @@ mod tests {
             config: Default::default(),
             online: Some(OnlineGroup {
                 broadcasting: false,
-                pulling: false,
                 subscriptions: subscriptions.map(|(topic, s)| (topic.into(), Arc::new(s))).into_iter().collect(),
             }),
             forbidden: Vec::new(),

@@ -8,7 +8,7 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 
 #[derive(Clone)]
-pub enum PropertyFilter {
+pub(crate) enum PropertyFilter {
     None,
     Sql(Arc<Expression>),
     /// With `filterSupportRetry`, on a retry topic: the group's filter for the message's original topic.
@@ -16,7 +16,7 @@ pub enum PropertyFilter {
 }
 
 /// A validated pull request.
-pub struct PullAsk {
+pub(crate) struct PullAsk {
     pub origin: Origin,
     pub key: QueueKey,
     pub group: Arc<Group>,
@@ -35,13 +35,13 @@ pub struct PullAsk {
 
 /// The system flags that every pull response carries, as observed on Apache 5.5.0.
 #[derive(Clone, Copy, Debug)]
-pub struct SysFlags {
+pub(crate) struct SysFlags {
     pub topic: i32,
     pub group: i32,
 }
 
 /// A pull waiting for messages, on the queue's owner.
-pub struct Held {
+pub(crate) struct Held {
     pub ask: PullAsk,
     /// Entries before this queue offset were already scanned and do not match the filter.
     pub looked_to: i64,
@@ -50,7 +50,7 @@ pub struct Held {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PullStatus {
+pub(crate) enum PullStatus {
     Found,
     NoMatchedMessage,
     NoMessageInQueue,
@@ -64,7 +64,7 @@ pub enum PullStatus {
 
 impl PullStatus {
     /// The response remark, which clients print.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             PullStatus::Found => "FOUND",
             PullStatus::NoMatchedMessage => "NO_MATCHED_MESSAGE",
@@ -93,10 +93,10 @@ impl PullStatus {
 }
 
 /// For each record: its log offset, its size, and its queue offset relative to where the search started.
-pub type Positions = SmallVec<[(PhyOffset, u32, u32); 32]>;
+pub(crate) type Positions = SmallVec<[(PhyOffset, u32, u32); 32]>;
 
 /// The result of a pull, without the records themselves.
-pub struct PullFound {
+pub(crate) struct PullFound {
     pub origin: Origin,
     pub status: PullStatus,
     pub code: i32,

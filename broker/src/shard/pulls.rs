@@ -7,7 +7,7 @@ use crate::config::BrokerRole;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use crate::shard::property_filter::Excluded;
-pub use crate::shard::pull_messages::{Held, Positions, PullAsk, PullFound, PullStatus, SysFlags};
+pub(crate) use crate::shard::pull_messages::{Held, Positions, PullAsk, PullFound, PullStatus, SysFlags};
 use crate::shard::queues::Queue;
 use crate::shard::records::Records;
 use crate::shard::traffic::{Count, Source};
@@ -32,7 +32,7 @@ use uringmq_tier::TierError;
 const FILTERED_ENTRIES: usize = 800;
 
 /// The result of one scan of a consume queue.
-pub struct ScanResult {
+pub(crate) struct ScanResult {
     pub status: PullStatus,
     pub next: i64,
     /// The reader is so far behind that a slave should serve it.
@@ -207,7 +207,7 @@ impl Shard {
 
     /// Scans the queue from the requested offset, for a pop. The range of queue offsets is limited, because POP
     /// acknowledgements identify messages by their distance from the start offset.
-    pub async fn look(&self, ask: &PullAsk) -> Result<ScanResult, StoreError> {
+    pub(crate) async fn look(&self, ask: &PullAsk) -> Result<ScanResult, StoreError> {
         match self.look_hot(ask, ask.offset) {
             Some(scan) => Ok(scan),
             None => self.look_cold(ask, FILTERED_ENTRIES as u64).await,
@@ -350,7 +350,7 @@ impl Shard {
 
     /// Whether the record at `phy` counts as "in memory". As in Apache's broker, its distance from the end of the log
     /// must be within a share of the machine's memory.
-    pub fn is_hot(&self, config: &crate::config::BrokerConfig, phy: PhyOffset) -> bool {
+    pub(crate) fn is_hot(&self, config: &crate::config::BrokerConfig, phy: PhyOffset) -> bool {
         phy >= self.hot_from(config)
     }
 
@@ -523,7 +523,7 @@ pub(crate) fn bytes_of(positions: &[(PhyOffset, u32, u32)]) -> usize {
 }
 
 /// Builds an error response to a pull, with the four fields that Java clients unbox without a null check.
-pub fn pull_refusal(code: i32, remark: impl Into<Cow<'static, str>>, next: i64) -> Response {
+pub(crate) fn pull_refusal(code: i32, remark: impl Into<Cow<'static, str>>, next: i64) -> Response {
     Response::err(code, remark)
         .with("suggestWhichBrokerId", 0i64)
         .with("nextBeginOffset", next)

@@ -23,13 +23,13 @@ pub(crate) fn tier_deadline() -> Instant {
 }
 
 /// The key of the queue that a request names, or `None` for an unknown topic or a negative id.
-pub fn queue_key(shard: &Shard, topic: &str, queue_id: i32) -> Option<QueueKey> {
+pub(crate) fn queue_key(shard: &Shard, topic: &str, queue_id: i32) -> Option<QueueKey> {
     let queue = u32::try_from(queue_id).ok()?;
     Some(QueueKey { topic: shard.topics.borrow().get(topic)?.id, queue })
 }
 
 /// Topics on which a group committed anything, on all shards.
-pub async fn topics_of_group(shard: &Rc<Shard>, group: &str) -> Vec<TopicId> {
+pub(crate) async fn topics_of_group(shard: &Rc<Shard>, group: &str) -> Vec<TopicId> {
     let group: Arc<str> = group.into();
     let gathered = shard.run_on_all(move |owner| {
         let group = group.clone();
@@ -42,7 +42,7 @@ pub async fn topics_of_group(shard: &Rc<Shard>, group: &str) -> Vec<TopicId> {
 }
 
 /// Groups that committed anything on a topic, on all shards; sorted.
-pub async fn groups_of_topic(shard: &Rc<Shard>, topic: TopicId) -> Vec<Arc<str>> {
+pub(crate) async fn groups_of_topic(shard: &Rc<Shard>, topic: TopicId) -> Vec<Arc<str>> {
     let gathered = shard.run_on_all(move |owner| async move { owner.offsets.groups_of(topic) });
     let mut groups: Vec<Arc<str>> = gathered.await.into_iter().flatten().collect();
     groups.sort_unstable();
@@ -51,23 +51,17 @@ pub async fn groups_of_topic(shard: &Rc<Shard>, topic: TopicId) -> Vec<Arc<str>>
 }
 
 /// First offset and next offset of a queue of this shard.
-pub fn bounds(shard: &Shard, key: QueueKey) -> (u64, u64) {
+pub(crate) fn bounds(shard: &Shard, key: QueueKey) -> (u64, u64) {
     shard.queues.get(key).map_or((0, 0), |queue| (queue.min(), queue.cq.max().0))
 }
 
 /// The entry at one offset of a queue; `None` outside its bounds.
-pub async fn entry_at(queue: &Queue, offset: u64) -> Result<Option<Entry>, StoreError> {
+pub(crate) async fn entry_at(queue: &Queue, offset: u64) -> Result<Option<Entry>, StoreError> {
     let mut entries = Vec::with_capacity(1);
     if (queue.cq.min().0..queue.cq.max().0).contains(&offset) {
         queue.cq.read(QueueOffset(offset), 1, &mut entries).await?;
     }
     Ok(entries.first().copied())
-}
-
-/// Returns the queue offset of the first message in the record that contains `offset`. The two differ only within an
-/// inner batch. `None` outside the queue's bounds.
-pub async fn base_at(queue: &Queue, offset: u64) -> Result<Option<u64>, StoreError> {
-    Ok(entry_at(queue, offset).await?.map(|entry| entry.base))
 }
 
 /// Like [`entry_at`], but returns the next entry if compaction has removed the one at `offset`.
@@ -81,7 +75,7 @@ pub(crate) async fn entry_from(shard: &Shard, queue: &Queue, offset: u64) -> Res
 
 /// Store time (ms) of the message at one offset of a queue, or of the next one where compaction has removed it; `None`
 /// when it has expired, or is damaged.
-pub async fn store_time_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<i64>, StoreError> {
+pub(crate) async fn store_time_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<i64>, StoreError> {
     Ok(stored_at(shard, queue, offset).await?.map(|(store_ms, _)| store_ms))
 }
 
@@ -110,7 +104,7 @@ async fn stored_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<(
 /// A queue's offsets and the requested store times (ms). A time is `None` if it was not requested or the message does
 /// not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub(crate) struct Facts {
     pub queue: u32,
     pub min: u64,
     pub max: u64,
@@ -126,7 +120,7 @@ pub struct Facts {
 
 impl Facts {
     /// Converts to the queue's row in a `GET_TOPIC_STATS_INFO` response.
-    pub fn topic_offset(&self) -> TopicOffset {
+    pub(crate) fn topic_offset(&self) -> TopicOffset {
         TopicOffset {
             last_update_timestamp: self.last_ms.unwrap_or(0),
             max_offset: self.max as i64,
@@ -137,7 +131,7 @@ impl Facts {
 
 /// Selects the store times to look up. Each costs a read of the log.
 #[derive(Clone, Copy, Default)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     pub first: bool,
     pub last: bool,
     pub before: bool,
@@ -145,7 +139,7 @@ pub struct Wanted {
 }
 
 /// Collects the offsets and store times of these queues from their owner shards, sorted by topic id and queue id.
-pub async fn facts_of(
+pub(crate) async fn facts_of(
     shard: &Rc<Shard>,
     keys: Arc<[QueueKey]>,
     group: Option<&str>,

@@ -34,7 +34,7 @@ pub(crate) struct Tiering {
     pub generations: Rc<RefCell<Arc<Generations>>>,
 }
 
-pub struct Queue {
+pub(crate) struct Queue {
     pub key: QueueKey,
     pub topic: Arc<Topic>,
     pub cq: ConsumeQueue,
@@ -112,7 +112,7 @@ impl Queue {
     }
 
     /// Adds this queue to `woken` after new entries, at most once and only if a consumer may be waiting.
-    pub fn touch(&self, woken: &mut Vec<QueueKey>) {
+    pub(crate) fn touch(&self, woken: &mut Vec<QueueKey>) {
         let awaited =
             || !self.held.borrow().is_empty() || !self.pollers.borrow().is_empty() || self.lite_notice.is_some();
         if !self.touched.get() && awaited() {
@@ -120,7 +120,7 @@ impl Queue {
             woken.push(self.key);
         }
     }
-    pub fn untouch(&self) {
+    pub(crate) fn untouch(&self) {
         self.touched.set(false);
     }
 }
@@ -128,7 +128,7 @@ impl Queue {
 /// Gives a queue its view of the commit log.
 type SourceOf = Box<dyn Fn(&Queue) -> Box<dyn Source>>;
 
-pub struct Queues {
+pub(crate) struct Queues {
     io: Io,
     store: StoreConfig,
     table: RefCell<HashMap<QueueKey, Rc<Queue>>>,
@@ -150,7 +150,7 @@ pub struct Queues {
 }
 
 impl Queues {
-    pub fn new(io: Io, store: StoreConfig) -> Self {
+    pub(crate) fn new(io: Io, store: StoreConfig, tiering: Option<Tiering>) -> Self {
         Queues {
             io,
             store,
@@ -162,14 +162,10 @@ impl Queues {
             dropped: Cell::new(0),
             removed: Rc::default(),
             numbers: Numbers::default(),
-            tiering: None,
+            tiering: tiering.map(Rc::new),
             compaction_due: Event::default(),
             source_of: OnceCell::new(),
         }
-    }
-
-    pub(crate) fn with_tiering(self, tiering: Option<Tiering>) -> Self {
-        Queues { tiering: tiering.map(Rc::new), ..self }
     }
 
     /// Makes all present and future queues check their entries against the commit log.
@@ -179,7 +175,7 @@ impl Queues {
     }
 
     /// Installs the recovered queues that this shard owns. `end` is the end offset of the recovered log.
-    pub fn adopt(
+    pub(crate) fn adopt(
         &self,
         states: &[QueueState],
         end: PhyOffset,
@@ -248,12 +244,12 @@ impl Queues {
     }
 
     /// Returns an existing queue. Reads must never create one, or a query could bring a deleted topic back.
-    pub fn get(&self, key: QueueKey) -> Option<Rc<Queue>> {
+    pub(crate) fn get(&self, key: QueueKey) -> Option<Rc<Queue>> {
         self.table.borrow().get(&key).cloned()
     }
 
     /// Returns the queue, creating it if needed; `None` if the topic was deleted. Meant for dispatch and held pulls.
-    pub fn get_or_make(&self, key: QueueKey, topics: &TopicTable) -> Option<Rc<Queue>> {
+    pub(crate) fn get_or_make(&self, key: QueueKey, topics: &TopicTable) -> Option<Rc<Queue>> {
         if let Some(q) = self.table.borrow().get(&key) {
             return Some(q.clone());
         }
@@ -262,7 +258,7 @@ impl Queues {
     }
 
     /// Loads queues that are about to get entries into the CPU cache, if this shard has more queues than fit there.
-    pub fn prefetch(&self, keys: impl Iterator<Item = QueueKey>) {
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = QueueKey>) {
         let table = self.table.borrow();
         if table.len() > CACHED_QUEUES_MAX {
             // Use separate passes, so that the memory loads within a pass are independent and can overlap.
@@ -281,7 +277,7 @@ impl Queues {
     }
 
     /// Replaces `former` with an empty queue, and deletes its files in the background.
-    pub fn begin_anew(&self, former: Rc<Queue>) -> Rc<Queue> {
+    pub(crate) fn begin_anew(&self, former: Rc<Queue>) -> Rc<Queue> {
         let key = former.key;
         let queue = self.put_empty(key, former.cq.form(), former.topic.clone());
         queue.held.swap(&former.held);
@@ -314,11 +310,11 @@ impl Queues {
         Ok(())
     }
 
-    pub fn all(&self) -> Vec<Rc<Queue>> {
+    pub(crate) fn all(&self) -> Vec<Rc<Queue>> {
         self.table.borrow().values().cloned().collect()
     }
 
-    pub fn holding(&self, key: QueueKey) {
+    pub(crate) fn holding(&self, key: QueueKey) {
         self.holding.borrow_mut().insert(key);
     }
 
@@ -353,22 +349,22 @@ impl Queues {
     }
 
     /// The queues with held pulls.
-    pub fn all_holding(&self) -> Vec<Rc<Queue>> {
+    pub(crate) fn all_holding(&self) -> Vec<Rc<Queue>> {
         let holding = self.holding.borrow();
         holding.iter().filter_map(|key| self.get(*key)).filter(|queue| !queue.held.borrow().is_empty()).collect()
     }
 
     /// An empty list for keys of queues to wake.
-    pub fn touched(&self) -> Vec<QueueKey> {
+    pub(crate) fn touched(&self) -> Vec<QueueKey> {
         self.spare.borrow_mut().pop().unwrap_or_default()
     }
-    pub fn recycle(&self, mut list: Vec<QueueKey>) {
+    pub(crate) fn recycle(&self, mut list: Vec<QueueKey>) {
         list.clear();
         self.spare.borrow_mut().push(list);
     }
 
     /// Drops the queues whose topic is not in `topics` any more and removes their files.
-    pub fn drop_deleted(&self, topics: &TopicTable) -> Vec<Rc<Queue>> {
+    pub(crate) fn drop_deleted(&self, topics: &TopicTable) -> Vec<Rc<Queue>> {
         let gone: Vec<Rc<Queue>> = {
             let mut table = self.table.borrow_mut();
             let keys: Vec<QueueKey> = table.keys().filter(|k| topics.by_id(k.topic).is_none()).copied().collect();
@@ -396,7 +392,7 @@ impl Queues {
     /// Drops the queues whose type (plain or batch) differs from their topic's, and returns whether there were any.
     /// That happens when a slave gets a topic's records before its configuration. The files stay, so that the next
     /// startup rebuilds the queues if this process does not.
-    pub fn drop_changed(&self, topics: &TopicTable) -> bool {
+    pub(crate) fn drop_changed(&self, topics: &TopicTable) -> bool {
         let mut table = self.table.borrow_mut();
         let before = table.len();
         table.retain(|key, queue| topics.by_id(key.topic).is_none_or(|topic| topic.form() == queue.cq.form()));
@@ -409,7 +405,7 @@ impl Queues {
     }
 
     /// Resolves when the files of all queues dropped so far are gone.
-    pub async fn deleted(&self) {
+    pub(crate) async fn deleted(&self) {
         self.removed.reached(self.dropped.get()).await;
     }
 }

@@ -131,7 +131,7 @@ impl Shard {
 
     /// Appends one record to `out`, from the tail cache or else from disk. `bytes` is the record's size, or 0 if
     /// unknown.
-    pub async fn read_record(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
+    pub(crate) async fn read_record(&self, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         if !is_address(phy) {
             return self.read_logged(phy, bytes, out).await;
         }
@@ -191,7 +191,7 @@ impl Shard {
 
     /// Reads one record; pass 0 for `bytes` if its size is unknown. Returns `None` if it has expired or is damaged, so
     /// that a retry would not help.
-    pub async fn stored_record(&self, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
+    pub(crate) async fn stored_record(&self, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
         let mut out = Vec::with_capacity(bytes as usize);
         match self.read_record(phy, bytes, &mut out).await {
             Ok(()) => Ok(Some(out)),

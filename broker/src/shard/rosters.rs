@@ -50,7 +50,7 @@ pub(super) struct Rivals {
 }
 
 impl Rosters {
-    pub fn get(&self, group: &str) -> Option<Arc<Roster>> {
+    pub(crate) fn get(&self, group: &str) -> Option<Arc<Roster>> {
         Some(self.by_group.borrow().get(group)?.roster.clone())
     }
 
@@ -73,7 +73,7 @@ impl Rosters {
     }
 
     /// What was skipped in this shard's queues since startup.
-    pub fn skipped(&self) -> Skipped {
+    pub(crate) fn skipped(&self) -> Skipped {
         self.skipped.borrow().clone()
     }
 

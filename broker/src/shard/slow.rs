@@ -33,7 +33,7 @@ pub(crate) struct Slow {
 
 impl Slow {
     /// Records a finished wait if it was long enough. Called on the writer's shard.
-    pub fn waited(&self, wait: Wait, from: Instant, to: Instant) {
+    pub(crate) fn waited(&self, wait: Wait, from: Instant, to: Instant) {
         if to - from >= REMEMBERED_MIN {
             let mut waits = self.waits.borrow_mut();
             if waits.len() == WAITS_MAX {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// The stages of a send, in the order that a message passes through them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// From the first record of an `AppendGroup` until the group is sent to the writer. This is the time to process the
     /// remaining requests from the same socket read.
     Gather,
@@ -48,7 +48,7 @@ const NAMES: [&str; 10] = [
 const LONGEST_NS: u64 = 60_000_000_000;
 
 /// One shard's histograms, in nanoseconds, with two significant digits.
-pub struct Stages(RefCell<Vec<Histogram<u32>>>);
+pub(crate) struct Stages(RefCell<Vec<Histogram<u32>>>);
 
 impl Default for Stages {
     fn default() -> Self {
@@ -62,7 +62,7 @@ fn empty() -> Vec<Histogram<u32>> {
 }
 
 impl Stages {
-    pub fn took(&self, stage: Stage, took: Duration) {
+    pub(crate) fn took(&self, stage: Stage, took: Duration) {
         self.record(stage as usize, took);
     }
 
@@ -76,7 +76,7 @@ impl Stages {
         self.0.borrow_mut()[index].saturating_record(ns);
     }
 
-    pub fn since(&self, stage: Stage, from: Instant) {
+    pub(crate) fn since(&self, stage: Stage, from: Instant) {
         self.took(stage, from.elapsed());
     }
 
@@ -92,7 +92,7 @@ impl Stages {
 
 /// Returns each stage's name and its histogram summed over all shards. With `reset`, also clears the shards'
 /// histograms.
-pub async fn gathered(shard: &Rc<Shard>, reset: bool) -> Vec<(&'static str, Histogram<u32>)> {
+pub(crate) async fn gathered(shard: &Rc<Shard>, reset: bool) -> Vec<(&'static str, Histogram<u32>)> {
     let mut sums = empty();
     for mine in shard.run_on_all(move |shard| async move { shard.stages.read(reset) }).await {
         for (sum, mine) in sums.iter_mut().zip(mine) {
@@ -105,7 +105,7 @@ pub async fn gathered(shard: &Rc<Shard>, reset: bool) -> Vec<(&'static str, Hist
 }
 
 /// Formats a histogram's count and percentiles as one line, in microseconds.
-pub fn format_percentiles(histogram: &Histogram<u32>) -> String {
+pub(crate) fn format_percentiles(histogram: &Histogram<u32>) -> String {
     let us = |ns: u64| ns as f64 / 1e3;
     let at = |quantile| us(histogram.value_at_quantile(quantile));
     format!(

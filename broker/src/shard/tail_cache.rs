@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use uringmq_proto::types::PhyOffset;
 
-pub struct TailCache {
+pub(crate) struct TailCache {
     spans: VecDeque<Span>,
     bytes: usize,
     bytes_max: usize,
@@ -17,13 +17,13 @@ fn allocated_bytes(span: &Span) -> usize {
 }
 
 impl TailCache {
-    pub fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         TailCache { spans: VecDeque::new(), bytes: 0, bytes_max }
     }
 
     /// Appends a span, and evicts the oldest spans while over budget. Passes each evicted buffer with no other
     /// reference to `freed`.
-    pub fn push(&mut self, span: Span, mut freed: impl FnMut(Vec<u8>)) {
+    pub(crate) fn push(&mut self, span: Span, mut freed: impl FnMut(Vec<u8>)) {
         if self.spans.back().is_some_and(|last| span.phy < last.phy + last.bytes as u64) {
             return;
         }
@@ -40,7 +40,7 @@ impl TailCache {
 
     /// Returns the record at log offset `phy`, if it is fully cached. `bytes` is its size; pass 0 to read the size from
     /// the record.
-    pub fn get(&self, phy: PhyOffset, bytes: u32) -> Option<&[u8]> {
+    pub(crate) fn get(&self, phy: PhyOffset, bytes: u32) -> Option<&[u8]> {
         self.first().filter(|first| *first <= phy)?;
         let index = self.spans.partition_point(|s| s.phy <= phy).checked_sub(1)?;
         let span = &self.spans[index];
@@ -55,13 +55,13 @@ impl TailCache {
     }
 
     /// Returns the cached bytes from log offset `phy` to the end of the span that contains it.
-    pub fn rest(&self, phy: PhyOffset) -> Option<&[u8]> {
+    pub(crate) fn rest(&self, phy: PhyOffset) -> Option<&[u8]> {
         let span = &self.spans[self.spans.partition_point(|s| s.phy <= phy).checked_sub(1)?];
         let held = &span.buffer[span.at as usize..(span.at + span.bytes) as usize];
         held.get((phy.0 - span.phy.0) as usize..).filter(|rest| !rest.is_empty())
     }
 
-    pub fn first(&self) -> Option<PhyOffset> {
+    pub(crate) fn first(&self) -> Option<PhyOffset> {
         self.spans.front().map(|s| s.phy)
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Count {
 
 impl Count {
     /// Returns the count for a single request.
-    pub fn of(messages: u64, bytes: usize) -> Self {
+    pub(crate) fn of(messages: u64, bytes: usize) -> Self {
         Count { requests: 1, messages, bytes: bytes as u64 }
     }
 }
@@ -41,7 +41,7 @@ impl AddAssign for Count {
 
 /// One shard's running totals since startup.
 #[derive(Clone, Debug, Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     /// Messages that clients sent, without those that the broker stores itself.
     pub put_messages: Cell<u64>,
     pub put_bytes: Cell<u64>,
@@ -58,7 +58,7 @@ pub struct Counters {
 
 /// The sum of all shards' [`Counters`] at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub(crate) struct Totals {
     pub put_messages: u64,
     pub put_bytes: u64,
     pub put_failed: u64,
@@ -111,7 +111,7 @@ pub(crate) struct RequestOutcome {
 }
 
 impl RequestOutcome {
-    pub fn new(request: i32, response: i32, is_oneway: bool) -> Self {
+    pub(crate) fn new(request: i32, response: i32, is_oneway: bool) -> Self {
         const UNKNOWN_CODE: i32 = i32::MIN;
         let known = |code, name| if name == request_name(UNKNOWN_CODE) { UNKNOWN_CODE } else { code };
         let request = known(request, request_name(request));
@@ -120,7 +120,7 @@ impl RequestOutcome {
     }
 
     /// All forms of a send count as one request.
-    pub fn of_send(response: i32, is_oneway: bool) -> Self {
+    pub(crate) fn of_send(response: i32, is_oneway: bool) -> Self {
         RequestOutcome { request: uringmq_proto::codes::request::SEND_MESSAGE, response, is_oneway }
     }
 }
@@ -163,7 +163,7 @@ impl Distributions {
         &mut self.others[at].1
     }
 
-    pub fn add(&mut self, more: &Distributions) {
+    pub(crate) fn add(&mut self, more: &Distributions) {
         self.sends.add(&more.sends);
         more.others.iter().for_each(|(outcome, times)| self.of(*outcome).add(times));
         self.reads.iter_mut().zip(more.reads).for_each(|(count, more)| *count += more);

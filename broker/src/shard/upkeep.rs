@@ -25,7 +25,7 @@ const FLUSH_ALL_PERIOD: Duration = Duration::from_secs(60);
 const IDLE_RELEASE: Duration = Duration::from_secs(10);
 
 /// Runs the shard's periodic work until the broker stops.
-pub async fn tick(shard: Rc<Shard>) {
+pub(crate) async fn tick(shard: Rc<Shard>) {
     let mut last_behind_at = PhyOffset(0);
     let (mut checkpointed, mut reads) = (0, 0);
     let [mut flushed, mut flushed_all, mut rested] = [Instant::now(); 3];

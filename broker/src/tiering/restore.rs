@@ -4,7 +4,7 @@
 //! delivers pending messages never has to read the tier.
 //!
 //! The tier has the old commit log in *rounds*, and a *snapshot* of the tables and the deliveries' progress.
-//! [`restore_with`] has the steps. Only the last one changes the tier, by making the new store its owner. A read-only
+//! [`restore`] has the steps. Only the last one changes the tier, by making the new store its owner. A read-only
 //! restore leaves that out.
 #![expect(clippy::disallowed_methods, reason = "runs in the offline tool, not on a shard")]
 mod light;
@@ -16,7 +16,7 @@ mod waiting;
 use super::read_only;
 use crate::base::{machine, sealed_file};
 use crate::config::BrokerConfig;
-use crate::control::{identity, persist};
+use crate::control::{identity, table_file};
 use crate::shard::appends::checksums;
 use new_log::NewLog;
 use std::fs::{self, File};
@@ -122,19 +122,6 @@ pub struct RestoreOptions {
 /// Fails if `root` is in use or, unless `is_forced`, if the last master runs. Only the last step changes the tier, and
 /// a restore that has failed can be repeated.
 pub fn restore(
-    config: BrokerConfig,
-    root: &Path,
-    is_forced: bool,
-    progress: &dyn Fn(u64, u64),
-) -> Result<Restored, RestoreError> {
-    restore_with(config, root, RestoreOptions { is_forced, ..RestoreOptions::default() }, progress)
-}
-
-/// As [`restore`], with more options.
-///
-/// # Errors
-/// As for [`restore`].
-pub fn restore_with(
     mut config: BrokerConfig,
     root: &Path,
     options: RestoreOptions,
@@ -265,7 +252,7 @@ fn check_may_replace(backup: &Backup<'_>, config: &BrokerConfig, options: Restor
 
 /// A read-only store gets a new id, so that no replica of production takes it for a member.
 fn write_group_id(root: &Path, backup: &Backup<'_>, options: RestoreOptions) -> Result<RandomId, RestoreError> {
-    let path = persist::path(root, identity::FILE);
+    let path = table_file::path(root, identity::FILE);
     let known = backup.group_id().or_else(|| sealed_file::read(&path));
     let id = match known {
         Some(id) if !options.is_read_only => id,

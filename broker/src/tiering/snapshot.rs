@@ -10,6 +10,7 @@ use super::unsettled::{self, Unsettled};
 use crate::base::error::BrokerError;
 use crate::config::group::file;
 use crate::config::group::table::Table;
+use crate::control::table_file;
 use crate::control::{Control, persist, settings};
 use crate::delivery::delay::Delay;
 use crate::delivery::pop;
@@ -106,7 +107,7 @@ pub(super) fn read_tables(begun: &Begun) -> io::Result<Vec<(String, Vec<u8>)>> {
         // A save never leaves a table without its file. But a start that finds that file lost or damaged loads the
         // backup, which is then the only copy until the next save.
         for path in [name.clone(), format!("{name}.bak")] {
-            match std::fs::read(persist::path(&begun.root, &path)) {
+            match std::fs::read(table_file::path(&begun.root, &path)) {
                 Ok(text) => tables.push((name.clone(), text)),
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => return Err(io::Error::new(error.kind(), format!("{path}: {error}"))),

@@ -34,14 +34,14 @@ pub(super) struct Unsettled {
 
 impl Unsettled {
     /// Whether this part of the commit log may have a record to copy.
-    pub fn touches(&self, part: &Range<u64>) -> bool {
+    pub(crate) fn touches(&self, part: &Range<u64>) -> bool {
         self.log.iter().any(|range| range.start < part.end && part.start < range.end)
             || self.timers.next_from(PhyOffset(part.start)).is_some_and(|phy| phy.0 < part.end)
     }
 
     /// Whether the record was settled. It must then be left out even if its round is fetched, because the records that
     /// have settled it may not be.
-    pub fn is_settled(&self, record: &Record<'_>) -> bool {
+    pub(crate) fn is_settled(&self, record: &Record<'_>) -> bool {
         let offset = record.queue_offset as u64;
         if record.topic == names::WHEEL_TIMER_TOPIC {
             return self.timers.is_settled(offset, PhyOffset(record.phy_offset as u64));

@@ -12,7 +12,7 @@ pub(super) struct Chains(RefCell<HashMap<ShardId, Refusal>>);
 
 impl Chains {
     /// Call for each append before it is placed. Returns a refusal if an earlier append of its chain has failed.
-    pub fn check(&self, from: ShardId, link: Option<Link>) -> Option<Refusal> {
+    pub(crate) fn check(&self, from: ShardId, link: Option<Link>) -> Option<Refusal> {
         match link? {
             Link::First => {
                 self.0.borrow_mut().remove(&from);
@@ -23,7 +23,7 @@ impl Chains {
     }
 
     /// Call for each append that was refused, or whose write has failed.
-    pub fn record_failure(&self, from: ShardId, link: Option<Link>, refusal: Refusal) {
+    pub(crate) fn record_failure(&self, from: ShardId, link: Option<Link>, refusal: Refusal) {
         if link.is_some() {
             self.0.borrow_mut().insert(from, refusal);
         }

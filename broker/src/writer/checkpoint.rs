@@ -46,7 +46,7 @@ async fn sync_derived(shard: Rc<Shard>) -> Result<(Synced, Option<i64>), StoreEr
 const SAVE: Task = Task::Save(store_files::CHECKPOINT.name());
 
 /// Writes a checkpoint whenever enough data or time has accumulated, and trims queues after retention. Runs on shard 0.
-pub async fn checkpoint_periodically(shard: Rc<Shard>) {
+pub(crate) async fn checkpoint_periodically(shard: Rc<Shard>) {
     let mut last_at = shard.dispatch.at();
     let mut last_time = Instant::now();
     let mut trimmed = shard.marks.min();
@@ -109,7 +109,7 @@ async fn is_due_by_size(shard: &Rc<Shard>, grown: u64) -> bool {
 
 /// Writes a checkpoint that covers what all shards have synced, and never more than the durable part of the commit log.
 /// Call on shard 0. Concurrent calls are serialized.
-pub async fn write_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn write_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError> {
     assert_eq!(shard.id, 0, "shard 0 owns the checkpoint");
     let _turn = shard.checkpoint_turn.take().await;
     let written = write_next_checkpoint(shard).await;

@@ -25,7 +25,7 @@ use uringmq_runtime::spawn_unboxed;
 use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
 
-pub struct Copier {
+pub(crate) struct Copier {
     /// Holds `None` while chunks are being written, and after the copier is closed.
     log: SharedLog,
     lock: AsyncLock,
@@ -57,7 +57,7 @@ impl Job {
 }
 
 impl Copier {
-    pub fn new(log: Log) -> Self {
+    pub(crate) fn new(log: Log) -> Self {
         Copier {
             log: Rc::new(RefCell::new(Some(log))),
             lock: AsyncLock::default(),
@@ -73,7 +73,7 @@ impl Copier {
     }
 
     /// Waits for all submitted chunks, then returns the log's end offset. Returns `None` if the copier is closed.
-    pub async fn end(&self) -> Option<PhyOffset> {
+    pub(crate) async fn end(&self) -> Option<PhyOffset> {
         let _turn = self.lock.take().await;
         self.log.borrow().as_ref().map(|log| log.written() + log.unwritten())
     }
@@ -89,12 +89,6 @@ impl Copier {
         if let Some(behind) = shard.get::<Writer>().behind.get() {
             behind.close(shard).await;
         }
-        self.log.take();
-    }
-
-    /// Waits for any append in progress, and makes all later appends fail.
-    pub async fn close(&self) {
-        let _turn = self.lock.take().await;
         self.log.take();
     }
 
@@ -177,7 +171,7 @@ async fn announce(shard: &Rc<Shard>, piece: Piece) -> Result<(), StoreError> {
 /// The returned channel yields the chunk's end offset once it is written or in the shared-memory ring, and durable
 /// under `SYNC_FLUSH`. It yields `OutOfRange` if the chunk does not continue the log. After a write error, the log may
 /// end at any record of the chunk.
-pub fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffset, StoreError>> {
+pub(crate) fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffset, StoreError>> {
     let (done, answer) = flume::bounded(1);
     let job = move |shard: Rc<Shard>| {
         let copier = Copier::of(&shard);
@@ -194,7 +188,7 @@ pub fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<PhyOffs
 
 /// A chunk of the master's commit log that starts at the offset `at`. It holds validated whole records, and
 /// end-of-segment blanks with all their padding.
-pub struct Piece {
+pub(crate) struct Piece {
     pub at: PhyOffset,
     pub bytes: Vec<u8>,
     pub entries: Vec<Entry>,

@@ -22,7 +22,7 @@ use uringmq_runtime::sleep;
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// The `(token, result)` pairs of appends, indexed by the requesting shard.
-pub type Acks = Vec<Vec<(u32, Result<Receipt, Refusal>)>>;
+pub(crate) type Acks = Vec<Vec<(u32, Result<Receipt, Refusal>)>>;
 
 /// The held acknowledgements of one write batch.
 struct Batch {
@@ -34,14 +34,14 @@ struct Batch {
 }
 
 #[derive(Default)]
-pub struct HeldAcks {
+pub(crate) struct HeldAcks {
     batches: RefCell<VecDeque<Batch>>,
     filled: Event,
 }
 
 impl HeldAcks {
     /// Holds `acks` until the log is replicated up to the offset `end`, or at most for `timeout`.
-    pub fn hold(&self, end: u64, acks: Acks, timeout: Duration) {
+    pub(crate) fn hold(&self, end: u64, acks: Acks, timeout: Duration) {
         let mut batches = self.batches.borrow_mut();
         let since = Instant::now();
         let until = since + timeout;
@@ -71,12 +71,12 @@ impl HeldAcks {
     }
 
     /// Sends the acknowledgements that are replicated or have timed out. Call on the writer shard.
-    pub fn release(&self, shard: &Shard) {
+    pub(crate) fn release(&self, shard: &Shard) {
         self.send_due(shard, shard.marks.replicated.load(Ordering::Acquire), Instant::now());
     }
 
     /// Sends all held acknowledgements at shutdown. Unreplicated ones are reported as timed out.
-    pub fn give_up(&self, shard: &Shard) {
+    pub(crate) fn give_up(&self, shard: &Shard) {
         let last = self.batches.borrow().back().map(|batch| batch.until);
         if let Some(last) = last {
             self.send_due(shard, shard.marks.replicated.load(Ordering::Acquire), last.max(Instant::now()));
@@ -102,7 +102,7 @@ impl HeldAcks {
 }
 
 /// Sends acknowledgements to the requesting shards, in one message per shard.
-pub fn send(shard: &Shard, acks: Acks) {
+pub(crate) fn send(shard: &Shard, acks: Acks) {
     let sent = Instant::now();
     for (to, acks) in acks.into_iter().enumerate().filter(|(_, a)| !a.is_empty()) {
         shard.mesh.push(to as ShardId, Msg::Appended(Box::new(Appended { sent, acks })));
@@ -110,7 +110,7 @@ pub fn send(shard: &Shard, acks: Acks) {
 }
 
 /// Releases held acknowledgements when their `slaveTimeout` expires. Runs on the writer shard.
-pub async fn expire(shard: Rc<Shard>) {
+pub(crate) async fn expire(shard: Rc<Shard>) {
     let held = &shard.get::<Writer>().held;
     while !shard.gate.is_closed() {
         match held.next_deadline() {

@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn batches_that_wait_for_a_stalled_shard_are_charged_and_bounded() {
-        let (wires, sends, hints) = (Wires::new(3), Account::new(Pool::new(32 << 20)), Hints::default());
+        let (wires, sends, hints) =
+            (Wires::new(3, Arc::default()), Account::new(Pool::new(32 << 20)), Hints::default());
         let [writer, running, stalled] = [0, 1, 2].map(|id| Mesh::new(id, &wires));
         let (from, to, buffer) = (PhyOffset(0), PhyOffset(1 << 20), Arc::new(vec![0; 1 << 20]));
         let spans = smallvec![Span { phy: from, at: 0, bytes: 1 << 20, buffer }];

@@ -7,12 +7,12 @@
 //! the log's write buffer. A *batch* is the placed runs of one write. When that has completed, the writer announces the
 //! batch to the shards, and acknowledges each run by its *token*, the number under which its shard waits for it.
 mod chains;
-pub mod checkpoint;
+pub(crate) mod checkpoint;
 mod commit;
 pub(crate) mod compaction;
-pub mod copy;
+pub(crate) mod copy;
 pub(crate) mod dedup;
-pub mod held;
+pub(crate) mod held;
 mod hints;
 mod marks;
 pub(crate) mod memory;
@@ -20,8 +20,8 @@ pub(crate) mod next_offsets;
 mod pipeline;
 pub(crate) mod removal;
 pub(crate) mod replicated;
-pub mod unconfirmed;
-pub mod upkeep;
+pub(crate) mod unconfirmed;
+pub(crate) mod upkeep;
 
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
@@ -63,7 +63,7 @@ const CHECKPOINT_WAIT: Duration = Duration::from_secs(1);
 const KEEPER_STEP_BYTES: u64 = 64 * 1024;
 
 /// The writer's inbox, and the state that it shares with other tasks on the writer shard.
-pub struct Writer {
+pub(crate) struct Writer {
     inbox: RefCell<VecDeque<Box<AppendGroup>>>,
     /// Wakes the writer loop. Set it after each addition to `inbox` or change of `stopping`.
     ready: Event,
@@ -108,7 +108,7 @@ impl Component for Writer {
 }
 
 impl Writer {
-    pub fn new(keeper: Keeper, ops: Option<OpLog>, copier: Option<Copier>) -> Self {
+    pub(crate) fn new(keeper: Keeper, ops: Option<OpLog>, copier: Option<Copier>) -> Self {
         Writer {
             copier,
             chains: Chains::default(),
@@ -137,7 +137,7 @@ impl Writer {
         }
     }
     /// Queues a group of records that one shard submitted for writing. Returns the time since the submission.
-    pub fn take(&self, mut group: Box<AppendGroup>) -> Duration {
+    pub(crate) fn take(&self, mut group: Box<AppendGroup>) -> Duration {
         group.stamps.taken = Instant::now();
         let transit = group.stamps.taken - group.stamps.pushed;
         self.inbox.borrow_mut().push_back(group);
@@ -164,17 +164,17 @@ impl Writer {
         let flush_bytes = shard.config.borrow().flush_bytes;
         flush_bytes > 0 && unsynced >= flush_bytes
     }
-    pub fn set_next(&self, next: Vec<(QueueKey, QueueOffset)>) {
+    pub(crate) fn set_next(&self, next: Vec<(QueueKey, QueueOffset)>) {
         self.next.given.borrow_mut().extend(next);
     }
     /// Call when the replicated or confirmed offset advances. Makes the covered batches readable, then sends their held
     /// acknowledgements.
-    pub fn release(&self, shard: &Shard) {
+    pub(crate) fn release(&self, shard: &Shard) {
         self.unconfirmed.release(shard, unconfirmed::bound(shard));
         self.held.release(shard);
         self.releases.increment();
     }
-    pub fn checkpoint_tried(&self, ok: bool) {
+    pub(crate) fn checkpoint_tried(&self, ok: bool) {
         self.checkpoint_failed.set(!ok);
         self.checkpoint_tried.set();
     }
@@ -186,7 +186,7 @@ impl Writer {
         }
     }
     /// Asks the writer loop to drain its inbox and exit, and waits until it has.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         self.stopping.set(true);
         self.ready.set();
         self.stopped.wait().await;
@@ -468,7 +468,7 @@ fn finish(log: &Log, group: &mut AppendGroup, n: usize) {
 }
 
 /// Runs the writer loop until a stop is requested and the inbox is empty.
-pub async fn run(shard: Rc<Shard>, log: Log, sync_flush: bool) {
+pub(crate) async fn run(shard: Rc<Shard>, log: Log, sync_flush: bool) {
     Pipeline::new(shard, log, sync_flush).run().await;
 }
 
@@ -488,7 +488,7 @@ fn refused_now(shard: &Shard) -> Option<Refusal> {
 
 /// The writer loop of a slave. Rejects all local appends, because only the [`Copier`] may add to a slave's log. Runs
 /// until stopped.
-pub async fn refuse_appends(shard: Rc<Shard>) {
+pub(crate) async fn refuse_appends(shard: Rc<Shard>) {
     let writer = shard.get::<Writer>();
     while !writer.stopping.get() {
         let mut waiting = PendingBatch::new();

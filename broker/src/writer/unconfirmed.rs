@@ -28,14 +28,14 @@ struct Held {
 }
 
 #[derive(Default)]
-pub struct Unconfirmed {
+pub(crate) struct Unconfirmed {
     held: RefCell<VecDeque<Held>>,
     bytes: Cell<u64>,
 }
 
 /// The commit log offset up to which replication allows consumers to read, or `u64::MAX` if no confirmation is
 /// required.
-pub fn bound(shard: &Shard) -> u64 {
+pub(crate) fn bound(shard: &Shard) -> u64 {
     let config = shard.config.borrow();
     if !config.confirms() {
         return u64::MAX;
@@ -49,13 +49,13 @@ pub fn bound(shard: &Shard) -> u64 {
 
 /// Whether a slave's queues extend beyond the offset that its master has confirmed. Startup builds the queues from the
 /// whole log, whose tail may still be truncated.
-pub fn awaits_confirmation(shard: &Shard) -> bool {
+pub(crate) fn awaits_confirmation(shard: &Shard) -> bool {
     // Read `readable` first: it advances after the bound does, so the opposite order could give a false positive.
     shard.is_slave() && shard.marks.readable().0 > bound(shard)
 }
 
 impl Unconfirmed {
-    pub fn hold(&self, committed: Committed) {
+    pub(crate) fn hold(&self, committed: Committed) {
         let (to, bytes) = (committed.to.0, committed.to.0 - committed.from.0);
         let mut held = self.held.borrow_mut();
         assert!(held.back().is_none_or(|last| last.to <= committed.from.0), "batches are held in log order");
@@ -73,7 +73,7 @@ impl Unconfirmed {
     }
 
     /// Makes the batches that end at or before the log offset `bound` visible to consumers.
-    pub fn release(&self, shard: &Shard, bound: u64) {
+    pub(crate) fn release(&self, shard: &Shard, bound: u64) {
         let mut is_announced = true;
         while let Some(next) = self.take(bound) {
             marks::advance_readable(&shard.marks, PhyOffset(next.to));

@@ -64,7 +64,7 @@ fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
 }
 
 /// Prepares the next commit log segment, and warms (zeroes) the space ahead of the tail, until shutdown.
-pub async fn keep_segments(shard: Rc<Shard>) {
+pub(crate) async fn keep_segments(shard: Rc<Shard>) {
     let mut failing = false;
     writer(&shard).keeper.set_space_limits(shard.config().retention_policy().space_limits());
     while !shard.gate.is_closed() {
@@ -98,7 +98,7 @@ pub async fn keep_segments(shard: Rc<Shard>) {
 
 /// Under `ASYNC_FLUSH`, syncs the log every `flushIntervalCommitLog`, or sooner once it has grown by
 /// `flushBytesCommitLog`.
-pub async fn sync_periodically(shard: Rc<Shard>) {
+pub(crate) async fn sync_periodically(shard: Rc<Shard>) {
     let pause = Duration::from_millis(shard.config().flush_interval_ms.max(10));
     let mut spacing = Spacing::new(pause);
     while !shard.gate.is_closed() {
@@ -122,7 +122,7 @@ pub async fn sync_periodically(shard: Rc<Shard>) {
 
 /// The retention task: deletes old segments, and blocks writes while the disk is nearly full. Runs periodically, and
 /// immediately when there is no space for a new segment.
-pub async fn retain(shard: Rc<Shard>) {
+pub(crate) async fn retain(shard: Rc<Shard>) {
     let mut disks = Disks::default();
     let mut warned = false;
     loop {
@@ -232,7 +232,7 @@ fn warn_ahead(shard: &Rc<Shard>, warned: &mut bool) {
 }
 
 /// The hour of `now_ms` in the local time zone, from 0 to 23.
-pub fn local_hour(now_ms: i64) -> u8 {
+pub(crate) fn local_hour(now_ms: i64) -> u8 {
     Local.timestamp_millis_opt(now_ms).single().map_or(0, |now| now.hour() as u8)
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Attendance {
 
 impl Attendance {
     /// Records a broker that sends no heartbeats, and returns all such brokers of its group.
-    pub fn add_held_back(&mut self, name: &str, broker: Alive) -> Vec<Alive> {
+    pub(crate) fn add_held_back(&mut self, name: &str, broker: Alive) -> Vec<Alive> {
         self.held_back.retain(|_, (_, at)| at.elapsed() < PRESENCE);
         self.held_back.insert((name.to_owned(), broker.id), (broker, Instant::now()));
         self.held_back.iter().filter(|((group, _), _)| group == name).map(|(_, (one, _))| one.clone()).collect()

@@ -34,12 +34,12 @@ impl Reports {
     }
 
     /// The last report of each peer that responds.
-    pub fn latest(&self) -> BTreeMap<u64, Outlook> {
+    pub(crate) fn latest(&self) -> BTreeMap<u64, Outlook> {
         self.peers().iter().filter_map(|(number, peer)| Some((*number, peer.outlook.clone()?))).collect()
     }
 
     /// Asks each of the other `members` again, unless its last request is still open. Does not wait.
-    pub fn refresh(&self, config: &ControllerConfig, members: &Peers) {
+    pub(crate) fn refresh(&self, config: &ControllerConfig, members: &Peers) {
         let mut peers = self.peers();
         peers.retain(|number, peer| members.address(*number) == Some(&peer.address));
         for (number, address) in members.iter().filter(|(number, _)| *number != config.number()) {

@@ -26,24 +26,24 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    pub fn reaches_majority(&self) -> bool {
+    pub(crate) fn reaches_majority(&self) -> bool {
         self.is_majority(|_| true)
     }
 
     /// Whether a campaign would succeed. One that fails raises the term, and so deposes a sound leader.
-    pub fn would_win(&self) -> bool {
+    pub(crate) fn would_win(&self) -> bool {
         let agrees = |peer: &Outlook| !peer.has_leader && peer.last_log <= self.own.last_log;
         !self.own.has_leader && self.is_majority(agrees)
     }
 
     /// A peer that should campaign before this controller does.
-    pub fn better_candidate(&self) -> Option<u64> {
+    pub(crate) fn better_candidate(&self) -> Option<u64> {
         let rank = |number: u64, of: &Outlook| (of.brokers, of.last_log, number);
         self.rival(|number, peer| rank(number, peer) > rank(self.number, &self.own))
     }
 
     /// A peer that could lead, and hears more brokers. A broker that seems dead here may then be sound.
-    pub fn better_leader(&self) -> Option<u64> {
+    pub(crate) fn better_leader(&self) -> Option<u64> {
         self.rival(|_, peer| peer.brokers > self.own.brokers)
     }
 
@@ -72,7 +72,7 @@ pub(crate) struct Hearing {
 impl Hearing {
     /// Whether the silence more likely lies with the controller. Its peers cannot show that if they have lost their
     /// heartbeat connections in the same moment.
-    pub fn is_in_doubt(&self) -> bool {
+    pub(crate) fn is_in_doubt(&self) -> bool {
         self.fallen_silent > 0 && 2 * self.heard <= self.replicas
     }
 }

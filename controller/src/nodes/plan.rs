@@ -34,7 +34,7 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    pub fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         self.log_end.is_some()
     }
 }

@@ -38,7 +38,7 @@ pub enum DiskError {
     InUse { path: PathBuf },
 }
 
-pub fn io_error(op: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskError {
+pub(crate) fn io_error(op: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskError {
     let path = path.to_owned();
     move |source| DiskError::Io { op, path, source }
 }
@@ -55,7 +55,7 @@ pub enum Record {
 }
 
 /// Appends the frame of `value`.
-pub fn frame(out: &mut Vec<u8>, value: &impl Serialize) {
+pub(crate) fn frame(out: &mut Vec<u8>, value: &impl Serialize) {
     let payload = serde_json::to_vec(value).expect("serializable as JSON");
     let length = u32::try_from(payload.len()).expect("requests are bounded by frames of 16 MiB").to_be_bytes();
     out.extend_from_slice(MAGIC);
@@ -72,7 +72,7 @@ fn crc(length: &[u8], payload: &[u8]) -> u32 {
 }
 
 /// The payload at the start of `bytes`, or what is wrong with it.
-pub fn payload(bytes: &[u8]) -> Result<&[u8], &'static str> {
+pub(crate) fn payload(bytes: &[u8]) -> Result<&[u8], &'static str> {
     let head = bytes.get(..HEAD_BYTES).ok_or("truncated frame header")?;
     if &head[..4] != MAGIC {
         return Err("bad frame magic");
@@ -132,7 +132,7 @@ impl Journal {
 
     /// Durably replaces the journal's contents with `records`. A crash leaves either the old or the new contents.
     /// Blocking.
-    pub fn rewrite(&mut self, records: &[Record]) -> Result<(), DiskError> {
+    pub(crate) fn rewrite(&mut self, records: &[Record]) -> Result<(), DiskError> {
         let mut bytes = Vec::new();
         for record in records {
             frame(&mut bytes, record);
@@ -192,17 +192,17 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<(Vec<Record>, usize), DiskError> {
 
 /// Atomically and durably replaces the file at `path` with `bytes`. Returns the new file, open and positioned at its
 /// end.
-pub fn replace(path: &Path, bytes: &[u8]) -> Result<File, DiskError> {
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<File, DiskError> {
     let replaced = AtomicFile::new(path, path.with_extension("tmp")).write(bytes);
     replaced.map_err(|FailedStep { op, path, source }| DiskError::Io { op, path, source })
 }
 
-pub fn sync_dir(dir: &Path) -> Result<(), DiskError> {
+pub(crate) fn sync_dir(dir: &Path) -> Result<(), DiskError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error("sync", dir))
 }
 
 /// Creates `dir` if needed, and locks it against other controllers until the returned file is dropped.
-pub fn lock(dir: &Path) -> Result<File, DiskError> {
+pub(crate) fn lock(dir: &Path) -> Result<File, DiskError> {
     let absolute = std::path::absolute(dir).map_err(io_error("create", dir))?;
     let missing = absolute.ancestors().take_while(|dir| !dir.exists()).count();
     fs::create_dir_all(dir).map_err(io_error("create", dir))?;

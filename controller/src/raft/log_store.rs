@@ -85,7 +85,7 @@ pub(super) fn last_membership(records: &[Record]) -> Option<(LogId, Membership)>
 
 /// A shared handle to the Raft log. openraft writes through only one of the clones.
 #[derive(Clone, Debug)]
-pub struct LogStore {
+pub(crate) struct LogStore {
     memory: Arc<Mutex<Memory>>,
     journal: Arc<Mutex<Journal>>,
     dir: Arc<Path>,
@@ -98,7 +98,7 @@ impl LogStore {
     ///
     /// # Errors
     /// See [`Journal::open`].
-    pub fn open(dir: &Path) -> Result<LogStore, DiskError> {
+    pub(crate) fn open(dir: &Path) -> Result<LogStore, DiskError> {
         let (journal, found) = Journal::open(dir)?;
         if found.cut > 0 {
             warn!(bytes = found.cut, "torn write at the end of the Raft log; truncated the unacknowledged data");
@@ -140,12 +140,12 @@ impl LogStore {
 }
 
 /// Runs `work` on tokio's blocking thread pool.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
 }
 
 /// Converts a disk error to openraft's storage error, which stops the node.
-pub fn storage_error(subject: ErrorSubject<u64>, verb: ErrorVerb, error: &DiskError) -> StorageError {
+pub(crate) fn storage_error(subject: ErrorSubject<u64>, verb: ErrorVerb, error: &DiskError) -> StorageError {
     StorageError::IO { source: StorageIoError::new(subject, verb, openraft::AnyError::new(error)) }
 }
 

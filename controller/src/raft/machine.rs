@@ -22,7 +22,7 @@ type Membership = StoredMembership<u64, BasicNode>;
 
 /// The controller's state, with the id of the last applied log entry.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Applied {
+pub(crate) struct Applied {
     pub last: Option<LogId>,
     membership: Membership,
     /// Former voters. Their ids are never used again, so an outdated configuration cannot give a member another one's
@@ -60,7 +60,7 @@ struct Saved {
 
 /// A shared handle to the state machine.
 #[derive(Clone, Debug)]
-pub struct Machine {
+pub(crate) struct Machine {
     applied: Arc<Mutex<Applied>>,
     /// The snapshot on disk. Locked while the file is written, on a blocking thread.
     saved: Arc<Mutex<Option<Saved>>>,
@@ -72,7 +72,7 @@ impl Machine {
     ///
     /// # Errors
     /// Fails if the snapshot is unreadable or damaged.
-    pub fn open(dir: &Path) -> Result<Machine, DiskError> {
+    pub(crate) fn open(dir: &Path) -> Result<Machine, DiskError> {
         let path = dir.join(NAME);
         let saved = read_snapshot::<Saved>(dir)?;
         let applied = saved.as_ref().map(|saved| saved.applied.clone()).unwrap_or_default();
@@ -80,7 +80,7 @@ impl Machine {
     }
 
     /// Locks the applied state. Hold the guard only briefly.
-    pub fn applied(&self) -> MutexGuard<'_, Applied> {
+    pub(crate) fn applied(&self) -> MutexGuard<'_, Applied> {
         self.applied.lock().expect("a panic ends the process")
     }
 

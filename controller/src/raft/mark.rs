@@ -18,23 +18,23 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    pub fn new(vote: Option<Vote>, last: Option<LogId>) -> Self {
+    pub(crate) fn new(vote: Option<Vote>, last: Option<LogId>) -> Self {
         Mark { vote: vote.map(|vote| (vote.leader_id.term, vote.leader_id.node_id, vote.committed)), last }
     }
 
-    pub fn read(dir: &Path) -> Option<Mark> {
+    pub(crate) fn read(dir: &Path) -> Option<Mark> {
         let frame = std::fs::read(dir.join(NAME)).ok()?;
         let payload = journal::payload(&frame).ok()?;
         serde_json::from_slice(payload).ok()
     }
 
     /// Overwrites the start of the file. The write may be lost, and the mark then lags. Blocking.
-    pub fn write(&self, dir: &Path) -> Result<(), DiskError> {
+    pub(crate) fn write(&self, dir: &Path) -> Result<(), DiskError> {
         self.overwrite(dir, |_| Ok(()))
     }
 
     /// As [`Mark::write`], for a mark that moves back: the old one would be ahead of the journal.
-    pub fn write_synced(&self, dir: &Path) -> Result<(), DiskError> {
+    pub(crate) fn write_synced(&self, dir: &Path) -> Result<(), DiskError> {
         self.overwrite(dir, File::sync_data)
     }
 

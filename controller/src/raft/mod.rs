@@ -6,8 +6,8 @@ use std::io::Cursor;
 
 pub(crate) mod integrity;
 pub mod journal;
-pub mod log_store;
-pub mod machine;
+pub(crate) mod log_store;
+pub(crate) mod machine;
 mod mark;
 pub mod network;
 pub(crate) mod notes;
@@ -25,10 +25,10 @@ openraft::declare_raft_types!(
         SnapshotData = Cursor<Vec<u8>>,
 );
 
-pub type Raft = openraft::Raft<Types>;
+pub(crate) type Raft = openraft::Raft<Types>;
 pub type LogId = openraft::LogId<u64>;
 pub type Entry = openraft::Entry<Types>;
 pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
 pub type Vote = openraft::Vote<u64>;
-pub type StorageError = openraft::StorageError<u64>;
-pub type StorageIoError = openraft::StorageIOError<u64>;
+pub(crate) type StorageError = openraft::StorageError<u64>;
+pub(crate) type StorageIoError = openraft::StorageIOError<u64>;

@@ -27,10 +27,10 @@ use uringmq_security::tls::Purpose;
 
 /// The request code of Raft's `AppendEntries`, which carries log entries and the leader's heartbeats.
 pub const APPEND: i32 = 61_001;
-pub const VOTE: i32 = 61_002;
-pub const SNAPSHOT: i32 = 61_003;
+pub(crate) const VOTE: i32 = 61_002;
+pub(crate) const SNAPSHOT: i32 = 61_003;
 /// The request code with which a controller whose directory is empty fetches a peer's Raft log and snapshot.
-pub const HISTORY: i32 = 61_004;
+pub(crate) const HISTORY: i32 = 61_004;
 /// The request code with which a controller asks whether a peer can take part in a membership change, or what it hears.
 pub(crate) const STATUS: i32 = 61_005;
 /// The request code with which a starting controller asks which entry it has last acknowledged to this peer.
@@ -44,7 +44,7 @@ const CALL_MAX: Duration = Duration::from_secs(5);
 /// The header that names a Raft message's addressee, so that a message misdirected by a wrong configured address is
 /// rejected.
 #[derive(Clone, Debug)]
-pub struct ToPeer<'c> {
+pub(crate) struct ToPeer<'c> {
     pub group: &'c str,
     pub to: i64,
 }
@@ -72,7 +72,7 @@ impl<'c> Header<'c> for ToPeer<'c> {
 ///
 /// # Errors
 /// Fails if the request body cannot be parsed.
-pub async fn receive(raft: &Raft, code: i32, body: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
+pub(crate) async fn receive(raft: &Raft, code: i32, body: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
     match code {
         APPEND => serde_json::to_vec(&raft.append_entries(serde_json::from_slice(body)?).await),
         VOTE => serde_json::to_vec(&raft.vote(serde_json::from_slice(body)?).await),
@@ -87,9 +87,11 @@ pub async fn receive(raft: &Raft, code: i32, body: &[u8]) -> Result<Vec<u8>, ser
 
 /// Creates openraft's clients for the other controllers.
 #[derive(Clone, Debug)]
-pub struct Network {
+pub(crate) struct Network {
     pub group: String,
     pub peers: Peers,
+    pub transport: Arc<Transport>,
+    pub pool: Arc<Pool>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -98,29 +100,19 @@ impl RaftNetworkFactory<Types> for Network {
     /// A configured address overrides the one in the log.
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
         let address = self.peers.address(target).unwrap_or(&node.addr).to_owned();
-        PeerClient::new(target, address, self.group.clone(), Arc::default())
-    }
-}
-
-/// A [`Network`] with TLS, credentials and shared connections.
-pub(crate) struct Secured {
-    pub network: Network,
-    pub transport: Arc<Transport>,
-    pub pool: Arc<Pool>,
-}
-
-impl RaftNetworkFactory<Types> for Secured {
-    type Network = PeerClient;
-
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
-        let plain = self.network.new_client(target, node).await;
-        PeerClient { transport: self.transport.clone(), pool: self.pool.clone(), ..plain }
+        PeerClient {
+            target,
+            address,
+            group: self.group.clone(),
+            pool: self.pool.clone(),
+            transport: self.transport.clone(),
+        }
     }
 }
 
 /// A client for one other controller.
 #[derive(Clone, Debug)]
-pub struct PeerClient {
+pub(crate) struct PeerClient {
     target: u64,
     address: String,
     group: String,

@@ -22,11 +22,11 @@ pub(crate) struct Note {
 }
 
 impl Note {
-    pub fn new(record_id: RandomId) -> Self {
+    pub(crate) fn new(record_id: RandomId) -> Self {
         Note { record_id, group_id: None, serials: BTreeMap::new(), lost: None }
     }
 
-    pub fn to_entry(&self, group: &str) -> ChangeRequest {
+    pub(crate) fn to_entry(&self, group: &str) -> ChangeRequest {
         let address = serde_json::to_string(&(group, self)).expect("serializable as JSON");
         ChangeRequest::Register { group: String::new(), id: 0, address }
     }

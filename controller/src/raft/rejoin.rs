@@ -30,7 +30,7 @@ const WARN_EVERY: Duration = Duration::from_secs(5);
 
 /// The contents of one controller's Raft journal and snapshot.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct History {
+pub(crate) struct History {
     records: Vec<Record>,
     snapshot: Option<serde_json::Value>,
 }
@@ -38,12 +38,12 @@ pub struct History {
 impl History {
     /// Reads the files in `dir`, even while their controller runs. The log is read first, because entries leave it only
     /// after a snapshot covers them. Blocking.
-    pub fn read(dir: &Path) -> Result<History, DiskError> {
+    pub(crate) fn read(dir: &Path) -> Result<History, DiskError> {
         Ok(History { records: journal::read(dir)?, snapshot: machine::read_snapshot(dir)? })
     }
 
     /// Whether the journal has neither a vote nor a log entry.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
@@ -104,7 +104,7 @@ impl History {
 
 /// Waits until this controller may safely join its Raft group, copying a peer's files if needed. `own` holds its
 /// current files.
-pub async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskError> {
+pub(crate) async fn wait(config: &ControllerConfig, own: History) -> Result<(), DiskError> {
     let peers = config.all_peers();
     let number = config.number();
     let dir = config.own_dir();

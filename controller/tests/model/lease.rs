@@ -8,7 +8,7 @@ const PERIOD: u8 = 2;
 
 /// The modelled lease of one master. Each `u8` counts the ticks left of a lease period.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Lease {
+pub(crate) struct Lease {
     from_controller: u8,
     /// A renewal whose response is on its way.
     requested: Option<u8>,
@@ -20,32 +20,32 @@ pub struct Lease {
 
 impl Lease {
     /// Returns the full lease that a broker gets when it becomes master.
-    pub fn granted() -> Self {
+    pub(crate) fn granted() -> Self {
         Lease { from_controller: PERIOD, ..Lease::default() }
     }
 
-    pub fn is_requested(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.requested.is_some()
     }
 
-    pub fn request(&mut self) {
+    pub(crate) fn request(&mut self) {
         self.requested = Some(PERIOD);
     }
 
-    pub fn renew(&mut self, rules: &Rules) {
+    pub(crate) fn renew(&mut self, rules: &Rules) {
         let left = self.requested.take().expect("requested");
         self.from_controller = if rules.has(Rule::LeaseFromSending) { left } else { PERIOD };
     }
 
-    pub fn record_report(&mut self, slave: i64) {
+    pub(crate) fn record_report(&mut self, slave: i64) {
         self.reports.insert(slave, PERIOD);
     }
 
-    pub fn record_successor(&mut self) {
+    pub(crate) fn record_successor(&mut self) {
         self.replaced.get_or_insert(PERIOD);
     }
 
-    pub fn tick(&mut self, rules: &Rules) {
+    pub(crate) fn tick(&mut self, rules: &Rules) {
         if rules.has(Rule::RecentReports) {
             for left in self.reports.values_mut() {
                 *left = left.saturating_sub(1);
@@ -57,17 +57,17 @@ impl Lease {
         self.reports.retain(|_, left| *left > 0);
     }
 
-    pub fn is_from_controller(&self) -> bool {
+    pub(crate) fn is_from_controller(&self) -> bool {
         self.from_controller > 0
     }
 
-    pub fn is_from_members(&self, others: &BTreeSet<i64>, rules: &Rules) -> bool {
+    pub(crate) fn is_from_members(&self, others: &BTreeSet<i64>, rules: &Rules) -> bool {
         let has_reported = |id| self.reports.contains_key(id);
         if rules.has(Rule::AllReport) { others.iter().all(has_reported) } else { others.iter().any(has_reported) }
     }
 
     /// Whether a successor has served for a whole period.
-    pub fn is_overdue(&self) -> bool {
+    pub(crate) fn is_overdue(&self) -> bool {
         self.replaced == Some(0)
     }
 }

@@ -2,9 +2,6 @@
 //! replication, kills, power failures, and lost or delayed requests within the bounds below. With all rules intact, no
 //! acknowledged write is lost. With any one rule broken, the search finds a violation of the property that it protects.
 
-// `keep_candidates` is private to the controller, so its file is compiled here too.
-#[path = "../../src/elect.rs"]
-mod elect;
 mod lead;
 mod lease;
 mod rules;
@@ -13,7 +10,6 @@ mod world;
 
 use rules::{Rule, Rules, Scope};
 use stateright::{Checker, HasDiscoveries, Model, Path, Property};
-use uringmq_controller::state as group; // the module name that `elect.rs` imports
 use world::{Action, Role, World};
 
 /// The initial broker group, and the bounds on writes, crashes, SyncStateSet changes and epochs in one search.

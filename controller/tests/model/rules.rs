@@ -3,7 +3,7 @@ use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub(crate) enum Rule {
     /// A SyncStateSet change without a response stays undecided until a newer set is seen. When broken, the next poll
     /// is taken as its outcome.
     CertainOutcome,
@@ -75,7 +75,7 @@ pub enum Rule {
 /// Selects what a search models besides logs, epochs and the SyncStateSet. Modelling everything at once would give too
 /// many states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     /// Any member may be elected, as by Apache's controller, and a master's lease never ends.
     Logs,
     /// Adds unverified logs, learners, and one disk that loses synced records.
@@ -87,7 +87,7 @@ pub enum Scope {
 
 /// The rules in force for a search: all of them, or all but `without`.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub(crate) struct Rules {
     pub scope: Scope,
     pub without: Option<Rule>,
     /// Whether the brokers and the controller's leader are of a version whose winners inherit the SyncStateSet.
@@ -95,22 +95,22 @@ pub struct Rules {
 }
 
 impl Rules {
-    pub const fn all(scope: Scope) -> Self {
+    pub(crate) const fn all(scope: Scope) -> Self {
         Rules { scope, without: None, inherits: false }
     }
 
-    pub fn has(&self, rule: Rule) -> bool {
+    pub(crate) fn has(&self, rule: Rule) -> bool {
         self.without != Some(rule)
     }
 
-    pub fn may_lead(&self, own: Option<i32>, given: i32) -> bool {
+    pub(crate) fn may_lead(&self, own: Option<i32>, given: i32) -> bool {
         let broken = !self.has(Rule::NewEpoch) || !self.has(Rule::FixedEpochStart);
         broken || in_sync::may_lead(own, given)
     }
 
     /// Whether a broker that already led `epoch` starts it again at the end of its log. True only if
     /// `FixedEpochStart` is broken.
-    pub fn restarts_epoch(&self, epochs: &Epochs, epoch: i32) -> bool {
+    pub(crate) fn restarts_epoch(&self, epochs: &Epochs, epoch: i32) -> bool {
         !self.has(Rule::FixedEpochStart) && epochs.last().is_some_and(|last| last.epoch == epoch)
     }
 }

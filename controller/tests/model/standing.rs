@@ -1,12 +1,11 @@
 //! Models election eligibility: what a replica knows about its own log, and what the controller concludes from
 //! heartbeats. The broker's side follows `replica_state.rs` and `qualify.rs` in `broker/src/replication`.
-use crate::elect;
 use crate::rules::{Rule, Rules};
-use uringmq_controller::elect::Alive;
+use uringmq_controller::elect::{self, Alive};
 use uringmq_controller::state::Group;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Standing {
+pub(crate) struct Standing {
     /// The replica has not caught up with a master since an unclean stop.
     pub unverified: bool,
     /// The replica started empty, and lacks the data that its master keeps outside the log.
@@ -17,7 +16,7 @@ pub struct Standing {
 
 /// Reduces `alive` to the brokers that may be elected. Returns whether the only candidate is a substitute from outside
 /// the SyncStateSet.
-pub fn keep_candidates(
+pub(crate) fn keep_candidates(
     group: &Group,
     alive: &mut Vec<Alive>,
     is_unverified: impl Fn(i64) -> bool,
@@ -28,13 +27,10 @@ pub fn keep_candidates(
     if !rules.has(Rule::Unverified) || (!rules.has(Rule::Majority) && are_all_unverified) {
         return false;
     }
-    let copy = |&Alive { id, epoch, max_offset, priority }: &Alive| elect::Alive { id, epoch, max_offset, priority };
-    let mut kept = Vec::from_iter(alive.iter().map(copy));
-    let screening = elect::keep_candidates(group, &mut kept, &is_unverified);
+    let screening = elect::keep_candidates(group, alive, &is_unverified);
     if rules.has(Rule::CompleteFirst) {
         let may_lack_tail = |id| is_unverified(id) && rules.has(Rule::TailFirst);
-        elect::pass_over(group, &mut kept, may_lack_tail, |id| incomplete == Some(id));
+        elect::pass_over(group, alive, may_lack_tail, |id| incomplete == Some(id));
     }
-    alive.retain(|one| kept.iter().any(|kept| kept.id == one.id));
     screening.substitute.is_some()
 }

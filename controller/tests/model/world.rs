@@ -1,25 +1,24 @@
 //! The model of a broker group: the brokers with their logs, the controller, and SyncStateSet changes in flight to it.
 //! Decisions are made by production code: the controller's `State`, its election, `Epochs` and the rules in `in_sync`.
 //! Data transfer, time, the lease and a replica's standing are modelled.
-use crate::elect;
 use crate::lease::Lease;
 use crate::rules::{Rule, Rules, Scope};
 use crate::standing::{self, Standing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use uringmq_controller::elect::Alive;
+use uringmq_controller::elect::{self, Alive};
 use uringmq_controller::state::{ChangeRequest, Group, State};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync::{self, ALONE, Change, Joining, SyncStateVersion};
 
-pub const NAME: &str = "g";
+pub(crate) const NAME: &str = "g";
 
 /// A record is modelled as a unique number. Its index in the log is its offset.
-pub type Record = u8;
+pub(crate) type Record = u8;
 
 /// A modelled broker. Its id is its index in [`World::brokers`] plus 1.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Broker {
+pub(crate) struct Broker {
     pub role: Role,
     pub log: Vec<Record>,
     /// The number of records on stable storage. All brokers run with SYNC_FLUSH.
@@ -30,7 +29,7 @@ pub struct Broker {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Role {
+pub(crate) enum Role {
     /// The broker is down or has no role yet. `own` is the last epoch of its log before the crash, or one that it
     /// declines.
     Starting {
@@ -45,7 +44,7 @@ pub enum Role {
 
 /// A master's in-memory state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Master {
+pub(crate) struct Master {
     pub epoch: i32,
     pub stamp: SyncStateVersion,
     pub set: BTreeSet<i64>,
@@ -67,7 +66,7 @@ pub struct Master {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct World {
+pub(crate) struct World {
     pub brokers: Vec<Broker>,
     pub controller: Arc<State>,
     /// SyncStateSet changes in flight to the controller, with the sender's id. They arrive in any order, arbitrarily
@@ -89,7 +88,7 @@ pub struct World {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Action {
+pub(crate) enum Action {
     Write(i64),
     /// The broker syncs its log. A slave also reports the new offset to its master.
     Sync(i64),
@@ -133,7 +132,7 @@ pub enum Action {
 impl World {
     /// Creates `count` brokers with one record each. Broker 1 is master in epoch 1, and `members` are connected and in
     /// the SyncStateSet.
-    pub fn new(count: usize, members: &[i64], rules: &Rules) -> Self {
+    pub(crate) fn new(count: usize, members: &[i64], rules: &Rules) -> Self {
         let mut state = State::default();
         for id in 1..=count as i64 {
             let (cluster, check_code) = (String::new(), String::new());
@@ -188,15 +187,15 @@ impl World {
         world
     }
 
-    pub fn group(&self) -> &Group {
+    pub(crate) fn group(&self) -> &Group {
         self.controller.group(NAME).expect("from the beginning")
     }
 
-    pub fn ids(&self) -> impl Iterator<Item = i64> + use<> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = i64> + use<> {
         1..=self.brokers.len() as i64
     }
 
-    pub fn broker(&self, id: i64) -> &Broker {
+    pub(crate) fn broker(&self, id: i64) -> &Broker {
         &self.brokers[id as usize - 1]
     }
 
@@ -204,7 +203,7 @@ impl World {
         &mut self.brokers[id as usize - 1]
     }
 
-    pub fn master(&self, id: i64) -> Option<&Master> {
+    pub(crate) fn master(&self, id: i64) -> Option<&Master> {
         match &self.broker(id).role {
             Role::Master(master) => Some(master),
             _ => None,
@@ -241,13 +240,13 @@ impl World {
     }
 
     /// Whether the restarted broker `id` is still listed as master of the epoch that it led before.
-    pub fn awaits_new_epoch(&self, id: i64, rules: &Rules) -> bool {
+    pub(crate) fn awaits_new_epoch(&self, id: i64, rules: &Rules) -> bool {
         let Role::Starting { own } = self.broker(id).role else { return false };
         self.leads(id) && !rules.may_lead(own, self.group().master_epoch)
     }
 
     /// Whether the controller has assigned broker `id` a role other than its current one.
-    pub fn has_other_role(&self, id: i64, rules: &Rules) -> bool {
+    pub(crate) fn has_other_role(&self, id: i64, rules: &Rules) -> bool {
         let group = self.group();
         match &self.broker(id).role {
             Role::Starting { .. } => group.master.is_some() && !self.awaits_new_epoch(id, rules),
@@ -257,18 +256,18 @@ impl World {
     }
 
     /// Whether broker `id` runs as master in the controller's current epoch.
-    pub fn is_current_master(&self, id: i64) -> bool {
+    pub(crate) fn is_current_master(&self, id: i64) -> bool {
         self.leads(id) && self.master(id).is_some_and(|master| master.epoch == self.group().master_epoch)
     }
 
     /// Whether broker `id` is the only member of the SyncStateSet, or a change in flight could make it so.
-    pub fn may_be_only_member(&self, id: i64) -> bool {
+    pub(crate) fn may_be_only_member(&self, id: i64) -> bool {
         let proposed = self.requests.iter().map(|(_, change)| &change.set);
         proposed.chain([&self.group().sync_state_set]).any(|set| set.iter().eq([&id]))
     }
 
     /// Whether broker `id` is a master that accepts sends and changes.
-    pub fn holds_lease(&self, id: i64, rules: &Rules) -> bool {
+    pub(crate) fn holds_lease(&self, id: i64, rules: &Rules) -> bool {
         let Some(master) = self.master(id) else { return false };
         if rules.scope != Scope::Lease || !rules.has(Rule::Lease) {
             return true;
@@ -283,7 +282,7 @@ impl World {
     // -- state transitions
 
     /// Applies `action` under `rules`. The action must be enabled in this state.
-    pub fn step(&mut self, action: &Action, rules: &Rules) {
+    pub(crate) fn step(&mut self, action: &Action, rules: &Rules) {
         match action {
             Action::Write(id) => {
                 self.written += 1;
@@ -617,7 +616,7 @@ impl Master {
     }
 
     /// Whether this master acknowledges without waiting for any other replica.
-    pub fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.watermark == ALONE
     }
 }

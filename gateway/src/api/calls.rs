@@ -130,11 +130,11 @@ pub struct AckMessageRequest {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AckMessageResultEntry {
     #[prost(string, tag = "1")]
-    pub message_id: String,
+    pub(crate) message_id: String,
     #[prost(string, tag = "2")]
-    pub receipt_handle: String,
+    pub(crate) receipt_handle: String,
     #[prost(message, optional, tag = "3")]
-    pub status: Option<Status>,
+    pub(crate) status: Option<Status>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

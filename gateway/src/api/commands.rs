@@ -4,29 +4,29 @@ use super::*;
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PrintThreadStackTraceCommand {
     #[prost(string, tag = "1")]
-    pub nonce: String,
+    pub(crate) nonce: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ThreadStackTrace {
     #[prost(string, tag = "1")]
-    pub nonce: String,
+    pub(crate) nonce: String,
     #[prost(string, optional, tag = "2")]
-    pub thread_stack_trace: Option<String>,
+    pub(crate) thread_stack_trace: Option<String>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct VerifyMessageCommand {
     #[prost(string, tag = "1")]
-    pub nonce: String,
+    pub(crate) nonce: String,
     #[prost(message, optional, tag = "2")]
-    pub message: Option<Message>,
+    pub(crate) message: Option<Message>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct VerifyMessageResult {
     #[prost(string, tag = "1")]
-    pub nonce: String,
+    pub(crate) nonce: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -40,7 +40,7 @@ pub struct RecoverOrphanedTransactionCommand {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct NotifyUnsubscribeLiteCommand {
     #[prost(string, tag = "1")]
-    pub lite_topic: String,
+    pub(crate) lite_topic: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

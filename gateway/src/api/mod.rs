@@ -31,8 +31,8 @@ pub fn frame(out: &mut Vec<u8>, message: &impl prost::Message) {
 pub mod header {
     pub const CLIENT_ID: &str = "x-mq-client-id";
     pub const LANGUAGE: &str = "x-mq-language";
-    pub const DATE_TIME: &str = "x-mq-date-time";
-    pub const AUTHORIZATION: &str = "authorization";
+    pub(crate) const DATE_TIME: &str = "x-mq-date-time";
+    pub(crate) const AUTHORIZATION: &str = "authorization";
     pub const TIMEOUT: &str = "grpc-timeout";
 }
 
@@ -63,7 +63,7 @@ impl Resource {
 }
 
 impl Status {
-    pub fn new(code: Code, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
         Status { code: code.into(), message: message.into() }
     }
 

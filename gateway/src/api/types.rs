@@ -48,11 +48,11 @@ pub enum Strategy {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ExponentialBackoff {
     #[prost(message, optional, tag = "1")]
-    pub initial: Option<Duration>,
+    pub(crate) initial: Option<Duration>,
     #[prost(message, optional, tag = "2")]
-    pub max: Option<Duration>,
+    pub(crate) max: Option<Duration>,
     #[prost(float, tag = "3")]
-    pub multiplier: f32,
+    pub(crate) multiplier: f32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -210,13 +210,13 @@ pub struct Status {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UserAgent {
     #[prost(int32, tag = "1")]
-    pub language: i32,
+    pub(crate) language: i32,
     #[prost(string, tag = "2")]
-    pub version: String,
+    pub(crate) version: String,
     #[prost(string, tag = "3")]
-    pub platform: String,
+    pub(crate) platform: String,
     #[prost(string, tag = "4")]
-    pub hostname: String,
+    pub(crate) hostname: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -276,19 +276,19 @@ pub struct Subscription {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Metric {
     #[prost(bool, tag = "1")]
-    pub on: bool,
+    pub(crate) on: bool,
     #[prost(message, optional, tag = "2")]
-    pub endpoints: Option<Endpoints>,
+    pub(crate) endpoints: Option<Endpoints>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OffsetOption {
     #[prost(oneof = "OffsetType", tags = "1, 2, 3, 4")]
-    pub offset_type: Option<OffsetType>,
+    pub(crate) offset_type: Option<OffsetType>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum OffsetType {
+pub(crate) enum OffsetType {
     #[prost(int32, tag = "1")]
     Policy(i32),
     #[prost(int64, tag = "2")]

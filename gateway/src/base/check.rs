@@ -6,7 +6,7 @@ use tracing::warn;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, SUB_ALL, SubscriptionData};
 use uringmq_proto::{message, names};
 
-pub const LITE_TOPIC_BYTES_MAX: usize = 64;
+pub(crate) const LITE_TOPIC_BYTES_MAX: usize = 64;
 const INVISIBLE_MS_MAX: i64 = 12 * 3_600_000;
 const EXPRESSION_BYTES_MAX: usize = 32 * 1024;
 
@@ -25,7 +25,7 @@ fn name_of(resource: &Option<Resource>) -> &str {
     &resource.name
 }
 
-pub fn topic(resource: &Option<Resource>) -> Outcome<&str> {
+pub(crate) fn topic(resource: &Option<Resource>) -> Outcome<&str> {
     let name = name_of(resource);
     names::check_topic(name).map_err(|error| Fault::new(Code::IllegalTopic, error.to_string()))?;
     if names::is_system_topic(name) {
@@ -35,7 +35,7 @@ pub fn topic(resource: &Option<Resource>) -> Outcome<&str> {
     }
 }
 
-pub fn group(resource: &Option<Resource>) -> Outcome<&str> {
+pub(crate) fn group(resource: &Option<Resource>) -> Outcome<&str> {
     let name = name_of(resource);
     names::check_group(name).map_err(|error| Fault::new(Code::IllegalConsumerGroup, error.to_string()))?;
     if name.starts_with(names::SYSTEM_GROUP_PREFIX) {
@@ -45,7 +45,7 @@ pub fn group(resource: &Option<Resource>) -> Outcome<&str> {
     }
 }
 
-pub fn lite_topic(name: &str) -> Outcome<&str> {
+pub(crate) fn lite_topic(name: &str) -> Outcome<&str> {
     let is_legal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
     if is_legal && (1..=LITE_TOPIC_BYTES_MAX).contains(&name.len()) {
         Ok(name)
@@ -55,11 +55,11 @@ pub fn lite_topic(name: &str) -> Outcome<&str> {
 }
 
 /// Validates an optional lite topic name. An empty name counts as absent, because some clients send it that way.
-pub fn optional_lite_topic(name: &Option<String>) -> Outcome<Option<&str>> {
+pub(crate) fn optional_lite_topic(name: &Option<String>) -> Outcome<Option<&str>> {
     name.as_deref().filter(|name| !name.is_empty()).map(lite_topic).transpose()
 }
 
-pub fn invisible_ms(given: &Option<Duration>, least: i64) -> Outcome<i64> {
+pub(crate) fn invisible_ms(given: &Option<Duration>, least: i64) -> Outcome<i64> {
     match given.as_ref().map_or(0, Duration::ms) {
         ms if (least..=INVISIBLE_MS_MAX).contains(&ms) => Ok(ms),
         ms => {
@@ -73,7 +73,7 @@ pub fn invisible_ms(given: &Option<Duration>, least: i64) -> Outcome<i64> {
 
 /// Converts a gRPC filter to a remoting subscription. SQL syntax is not checked here: the broker compiles the
 /// expression on first use.
-pub fn subscription(topic: &str, filter: &Option<FilterExpression>) -> Outcome<SubscriptionData> {
+pub(crate) fn subscription(topic: &str, filter: &Option<FilterExpression>) -> Outcome<SubscriptionData> {
     let (text, is_sql) = filter.as_ref().map_or(("", false), |f| (f.expression.trim(), f.kind() == FilterType::Sql));
     let illegal =
         |why: String| refuse(Code::IllegalFilterExpression, format!("the filter expression of {topic} {why}"));

@@ -2,10 +2,10 @@
 use crate::api::{Code, Status};
 use uringmq_proto::codes::response as rc;
 
-pub type Outcome<T> = Result<T, Fault>;
+pub(crate) type Outcome<T> = Result<T, Fault>;
 
 #[derive(Clone, Debug)]
-pub struct Fault {
+pub(crate) struct Fault {
     pub code: Code,
     pub message: String,
     /// Whether the request is known not to have been executed, so that a retry cannot cause a duplicate.
@@ -23,18 +23,18 @@ const NOT_SERVING: &str = "[REJECTREQUEST]";
 impl Fault {
     /// The error text for an expired receipt handle. It includes the status code's name, because applications search
     /// for that.
-    pub const EXPIRED: &str = "receipt handle is expired (INVALID_RECEIPT_HANDLE)";
+    pub(crate) const EXPIRED: &str = "receipt handle is expired (INVALID_RECEIPT_HANDLE)";
 
-    pub fn new(code: Code, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
         Fault { code, message: message.into(), is_unsent: false }
     }
 
-    pub fn internal(message: impl ToString) -> Self {
+    pub(crate) fn internal(message: impl ToString) -> Self {
         Fault::new(Code::InternalServerError, message.to_string())
     }
 
     /// Maps a remoting error response to a gRPC status.
-    pub fn of_response(code: i32, remark: Option<&str>) -> Self {
+    pub(crate) fn of_response(code: i32, remark: Option<&str>) -> Self {
         let remark = remark.map_or_else(|| format!("response code {code}"), str::to_owned);
         let code = match code {
             rc::NO_PERMISSION | rc::SYSTEM_ERROR
@@ -60,7 +60,7 @@ impl Fault {
     }
 
     /// Whether this is a client error (4xxxx) rather than a server error (5xxxx).
-    pub fn is_client_error(&self) -> bool {
+    pub(crate) fn is_client_error(&self) -> bool {
         (self.code as i32) < Code::InternalError as i32
     }
 }
@@ -71,10 +71,10 @@ impl From<Fault> for Status {
     }
 }
 
-pub fn status_of<T>(outcome: &Outcome<T>) -> Status {
+pub(crate) fn status_of<T>(outcome: &Outcome<T>) -> Status {
     outcome.as_ref().map_or_else(|fault| fault.clone().into(), |_| Status::ok())
 }
 
-pub fn refuse<T>(code: Code, message: impl Into<String>) -> Outcome<T> {
+pub(crate) fn refuse<T>(code: Code, message: impl Into<String>) -> Outcome<T> {
     Err(Fault::new(code, message))
 }

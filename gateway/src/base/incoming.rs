@@ -27,7 +27,7 @@ const SETTABLE: [&str; 6] = [
 ];
 
 /// Whether `key` is a system property of brokers or client libraries rather than a user property.
-pub fn is_reserved(key: &str) -> bool {
+pub(crate) fn is_reserved(key: &str) -> bool {
     const OF_CLIENTS: &[&str] = &[
         "BUYER_ID",
         "TRANSFER_FLAG",
@@ -49,7 +49,7 @@ pub fn is_reserved(key: &str) -> bool {
 }
 
 /// Derives a message's type from its encoded properties.
-pub fn type_of(properties: &str) -> MessageType {
+pub(crate) fn type_of(properties: &str) -> MessageType {
     const BY_RANK: [MessageType; 6] = [
         MessageType::Transaction,
         MessageType::Delay,
@@ -69,7 +69,7 @@ pub fn type_of(properties: &str) -> MessageType {
     BY_RANK[message::properties(properties).map(rank).min().unwrap_or(5)]
 }
 
-pub struct Incoming<'a> {
+pub(crate) struct Incoming<'a> {
     pub id: &'a str,
     pub kind: MessageType,
     /// The message group or lite topic. Messages with the same key go to the same queue.
@@ -80,7 +80,7 @@ pub struct Incoming<'a> {
 }
 
 impl<'a> Incoming<'a> {
-    pub fn read(message: &'a Message, topic: &str, peer: SocketAddr, broker: &dyn Broker) -> Outcome<Self> {
+    pub(crate) fn read(message: &'a Message, topic: &str, peer: SocketAddr, broker: &dyn Broker) -> Outcome<Self> {
         let Some(system) = message.system_properties.as_ref().filter(|system| !system.message_id.is_empty()) else {
             return refuse(Code::IllegalMessageId, "message_id is empty");
         };
@@ -108,7 +108,7 @@ impl<'a> Incoming<'a> {
         Ok(Incoming { id: &system.message_id, kind: type_of(&properties), sharding_key, born_ms, properties, body })
     }
 
-    pub fn sys_flag(&self) -> i32 {
+    pub(crate) fn sys_flag(&self) -> i32 {
         if self.kind == MessageType::Transaction { sys_flag::TRANSACTION_PREPARED } else { 0 }
     }
 }
@@ -234,8 +234,8 @@ fn plain_body(message: &Message, system: &SystemProperties, bytes_max: usize) ->
 }
 
 /// The maximum request size. A `SendMessage` request may be larger by `maxMessageSize`.
-pub const REQUEST_BYTES_MAX: usize = 512 * 1024;
+pub(crate) const REQUEST_BYTES_MAX: usize = 512 * 1024;
 
-pub fn too_large(bytes_max: usize) -> Fault {
+pub(crate) fn too_large(bytes_max: usize) -> Fault {
     Fault::new(Code::MessageBodyTooLarge, format!("the body has more than {bytes_max} bytes (maxMessageSize)"))
 }

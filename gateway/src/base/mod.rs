@@ -1,17 +1,17 @@
 //! Settings, errors, memory budgets and message conversion. Nothing here does I/O.
-pub mod budget;
-pub mod check;
-pub mod fault;
-pub mod incoming;
-pub mod outgoing;
-pub mod peer;
-pub mod settings;
+pub(crate) mod budget;
+pub(crate) mod check;
+pub(crate) mod fault;
+pub(crate) mod incoming;
+pub(crate) mod outgoing;
+pub(crate) mod peer;
+pub(crate) mod settings;
 
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// Locks a mutex, ignoring poisoning. Blocking is acceptable because no such lock is held across an await or taken by a
 /// broker shard.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -12,7 +12,7 @@ use uringmq_proto::{compressed, names};
 const INFLATED_BYTES_MAX: usize = 16 << 20;
 
 /// The record at the start of `bytes`.
-pub fn record_in(bytes: &[u8]) -> Option<Record<'_>> {
+pub(crate) fn record_in(bytes: &[u8]) -> Option<Record<'_>> {
     match record::parse(bytes, false) {
         Ok(Found::Record(record)) => Some(record),
         _ => None,
@@ -21,7 +21,7 @@ pub fn record_in(bytes: &[u8]) -> Option<Record<'_>> {
 
 /// Converts `record`, which must have been parsed from `stored`, to a gRPC message. `topic` is the topic shown to the
 /// client, which for a retried message is its original topic.
-pub fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str, language: u8) -> Message {
+pub(crate) fn message_of(stored: &Bytes, record: &Record<'_>, topic: &str, language: u8) -> Message {
     let mut message = Message { topic: Resource::named(topic), ..Message::default() };
     let mut system = SystemProperties {
         message_type: type_of(record.properties).into(),

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The maximum number of concurrent calls on one connection.
-pub const CALLS_MAX: usize = 1024;
+pub(crate) const CALLS_MAX: usize = 1024;
 /// A response is assumed delivered if a new call arrives on its connection at least this long after it was sent.
 const TRANSIT_MAX: Duration = Duration::from_secs(5);
 
@@ -36,7 +36,7 @@ enum End {
     Aborted,
 }
 
-pub struct Peer {
+pub(crate) struct Peer {
     /// The client's address, taken from the PROXY protocol header if a load balancer sent one.
     pub address: SocketAddr,
     /// The local address that the peer connected to.
@@ -50,7 +50,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub fn new(address: SocketAddr, local: SocketAddr) -> Self {
+    pub(crate) fn new(address: SocketAddr, local: SocketAddr) -> Self {
         Peer {
             address,
             local,
@@ -63,43 +63,43 @@ impl Peer {
 
     /// Stands for a connection that the client at `address` had before the gateway's restart. It carries no calls, so
     /// its local address is never read.
-    pub fn from_before_restart(address: SocketAddr) -> Self {
+    pub(crate) fn from_before_restart(address: SocketAddr) -> Self {
         let unused_local = address;
         Peer::new(address, unused_local)
     }
 
-    pub fn begin_call(&self, now: Instant, is_telemetry: bool) {
+    pub(crate) fn begin_call(&self, now: Instant, is_telemetry: bool) {
         let mut activity = lock(&self.activity);
         activity.open_calls += 1;
         activity.last_call = Some(now);
         activity.has_had_telemetry |= is_telemetry;
     }
 
-    pub fn end_call(&self) {
+    pub(crate) fn end_call(&self) {
         lock(&self.activity).open_calls -= 1;
     }
 
     /// Records that the peer has closed the connection.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut activity = lock(&self.activity);
         let is_broken = activity.open_calls > 0 || activity.has_had_telemetry;
         activity.end = Some(if is_broken { End::Broken } else { End::Finished });
     }
 
-    pub fn abort(&self) {
+    pub(crate) fn abort(&self) {
         lock(&self.activity).end = Some(End::Aborted);
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         lock(&self.activity).end.is_some()
     }
 
-    pub fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         lock(&self.activity).end.is_some_and(|end| end != End::Finished)
     }
 
     /// Whether a response that was sent at this time counts as having arrived.
-    pub fn has_received(&self, sent: Instant) -> bool {
+    pub(crate) fn has_received(&self, sent: Instant) -> bool {
         let activity = lock(&self.activity);
         match activity.end {
             None | Some(End::Broken) => {
@@ -112,51 +112,51 @@ impl Peer {
     }
 
     /// Whether a response that was sent at this time may have been lost with the connection.
-    pub fn may_have_lost(&self, sent: Instant) -> bool {
+    pub(crate) fn may_have_lost(&self, sent: Instant) -> bool {
         self.is_closed() && !self.has_received(sent)
     }
 
-    pub fn record_delivery(&self) {
+    pub(crate) fn record_delivery(&self) {
         lock(&self.activity).last_delivery = Some(Instant::now());
     }
 
-    pub fn may_have_messages_in_transit(&self) -> bool {
+    pub(crate) fn may_have_messages_in_transit(&self) -> bool {
         let last_delivery = lock(&self.activity).last_delivery;
         last_delivery.is_some_and(|sent| !self.has_received(sent))
     }
 
     /// Records that all responses so far have arrived.
-    pub fn mark_responses_received(&self) {
+    pub(crate) fn mark_responses_received(&self) {
         lock(&self.activity).confirmed = Some(Instant::now());
     }
 
-    pub fn mark_used(&self) {
+    pub(crate) fn mark_used(&self) {
         self.is_used.store(true, Relaxed);
     }
 
     /// Returns whether the client has made a call since the last check, and resets the flag. Even an otherwise idle
     /// client sends heartbeats.
-    pub fn was_used(&self) -> bool {
+    pub(crate) fn was_used(&self) -> bool {
         self.is_used.swap(false, Relaxed)
     }
 
     /// Counts a queued response chunk. Returns the current period, which must later be passed to `count_sent`.
-    pub fn count_unsent(&self) -> usize {
+    pub(crate) fn count_unsent(&self) -> usize {
         let period = self.period.load(Relaxed);
         self.unsent[period].fetch_add(1, Relaxed);
         period
     }
 
-    pub fn count_sent(&self, period: usize) {
+    pub(crate) fn count_sent(&self, period: usize) {
         self.unsent[period].fetch_sub(1, Relaxed);
     }
 
-    pub fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         self.unsent.iter().any(|count| count.load(Relaxed) > 0)
     }
 
     /// Starts a new check period. Returns true if a response stayed unsent throughout the previous period.
-    pub fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         let next = self.period.fetch_xor(1, Relaxed) ^ 1;
         self.unsent[next].load(Relaxed) > 0
     }

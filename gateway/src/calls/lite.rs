@@ -18,7 +18,7 @@ const QUOTA_SLACK: usize = 300;
 
 /// Fails if the local broker hosts the topic but has light queues disabled, because it would store lite messages and
 /// never deliver them. Other brokers' settings are not known here.
-pub fn check_enabled(call: &Call, route: &Route) -> Outcome<()> {
+pub(crate) fn check_enabled(call: &Call, route: &Route) -> Outcome<()> {
     let settings = &call.cluster.settings;
     if !settings.broker.has_light_queues() && route.groups.iter().any(|group| group.name == settings.broker_name) {
         refuse(Code::Unsupported, "lite topics need enableLmq=true and enableMultiDispatch=true")
@@ -27,7 +27,7 @@ pub fn check_enabled(call: &Call, route: &Route) -> Outcome<()> {
     }
 }
 
-pub async fn sync_subscription(call: &Call, request: SyncLiteSubscriptionRequest) -> Outcome<Reply> {
+pub(crate) async fn sync_subscription(call: &Call, request: SyncLiteSubscriptionRequest) -> Outcome<Reply> {
     let topic = check::topic(&request.topic)?;
     let name = check::group(&request.group)?;
     call.caller.may_consume(name, topic)?;
@@ -65,11 +65,11 @@ pub async fn sync_subscription(call: &Call, request: SyncLiteSubscriptionRequest
     send_to_brokers(&*call.client()?, change, call.timeout()).await.map(|()| Reply::ok())
 }
 
-pub fn change_of(action: Action, group: &str, topic: &str) -> SubscriptionChange {
+pub(crate) fn change_of(action: Action, group: &str, topic: &str) -> SubscriptionChange {
     SubscriptionChange { action: Some(action), group: group.to_owned(), topic: topic.to_owned(), ..Default::default() }
 }
 
-pub async fn send_to_brokers(client: &Client, change: SubscriptionChange, timeout: Duration) -> Outcome<()> {
+pub(crate) async fn send_to_brokers(client: &Client, change: SubscriptionChange, timeout: Duration) -> Outcome<()> {
     let (topic, change) = (change.topic.clone(), SubscriptionChange { client_id: client.id.clone(), ..change });
     let route = client.cluster.route(&topic).await?;
     let body = fastjson::to_vec(&SubscriptionChanges { subscription_set: vec![change] });

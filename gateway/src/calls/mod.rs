@@ -1,13 +1,13 @@
 //! The handlers of the gRPC methods. Each validates its request, checks the caller's permissions, and then sends
 //! remoting requests to brokers.
-pub mod lite;
+pub(crate) mod lite;
 mod popped;
-pub mod receive;
-pub mod route;
-pub mod send;
-pub mod session;
-pub mod settle;
-pub mod telemetry;
+pub(crate) mod receive;
+pub(crate) mod route;
+pub(crate) mod send;
+pub(crate) mod session;
+pub(crate) mod settle;
+pub(crate) mod telemetry;
 
 use crate::api::{Code, Status, StatusResponse, frame};
 use crate::base::fault::{Fault, Outcome};
@@ -25,7 +25,7 @@ const BROKER_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// bare timeout.
 const MARGIN: Duration = Duration::from_millis(100);
 
-pub struct Call {
+pub(crate) struct Call {
     pub caller: Caller,
     pub cluster: Arc<Cluster>,
     pub clients: Arc<Clients>,
@@ -45,7 +45,7 @@ impl Call {
 }
 
 /// An encoded response, including its gRPC length prefix.
-pub struct Reply {
+pub(crate) struct Reply {
     pub code: Code,
     pub framed: Vec<u8>,
 }

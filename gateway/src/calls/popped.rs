@@ -14,7 +14,7 @@ use uringmq_proto::names;
 use uringmq_proto::receipt::{Receipt, Source};
 use uringmq_proto::record::Record;
 
-pub struct Popped {
+pub(crate) struct Popped {
     /// The message's commit log record.
     pub stored: Bytes,
     pub handle: Handle,
@@ -27,7 +27,7 @@ pub struct Popped {
 }
 
 impl Popped {
-    pub fn has_exhausted(&self, attempts: i32) -> bool {
+    pub(crate) fn has_exhausted(&self, attempts: i32) -> bool {
         !self.is_new && self.failures >= attempts
     }
 }
@@ -48,7 +48,7 @@ fn lite_offset(record: &Record<'_>, queue: &str) -> Option<i64> {
     places.find(|(name, _)| *name == queue)?.1.parse().ok()
 }
 
-pub fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) -> Outcome<Vec<Popped>> {
+pub(crate) fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite: bool) -> Outcome<Vec<Popped>> {
     let damaged = || Fault::internal("the broker's response has a damaged message");
     // What the receipts of all messages share. The position is filled in for each.
     let of_pop = Receipt {

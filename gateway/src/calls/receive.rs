@@ -34,7 +34,7 @@ use uringmq_proto::headers::lite::PopLiteMessage;
 use uringmq_proto::headers::pop::PopMessage;
 use uringmq_proto::message::{self, prop};
 
-pub const POLL_MS_MAX: i64 = 20_000;
+pub(crate) const POLL_MS_MAX: i64 = 20_000;
 /// A long poll ends this long before the call's deadline, or halfway to the deadline if that is later.
 const POLL_MARGIN_MS: i64 = 1000;
 /// The time allowed for the broker's response beyond the poll time.
@@ -57,7 +57,7 @@ const RENEWED_MAX: usize = 32_768;
 
 /// The response stream of one `ReceiveMessage` call: a status, the messages and a delivery timestamp. Messages are
 /// converted only when the connection can accept them.
-pub struct Delivery {
+pub(crate) struct Delivery {
     code: Code,
     /// The encoded status. It is empty once `next_piece` has returned it.
     first: Vec<u8>,
@@ -100,7 +100,7 @@ impl Delivery {
         Delivery { code: first.code, first: first.framed, batch, given: 0 }
     }
 
-    pub fn code(&self) -> Code {
+    pub(crate) fn code(&self) -> Code {
         self.code
     }
 
@@ -108,12 +108,12 @@ impl Delivery {
         self.batch.as_ref().map_or(0, |batch| batch.messages.len())
     }
 
-    pub fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         !self.first.is_empty() || self.given < self.count()
     }
 
     /// Encodes the next chunk of length-prefixed responses.
-    pub fn next_piece(&mut self) -> Vec<u8> {
+    pub(crate) fn next_piece(&mut self) -> Vec<u8> {
         let mut piece = std::mem::take(&mut self.first);
         if let Some(batch) = &self.batch {
             piece.reserve((batch.frame.body.len() + batch.messages.len() * 256).min(PIECE_BYTES));
@@ -132,7 +132,7 @@ impl Delivery {
     }
 
     /// Marks the delivery as fully sent, so that dropping it does not make its messages visible again.
-    pub fn complete(mut self) {
+    pub(crate) fn complete(mut self) {
         self.batch.iter_mut().for_each(|batch| batch.messages.clear());
     }
 }
@@ -157,7 +157,7 @@ fn poll_ms(call: &Call, request: &ReceiveMessageRequest) -> Outcome<i64> {
 }
 
 /// Pops messages. If the master is unavailable, waits for a failover and retries, until `await_failover` gives up.
-pub async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Outcome<Delivery> {
+pub(crate) async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Outcome<Delivery> {
     let mut first_failure = None;
     loop {
         match (pop(call, &request).await, &request.message_queue) {

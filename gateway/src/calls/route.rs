@@ -81,7 +81,7 @@ fn queue_of(topic: &Option<Resource>, group: &BrokerGroup, broker_id: i64, endpo
     MessageQueue { topic: topic.clone(), broker: Some(broker), ..MessageQueue::default() }
 }
 
-pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Reply> {
+pub(crate) async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Reply> {
     let topic = check::topic(&request.topic)?;
     call.caller.may_use(topic, Actions::PUB | Actions::SUB)?;
     let mut endpoints = endpoints_of(call, request.endpoints)?;
@@ -124,7 +124,7 @@ pub async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Rep
 
 /// The members of a group share all queues. A pop reads from any queue of its broker, regardless of the queue that the
 /// client names.
-pub async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> Outcome<Reply> {
+pub(crate) async fn query_assignment(call: &Call, request: QueryAssignmentRequest) -> Outcome<Reply> {
     let topic = check::topic(&request.topic)?;
     let group = check::group(&request.group)?;
     call.caller.may_consume(group, topic)?;

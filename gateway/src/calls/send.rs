@@ -27,7 +27,7 @@ const MESSAGES_MAX: usize = 1024;
 
 /// Limits the number of messages in a request before it is decoded, because an empty message takes 2 bytes on the wire
 /// but hundreds in memory.
-pub fn check_count(mut encoded: &[u8]) -> Outcome<()> {
+pub(crate) fn check_count(mut encoded: &[u8]) -> Outcome<()> {
     for _ in 0..=MESSAGES_MAX {
         // Leave it to the decoder to report a malformed request.
         let Ok((tag, wire_type)) = decode_key(&mut encoded) else { return Ok(()) };
@@ -52,7 +52,7 @@ fn check_type(call: &Call, topic: &str, route: &Route, kind: MessageType) -> Out
 
 /// Sends the request's messages. Nothing is stored unless all are valid. Each message is then stored separately and
 /// gets its own result entry.
-pub async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<Reply> {
+pub(crate) async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<Reply> {
     let Some(first) = request.messages.first() else { return refuse(Code::MessageCorrupted, "no message to send") };
     let topic = check::topic(&first.topic)?;
     call.caller.may_use(topic, Actions::PUB)?;
@@ -189,7 +189,7 @@ fn entry_of(stored: &Frame, target: &Target<'_>, message: &Incoming<'_>) -> Outc
 }
 
 /// Commits or rolls back a transaction. Responds only after the broker has stored the outcome.
-pub async fn end_transaction(call: &Call, request: EndTransactionRequest) -> Outcome<Reply> {
+pub(crate) async fn end_transaction(call: &Call, request: EndTransactionRequest) -> Outcome<Reply> {
     let topic = check::topic(&request.topic)?;
     call.caller.may_use(topic, Actions::PUB)?;
     let Some(id) = TransactionId::parse(&request.transaction_id) else {
@@ -216,7 +216,7 @@ pub async fn end_transaction(call: &Call, request: EndTransactionRequest) -> Out
     Ok(Reply::ok())
 }
 
-pub async fn recall_message(call: &Call, request: RecallMessageRequest) -> Outcome<Reply> {
+pub(crate) async fn recall_message(call: &Call, request: RecallMessageRequest) -> Outcome<Reply> {
     let topic = check::topic(&request.topic)?;
     call.caller.may_use(topic, Actions::PUB)?;
     call.cluster.checked_route(topic, |route| check_type(call, topic, route, MessageType::Delay)).await?;

@@ -23,7 +23,7 @@ use uringmq_proto::headers::client::UnregisterClient;
 /// a heartbeat, or the client would avoid this gateway.
 const BROKER_MAX: Duration = Duration::from_millis(1500);
 /// The maximum number of topics per client.
-pub const TOPICS_MAX: usize = 4096;
+pub(crate) const TOPICS_MAX: usize = 4096;
 /// The estimated memory per published or subscribed topic, excluding its filter.
 const TOPIC_BYTES: usize = 512;
 
@@ -32,12 +32,12 @@ pub(super) fn filter_bytes(subscription: &SubscriptionData) -> usize {
     16 * subscription.sub_string.len()
 }
 
-pub fn role_bytes(role: &Role) -> usize {
+pub(crate) fn role_bytes(role: &Role) -> usize {
     let filters: usize = role.subscriptions.iter().map(filter_bytes).sum();
     (role.published.len() + role.subscriptions.len()) * TOPIC_BYTES + filters
 }
 
-pub async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Outcome<Reply> {
+pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Outcome<Reply> {
     let client = call.client()?;
     let Some(role) = client.role() else {
         return refuse(Code::UnrecognizedClientType, "cannot find client settings for this client");
@@ -48,7 +48,7 @@ pub async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Outcome<Reply> {
 
 /// Sends a heartbeat to the masters of the client's topics. Fails only if a broker denies the user access, since an
 /// unreachable master will get the next heartbeat.
-pub async fn register(client: &Client, role: &Role) -> Outcome<()> {
+pub(crate) async fn register(client: &Client, role: &Role) -> Outcome<()> {
     let topics = Vec::from_iter(role.published.iter().chain(role.subscriptions.iter().map(|data| &data.topic)));
     let routes = join_all(topics.iter().map(|topic| Box::pin(client.cluster.route(topic)))).await;
     let mut masters = BTreeMap::new();
@@ -91,7 +91,7 @@ pub async fn register(client: &Client, role: &Role) -> Outcome<()> {
 }
 
 /// Stops the transaction checks for a producer whose telemetry stream has ended.
-pub fn leave_producer_groups(client: &Client) {
+pub(crate) fn leave_producer_groups(client: &Client) {
     let Some(role) = client.role() else { return };
     for address in client.links.addresses() {
         for topic in &role.published {
@@ -105,7 +105,7 @@ pub fn leave_producer_groups(client: &Client) {
 
 /// Replaces the client's role after new settings arrive. A producer keeps its earlier topics, because they may have
 /// open transactions.
-pub fn replace_role(client: &Client, mut role: Role) -> Arc<Role> {
+pub(crate) fn replace_role(client: &Client, mut role: Role) -> Arc<Role> {
     if role.group.is_none()
         && let Some(old) = client.role()
     {
@@ -136,7 +136,7 @@ fn extend(client: &Client, mut role: Role, add: impl FnOnce(&mut Role)) -> Optio
 }
 
 /// Registers the client as a producer of `topic`, so that it receives the topic's transaction checks.
-pub async fn register_producer_topic(client: &Client, topic: &str) {
+pub(crate) async fn register_producer_topic(client: &Client, topic: &str) {
     if !client.commands.is_attached() {
         client.expect_stream();
     }
@@ -151,7 +151,7 @@ pub async fn register_producer_topic(client: &Client, topic: &str) {
 
 /// Registers the filter of a receive with the brokers, if it is new. Some clients list no topics in their settings,
 /// and some do not resend their settings after a gateway restart or a change of their filter.
-pub async fn subscribe(client: &Client, kind: ClientType, group: &str, filter: &SubscriptionData) {
+pub(crate) async fn subscribe(client: &Client, kind: ClientType, group: &str, filter: &SubscriptionData) {
     if client.role().is_some_and(|role| role.subscriptions.iter().any(|known| is_same_filter(known, filter))) {
         return;
     }
@@ -168,7 +168,7 @@ fn is_same_filter(one: &SubscriptionData, other: &SubscriptionData) -> bool {
     one.topic == other.topic && one.sub_string == other.sub_string && one.expression_type == other.expression_type
 }
 
-pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) -> Outcome<Reply> {
+pub(crate) async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) -> Outcome<Reply> {
     if let Some(client) = call.clients.remove(&call.caller) {
         // Spawn a task, so that the cleanup completes even if the client does not wait.
         tokio::spawn(end(client)).await.expect("a panic ends the process");
@@ -178,7 +178,7 @@ pub async fn notify_termination(call: &Call, _: NotifyClientTerminationRequest) 
 
 /// Cleans up after a client that was removed from the client table. Closing its broker connections ends its group
 /// memberships, and the pops that a broker has not ended on request.
-pub async fn end(client: Arc<Client>) {
+pub(crate) async fn end(client: Arc<Client>) {
     client.receives.end().await;
     client.links.close();
     renewal::release_all(&client).await;

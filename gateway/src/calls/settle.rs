@@ -24,7 +24,7 @@ fn handle_of(subject: Arc<Subject>, text: &str, lite_topic: &Option<String>) -> 
     Ok(Handle::new(subject, check::optional_lite_topic(lite_topic)?, text.to_owned()))
 }
 
-pub async fn ack_message(call: &Call, request: AckMessageRequest) -> Outcome<Reply> {
+pub(crate) async fn ack_message(call: &Call, request: AckMessageRequest) -> Outcome<Reply> {
     let (subject, count) = (subject_of(call, &request.group, &request.topic)?, request.entries.len());
     if !(1..=ENTRIES_MAX).contains(&count) {
         return refuse(Code::BadRequest, format!("the request has {count} entries, not 1 to {ENTRIES_MAX}"));
@@ -48,7 +48,7 @@ async fn acknowledge(client: &Arc<Client>, subject: Arc<Subject>, entry: &AckMes
 
 /// Changes a message's invisible time. A failed response echoes the request's receipt handle, because clients adopt the
 /// returned handle regardless of the status.
-pub async fn change_invisible_duration(call: &Call, request: ChangeInvisibleDurationRequest) -> Outcome<Reply> {
+pub(crate) async fn change_invisible_duration(call: &Call, request: ChangeInvisibleDurationRequest) -> Outcome<Reply> {
     let changed = change(call, &request).await;
     let (status, receipt_handle) = (status_of(&changed), changed.map_or(request.receipt_handle, |handle| handle.text));
     Ok(Reply::of(status, |status| ChangeInvisibleDurationResponse { status, receipt_handle }))
@@ -63,7 +63,10 @@ async fn change(call: &Call, request: &ChangeInvisibleDurationRequest) -> Outcom
     claim.settle(outcome)
 }
 
-pub async fn forward_to_dead_letters(call: &Call, request: ForwardMessageToDeadLetterQueueRequest) -> Outcome<Reply> {
+pub(crate) async fn forward_to_dead_letters(
+    call: &Call,
+    request: ForwardMessageToDeadLetterQueueRequest,
+) -> Outcome<Reply> {
     let handle =
         handle_of(subject_of(call, &request.group, &request.topic)?, &request.receipt_handle, &request.lite_topic)?;
     let client = call.client()?;

@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use uringmq_security::acl::Actions;
 
 /// The server side of one open telemetry stream.
-pub struct Telemetry {
+pub(crate) struct Telemetry {
     call: Call,
     stream: Stream,
     client: Weak<Client>,
@@ -30,11 +30,11 @@ impl Drop for Telemetry {
 }
 
 impl Telemetry {
-    pub fn new(call: Call, stream: Stream) -> Self {
+    pub(crate) fn new(call: Call, stream: Stream) -> Self {
         Telemetry { call, stream, client: Weak::new() }
     }
 
-    pub async fn handle(&mut self, received: TelemetryCommand) -> Outcome<()> {
+    pub(crate) async fn handle(&mut self, received: TelemetryCommand) -> Outcome<()> {
         let nonce = match received.command {
             Some(Command::Settings(settings)) => return Box::pin(self.apply_settings(*settings)).await,
             Some(Command::ThreadStackTrace(ref trace)) => trace.nonce.clone(),

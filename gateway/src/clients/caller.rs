@@ -13,7 +13,7 @@ use uringmq_security::acl::{self, AclStore, Actions, Entry, Kind, User};
 
 const CLIENT_ID_BYTES_MAX: usize = 255;
 
-pub struct Caller {
+pub(crate) struct Caller {
     pub peer: Arc<Peer>,
     pub client_id: String,
     pub language: u8,
@@ -24,7 +24,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub fn of(headers: &HeaderMap, peer: Arc<Peer>, users: &AclStore) -> Outcome<Self> {
+    pub(crate) fn of(headers: &HeaderMap, peer: Arc<Peer>, users: &AclStore) -> Outcome<Self> {
         let text = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
         let user = if users.authenticates() {
             authenticate(users, &peer, text(header::AUTHORIZATION), text(header::DATE_TIME)).map_err(|why| {
@@ -49,18 +49,18 @@ impl Caller {
     }
 
     /// The identity of a client from before a restart. It makes no calls.
-    pub fn restored(peer: Arc<Peer>, client_id: String, language: u8, user: Option<Arc<User>>) -> Self {
+    pub(crate) fn restored(peer: Arc<Peer>, client_id: String, language: u8, user: Option<Arc<User>>) -> Self {
         Caller { peer, client_id, language, user, needs_policy: true, deadline: None }
     }
 
     /// Returns the time left until the call's deadline, if it has one.
-    pub fn remaining(&self) -> Option<Duration> {
+    pub(crate) fn remaining(&self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Fails if the user has changed since the call began. A stream may outlive its user's password or permissions;
     /// after this error the client opens a new stream.
-    pub fn check_unchanged(&self, users: &AclStore) -> Outcome<()> {
+    pub(crate) fn check_unchanged(&self, users: &AclStore) -> Outcome<()> {
         match &self.user {
             Some(user) if users.table().user(user.name()) != Some(user) => {
                 refuse(Code::Unauthorized, format!("User:{} has changed since this stream began.", user.name()))
@@ -69,18 +69,18 @@ impl Caller {
         }
     }
 
-    pub fn may_consume(&self, group: &str, topic: &str) -> Outcome<()> {
+    pub(crate) fn may_consume(&self, group: &str, topic: &str) -> Outcome<()> {
         self.may_join(group)?;
         self.may_use(topic, Actions::SUB)
     }
 
-    pub fn may_join(&self, group: &str) -> Outcome<()> {
+    pub(crate) fn may_join(&self, group: &str) -> Outcome<()> {
         self.check(Kind::Group, group, Actions::SUB)
     }
 
     /// Checks the caller's permission on a topic. A group's consumers may also use that group's dead-letter and retry
     /// topics.
-    pub fn may_use(&self, topic: &str, actions: Actions) -> Outcome<()> {
+    pub(crate) fn may_use(&self, topic: &str, actions: Actions) -> Outcome<()> {
         let owner = topic.strip_prefix(names::DLQ_PREFIX).or_else(|| topic.strip_prefix(names::RETRY_PREFIX));
         self.check(Kind::Topic, topic, actions)
             .or_else(|refusal| owner.map_or(Err(refusal), |group| self.may_join(group)))

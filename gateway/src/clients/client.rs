@@ -1,12 +1,12 @@
 //! The gateway's state for one gRPC client.
 mod acks;
-pub mod commands;
+pub(crate) mod commands;
 mod expiry;
-pub mod handle;
-pub mod prefetch;
+pub(crate) mod handle;
+pub(crate) mod prefetch;
 mod presence;
-pub mod receives;
-pub mod renewal;
+pub(crate) mod receives;
+pub(crate) mod renewal;
 
 use super::caller::Caller;
 use crate::api::ClientType;
@@ -36,7 +36,7 @@ use uringmq_security::acl::User;
 const BYTES: usize = 16 * 1024;
 
 /// A client's type, group and topics, as declared in its settings or inferred from its calls.
-pub struct Role {
+pub(crate) struct Role {
     pub kind: ClientType,
     /// A producer's topics. Each topic name is also used as the producer group name on the brokers.
     pub published: BTreeSet<String>,
@@ -48,7 +48,7 @@ pub struct Role {
 
 impl Role {
     /// Creates a role without topics.
-    pub fn empty(kind: ClientType, group: Option<String>, cluster: &Cluster) -> Self {
+    pub(crate) fn empty(kind: ClientType, group: Option<String>, cluster: &Cluster) -> Self {
         Role {
             kind,
             published: BTreeSet::new(),
@@ -58,12 +58,12 @@ impl Role {
         }
     }
 
-    pub fn is_lite(&self) -> bool {
+    pub(crate) fn is_lite(&self) -> bool {
         matches!(self.kind, ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer)
     }
 }
 
-pub struct Client {
+pub(crate) struct Client {
     pub id: String,
     pub language: u8,
     /// The address of the first call, by which the local broker knows the client.
@@ -83,7 +83,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(cluster: &Arc<Cluster>, caller: &Caller) -> Outcome<Arc<Self>> {
+    pub(crate) fn new(cluster: &Arc<Cluster>, caller: &Caller) -> Outcome<Arc<Self>> {
         let _charge = cluster.budgets.held.take(BYTES)?;
         Ok(Arc::new_cyclic(|this: &Weak<Client>| {
             let this = this.clone();
@@ -117,47 +117,47 @@ impl Client {
         }))
     }
 
-    pub fn record_call(&self, caller: &Caller) {
+    pub(crate) fn record_call(&self, caller: &Caller) {
         lock(&self.user).clone_from(&caller.user);
         lock(&self.presence).record_call(&caller.peer);
     }
 
     /// Arranges for a warning to be logged unless the client opens a telemetry stream soon.
-    pub fn expect_stream(&self) {
+    pub(crate) fn expect_stream(&self) {
         lock(&self.presence).expect_stream();
     }
 
     /// Advances the client's timers. Must be called once per second.
-    pub fn tick(&self) {
+    pub(crate) fn tick(&self) {
         self.prefetch.tick();
         let stream = self.commands.peer();
         lock(&self.presence).tick(&self.id, stream.as_deref());
     }
 
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         lock(&self.presence).is_gone()
     }
 
-    pub fn user_name(&self) -> Option<String> {
+    pub(crate) fn user_name(&self) -> Option<String> {
         lock(&self.user).as_ref().map(|user| user.name().to_owned())
     }
 
-    pub fn role(&self) -> Option<Arc<Role>> {
+    pub(crate) fn role(&self) -> Option<Arc<Role>> {
         lock(&self.role).clone()
     }
 
-    pub fn set_role(&self, role: Arc<Role>) {
+    pub(crate) fn set_role(&self, role: Arc<Role>) {
         *lock(&self.role) = Some(role);
     }
 
     /// Queues a request immediately, signed as this client's user. The future yields the response, whatever its code.
-    pub fn ask(&self, address: &str, request: Request<'_>) -> impl Future<Output = Outcome<Frame>> + use<> {
+    pub(crate) fn ask(&self, address: &str, request: Request<'_>) -> impl Future<Output = Outcome<Frame>> + use<> {
         let user = lock(&self.user).clone();
         self.links.to(address).ask(request, user.as_deref().map(User::credentials))
     }
 
     /// Like `ask`, but fails on an error response. A failure may invalidate the cached route of `topic`.
-    pub fn ask_ok<'a>(
+    pub(crate) fn ask_ok<'a>(
         &'a self,
         topic: &'a str,
         address: &'a str,
@@ -171,7 +171,7 @@ impl Client {
 
     /// Like `ask_ok`, but sends to the master of the broker group `broker`. If the master is unavailable, waits for a
     /// failover and retries.
-    pub async fn ask_master(&self, topic: &str, broker: &str, request: Request<'_>) -> Outcome<Frame> {
+    pub(crate) async fn ask_master(&self, topic: &str, broker: &str, request: Request<'_>) -> Outcome<Frame> {
         let since = Instant::now();
         let left = || request.timeout.saturating_sub(since.elapsed());
         let has_broker = |route: &Route| match route.master_of(broker) {

@@ -28,7 +28,7 @@ struct Holder {
 }
 
 /// Writes the file, unless no message is held. It is not synced, because its loss only causes redeliveries.
-pub fn save(clients: &Clients, path: &Path) -> io::Result<()> {
+pub(crate) fn save(clients: &Clients, path: &Path) -> io::Result<()> {
     let holder = |client: Arc<Client>| Holder {
         client_id: client.id.clone(),
         user: client.user_name(),
@@ -46,7 +46,7 @@ pub fn save(clients: &Clients, path: &Path) -> io::Result<()> {
 /// # Errors
 /// Fails if the file cannot be read, deleted or parsed, or the memory for clients is used up. The holders that were
 /// restored by then stay.
-pub fn restore(clients: &Clients, cluster: &Arc<Cluster>, path: &Path) -> io::Result<()> {
+pub(crate) fn restore(clients: &Clients, cluster: &Arc<Cluster>, path: &Path) -> io::Result<()> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         read => read?,

@@ -1,8 +1,8 @@
 //! The gateway's table of gRPC clients.
-pub mod caller;
-pub mod client;
-pub mod holders_file;
-pub mod transaction_id;
+pub(crate) mod caller;
+pub(crate) mod client;
+pub(crate) mod holders_file;
+pub(crate) mod transaction_id;
 
 use crate::base::fault::Outcome;
 use crate::base::{read, write};
@@ -13,7 +13,7 @@ use hashbrown::HashMap;
 use std::sync::{Arc, RwLock};
 
 #[derive(Default)]
-pub struct Clients {
+pub(crate) struct Clients {
     table: RwLock<HashMap<String, Arc<Client>>>,
 }
 
@@ -26,7 +26,7 @@ fn key_of(caller: &Caller) -> String {
 impl Clients {
     /// Returns the caller's client state, creating it if needed. Any call can create it, because after a gateway
     /// restart other calls arrive before the client's settings.
-    pub fn of(&self, cluster: &Arc<Cluster>, caller: &Caller) -> Outcome<Arc<Client>> {
+    pub(crate) fn of(&self, cluster: &Arc<Cluster>, caller: &Caller) -> Outcome<Arc<Client>> {
         let key = key_of(caller);
         let known =
             |table: &HashMap<_, Arc<Client>>| table.get(&key).inspect(|client| client.record_call(caller)).cloned();
@@ -42,15 +42,15 @@ impl Clients {
         Ok(client)
     }
 
-    pub fn remove(&self, caller: &Caller) -> Option<Arc<Client>> {
+    pub(crate) fn remove(&self, caller: &Caller) -> Option<Arc<Client>> {
         write(&self.table).remove(&key_of(caller))
     }
 
-    pub fn remove_gone(&self) -> Vec<Arc<Client>> {
+    pub(crate) fn remove_gone(&self) -> Vec<Arc<Client>> {
         write(&self.table).extract_if(|_, client| client.is_gone()).map(|(_, client)| client).collect()
     }
 
-    pub fn all(&self) -> Vec<Arc<Client>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
         read(&self.table).values().cloned().collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct TransactionId<'a> {
+pub(crate) struct TransactionId<'a> {
     /// The half message's queue offset in the half topic.
     pub half_offset: i64,
     pub log_offset: i64,
@@ -11,7 +11,7 @@ pub struct TransactionId<'a> {
 }
 
 impl<'a> TransactionId<'a> {
-    pub fn parse(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.splitn(3, '@');
         let (half_offset, log_offset) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         Some(TransactionId { half_offset, log_offset, broker: parts.next()? })

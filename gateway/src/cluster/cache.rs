@@ -18,7 +18,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// An entry that is unused for this long is evicted.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
 
-pub struct Cache<T> {
+pub(crate) struct Cache<T> {
     entries: Arc<RwLock<HashMap<Box<str>, Entry<T>>>>,
 }
 
@@ -48,7 +48,7 @@ impl<T> Default for Cache<T> {
 impl<T: Send + Sync + 'static> Cache<T> {
     /// Returns the value for `key`, fetching or refreshing it as needed. `fetch` receives the cached value, if any.
     /// After a server error the cached value stays in use; a client error evicts it.
-    pub async fn get(
+    pub(crate) async fn get(
         &self,
         key: &str,
         fetch: impl FnOnce(Option<Arc<T>>) -> BoxFuture<'static, Outcome<T>>,
@@ -109,11 +109,11 @@ impl<T: Send + Sync + 'static> Cache<T> {
     }
 
     /// Invalidates an entry, so that the next `get` waits for a refresh.
-    pub fn invalidate(&self, key: &str) {
+    pub(crate) fn invalidate(&self, key: &str) {
         write(&self.entries).get_mut(key).into_iter().for_each(|entry| entry.is_invalid = true);
     }
 
-    pub fn sweep(&self) {
+    pub(crate) fn sweep(&self) {
         write(&self.entries).retain(|_, entry| entry.asked.elapsed() < UNUSED_MAX);
     }
 }

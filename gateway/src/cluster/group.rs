@@ -7,7 +7,7 @@ const LITE_QUOTA_DEFAULT: i32 = 2000;
 const DELAYS_DEFAULT: [i64; 18] =
     [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200];
 
-pub struct Group {
+pub(crate) struct Group {
     pub is_ordered: bool,
     /// The number of failed deliveries after which a message is dead-lettered.
     pub attempts_max: i32,
@@ -19,7 +19,7 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn new(mut config: SubscriptionGroupConfig) -> Self {
+    pub(crate) fn new(mut config: SubscriptionGroupConfig) -> Self {
         let quota = config.attributes.get("lite.sub.client.quota").and_then(|text| text.parse::<i64>().ok());
         Group {
             is_ordered: config.consume_message_orderly,
@@ -33,7 +33,7 @@ impl Group {
 
     /// Returns the retry policy to send to clients. A client applies it by changing the invisible time of a failed
     /// message.
-    pub fn retry_policy(&self) -> RetryPolicy {
+    pub(crate) fn retry_policy(&self) -> RetryPolicy {
         let strategy = match self.policy.kind {
             RetryPolicyType::Exponential => {
                 let given = self.policy.exponential_retry_policy.clone().unwrap_or_default();

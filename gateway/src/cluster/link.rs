@@ -30,9 +30,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const FRAMING: Framing = Framing { bytes_max: LARGE_FRAME_BYTES_MAX, detects_protocols: false };
 
 /// A callback for requests that a broker sends to the client, such as transaction checks.
-pub type Listener = Arc<dyn Fn(&Arc<Link>, Frame) + Send + Sync>;
+pub(crate) type Listener = Arc<dyn Fn(&Arc<Link>, Frame) + Send + Sync>;
 
-pub struct Request<'a> {
+pub(crate) struct Request<'a> {
     pub code: i32,
     pub ext: &'a [(&'a str, Value<'a>)],
     pub body: &'a [u8],
@@ -42,20 +42,20 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub fn new(code: i32, ext: &'a [(&'a str, Value<'a>)], timeout: Duration) -> Self {
+    pub(crate) fn new(code: i32, ext: &'a [(&'a str, Value<'a>)], timeout: Duration) -> Self {
         Request { code, ext, body: &[], timeout, language: None }
     }
 }
 
 /// A remoting response or request received from a server.
-pub struct Frame {
+pub(crate) struct Frame {
     pub head: Head,
     pub body: Bytes,
     _charge: Charge,
 }
 
 /// A decoded remoting header. All its extension fields share two allocations.
-pub struct Head {
+pub(crate) struct Head {
     pub code: i32,
     pub opaque: i32,
     pub flag: i32,
@@ -77,7 +77,7 @@ impl Head {
         Head { code: command.code, opaque: command.opaque, flag: command.flag, remark, text, ends }
     }
 
-    pub fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let mut start = 0;
         self.ends.iter().find_map(|&[middle, end]| {
             let key = &self.text[start..middle];
@@ -89,20 +89,20 @@ impl Head {
 
 impl Frame {
     /// Converts any response other than `SUCCESS` to an error.
-    pub fn ok(self) -> Outcome<Self> {
+    pub(crate) fn ok(self) -> Outcome<Self> {
         match self.head.code {
             response::SUCCESS => Ok(self),
             code => Err(Fault::of_response(code, self.head.remark.as_deref())),
         }
     }
 
-    pub fn number<T: std::str::FromStr>(&self, field: &str) -> Outcome<T> {
+    pub(crate) fn number<T: std::str::FromStr>(&self, field: &str) -> Outcome<T> {
         let number = self.head.get(field).and_then(|text| text.parse().ok());
         number.ok_or_else(|| Fault::internal(format!("the broker's response has no number in {field}")))
     }
 }
 
-pub struct Link {
+pub(crate) struct Link {
     pub address: Box<str>,
     budgets: Arc<Budgets>,
     state: Mutex<State>,
@@ -131,17 +131,17 @@ struct State {
 }
 
 impl Link {
-    pub fn new(address: &str, budgets: Arc<Budgets>) -> Arc<Self> {
+    pub(crate) fn new(address: &str, budgets: Arc<Budgets>) -> Arc<Self> {
         let (has_output, has_deadline, closed) = Default::default();
         Arc::new(Link { address: address.into(), budgets, state: Mutex::default(), has_output, has_deadline, closed })
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         lock(&self.state).end.is_none()
     }
 
     /// Closes the link and fails all pending requests.
-    pub fn close(&self, why: Fault) {
+    pub(crate) fn close(&self, why: Fault) {
         let mut state = lock(&self.state);
         let end = Some(state.end.take().unwrap_or(why));
         *state = State { end, ..State::default() };
@@ -149,7 +149,7 @@ impl Link {
     }
 
     /// Queues the request immediately, so the returned future need not borrow it. The future yields the response.
-    pub fn ask(
+    pub(crate) fn ask(
         self: Arc<Self>,
         request: Request<'_>,
         signer: Option<&Credentials>,
@@ -191,7 +191,7 @@ impl Link {
         Ok(receiver)
     }
 
-    pub fn respond(&self, opaque: i32, response: &Response) {
+    pub(crate) fn respond(&self, opaque: i32, response: &Response) {
         let mut state = lock(&self.state);
         if state.end.is_none() {
             self.queue(&mut state, &|out| command::write_response(out, opaque, response));
@@ -211,7 +211,7 @@ impl Link {
     }
 
     /// Serves the socket until either end closes, or a remote server has fallen silent.
-    pub async fn run(self: &Arc<Self>, socket: Stream, listener: Option<Listener>, is_remote: bool) {
+    pub(crate) async fn run(self: &Arc<Self>, socket: Stream, listener: Option<Listener>, is_remote: bool) {
         let (mut reading, mut writing) = tokio::io::split(socket);
         let Err(error) = tokio::select! {
             ended = self.read(&mut reading, listener) => ended,

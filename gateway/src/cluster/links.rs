@@ -20,9 +20,9 @@ use uringmq_security::tls::Purpose;
 const CONNECT_MAX: Duration = Duration::from_millis(1500);
 
 /// The addresses of brokers that neither lead nor respond. Their requests fail at once, and can go to the new master.
-pub type LostBrokers = watch::Receiver<Vec<String>>;
+pub(crate) type LostBrokers = watch::Receiver<Vec<String>>;
 
-pub struct Links {
+pub(crate) struct Links {
     settings: Arc<Settings>,
     budgets: Arc<Budgets>,
     lost: LostBrokers,
@@ -32,7 +32,7 @@ pub struct Links {
 }
 
 impl Links {
-    pub fn new(
+    pub(crate) fn new(
         settings: &Arc<Settings>,
         budgets: &Arc<Budgets>,
         lost: LostBrokers,
@@ -42,7 +42,7 @@ impl Links {
         Links { settings: settings.clone(), budgets: budgets.clone(), lost, party, listener, open: Mutex::default() }
     }
 
-    pub fn to(&self, address: &str) -> Arc<Link> {
+    pub(crate) fn to(&self, address: &str) -> Arc<Link> {
         let mut open = lock(&self.open);
         if let Some(link) = open.iter().find(|link| &*link.address == address && link.is_open()) {
             return link.clone();
@@ -54,11 +54,11 @@ impl Links {
         link
     }
 
-    pub fn addresses(&self) -> Vec<Box<str>> {
+    pub(crate) fn addresses(&self) -> Vec<Box<str>> {
         lock(&self.open).iter().filter(|link| link.is_open()).map(|link| link.address.clone()).collect()
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         lock(&self.open).drain(..).for_each(|link| link.close(Fault::internal("the client has ended")));
     }
 }

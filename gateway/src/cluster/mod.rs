@@ -1,10 +1,10 @@
 //! Connections to brokers and NameServers, and cached lookups of topic routes and consumer groups.
 mod cache;
-pub mod group;
+pub(crate) mod group;
 mod home_group;
-pub mod link;
-pub mod links;
-pub mod route;
+pub(crate) mod link;
+pub(crate) mod links;
+pub(crate) mod route;
 mod route_lookup;
 
 use crate::api::Code;
@@ -46,7 +46,7 @@ fn group_key(address: &str, name: &str) -> String {
     format!("{address} {name}")
 }
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub settings: Arc<Settings>,
     pub budgets: Arc<Budgets>,
     /// Whether the gateway is stopping, and so begins no more pops.
@@ -64,7 +64,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(settings: Settings) -> Arc<Self> {
+    pub(crate) fn new(settings: Settings) -> Arc<Self> {
         let budgets = Arc::new(Budgets::new(settings.pools.clone()));
         let settings = Arc::new(settings);
         let lost = watch::Sender::new(Vec::new());
@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     /// Tells all links which replicas the local broker has lost.
-    pub async fn watch_replicas(self: Arc<Self>) {
+    pub(crate) async fn watch_replicas(self: Arc<Self>) {
         while let Some(lost) = self.settings.broker.lost_replicas() {
             if *self.lost.borrow() != lost {
                 self.lost.send_replace(lost);
@@ -84,12 +84,12 @@ impl Cluster {
         }
     }
 
-    pub async fn route(self: &Arc<Self>, topic: &str) -> Outcome<Arc<Route>> {
+    pub(crate) async fn route(self: &Arc<Self>, topic: &str) -> Outcome<Arc<Route>> {
         self.routes.get(topic, |old| Box::pin(route_lookup::fetch(self.clone(), topic.to_owned(), old))).await
     }
 
     /// A route that passes `check`. A cached route that fails is fetched again, since the topic may have changed.
-    pub async fn checked_route(
+    pub(crate) async fn checked_route(
         self: &Arc<Self>,
         topic: &str,
         check: impl Fn(&Route) -> Outcome<()>,
@@ -104,7 +104,12 @@ impl Cluster {
 
     /// Sleeps briefly and returns a refreshed route, for a retry during a failover. Returns `None` if the call should
     /// fail instead: it has waited too long since `since`, has too little time `left`, or the lookup failed.
-    pub async fn await_failover(self: &Arc<Self>, topic: &str, since: Instant, left: Duration) -> Option<Arc<Route>> {
+    pub(crate) async fn await_failover(
+        self: &Arc<Self>,
+        topic: &str,
+        since: Instant,
+        left: Duration,
+    ) -> Option<Arc<Route>> {
         if since.elapsed() >= FAILOVER_MAX || left <= FAILOVER_LEFT_MIN {
             return None;
         }
@@ -113,26 +118,26 @@ impl Cluster {
         self.route(topic).await.ok()
     }
 
-    pub fn invalidate_route(&self, topic: &str) {
+    pub(crate) fn invalidate_route(&self, topic: &str) {
         self.routes.invalidate(topic);
     }
 
     /// Returns a consumer group's configuration from the broker at `address`, or from the cache. The lookup may
     /// auto-create the group, so check the client's permissions first.
-    pub async fn group(self: &Arc<Self>, address: &str, name: &str) -> Outcome<Arc<Group>> {
+    pub(crate) async fn group(self: &Arc<Self>, address: &str, name: &str) -> Outcome<Arc<Group>> {
         let key = group_key(address, name);
         self.groups.get(&key, |_| Box::pin(self.clone().fetch_group(address.to_owned(), name.to_owned()))).await
     }
 
     /// As [`Cluster::group`], but first invalidates the cached configuration.
-    pub async fn refreshed_group(self: &Arc<Self>, address: &str, name: &str) -> Outcome<Arc<Group>> {
+    pub(crate) async fn refreshed_group(self: &Arc<Self>, address: &str, name: &str) -> Outcome<Arc<Group>> {
         self.groups.invalidate(&group_key(address, name));
         self.group(address, name).await
     }
 
     /// Records a failed request. An unreachable broker is avoided for a while, and the topic's route is invalidated if
     /// the error suggests that it has changed.
-    pub fn record_fault(&self, topic: &str, address: &str, fault: &Fault) {
+    pub(crate) fn record_fault(&self, topic: &str, address: &str, fault: &Fault) {
         if fault.is_unsent || fault.code == Code::ProxyTimeout {
             let mut avoided = write(&self.avoided);
             avoided.retain(|(known, _)| &**known != address);
@@ -143,11 +148,11 @@ impl Cluster {
         }
     }
 
-    pub fn is_avoided(&self, address: &str) -> bool {
+    pub(crate) fn is_avoided(&self, address: &str) -> bool {
         read(&self.avoided).iter().any(|(known, since)| &**known == address && since.elapsed() < AVOIDED)
     }
 
-    pub fn sweep(&self) {
+    pub(crate) fn sweep(&self) {
         self.routes.sweep();
         self.groups.sweep();
         write(&self.avoided).retain(|(_, since)| since.elapsed() < AVOIDED);

@@ -13,15 +13,15 @@ use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::names::perm;
 use uringmq_proto::sharding;
 
-pub const MASTER_ID: i64 = 0;
+pub(crate) const MASTER_ID: i64 = 0;
 /// In place of a broker's name, leaves the choice of the broker open.
-pub const ANY_BROKER: &str = "";
+pub(crate) const ANY_BROKER: &str = "";
 /// The queue id with which a pop reads from all queues of a broker.
 const ALL_QUEUES: i32 = -1;
 
 /// A master and its slaves.
 #[derive(Clone)]
-pub struct BrokerGroup {
+pub(crate) struct BrokerGroup {
     pub name: String,
     /// The replicas' addresses by broker id.
     pub addresses: BTreeMap<i64, String>,
@@ -30,7 +30,7 @@ pub struct BrokerGroup {
 }
 
 impl BrokerGroup {
-    pub fn master(&self) -> Option<&str> {
+    pub(crate) fn master(&self) -> Option<&str> {
         self.addresses.get(&MASTER_ID).map(String::as_str)
     }
 }
@@ -43,7 +43,7 @@ pub(super) struct Share {
     pub listed: Instant,
 }
 
-pub struct Route {
+pub(crate) struct Route {
     /// Sorted by name.
     pub groups: Vec<BrokerGroup>,
     /// The topic's message type, or `None` if it accepts every type (`MIXED`).
@@ -59,18 +59,18 @@ pub struct Route {
 }
 
 /// The master and queue that a request is sent to.
-pub struct Target<'a> {
+pub(crate) struct Target<'a> {
     pub broker: &'a str,
     pub address: &'a str,
     pub queue: i32,
 }
 
-pub fn type_name(kind: MessageType) -> String {
+pub(crate) fn type_name(kind: MessageType) -> String {
     format!("{kind:?}").to_uppercase()
 }
 
 /// Parses the topic attribute `message.type`. `MIXED` gives `None`, and a missing or unknown value gives `Normal`.
-pub fn type_named(name: Option<&str>) -> Option<MessageType> {
+pub(crate) fn type_named(name: Option<&str>) -> Option<MessageType> {
     if name == Some("MIXED") {
         return None;
     }
@@ -80,7 +80,7 @@ pub fn type_named(name: Option<&str>) -> Option<MessageType> {
 }
 
 impl Route {
-    pub fn new(data: &TopicRouteData) -> Self {
+    pub(crate) fn new(data: &TopicRouteData) -> Self {
         let mut groups = BTreeMap::new();
         for queues in &data.queue_datas {
             let brokers = data.broker_datas.iter().find(|brokers| brokers.broker_name == queues.broker_name);
@@ -101,12 +101,12 @@ impl Route {
     }
 
     /// The groups that have a master, with its address.
-    pub fn masters(&self) -> impl Iterator<Item = (&BrokerGroup, &str)> + Clone {
+    pub(crate) fn masters(&self) -> impl Iterator<Item = (&BrokerGroup, &str)> + Clone {
         self.groups.iter().filter_map(|group| Some((group, group.master()?)))
     }
 
     /// Whether any broker group has no master, which suggests a failover in progress.
-    pub fn lacks_master(&self) -> bool {
+    pub(crate) fn lacks_master(&self) -> bool {
         self.groups.iter().any(|group| group.master().is_none())
     }
 
@@ -131,7 +131,7 @@ impl Route {
         self.no_queue(broker, Fault::new(Code::Forbidden, "no writable queue"))
     }
 
-    pub fn master_of(&self, broker: &str) -> Outcome<&str> {
+    pub(crate) fn master_of(&self, broker: &str) -> Outcome<&str> {
         self.masters().find(|(group, _)| group.name == broker).map(|(_, address)| address).ok_or_else(|| {
             let why = format!("the topic has no queue on a broker named '{broker:.127}'");
             self.no_queue(broker, Fault::new(Code::BadRequest, why))
@@ -140,7 +140,7 @@ impl Route {
 
     /// Returns the queue for a sharding key. Fails while that queue is unavailable, since another would break the
     /// order.
-    pub fn queue_of(&self, key: &str) -> Outcome<Target<'_>> {
+    pub(crate) fn queue_of(&self, key: &str) -> Outcome<Target<'_>> {
         let shares = self.shares.iter().map(|(name, share)| (name, share.queues));
         let chosen = nth_queue(shares, |count| sharding::queue_of(key, count));
         let (broker, queue) = chosen.ok_or_else(|| self.no_writable_queue(ANY_BROKER))?;
@@ -150,7 +150,7 @@ impl Route {
     }
 
     /// Picks a writable queue round-robin among the masters whose address `is_wanted` accepts.
-    pub fn next_queue(&self, is_wanted: impl Fn(&str) -> bool) -> Outcome<Target<'_>> {
+    pub(crate) fn next_queue(&self, is_wanted: impl Fn(&str) -> bool) -> Outcome<Target<'_>> {
         let masters = self.masters().filter(|(_, address)| is_wanted(address));
         let counts = masters.map(|master| (master, master.0.write_queues));
         let chosen = nth_queue(counts, |count| self.sends.fetch_add(1, Relaxed) % count);
@@ -160,7 +160,7 @@ impl Route {
 
     /// Returns a pop target for all queues of the named broker. For [`ANY_BROKER`], picks a readable broker
     /// at random: with a shared rotation, consumers that take turns would each get the same broker every time.
-    pub fn readable(&self, broker: &str) -> Outcome<Target<'_>> {
+    pub(crate) fn readable(&self, broker: &str) -> Outcome<Target<'_>> {
         let groups =
             self.masters().filter(|(group, _)| group.read_queues > 0 && (broker == ANY_BROKER || group.name == broker));
         let chosen = groups.clone().nth(if broker == ANY_BROKER { random() % groups.count().max(1) } else { 0 });

@@ -24,13 +24,13 @@ const NAME_PLAIN: &[u8] = b":authority";
 const NAME_HUFFMAN: &[u8] = b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f";
 
 /// Wraps the server side of an HTTP/2 connection and overwrites `:authority` values as they are read.
-pub struct AnyAuthority {
+pub(crate) struct AnyAuthority {
     socket: Stream,
     frames: Frames,
 }
 
 impl AnyAuthority {
-    pub fn new(socket: Stream) -> Self {
+    pub(crate) fn new(socket: Stream) -> Self {
         AnyAuthority { socket, frames: Frames { before_block: PREFACE_BYTES, ..Frames::default() } }
     }
 }

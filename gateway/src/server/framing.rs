@@ -18,7 +18,7 @@ use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
 use tonic::{Status, Streaming};
 
 /// The compression of a call's requests. Responses are never compressed.
-pub fn encoding_of(headers: &HeaderMap) -> Result<Option<CompressionEncoding>, &'static str> {
+pub(crate) fn encoding_of(headers: &HeaderMap) -> Result<Option<CompressionEncoding>, &'static str> {
     match headers.get("grpc-encoding").map(HeaderValue::as_bytes) {
         None | Some(b"identity") => Ok(None),
         Some(b"gzip") => Ok(Some(CompressionEncoding::Gzip)),
@@ -68,7 +68,7 @@ impl Body for Counted {
 }
 
 /// The request messages of one call. Messages that have been read count against the memory budget until released.
-pub struct Requests {
+pub(crate) struct Requests {
     messages: Box<Streaming<Bytes>>,
     charge: Arc<Charge>,
     /// The size of the largest decompressed message so far, or `None` without compression. The decoder keeps a buffer
@@ -78,7 +78,7 @@ pub struct Requests {
 
 impl Requests {
     /// `bytes_max` limits a message both before and after decompression.
-    pub fn new(
+    pub(crate) fn new(
         body: RecvStream,
         encoding: Option<CompressionEncoding>,
         bytes_max: usize,
@@ -92,7 +92,7 @@ impl Requests {
     }
 
     /// Returns the next message, or `None` once the client has ended or cancelled the stream.
-    pub async fn next(&mut self) -> Outcome<Option<Bytes>> {
+    pub(crate) async fn next(&mut self) -> Outcome<Option<Bytes>> {
         let message = self.messages.message().await.map_err(|status| {
             let code = match status.code() {
                 tonic::Code::Unavailable => Code::TooManyRequests,
@@ -109,19 +109,19 @@ impl Requests {
     }
 
     /// Releases the memory charge for the messages read so far, except for the decompression buffer.
-    pub fn release(&self) {
+    pub(crate) fn release(&self) {
         self.charge.clear();
         self.charge.add(self.inflated_bytes.unwrap_or(0));
     }
 
     /// Returns the memory charge for the messages read, so that it can outlive this reader.
-    pub fn into_charge(self) -> Arc<Charge> {
+    pub(crate) fn into_charge(self) -> Arc<Charge> {
         self.charge
     }
 }
 
 /// A chunk of a response. h2 holds it, and with it the memory charge, until it is written to the socket.
-pub struct Unsent {
+pub(crate) struct Unsent {
     bytes: std::io::Cursor<Vec<u8>>,
     peer: Arc<Peer>,
     period: usize,
@@ -149,7 +149,7 @@ impl Drop for Unsent {
 }
 
 /// The response to a call. Every method fails once the client has cancelled the call or lost its connection.
-pub struct Responses<'a> {
+pub(crate) struct Responses<'a> {
     stream: SendStream<Unsent>,
     budget: &'a Arc<Budget>,
     peer: &'a Arc<Peer>,
@@ -157,7 +157,7 @@ pub struct Responses<'a> {
 
 impl<'a> Responses<'a> {
     /// Sends the headers.
-    pub fn begin(
+    pub(crate) fn begin(
         mut respond: SendResponse<Unsent>,
         budget: &'a Arc<Budget>,
         peer: &'a Arc<Peer>,
@@ -168,7 +168,7 @@ impl<'a> Responses<'a> {
     }
 
     /// Queues complete length-prefixed messages, without waiting for flow control.
-    pub fn send(&mut self, framed: Vec<u8>) -> Result<(), h2::Error> {
+    pub(crate) fn send(&mut self, framed: Vec<u8>) -> Result<(), h2::Error> {
         let _charge = self.budget.charge(framed.len());
         let period = self.peer.count_unsent();
         self.stream
@@ -176,7 +176,7 @@ impl<'a> Responses<'a> {
     }
 
     /// Waits until the HTTP/2 flow-control window has space beyond the data already queued.
-    pub async fn await_window(&mut self) -> Result<(), h2::Error> {
+    pub(crate) async fn await_window(&mut self) -> Result<(), h2::Error> {
         if let Poll::Ready(reset) = self.stream.poll_reset(&mut Context::from_waker(Waker::noop())) {
             return Err(reset?.into());
         }
@@ -188,7 +188,7 @@ impl<'a> Responses<'a> {
         Ok(())
     }
 
-    pub fn end(mut self, failure: Option<Status>) -> Result<(), h2::Error> {
+    pub(crate) fn end(mut self, failure: Option<Status>) -> Result<(), h2::Error> {
         let mut trailers = HeaderMap::new();
         match failure {
             Some(status) => status.add_header(&mut trailers).map_err(|_| h2::Reason::INTERNAL_ERROR)?,

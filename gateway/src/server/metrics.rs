@@ -11,7 +11,7 @@ use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
 use uringmq_monitor::watch::ServerStatus;
 
 #[derive(Default)]
-pub struct GatewayMetrics {
+pub(crate) struct GatewayMetrics {
     pub connections: AtomicUsize,
     calls: [Stripe; 16],
 }
@@ -25,7 +25,7 @@ struct Stripe(Mutex<BTreeMap<&'static str, Calls>>);
 type Calls = (Buckets, BTreeMap<Code, u64>);
 
 impl GatewayMetrics {
-    pub fn record_call(&self, method: &'static str, code: Code, took: Duration) {
+    pub(crate) fn record_call(&self, method: &'static str, code: Code, took: Duration) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static THREAD: usize = THREADS.fetch_add(1, Relaxed));
         let mut calls = lock(&self.calls[THREAD.with(|thread| thread % self.calls.len())].0);

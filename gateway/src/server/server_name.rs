@@ -28,7 +28,7 @@ const PRIVATE_TYPE: [u8; 2] = [0xff, 0x5e];
 
 /// Performs the server-side TLS handshake, tolerating an invalid server name. `verifier` must be the client verifier
 /// that `config` uses.
-pub async fn accept(
+pub(crate) async fn accept(
     mut socket: Stream,
     mut config: Arc<ServerConfig>,
     verifier: Arc<dyn ClientCertVerifier>,

@@ -41,7 +41,7 @@ struct Thread {
 }
 
 impl Activity {
-    pub fn read(files: &Files) -> Activity {
+    pub(crate) fn read(files: &Files) -> Activity {
         let mut activity = Activity {
             uptime_s: files.text("proc/uptime").and_then(|text| text.split(' ').next()?.parse().ok()),
             interrupts: files.text("proc/interrupts").and_then(|table| parse_interrupts(&table)),

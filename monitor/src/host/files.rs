@@ -9,24 +9,24 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub fn below(root: &Path) -> Files {
+    pub(crate) fn below(root: &Path) -> Files {
         Files { root: root.to_owned() }
     }
 
-    pub fn path(&self, file: &str) -> PathBuf {
+    pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.root.join(file)
     }
 
-    pub fn text(&self, file: &str) -> Option<String> {
+    pub(crate) fn text(&self, file: &str) -> Option<String> {
         text_of(&self.path(file))
     }
 
-    pub fn cpu_list(&self, file: &str) -> Vec<usize> {
+    pub(crate) fn cpu_list(&self, file: &str) -> Vec<usize> {
         self.text(file).and_then(|text| parse_cpus(&text)).unwrap_or_default()
     }
 
     /// The numbers that follow `prefix` in the names of a directory's entries, in ascending order.
-    pub fn numbered(&self, dir: &str, prefix: &str) -> Vec<u32> {
+    pub(crate) fn numbered(&self, dir: &str, prefix: &str) -> Vec<u32> {
         let entries = std::fs::read_dir(self.path(dir)).into_iter().flatten().flatten();
         let mut numbers =
             Vec::from_iter(entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix(prefix)?.parse().ok()));

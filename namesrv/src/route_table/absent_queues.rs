@@ -17,15 +17,15 @@ struct Absence {
 pub(super) struct AbsentQueues(BTreeMap<String, Absence>);
 
 impl AbsentQueues {
-    pub fn forget(&mut self, name: &str) {
+    pub(crate) fn forget(&mut self, name: &str) {
         self.0.remove(name);
     }
 
-    pub fn delete_topic(&mut self, topic: &str) {
+    pub(crate) fn delete_topic(&mut self, topic: &str) {
         self.0.values_mut().for_each(|absence| _ = absence.queues_by_topic.remove(topic));
     }
 
-    pub fn expire(&mut self) {
+    pub(crate) fn expire(&mut self) {
         self.0.retain(|_, absence| absence.since.elapsed() < KEPT);
     }
 }

@@ -18,7 +18,7 @@ const ALIASES: usize = 2;
 pub(super) struct AliasedTopics(HashMap<String, BTreeSet<String>>);
 
 impl AliasedTopics {
-    pub fn set(&mut self, topic: &str, group: &str, has_aliases: bool) {
+    pub(crate) fn set(&mut self, topic: &str, group: &str, has_aliases: bool) {
         if has_aliases {
             self.0.entry(topic.to_owned()).or_default().insert(group.to_owned());
         } else {
@@ -26,7 +26,7 @@ impl AliasedTopics {
         }
     }
 
-    pub fn remove(&mut self, topic: &str, group: &str) {
+    pub(crate) fn remove(&mut self, topic: &str, group: &str) {
         let Some(groups) = self.0.get_mut(topic) else { return };
         groups.remove(group);
         if groups.is_empty() {

@@ -14,7 +14,7 @@ const UNIT_SUB: i32 = 2;
 
 /// Selects the topics for `GET_UNIT_TOPIC_LIST`, `GET_HAS_UNIT_SUB_TOPIC_LIST` or `GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UnitTopics {
+pub(crate) enum UnitTopics {
     Unit,
     UnitSub,
     UnitSubNotUnit,
@@ -23,7 +23,7 @@ pub enum UnitTopics {
 impl RouteTable {
     /// Returns a topic's queues and their brokers, regardless of permissions. Returns `None` if the topic has no queues
     /// or no registered broker.
-    pub fn route(&self, topic: &str) -> Option<TopicRouteData> {
+    pub(crate) fn route(&self, topic: &str) -> Option<TopicRouteData> {
         let queue_datas: Vec<_> = self.topics.get(topic)?.values().cloned().collect();
         let held = queue_datas.iter().filter_map(|data| self.brokers.get(&data.broker_name));
         let mut broker_datas: Vec<BrokerData> = held.cloned().collect();
@@ -50,7 +50,7 @@ impl RouteTable {
         })
     }
 
-    pub fn cluster_info(&self) -> ClusterInfo {
+    pub(crate) fn cluster_info(&self) -> ClusterInfo {
         let names = |names: &BTreeSet<String>| names.iter().cloned().collect();
         ClusterInfo {
             broker_addr_table: self.brokers.clone(),
@@ -60,7 +60,7 @@ impl RouteTable {
 
     /// Returns the ids and addresses registered under a broker name. The map is empty if the name is unknown in
     /// `cluster`.
-    pub fn member_group(&self, cluster: &str, name: &str) -> BrokerMemberGroup {
+    pub(crate) fn member_group(&self, cluster: &str, name: &str) -> BrokerMemberGroup {
         let broker = self.brokers.get(name).filter(|broker| broker.cluster == cluster);
         BrokerMemberGroup {
             broker_addrs: broker.map(|broker| broker.broker_addrs.clone()).unwrap_or_default(),
@@ -69,25 +69,25 @@ impl RouteTable {
         }
     }
 
-    pub fn all_topics(&self) -> TopicList {
+    pub(crate) fn all_topics(&self) -> TopicList {
         TopicList { topic_list: self.topics.keys().cloned().collect(), ..TopicList::default() }
     }
 
     /// Topics with queues on a broker of `cluster`.
-    pub fn topics_of_cluster(&self, cluster: &str) -> TopicList {
+    pub(crate) fn topics_of_cluster(&self, cluster: &str) -> TopicList {
         let Some(names) = self.clusters.get(cluster) else { return TopicList::default() };
         let there = self.topics.iter().filter(|(_, brokers)| brokers.keys().any(|name| names.contains(name)));
         TopicList { topic_list: there.map(|(topic, _)| topic.clone()).collect(), ..TopicList::default() }
     }
 
     /// Returns the cluster names and broker names, which are also system topics, and the address of one broker.
-    pub fn system_topics(&self) -> TopicList {
+    pub(crate) fn system_topics(&self) -> TopicList {
         let names = self.clusters.iter().flat_map(|(cluster, names)| std::iter::once(cluster).chain(names));
         let addr = self.brokers.values().find_map(|broker| broker.broker_addrs.values().next());
         TopicList { topic_list: names.cloned().collect(), broker_addr: addr.cloned() }
     }
 
-    pub fn unit_topics(&self, which: UnitTopics) -> TopicList {
+    pub(crate) fn unit_topics(&self, which: UnitTopics) -> TopicList {
         let wanted = |flag: i32| match which {
             UnitTopics::Unit => flag & UNIT != 0,
             UnitTopics::UnitSub => flag & UNIT_SUB != 0,
@@ -113,7 +113,7 @@ fn show_acting_master(broker: &mut BrokerData) {
 }
 
 /// Keeps only the brokers that are in the caller's zone or have no master, and their queues.
-pub fn keep_zone(route: &mut TopicRouteData, zone: &str) {
+pub(crate) fn keep_zone(route: &mut TopicRouteData, zone: &str) {
     let near = |broker: &BrokerData| {
         let same = broker.zone_name.as_deref().is_some_and(|name| name.eq_ignore_ascii_case(zone));
         same || !broker.broker_addrs.contains_key(&MASTER_ID)

@@ -26,7 +26,7 @@ pub(super) struct Missing {
 }
 
 impl Missing {
-    pub fn add(&mut self, key: &BrokerKey, name: &str, id: i64) {
+    pub(crate) fn add(&mut self, key: &BrokerKey, name: &str, id: i64) {
         if self.brokers.len() == BROKERS_MAX {
             self.brokers.remove(0);
         }
@@ -34,14 +34,14 @@ impl Missing {
         self.expire();
     }
 
-    pub fn add_topics(&mut self, name: &str, topics: BTreeSet<String>) {
+    pub(crate) fn add_topics(&mut self, name: &str, topics: BTreeSet<String>) {
         self.topics.insert(name.to_owned(), topics);
     }
 
     /// Records that the broker at `key` has joined the group `name`, and stops reporting it as missing. If its address
     /// is unknown but it adds a replica to the group, it counts as the replacement of the group's oldest missing
     /// broker, as after a move to a new pod.
-    pub fn returned(&mut self, key: &BrokerKey, name: &str, adds_replica: bool) {
+    pub(crate) fn returned(&mut self, key: &BrokerKey, name: &str, adds_replica: bool) {
         let same_address = self.brokers.iter().position(|absence| absence.key == *key);
         let same_group = self.brokers.iter().position(|absence| adds_replica && absence.name == name);
         if let Some(index) = same_address.or(same_group) {
@@ -51,11 +51,11 @@ impl Missing {
         self.expire();
     }
 
-    pub fn delete_topic(&mut self, topic: &str) {
+    pub(crate) fn delete_topic(&mut self, topic: &str) {
         self.topics.values_mut().for_each(|topics| _ = topics.remove(topic));
     }
 
-    pub fn expire(&mut self) {
+    pub(crate) fn expire(&mut self) {
         self.brokers.retain(|absence| absence.since.elapsed() < KEPT);
         self.topics.retain(|name, _| self.brokers.iter().any(|absence| absence.name == *name));
     }

@@ -63,6 +63,13 @@ fn addrs(table: &RouteTable) -> Vec<(i64, String)> {
     group.broker_addrs.iter().map(|(id, addr)| (*id, addr.clone())).collect()
 }
 
+impl RouteTable {
+    /// A registration in one part, as Apache's broker sends it.
+    fn register(&mut self, reg: &Registration<'_>, now_ms: i64) -> Registered {
+        self.register_covering(reg, None, None, now_ms)
+    }
+}
+
 #[test]
 fn a_registered_broker_is_routed_to() {
     let table = with_master();
@@ -107,7 +114,7 @@ fn only_the_last_part_of_a_table_deletes_what_no_part_had() {
     let mut table = table(Rules { delete_topic_with_broker_registration: true, ..Rules::default() });
     table.register(&from(0, "m:1", A, &body(1, &["T1", "T2", "T3", "T4"])), 0);
     let mut routes_after = |part, counter, topics: &[&str]| {
-        table.register_part(&from(0, "m:1", A, &body(counter, topics)), Some(part), 1);
+        table.register_covering(&from(0, "m:1", A, &body(counter, topics)), Some(part), None, 1);
         ["T1", "T2", "T3", "T4"].map(|topic| table.route(topic).is_some())
     };
     assert_eq!(routes_after(Part::Changed, 2, &["T1", "T2"]), [true; 4]);

@@ -3,7 +3,7 @@
 #[path = "../../../remoting/tests/integration/common/client.rs"]
 mod client;
 
-pub use client::Client;
+pub(crate) use client::Client;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use uringmq_proto::codes::request;
 use uringmq_proto::command::{FLAG_ONEWAY, OwnedCommand};
 use uringmq_proto::settings::listed::Settings;
 
-pub struct Server {
+pub(crate) struct Server {
     pub addr: SocketAddr,
     pub dir: PathBuf,
     pub temp: Rc<TempDir>,
@@ -25,12 +25,12 @@ pub struct Server {
 
 impl Server {
     /// Starts a server in a new temporary directory, with `text` as its configuration file.
-    pub fn start(text: &str) -> Self {
+    pub(crate) fn start(text: &str) -> Self {
         Self::start_in(Rc::new(TempDir::new().unwrap()), text)
     }
 
     /// Starts a server in `temp`, loading any key-value table that an earlier server saved there.
-    pub fn start_in(temp: Rc<TempDir>, text: &str) -> Self {
+    pub(crate) fn start_in(temp: Rc<TempDir>, text: &str) -> Self {
         let dir = temp.path().to_owned();
         let text =
             format!("listenPort=0\nbindAddress=127.0.0.1\nkvConfigPath={}\n{text}", dir.join("kv.json").display());
@@ -46,7 +46,7 @@ impl Server {
         Server { addr: served.recv().expect("it serves"), dir, temp, stop, thread: Some(thread) }
     }
 
-    pub fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         let mut client = Client::connect(self.addr);
         client.version = Some(479);
         client.responses_only = true;
@@ -55,7 +55,7 @@ impl Server {
 
     /// Shuts the server down gracefully and returns its exit code. The directory survives while a clone of `temp`
     /// exists.
-    pub fn stop(mut self) -> i32 {
+    pub(crate) fn stop(mut self) -> i32 {
         self.end()
     }
 
@@ -72,16 +72,16 @@ impl Drop for Server {
 }
 
 impl Client {
-    pub fn oneway(&mut self, code: i32, ext: &[(&str, &str)]) {
+    pub(crate) fn oneway(&mut self, code: i32, ext: &[(&str, &str)]) {
         self.ask(code, FLAG_ONEWAY, ext, b"");
     }
 
-    pub fn register(&mut self, id: &str, addr: &str, body: &RegisterBrokerBody) -> OwnedCommand {
+    pub(crate) fn register(&mut self, id: &str, addr: &str, body: &RegisterBrokerBody) -> OwnedCommand {
         self.ok(request::REGISTER_BROKER, &broker(id, addr), &body.encode_plain())
     }
 
     /// Returns a topic's route as JSON, or `None` for `TOPIC_NOT_EXIST`.
-    pub fn route(&mut self, topic: &str) -> Option<String> {
+    pub(crate) fn route(&mut self, topic: &str) -> Option<String> {
         let answer = self.call(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)], b"");
         match answer.code {
             0 => Some(String::from_utf8(answer.body).unwrap()),
@@ -92,11 +92,11 @@ impl Client {
 }
 
 /// Header fields of a registration of broker `b` in cluster `c`.
-pub fn broker<'a>(id: &'a str, addr: &'a str) -> Vec<(&'a str, &'a str)> {
+pub(crate) fn broker<'a>(id: &'a str, addr: &'a str) -> Vec<(&'a str, &'a str)> {
     vec![("brokerName", "b"), ("brokerAddr", addr), ("clusterName", "c"), ("haServerAddr", "ha:1"), ("brokerId", id)]
 }
 
-pub fn body(counter: i64, topics: &[&str]) -> RegisterBrokerBody {
+pub(crate) fn body(counter: i64, topics: &[&str]) -> RegisterBrokerBody {
     let table = topics.iter().map(|name| ((*name).to_owned(), TopicConfig::new(*name, 8))).collect();
     RegisterBrokerBody {
         topic_config_serialize_wrapper: TopicConfigSerializeWrapper {

@@ -102,12 +102,12 @@ impl Default for ExponentialRetryPolicy {
 #[serde(rename_all = "camelCase", default)]
 pub struct SimpleSubscriptionData {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub expression: Option<String>,
+    pub(crate) expression: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub expression_type: Option<String>,
+    pub(crate) expression_type: Option<String>,
     #[serde(deserialize_with = "nullable")]
-    pub topic: String,
-    pub version: i64,
+    pub(crate) topic: String,
+    pub(crate) version: i64,
 }
 
 /// All subscription groups: the response body of `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`, and the content of

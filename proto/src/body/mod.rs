@@ -64,9 +64,9 @@ pub fn parse_request_list<T: DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, Bo
 }
 
 /// The maximum number of values and member names in a request's JSON. Each takes about 100 bytes during parsing.
-pub const REQUEST_ITEMS_MAX: usize = 500_000;
+pub(crate) const REQUEST_ITEMS_MAX: usize = 500_000;
 /// The maximum nesting depth of a request's JSON.
-pub const REQUEST_DEPTH_MAX: usize = 100;
+pub(crate) const REQUEST_DEPTH_MAX: usize = 100;
 
 /// Rejects JSON that exceeds `REQUEST_ITEMS_MAX` or `REQUEST_DEPTH_MAX`, before parsing allocates memory for it.
 fn check_size(body: &[u8]) -> Result<(), BodyError> {
@@ -156,7 +156,7 @@ impl PartialOrd for MessageQueue {
 }
 
 /// A key that fastjson writes without quotes.
-pub trait BareKey: Ord + Sized {
+pub(crate) trait BareKey: Ord + Sized {
     /// JSON text of the key.
     fn text(&self) -> String;
     fn from_text(text: &str) -> Option<Self>;

@@ -25,7 +25,7 @@ pub struct TopicRouteData {
 }
 
 /// The first client version (4.9.4) that receives standard JSON without sending `acceptStandardJsonOnly`.
-pub const STRICT_VERSION: i32 = 401;
+pub(crate) const STRICT_VERSION: i32 = 401;
 
 impl TopicRouteData {
     /// Encodes the route as standard JSON if the client's version or flag allows it, and otherwise in fastjson's

@@ -9,8 +9,6 @@ pub mod pull_flag {
     pub const SUSPEND: i32 = 0x2;
     /// The header carries the subscription.
     pub const SUBSCRIPTION: i32 = 0x4;
-    pub const CLASS_FILTER: i32 = 0x8;
-    pub const LITE_PULL: i32 = 0x10;
 }
 
 header! {

@@ -8,7 +8,7 @@ const QUOTES: [char; 7] = ['"', '\'', '`', '\u{201c}', '\u{201d}', '\u{2018}', '
 const SEPARATORS: [char; 7] = ['#', '/', '\\', '@', ':', ';', ','];
 
 /// Returns why the value of a supported key looks like a mistake, as a phrase that follows the value in a message.
-pub fn of(key: &Key, value: &str) -> Option<String> {
+pub(crate) fn of(key: &Key, value: &str) -> Option<String> {
     of_text(value).or_else(|| match key.limit {
         Limit::Name(bytes_max) => of_name(value, bytes_max),
         _ if key.name == "controllerStorePath" && value.is_empty() => {
@@ -20,7 +20,7 @@ pub fn of(key: &Key, value: &str) -> Option<String> {
 }
 
 /// Detects mistakes that can occur with any key, such as trailing comments, quotes and unexpanded variables.
-pub fn of_text(value: &str) -> Option<String> {
+pub(crate) fn of_text(value: &str) -> Option<String> {
     if let Some(at) = comment_at(value) {
         return Some(format!("includes the comment '{}': a comment must be on a line of its own", &value[at..]));
     }
@@ -46,7 +46,7 @@ pub fn of_text(value: &str) -> Option<String> {
 }
 
 /// Returns the value that was probably meant, without a trailing comment or quotes.
-pub fn bare(value: &str) -> &str {
+pub(crate) fn bare(value: &str) -> &str {
     let value = &value[..comment_at(value).unwrap_or(value.len())];
     value.split('#').next().unwrap_or_default().trim().trim_end_matches(';').trim_matches(QUOTES)
 }

@@ -71,7 +71,7 @@ const NO_MAPPED_FILES: &str = "no file is memory-mapped, and one thread appends 
 const OTHER_REASON: &str = "the feature or mechanism that it configures does not exist here";
 
 /// Why an ignored key has no effect.
-pub fn reason(key: &str) -> &'static str {
+pub(crate) fn reason(key: &str) -> &'static str {
     if let Some((_, instead)) = INSTEAD.iter().find(|(keys, _)| keys.contains(&key)) {
         return instead;
     }
@@ -98,7 +98,7 @@ fn takes_numbers(default: &str) -> bool {
 }
 
 /// Checks that `text` is a boolean or a number if the default is one. With any other default, all text is accepted.
-pub fn check_kind(default: &str, text: &str) -> Result<(), String> {
+pub(crate) fn check_kind(default: &str, text: &str) -> Result<(), String> {
     if is_flag(default) && !is_flag(text) {
         return Err("is neither true nor false".to_owned());
     }
@@ -109,7 +109,7 @@ pub fn check_kind(default: &str, text: &str) -> Result<(), String> {
 }
 
 /// Whether `text` is the default, however it is spelled.
-pub fn is_default(default: &str, text: &str) -> bool {
+pub(crate) fn is_default(default: &str, text: &str) -> bool {
     text.eq_ignore_ascii_case(default) || (takes_numbers(default) && text.parse::<f64>() == default.parse())
 }
 

@@ -170,6 +170,6 @@ pub(super) fn most_similar<'a>(keys: &'a [Key], name: &str) -> Option<&'a Key> {
 
 /// Whether the key's value is a file or a directory. Only the name is examined, so that the test also covers ignored
 /// and unknown keys, which another server may read from the same file.
-pub fn names_path(key: &str) -> bool {
+pub(crate) fn names_path(key: &str) -> bool {
     (key.contains("Path") && !key.starts_with("use")) || key == "rocketmqHome" || key == "tls.config.file"
 }

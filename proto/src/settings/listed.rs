@@ -60,7 +60,7 @@ pub trait Listed: Clone + Default {
 pub type ByCores = (&'static str, fn(usize) -> usize);
 
 /// The user's home directory, below which Apache's default paths lie.
-pub fn home() -> PathBuf {
+pub(crate) fn home() -> PathBuf {
     std::env::home_dir().unwrap_or_else(|| PathBuf::from("."))
 }
 

@@ -17,7 +17,7 @@ macro_rules! misspelt {
 }
 
 /// Security settings that prevent startup if the server does not recognize the key exactly as it is written.
-pub const REFUSED_SECURITY_SETTINGS: &[Refused] = &[
+pub(crate) const REFUSED_SECURITY_SETTINGS: &[Refused] = &[
     Refused::when("aclEnable", "true", BROKER_ONLY),
     misspelt!(when "authenticationEnabled" "true"),
     misspelt!(when "authorizationEnabled" "true"),

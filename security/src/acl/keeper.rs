@@ -86,35 +86,16 @@ enum LastRead {
 }
 
 impl AclStore {
-    /// Loads the users and policies. `dir` is the store's `config` directory, and `home` is the RocketMQ installation
-    /// directory, if known.
+    /// Loads the users and policies of the store at `root`. `home` is the RocketMQ installation directory, if known.
+    /// `is_shared` says that other replicas have the table; a changed file then counts as damaged, not as edited.
     pub fn load(
-        security: &SecurityConfig,
-        config: &AclConfig,
-        dir: &Path,
-        home: Option<&Path>,
-    ) -> Result<Self, AclError> {
-        Self::load_from(security, config, UserFiles::single(dir), home)
-    }
-
-    /// Like [`AclStore::load`] for the store at `root`, where it keeps a second copy. `is_shared` says that other
-    /// replicas have the table; a changed file then counts as damaged, not as edited.
-    pub fn load_in_store(
         security: &SecurityConfig,
         config: &AclConfig,
         root: &Path,
         home: Option<&Path>,
         is_shared: bool,
     ) -> Result<Self, AclError> {
-        Self::load_from(security, config, UserFiles::in_store(root, is_shared), home)
-    }
-
-    fn load_from(
-        security: &SecurityConfig,
-        config: &AclConfig,
-        files: UserFiles,
-        home: Option<&Path>,
-    ) -> Result<Self, AclError> {
+        let files = UserFiles::in_store(root, is_shared);
         let paths = || match home {
             _ if is_set(&config.plain_file) => Ok(AclPaths { main: config.plain_file.clone(), more: None }),
             Some(home) => Ok(AclPaths { main: home.join("conf/plain_acl.yml"), more: Some(home.join("conf/acl")) }),
@@ -288,13 +269,9 @@ impl AclStore {
         Ok(())
     }
 
-    /// Handles an `AUTH_*` request that reads or changes users or policies.
-    pub fn manage(&self, cmd: &OwnedCommand, by_super: bool, may_repeat: bool) -> Response {
-        self.manage_in(None, cmd, by_super, may_repeat)
-    }
-
-    /// Like [`AclStore::manage`], and also finds the entries that name another cluster than `cluster`.
-    pub fn manage_in(&self, cluster: Option<&str>, cmd: &OwnedCommand, by_super: bool, may_repeat: bool) -> Response {
+    /// Handles an `AUTH_*` request that reads or changes users or policies. It also finds the entries that name another
+    /// cluster than `cluster`.
+    pub fn manage(&self, cluster: Option<&str>, cmd: &OwnedCommand, by_super: bool, may_repeat: bool) -> Response {
         if self.is_plain() {
             return Response::err(response::SYSTEM_ERROR, "this broker uses ACL 1.0 (aclEnable), which has no users");
         }
@@ -335,12 +312,7 @@ impl AclStore {
         self.state().revision
     }
 
-    /// Replaces the table with a master's lists of users and of policies.
-    pub fn copy_from_master(&self, users: &[u8], acls: &[u8]) -> Result<(), AclError> {
-        self.replace(users, acls, "")
-    }
-
-    /// Like [`AclStore::copy_from_master`], with all that the responses to `AUTH_LIST_USER` and `AUTH_LIST_ACL` carry.
+    /// Replaces the table with a master's, from its responses to `AUTH_LIST_USER` and `AUTH_LIST_ACL`.
     pub fn copy_responses(&self, users: &OwnedCommand, acls: &OwnedCommand) -> Result<(), AclError> {
         self.replace(&users.body, &acls.body, users.get(FIRST_USERS_FIELD).unwrap_or_default())
     }

@@ -14,7 +14,8 @@ mod table;
 mod white;
 pub mod wire;
 
-pub use error::{AclError, AuthError, RuleError, YamlError};
+pub use error::AclError;
+pub(crate) use error::AuthError;
 pub use keeper::{AclStore, REVISION_FIELD, VERSION_FIELD};
 pub use policy::{Actions, Entry, Kind};
 pub use stored::StoredUsers;

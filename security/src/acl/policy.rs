@@ -27,10 +27,10 @@ impl Actions {
     pub const DELETE: Self = Actions(16);
     pub const GET: Self = Actions(32);
     pub const LIST: Self = Actions(64);
-    pub const ALL: Self = Actions(127);
+    pub(crate) const ALL: Self = Actions(127);
     const NAMES: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
 
-    pub fn meets(self, other: Self) -> bool {
+    pub(crate) fn meets(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 

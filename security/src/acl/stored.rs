@@ -99,30 +99,24 @@ pub(super) struct Loaded {
 
 pub(super) struct UserFiles {
     pub main: PathBuf,
-    second: Option<PathBuf>,
+    second: PathBuf,
     /// Whether other replicas have the table, so that it changes only by requests.
     is_shared: bool,
 }
 
 impl UserFiles {
-    /// One copy in `dir`.
-    pub fn single(dir: &Path) -> Self {
-        UserFiles { main: dir.join(FILE_NAME), second: None, is_shared: false }
-    }
-
     /// Both copies in the store at `root`.
-    pub fn in_store(root: &Path, is_shared: bool) -> Self {
-        UserFiles { main: root.join("config").join(FILE_NAME), second: Some(root.join(FILE_NAME)), is_shared }
+    pub(crate) fn in_store(root: &Path, is_shared: bool) -> Self {
+        UserFiles { main: root.join("config").join(FILE_NAME), second: root.join(FILE_NAME), is_shared }
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &PathBuf> {
-        [&self.main].into_iter().chain(&self.second)
+    pub(crate) fn all(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.main, &self.second].into_iter()
     }
 
     /// Chooses between the copies. `can_fetch` says whether this broker can ask another for its table.
-    pub fn load(&self, can_fetch: bool) -> Result<Loaded, AclError> {
-        let second =
-            self.second.as_ref().and_then(|path| read(path).ok()?).filter(|it| it.checksum == Checksum::Intact);
+    pub(crate) fn load(&self, can_fetch: bool) -> Result<Loaded, AclError> {
+        let second = read(&self.second).ok().flatten().filter(|it| it.checksum == Checksum::Intact);
         let second_revision = second.as_ref().map(|second| second.revision);
         let using = |version: Version, found| Loaded {
             needs_save: found != StoredUsers::Intact || second_revision != Some(version.revision),
@@ -160,7 +154,7 @@ impl UserFiles {
     }
 
     /// The table of the newest intact copy, unless it has no user. Unlike [`UserFiles::load`], this writes nothing.
-    pub fn read_newest(&self) -> Option<Table> {
+    pub(crate) fn read_newest(&self) -> Option<Table> {
         let copies = self.all().filter_map(|path| read(path).ok()?).filter(|copy| copy.checksum != Checksum::Broken);
         copies.max_by_key(|copy| copy.revision).map(|copy| copy.table).filter(|table| !table.users.is_empty())
     }
@@ -174,7 +168,7 @@ impl UserFiles {
         }
     }
 
-    pub fn save(&self, table: &Table, revision: u64) -> Result<(), AclError> {
+    pub(crate) fn save(&self, table: &Table, revision: u64) -> Result<(), AclError> {
         let users = table.sorted();
         let acls = users.iter().filter_map(|user| user.acl("")).collect();
         let users = users.iter().map(|user| user.info(true)).collect();
@@ -185,18 +179,16 @@ impl UserFiles {
             return Err(AclError::TooLarge { bytes: bytes.len(), limit: FILE_BYTES_MAX });
         }
         write_reserved(&self.main, &bytes).map_err(|source| AclError::Save { path: self.main.clone(), source })?;
-        if let Some(second) = &self.second
-            && let Err(error) = write_reserved(second, &bytes)
-        {
+        if let Err(error) = write_reserved(&self.second, &bytes) {
             // An outdated copy could bring a deleted user back.
-            let is_removed = fs::remove_file(second).is_ok();
+            let is_removed = fs::remove_file(&self.second).is_ok();
             warn!(%error, is_removed, "failed to save the second copy of the users");
         }
         self.reserve_space();
         Ok(())
     }
 
-    pub fn reserve_space(&self) {
+    pub(crate) fn reserve_space(&self) {
         if let Err(error) = self.all().try_for_each(|path| reserve_for(path)) {
             warn!(%error, "failed to reserve disk space; users cannot be changed while the disk is full");
         }
@@ -206,8 +198,32 @@ impl UserFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::acl::AclStore;
     use crate::acl::table::User;
+    use crate::config::{AclConfig, SecurityConfig};
     use crate::signature::Credentials;
+
+    #[test]
+    fn invalid_user_files_are_refused_without_their_passwords() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config").join(FILE_NAME);
+        fs::create_dir(dir.path().join("config")).unwrap();
+        let (security, acl) = (SecurityConfig::default(), AclConfig::default());
+        for (text, message) in [
+            (r#"{"format":"topsecret"}"#, "it is damaged at line 1 column 21"),
+            (r#"{"format":2,"users":[],"acls":[]}"#, "it has format 2, and this release reads format 1"),
+            (
+                r#"{"format":1,"users":[{"username":"u","password":"topsecret","userType":"x"}],"acls":[]}"#,
+                "user 'u': userType is 'x', not Super or Normal",
+            ),
+        ] {
+            fs::write(&path, text).unwrap();
+            let expected = format!("{}: {message}", path.display());
+            let error = AclStore::load(&security, &acl, dir.path(), None, false).err().unwrap();
+            assert_eq!(error.to_string(), expected);
+            assert!(!format!("{error:?}").contains("topsecret"), "{error:?}");
+        }
+    }
 
     #[test]
     fn no_flipped_bit_changes_the_users_of_a_group() {

@@ -205,11 +205,6 @@ impl Table {
         name.and_then(|name| self.user(name)).filter(|user| user.is_enabled).map_or(Caller::Anonymous, Caller::User)
     }
 
-    /// Whether these are the name and password of an enabled super user.
-    pub fn is_super_user(&self, given: &Credentials) -> bool {
-        self.logged_in(given).is_some_and(|user| user.is_super)
-    }
-
     /// Whether the sender's address can change what `user` may do.
     pub fn depends_on_address(&self, user: &User) -> bool {
         let mut entries = user.policies.iter().flat_map(Policy::entries);

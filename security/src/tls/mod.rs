@@ -14,7 +14,8 @@ mod verify;
 mod x509;
 
 pub use error::TlsError;
-pub use review::{Review, Severity};
+pub(crate) use review::Review;
+pub use review::Severity;
 pub use session::{Session, Socket};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

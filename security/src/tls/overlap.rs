@@ -18,7 +18,7 @@ impl NodeFiles {
         self.verifier.verify(&peer.chain[0], &peer.chain[1..], UnixTime::now())
     }
 
-    pub fn check_successor(&self, new: &NodeFiles) -> Result<(), TlsError> {
+    pub(crate) fn check_successor(&self, new: &NodeFiles) -> Result<(), TlsError> {
         if self.check(self).is_err() {
             return Ok(()); // The nodes already refuse each other, as after an expiry.
         }

@@ -33,7 +33,7 @@ impl Session {
         Ok(Session { tls: Box::new(tls.into()), unread: received, taken: 0 })
     }
 
-    pub fn client(config: Arc<ClientConfig>, peer: IpAddr) -> io::Result<Self> {
+    pub(crate) fn client(config: Arc<ClientConfig>, peer: IpAddr) -> io::Result<Self> {
         let tls = ClientConnection::new(config, peer.into()).map_err(io::Error::other)?;
         Ok(Session { tls: Box::new(tls.into()), unread: Vec::new(), taken: 0 })
     }

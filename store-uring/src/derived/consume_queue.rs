@@ -16,8 +16,9 @@ mod source;
 pub(crate) mod sums;
 mod units;
 
-pub use checks::Summary;
-pub use entry::{BATCH_COUNT_MAX, BATCH_ENTRY_BYTES, Bounds, ENTRY_BYTES, Entry, QueueType};
+pub(crate) use checks::Summary;
+pub(crate) use entry::ENTRY_BYTES;
+pub use entry::{BATCH_COUNT_MAX, Bounds, Entry, QueueType};
 pub use source::Source;
 
 use crate::io::turn::AsyncLock;
@@ -216,7 +217,7 @@ impl<I: Io> ConsumeQueue<I> {
         ConsumeQueue::of_form(QueueType::Plain, io, dir, file_bytes, Bounds::plain(min, max))
     }
     /// Like `new`, for either queue type. For a batch queue, `dir` is `batchconsumequeue/<topic>/<queue>`.
-    pub fn of_form(form: QueueType, io: I, dir: PathBuf, file_bytes: u64, bounds: Bounds) -> Self {
+    pub(crate) fn of_form(form: QueueType, io: I, dir: PathBuf, file_bytes: u64, bounds: Bounds) -> Self {
         assert!(file_bytes > 0 && file_bytes.is_multiple_of(form.entry_bytes() as u64), "a file holds whole entries");
         assert!(bounds.min <= bounds.max && bounds.first <= bounds.end, "queue {bounds:?}");
         let state = State {
@@ -439,12 +440,12 @@ impl<I: Io> ConsumeQueue<I> {
         self.unflushed() > 0
     }
     /// Returns the number of entries not yet written to the files.
-    pub fn unflushed(&self) -> u64 {
+    pub(crate) fn unflushed(&self) -> u64 {
         let s = self.state.borrow();
         s.max - s.written
     }
     /// Whether any file write or directory change has not been synced successfully.
-    pub fn unsynced(&self) -> bool {
+    pub(crate) fn unsynced(&self) -> bool {
         let s = self.state.borrow();
         let extension = self.extension.as_ref().is_some_and(Extension::unsynced);
         extension || !s.unsynced.is_empty() || s.names_unsynced || s.failed
@@ -585,7 +586,8 @@ impl<I: Io> ConsumeQueue<I> {
         synced.map_err(|source| StoreError::File { op: "sync", path: dir.to_owned(), source })
     }
     /// Approximate bytes held in memory.
-    pub fn memory_bytes(&self) -> usize {
+    #[cfg(test)]
+    fn memory_bytes(&self) -> usize {
         let s = self.state.borrow();
         let chunks: usize = s.chunks.iter().map(|c| c.count as usize * self.form.entry_bytes()).sum();
         s.recent.capacity() * size_of::<Entry>() + chunks + size_of::<Self>()
@@ -597,7 +599,7 @@ impl<I: Io> ConsumeQueue<I> {
             self.close_idle();
         }
     }
-    pub fn holds_files(&self) -> bool {
+    pub(crate) fn holds_files(&self) -> bool {
         let s = self.state.borrow();
         s.writer.is_some() || s.reader.is_some() || self.extension.as_ref().is_some_and(Extension::holds_files)
     }

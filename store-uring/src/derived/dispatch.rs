@@ -93,7 +93,7 @@ pub fn of_record<'a>(r: &Record<'a>, at: PhyOffset, delay_levels_ms: &[u64]) -> 
 
 /// Returns a record's tag code: the delivery time for a delayed message, otherwise the hash of its tags. The send path
 /// does not know the store time yet, so it calls [`delay_ms`] first.
-pub fn tags_code(topic: &str, properties: &str, store_ms: i64, delay_levels_ms: &[u64]) -> i64 {
+pub(crate) fn tags_code(topic: &str, properties: &str, store_ms: i64, delay_levels_ms: &[u64]) -> i64 {
     match delay_ms(topic, properties, delay_levels_ms) {
         Some(delay_ms) => store_ms.saturating_add(delay_ms),
         None => message::tags_code(message::property(properties, prop::TAGS)),
@@ -102,7 +102,7 @@ pub fn tags_code(topic: &str, properties: &str, store_ms: i64, delay_levels_ms: 
 
 /// Returns the delay of a delayed record in the schedule topic; its tag code is its store time plus this delay. Returns
 /// `None` for all other records, whose tag code does not depend on the store time.
-pub fn delay_ms(topic: &str, properties: &str, delay_levels_ms: &[u64]) -> Option<i64> {
+pub(crate) fn delay_ms(topic: &str, properties: &str, delay_levels_ms: &[u64]) -> Option<i64> {
     if topic != SCHEDULE_TOPIC {
         return None;
     }

@@ -34,7 +34,7 @@ impl Layout {
     pub fn item_at(&self, number: u32) -> u64 {
         self.slot_at(self.slots) + number as u64 * ITEM_BYTES as u64
     }
-    pub fn pages(&self) -> usize {
+    pub(crate) fn pages(&self) -> usize {
         (self.slots as usize).div_ceil(PAGE_SLOTS)
     }
 }
@@ -58,10 +58,10 @@ pub struct Header {
 
 impl Header {
     /// Returns the header of an empty file whose predecessor ended at `end_ms` and `end_phy`.
-    pub fn after(end_ms: i64, end_phy: u64) -> Self {
+    pub(crate) fn after(end_ms: i64, end_phy: u64) -> Self {
         Header { begin_ms: end_ms, end_ms, begin_phy: end_phy, end_phy, slots_used: 0, count: 1 }
     }
-    pub fn encode(&self) -> [u8; HEADER_BYTES] {
+    pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = [0; HEADER_BYTES];
         out[..8].copy_from_slice(&self.begin_ms.to_be_bytes());
         out[8..16].copy_from_slice(&self.end_ms.to_be_bytes());
@@ -86,11 +86,11 @@ impl Header {
         };
         (header.count <= layout.items).then_some(header)
     }
-    pub fn overlaps(&self, begin_ms: i64, end_ms: i64) -> bool {
+    pub(crate) fn overlaps(&self, begin_ms: i64, end_ms: i64) -> bool {
         self.count > 1 && begin_ms <= self.end_ms && end_ms >= self.begin_ms
     }
     /// Returns an item's store time in ms, with a resolution of one second.
-    pub fn time_ms(&self, item: &Item) -> i64 {
+    pub(crate) fn time_ms(&self, item: &Item) -> i64 {
         self.begin_ms.saturating_add(item.after_s as i64 * 1000)
     }
 }
@@ -109,7 +109,7 @@ pub struct Item {
 }
 
 impl Item {
-    pub fn encode(&self) -> [u8; ITEM_BYTES] {
+    pub(crate) fn encode(&self) -> [u8; ITEM_BYTES] {
         let mut out = [0; ITEM_BYTES];
         out[..4].copy_from_slice(&self.hash.to_be_bytes());
         out[4..12].copy_from_slice(&self.phy.to_be_bytes());
@@ -151,7 +151,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    pub fn new(name: u64, layout: Layout, header: Header, synced: Option<Header>) -> Self {
+    pub(crate) fn new(name: u64, layout: Layout, header: Header, synced: Option<Header>) -> Self {
         Table {
             name,
             layout,
@@ -165,11 +165,11 @@ impl Table {
             prepared: None,
         }
     }
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.header.count >= self.layout.items
     }
     /// Adds an item at the head of its hash chain. The table must not be full.
-    pub fn put(&mut self, hash: u32, phy: u64, store_ms: i64) {
+    pub(crate) fn put(&mut self, hash: u32, phy: u64, store_ms: i64) {
         let h = &mut self.header;
         let number = h.count;
         if number == 1 {
@@ -192,12 +192,12 @@ impl Table {
         h.end_phy = phy;
         self.mark_dirty(slot);
     }
-    pub fn mark_dirty(&mut self, slot: usize) {
+    pub(crate) fn mark_dirty(&mut self, slot: usize) {
         let page = slot / PAGE_SLOTS;
         self.dirty[page / 64] |= 1 << (page % 64);
     }
     /// Returns the dirty page numbers in ascending order, and marks the pages clean.
-    pub fn take_dirty(&mut self) -> Vec<u32> {
+    pub(crate) fn take_dirty(&mut self) -> Vec<u32> {
         let mut pages = Vec::new();
         for (i, word) in self.dirty.iter_mut().enumerate() {
             let mut bits = std::mem::take(word);
@@ -209,23 +209,23 @@ impl Table {
         pages
     }
     /// Returns item `number` if it is still in memory.
-    pub fn item(&self, number: u32) -> Option<Item> {
+    pub(crate) fn item(&self, number: u32) -> Option<Item> {
         let index = number.checked_sub(self.chunks_from)? as usize;
         self.chunks.get(index / CHUNK_ITEMS)?.get(index % CHUNK_ITEMS).map(Item::decode)
     }
     /// Fills `out` with the oldest unwritten items.
-    pub fn copy_items(&self, out: &mut [u8]) {
+    pub(crate) fn copy_items(&self, out: &mut [u8]) {
         let unwritten = self.chunks.iter().flatten().skip((self.items_from - self.chunks_from) as usize);
         for (place, item) in out.chunks_exact_mut(ITEM_BYTES).zip(unwritten) {
             place.copy_from_slice(item);
         }
     }
     /// Returns the number of the oldest unwritten item.
-    pub fn items_from(&self) -> u32 {
+    pub(crate) fn items_from(&self) -> u32 {
         self.items_from
     }
     /// Frees the buffered items below `number`, which have been written to the file.
-    pub fn drop_items(&mut self, number: u32) {
+    pub(crate) fn drop_items(&mut self, number: u32) {
         self.items_from = number;
         while let Some(chunk) = self.chunks.front().filter(|chunk| self.chunks_from + chunk.len() as u32 <= number) {
             self.chunks_from += chunk.len() as u32;
@@ -234,7 +234,7 @@ impl Table {
     }
     /// Encodes a page of slots into `out` so that it references only items below `count`, which are durable. A slot
     /// that points to a later item is written as the newest durable item of its chain, and the page stays dirty.
-    pub fn page(&mut self, page: u32, count: u32, out: &mut [u8]) {
+    pub(crate) fn page(&mut self, page: u32, count: u32, out: &mut [u8]) {
         let first = page as usize * PAGE_SLOTS;
         let last = (first + PAGE_SLOTS).min(self.slots.len());
         let mut later = false;
@@ -251,7 +251,7 @@ impl Table {
         }
     }
     /// Removes `item`, which must be the newest. `before` is the preceding item, if any.
-    pub fn pop_item(&mut self, item: &Item, before: Option<&Item>) {
+    pub(crate) fn pop_item(&mut self, item: &Item, before: Option<&Item>) {
         let number = self.header.count - 1;
         assert!(self.chunks.is_empty() && number > 0, "only written items can be removed");
         let slot = self.layout.slot_of(item.hash) as usize;

@@ -3,6 +3,7 @@
 //! out.
 
 /// A bug that a test can inject into the store.
+#[cfg_attr(not(feature = "seeded-bugs"), expect(unreachable_pub, reason = "only tests name a bug"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A write that was to be durable is acknowledged without a sync.

@@ -80,7 +80,7 @@ impl Segments {
     ///
     /// # Errors
     /// `Refused` if a file has the wrong size.
-    pub async fn list<I: Io>(
+    pub(crate) async fn list<I: Io>(
         io: &I,
         config: &StoreConfig,
         clean: bool,
@@ -113,7 +113,7 @@ impl Segments {
     }
     /// Lists the segments that hold `log`, the range that recovery has found. It repairs nothing and ignores later
     /// files, because the writer may be creating one, or removing one for which the disk had no room.
-    pub async fn recovered<I: Io>(io: &I, config: &StoreConfig, log: Range<u64>) -> Result<Self, StoreError> {
+    pub(crate) async fn recovered<I: Io>(io: &I, config: &StoreConfig, log: Range<u64>) -> Result<Self, StoreError> {
         let mut paths = BTreeMap::new();
         for dir in config.log_dirs.all() {
             for name in io.list(dir).await.map_err(|e| file_failed("list", dir, e))? {
@@ -129,25 +129,25 @@ impl Segments {
         let path = self.paths.get(&start).ok_or_else(|| failed(ErrorKind::NotFound.into()))?;
         io.open(path, Open { access, direct: true }).await.map_err(failed)
     }
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.starts.is_empty()
     }
-    pub fn starts(&self) -> &[u64] {
+    pub(crate) fn starts(&self) -> &[u64] {
         &self.starts
     }
     /// Returns the commit log offset at which the first segment starts, or 0 if there is none.
-    pub fn min(&self) -> u64 {
+    pub(crate) fn min(&self) -> u64 {
         self.starts.first().copied().unwrap_or(0)
     }
     /// Returns the commit log offset at which the last segment file ends.
-    pub fn limit(&self) -> u64 {
+    pub(crate) fn limit(&self) -> u64 {
         self.starts.last().map_or(0, |start| start + self.bytes)
     }
-    pub fn start_of(&self, at: u64) -> u64 {
+    pub(crate) fn start_of(&self, at: u64) -> u64 {
         at - at % self.bytes
     }
     /// Makes the segments that hold `from..to` durable.
-    pub async fn sync<I: Io>(&self, io: &I, from: u64, to: u64) -> Result<(), StoreError> {
+    pub(crate) async fn sync<I: Io>(&self, io: &I, from: u64, to: u64) -> Result<(), StoreError> {
         for start in self.starts.iter().filter(|s| **s < to && **s + self.bytes > from) {
             let at = PhyOffset(*start);
             let file = self.open(io, *start, Access::Write).await?;
@@ -273,7 +273,7 @@ pub(crate) struct Cursor<'a, I: Io> {
 }
 
 impl<'a, I: Io> Cursor<'a, I> {
-    pub fn new(io: I, segments: &'a Segments, at: u64) -> Self {
+    pub(crate) fn new(io: I, segments: &'a Segments, at: u64) -> Self {
         let mut cursor = Cursor {
             io,
             segments,
@@ -287,10 +287,10 @@ impl<'a, I: Io> Cursor<'a, I> {
         cursor.seek(at);
         cursor
     }
-    pub fn at(&self) -> u64 {
+    pub(crate) fn at(&self) -> u64 {
         self.at
     }
-    pub fn seek(&mut self, at: u64) {
+    pub(crate) fn seek(&mut self, at: u64) {
         self.at = at;
         let inside = at >= self.buf_at && at <= self.buf_at + self.buf.len() as u64;
         if !inside || self.segments.start_of(at) != self.segments.start_of(self.buf_at) {
@@ -303,13 +303,13 @@ impl<'a, I: Io> Cursor<'a, I> {
         }
     }
     /// Advances past the record of size `bytes` that `look` found.
-    pub fn pass(&mut self, bytes: usize) {
+    pub(crate) fn pass(&mut self, bytes: usize) {
         self.at += bytes as u64;
     }
     /// Classifies the bytes at the cursor, first skipping end-of-segment padding if another segment follows. A record
     /// is valid only if its body CRC matches, its stored offset equals its position, and it touches no unreadable
     /// block.
-    pub async fn look(&mut self) -> Result<At, StoreError> {
+    pub(crate) async fn look(&mut self) -> Result<At, StoreError> {
         let found = self.look_at_bytes().await?;
         let bytes = match found {
             At::Record(bytes) => bytes as u64,
@@ -354,7 +354,7 @@ impl<'a, I: Io> Cursor<'a, I> {
     /// Whether the record that `look` found has an unwritten sector in its topic or properties, which the CRC does not
     /// cover. Such a write was interrupted, so it was never acknowledged as durable. Unwritten sectors read as zeros,
     /// because the log is zeroed past its end.
-    pub fn is_torn(&self) -> bool {
+    pub(crate) fn is_torn(&self) -> bool {
         let record = self.record();
         let base = self.buf[(self.at - self.buf_at) as usize..].as_ptr() as usize;
         let topic = record.topic.as_ptr() as usize - base;
@@ -374,24 +374,24 @@ impl<'a, I: Io> Cursor<'a, I> {
         has_zero_sector(topic, topic + record.topic.len()) || has_zero_sector(properties, record.bytes)
     }
     /// Whether the `At::End` that `look` returned is the blank record that closes the last segment.
-    pub fn is_at_blank(&self) -> bool {
+    pub(crate) fn is_at_blank(&self) -> bool {
         let bytes = self.buf.get((self.at - self.buf_at) as usize..).unwrap_or_default();
         matches!(record::parse(bytes, false), Ok(Found::Blank { .. }))
     }
     /// The record that `look` found.
-    pub fn record(&self) -> Record<'_> {
+    pub(crate) fn record(&self) -> Record<'_> {
         match record::parse(&self.buf[(self.at - self.buf_at) as usize..], false) {
             Ok(Found::Record(record)) => record,
             other => panic!("no record at {}, where one was found: {other:?}", self.at),
         }
     }
     /// Returns the encoded bytes of the record that `look` found.
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.buf[(self.at - self.buf_at) as usize..][..self.record().bytes]
     }
     /// Moves to the next intact record after the current position, in this segment or a later one. Returns false, with
     /// the position unspecified, if there is none.
-    pub async fn find_next(&mut self) -> Result<bool, StoreError> {
+    pub(crate) async fn find_next(&mut self) -> Result<bool, StoreError> {
         self.at += 1;
         while self.at < self.segments.limit() {
             let segment_end = self.segments.start_of(self.at) + self.segments.bytes;

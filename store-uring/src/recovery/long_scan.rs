@@ -36,7 +36,7 @@ pub(super) struct Reporter<'a, I: Io> {
 }
 
 impl<'a, I: Io> Reporter<'a, I> {
-    pub fn begin(io: &I, scan: Scan, ends: Ends, progress: &'a mut dyn FnMut(Progress)) -> Self {
+    pub(crate) fn begin(io: &I, scan: Scan, ends: Ends, progress: &'a mut dyn FnMut(Progress)) -> Self {
         let from = PhyOffset(scan.from);
         let mut reporter = Reporter {
             io: io.clone(),
@@ -53,7 +53,7 @@ impl<'a, I: Io> Reporter<'a, I> {
     }
 
     /// Call with the log offset of each record, in ascending order.
-    pub fn reached(&mut self, at: u64) {
+    pub(crate) fn reached(&mut self, at: u64) {
         if at - self.checked_at < CHECK_EVERY_BYTES {
             return;
         }

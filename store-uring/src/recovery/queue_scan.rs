@@ -37,7 +37,7 @@ pub(crate) struct QueueFound {
 
 impl QueueFound {
     /// Returns the queue's directory relative to the store root, for diagnostics.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}/{}/{}", self.form.dir(), self.topic, self.queue)
     }
 }
@@ -116,7 +116,7 @@ pub(crate) struct QueueFiles<'a, I: Io> {
 }
 
 impl<'a, I: Io> QueueFiles<'a, I> {
-    pub async fn list(
+    pub(crate) async fn list(
         io: &'a I,
         dir: PathBuf,
         (form, file_bytes): (QueueType, u64),
@@ -226,7 +226,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
     }
     /// Finds where the queue would end if the commit log ended at `phy`. Returns that slot, within `from..to`, and the
     /// commit log offset in the entry before it.
-    pub async fn end_below(&mut self, from: u64, to: u64, phy: u64) -> Result<(u64, Option<u64>), StoreError> {
+    pub(crate) async fn end_below(&mut self, from: u64, to: u64, phy: u64) -> Result<(u64, Option<u64>), StoreError> {
         let trust = Trust { below: phy, log_min: 0 };
         let end = self.partition(from, to, |e| trust.accepts(e)).await?;
         let last = if end > self.first() { self.entry(end - 1).await? } else { None };
@@ -321,7 +321,7 @@ impl<'a, I: Io> QueueFiles<'a, I> {
     }
     /// Converts the slot range `first..end` to queue bounds. For a batch queue, this reads the offsets from the
     /// entries.
-    pub async fn bounds(&mut self, first: u64, end: u64) -> Result<Bounds, StoreError> {
+    pub(crate) async fn bounds(&mut self, first: u64, end: u64) -> Result<Bounds, StoreError> {
         if self.form == QueueType::Plain {
             return Ok(Bounds::plain(QueueOffset(first), QueueOffset(end)));
         }

@@ -70,7 +70,7 @@ pub async fn save_stamped<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<Sta
 }
 
 /// Like `save`, but writes no checksum file. Suits files that people may edit.
-pub async fn save_without_checksum<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
+pub(crate) async fn save_without_checksum<I: Io>(io: &I, path: &Path, text: &[u8]) -> Result<(), StoreError> {
     let tmp = beside(path, ".tmp");
     write_synced(io, &tmp, text, true).await?;
     keep_previous(io, path).await?;

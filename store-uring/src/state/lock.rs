@@ -47,7 +47,7 @@ impl StoreLock {
 
     /// Creates the guard symlink, which makes an Apache broker reject the store before modifying it. Blocking.
     /// Effective only against processes that can see this one's descriptors: the same user, in the same container.
-    pub fn guard(&mut self, commit_log_dir: &Path) -> Result<(), StoreError> {
+    pub(crate) fn guard(&mut self, commit_log_dir: &Path) -> Result<(), StoreError> {
         let path = commit_log_dir.join(GUARD);
         let failed = |op| {
             let path = path.clone();

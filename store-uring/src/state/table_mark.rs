@@ -36,10 +36,10 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    pub fn of(text: &[u8], modified_ms: i64) -> Self {
+    pub(crate) fn of(text: &[u8], modified_ms: i64) -> Self {
         Content { crc: crc32fast::hash(text), bytes: text.len() as u64, modified_ms }
     }
-    pub fn has(&self, text: &[u8]) -> bool {
+    pub(crate) fn has(&self, text: &[u8]) -> bool {
         self.bytes > 0 && self.bytes == text.len() as u64 && self.crc == crc32fast::hash(text)
     }
     fn is_of(&self, meta: &Metadata) -> bool {
@@ -97,7 +97,7 @@ impl TableChecksums {
     }
 
     /// Reads the checksum file of `table`. Returns `None` if it is missing or corrupt.
-    pub async fn read<I: Io>(io: &I, table: &Path) -> Result<Option<Self>, StoreError> {
+    pub(crate) async fn read<I: Io>(io: &I, table: &Path) -> Result<Option<Self>, StoreError> {
         let path = path_of(table);
         let file = match io.open(&path, Open { access: Access::Read, direct: false }).await {
             Ok(file) => file,
@@ -116,13 +116,13 @@ impl TableChecksums {
     }
 
     /// Writes and syncs the checksum file of `table`.
-    pub async fn write<I: Io>(&self, io: &I, table: &Path) -> Result<(), StoreError> {
+    pub(crate) async fn write<I: Io>(&self, io: &I, table: &Path) -> Result<(), StoreError> {
         let dir = table.parent().unwrap_or(Path::new("."));
         write_in_place(io, dir, &path_of(table), self.encode().as_bytes()).await
     }
 
     /// Checks the contents and metadata of the main table file against the saved versions.
-    pub fn compare(&self, text: &[u8], meta: &Metadata) -> Verdict {
+    pub(crate) fn compare(&self, text: &[u8], meta: &Metadata) -> Verdict {
         match self.knows(text) {
             true => Verdict::Fine,
             false if self.is_of(meta) => Verdict::Corrupt,
@@ -131,12 +131,12 @@ impl TableChecksums {
     }
 
     /// Whether the file's size and modification time match a saved version, regardless of its contents.
-    pub fn is_of(&self, meta: &Metadata) -> bool {
+    pub(crate) fn is_of(&self, meta: &Metadata) -> bool {
         self.now.is_of(meta) || self.before.is_of(meta)
     }
 
     /// Whether `text` has the size and CRC of the current or the previous version.
-    pub fn knows(&self, text: &[u8]) -> bool {
+    pub(crate) fn knows(&self, text: &[u8]) -> bool {
         self.now.has(text) || self.before.has(text)
     }
 }

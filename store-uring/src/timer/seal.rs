@@ -5,7 +5,7 @@
 //! The *timer log* has a *unit* for each timer message. The *wheel* has a *slot* for each step of time, which points to
 //! that time's last unit; each unit points to the one before. The wheel can be rebuilt from the timer log. The timer
 //! service takes a seal with [`Seal::of`], flushes the wheel, and then calls [`Seal::write`]. A start passes the seal
-//! to `timer::verify` and `timer::resume_sealed`.
+//! to `timer::verify` and `timer::resume`.
 //!
 //! The seal follows the fields of `timercheck`, in the same sector, where the Apache broker neither reads nor writes.
 //! Each field except `pages` is a big-endian 64-bit number.

@@ -24,7 +24,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 
-pub const UNIT_BYTES: usize = 52;
+pub(crate) const UNIT_BYTES: usize = 52;
 const CRC_AT: usize = 44;
 const BLANK_BYTES: usize = 16;
 const BLANK_MAGIC: u32 = 0xCBD4_3194;
@@ -66,7 +66,7 @@ impl Unit {
         self.magic & DELETE != 0
     }
 
-    pub fn encode(&self) -> [u8; UNIT_BYTES] {
+    pub(crate) fn encode(&self) -> [u8; UNIT_BYTES] {
         let mut out = [0; UNIT_BYTES];
         out[..4].copy_from_slice(&(UNIT_BYTES as u32).to_be_bytes());
         out[4..12].copy_from_slice(&self.prev.map_or(-1, |at| at as i64).to_be_bytes());
@@ -145,7 +145,7 @@ fn failed(op: &'static str, path: &Path, source: std::io::Error) -> StoreError {
 impl<I: Io> TimerLog<I> {
     /// Opens the timer log in `dir`, whose files have size `file_bytes`. The log's end is unknown until
     /// [`TimerLog::recover`] has run.
-    pub async fn open(io: I, dir: PathBuf, file_bytes: u64) -> Result<Self, StoreError> {
+    pub(crate) async fn open(io: I, dir: PathBuf, file_bytes: u64) -> Result<Self, StoreError> {
         let file_bytes = file_bytes.max((UNIT_BYTES + BLANK_BYTES) as u64);
         let names = match io.list(&dir).await {
             Ok(names) => names,
@@ -183,7 +183,7 @@ impl<I: Io> TimerLog<I> {
     pub fn end(&self) -> u64 {
         self.end.get()
     }
-    pub fn file_bytes(&self) -> u64 {
+    pub(crate) fn file_bytes(&self) -> u64 {
         self.file_bytes
     }
     /// Whether a written unit was found damaged or missing. The timers must then be enqueued again.
@@ -370,12 +370,16 @@ impl<I: Io> TimerLog<I> {
     /// Finds the log's end by scanning from the start of the file containing `from`. The log ends at the first invalid
     /// unit or the first that `keep` rejects, and everything from there on is cleared. Must run before the first
     /// append.
-    pub async fn recover(&self, from: u64, keep: impl FnMut(u64, &Unit) -> bool) -> Result<(), StoreError> {
+    pub(crate) async fn recover(&self, from: u64, keep: impl FnMut(u64, &Unit) -> bool) -> Result<(), StoreError> {
         self.recover_from(self.start(from).max(self.first.get()), keep).await
     }
 
     /// Like [`recover`](Self::recover), but starts exactly at `at`, which must be a unit boundary.
-    pub async fn recover_from(&self, mut at: u64, mut keep: impl FnMut(u64, &Unit) -> bool) -> Result<(), StoreError> {
+    pub(crate) async fn recover_from(
+        &self,
+        mut at: u64,
+        mut keep: impl FnMut(u64, &Unit) -> bool,
+    ) -> Result<(), StoreError> {
         let mut start = self.start(at);
         let mut end = at;
         'files: loop {
@@ -404,7 +408,7 @@ impl<I: Io> TimerLog<I> {
 
     /// Returns the position and contents of the unit preceding `at`, or `None` if `at` is not a unit boundary or no
     /// valid unit precedes it. May be called before [`recover`](Self::recover).
-    pub async fn found_before(&self, at: u64) -> Result<Option<(u64, Unit)>, StoreError> {
+    pub(crate) async fn found_before(&self, at: u64) -> Result<Option<(u64, Unit)>, StoreError> {
         let aligned = (at - self.start(at)).is_multiple_of(UNIT_BYTES as u64);
         if !aligned || at > self.units_end(self.start(at)) {
             return Ok(None);

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 const SLOT_BYTES: usize = 32;
 /// The number of slots that the wheel spans: seven days at a precision of one second. The count is the same at any
 /// precision.
-pub const SLOTS_TOTAL: i64 = 7 * 86_400;
+pub(crate) const SLOTS_TOTAL: i64 = 7 * 86_400;
 const SLOTS: i64 = 2 * SLOTS_TOTAL;
 pub(super) const FILE_BYTES: u64 = SLOTS as u64 * SLOT_BYTES as u64;
 const PIECE_BYTES: usize = 256 * 1024;
@@ -37,11 +37,11 @@ const _: () = assert!((PAGE_SET_BYTES * 8 * PAGE_BYTES) as u64 == FILE_BYTES);
 pub(super) struct Pages(pub [u8; PAGE_SET_BYTES]);
 
 impl Pages {
-    pub const ALL: Self = Pages([u8::MAX; PAGE_SET_BYTES]);
-    pub const NONE: Self = Pages([0; PAGE_SET_BYTES]);
+    pub(crate) const ALL: Self = Pages([u8::MAX; PAGE_SET_BYTES]);
+    pub(crate) const NONE: Self = Pages([0; PAGE_SET_BYTES]);
 
     /// Adds the pages of the slots with these keys.
-    pub fn add(&mut self, keys: Range<i64>) {
+    pub(crate) fn add(&mut self, keys: Range<i64>) {
         for page in (keys.start.div_euclid(PAGE_SLOTS)..=(keys.end - 1).div_euclid(PAGE_SLOTS)).take(PAGES) {
             let page = page.rem_euclid(PAGES as i64) as usize;
             self.0[page / 8] |= 1 << (page % 8);
@@ -121,13 +121,9 @@ pub(super) async fn each_slot<I: Io>(
 }
 
 impl<I: Io> Wheel<I> {
-    /// Loads the slots due at or after `from_ms`. A missing file is created by the first flush. A file of the wrong
-    /// size is rejected, as in the Apache broker.
-    pub async fn open(io: I, path: PathBuf, precision_ms: i64, from_ms: i64) -> Result<Self, StoreError> {
-        Self::open_pages(io, path, precision_ms, from_ms, &Pages::ALL).await
-    }
-
-    pub(super) async fn open_pages(
+    /// Loads the slots of `pages` that are due at or after `from_ms`. A missing file is created by the first flush. A
+    /// file of the wrong size is rejected, as in the Apache broker.
+    pub(super) async fn open(
         io: I,
         path: PathBuf,
         precision_ms: i64,
@@ -184,7 +180,7 @@ impl<I: Io> Wheel<I> {
     }
 
     /// Whether there was no saved wheel at startup, so that it must be rebuilt from the timer log.
-    pub fn is_missing(&self) -> bool {
+    pub(crate) fn is_missing(&self) -> bool {
         self.missing
     }
 
@@ -233,7 +229,7 @@ impl<I: Io> Wheel<I> {
 
     /// Drops the slots that point to timer log positions at or after `end`. Returns the position of their oldest unit,
     /// from which they must be rebuilt.
-    pub fn drop_beyond(&self, end: u64) -> Option<u64> {
+    pub(crate) fn drop_beyond(&self, end: u64) -> Option<u64> {
         let mut first = None;
         self.slots.borrow_mut().retain(|_, slot| {
             let beyond = slot.last >= end;
@@ -246,13 +242,6 @@ impl<I: Io> Wheel<I> {
         self.added_to.update(|to| to.min(end));
         self.sum.set(sum_of(&self.slots.borrow()));
         first
-    }
-
-    /// Drops all slots before `time_ms` from memory.
-    pub fn drop_before(&self, time_ms: i64) {
-        let kept = self.slots.borrow_mut().split_off(&self.key(time_ms));
-        let dropped = self.slots.replace(kept);
-        self.sum.update(|sum| sum ^ sum_of(&dropped));
     }
 
     /// Returns the time and contents of the first occupied slot at or after `time_ms`.
@@ -388,7 +377,7 @@ mod tests {
         io
     }
     fn open(io: &SimIo, from_ms: i64) -> Wheel<SimIo> {
-        block_on(Wheel::open(io.clone(), PATH.into(), 1000, from_ms)).unwrap()
+        block_on(Wheel::open(io.clone(), PATH.into(), 1000, from_ms, &Pages::ALL)).unwrap()
     }
 
     #[test]
@@ -474,15 +463,13 @@ mod tests {
             Some(Slot { first: 104, last: 104, num: 1 }),
             "the same unit again changes nothing"
         );
-        wheel.drop_before(2000);
-        assert_eq!(wheel.get(1000), None);
     }
 
     #[test]
     fn a_file_of_another_length_is_refused() {
         let io = disk();
         io.plant(Path::new(PATH), &[0; 64]);
-        assert!(block_on(Wheel::open(io, PATH.into(), 1000, 0)).is_err());
+        assert!(block_on(Wheel::open(io, PATH.into(), 1000, 0, &Pages::ALL)).is_err());
     }
 
     #[test]

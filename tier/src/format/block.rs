@@ -28,32 +28,32 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.offset.saturating_add(self.count.into())
     }
 
-    pub fn entry(&self) -> Entry {
+    pub(crate) fn entry(&self) -> Entry {
         let entry = Entry::new(PhyOffset(self.phy), self.bytes, self.tags_code);
         Entry { base: self.offset, count: self.count, stored_ms: self.store_ms, ..entry }
     }
 }
 
 impl Block {
-    pub fn slots_of(&self, queue: &QueueId) -> Range<usize> {
+    pub(crate) fn slots_of(&self, queue: &QueueId) -> Range<usize> {
         self.queues.iter().find(|(id, _)| id == queue).map_or(0..0, |(_, slots)| slots.clone())
     }
 
     /// Each queue, with the commit log offset of its last record.
-    pub fn last_phys(&self) -> impl Iterator<Item = (&QueueId, u64)> {
+    pub(crate) fn last_phys(&self) -> impl Iterator<Item = (&QueueId, u64)> {
         self.queues.iter().map(|(id, slots)| (id, self.slots[slots.end - 1].phy))
     }
 
     /// Every record, with its queue.
-    pub fn all(&self) -> impl DoubleEndedIterator<Item = (&QueueId, &Slot)> {
+    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = (&QueueId, &Slot)> {
         self.queues.iter().flat_map(|(id, slots)| self.slots[slots.clone()].iter().map(move |slot| (id, slot)))
     }
 
-    pub fn record(&self, slot: &Slot) -> &[u8] {
+    pub(crate) fn record(&self, slot: &Slot) -> &[u8] {
         &self.bytes[slot.at as usize..][..slot.bytes as usize]
     }
 }

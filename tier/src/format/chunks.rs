@@ -21,7 +21,7 @@ impl Default for Chunks {
 }
 
 impl Chunks {
-    pub fn append(&mut self, mut bytes: &[u8]) {
+    pub(crate) fn append(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             if self.open.len() == self.open.capacity() {
                 self.open_next();
@@ -33,7 +33,7 @@ impl Chunks {
     }
 
     /// Returns the bytes that were appended since the last call.
-    pub fn take(&mut self) -> Vec<Bytes> {
+    pub(crate) fn take(&mut self) -> Vec<Bytes> {
         self.close_piece();
         std::mem::take(&mut self.pieces)
     }

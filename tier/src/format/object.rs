@@ -14,9 +14,9 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 5] = [Kind::Pack, Kind::Summary, Kind::Keys, Kind::Snapshot, Kind::Compacted];
+    pub(crate) const ALL: [Kind; 5] = [Kind::Pack, Kind::Summary, Kind::Keys, Kind::Snapshot, Kind::Compacted];
 
-    pub fn folder(self) -> &'static str {
+    pub(crate) fn folder(self) -> &'static str {
         match self {
             Kind::Pack => "pack",
             Kind::Summary => "summary",
@@ -39,12 +39,12 @@ pub(crate) struct ObjectId {
 }
 
 impl ObjectId {
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}/{:020}-{}-{}", self.kind.folder(), self.log_offset, self.claim, self.serial)
     }
 
     /// Parses a name in the folder of `kind`.
-    pub fn parse(kind: Kind, name: &str) -> Option<Self> {
+    pub(crate) fn parse(kind: Kind, name: &str) -> Option<Self> {
         let numbers: Vec<u64> = name.split('-').map(|part| part.parse().ok()).collect::<Option<_>>()?;
         let [log_offset, claim, serial] = numbers.try_into().ok()?;
         Some(ObjectId { kind, log_offset, claim, serial })
@@ -58,7 +58,7 @@ pub(crate) struct ObjectRef {
 }
 
 impl ObjectRef {
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.root.range().end
     }
 }
@@ -71,13 +71,13 @@ pub(crate) struct Namer {
 }
 
 impl Namer {
-    pub fn next(&mut self, kind: Kind, log_offset: u64) -> ObjectId {
+    pub(crate) fn next(&mut self, kind: Kind, log_offset: u64) -> ObjectId {
         self.serial += 1;
         ObjectId { kind, log_offset, claim: self.claim, serial: self.serial }
     }
 
     /// Whether `id` has already been allocated, under this claim or an earlier one.
-    pub fn has_named(&self, id: &ObjectId) -> bool {
+    pub(crate) fn has_named(&self, id: &ObjectId) -> bool {
         Namer { claim: id.claim, serial: id.serial } <= *self
     }
 }
@@ -97,7 +97,7 @@ pub(crate) struct ObjectWriter {
 }
 
 impl ObjectWriter {
-    pub fn push(&mut self, raw: &[u8]) -> Section {
+    pub(crate) fn push(&mut self, raw: &[u8]) -> Section {
         let stored = section::seal(raw, &mut self.scratch);
         let section = Section { at: self.bytes, bytes: stored.len() as u32, raw_bytes: raw.len() as u32 };
         self.bytes += stored.len() as u64;
@@ -105,7 +105,7 @@ impl ObjectWriter {
         section
     }
 
-    pub fn finish(&mut self, id: ObjectId, root: &[u8]) -> Built {
+    pub(crate) fn finish(&mut self, id: ObjectId, root: &[u8]) -> Built {
         let root = self.push(root);
         self.bytes = 0;
         Built { object: ObjectRef { id, root }, payload: PutPayload::from_iter(self.chunks.take()) }

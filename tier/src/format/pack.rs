@@ -16,17 +16,17 @@ pub(crate) struct Class(u8);
 
 impl Class {
     /// The class of records that only a restore reads, such as timer messages.
-    pub const RESTORE: Class = Class(u8::MAX);
+    pub(crate) const RESTORE: Class = Class(u8::MAX);
     /// The highest class. Class `n` has the retentions up to 2^n hours, and this one (120 years) also all longer ones.
     const LONGEST: u32 = 20;
     /// The number of classes, excluding `RESTORE`.
-    pub const COUNT: usize = Self::LONGEST as usize + 1;
+    pub(crate) const COUNT: usize = Self::LONGEST as usize + 1;
 
-    pub fn of_hours(hours: u32) -> Self {
+    pub(crate) fn of_hours(hours: u32) -> Self {
         Class(hours.min(1 << Self::LONGEST).next_power_of_two().ilog2() as u8)
     }
 
-    pub fn hours(self) -> u32 {
+    pub(crate) fn hours(self) -> u32 {
         1 << u32::from(self.0).min(Self::LONGEST)
     }
 }
@@ -43,7 +43,7 @@ pub(crate) struct PackRef {
 }
 
 impl PackRef {
-    pub fn log_range(&self) -> Range<u64> {
+    pub(crate) fn log_range(&self) -> Range<u64> {
         self.object.id.log_offset..self.log_end
     }
 }
@@ -72,24 +72,24 @@ pub(crate) struct Directory {
 
 impl Directory {
     /// The blocks that can hold records of `queue`.
-    pub fn blocks_of(&self, queue: &QueueId) -> Range<usize> {
+    pub(crate) fn blocks_of(&self, queue: &QueueId) -> Range<usize> {
         let start = self.blocks.partition_point(|block| self.queues[block.last as usize] < *queue);
         start..start + self.blocks[start..].partition_point(|block| self.queues[block.first as usize] <= *queue)
     }
 
     /// The blocks of `queue`, without those that are known to end before `target`.
-    pub fn blocks_from(&self, queue: &QueueId, target: Target) -> Range<usize> {
+    pub(crate) fn blocks_from(&self, queue: &QueueId, target: Target) -> Range<usize> {
         let all = self.blocks_of(queue);
         let is_before = |block: &BlockRef| self.ends_with(block, queue) && !target.is_reached(block.end, block.last_ms);
         all.start + self.blocks[all.clone()].partition_point(is_before)..all.end
     }
 
-    pub fn ends_with(&self, block: &BlockRef, queue: &QueueId) -> bool {
+    pub(crate) fn ends_with(&self, block: &BlockRef, queue: &QueueId) -> bool {
         self.queues[block.last as usize] == *queue
     }
 
     /// Returns the index of `queue` in `queues`, appending it unless it is the last entry. Used while writing blocks.
-    pub fn number(&mut self, queue: &QueueId) -> u32 {
+    pub(crate) fn number(&mut self, queue: &QueueId) -> u32 {
         if self.queues.last() != Some(queue) {
             self.queues.push(queue.clone());
         }

@@ -16,30 +16,30 @@ pub struct QueueId {
 pub(crate) struct PackSet([u64; SPAN_PACKS_MAX / 64]);
 
 impl PackSet {
-    pub fn first(count: usize) -> Self {
+    pub(crate) fn first(count: usize) -> Self {
         let mut set = PackSet::default();
         (0..count).for_each(|pack| set.insert(pack));
         set
     }
 
-    pub fn insert(&mut self, pack: usize) {
+    pub(crate) fn insert(&mut self, pack: usize) {
         self.0[pack / 64] |= 1 << (pack % 64);
     }
 
-    pub fn contains(&self, pack: usize) -> bool {
+    pub(crate) fn contains(&self, pack: usize) -> bool {
         self.0.get(pack / 64).is_some_and(|word| word & (1 << (pack % 64)) != 0)
     }
 
-    pub fn union(self, other: PackSet) -> Self {
+    pub(crate) fn union(self, other: PackSet) -> Self {
         PackSet(std::array::from_fn(|word| self.0[word] | other.0[word]))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == PackSet::default()
     }
 
     /// The members of `packs` that are in this set.
-    pub fn select<T>(self, packs: &[T]) -> impl DoubleEndedIterator<Item = &T> {
+    pub(crate) fn select<T>(self, packs: &[T]) -> impl DoubleEndedIterator<Item = &T> {
         packs.iter().enumerate().filter(move |(index, _)| self.contains(*index)).map(|(_, pack)| pack)
     }
 }
@@ -75,7 +75,7 @@ pub(crate) enum Target {
 
 impl Target {
     /// Whether a record is at or after the target. `end` is the queue offset that follows the record.
-    pub fn is_reached(self, end: u64, store_ms: i64) -> bool {
+    pub(crate) fn is_reached(self, end: u64, store_ms: i64) -> bool {
         match self {
             Target::Offset(offset) => end > offset,
             Target::StoreMs(ms) => store_ms >= ms,

@@ -30,7 +30,7 @@ pub(crate) struct Section {
 }
 
 impl Section {
-    pub fn range(&self) -> Range<u64> {
+    pub(crate) fn range(&self) -> Range<u64> {
         self.at..self.at.saturating_add(self.bytes.into())
     }
 }

@@ -29,22 +29,22 @@ pub(crate) struct KeyPart {
 }
 
 impl Summary {
-    pub fn page_of(&self, queue: &QueueId) -> Option<Section> {
+    pub(crate) fn page_of(&self, queue: &QueueId) -> Option<Section> {
         let index = self.pages.partition_point(|(first, _)| first <= queue).checked_sub(1)?;
         Some(self.pages[index].1)
     }
 
     /// The key tables that are needed while the packs in `live` exist.
-    pub fn live_keys(&self, live: PackSet) -> impl Iterator<Item = &KeyPart> {
+    pub(crate) fn live_keys(&self, live: PackSet) -> impl Iterator<Item = &KeyPart> {
         self.keys.iter().filter(move |part| live.select(&self.packs).any(|pack| pack.class == part.class))
     }
 
     /// The packs in `live`, and their key tables.
-    pub fn objects(&self, live: PackSet) -> impl Iterator<Item = ObjectRef> {
+    pub(crate) fn objects(&self, live: PackSet) -> impl Iterator<Item = ObjectRef> {
         live.select(&self.packs).map(|pack| pack.object).chain(self.live_keys(live).map(|part| part.object))
     }
 
-    pub fn has(&self, live: PackSet, id: &ObjectId) -> bool {
+    pub(crate) fn has(&self, live: PackSet, id: &ObjectId) -> bool {
         self.objects(live).any(|object| object.id == *id)
     }
 }
@@ -61,7 +61,7 @@ impl Decode for Summary {
 pub(crate) struct RowPage(pub Vec<(QueueId, Row)>);
 
 impl RowPage {
-    pub fn get(&self, queue: &QueueId) -> Option<Row> {
+    pub(crate) fn get(&self, queue: &QueueId) -> Option<Row> {
         self.0.binary_search_by(|(id, _)| id.cmp(queue)).ok().map(|index| self.0[index].1)
     }
 }

@@ -16,7 +16,7 @@ pub(crate) type Pair = (u32, u16);
 pub(crate) struct Table(Vec<(u32, Section)>);
 
 impl Table {
-    pub fn write(out: &mut ObjectWriter, mut pairs: Vec<Pair>) -> Self {
+    pub(crate) fn write(out: &mut ObjectWriter, mut pairs: Vec<Pair>) -> Self {
         pairs.sort_unstable_by_key(|(key, value)| u64::from(*key) << 16 | u64::from(*value));
         pairs.dedup();
         let mut raw = Vec::with_capacity(PAGE_ENTRIES * ENTRY_BYTES);
@@ -31,12 +31,12 @@ impl Table {
         Table(pairs.chunks(PAGE_ENTRIES).map(write_page).collect())
     }
 
-    pub fn entries(&self) -> usize {
+    pub(crate) fn entries(&self) -> usize {
         self.0.iter().map(|(_, page)| page.raw_bytes as usize / ENTRY_BYTES).sum()
     }
 
     /// The pages that can hold `keys`.
-    pub fn pages(&self, keys: &RangeInclusive<u32>) -> Vec<Section> {
+    pub(crate) fn pages(&self, keys: &RangeInclusive<u32>) -> Vec<Section> {
         let first = self.0.partition_point(|(first, _)| first < keys.start()).saturating_sub(1);
         self.0[first..].iter().take_while(|(first, _)| first <= keys.end()).map(|(_, page)| *page).collect()
     }
@@ -51,7 +51,7 @@ impl Decode for Table {
 pub(crate) struct Page(Vec<Pair>);
 
 impl Page {
-    pub fn within(&self, keys: &RangeInclusive<u32>) -> impl Iterator<Item = Pair> {
+    pub(crate) fn within(&self, keys: &RangeInclusive<u32>) -> impl Iterator<Item = Pair> {
         let first = self.0.partition_point(|(key, _)| key < keys.start());
         let last = *keys.end();
         self.0[first..].iter().copied().take_while(move |(key, _)| *key <= last)

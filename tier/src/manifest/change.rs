@@ -99,7 +99,7 @@ pub(crate) struct Expiry {
 
 impl State {
     /// Applies the next commit, whose stored bytes have the checksum `crc`.
-    pub fn advance(&mut self, commit: &Commit, crc: u32) -> Result<(), Malformed> {
+    pub(crate) fn advance(&mut self, commit: &Commit, crc: u32) -> Result<(), Malformed> {
         if self.number.checked_add(1) != Some(commit.number) || commit.previous_crc != self.crc {
             return Err(Malformed("it does not follow the commit before it"));
         }
@@ -110,7 +110,7 @@ impl State {
         commit.changes.iter().try_for_each(|change| self.apply(change))
     }
 
-    pub fn apply(&mut self, change: &Change) -> Result<(), Malformed> {
+    pub(crate) fn apply(&mut self, change: &Change) -> Result<(), Malformed> {
         self.schedule_rewrites(change);
         match change {
             Change::Claimed(claim) => (self.claim_number, self.claim) = (self.number, claim.clone()),

@@ -23,7 +23,7 @@ const WHOLE_LOG: u64 = 0;
 
 impl State {
     /// The row, live or deleted, of the generation of `queue` that has the record at the commit log offset `phy`.
-    pub fn row_at(&self, queue: &QueueId, phy: u64) -> Option<Row> {
+    pub(crate) fn row_at(&self, queue: &QueueId, phy: u64) -> Option<Row> {
         // With the highest end offset, an expired record counts too.
         let live = if self.is_live(queue, phy, u64::MAX) { self.row(&queue.topic, queue.queue) } else { None };
         // Of the queues that began at or before the record and were not deleted before it, the newest has it.
@@ -33,7 +33,7 @@ impl State {
     }
 
     /// Whether restore packs must not have a message of `topic` that was stored at the commit log offset `phy`.
-    pub fn has_erased(&self, topic: &str, phy: u64) -> bool {
+    pub(crate) fn has_erased(&self, topic: &str, phy: u64) -> bool {
         let is_deleted = self.rewrites.final_deletions.get(topic).is_some_and(|at| phy < *at);
         (is_deleted && !self.undo.has_brought_back(topic, phy)) || self.rewrites.opted_out.contains(topic)
     }

@@ -56,7 +56,7 @@ pub(crate) enum Depth {
 
 impl Rewrites {
     /// Whether a late upload needs this segment of the commit log.
-    pub fn needs(&self, segment: Range<u64>) -> bool {
+    pub(crate) fn needs(&self, segment: Range<u64>) -> bool {
         !self.is_late_stalled && segment.start.max(self.late.start) < segment.end.min(self.late.end)
     }
 

@@ -57,7 +57,7 @@ pub(crate) struct First {
 
 impl State {
     /// The change that records what is new about the topics of a round, which begins at the commit log offset `from`.
-    pub fn record_topics(&self, from: u64, retentions: &HashMap<Arc<str>, Retention>) -> Option<Rewrite> {
+    pub(crate) fn record_topics(&self, from: u64, retentions: &HashMap<Arc<str>, Retention>) -> Option<Rewrite> {
         let is_omitted = |topic: &str| self.rewrites.omitted.get(topic).is_some_and(|known| *known <= from);
         let topics = Vec::from_iter(retentions.iter().filter_map(|(topic, retention)| match *retention {
             Retention::Hours(0) => (!is_omitted(topic)).then(|| (topic.clone(), 0)),
@@ -118,7 +118,7 @@ impl State {
     }
 
     /// Makes each queue begin at or before its record in `firsts`.
-    pub fn extend_back(&mut self, firsts: &BTreeMap<QueueId, First>) {
+    pub(crate) fn extend_back(&mut self, firsts: &BTreeMap<QueueId, First>) {
         for (id, first) in firsts {
             let topic = Topic { hours: first.hours, expired_to: first.phy, ..Topic::default() };
             let topic = Arc::make_mut(self.topics.entry(id.topic.clone()).or_insert(topic.into()));

@@ -49,7 +49,7 @@ pub(crate) struct Readable<'b> {
 }
 
 impl<'b> Readable<'b> {
-    pub async fn of(bucket: &'b Bucket) -> Result<Self> {
+    pub(crate) async fn of(bucket: &'b Bucket) -> Result<Self> {
         let mut bases = [vec![0], commits::numbers(bucket, STATES, 1).await?].concat();
         let committed = commits::numbers(bucket, COMMITS, 0).await?.pop().unwrap_or(0);
         // A restore that was interrupted has stored a state, but not the commit after it.
@@ -58,7 +58,7 @@ impl<'b> Readable<'b> {
         Ok(Readable { bucket, last, bases, base: None, commits: Vec::new(), end: last })
     }
 
-    pub async fn next(&mut self) -> Result<Option<State>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<State>> {
         loop {
             // Commits cannot be taken back, so each call applies one fewer to the base.
             if let Some(mut state) = self.base.clone() {

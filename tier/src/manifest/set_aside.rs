@@ -22,41 +22,41 @@ fn dir_of(topic: &str, log: &[Range<u64>]) -> String {
 
 impl FileIdentity {
     /// The queue id, and the queue offsets that the file covers.
-    pub fn place(&self) -> Option<(u32, Range<u64>)> {
+    pub(crate) fn place(&self) -> Option<(u32, Range<u64>)> {
         let mut parts = self.path.rsplit('/');
         let (from, to) = parts.next()?.split('.').next()?.split_once('-')?;
         Some((parts.next()?.parse().ok()?, from.parse().ok()?..to.parse().ok()?))
     }
 
     /// The topic of a file that is not set aside.
-    pub fn topic(&self) -> &str {
+    pub(crate) fn topic(&self) -> &str {
         self.path.rsplit('/').nth(2).unwrap_or_default()
     }
 }
 
 impl CompactedFile {
     /// Whether the file belongs to the present topic of its name, which was last deleted at this commit log offset.
-    pub fn is_live(&self, last_deletion: u64) -> bool {
+    pub(crate) fn is_live(&self, last_deletion: u64) -> bool {
         !self.is_set_aside() && self.object.id.log_offset > last_deletion
     }
 
-    pub fn is_set_aside(&self) -> bool {
+    pub(crate) fn is_set_aside(&self) -> bool {
         self.identity.path.starts_with(DIR)
     }
 
     /// The commit log offset from which this file keeps the restore packs, if it is one that does.
-    pub fn packs_from(&self) -> Option<u64> {
+    pub(crate) fn packs_from(&self) -> Option<u64> {
         self.identity.path.split_once(PACKS_FROM)?.1.parse().ok()
     }
 
     /// The file with the `empty` object that keeps the restore packs from `log_min` on.
-    pub fn keeping_packs(topic: &str, log: &[Range<u64>], log_min: u64, empty: ObjectRef) -> Self {
+    pub(crate) fn keeping_packs(topic: &str, log: &[Range<u64>], log_min: u64, empty: ObjectRef) -> Self {
         let path = format!("{}{PACKS_FROM}{log_min}", dir_of(topic, log));
         CompactedFile { identity: FileIdentity { path, bytes: 0, modified_ns: 0 }, object: empty }
     }
 
     /// This file under its path for after the deletion, if it belongs to `topic`.
-    pub fn moved_aside(&self, topic: &str, log: &[Range<u64>]) -> Option<Self> {
+    pub(crate) fn moved_aside(&self, topic: &str, log: &[Range<u64>]) -> Option<Self> {
         let rest = self.identity.path.strip_prefix(&format!("{}/{topic}/", compaction::DIR))?;
         let path = format!("{}/{rest}", dir_of(topic, log));
         Some(CompactedFile { identity: FileIdentity { path, ..self.identity }, object: self.object })
@@ -65,12 +65,12 @@ impl CompactedFile {
 
 impl SnapshotRef {
     /// The commit log offset from which a restore or an undelete reads the restore packs.
-    pub fn packs_from(&self) -> u64 {
+    pub(crate) fn packs_from(&self) -> u64 {
         self.compacted.iter().filter_map(CompactedFile::packs_from).fold(self.log_min, u64::min)
     }
 
     /// The files of the deleted topic that existed in the parts `log` of the commit log.
-    pub fn set_aside(&self, topic: &str, log: &[Range<u64>]) -> Vec<CompactedFile> {
+    pub(crate) fn set_aside(&self, topic: &str, log: &[Range<u64>]) -> Vec<CompactedFile> {
         let dir = dir_of(topic, log) + "/";
         self.compacted.iter().filter(|file| file.identity.path.starts_with(&dir)).cloned().collect()
     }

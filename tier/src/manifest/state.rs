@@ -78,9 +78,9 @@ pub(crate) struct Topic {
 
 impl Topic {
     /// The `hours` of a compaction topic. It has no rows, and is listed only so that its opt-out is noticed.
-    pub const COMPACTION_HOURS: u32 = 1;
+    pub(crate) const COMPACTION_HOURS: u32 = 1;
 
-    pub fn has_history(&self) -> bool {
+    pub(crate) fn has_history(&self) -> bool {
         self.rows.values().any(|row| !row.is_empty())
     }
 }
@@ -102,7 +102,7 @@ pub(crate) struct Span {
 
 impl Span {
     /// The commit log offset at which the span's first round begins.
-    pub fn log_start(&self) -> u64 {
+    pub(crate) fn log_start(&self) -> u64 {
         self.summary.id.log_offset
     }
 }
@@ -134,31 +134,31 @@ pub(crate) struct FileIdentity {
 }
 
 impl SnapshotRef {
-    pub fn objects(&self) -> impl Iterator<Item = ObjectRef> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = ObjectRef> {
         self.compacted.iter().map(|file| file.object).chain([self.object])
     }
 }
 
 impl State {
-    pub fn row(&self, topic: &str, queue: u32) -> Option<Row> {
+    pub(crate) fn row(&self, topic: &str, queue: u32) -> Option<Row> {
         self.topics.get(topic)?.rows.get(&queue).copied()
     }
 
     /// Where a commit log that begins at `log_min` counts as beginning. A restore leaves the lost disk's messages in
     /// the tier, so they must last as long as the new log's first segment.
-    pub fn disk_start(&self, log_min: u64) -> u64 {
+    pub(crate) fn disk_start(&self, log_min: u64) -> u64 {
         if log_min <= self.restored.end { self.restored.start.min(log_min) } else { log_min }
     }
 
     /// All rows, sorted by queue.
-    pub fn rows(&self) -> impl Iterator<Item = (QueueId, Row)> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (QueueId, Row)> {
         self.topics.iter().flat_map(|(name, topic)| {
             topic.rows.iter().map(|(queue, row)| (QueueId { topic: name.clone(), queue: *queue }, *row))
         })
     }
 
     /// The packs of the open span that still hold messages of some queue.
-    pub fn needed_open(&self) -> PackSet {
+    pub(crate) fn needed_open(&self) -> PackSet {
         self.topics
             .values()
             .flat_map(|topic| topic.rows.values().copied())
@@ -167,17 +167,17 @@ impl State {
     }
 
     /// The spans that end after the commit log offset `phy`.
-    pub fn spans_after(&self, phy: u64) -> &[Span] {
+    pub(crate) fn spans_after(&self, phy: u64) -> &[Span] {
         &self.spans[self.spans.partition_point(|span| span.log_end <= phy)..]
     }
 
     /// The objects that belong to no closed span: the open span's packs, the restore packs and the snapshot's objects.
-    pub fn loose_objects(&self) -> impl Iterator<Item = ObjectRef> {
+    pub(crate) fn loose_objects(&self) -> impl Iterator<Item = ObjectRef> {
         let packs = self.open.iter().chain(self.restore_packs.iter()).map(|pack| pack.object);
         packs.chain(self.snapshot.iter().flat_map(|snapshot| snapshot.objects()))
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.loose_objects()
             .map(|object| object.bytes())
             .chain(self.spans.iter().map(|span| span.bytes))
@@ -191,7 +191,7 @@ impl State {
         spans[first..].iter_mut().take_while(|span| span.log_end <= to).for_each(|span| span.needs_sweep = true);
     }
 
-    pub fn check(&self) -> Result<(), Malformed> {
+    pub(crate) fn check(&self) -> Result<(), Malformed> {
         if self.open.len() > SPAN_PACKS_MAX {
             return Err(Malformed("a span has too many packs"));
         }

@@ -34,11 +34,11 @@ pub(crate) struct Stamp {
 
 impl Timeline {
     /// False until a master has made a commit in tier format 2.
-    pub fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         self.wall_ms != 0
     }
 
-    pub fn advance(&mut self, wall_ms: i64, elapsed_ms: i64) {
+    pub(crate) fn advance(&mut self, wall_ms: i64, elapsed_ms: i64) {
         let passed_ms = elapsed_ms.saturating_sub(self.elapsed_ms).max(0);
         self.elapsed_ms += passed_ms;
         if wall_ms.saturating_sub(self.wall_ms) > passed_ms + JUMP_MS {
@@ -48,12 +48,12 @@ impl Timeline {
     }
 
     /// The elapsed time `hours` ago.
-    pub fn ago(&self, hours: u32) -> i64 {
+    pub(crate) fn ago(&self, hours: u32) -> i64 {
         self.elapsed_ms.saturating_sub(i64::from(hours) * HOUR_MS)
     }
 
     /// Whether the wall clock's last jump is a grace period ago. Until then, expiry ignores the wall clock.
-    pub fn trusts_wall_clock(&self, grace_hours: u32) -> bool {
+    pub(crate) fn trusts_wall_clock(&self, grace_hours: u32) -> bool {
         self.jumped_ms.is_none_or(|jumped_ms| jumped_ms <= self.ago(grace_hours))
     }
 }

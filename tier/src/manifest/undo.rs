@@ -45,7 +45,7 @@ pub(crate) struct Deleted {
 }
 
 impl Deleted {
-    pub fn messages(&self) -> u64 {
+    pub(crate) fn messages(&self) -> u64 {
         self.rows.iter().map(|(_, row)| row.end.saturating_sub(row.min)).sum()
     }
 }
@@ -61,13 +61,13 @@ pub(crate) struct Undeleted {
 
 impl Undeleted {
     /// Whether a record of this name at the commit log offset `phy` belongs to the topic.
-    pub fn owns(&self, phy: u64) -> bool {
+    pub(crate) fn owns(&self, phy: u64) -> bool {
         phy >= self.from || self.log.iter().any(|part| part.contains(&phy))
     }
 
     /// The commit log offset of the deletion that this undelete undoes. `None` only if it was taken back; see
     /// [`Undo::unfinished`].
-    pub fn undone_deletion(&self) -> Option<u64> {
+    pub(crate) fn undone_deletion(&self) -> Option<u64> {
         self.log.last().map(|part| part.end)
     }
 }
@@ -93,22 +93,22 @@ pub(crate) enum UndoChange {
 }
 
 impl Undo {
-    pub fn deletions(&self) -> impl Iterator<Item = (&Arc<str>, &Deleted)> {
+    pub(crate) fn deletions(&self) -> impl Iterator<Item = (&Arc<str>, &Deleted)> {
         self.deleted.iter().flat_map(|(name, all)| all.iter().map(move |deleted| (name, deleted)))
     }
 
-    pub fn deletions_of(&self, topic: &str) -> &[Deleted] {
+    pub(crate) fn deletions_of(&self, topic: &str) -> &[Deleted] {
         self.deleted.get(topic).map_or(&[], Vec::as_slice)
     }
 
-    pub fn rows(&self) -> impl Iterator<Item = (QueueId, Row)> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (QueueId, Row)> {
         self.deletions().flat_map(|(name, deleted)| {
             deleted.rows.iter().map(|(queue, row)| (QueueId { topic: name.clone(), queue: *queue }, *row))
         })
     }
 
     /// Whether the record at the commit log offset `phy` was brought back, and no later deletion of it is final.
-    pub fn has_brought_back(&self, topic: &str, phy: u64) -> bool {
+    pub(crate) fn has_brought_back(&self, topic: &str, phy: u64) -> bool {
         let owns_record = |key: &str| self.undeleted.get(key).is_some_and(|undeleted| undeleted.owns(phy));
         // If the topic was deleted again, its entry has moved to the key of that deletion.
         let mut pending_deletions = self.deletions_of(topic).iter().filter_map(|deleted| deleted.at);
@@ -118,7 +118,7 @@ impl Undo {
     /// An undelete is committed here first, and then carried out by the broker. If the broker's `deletions` still list
     /// the undone deletion, it never did its part. Once they also list a later deletion of that name, this returns the
     /// change that takes the undelete back, which must be committed before that deletion.
-    pub fn unfinished(&self, deletions: &[(Arc<str>, u64)]) -> impl Iterator<Item = UndoChange> {
+    pub(crate) fn unfinished(&self, deletions: &[(Arc<str>, u64)]) -> impl Iterator<Item = UndoChange> {
         deletions.iter().filter_map(move |(name, deletion)| {
             let undeleted = self.undeleted.get(name)?;
             if undeleted.undone_deletion() != Some(*deletion) {
@@ -134,7 +134,7 @@ impl Undo {
     }
 
     /// Whether the topic's deletion at this commit log offset was undone.
-    pub fn is_undone(&self, topic: &str, at: u64) -> bool {
+    pub(crate) fn is_undone(&self, topic: &str, at: u64) -> bool {
         self.undeleted.get(topic).is_some_and(|undeleted| undeleted.log.iter().any(|part| part.end == at))
     }
 }

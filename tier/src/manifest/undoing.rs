@@ -19,25 +19,25 @@ use std::sync::Arc;
 
 impl State {
     /// Whether clients may read the record at the commit log offset `phy`, which ends at the queue offset `end`.
-    pub fn is_live(&self, queue: &QueueId, phy: u64, end: u64) -> bool {
+    pub(crate) fn is_live(&self, queue: &QueueId, phy: u64, end: u64) -> bool {
         self.row(&queue.topic, queue.queue).is_some_and(|row| phy >= row.begins && end > row.min)
             && self.undo.undeleted.get(&queue.topic).is_none_or(|undeleted| undeleted.owns(phy))
     }
 
     /// Each generation of the queue that is live or can be brought back. `id` may be an alias.
-    pub fn kept_rows(&self, id: &QueueId) -> impl Iterator<Item = Row> {
+    pub(crate) fn kept_rows(&self, id: &QueueId) -> impl Iterator<Item = Row> {
         let name = real_name(&id.topic);
         let deleted = self.undo.deletions_of(name).iter().flat_map(|deleted| &deleted.rows);
         let deleted = deleted.filter(|(queue, _)| *queue == id.queue).map(|(_, row)| *row);
         self.row(name, id.queue).into_iter().chain(deleted)
     }
 
-    pub fn kept_row(&self, id: &QueueId, begins: u64) -> Option<Row> {
+    pub(crate) fn kept_row(&self, id: &QueueId, begins: u64) -> Option<Row> {
         self.kept_rows(id).find(|row| row.begins == begins)
     }
 
     /// The rows that have messages, live or deleted, in the order of a summary.
-    pub fn summary_rows(&self) -> impl Iterator<Item = (QueueId, Row)> {
+    pub(crate) fn summary_rows(&self) -> impl Iterator<Item = (QueueId, Row)> {
         let deleted = self.undo.rows().map(|(id, row)| (alias(&id, row.begins), row));
         let mut rows = Vec::from_iter(self.rows().chain(deleted).filter(|(_, row)| !row.is_empty()));
         rows.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -45,7 +45,7 @@ impl State {
     }
 
     /// Whether the deletion of a topic at the commit log offset `at` still has to be committed.
-    pub fn lacks_deletion(&self, name: &str, at: u64) -> bool {
+    pub(crate) fn lacks_deletion(&self, name: &str, at: u64) -> bool {
         let has_older_rows = |topic: &Arc<Topic>| topic.rows.values().any(|row| row.begins < at);
         if self.precedes_undelete(name, at) {
             return false;

@@ -10,7 +10,7 @@ pub(super) const OVERTAKEN: &str = "it has changes that this store did not make 
 
 impl Membership {
     /// Whether the step from `known` to `new` shows a twin to the master with the claim `own`.
-    pub fn is_overtaken(&self, own: &Claim, known: &State, new: &State) -> bool {
+    pub(crate) fn is_overtaken(&self, own: &Claim, known: &State, new: &State) -> bool {
         let Some(record) = self.record.load_full() else { return false };
         if self.objection(known).is_some() {
             return false;
@@ -32,7 +32,7 @@ impl Membership {
         (was_writer || own.epoch > 0) && !is_other_election
     }
 
-    pub fn was_overtaken(&self) -> bool {
+    pub(crate) fn was_overtaken(&self) -> bool {
         self.record.load().as_ref().is_some_and(|record| record.part == Part::Overtaken)
     }
 }

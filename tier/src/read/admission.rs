@@ -87,7 +87,7 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    pub fn new(cache: Arc<Cache>) -> Arc<Self> {
+    pub(crate) fn new(cache: Arc<Cache>) -> Arc<Self> {
         Arc::new(Admission {
             cache,
             holds: Mutex::default(),
@@ -107,7 +107,7 @@ impl Admission {
     }
 
     /// The memory that one reader may prefetch.
-    pub fn share(&self) -> usize {
+    pub(crate) fn share(&self) -> usize {
         self.bytes(Limit::Prefetch) / (self.readers.load(Relaxed) + 1)
     }
 
@@ -116,7 +116,7 @@ impl Admission {
     }
 
     /// Returns a block that the reader needs now, once it is the reader's turn.
-    pub async fn demand(
+    pub(crate) async fn demand(
         self: &Arc<Self>,
         reader: &Arc<Reader>,
         pack: ObjectId,
@@ -162,13 +162,23 @@ impl Admission {
     }
 
     /// Holds and returns a block, if it has arrived in the cache.
-    pub fn ready(self: &Arc<Self>, reader: &Arc<Reader>, pack: ObjectId, section: Section) -> Option<Arc<Block>> {
+    pub(crate) fn ready(
+        self: &Arc<Self>,
+        reader: &Arc<Reader>,
+        pack: ObjectId,
+        section: Section,
+    ) -> Option<Arc<Block>> {
         let block = self.cache.ready(pack, section)?;
         self.hold(&mut self.holds(), reader, pack, &[section], Limit::Reserve).map(|_| block)
     }
 
     /// Starts to fetch as many of the blocks as fit, and returns the last of those.
-    pub fn prefetch(self: &Arc<Self>, reader: &Arc<Reader>, pack: ObjectId, of: &[Section]) -> Option<Pending<Block>> {
+    pub(crate) fn prefetch(
+        self: &Arc<Self>,
+        reader: &Arc<Reader>,
+        pack: ObjectId,
+        of: &[Section],
+    ) -> Option<Pending<Block>> {
         self.hold(&mut self.holds(), reader, pack, of, Limit::Prefetch)
     }
 

@@ -59,7 +59,7 @@ impl Lookup {
 
     /// The record that begins at the commit log offset `phy`. Only real records are in a pack's table, so bytes inside
     /// a message cannot pass for one.
-    pub async fn record_at(&self, phy: u64) -> Result<Option<Vec<u8>>> {
+    pub(crate) async fn record_at(&self, phy: u64) -> Result<Option<Vec<u8>>> {
         let mut packs = match self.state.spans_after(phy).first() {
             Some(span) if phy < span.log_start() => return Ok(None),
             Some(span) => span.live.select(&self.cache.root::<Summary>(span.summary).await?.packs).copied().collect(),
@@ -80,7 +80,7 @@ impl Lookup {
     }
 
     /// Searches from the newest pack backwards, for at most `time`.
-    pub async fn find_key(&self, query: &KeyQuery, time: Duration) -> KeyMatches {
+    pub(crate) async fn find_key(&self, query: &KeyQuery, time: Duration) -> KeyMatches {
         let (mut records, mut reached_ms) = (Vec::new(), None);
         let outcome = tokio::time::timeout(time, self.search(query, &mut records, &mut reached_ms)).await;
         let error = outcome.unwrap_or_else(|_| Err(TierError::Unavailable(format!("timed out after {time:?}").into())));

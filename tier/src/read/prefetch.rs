@@ -30,12 +30,12 @@ pub(super) struct Window {
 
 impl Window {
     /// The first window of a reader that has asked for the records of this many further packs.
-    pub fn of_packs(packs: usize) -> Self {
+    pub(crate) fn of_packs(packs: usize) -> Self {
         let bytes = WINDOW_BYTES_MAX.min(packs.saturating_mul(PACK_BYTES) as f64);
         Window { bytes, unfetched_bytes: bytes }
     }
 
-    pub fn after(self, time: Duration, consumed_bytes: f64) -> Self {
+    pub(crate) fn after(self, time: Duration, consumed_bytes: f64) -> Self {
         let decay = (-time.as_secs_f64() / DECAY_SECS).exp();
         Window {
             bytes: WINDOW_BYTES_MAX.min(self.bytes * decay + GAIN * consumed_bytes),
@@ -45,7 +45,7 @@ impl Window {
 
     /// The bytes to prefetch. They are due only after an eighth of the window, or of the reader's `share` of the cache,
     /// has been consumed, so that one request fetches many blocks.
-    pub fn take_due(&mut self, share: usize) -> Option<usize> {
+    pub(crate) fn take_due(&mut self, share: usize) -> Option<usize> {
         if self.unfetched_bytes <= self.bytes.min(share as f64) / 8.0 {
             return None;
         }

@@ -80,7 +80,7 @@ struct Part<'p> {
 
 impl History {
     /// Reads up to `count` records, beginning with the first that ends after `offset`.
-    pub async fn read(
+    pub(crate) async fn read(
         mut self,
         admission: Arc<Admission>,
         offset: u64,

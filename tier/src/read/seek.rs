@@ -75,14 +75,14 @@ pub(crate) async fn row_in(cache: &Arc<Cache>, span: &Span, queue: &QueueId, beg
 }
 
 impl History {
-    pub fn of(cache: Arc<Cache>, state: Arc<State>, queue: QueueId) -> Option<Self> {
+    pub(crate) fn of(cache: Arc<Cache>, state: Arc<State>, queue: QueueId) -> Option<Self> {
         let row = state.row(&queue.topic, queue.queue).filter(|row| !row.is_empty())?;
         Some(History { cache, state, queue, row, admitted: None })
     }
 
     /// Finds the span with the queue's first record at or after `target`, and returns the queue's packs in that span.
     /// The caller guarantees that this record is not before the commit log offset `from`.
-    pub async fn packs(&self, target: Target, from: u64) -> Result<Option<Packs>> {
+    pub(crate) async fn packs(&self, target: Target, from: u64) -> Result<Option<Packs>> {
         if !target.is_reached(self.row.end, self.row.last_ms) {
             return Ok(None);
         }
@@ -111,7 +111,7 @@ impl History {
 
     /// Finds the queue's first record at or after `target`. The caller guarantees that this record is not before the
     /// commit log offset `from`.
-    pub async fn seek(&self, target: Target, from: u64) -> Result<Option<Position>> {
+    pub(crate) async fn seek(&self, target: Target, from: u64) -> Result<Option<Position>> {
         let Some(mut rest) = self.packs(target, from).await? else { return Ok(None) };
         let mut search = Bisection { low: 0, high: rest.packs.len() };
         let mut loss = None;

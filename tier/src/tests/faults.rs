@@ -285,13 +285,14 @@ fn a_second_restore_ignores_what_the_first_has_copied() {
     rig.await_snapshot();
     let restore = |log_start| {
         let (fresh, mut records) = (rig.replica(), Vec::new());
-        let backup = fresh.tier.claim_for_restore().unwrap();
+        let backup = fresh.tier.backup(None).unwrap();
         let take = |record: &[u8]| {
             records.push(record.to_vec());
             Ok::<_, TierError>(())
         };
         backup.each_record(take, &|_| ()).unwrap();
-        backup.finish(log_start).unwrap();
+        let group = backup.group_id();
+        backup.hand_over(log_start, group, false).unwrap();
         records
     };
     assert_eq!(restore(1 << 40), waiting);

@@ -4,7 +4,7 @@ use crate::{KeyQuery, QueueId, Retention};
 use std::collections::BTreeMap;
 use uringmq_proto::{message, record};
 
-pub fn find(rig: &Rig, topic: &'static str, key: &str, count_max: usize) -> Vec<Vec<u8>> {
+pub(crate) fn find(rig: &Rig, topic: &'static str, key: &str, count_max: usize) -> Vec<Vec<u8>> {
     let search = || {
         let (hash, key) = (record::index_hash(topic, key), key.to_owned());
         let matches = Box::new(move |of: &record::Record<'_>| {

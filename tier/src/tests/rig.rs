@@ -15,12 +15,12 @@ use tempfile::TempDir;
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::record::{self, Found, NewRecord};
 
-pub const HOUR_MS: i64 = 3_600_000;
-pub const START_MS: i64 = 1_800_000_000_000;
+pub(crate) const HOUR_MS: i64 = 3_600_000;
+pub(crate) const START_MS: i64 = 1_800_000_000_000;
 const SEGMENT_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Default)]
-pub struct Log {
+pub(crate) struct Log {
     pub now_ms: i64,
     pub grace_hours: u32,
     pub min: u64,
@@ -35,7 +35,7 @@ pub struct Log {
     pub copies: HashMap<u64, Vec<u8>>,
 }
 
-pub struct Broker {
+pub(crate) struct Broker {
     dir: TempDir,
     log: Mutex<Log>,
 }
@@ -94,18 +94,18 @@ impl Host for Broker {
 }
 
 impl Broker {
-    pub fn log(&self) -> MutexGuard<'_, Log> {
+    pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
         self.log.lock().unwrap()
     }
 
-    pub fn write(&self, at: u64, bytes: &[u8]) {
+    pub(crate) fn write(&self, at: u64, bytes: &[u8]) {
         let path = self.dir.path().join(format!("{:020}", at - at % SEGMENT_BYTES));
         let file = std::fs::File::options().write(true).create(true).truncate(false).open(path).unwrap();
         file.write_all_at(bytes, at % SEGMENT_BYTES).unwrap();
     }
 }
 
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
         assert!(begun.elapsed() < Duration::from_secs(120), "not in time: {what}");
@@ -113,7 +113,7 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-pub struct Rig {
+pub(crate) struct Rig {
     pub broker: Arc<Broker>,
     pub store: Arc<Unreliable>,
     pub tier: Tier,
@@ -141,7 +141,7 @@ fn open(broker: &Broker, store: Arc<Unreliable>, memory_bytes: usize) -> Tier {
 
 impl Rig {
     /// A broker whose tier is open, but not started. Rounds have a sixth of `memory_bytes`.
-    pub fn stopped(memory_bytes: usize) -> Self {
+    pub(crate) fn stopped(memory_bytes: usize) -> Self {
         Rig::of(
             tempfile::tempdir().unwrap(),
             Log { now_ms: START_MS, grace_hours: 24, ..Log::default() },
@@ -155,23 +155,23 @@ impl Rig {
         Rig { tier: open(&broker, store.clone(), memory_bytes), broker, store, memory_bytes }
     }
 
-    pub fn master() -> Self {
+    pub(crate) fn master() -> Self {
         let rig = Rig::stopped(6 << 20);
         rig.lead(1);
         rig
     }
 
-    pub fn without_grace(self) -> Self {
+    pub(crate) fn without_grace(self) -> Self {
         self.broker.log().grace_hours = 0;
         self
     }
 
-    pub fn lead(&self, epoch: u32) {
+    pub(crate) fn lead(&self, epoch: u32) {
         self.tier.start(Role::Master { epoch, address: format!("master-{epoch}") }, self.broker.clone());
     }
 
     /// Another broker on the same bucket, with a copy of the log and no saved state.
-    pub fn replica(&self) -> Rig {
+    pub(crate) fn replica(&self) -> Rig {
         let dir = tempfile::tempdir().unwrap();
         for file in std::fs::read_dir(self.broker.dir.path()).unwrap().flatten().filter(|file| file.path().is_file()) {
             std::fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();
@@ -181,12 +181,12 @@ impl Rig {
     }
 
     /// Simulates a crash and restart: drops the tier without a shutdown, and opens it again on the same store.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.tier = open(&self.broker, self.store.clone(), self.memory_bytes);
     }
 
     /// Appends a message, and returns its record.
-    pub fn send_with(&self, topic: &str, queue: u32, properties: &str, body: &[u8]) -> Vec<u8> {
+    pub(crate) fn send_with(&self, topic: &str, queue: u32, properties: &str, body: &[u8]) -> Vec<u8> {
         let (mut log, mut bytes, host) = (self.broker.log(), Vec::new(), "127.0.0.1:1".parse().unwrap());
         let new = NewRecord {
             topic,
@@ -215,33 +215,33 @@ impl Rig {
         bytes
     }
 
-    pub fn send(&self, topic: &str, count: usize) -> Vec<Vec<u8>> {
+    pub(crate) fn send(&self, topic: &str, count: usize) -> Vec<Vec<u8>> {
         (0..count).map(|_| self.send_with(topic, 0, "", &fastrand::u128(..).to_be_bytes())).collect()
     }
 
-    pub fn pass_hours(&self, hours: i64) {
+    pub(crate) fn pass_hours(&self, hours: i64) {
         self.broker.log().now_ms += hours * HOUR_MS;
     }
 
     /// Deletes the uploaded log, as the broker's retention would, and lets time pass.
-    pub fn age(&self, hours: i64) {
+    pub(crate) fn age(&self, hours: i64) {
         self.broker.log().min = self.tier.committed_end();
         self.pass_hours(hours);
     }
 
-    pub fn status(&self) -> TierStatus {
+    pub(crate) fn status(&self) -> TierStatus {
         let Log { min, end, now_ms, .. } = *self.broker.log();
         self.tier.status(min, end, now_ms)
     }
 
-    pub fn await_upload(&self) {
+    pub(crate) fn await_upload(&self) {
         until("the log is uploaded", || {
             self.tier.committed_end() == self.broker.log().end && self.status().problem.is_none()
         });
     }
 
     /// Waits until a snapshot at the log's end is committed, and with it the log. No earlier snapshot is then pending.
-    pub fn await_snapshot(&self) {
+    pub(crate) fn await_snapshot(&self) {
         let end = self.broker.log().end;
         until("a snapshot at the log's end", || {
             self.tier.replica.state().snapshot.as_ref().is_some_and(|of| of.object.id.log_offset == end)
@@ -249,22 +249,22 @@ impl Rig {
     }
 
     /// Uploads the log, and lets enough time pass to close the span.
-    pub fn close_span(&self) {
+    pub(crate) fn close_span(&self) {
         self.await_upload();
         self.pass_hours(4);
         until("the span is closed", || self.tier.replica.state().open.is_empty());
     }
 
-    pub fn await_problem(&self, text: &str) {
+    pub(crate) fn await_problem(&self, text: &str) {
         until(text, || self.status().problem.is_some_and(|problem| problem.contains(text)));
     }
 
-    pub fn run<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(crate) fn run<T>(&self, work: impl Future<Output = T>) -> T {
         self.tier.threads.block_on(work)
     }
 
     /// Runs a read, and repeats it once after a timeout, which a busy host can cause.
-    pub fn read<T, F: Future<Output = Result<T>>>(&self, begin: impl Fn() -> F) -> Result<T> {
+    pub(crate) fn read<T, F: Future<Output = Result<T>>>(&self, begin: impl Fn() -> F) -> Result<T> {
         match self.run(begin()) {
             Err(TierError::Unavailable(why)) if why.starts_with("no response within") => self.run(begin()),
             outcome => outcome,
@@ -272,7 +272,7 @@ impl Rig {
     }
 
     /// Reads a queue from `offset` to its end, as a consumer does.
-    pub fn try_replay(&self, topic: &str, queue: u32, mut offset: u64) -> Result<Vec<Vec<u8>>> {
+    pub(crate) fn try_replay(&self, topic: &str, queue: u32, mut offset: u64) -> Result<Vec<Vec<u8>>> {
         let (mut records, mut last) = (Vec::new(), None);
         let id = QueueId { topic: topic.into(), queue };
         while let Some(batch) = self.read(|| self.tier.read(id.clone(), offset, 32, last.clone()))? {
@@ -286,16 +286,16 @@ impl Rig {
         Ok(records)
     }
 
-    pub fn replay(&self, topic: &str) -> Vec<Vec<u8>> {
+    pub(crate) fn replay(&self, topic: &str) -> Vec<Vec<u8>> {
         self.try_replay(topic, 0, 0).unwrap()
     }
 
-    pub fn objects(&self, folder: &str) -> Vec<ObjectMeta> {
+    pub(crate) fn objects(&self, folder: &str) -> Vec<ObjectMeta> {
         self.run(self.store.objects.list(Some(&format!("c/b/{folder}").into())).try_collect()).unwrap()
     }
 }
 
-pub fn parsed(bytes: &[u8]) -> record::Record<'_> {
+pub(crate) fn parsed(bytes: &[u8]) -> record::Record<'_> {
     let Ok(Found::Record(record)) = record::parse(bytes, true) else { panic!("no record") };
     record
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     None,
     Down,
     Hangs,
@@ -29,7 +29,7 @@ pub enum Fault {
 
 /// One client's view of a bucket.
 #[derive(Debug)]
-pub struct Unreliable {
+pub(crate) struct Unreliable {
     pub objects: Arc<InMemory>,
     fault: Mutex<Fault>,
 }
@@ -39,11 +39,11 @@ fn failure() -> Error {
 }
 
 impl Unreliable {
-    pub fn new(objects: Arc<InMemory>) -> Arc<Self> {
+    pub(crate) fn new(objects: Arc<InMemory>) -> Arc<Self> {
         Arc::new(Unreliable { objects, fault: Mutex::new(Fault::None) })
     }
 
-    pub fn set(&self, fault: Fault) {
+    pub(crate) fn set(&self, fault: Fault) {
         *self.fault.lock().unwrap() = fault;
     }
 

@@ -34,7 +34,7 @@ pub(crate) struct Patrols {
 }
 
 impl Patrols {
-    pub fn start_if_due(&mut self, replica: &Arc<Replica>, period: Duration) {
+    pub(crate) fn start_if_due(&mut self, replica: &Arc<Replica>, period: Duration) {
         match self.running.try_join_next() {
             Some(Ok(Ok(before))) => self.before = before,
             Some(Ok(Err(error))) => warn!(%error, "failed to look for missing objects in the tier; retrying"),

@@ -65,7 +65,7 @@ impl<C> Default for Jobs<C> {
 
 impl<C> Jobs<C> {
     /// Objects with later ids may still be committed, so they are not orphans.
-    pub fn named_from(&self) -> Option<Namer> {
+    pub(crate) fn named_from(&self) -> Option<Namer> {
         self.running.as_ref().map(|job| job.named_from)
     }
 

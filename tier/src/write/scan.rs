@@ -30,7 +30,7 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.offset + u64::from(self.count)
     }
 }
@@ -106,7 +106,7 @@ pub(crate) async fn scan(
 
 impl Scan {
     /// The scan of a part of the log that has only `records`. They are back to back, in any order.
-    pub fn of_records(log: Range<u64>, records: Vec<u8>, indexes_keys: bool) -> Self {
+    pub(crate) fn of_records(log: Range<u64>, records: Vec<u8>, indexes_keys: bool) -> Self {
         let mut image = vec![0; (log.end - log.start) as usize];
         let mut starts = Vec::new();
         let mut rest = records.as_slice();
@@ -231,15 +231,15 @@ impl Scan {
     }
 
     /// The record's commit log offset.
-    pub fn phy_of(&self, item: &Item) -> u64 {
+    pub(crate) fn phy_of(&self, item: &Item) -> u64 {
         self.log.start + u64::from(item.at)
     }
 
-    pub fn record(&self, item: &Item) -> &[u8] {
+    pub(crate) fn record(&self, item: &Item) -> &[u8] {
         &self.buffer.bytes()[item.at as usize..][..item.bytes as usize]
     }
 
-    pub fn last_record(&self) -> Option<Fingerprint> {
+    pub(crate) fn last_record(&self) -> Option<Fingerprint> {
         self.last.map(|item| Fingerprint {
             phy: self.phy_of(&item),
             bytes: item.bytes,

@@ -50,18 +50,18 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     /// The last object id allocated before the snapshot objects that may still be committed. Objects with later ids
     /// must not be deleted as orphans.
-    pub fn named_from(&self) -> Option<Namer> {
+    pub(crate) fn named_from(&self) -> Option<Namer> {
         self.pending.as_ref().map(|pending| pending.named_from).or(self.unfinished_from)
     }
 
     /// Whether this writer has taken a snapshot, and its latest one is committed.
-    pub fn is_committed(&self) -> bool {
+    pub(crate) fn is_committed(&self) -> bool {
         self.last_crc.is_some() && self.pending.is_none()
     }
 
     /// Uploads `snapshot` and stores it in `pending`. Leaves `pending` unchanged if nothing has changed since the last
     /// upload, or if compaction or a deletion removes a file during this one.
-    pub async fn upload(
+    pub(crate) async fn upload(
         &mut self,
         replica: &Replica,
         host: &dyn Host,
@@ -133,7 +133,7 @@ impl Snapshots {
 impl Uploaded {
     /// Returns the manifest changes that commit this snapshot. Its topic deletions are in the same commit, so that a
     /// restore finds both or neither.
-    pub fn changes(&self, state: &State) -> Vec<Change> {
+    pub(crate) fn changes(&self, state: &State) -> Vec<Change> {
         let mut new = Vec::from_iter(self.deletions.iter().filter(|(name, phy)| state.lacks_deletion(name, *phy)));
         new.sort_by_key(|(_, phy)| *phy);
         let unfinished = state.undo.unfinished(&self.deletions).map(Change::Undo);
@@ -143,7 +143,7 @@ impl Uploaded {
 
     /// Returns the names of the objects to delete once this snapshot is committed: those that only the snapshot in
     /// `state` uses, and the restore packs that this snapshot no longer needs.
-    pub fn replaces(&self, state: &State) -> Vec<String> {
+    pub(crate) fn replaces(&self, state: &State) -> Vec<String> {
         let kept: HashSet<ObjectId> = self.snapshot.objects().map(|object| object.id).collect();
         let replaced = state.snapshot.iter().flat_map(|snapshot| snapshot.objects());
         let from = self.snapshot.packs_from();

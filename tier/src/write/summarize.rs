@@ -61,7 +61,7 @@ pub(crate) struct Draft {
 
 impl Draft {
     /// `packs` must be in log order, and there must be some.
-    pub fn of(packs: Vec<PackRef>) -> Self {
+    pub(crate) fn of(packs: Vec<PackRef>) -> Self {
         let log = packs[0].log_range().start..packs[packs.len() - 1].log_end;
         Draft { log, live: PackSet::first(packs.len()), packs, keys: None }
     }

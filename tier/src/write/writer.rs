@@ -78,11 +78,11 @@ impl Upload {
 pub(crate) struct LastRun(Option<Instant>);
 
 impl LastRun {
-    pub fn has_passed(&self, period: Duration) -> bool {
+    pub(crate) fn has_passed(&self, period: Duration) -> bool {
         self.0.is_none_or(|last| last.elapsed() >= period)
     }
 
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.0 = Some(Instant::now());
     }
 }
@@ -125,7 +125,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub fn new(replica: Arc<Replica>, host: Arc<dyn Host>, epoch: u32, address: &str) -> Self {
+    pub(crate) fn new(replica: Arc<Replica>, host: Arc<dyn Host>, epoch: u32, address: &str) -> Self {
         Writer {
             replica,
             host,
@@ -152,7 +152,7 @@ impl Writer {
 
     /// Runs until the tier is dropped. After a failure it reads the manifest again, which also reveals whether a commit
     /// with an unknown outcome succeeded.
-    pub async fn run(mut self, commands: flume::Receiver<Command>) {
+    pub(crate) async fn run(mut self, commands: flume::Receiver<Command>) {
         loop {
             let outcome = if self.is_leading { self.guarded_step().await } else { self.lead().await.map(|()| true) };
             let pause = match &outcome {
@@ -175,12 +175,12 @@ impl Writer {
         }
     }
 
-    pub fn state(&self) -> Arc<State> {
+    pub(crate) fn state(&self) -> Arc<State> {
         self.replica.state()
     }
 
     /// Claims the tier, or resumes after a failure.
-    pub async fn lead(&mut self) -> Result<()> {
+    pub(crate) async fn lead(&mut self) -> Result<()> {
         match self.claim_tier().await {
             Err(TierError::LostCommit(_)) => {
                 self.repair_manifest().await?;
@@ -231,7 +231,7 @@ impl Writer {
     }
 
     /// Starts the rounds that are due, and makes the next commit. Returns whether there was one.
-    pub async fn upload(&mut self, progress: &Progress) -> Result<bool> {
+    pub(crate) async fn upload(&mut self, progress: &Progress) -> Result<bool> {
         if self.uploads.is_empty() {
             self.skip_gap(progress).await?;
         }
@@ -278,7 +278,7 @@ impl Writer {
 
     /// Takes a snapshot shortly before a round is due, so that one commit has both. A change of the topics is backed up
     /// sooner.
-    pub async fn take_snapshot(&mut self, progress: &Progress) -> Result<()> {
+    pub(crate) async fn take_snapshot(&mut self, progress: &Progress) -> Result<()> {
         let have_topics_changed = progress.topics_version != self.topics_version;
         let period = if have_topics_changed { progress.period / 6 } else { progress.period * 9 / 10 };
         if self.snapshots.pending.is_some() || !self.last_snapshot.has_passed(period) {

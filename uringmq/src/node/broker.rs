@@ -48,7 +48,7 @@ pub(super) struct BrokerProcess {
 impl BrokerProcess {
     /// Must run on the main thread, because the broker is killed when the calling thread ends. It shares the `lock`, so
     /// that the next start waits for both processes. `watch` learns whether the broker has halted.
-    pub fn spawn(assignment: &Assignment, lock: &File, watch: Watch) -> Step<Self> {
+    pub(crate) fn spawn(assignment: &Assignment, lock: &File, watch: Watch) -> Step<Self> {
         Self::try_spawn(assignment, lock, watch).map_err(|error| fail(format!("cannot start the broker: {error}")))
     }
 
@@ -84,7 +84,7 @@ impl BrokerProcess {
     }
 
     /// Returns the broker's address if it has begun to serve, and still runs.
-    pub fn address(&mut self) -> Step<String> {
+    pub(crate) fn address(&mut self) -> Step<String> {
         if let Some(status) = self.child.try_wait().map_err(fail)? {
             check_exit(status)?;
             return Err(Setback::Stop);
@@ -93,7 +93,7 @@ impl BrokerProcess {
         self.address.get().cloned().ok_or_else(starting)
     }
 
-    pub fn stop(mut self) -> Step<()> {
+    pub(crate) fn stop(mut self) -> Step<()> {
         if self.child.try_wait().map_err(fail)?.is_none() {
             kill(Pid::from_raw(self.child.id() as i32), Signal::SIGTERM).map_err(fail)?;
         }

@@ -28,13 +28,13 @@ pub(super) struct Connection<'a> {
 }
 
 impl<'a> Connection<'a> {
-    pub fn open(transport: &'a Transport, address: &str) -> Result<Self, String> {
+    pub(crate) fn open(transport: &'a Transport, address: &str) -> Result<Self, String> {
         let stream = blocking::connect_peer(address, transport, TIMEOUTS).map_err(|error| explain(address, &error))?;
         Ok(Connection { transport, address: address.to_owned(), client: Client::new(stream, Framing::default()) })
     }
 
     /// Returns the response only if it is a success.
-    pub fn call(&mut self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) -> Result<OwnedCommand, String> {
+    pub(crate) fn call(&mut self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) -> Result<OwnedCommand, String> {
         let request = Request { code, ext, body, signer: self.transport.credentials() };
         let answer = self.client.call(request).map_err(|error| explain(&self.address, &error.into()))?;
         match answer.code {

@@ -76,7 +76,7 @@ pub(super) struct Invitation {
 
 impl Card {
     /// Describes this node. Fails if the flags contradict what it has saved.
-    pub fn load(args: &NodeArgs, settings: &NodeSettings) -> Step<Card> {
+    pub(crate) fn load(args: &NodeArgs, settings: &NodeSettings) -> Step<Card> {
         let config = &settings.broker.config;
         let mut card = Card {
             address: args.address.clone(),
@@ -134,7 +134,7 @@ impl Card {
     }
 
     /// Takes the group from this node's saved card, or from a peer's.
-    pub fn with_group_of(self, other: Card) -> Step<Card> {
+    pub(crate) fn with_group_of(self, other: Card) -> Step<Card> {
         let Some(group) = &other.group else { return Ok(self) };
         for (key, own, theirs) in
             [("--group (brokerName)", &self.name, &group.name), ("brokerClusterName", &self.cluster, &group.cluster)]
@@ -156,7 +156,7 @@ impl Card {
     }
 
     /// The message for the operator, if this node's group no longer lists it.
-    pub fn notice_of_removal(&self) -> Option<String> {
+    pub(crate) fn notice_of_removal(&self) -> Option<String> {
         let group = self.group.as_ref().filter(|group| !group.peers.contains(&self.address))?;
         Some(format!(
             "{} was removed from {}, whose nodes are now {}. Disable its service; its --dir can be deleted. To add \
@@ -194,7 +194,7 @@ pub(super) fn has_registration(config: &BrokerConfig) -> bool {
 }
 
 impl Store {
-    pub fn of(config: &BrokerConfig) -> Store {
+    pub(crate) fn of(config: &BrokerConfig) -> Store {
         if Files::of(&config.store_root).kept.exists() || has_registration(config) {
             Store::Replica
         } else if config.has_data() {

@@ -26,40 +26,40 @@ pub(super) struct Group {
 
 impl Group {
     /// Whether the group has joined an existing cluster, and so is not its first.
-    pub fn has_joined(&self) -> bool {
+    pub(crate) fn has_joined(&self) -> bool {
         self.id != self.cluster_id
     }
 
     /// Files and messages of another group's controllers must never reach these.
-    pub fn raft_name(&self) -> String {
+    pub(crate) fn raft_name(&self) -> String {
         format!("{}-{}", self.name, self.id)
     }
 
-    pub fn with_members(self, members: NodeMembers) -> Group {
+    pub(crate) fn with_members(self, members: NodeMembers) -> Group {
         Group { peers: members.hosts(), members: Some(members), ..self }
     }
 
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.members.as_ref().map_or(0, |members| members.version)
     }
 
     /// The hosts whose controllers vote, each with its controller's id. The first ids follow the order of the hosts.
-    pub fn voters(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn voters(&self) -> BTreeMap<String, u64> {
         match &self.members {
             Some(members) => members.voters.clone(),
             None => self.peers.iter().cloned().zip(0..).collect(),
         }
     }
 
-    pub fn controller_id(&self, host: &str) -> Option<u64> {
+    pub(crate) fn controller_id(&self, host: &str) -> Option<u64> {
         self.members.as_ref().map_or_else(|| self.voters().remove(host), |members| members.id_of(host))
     }
 
-    pub fn is_adding(&self, host: &str) -> bool {
+    pub(crate) fn is_adding(&self, host: &str) -> bool {
         self.members.as_ref().is_some_and(|members| members.joining.contains_key(host))
     }
 
-    pub fn has_removed(&self, host: &str) -> bool {
+    pub(crate) fn has_removed(&self, host: &str) -> bool {
         self.members.as_ref().is_some_and(|members| members.former.contains(host))
     }
 }

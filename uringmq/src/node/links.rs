@@ -54,7 +54,7 @@ impl Greeter for NodeService {
 }
 
 impl NodeService {
-    pub fn new(roster: Arc<Roster>, broker: &BrokerConfig) -> Self {
+    pub(crate) fn new(roster: Arc<Roster>, broker: &BrokerConfig) -> Self {
         let grpc_port = u16::try_from(broker.grpc.grpc_port).ok();
         let mut ports = vec![NAMESRV_PORT, CONTROLLER_PORT, broker.listen_port, broker.ha_listen_port];
         ports.extend(grpc_port);

@@ -59,7 +59,7 @@ const SLOW_START: Duration = Duration::from_secs(5);
 const SERVERS_STOP_MAX: Duration = Duration::from_secs(20);
 const MASTER_ID: i64 = 0;
 
-pub fn main(mut args: NodeArgs) -> i32 {
+pub(crate) fn main(mut args: NodeArgs) -> i32 {
     let outcome = args.normalize().map_err(Setback::Fail).and_then(|()| match broker::own_assignment() {
         Some(assignment) => run_broker(&args, assignment),
         None => run(&args),

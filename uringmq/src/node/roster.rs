@@ -251,7 +251,7 @@ impl Greeter for Roster {
 }
 
 impl Roster {
-    pub fn new(dir: &Path, own: Card) -> Roster {
+    pub(crate) fn new(dir: &Path, own: Card) -> Roster {
         Roster {
             dir: dir.to_owned(),
             started: Instant::now(),
@@ -264,17 +264,17 @@ impl Roster {
         self.state.lock().expect("a panic ends the process")
     }
 
-    pub fn card(&self) -> Card {
+    pub(crate) fn card(&self) -> Card {
         let card = self.state().card(ABSENT_ROUNDS);
         Card { has_just_started: card.group.is_none() && self.started.elapsed() < INVITATION_WAIT, ..card }
     }
 
-    pub fn other_name_servers(&self) -> Vec<String> {
+    pub(crate) fn other_name_servers(&self) -> Vec<String> {
         self.card().others.iter().flat_map(|group| &group.peers).map(|host| endpoint(host, NAMESRV_PORT)).collect()
     }
 
     /// Saves the first card with a group, before any peer can see it.
-    pub fn settle(&self, own: Card) -> Step<()> {
+    pub(crate) fn settle(&self, own: Card) -> Step<()> {
         let own = Card { invitation: None, has_just_started: false, running_group: Vec::new(), ..own };
         self.save(card::FILE, &Card { tier: None, ..own.clone() }).map_err(fail)?;
         *self.state() = State::new(own);
@@ -282,7 +282,7 @@ impl Roster {
     }
 
     /// Passes on the outcome of a step before the broker serves, and keeps the reason of a wait for `doctor`.
-    pub fn record_wait<T>(&self, outcome: Step<T>) -> Step<T> {
+    pub(crate) fn record_wait<T>(&self, outcome: Step<T>) -> Step<T> {
         self.state().waits_for = match &outcome {
             Err(Setback::Wait(why)) => Some(why.clone()),
             _ => None,
@@ -290,41 +290,41 @@ impl Roster {
         outcome
     }
 
-    pub fn waits_for(&self) -> Option<String> {
+    pub(crate) fn waits_for(&self) -> Option<String> {
         self.state().waits_for.clone()
     }
 
     /// Records the hosts of a group that this node has found, so that it founds no other.
-    pub fn record_running_group(&self, hosts: &[String]) {
+    pub(crate) fn record_running_group(&self, hosts: &[String]) {
         let mut state = self.state();
         hosts.clone_into(&mut state.own.running_group);
         state.is_candidate = false;
     }
 
     /// As [`Roster::record_running_group`], for a group to which this node waits to be added.
-    pub fn record_candidacy(&self, hosts: &[String]) {
+    pub(crate) fn record_candidacy(&self, hosts: &[String]) {
         let mut state = self.state();
         hosts.clone_into(&mut state.own.running_group);
         state.is_candidate = true;
     }
 
-    pub fn is_candidate(&self) -> bool {
+    pub(crate) fn is_candidate(&self) -> bool {
         self.state().is_candidate
     }
 
     /// Takes in the card that a host has returned.
-    pub fn learn(&self, card: Card) {
+    pub(crate) fn learn(&self, card: Card) {
         self.state().learn(card);
     }
 
     /// Takes the members that the leading controller lists.
-    pub fn set_members(&self, members: NodeMembers) {
+    pub(crate) fn set_members(&self, members: NodeMembers) {
         self.state().set_members(members);
         let _ = self.save_card(); // The next round tries again, and reports a failure.
     }
 
     /// Fails once this node is no member of its group.
-    pub fn check_membership(&self) -> Step<()> {
+    pub(crate) fn check_membership(&self) -> Step<()> {
         let state = self.state();
         if state.is_superseded {
             return Err(fail("--dir is from before this host was removed and added again; start with an empty one"));
@@ -333,17 +333,17 @@ impl Roster {
     }
 
     /// Records that the group has had a master.
-    pub fn record_first_master(&self) {
+    pub(crate) fn record_first_master(&self) {
         self.state().own.first_master = None;
     }
 
-    pub fn record_in_sync(&self) {
+    pub(crate) fn record_in_sync(&self) {
         self.state().own.store = Store::Replica;
         let _ = self.save_card(); // The next round tries again, and reports a failure.
     }
 
     /// Starts the thread that greets the other groups, and keeps this node's files current.
-    pub fn keep_in_touch(self: &Arc<Self>, transport: Arc<Transport>, config: BrokerConfig) -> io::Result<()> {
+    pub(crate) fn keep_in_touch(self: &Arc<Self>, transport: Arc<Transport>, config: BrokerConfig) -> io::Result<()> {
         let roster = self.clone();
         let run = move || {
             for round in 0.. {

@@ -92,7 +92,7 @@ pub(super) struct NodeSettings {
 }
 
 impl NodeSettings {
-    pub fn load(args: &NodeArgs, assignment: &Assignment) -> Result<Self, ConfigError> {
+    pub(crate) fn load(args: &NodeArgs, assignment: &Assignment) -> Result<Self, ConfigError> {
         let path = args.config_file.clone().unwrap_or_else(|| store_files::NODE_CONF.path(&args.dir));
         let text = match file::read(&path) {
             Err(ConfigError::Read { source, .. })
@@ -145,7 +145,7 @@ impl NodeSettings {
     }
 
     /// Tells the NameServer and the controller which cluster the users' policies must name.
-    pub fn set_cluster(&self, name: &str) {
+    pub(crate) fn set_cluster(&self, name: &str) {
         self.local_broker.cluster.get_or_init(|| name.to_owned());
     }
 
@@ -159,17 +159,17 @@ impl NodeSettings {
         security
     }
 
-    pub fn given_ip(&self) -> Option<IpAddr> {
+    pub(crate) fn given_ip(&self) -> Option<IpAddr> {
         self.given.bind_address.then(|| self.broker.config.listen_addr().ip())
     }
 
-    pub fn is_secured(&self) -> bool {
+    pub(crate) fn is_secured(&self) -> bool {
         let security = &self.broker.config.security;
         security.authentication && security.authorization && security.ha_tls
     }
 
     /// The broker's warnings, without those about keys and variables that another server honours.
-    pub fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let simplified = |name: &str| name.trim_start_matches("URINGMQ_").replace('_', "").to_lowercase();
         let is_honoured = |warning: &str| {
             // In both kinds of warning, the name is the last word before the fixed text.
@@ -180,7 +180,7 @@ impl NodeSettings {
         self.broker.warnings.iter().filter(|warning| !is_honoured(warning)).cloned().collect()
     }
 
-    pub fn namesrv(&self, ip: IpAddr) -> Result<NamesrvConfig, ConfigError> {
+    pub(crate) fn namesrv(&self, ip: IpAddr) -> Result<NamesrvConfig, ConfigError> {
         let broker = &self.broker.config;
         let mut reader = self.reader::<NamesrvConfig>(ip, NAMESRV_PORT)?;
         let kv_path = store_files::NAMESRV.path(&broker.store_root).join("kvConfig.json");
@@ -198,7 +198,7 @@ impl NodeSettings {
     }
 
     /// Without a group, the result is only good for checking the settings.
-    pub fn controller(
+    pub(crate) fn controller(
         &self,
         args: &NodeArgs,
         ip: IpAddr,

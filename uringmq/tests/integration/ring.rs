@@ -16,27 +16,27 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use uringmq_proto::codes::{request, response};
 
-pub const TOPIC: &str = "Ring";
-pub const BODIES: [&[u8]; 3] = [b"written", b"only in the ring", b"only in the ring, too"];
+pub(crate) const TOPIC: &str = "Ring";
+pub(crate) const BODIES: [&[u8]; 3] = [b"written", b"only in the ring", b"only in the ring, too"];
 /// The byte offset of the `written` watermark in the ring file's header.
 const WRITTEN_AT: u64 = 32;
 
 /// The ring files in the directory from `ring_dir`.
-pub fn rings(dir: &TempDir) -> Vec<PathBuf> {
+pub(crate) fn rings(dir: &TempDir) -> Vec<PathBuf> {
     fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
-pub fn bodies(client: &mut Client) -> Vec<Vec<u8>> {
+pub(crate) fn bodies(client: &mut Client) -> Vec<Vec<u8>> {
     client.pull(&Pull::at(TOPIC, 0, 0).now()).messages.into_iter().map(|message| message.body).collect()
 }
 
 /// The commit log offset in a message id, which follows 16 hex digits of the broker's address.
-pub fn offset_of(msg_id: &str) -> u64 {
+pub(crate) fn offset_of(msg_id: &str) -> u64 {
     u64::from_str_radix(&msg_id[16..], 16).unwrap()
 }
 
 /// The report of what the last start repaired.
-pub fn report(process: &Process) -> String {
+pub(crate) fn report(process: &Process) -> String {
     fs::read_to_string(process.table("repairReport.json")).unwrap()
 }
 
@@ -54,7 +54,7 @@ fn kill_before_write(process: &mut Process, ring: &Path, from: u64) {
 }
 
 /// Removes the last records of a killed broker, from log offset `from` on, and marks them as unwritten in its ring.
-pub fn undo_write(segment: &Path, ring: &Path, from: u64) {
+pub(crate) fn undo_write(segment: &Path, ring: &Path, from: u64) {
     // The killed process's direct writes may still be in flight, and would restore the records.
     uringmq_store::commit_log::late_writes::wait(segment.parent().unwrap()).unwrap();
     open(segment).write_all_at(&[0; 8192], from % fs::metadata(segment).unwrap().len()).unwrap();

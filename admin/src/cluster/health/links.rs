@@ -26,7 +26,7 @@ pub(super) enum Report {
 }
 
 impl Report {
-    pub fn links(&self) -> Option<&NodeLinks> {
+    pub(crate) fn links(&self) -> Option<&NodeLinks> {
         match self {
             Report::Made(links) => Some(links),
             Report::Missing(_) => None,
@@ -34,7 +34,7 @@ impl Report {
     }
 
     /// Whether the node runs, but its broker has not begun to serve yet.
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.links().is_some_and(|links| links.waits_for.is_some())
     }
 }

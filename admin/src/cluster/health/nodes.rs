@@ -23,21 +23,21 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// Asks the NameServers that the client was given.
-    pub fn behind_name_servers(cluster: &Cluster) -> Nodes {
+    pub(crate) fn behind_name_servers(cluster: &Cluster) -> Nodes {
         let mut nodes = Nodes::default();
         nodes.ask(cluster, cluster.namesrv.clone(), &[]);
         nodes
     }
 
     /// Asks the other nodes of the known groups, and meanwhile connects to `brokers`.
-    pub fn ask_peers(&mut self, cluster: &Cluster, brokers: &[Broker]) {
+    pub(crate) fn ask_peers(&mut self, cluster: &Cluster, brokers: &[Broker]) {
         let unasked = self.groups.iter().flatten().filter(|host| self.report_of(host).is_none());
         let addresses = unasked.map(|host| endpoint(host, NAMESRV_PORT)).collect();
         self.ask(cluster, addresses, brokers);
     }
 
     /// Adds the group whose controllers have these addresses, unless it is known.
-    pub fn add_group(&mut self, cluster: &Cluster, controllers: &[&str]) {
+    pub(crate) fn add_group(&mut self, cluster: &Cluster, controllers: &[&str]) {
         let hosts = BTreeSet::from_iter(controllers.iter().map(|address| host_of(address).to_owned()));
         if hosts.len() <= CONTROLLERS_MAX && !self.groups.iter().flatten().any(|host| hosts.contains(host)) {
             self.groups.insert(hosts.into_iter().collect());
@@ -83,7 +83,7 @@ impl Nodes {
     }
 
     /// Whether the server at `address` belongs to a node.
-    pub fn has_address(&self, address: &str) -> bool {
+    pub(crate) fn has_address(&self, address: &str) -> bool {
         self.has_host(host_of(address))
     }
 
@@ -96,13 +96,13 @@ impl Nodes {
     }
 
     /// Whether the broker at `address` would wait for a broken link if it probed its servers, or be misled by one.
-    pub fn would_hinder_probe(&self, address: &str) -> bool {
+    pub(crate) fn would_hinder_probe(&self, address: &str) -> bool {
         let mut own = self.groups.iter().filter(|hosts| hosts.iter().any(|host| host == host_of(address)));
         own.any(|hosts| self.judge(hosts).hinders_probes)
     }
 
     /// Returns the checks of the links, followed by those of `others` that no broken link has distorted.
-    pub fn amend(&self, others: Vec<Check>) -> Vec<Check> {
+    pub(crate) fn amend(&self, others: Vec<Check>) -> Vec<Check> {
         let mut checks = Vec::new();
         let mut misjudged = Vec::new();
         for hosts in &self.groups {

@@ -31,7 +31,7 @@ pub(crate) struct Difference<'a> {
 
 impl Holdings {
     /// The rows that `other` does not have as they are here, in the order of a copy.
-    pub fn differences<'a>(&'a self, other: &'a Holdings) -> impl Iterator<Item = Difference<'a>> {
+    pub(crate) fn differences<'a>(&'a self, other: &'a Holdings) -> impl Iterator<Item = Difference<'a>> {
         self.rows.iter().filter(|(key, _)| self.compares(other, key)).filter_map(|(key, row)| {
             let Some(theirs) = other.rows.get(key) else {
                 return Some(Difference { key, row, other: None, fields: BTreeSet::new() });
@@ -112,7 +112,7 @@ fn differing_fields<'a>(kind: Kind, row: &'a Value, other: &'a Value) -> BTreeSe
 }
 
 impl Difference<'_> {
-    pub fn is_auto_created(&self) -> bool {
+    pub(crate) fn is_auto_created(&self) -> bool {
         is_auto_created(self.key, self.row)
     }
 
@@ -127,7 +127,7 @@ impl Difference<'_> {
     }
 
     /// Whether one group refuses, reorders or deletes messages that the other does not.
-    pub fn breaks_delivery(&self) -> bool {
+    pub(crate) fn breaks_delivery(&self) -> bool {
         const ORDERLY: &str = "consumeMessageOrderly";
         let lacks_order = self.other.is_none() && self.row[ORDERLY] == true;
         lacks_order || [ORDERLY, MESSAGE_TYPE, CLEANUP_POLICY].iter().any(|name| self.fields.contains(name))

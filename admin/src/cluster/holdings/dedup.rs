@@ -20,7 +20,7 @@ fn is_spread<'a>(configs: impl Iterator<Item = &'a TopicConfig> + Clone) -> bool
 
 impl Holdings {
     /// The group's topics with a window that are spread over `all`, which includes this group.
-    pub fn spread_dedup_topics(&self, all: &[Holdings]) -> Vec<&String> {
+    pub(crate) fn spread_dedup_topics(&self, all: &[Holdings]) -> Vec<&String> {
         let open = all.iter().filter(|group| !group.is_draining);
         let own = self.topics.iter().chain(&self.static_topics).filter(|(_, config)| config.dedup_window_s() > 0);
         let names = own.map(|(name, _)| name);

@@ -19,7 +19,7 @@ pub(crate) struct Obstacle {
 }
 
 impl Obstacle {
-    pub fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+    pub(crate) fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
         Obstacle { cause: cause.into(), remedy: remedy.into() }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn is_closed(cluster: &Cluster, name: &str) -> Outcome<bool> {
 
 impl Holdings {
     /// Whether an operator has stopped the group's sends.
-    pub fn is_closed(&self, cluster: &Cluster) -> Outcome<bool> {
+    pub(crate) fn is_closed(&self, cluster: &Cluster) -> Outcome<bool> {
         let is_read_only = self.number("brokerPermission").is_some_and(|bits| bits & perm::WRITE == 0);
         Ok(self.is_draining || is_read_only || is_closed(cluster, &self.broker.name)?)
     }
@@ -55,7 +55,7 @@ impl Holdings {
     }
 
     /// The topics that producers can write here, but on none of `others`.
-    pub fn writable_only_here(&self, others: &[&Holdings]) -> Vec<&String> {
+    pub(crate) fn writable_only_here(&self, others: &[&Holdings]) -> Vec<&String> {
         let writable = self.topics.keys().filter(|name| self.is_writable(name));
         writable.filter(|name| !others.iter().any(|other| other.is_writable(name))).collect()
     }

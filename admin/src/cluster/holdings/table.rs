@@ -55,19 +55,19 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    pub fn new(kind: Kind, name: &str) -> Self {
+    pub(crate) fn new(kind: Kind, name: &str) -> Self {
         Key { kind, name: name.to_owned() }
     }
 
     /// The topic without which the row has no use.
-    pub fn topic(&self) -> Option<&str> {
+    pub(crate) fn topic(&self) -> Option<&str> {
         match self.kind {
             Kind::Topic | Kind::Offsets | Kind::RequestMode => self.name.split('@').next(),
             _ => None,
         }
     }
 
-    pub fn is_of_user(&self) -> bool {
+    pub(crate) fn is_of_user(&self) -> bool {
         matches!(self.kind, Kind::User | Kind::Policy)
     }
 }
@@ -110,7 +110,7 @@ pub(crate) struct Holdings {
 
 impl Holdings {
     /// Reads everything but the offsets.
-    pub fn read(cluster: &Cluster, broker: &Broker) -> Outcome<Self> {
+    pub(crate) fn read(cluster: &Cluster, broker: &Broker) -> Outcome<Self> {
         let config = cluster.broker_config(&broker.address)?;
         let mut holdings = Holdings { broker: broker.clone(), ..Holdings::default() };
         for (key, value) in config.iter().filter(|(key, _)| SETTINGS.contains(&key.as_str())) {
@@ -129,7 +129,7 @@ impl Holdings {
         Ok(holdings)
     }
 
-    pub fn read_with_offsets(cluster: &Cluster, broker: &Broker) -> Outcome<Self> {
+    pub(crate) fn read_with_offsets(cluster: &Cluster, broker: &Broker) -> Outcome<Self> {
         let mut holdings = Self::read(cluster, broker)?;
         let offsets: ConsumerOffsetTable = cluster.get(&broker.address, request::GET_ALL_CONSUMER_OFFSET, &[])?;
         for (topic, group) in offsets.offset_table.keys().filter_map(|key| names::split_topic_group(key)) {
@@ -140,16 +140,16 @@ impl Holdings {
         Ok(holdings)
     }
 
-    pub fn authenticates(&self) -> bool {
+    pub(crate) fn authenticates(&self) -> bool {
         is_on(&self.config, "authenticationEnabled") || is_on(&self.config, "aclEnable")
     }
 
-    pub fn has_topic(&self, name: &str) -> bool {
+    pub(crate) fn has_topic(&self, name: &str) -> bool {
         self.topics.contains_key(name)
     }
 
     /// Whether both groups have topics, and none in common, so that no client needs both.
-    pub fn is_apart_from(&self, other: &Holdings) -> bool {
+    pub(crate) fn is_apart_from(&self, other: &Holdings) -> bool {
         !self.topics.is_empty() && !other.topics.is_empty() && !self.topics.keys().any(|name| other.has_topic(name))
     }
 

@@ -36,20 +36,20 @@ pub(super) struct Eras {
 }
 
 impl Eras {
-    pub fn has_steps(&self) -> bool {
+    pub(crate) fn has_steps(&self) -> bool {
         !self.steps.is_empty()
     }
 
-    pub fn skew_ms(&self) -> i64 {
+    pub(crate) fn skew_ms(&self) -> i64 {
         self.steps.last().map_or(self.first_skew_ms, |era| era.skew_ms)
     }
 
-    pub fn skews_ms(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn skews_ms(&self) -> impl Iterator<Item = i64> {
         self.all().map(|(era, _)| era.skew_ms)
     }
 
     /// A damaged record can have any store time, so `ms` is limited to keep sums from overflowing.
-    pub fn record_overrun(&mut self, ms: i64) {
+    pub(crate) fn record_overrun(&mut self, ms: i64) {
         self.overrun_ms = self.overrun_ms.max(ms.min(i64::MAX / 4));
     }
 
@@ -65,7 +65,7 @@ impl Eras {
         self.all().zip(&self.steps).map(|((before, _), era)| era.skew_ms - before.skew_ms)
     }
 
-    pub fn push(&mut self, era: Era) {
+    pub(crate) fn push(&mut self, era: Era) {
         let smallest = self.sizes_ms().enumerate().min_by_key(|(_, size_ms)| size_ms.abs());
         if self.steps.len() >= ERAS_MAX
             && let Some((index, _)) = smallest
@@ -76,7 +76,7 @@ impl Eras {
     }
 
     /// Appends those steps of `other` that are newer than all of these.
-    pub fn extend(&mut self, other: &Eras) {
+    pub(crate) fn extend(&mut self, other: &Eras) {
         let known_ms = self.steps.last().map_or(i64::MIN, |era| era.noticed_ms);
         for era in other.steps.iter().filter(|era| era.noticed_ms > known_ms) {
             self.push(*era);
@@ -84,7 +84,7 @@ impl Eras {
     }
 
     /// Moves the steady time of every reading forward by `ms`.
-    pub fn shift(&mut self, ms: i64) {
+    pub(crate) fn shift(&mut self, ms: i64) {
         self.first_skew_ms -= ms;
         for era in &mut self.steps {
             era.skew_ms -= ms;
@@ -94,7 +94,7 @@ impl Eras {
     }
 
     /// Adapts to a log that was cut at `end`.
-    pub fn lower_to(&mut self, end: u64) {
+    pub(crate) fn lower_to(&mut self, end: u64) {
         for era in &mut self.steps {
             era.phy = era.phy.min(end);
         }
@@ -102,7 +102,7 @@ impl Eras {
 
     /// The steady time at which the clock showed `reading_ms`, before the record at `phy` was stored. If it showed that
     /// more than once, the latest time counts, so that no wait is cut short. If it never did, the nearest era counts.
-    pub fn steady_of(&self, reading_ms: i64, phy: u64, now_ms: impl Fn() -> i64) -> i64 {
+    pub(crate) fn steady_of(&self, reading_ms: i64, phy: u64, now_ms: impl Fn() -> i64) -> i64 {
         if !self.has_steps() {
             return reading_ms.saturating_sub(self.first_skew_ms);
         }
@@ -118,7 +118,7 @@ impl Eras {
 
     /// The steady time of a date that a user gave. Unless the clock has shown it since its last step, it may be the
     /// true time or a store time of a clock that was wrong. The earliest meaning counts, so that a search skips nothing.
-    pub fn steady_of_date(&self, date_ms: i64, now_ms: i64) -> i64 {
+    pub(crate) fn steady_of_date(&self, date_ms: i64, now_ms: i64) -> i64 {
         let by_present_ms = date_ms.saturating_sub(self.skew_ms());
         if self.steps.last().is_none_or(|era| (era.noticed_ms..=now_ms + AHEAD_MS).contains(&by_present_ms)) {
             return by_present_ms;
@@ -131,13 +131,13 @@ impl Eras {
     }
 
     /// The lowest reading since the steady time `from_ms`.
-    pub fn lowest_since(&self, from_ms: i64) -> i64 {
+    pub(crate) fn lowest_since(&self, from_ms: i64) -> i64 {
         let recent = self.all().filter(|(_, end_ms)| end_ms.is_none_or(|end_ms| end_ms >= from_ms));
         recent.map(|(era, _)| era.after_ms.max(from_ms) + era.skew_ms).min().expect("the last era has no end")
     }
 
     /// The highest reading that a record from `phy` on can have at the steady time `now_ms`.
-    pub fn highest_from(&self, phy: u64, now_ms: i64) -> i64 {
+    pub(crate) fn highest_from(&self, phy: u64, now_ms: i64) -> i64 {
         let ended = self.all().zip(&self.steps).filter(|(_, next)| next.phy > phy);
         ended
             .map(|((era, _), next)| next.noticed_ms + era.skew_ms + self.overrun_ms)
@@ -145,7 +145,7 @@ impl Eras {
     }
 
     /// The sum of the backward steps, which bounds how far a reading can be below an earlier one.
-    pub fn setback_ms(&self) -> i64 {
+    pub(crate) fn setback_ms(&self) -> i64 {
         self.sizes_ms().map(|size_ms| (-size_ms).max(0)).sum::<i64>() + self.overrun_ms
     }
 }

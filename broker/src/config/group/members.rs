@@ -29,7 +29,7 @@ pub(crate) struct Member {
 
 impl Member {
     /// Whether both describe the same broker.
-    pub fn is(&self, other: &Member) -> bool {
+    pub(crate) fn is(&self, other: &Member) -> bool {
         self.address == other.address || (self.id.is_some() && self.id == other.id)
     }
 
@@ -70,20 +70,20 @@ pub(crate) struct Own {
 }
 
 impl Own {
-    pub fn values(&self) -> Values {
+    pub(crate) fn values(&self) -> Values {
         self.started.clone().into_iter().chain(self.requested.clone()).collect()
     }
 
-    pub fn is_requested(&self, key: &str) -> bool {
+    pub(crate) fn is_requested(&self, key: &str) -> bool {
         self.requested.contains_key(key)
     }
 
-    pub fn as_member(&self, address: String, id: Option<i64>) -> Member {
+    pub(crate) fn as_member(&self, address: String, id: Option<i64>) -> Member {
         Member { address, id, values: Some(self.values()), edits: Some(self.edits.clone()) }
     }
 
     /// Finds the edits since the last start. A first start has none.
-    pub fn start_with(&mut self, values: Values, table: &Table) {
+    pub(crate) fn start_with(&mut self, values: Values, table: &Table) {
         for (key, value) in &values {
             let has_changed = self.started.get(key).is_some_and(|before| before != value);
             if !has_changed {
@@ -98,7 +98,7 @@ impl Own {
         self.started = values;
     }
 
-    pub fn request(&mut self, key: &str, value: &str, table: &Table) {
+    pub(crate) fn request(&mut self, key: &str, value: &str, table: &Table) {
         self.requested.insert(key.to_owned(), value.to_owned());
         self.mark_edited(key, table);
     }

@@ -73,7 +73,7 @@ pub(crate) struct TierGrace {
 
 impl TierGrace {
     /// Returns the period in force, given the present `setting` in hours and the tier's elapsed time.
-    pub fn follow(self, setting: u32, elapsed_ms: i64) -> Self {
+    pub(crate) fn follow(self, setting: u32, elapsed_ms: i64) -> Self {
         let lowered = self.lowered.filter(|(hours, _)| *hours <= setting);
         // The time of a new tier begins at 0.
         let since_ms = lowered.map_or(elapsed_ms, |(_, since_ms)| since_ms.min(elapsed_ms));
@@ -86,18 +86,18 @@ impl TierGrace {
 }
 
 impl Table {
-    pub fn value(&self, key: &str) -> Option<&String> {
+    pub(crate) fn value(&self, key: &str) -> Option<&String> {
         self.rows.get(key).map(|row| &row.value)
     }
 
-    pub fn set(&mut self, key: &str, value: &str, source: Source, overrules_files: bool) {
+    pub(crate) fn set(&mut self, key: &str, value: &str, source: Source, overrules_files: bool) {
         self.version += 1;
         let row = Row { value: value.to_owned(), source, version: self.version, overrules_files };
         self.rows.insert(key.to_owned(), row);
     }
 
     /// Gives the keys that have no value yet those of the master at `address`.
-    pub fn complete(&mut self, values: &Values, address: &str) {
+    pub(crate) fn complete(&mut self, values: &Values, address: &str) {
         for (key, value) in values {
             if !self.rows.contains_key(key) {
                 self.set(key, value, Source::Configuration(address.to_owned()), false);
@@ -106,7 +106,7 @@ impl Table {
     }
 
     /// Records the delays of a master that starts at `log_end`.
-    pub fn run_with_delays(&mut self, delays_ms: &[u64], log_end: u64) {
+    pub(crate) fn run_with_delays(&mut self, delays_ms: &[u64], log_end: u64) {
         if self.delays_since.as_ref().is_none_or(|(known, _)| known != delays_ms) {
             self.delays_since = Some((delays_ms.to_vec(), log_end));
             self.version += 1;
@@ -115,7 +115,7 @@ impl Table {
 
     /// Takes the running values of a master that does not share its settings. Such a master knows only its own file, so
     /// it cannot lower what the group has decided, nor a value in `floor`.
-    pub fn follow_polled(&mut self, keys: &Keys, values: &Values, address: &str, floor: &Values) {
+    pub(crate) fn follow_polled(&mut self, keys: &Keys, values: &Values, address: &str, floor: &Values) {
         self.delays_since = None;
         for (key, polled) in values {
             let decided = self.rows.get(key).filter(|row| !matches!(row.source, Source::Polled(_)));

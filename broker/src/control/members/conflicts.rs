@@ -26,12 +26,12 @@ impl Conflicts {
         }
     }
 
-    pub fn of(&self, group: &str) -> Vec<Conflict> {
+    pub(crate) fn of(&self, group: &str) -> Vec<Conflict> {
         self.0.borrow().get(group).cloned().unwrap_or_default()
     }
 
     /// Returns the conflicts of at most `groups` groups.
-    pub fn first(&self, groups: usize) -> Vec<Conflict> {
+    pub(crate) fn first(&self, groups: usize) -> Vec<Conflict> {
         self.0.borrow().values().take(groups).flatten().cloned().collect()
     }
 }

@@ -43,13 +43,13 @@ fn parse(text: &[u8]) -> Result<Vec<Row>, serde_json::Error> {
 }
 
 impl MembersFile {
-    pub async fn load(io: &Io, config: &BrokerConfig) -> Result<Self, StoreError> {
+    pub(crate) async fn load(io: &Io, config: &BrokerConfig) -> Result<Self, StoreError> {
         let loaded = table_file::load_if_readable(io, config, FILE, parse).await?.unwrap_or_default();
         Ok(MembersFile { loaded: loaded.into(), ..MembersFile::default() })
     }
 
     /// Returns the rows that were saved before the restart. The next save keeps only those that were set again.
-    pub fn take_loaded(&self) -> Vec<Row> {
+    pub(crate) fn take_loaded(&self) -> Vec<Row> {
         let loaded = self.loaded.take();
         if !loaded.is_empty() {
             self.table.mark_changed();
@@ -58,7 +58,7 @@ impl MembersFile {
     }
 
     /// Replaces a group's row. A single member needs none, because nobody else could take its queues.
-    pub fn set(&self, row: Row) {
+    pub(crate) fn set(&self, row: Row) {
         let mut rows = self.rows.borrow_mut();
         let before = rows.remove(&row.group);
         let after = (row.ids.len() > 1 || row.required.is_some()).then(|| Arc::new(row));
@@ -69,7 +69,7 @@ impl MembersFile {
     }
 
     /// Saves the rows if they have changed. Without them, a restart may rebalance the groups.
-    pub async fn save(&self, shard: &Shard) {
+    pub(crate) async fn save(&self, shard: &Shard) {
         let saved = self.table.save(shard, FILE, async { Ok(self.encode().await) }).await;
         shard.report(SAVE, &saved);
     }

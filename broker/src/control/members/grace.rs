@@ -78,23 +78,23 @@ impl Required {
 
 impl Grace {
     /// The state after a restart, from the saved members and terms. Both hold until `until_ms`.
-    pub fn resumed(ids: BTreeSet<Arc<str>>, required: Option<Arc<Terms>>, until_ms: i64) -> Self {
+    pub(crate) fn resumed(ids: BTreeSet<Arc<str>>, required: Option<Arc<Terms>>, until_ms: i64) -> Self {
         Grace {
             awaited: Some(Awaited { ids, until_ms, has_one_returned: false }),
             required: required.map(|terms| Required { terms, basis: Basis::Until(until_ms) }),
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.awaited.is_none() && self.required.is_none()
     }
 
-    pub fn required(&self) -> Option<Arc<Terms>> {
+    pub(crate) fn required(&self) -> Option<Arc<Terms>> {
         self.required.as_ref().map(|required| required.terms.clone())
     }
 
     /// When the next grace period ends. After [`Grace::update`], that is in the future.
-    pub fn due_ms(&self) -> Option<i64> {
+    pub(crate) fn due_ms(&self) -> Option<i64> {
         let lapses_ms = match self.required {
             Some(Required { basis: Basis::Until(until_ms), .. }) => Some(until_ms),
             _ => None,
@@ -103,7 +103,13 @@ impl Grace {
     }
 
     /// Follows a change of the group or of the time. Returns whether the members must divide the queues again.
-    pub fn update(&mut self, group: Option<&ConsumerGroup>, is_strict: bool, now_ms: i64, grace_ms: i64) -> bool {
+    pub(crate) fn update(
+        &mut self,
+        group: Option<&ConsumerGroup>,
+        is_strict: bool,
+        now_ms: i64,
+        grace_ms: i64,
+    ) -> bool {
         let has_freed_queues = self.update_awaited(group, now_ms);
         let terms_before = self.required();
         let previous = self.required.take();
@@ -127,7 +133,7 @@ impl Grace {
     }
 
     /// Returns whether the client was awaited.
-    pub fn stop_awaiting(&mut self, client_id: &str) -> bool {
+    pub(crate) fn stop_awaiting(&mut self, client_id: &str) -> bool {
         self.awaited.as_mut().is_some_and(|awaited| awaited.ids.remove(client_id))
     }
 
@@ -136,7 +142,7 @@ impl Grace {
     }
 
     /// The sorted ids of the admitted and the awaited members.
-    pub fn sharing_ids(&self, group: &ConsumerGroup) -> Vec<String> {
+    pub(crate) fn sharing_ids(&self, group: &ConsumerGroup) -> Vec<String> {
         let admitted = group.subscribers().filter(|member| self.admits(member)).map(|member| &member.client.client_id);
         let awaited = self.awaited.iter().filter(|awaited| awaited.has_one_returned).flat_map(|awaited| &awaited.ids);
         BTreeSet::from_iter(admitted.chain(awaited)).into_iter().map(|id| id.to_string()).collect()
@@ -144,7 +150,7 @@ impl Grace {
 
     /// The ids that the next start would await if the broker restarted now. Members that broadcast, and gRPC clients,
     /// read all queues, and so have no share to keep.
-    pub fn ids_to_await(&self, group: Option<&ConsumerGroup>) -> BTreeSet<Arc<str>> {
+    pub(crate) fn ids_to_await(&self, group: Option<&ConsumerGroup>) -> BTreeSet<Arc<str>> {
         let has_queues = |member: &&Member| {
             self.admits(member) && !member.subscriptions.is_broadcasting && !member.subscriptions.are_from_gateway()
         };

@@ -32,7 +32,7 @@ pub(super) struct Aliases {
 impl Aliases {
     /// Call with each table that is about to be registered. `part` is `None` for a whole table in one request. That, or
     /// the first part of one, starts the list afresh.
-    pub fn record_topics(&self, table: &TopicConfigSerializeWrapper, part: Option<Part>) {
+    pub(crate) fn record_topics(&self, table: &TopicConfigSerializeWrapper, part: Option<Part>) {
         if matches!(part, None | Some(Part::First)) {
             self.topics.take();
         }
@@ -40,7 +40,7 @@ impl Aliases {
         self.topics.borrow_mut().extend(aliased.map(|topic| topic.topic_name.as_str().into()));
     }
 
-    pub fn forget_topics(&self, deleted: &[String]) {
+    pub(crate) fn forget_topics(&self, deleted: &[String]) {
         let mut topics = self.topics.borrow_mut();
         for name in deleted {
             topics.remove(name.as_str());
@@ -61,14 +61,14 @@ impl Aliases {
 
     /// Stores the SyncStateSet. If it has changed and some topic has aliases, returns that topic. The caller registers
     /// it, so that the NameServers get the new set.
-    pub fn set_members(&self, shard: &Shard, members: BTreeSet<i64>) -> Option<Arc<str>> {
+    pub(crate) fn set_members(&self, shard: &Shard, members: BTreeSet<i64>) -> Option<Arc<str>> {
         let before = self.members.replace(members);
         let topic = self.any_topic(shard);
         if before == *self.members.borrow() { None } else { topic }
     }
 
     /// Warns if a topic asks for aliases that one of `servers` cannot list.
-    pub fn check(&self, shard: &Shard, servers: &[Rc<Server>]) {
+    pub(crate) fn check(&self, shard: &Shard, servers: &[Rc<Server>]) {
         let lacking = servers.iter().find_map(|server| Some((&server.at, server.alias_obstacle.get()?)));
         let (Some(topic), Some((address, why))) = (self.any_topic(shard), lacking) else {
             shard.findings.clear(FINDING);
@@ -81,7 +81,7 @@ impl Aliases {
     }
 
     /// The field `FORWARDING` for a registration, if this broker forwards.
-    pub fn field(&self, config: &BrokerConfig) -> Option<(&'static str, Value<'static>)> {
+    pub(crate) fn field(&self, config: &BrokerConfig) -> Option<(&'static str, Value<'static>)> {
         let ids = Vec::from_iter(self.members.borrow().iter().map(i64::to_string));
         forwards(config).then(|| (FORWARDING, ids.join(",").into()))
     }

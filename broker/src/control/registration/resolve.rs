@@ -15,7 +15,7 @@ const FOLLOW_PERIOD: Duration = Duration::from_secs(5);
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The addresses of `at` in the resolver's order, IPv4 first; literals need no resolver.
-pub async fn look_up(at: &HostPort) -> io::Result<Addresses> {
+pub(crate) async fn look_up(at: &HostPort) -> io::Result<Addresses> {
     ipv4_first(&resolve::look_up(&at.host, at.port).await?)
 }
 

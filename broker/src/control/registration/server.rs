@@ -24,7 +24,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 /// The changes not yet registered with a NameServer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum PendingChanges {
+pub(crate) enum PendingChanges {
     #[default]
     Nothing,
     /// Topics created, updated or deleted since the last registration.
@@ -34,7 +34,7 @@ pub enum PendingChanges {
 }
 
 impl PendingChanges {
-    pub fn add(&mut self, topics: &[Arc<str>]) {
+    pub(crate) fn add(&mut self, topics: &[Arc<str>]) {
         match self {
             PendingChanges::Everything => {}
             PendingChanges::Nothing => *self = PendingChanges::Topics(topics.iter().cloned().collect()),
@@ -45,7 +45,7 @@ impl PendingChanges {
 
 /// Whether a NameServer is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
+pub(crate) enum Health {
     /// Not tried yet.
     New,
     Up,
@@ -53,7 +53,7 @@ pub enum Health {
     Down,
 }
 
-pub struct Server {
+pub(crate) struct Server {
     pub at: HostPort,
     /// The latest change ticket whose registration has finished, successfully or not.
     pub done: Progress,
@@ -77,7 +77,7 @@ pub struct Server {
 
 /// Why a request to a NameServer failed.
 #[derive(Debug, thiserror::Error)]
-pub enum LinkError {
+pub(crate) enum LinkError {
     #[error("{0} cannot be resolved: {1}")]
     Resolve(HostPort, io::Error),
     #[error("{0}")]
@@ -89,13 +89,13 @@ pub enum LinkError {
 }
 
 impl LinkError {
-    pub fn is_unreachable(&self) -> bool {
+    pub(crate) fn is_unreachable(&self) -> bool {
         matches!(self, LinkError::Call(CallError::Connect { .. }))
     }
 }
 
 impl Server {
-    pub fn new(at: HostPort) -> Rc<Self> {
+    pub(crate) fn new(at: HostPort) -> Rc<Self> {
         Rc::new(Server {
             at,
             done: Progress::default(),
@@ -114,31 +114,31 @@ impl Server {
     }
 
     /// Queues `topics` for registration and wakes this NameServer's task.
-    pub fn queue(&self, topics: &[Arc<str>]) {
+    pub(crate) fn queue(&self, topics: &[Arc<str>]) {
         self.pending.borrow_mut().add(topics);
         self.wakeup.set();
     }
 
-    pub fn queue_all(&self) {
+    pub(crate) fn queue_all(&self) {
         *self.pending.borrow_mut() = PendingChanges::Everything;
         self.wakeup.set();
     }
 
-    pub fn take_pending(&self) -> PendingChanges {
+    pub(crate) fn take_pending(&self) -> PendingChanges {
         std::mem::take(&mut *self.pending.borrow_mut())
     }
 
-    pub fn remove(&self) {
+    pub(crate) fn remove(&self) {
         self.removed.set(true);
         self.wakeup.set();
     }
 
-    pub fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.removed.get()
     }
 
     /// Waits until `due`, or until there are changes to register. After a failure, first waits out the backoff.
-    pub async fn wait(&self, due: Instant) {
+    pub(crate) async fn wait(&self, due: Instant) {
         if let Some(at) = self.not_before.take() {
             sleep(at.saturating_duration_since(Instant::now())).await;
         }
@@ -149,7 +149,7 @@ impl Server {
     }
 
     /// Records a successful registration. Returns true if the NameServer was down or untried before.
-    pub fn succeeded(&self) -> bool {
+    pub(crate) fn succeeded(&self) -> bool {
         self.failures.set(0);
         let previous = self.health.replace(Health::Up);
         previous != Health::Up
@@ -157,7 +157,7 @@ impl Server {
 
     /// Records a failed registration and schedules a full registration after a pause. Returns true for the first of
     /// consecutive failures.
-    pub fn failed(&self, is_unreachable: bool) -> bool {
+    pub(crate) fn failed(&self, is_unreachable: bool) -> bool {
         if let Some(conn) = self.conn.take() {
             conn.close("registration failed");
         }
@@ -170,13 +170,13 @@ impl Server {
         previous != Health::Down || failures == 0
     }
 
-    pub fn open_conn(&self) -> Option<Rc<Conn>> {
+    pub(crate) fn open_conn(&self) -> Option<Rc<Conn>> {
         self.conn.borrow().as_ref().filter(|conn| conn.is_open()).cloned()
     }
 
     /// Returns the open connection, or connects. Each attempt resolves the host name again and tries its addresses in
     /// turn.
-    pub async fn connect(
+    pub(crate) async fn connect(
         self: &Rc<Self>,
         conns: &Rc<Conns>,
         limits: &Limits,
@@ -194,7 +194,7 @@ impl Server {
     }
 
     /// Closes the connection if the host name no longer resolves to the connected address.
-    pub async fn check_address(&self) {
+    pub(crate) async fn check_address(&self) {
         let Some(conn) = self.open_conn() else { return };
         close_if_moved(&conn, &self.at).await;
     }

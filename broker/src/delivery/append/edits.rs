@@ -28,32 +28,32 @@ pub(crate) struct Edits {
 }
 
 impl Edits {
-    pub fn removing(names: &[&'static str]) -> Self {
+    pub(crate) fn removing(names: &[&'static str]) -> Self {
         let removed = OF_ONE_RECORD.iter().chain(names).copied().collect();
         Edits { removed, added: String::new(), optional: SmallVec::new() }
     }
 
-    pub fn remove(&mut self, names: &[&'static str]) {
+    pub(crate) fn remove(&mut self, names: &[&'static str]) {
         self.removed.extend_from_slice(names);
     }
 
     /// Replaces a property of the source. Call at most once for a name.
-    pub fn set(&mut self, name: &'static str, value: &str) {
+    pub(crate) fn set(&mut self, name: &'static str, value: &str) {
         self.removed.push(name);
         message::push_property(&mut self.added, name, value);
     }
 
-    pub fn set_if_it_fits(&mut self, name: &'static str, value: &str) {
+    pub(crate) fn set_if_it_fits(&mut self, name: &'static str, value: &str) {
         self.set(name, value);
         self.keep_if_they_fit(&[name]);
     }
 
     /// Makes properties optional. Those that are named later give way first.
-    pub fn keep_if_they_fit(&mut self, names: &[&'static str]) {
+    pub(crate) fn keep_if_they_fit(&mut self, names: &[&'static str]) {
         self.optional.extend_from_slice(names);
     }
 
-    pub fn apply(&self, properties: &str) -> String {
+    pub(crate) fn apply(&self, properties: &str) -> String {
         self.apply_within(properties, PROPERTIES_BYTES_MAX, 0)
     }
 

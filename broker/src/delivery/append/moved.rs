@@ -57,7 +57,7 @@ pub(super) struct Due {
 }
 
 impl Due {
-    pub fn new(source: &Record<'_>, contents: &Contents<'_>, topic: &str, logical_queue: i32) -> Self {
+    pub(crate) fn new(source: &Record<'_>, contents: &Contents<'_>, topic: &str, logical_queue: i32) -> Self {
         Due {
             topic: topic.to_owned(),
             logical_queue,
@@ -71,7 +71,7 @@ impl Due {
     }
 
     /// Returns once the leader has acknowledged the message. Call on shard 0.
-    pub async fn send(&self, shard: &Shard) -> Result<(), StoreError> {
+    pub(crate) async fn send(&self, shard: &Shard) -> Result<(), StoreError> {
         let control = shard.try_get::<Control>().ok_or_else(stopping)?;
         let route = control.registration.route_within(&self.topic, ROUTE_AGE_MAX).await;
         let leader = route.as_deref().and_then(|route| leader_of(route, self.logical_queue));

@@ -6,7 +6,7 @@
 //! a task's progress advances only past messages that another master has acknowledged.
 pub(crate) mod done;
 
-pub use done::Item;
+pub(crate) use done::Item;
 
 use crate::base::quiet::SharedLogLimiter;
 use crate::control::Control;
@@ -34,7 +34,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// masters are failing, when routes go stale quickly.
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent sends to other masters, per background task or delay level.
-pub const AT_ONCE: usize = 16;
+pub(crate) const AT_ONCE: usize = 16;
 /// The producer group of escaped messages.
 pub(crate) const PRODUCER: &str = "CID_RMQ_SYS_INNER_PRODUCER";
 /// Properties removed from an escaped message. They apply only to this broker: the receiver would delay the message
@@ -66,7 +66,7 @@ const DROPPED_FROM_HALF: &[&str] = &[
 
 /// How a record is sent to the other master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form<'t> {
+pub(crate) enum Form<'t> {
     /// As an ordinary message that consumers see immediately.
     Due,
     /// As a half message. The receiving master checks the transaction with the producer.
@@ -77,7 +77,7 @@ pub enum Form<'t> {
 
 /// Why sending a message to another master failed. After a timeout, the message may have been stored nevertheless.
 #[derive(Debug, Error)]
-pub enum EscapeError {
+pub(crate) enum EscapeError {
     #[error("enableRemoteEscape is off")]
     Off,
     #[error("this broker is not acting as master")]
@@ -100,7 +100,7 @@ pub enum EscapeError {
 
 /// The state of the escape bridge. Used on shard 0, except that a master has a copy of `done` on every shard.
 #[derive(Default)]
-pub struct Escape {
+pub(crate) struct Escape {
     pub(crate) acting: Cell<bool>,
     /// Serializes connection attempts, so that concurrent sends share one connection.
     connecting: AsyncLock,
@@ -120,23 +120,23 @@ impl Component for Escape {
 }
 
 /// Whether an acting slave has already sent this item to another master.
-pub fn was_done(shard: &Shard, item: &Item) -> bool {
+pub(crate) fn was_done(shard: &Shard, item: &Item) -> bool {
     shard.get::<Escape>().done.borrow().has(item)
 }
 
 /// Whether this broker runs a master's background tasks, as a master or as an acting slave. Call on shard 0.
-pub fn is_master_or_acting(shard: &Shard) -> bool {
+pub(crate) fn is_master_or_acting(shard: &Shard) -> bool {
     shard.config.borrow().broker_id == 0 || acting(shard)
 }
 
 /// Whether this slave is acting for its dead master. False as soon as replication from the master resumes. Call on
 /// shard 0.
-pub fn acting(shard: &Shard) -> bool {
+pub(crate) fn acting(shard: &Shard) -> bool {
     shard.get::<Escape>().acting.get() && !shard.master_is_there()
 }
 
 /// Whether this broker is a slave that is configured to act as master when its master dies.
-pub fn may_act(shard: &Shard) -> bool {
+pub(crate) fn may_act(shard: &Shard) -> bool {
     let config = shard.config.borrow();
     config.slave_acting_master && config.broker_id != 0 && !config.controller_mode && shard.is_slave()
 }
@@ -163,12 +163,12 @@ fn pick<'t, T>(targets: &'t [T], topic: &str, store_host: &str, failures: usize)
 }
 
 /// Reads the commit log record that `entry` points to.
-pub async fn read(shard: &Shard, entry: &Entry) -> Result<Vec<u8>, EscapeError> {
+pub(crate) async fn read(shard: &Shard, entry: &Entry) -> Result<Vec<u8>, EscapeError> {
     shard.stored_record(entry.phy, entry.bytes).await?.ok_or(EscapeError::Odd("record is missing or corrupt"))
 }
 
 /// Parses the bytes returned by [`read`].
-pub fn parsed(bytes: &[u8]) -> Result<Record<'_>, EscapeError> {
+pub(crate) fn parsed(bytes: &[u8]) -> Result<Record<'_>, EscapeError> {
     match record::parse(bytes, false) {
         Ok(Found::Record(record)) => Ok(record),
         _ => Err(EscapeError::Odd("entry does not point to a record")),
@@ -180,7 +180,7 @@ pub fn parsed(bytes: &[u8]) -> Result<Record<'_>, EscapeError> {
 ///
 /// # Errors
 /// Returns an [`EscapeError`] if no master acknowledged the message. The caller should retry later.
-pub async fn send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
+pub(crate) async fn send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
     let under_way = &shard.get::<Escape>().under_way;
     under_way.set(under_way.get() + 1);
     let sent = try_send(shard, record, topic, form).await;

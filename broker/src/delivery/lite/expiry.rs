@@ -24,7 +24,7 @@ use uringmq_runtime::spawn_local;
 
 /// Deletes the lite topics that expired on the master. `lives` maps each topic to a commit log offset: messages from
 /// there on belong to a recreated topic of the same name, and are kept. Call on shard 0 of a slave.
-pub async fn follow(shard: &Rc<Shard>, lives: LiteStartOffsets) {
+pub(crate) async fn follow(shard: &Rc<Shard>, lives: LiteStartOffsets) {
     // Every shard remembers the offsets, until the log no longer has a record of the deleted topic.
     let next_starts = lives.clone();
     let record = move |s: Rc<Shard>| {
@@ -41,7 +41,7 @@ pub async fn follow(shard: &Rc<Shard>, lives: LiteStartOffsets) {
 
 /// Deletes lite topics that were deleted or expired on the master. `next_life` returns the commit log offset from which
 /// messages belong to a recreated topic of the same name; see [`making::finish_deletion`]. Call on shard 0 of a slave.
-pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
+pub(crate) async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
     let control = shard.get::<Control>();
     let deleting = control.deletions.begin();
     making::record(shard, gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
@@ -53,7 +53,7 @@ pub async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl 
 }
 
 /// Starts the tasks that expire clients and lite topics. They run until shutdown begins.
-pub fn start(shard: &Rc<Shard>) {
+pub(crate) fn start(shard: &Rc<Shard>) {
     shard.assert_shard_zero();
     spawn_local(drop_inactive_clients(shard.clone())).detach();
     if shard.config().light_queues() {

@@ -4,10 +4,10 @@
 //!
 //! - [`registry`]: subscriptions, and the queues that may have messages ([`agenda`]); in-memory state of shard 0.
 //! - [`expiry`]: removes idle lite topics and inactive clients.
-pub mod agenda;
-pub mod expiry;
-pub mod registry;
-pub mod waiters;
+pub(crate) mod agenda;
+pub(crate) mod expiry;
+pub(crate) mod registry;
+pub(crate) mod waiters;
 
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
@@ -31,7 +31,7 @@ use uringmq_store::io::turn::AsyncLock;
 
 /// The lite topic state of one shard.
 #[derive(Default)]
-pub struct Lite {
+pub(crate) struct Lite {
     /// All clients' subscriptions. Used on shard 0 only.
     pub registry: RefCell<registry::Registry>,
     /// Long-polling lite pop requests. Used on shard 0 only.
@@ -48,7 +48,7 @@ impl Component for Lite {
 
 /// If `queue` is a lite topic, notifies shard 0 that its subscribers should check it for messages. At most one
 /// notification per queue is in flight. Call on the queue's owner.
-pub fn announce(owner: &Shard, queue: &Queue) {
+pub(crate) fn announce(owner: &Shard, queue: &Queue) {
     let Some(in_flight) = &queue.lite_notice else { return };
     if owner.id == 0 {
         return notify_subscribers(owner, &queue.topic.name);
@@ -82,12 +82,12 @@ pub(crate) fn look_again(shard: &Shard, parent: &str, group: &str, client: Optio
 }
 
 /// Whether the queue belongs to a lite topic. Call on the queue's owner.
-pub fn is_lite(owner: &Shard, key: QueueKey) -> bool {
+pub(crate) fn is_lite(owner: &Shard, key: QueueKey) -> bool {
     owner.queues.get(key).is_some_and(|queue| queue.lite_notice.is_some())
 }
 
 /// Removes a deleted group's lite subscriptions and its in-flight state on lite topics. Call on shard 0.
-pub async fn forget_group(shard: &Rc<Shard>, group: &str) {
+pub(crate) async fn forget_group(shard: &Rc<Shard>, group: &str) {
     shard.assert_shard_zero();
     shard.get::<Lite>().registry.borrow_mut().retain(|_, known| known != group);
     shard.get::<Lite>().waiters.wake(group, None);
@@ -109,7 +109,7 @@ pub(crate) fn invalid(remark: String) -> BrokerError {
 ///
 /// # Errors
 /// Fails with the response code `code` if the name is invalid. The remark names the request field `field`.
-pub fn queue_name(parent: &str, lite: &str, (field, code): (&str, i32)) -> Result<String, BrokerError> {
+pub(crate) fn queue_name(parent: &str, lite: &str, (field, code): (&str, i32)) -> Result<String, BrokerError> {
     names::check_lite(parent, lite).map_err(|e| BrokerError::refused(code, format!("{field}: {e}")))?;
     Ok(names::lite_queue(parent, lite))
 }
@@ -135,7 +135,7 @@ pub(crate) fn find_group(shard: &Shard, name: &str) -> Result<Arc<Group>, Broker
 ///
 /// # Errors
 /// Fails if the group does not exist or is not bound to `parent`.
-pub fn check_bound(shard: &Shard, group: &str, parent: &str) -> Result<(), BrokerError> {
+pub(crate) fn check_bound(shard: &Shard, group: &str, parent: &str) -> Result<(), BrokerError> {
     let groups = shard.groups.borrow();
     match groups.get(group).and_then(|group| attributes::lite_parent(&group.config.attributes)) {
         Some(bound) if bound == parent => Ok(()),

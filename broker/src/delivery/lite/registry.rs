@@ -19,7 +19,7 @@ const ATTEMPTS_MAX: usize = 4;
 
 /// A client that subscribes to lite topics. Many clients may share one proxy connection, and they stay registered when
 /// it closes.
-pub struct Client {
+pub(crate) struct Client {
     pub queues: BTreeSet<Arc<str>>,
     /// The connection on which the client last subscribed.
     pub conn: ConnId,
@@ -32,7 +32,7 @@ pub struct Client {
 
 /// The clients of one group on one parent topic.
 #[derive(Default)]
-pub struct Members {
+pub(crate) struct Members {
     clients: HashMap<Arc<str>, Client>,
     /// The ids of each queue's subscribers: the reverse of `Client::queues`.
     by_queue: HashMap<Arc<str>, SmallVec<[Arc<str>; 1]>>,
@@ -43,12 +43,12 @@ pub struct Members {
 }
 
 impl Members {
-    pub fn client(&self, id: &str) -> Option<&Client> {
+    pub(crate) fn client(&self, id: &str) -> Option<&Client> {
         self.clients.get(id)
     }
 
     /// Registers the client if it is new, and updates its connection and last activity time.
-    pub fn join(&mut self, id: &Arc<str>, conn: ConnId, heard_ms: i64) {
+    pub(crate) fn join(&mut self, id: &Arc<str>, conn: ConnId, heard_ms: i64) {
         let new =
             || Client { queues: BTreeSet::new(), conn, heard_ms, agenda: Agenda::default(), attempts: VecDeque::new() };
         let client = self.clients.entry(id.clone()).or_insert_with(new);
@@ -56,7 +56,7 @@ impl Members {
     }
 
     /// Updates the client's last activity time, so that a client that only pops does not expire.
-    pub fn hear(&mut self, id: &str, now_ms: i64) {
+    pub(crate) fn hear(&mut self, id: &str, now_ms: i64) {
         if let Some(client) = self.clients.get_mut(id) {
             client.heard_ms = now_ms;
         }
@@ -79,19 +79,19 @@ impl Members {
     }
 
     /// Removes a client and its subscriptions.
-    pub fn leave(&mut self, id: &str) {
+    pub(crate) fn leave(&mut self, id: &str) {
         self.keep_only(id, &BTreeSet::new());
         self.clients.remove(id);
     }
 
     /// Whether the group consumes all lite topics of the parent topic.
-    pub fn is_wildcard(&self) -> bool {
+    pub(crate) fn is_wildcard(&self) -> bool {
         self.wildcard.is_some()
     }
 
     /// Sets whether the group consumes all lite topics of the parent topic. Returns true if that changed; the caller
     /// must then have all queues checked for messages again.
-    pub fn set_wildcard(&mut self, wildcard: bool) -> bool {
+    pub(crate) fn set_wildcard(&mut self, wildcard: bool) -> bool {
         let changes = wildcard != self.is_wildcard();
         if changes {
             self.wildcard = wildcard.then(Agenda::default);
@@ -100,7 +100,7 @@ impl Members {
     }
 
     /// Subscribes a client to `queue`. Does nothing unless the client has joined.
-    pub fn add(&mut self, id: &Arc<str>, queue: &Arc<str>) {
+    pub(crate) fn add(&mut self, id: &Arc<str>, queue: &Arc<str>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         if client.queues.insert(queue.clone()) {
             client.agenda.put(queue, Instant::now());
@@ -110,7 +110,7 @@ impl Members {
     }
 
     /// Unsubscribes a client from `queue`. Returns false if it was not subscribed.
-    pub fn remove(&mut self, id: &str, queue: &str) -> bool {
+    pub(crate) fn remove(&mut self, id: &str, queue: &str) -> bool {
         let Some((client, ids)) = self.clients.get_mut(id).zip(self.by_queue.get_mut(queue)) else { return false };
         if !client.queues.remove(queue) {
             return false;
@@ -125,14 +125,14 @@ impl Members {
     }
 
     /// Removes the client's subscriptions that are not in `kept`.
-    pub fn keep_only(&mut self, id: &str, kept: &BTreeSet<Arc<str>>) {
+    pub(crate) fn keep_only(&mut self, id: &str, kept: &BTreeSet<Arc<str>>) {
         for queue in self.client(id).map(|client| &client.queues - kept).unwrap_or_default() {
             self.remove(id, &queue);
         }
     }
 
     /// Unsubscribes all clients except `id` from `queue`. Returns the evicted clients and their connections.
-    pub fn evict_others(&mut self, id: &str, queue: &str) -> Vec<(Arc<str>, ConnId)> {
+    pub(crate) fn evict_others(&mut self, id: &str, queue: &str) -> Vec<(Arc<str>, ConnId)> {
         let others = self.by_queue.get(queue).into_iter().flatten().filter(|other| &***other != id);
         let others: Vec<_> = others.map(|other| (other.clone(), self.clients[other].conn)).collect();
         for (other, _) in &others {
@@ -142,14 +142,14 @@ impl Members {
     }
 
     /// The schedule of queues that this client's pops check. In a wildcard group, all clients share one.
-    pub fn agenda(&mut self, id: &str) -> Option<&mut Agenda> {
+    pub(crate) fn agenda(&mut self, id: &str) -> Option<&mut Agenda> {
         let client = self.clients.get_mut(id)?;
         Some(self.wildcard.as_mut().unwrap_or(&mut client.agenda))
     }
 
     /// Schedules a check of `queue` at the time `at` for all its subscribers. Calls `wake` with each client id, or once
     /// with `None` for a wildcard group.
-    pub fn look_at(&mut self, queue: &Arc<str>, at: Instant, wake: impl Fn(Option<&str>)) {
+    pub(crate) fn look_at(&mut self, queue: &Arc<str>, at: Instant, wake: impl Fn(Option<&str>)) {
         if let Some(agenda) = &mut self.wildcard {
             agenda.put(queue, at);
             return wake(None);
@@ -162,7 +162,7 @@ impl Members {
 
     /// Schedules an immediate check of all subscribed queues, for the client `only` or for every client. `all` lists
     /// the parent topic's lite queues, and is used for a wildcard group.
-    pub fn look_again<'a>(&mut self, only: Option<&str>, all: impl Iterator<Item = &'a Arc<str>>) {
+    pub(crate) fn look_again<'a>(&mut self, only: Option<&str>, all: impl Iterator<Item = &'a Arc<str>>) {
         let now = Instant::now();
         if let Some(agenda) = &mut self.wildcard {
             return all.for_each(|queue| agenda.put(queue, now));
@@ -175,28 +175,28 @@ impl Members {
 
 /// All subscriptions, by parent topic and group.
 #[derive(Default)]
-pub struct Registry(HashMap<String, HashMap<String, Members>>);
+pub(crate) struct Registry(HashMap<String, HashMap<String, Members>>);
 
 impl Registry {
     /// The group's clients on a parent topic, or `None` if no client has subscribed.
-    pub fn members_mut(&mut self, parent: &str, group: &str) -> Option<&mut Members> {
+    pub(crate) fn members_mut(&mut self, parent: &str, group: &str) -> Option<&mut Members> {
         self.0.get_mut(parent)?.get_mut(group)
     }
 
     /// Like [`Registry::members_mut`], but creates a missing entry.
-    pub fn members_or_new(&mut self, parent: &str, group: &str) -> &mut Members {
+    pub(crate) fn members_or_new(&mut self, parent: &str, group: &str) -> &mut Members {
         self.0.entry_ref(parent).or_default().entry_ref(group).or_default()
     }
 
     /// Returns the total number of clients and the total number of subscriptions.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize) {
         let all = self.0.values().flat_map(HashMap::values);
         all.fold((0, 0), |sum, members| (sum.0 + members.clients.len(), sum.1 + members.subscriptions))
     }
 
     /// Schedules an immediate check of `queue` in every group; see [`Members::look_at`]. `wake` receives the group name
     /// and the client id.
-    pub fn announce(&mut self, queue: &Arc<str>, wake: impl Fn(&str, Option<&str>)) {
+    pub(crate) fn announce(&mut self, queue: &Arc<str>, wake: impl Fn(&str, Option<&str>)) {
         let groups = names::lite_parts(queue).and_then(|(parent, _)| self.0.get_mut(parent));
         for (group, members) in groups.into_iter().flatten() {
             members.look_at(queue, Instant::now(), |client| wake(group, client));
@@ -204,7 +204,7 @@ impl Registry {
     }
 
     /// Lists the subscribers of a queue. A wildcard group appears once, with the client id `*`.
-    pub fn subscribers(&self, queue: &str) -> Vec<Subscriber> {
+    pub(crate) fn subscribers(&self, queue: &str) -> Vec<Subscriber> {
         let mut all = Vec::new();
         let groups = names::lite_parts(queue).and_then(|(parent, _)| self.0.get(parent));
         for (group, members) in groups.into_iter().flatten() {
@@ -219,7 +219,7 @@ impl Registry {
     }
 
     /// Keeps only the groups that have clients and for which `keep(parent_topic, group)` is true.
-    pub fn retain(&mut self, keep: impl Fn(&str, &str) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(&str, &str) -> bool) {
         self.0.retain(|parent, groups| {
             groups.retain(|group, members| !members.clients.is_empty() && keep(parent, group));
             !groups.is_empty()
@@ -227,7 +227,7 @@ impl Registry {
     }
 
     /// Removes the clients whose last activity was before `since_ms`.
-    pub fn drop_silent(&mut self, since_ms: i64) {
+    pub(crate) fn drop_silent(&mut self, since_ms: i64) {
         for members in self.0.values_mut().flat_map(HashMap::values_mut) {
             let silent = members.clients.iter().filter(|(_, client)| client.heard_ms < since_ms);
             let silent: Vec<Arc<str>> = silent.map(|(id, _)| id.clone()).collect();

@@ -15,7 +15,7 @@ type ByClient = HashMap<String, Vec<Rc<Event>>>;
 
 /// The wake-up events of long-polling lite pops, by group and client.
 #[derive(Default)]
-pub struct Waiters {
+pub(crate) struct Waiters {
     events: RefCell<HashMap<String, ByClient>>,
     /// The number of pops that wait.
     count: Cell<usize>,
@@ -24,7 +24,7 @@ pub struct Waiters {
 
 impl Waiters {
     /// Wakes the waiting pops of `client`, or of the whole group if `None`.
-    pub fn wake(&self, group: &str, client: Option<&str>) {
+    pub(crate) fn wake(&self, group: &str, client: Option<&str>) {
         let events = self.events.borrow();
         let Some(clients) = events.get(group) else { return };
         match client {

@@ -65,7 +65,7 @@ impl Record {
         self.waiting.waiter().until(|| self.outcome.get().is_some()).await;
     }
 
-    pub async fn stored(&self) -> Result<(), BrokerError> {
+    pub(crate) async fn stored(&self) -> Result<(), BrokerError> {
         self.ended().await;
         match self.outcome.get() {
             Some(Err(error)) => Err(BrokerError::refused(error.code, error.remark.clone().unwrap_or_default())),
@@ -82,7 +82,7 @@ type CheckPointId = (QueueKey, Arc<str>, i64, i64);
 pub(super) struct Records(RefCell<HashMap<CheckPointId, Rc<Record>>>);
 
 impl Records {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }
 }

@@ -38,9 +38,9 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 
-pub const FOUND: &str = "FOUND";
+pub(crate) const FOUND: &str = "FOUND";
 /// The remark of a response without messages, whatever the reason.
-pub const NOTHING: &str = "NO_MESSAGE_IN_QUEUE";
+pub(crate) const NOTHING: &str = "NO_MESSAGE_IN_QUEUE";
 /// How long a pop without long polling goes on skipping messages that do not match its filter.
 const SCAN_MS: i64 = 200;
 /// The queue id that stands for every negative one, all of which ask for any queue.
@@ -59,7 +59,7 @@ enum QueueOrder {
 
 /// The parameters of a pop, peek or notification request.
 #[derive(Clone)]
-pub struct Job {
+pub(crate) struct Job {
     pub origin: Origin,
     pub mode: Mode,
     /// The attempt id of an ordered pop.
@@ -80,7 +80,7 @@ pub struct Job {
 }
 
 /// The result of one attempt to serve a pop.
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub response: Response,
     pub found: bool,
 }
@@ -96,19 +96,19 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.claim.taken.parts.is_empty()
     }
 }
 
 impl Job {
-    pub fn topic(&self) -> Arc<Topic> {
+    pub(crate) fn topic(&self) -> Arc<Topic> {
         self.topic.borrow().clone()
     }
 
     /// Reloads the topic, whose configuration may have changed while the request waited. Fails if the topic or the
     /// group was deleted.
-    pub fn refresh(&self, shard: &Shard) -> Result<(), BrokerError> {
+    pub(crate) fn refresh(&self, shard: &Shard) -> Result<(), BrokerError> {
         if shard.groups.borrow().get(&self.group.name).is_none() {
             return Err(BrokerError::NoGroup(self.group.name.to_string()));
         }
@@ -119,7 +119,7 @@ impl Job {
     }
 
     /// Builds an empty response without reading any queue.
-    pub fn nothing(&self, shard: &Shard) -> Response {
+    pub(crate) fn nothing(&self, shard: &Shard) -> Response {
         let attempt = self.ask(shard);
         let taken = Taken::default();
         self.response(&attempt, Infos::default(), &taken, false)
@@ -169,7 +169,7 @@ impl Job {
 
     /// Whether this pop reads a priority topic's queues in priority order. The group's priority factor is the
     /// percentage of pops that do so, and the round-robin counter `turn` decides whether this is one of them.
-    pub fn by_priority(&self, turn: u32) -> bool {
+    pub(crate) fn by_priority(&self, turn: u32) -> bool {
         let factor = || attributes::priority_factor(&self.group.config.attributes);
         self.mode == Mode::Pop
             && attributes::is_priority(&self.topic().config)
@@ -200,18 +200,14 @@ impl Job {
         })
     }
 
-    /// All queues that the pop reads, in order. With `retry_first`, the retry topics come before the topic itself.
-    pub fn targets(&self, shard: &Shard, turn: u32, retry_first: bool) -> Vec<Target> {
-        self.targets_at(shard, Turn::at(turn), retry_first)
-    }
-
     /// All queues that the pop reads, for a caller to whom their order does not matter.
     pub(super) fn all_targets(&self, shard: &Shard) -> Vec<Target> {
         let retry_first = false;
-        self.targets_at(shard, Turn::at(0), retry_first)
+        self.targets(shard, Turn::at(0), retry_first)
     }
 
-    fn targets_at(&self, shard: &Shard, turn: Turn, retry_first: bool) -> Vec<Target> {
+    /// All queues that the pop reads, in order. With `retry_first`, the retry topics come before the topic itself.
+    fn targets(&self, shard: &Shard, turn: Turn, retry_first: bool) -> Vec<Target> {
         let config = shard.config.borrow();
         let topics = shard.topics.borrow();
         let topic = self.topic();
@@ -248,7 +244,7 @@ impl Job {
     ///
     /// # Errors
     /// Fails if an error prevented taking any message, or if the response cannot be built.
-    pub async fn run(&self, shard: &Rc<Shard>) -> Result<Outcome, BrokerError> {
+    pub(crate) async fn run(&self, shard: &Rc<Shard>) -> Result<Outcome, BrokerError> {
         self.run_with(shard, self.permit_now(shard).await).await
     }
 
@@ -297,7 +293,7 @@ impl Job {
             let percent = if ranked { config.pop_retry_percent_for_priority } else { config.pop_retry_percent };
             Choice::RetriesFirst.is_made(turn.pop, percent)
         };
-        let mut targets = self.targets_at(shard, turn, retry_first || self.mode == Mode::Ordered);
+        let mut targets = self.targets(shard, turn, retry_first || self.mode == Mode::Ordered);
         let repeats = self.put_held_first(shard, &mut targets).await;
         let mut attempt = self.ask(shard);
         // A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. Raise the pop
@@ -481,7 +477,12 @@ pub(crate) async fn read_part(
 }
 
 /// Appends a record to `out`. Returns false if the record has expired or is corrupt.
-pub async fn read_popped(shard: &Shard, phy: PhyOffset, bytes: u32, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+pub(crate) async fn read_popped(
+    shard: &Shard,
+    phy: PhyOffset,
+    bytes: u32,
+    out: &mut Vec<u8>,
+) -> Result<bool, StoreError> {
     was_read(shard.read_message(phy, bytes, out).await)
 }
 
@@ -553,7 +554,7 @@ async fn take_all(
 }
 
 /// Groups the targets by owning shard and by source (the topic or a retry topic), in order of first appearance.
-pub fn by_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target>)> {
+pub(crate) fn by_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target>)> {
     let mut groups: Vec<(ShardId, Vec<Target>)> = Vec::new();
     for target in targets {
         let owner = shard.owner(target.key());
@@ -580,7 +581,7 @@ fn by_adjacent_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<T
 }
 
 /// Adds zeroed pop header fields, and `restNum`, to a response that leases no messages, such as a peek or an error.
-pub fn no_pop(response: Response, rest: i64) -> Response {
+pub(crate) fn no_pop(response: Response, rest: i64) -> Response {
     response.with("popTime", 0i64).with("invisibleTime", 0i64).with("reviveQid", 0).with("restNum", rest)
 }
 

@@ -26,18 +26,18 @@ pub(super) fn may_be_held(id: &str) -> bool {
 pub(super) struct AttemptId(String);
 
 impl AttemptId {
-    pub fn new(id: &str) -> Self {
+    pub(crate) fn new(id: &str) -> Self {
         if let Some(count) = bucket(id) {
             count.fetch_add(1, Ordering::Relaxed);
         }
         AttemptId(id.to_owned())
     }
 
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
-    pub fn matches(&self, id: Option<&str>) -> bool {
+    pub(crate) fn matches(&self, id: Option<&str>) -> bool {
         !self.0.is_empty() && id == Some(self.as_str())
     }
 }

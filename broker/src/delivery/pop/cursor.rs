@@ -55,29 +55,29 @@ impl Cursors {
     }
 
     /// Where the group's next pop reads, or `None` if the group has no offset.
-    pub fn position(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+    pub(crate) fn position(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> Option<i64> {
         self.with(offsets, &(key, group.clone()), |cursor| cursor.next).or_else(|| offsets.get(key, group))
     }
 
     /// Whether checkpoints in flight are about to advance the group's offset.
-    pub fn has_pops_in_flight(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> bool {
+    pub(crate) fn has_pops_in_flight(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> bool {
         self.with(offsets, &(key, group.clone()), |_| ()).is_some()
     }
 
     /// Whether the group's next pop of this queue must wait for one of those in flight.
-    pub fn is_full(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> bool {
+    pub(crate) fn is_full(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> bool {
         self.with(offsets, &(key, group.clone()), |cursor| cursor.in_flight >= IN_FLIGHT_MAX) == Some(true)
     }
 
     /// Passes the messages before `next`, which the group must not receive.
-    pub fn skip_to(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>, next: i64) {
+    pub(crate) fn skip_to(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>, next: i64) {
         if self.with(offsets, &(key, group.clone()), |cursor| cursor.next = next).is_none() {
             offsets.commit(key, group, next);
         }
     }
 
     /// Takes the messages from the group's position up to `next`. The result must be passed to [`Self::settle`].
-    pub fn reserve_to(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>, next: i64) -> Reservation {
+    pub(crate) fn reserve_to(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>, next: i64) -> Reservation {
         let from = self.position(offsets, key, group).expect("a pop sets the group's offset before it reads");
         let queue = (key, group.clone());
         let mut all = self.all.borrow_mut();
@@ -93,7 +93,7 @@ impl Cursors {
 
     /// Advances the group's offset up to the first message without a stored checkpoint. The last result drops the
     /// cursor, so that the messages of a failed checkpoint are popped again.
-    pub fn settle(&self, offsets: &Offsets, reservation: Reservation, is_stored: bool) {
+    pub(crate) fn settle(&self, offsets: &Offsets, reservation: Reservation, is_stored: bool) {
         let Reservation { queue, cursor_id, from } = reservation;
         let is_last = self.with(offsets, &queue, |cursor| {
             if cursor.id != cursor_id {

@@ -45,7 +45,7 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    pub fn of(c: &CheckPoint, revive_queue: i32) -> Self {
+    pub(crate) fn of(c: &CheckPoint, revive_queue: i32) -> Self {
         Grant {
             topic: c.topic.as_str().into(),
             queue: c.queue_id as u32,
@@ -61,28 +61,28 @@ impl Grant {
     }
 
     /// Sets the steady time of the pop.
-    pub fn popped_at(self, popped_ms: i64) -> Self {
+    pub(crate) fn popped_at(self, popped_ms: i64) -> Self {
         Grant { skew_ms: self.pop_ms.saturating_sub(popped_ms), ..self }
     }
 
-    pub fn popped_ms(&self) -> i64 {
+    pub(crate) fn popped_ms(&self) -> i64 {
         self.pop_ms.saturating_sub(self.skew_ms)
     }
 
     /// The steady time at which the messages become visible again.
-    pub fn visible_ms(&self) -> i64 {
+    pub(crate) fn visible_ms(&self) -> i64 {
         self.popped_ms().saturating_add(self.invisible_ms)
     }
 
-    pub fn terms(&self) -> Terms {
+    pub(crate) fn terms(&self) -> Terms {
         Terms { popped_ms: self.popped_ms(), spares: false }
     }
 
-    pub fn route(&self) -> Route {
+    pub(crate) fn route(&self) -> Route {
         if self.is_direct { Route::Direct } else { Route::Timers }
     }
 
-    pub fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         Key {
             topic: self.topic.to_string(),
             queue_id: self.queue as i32,
@@ -93,7 +93,7 @@ impl Grant {
         }
     }
 
-    pub fn check_point(&self, offsets: impl Iterator<Item = i64>) -> CheckPoint {
+    pub(crate) fn check_point(&self, offsets: impl Iterator<Item = i64>) -> CheckPoint {
         let diffs: Vec<i32> = offsets.map(|offset| (offset - self.start_offset) as i32).collect();
         CheckPoint {
             broker_name: self.broker.to_string(),
@@ -134,7 +134,7 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    pub fn new(grant: &Arc<Grant>, offset: i64) -> Self {
+    pub(crate) fn new(grant: &Arc<Grant>, offset: i64) -> Self {
         Lease { offset, first_ms: grant.pop_ms, holder_ms: grant.pop_ms, grant: grant.clone(), carried: None }
     }
 
@@ -167,36 +167,36 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    pub fn start(&self, limit: usize, complete_after_ms: i64, now_ms: i64) {
+    pub(crate) fn start(&self, limit: usize, complete_after_ms: i64, now_ms: i64) {
         self.limit.set(limit);
         self.complete_after_ms.set(complete_after_ms);
         self.started_ms.set(now_ms);
     }
 
-    pub fn complete_after_ms(&self) -> i64 {
+    pub(crate) fn complete_after_ms(&self) -> i64 {
         self.complete_after_ms.get()
     }
 
     /// Whether the leases of a pop at `popped_ms` were all tracked from the start: it came after startup, and after
     /// the table was last full. Only then does a missing lease prove that the message need not be revived.
-    pub fn has_tracked(&self, popped_ms: i64) -> bool {
+    pub(crate) fn has_tracked(&self, popped_ms: i64) -> bool {
         popped_ms > self.complete_after_ms.get().max(self.started_ms.get())
     }
 
     /// Whether a new POP checkpoint may be written straight to the revive topic instead of waiting as a timer message.
     /// Such a checkpoint occupies memory until it is acknowledged or revived, so their number is limited.
-    pub fn allows_direct(&self, invisible_ms: i64) -> bool {
+    pub(crate) fn allows_direct(&self, invisible_ms: i64) -> bool {
         invisible_ms <= DIRECT_MS_MAX && self.all.borrow().len() < self.limit.get() / 4
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.all.borrow().is_empty()
     }
 
     /// Adds a lease, or replaces the lease of the same delivery. A full table drops the new lease, unless its message
     /// was copied out of an expiring segment: only the lease's `carried` field locates that copy. A replacement keeps
     /// that field.
-    pub fn put(&self, key: QueueKey, mut lease: Lease) {
+    pub(crate) fn put(&self, key: QueueKey, mut lease: Lease) {
         let before = self.remove(key, &lease);
         lease.carried = lease.carried.or(before.and_then(|before| before.carried));
         self.dirty.set(true);
@@ -216,7 +216,7 @@ impl Leases {
     }
 
     /// Removes and returns the table's entry for the same delivery as `lease`.
-    pub fn remove(&self, key: QueueKey, lease: &Lease) -> Option<Lease> {
+    pub(crate) fn remove(&self, key: QueueKey, lease: &Lease) -> Option<Lease> {
         let removed = self.all.borrow_mut().remove(&lease.id(key))?;
         let (mut counts, mut carried) = (self.counts.borrow_mut(), self.carried.borrow_mut());
         let of_group = counts.entry((key, lease.grant.group.clone()));
@@ -232,7 +232,7 @@ impl Leases {
     }
 
     /// Removes `leases` while `store` writes their retries, and puts them back if it fails.
-    pub async fn revive<E>(
+    pub(crate) async fn revive<E>(
         &self,
         key: QueueKey,
         leases: impl Iterator<Item = Lease>,
@@ -248,17 +248,17 @@ impl Leases {
 
     /// The leases whose retries are not stored yet. A snapshot must include them: if the broker stops before the write,
     /// it revives their checkpoints again, and only the lease locates a message whose segment has expired.
-    pub fn reviving(&self) -> Vec<Lease> {
+    pub(crate) fn reviving(&self) -> Vec<Lease> {
         self.reviving.borrow().iter().flat_map(|(_, leases)| leases).cloned().collect()
     }
 
     /// Returns the table's current entry for the same delivery as `lease`.
-    pub fn current(&self, key: QueueKey, lease: &Lease) -> Option<Lease> {
+    pub(crate) fn current(&self, key: QueueKey, lease: &Lease) -> Option<Lease> {
         self.all.borrow().get(&lease.id(key)).cloned()
     }
 
     /// Finds the lease that issued a receipt handle with this pop time, even if the handle was renewed since.
-    pub fn of_handle(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<Lease> {
+    pub(crate) fn of_handle(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<Lease> {
         let all = self.all.borrow();
         let leases = all.range(ids(key, group, offset..=offset)).map(|(_, lease)| lease);
         let possible = leases.filter(|lease| (lease.first_ms..=lease.grant.pop_ms).contains(&pop_ms));
@@ -266,33 +266,33 @@ impl Leases {
     }
 
     /// Finds the lease whose current checkpoint has this pop time.
-    pub fn of_check_point(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<Lease> {
+    pub(crate) fn of_check_point(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Option<Lease> {
         self.of_handle(key, group, offset, pop_ms).filter(|lease| lease.grant.pop_ms == pop_ms)
     }
 
     /// Whether a later checkpoint has replaced the one with this pop time since startup. A lease from before proves
     /// nothing, because a crash may have lost its checkpoint.
-    pub fn was_renewed(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> bool {
+    pub(crate) fn was_renewed(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> bool {
         let lease = self.of_handle(key, group, offset, pop_ms);
         lease.is_some_and(|lease| lease.grant.pop_ms != pop_ms && self.has_tracked(lease.grant.popped_ms()))
     }
 
     /// The lowest leased queue offset at or after `from`.
-    pub fn first_from(&self, key: QueueKey, group: &Arc<str>, from: i64) -> Option<i64> {
+    pub(crate) fn first_from(&self, key: QueueKey, group: &Arc<str>, from: i64) -> Option<i64> {
         self.all.borrow().range(ids(key, group, from..=i64::MAX)).next().map(|(_, lease)| lease.offset)
     }
 
-    pub fn count(&self, key: QueueKey, group: &Arc<str>) -> u64 {
+    pub(crate) fn count(&self, key: QueueKey, group: &Arc<str>) -> u64 {
         self.counts.borrow().get(&(key, group.clone())).copied().unwrap_or(0)
     }
 
     /// Locates the copy of the leased message that was originally stored at the commit log offset `from`, if one was
     /// made.
-    pub fn carried(&self, from: u64) -> Option<Carried> {
+    pub(crate) fn carried(&self, from: u64) -> Option<Carried> {
         self.carried.borrow().get(&from).map(|(to, _)| Carried { from, to: *to })
     }
 
-    pub fn pages(&self) -> Pages<'_> {
+    pub(crate) fn pages(&self) -> Pages<'_> {
         Pages { leases: self, after: Bound::Unbounded }
     }
 }
@@ -304,7 +304,7 @@ pub(super) struct Pages<'a> {
 }
 
 impl Pages<'_> {
-    pub async fn next_page(&mut self) -> Option<Vec<(QueueKey, Lease)>> {
+    pub(crate) async fn next_page(&mut self) -> Option<Vec<(QueueKey, Lease)>> {
         if self.after != Bound::Unbounded {
             yield_to_io().await;
         }

@@ -53,13 +53,13 @@ pub(crate) enum Route {
 }
 
 impl Route {
-    pub fn of(record: &Record<'_>) -> Self {
+    pub(crate) fn of(record: &Record<'_>) -> Self {
         if message::property(record.properties, prop::TIMER_OUT_MS).is_some() { Route::Timers } else { Route::Direct }
     }
 
     /// The delay of a record that must be in the revive topic by the steady time `due_ms`. It is negative if that time
     /// has passed.
-    pub fn delay_ms(self, shard: &Shard, due_ms: i64) -> i64 {
+    pub(crate) fn delay_ms(self, shard: &Shard, due_ms: i64) -> i64 {
         let left_ms = due_ms.saturating_sub(shard.steady_ms());
         match self {
             Route::Direct => left_ms.min(0),
@@ -79,12 +79,12 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    pub fn of(shard: &Shard, record: &Record<'_>, c: &CheckPoint) -> Self {
+    pub(crate) fn of(shard: &Shard, record: &Record<'_>, c: &CheckPoint) -> Self {
         Terms::read(record, || void_pop::estimated_pop_ms(shard, record, c))
     }
 
     /// `estimate` gives the steady time of a pop whose record does not state it, as with Apache's broker.
-    pub fn read(record: &Record<'_>, estimate: impl FnOnce() -> i64) -> Self {
+    pub(crate) fn read(record: &Record<'_>, estimate: impl FnOnce() -> i64) -> Self {
         let property = |name| message::property(record.properties, name);
         let popped_ms = void_pop::recorded_pop_ms(record).unwrap_or_else(estimate);
         Terms { popped_ms, spares: property(SPARES_PROPERTY).is_some() }
@@ -100,14 +100,14 @@ impl Terms {
 
 /// A decoded record of the revive topic.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Entry {
+pub(crate) enum Entry {
     CheckPoint(CheckPoint),
     Ack(AckBody),
 }
 
 impl Entry {
     /// Decodes a record. Returns `None` unless it is a valid checkpoint or acknowledgement.
-    pub fn read(properties: &str, body: &[u8]) -> Option<Self> {
+    pub(crate) fn read(properties: &str, body: &[u8]) -> Option<Self> {
         match message::property(properties, prop::TAGS)? {
             CHECK_POINT_TAG => fastjson::from_slice(body).ok().map(Entry::CheckPoint),
             ACK_TAG | BATCH_ACK_TAG => fastjson::from_slice(body).ok().map(Entry::Ack),
@@ -170,7 +170,7 @@ pub(super) fn queue_of_original(record: &Record<'_>) -> Option<i32> {
 
 /// The fields by which acknowledgements are matched to their checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Key {
+pub(crate) struct Key {
     pub topic: String,
     pub queue_id: i32,
     pub start_offset: i64,
@@ -180,7 +180,7 @@ pub struct Key {
 }
 
 impl Key {
-    pub fn of_check_point(c: &CheckPoint) -> Self {
+    pub(crate) fn of_check_point(c: &CheckPoint) -> Self {
         Key {
             topic: c.topic.clone(),
             queue_id: c.queue_id,
@@ -190,7 +190,7 @@ impl Key {
             broker_name: c.broker_name.clone(),
         }
     }
-    pub fn of_ack(a: &AckBody) -> Self {
+    pub(crate) fn of_ack(a: &AckBody) -> Self {
         Key {
             topic: a.topic.clone(),
             queue_id: a.queue_id,
@@ -201,7 +201,7 @@ impl Key {
         }
     }
     /// The `UNIQ_KEY` property of the checkpoint.
-    pub fn check_point_id(&self) -> String {
+    pub(crate) fn check_point_id(&self) -> String {
         self.id(self.start_offset, CHECK_POINT_TAG)
     }
     fn id(&self, offset: i64, tag: &str) -> String {
@@ -226,16 +226,6 @@ impl Key {
             several => (one(BATCH_ACK_OFFSET, several.to_vec()), BATCH_ACK_TAG),
         }
     }
-}
-
-/// Adds a checkpoint to the append group, routed through the timer service. The caller must call `push_appends`.
-///
-/// # Errors
-/// Fails if the revive queue or a name is invalid, the timer service rejects the due time, or the broker is shutting
-/// down.
-pub fn gather_check_point(shard: &Shard, revive_queue: i32, c: &CheckPoint) -> Result<Gathered, BrokerError> {
-    let terms = Terms { popped_ms: c.pop_ms.saturating_sub(shard.skew_ms()), spares: false };
-    gather_check_point_with(shard, (revive_queue, Route::Timers), c, terms, String::new())
 }
 
 /// Appends a copy of a checkpoint with unacknowledged messages to its revive queue, so that the original's segment can
@@ -270,7 +260,12 @@ pub(super) fn lease_property(lease: &impl Serialize) -> String {
     text
 }
 
-pub(super) fn gather_check_point_with(
+/// Adds a checkpoint to the append group. The caller must call `push_appends`.
+///
+/// # Errors
+/// Fails if the revive queue or a name is invalid, the timer service rejects the due time, or the broker is shutting
+/// down.
+pub(super) fn gather_check_point(
     shard: &Shard,
     place: (i32, Route),
     c: &CheckPoint,
@@ -294,23 +289,12 @@ pub(super) fn check_point_record(
     new_record(shard, revive_queue, CHECK_POINT_TAG, &id, delay_ms, fastjson::to_vec(c), properties)
 }
 
-/// Adds an acknowledgement of these offsets to the append group, to reach the revive topic at `visible_ms`. The caller
+/// Adds an acknowledgement of these offsets to the append group, to reach the revive topic after a delay. The caller
 /// must call `push_appends`.
 ///
 /// # Errors
 /// Fails if the revive queue or a name is invalid, the timer service rejects the record, or the broker is shutting
 /// down.
-pub fn gather_ack(
-    shard: &Shard,
-    revive_queue: i32,
-    key: &Key,
-    offsets: &[i64],
-    visible_ms: i64,
-) -> Result<Gathered, BrokerError> {
-    gather_ack_after(shard, revive_queue, key, offsets, visible_ms.saturating_sub(shard.now_ms()))
-}
-
-/// Like [`gather_ack`], with a delay in place of the wall-clock time.
 pub(super) fn gather_ack_after(
     shard: &Shard,
     revive_queue: i32,
@@ -336,7 +320,7 @@ impl ReviveRecord {
         gather_in(shard, &self.topic, self.queue, &self.properties, &self.body)
     }
 
-    pub fn gather_linked(&self, shard: &Shard, link: Link) -> Result<Gathered, StoreError> {
+    pub(crate) fn gather_linked(&self, shard: &Shard, link: Link) -> Result<Gathered, StoreError> {
         shard.gather_linked(&durable_message(shard, &self.topic, self.queue, &self.properties, &self.body), link)
     }
 }

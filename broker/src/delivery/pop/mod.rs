@@ -32,33 +32,33 @@
 //! - An invalid revive queue, invisible time or message count is rejected.
 //! - A revived message is acknowledged in the revive topic, so a restart does not revive it twice.
 mod acks;
-pub mod ask;
+pub(crate) mod ask;
 mod attempt_id;
 pub(crate) mod carry;
 mod cursor;
 mod ended;
 pub(crate) mod handover;
-pub mod in_flight;
+pub(crate) mod in_flight;
 pub(crate) mod lease;
 pub(crate) mod lease_file;
-pub mod log;
-pub mod order;
+pub(crate) mod log;
+pub(crate) mod order;
 mod order_file;
-pub mod park;
+pub(crate) mod park;
 pub(crate) mod pause;
 mod pending;
 pub(crate) mod progress;
-pub mod recover;
+pub(crate) mod recover;
 pub(crate) mod release;
 mod relocate;
 mod rests;
 pub(crate) mod retry;
-pub mod revive;
+pub(crate) mod revive;
 mod rotation;
 pub(crate) mod settle;
 pub(crate) mod source;
-pub mod take;
-mod wake;
+pub(crate) mod take;
+pub(crate) mod wake;
 
 use crate::base::quiet::SharedLogLimiter;
 use crate::control::table_file::TableFile;
@@ -76,14 +76,14 @@ use tracing::info;
 use uringmq_proto::types::QueueKey;
 
 pub(crate) use ended::forget;
-pub use order_file::{load as load_orders, save as save_orders, save_periodically as save_orders_periodically};
+pub(crate) use order_file::{load as load_orders, save as save_orders, save_periodically as save_orders_periodically};
 
 /// The consumer group whose offsets record how far the revive topic has been processed.
-pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
+pub(crate) const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
 
 /// The POP state of one shard.
 #[derive(Default)]
-pub struct Pop {
+pub(crate) struct Pop {
     /// The `(queue, group)` pairs that a pop is reading. The value is true if a long poll must be woken when that read
     /// ends.
     busy: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
@@ -93,9 +93,9 @@ pub struct Pop {
     parked: Parked,
     pause: pause::Pause,
     /// The ordered pop state of this shard's queues.
-    pub orders: Orders,
+    pub(crate) orders: Orders,
     /// Each group's in-flight messages on this shard's queues, for `popInflightMessageThreshold`.
-    pub in_flight: InFlight,
+    pub(crate) in_flight: InFlight,
     order_file: TableFile,
     leases: lease::Leases,
     lease_file: lease_file::LeaseFile,
@@ -133,7 +133,7 @@ impl Pop {
         !self.acks.is_empty()
     }
 
-    pub fn note_acked(&self, messages: usize) {
+    pub(crate) fn note_acked(&self, messages: usize) {
         count(&self.acked, messages);
     }
 
@@ -201,7 +201,7 @@ fn was_moved(shard: &Shard, key: QueueKey, group: &str, popped_ms: i64) -> bool 
 }
 
 /// A lock guard that lets one pop of a group at a time read a queue.
-pub struct Busy {
+pub(crate) struct Busy {
     shard: Rc<Shard>,
     held: (QueueKey, Arc<str>),
 }
@@ -233,13 +233,13 @@ impl Drop for Busy {
     fn drop(&mut self) {
         let awaited = self.shard.get::<Pop>().busy.borrow_mut().remove(&self.held);
         if awaited == Some(true) {
-            park::notify_queue_changed(&self.shard, self.held.0);
+            wake::notify_queue_changed(&self.shard, self.held.0);
         }
     }
 }
 
 /// Logs this shard's POP totals. Called once at shutdown.
-pub fn log_totals(shard: &Shard) {
+pub(crate) fn log_totals(shard: &Shard) {
     let pop = shard.get::<Pop>();
     if pop.popped.get() + pop.acked.get() + pop.revived.get() > 0 {
         info!(

@@ -40,7 +40,7 @@ pub(super) enum NextBatch {
 
 /// The result of acknowledging a message of an ordered pop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Acked {
+pub(crate) enum Acked {
     /// The group's offset can advance to `offset`. `all` means that the whole batch is acknowledged, which unblocks the
     /// queue.
     Next { offset: i64, all: bool },
@@ -51,7 +51,7 @@ pub enum Acked {
 }
 
 #[derive(Default)]
-pub struct Orders {
+pub(crate) struct Orders {
     batches: RefCell<HashMap<(QueueKey, Arc<str>), OrderedBatch>>,
     /// Whether a batch has changed since [`Orders::export`].
     dirty: Cell<bool>,
@@ -61,7 +61,13 @@ pub struct Orders {
 
 impl Orders {
     /// The steady time until which the queue is blocked for a pop with this attempt id, if it is blocked.
-    pub fn blocked_to_ms(&self, key: QueueKey, group: &Arc<str>, attempt: Option<&str>, now_ms: i64) -> Option<i64> {
+    pub(crate) fn blocked_to_ms(
+        &self,
+        key: QueueKey,
+        group: &Arc<str>,
+        attempt: Option<&str>,
+        now_ms: i64,
+    ) -> Option<i64> {
         let batches = self.batches.borrow();
         let last = batches.get(&(key, group.clone()))?;
         if last.attempt.matches(attempt) {
@@ -82,19 +88,8 @@ impl Orders {
     }
 
     /// Records the batch that an ordered pop delivers. Returns the number of earlier deliveries of each redelivered
-    /// offset, and the minimum over the batch (0 if any message is new).
-    pub fn give(
-        &self,
-        of: (QueueKey, &Arc<str>),
-        attempt: Option<&str>,
-        (pop_ms, invisible_ms): (i64, i64),
-        offsets: Vec<i64>,
-    ) -> (BTreeMap<i64, i32>, i32) {
-        self.give_at(of, attempt, (pop_ms, invisible_ms), pop_ms, offsets)
-    }
-
-    /// Like [`Orders::give`], for a pop at the steady time `popped_ms`.
-    pub(super) fn give_at(
+    /// offset, and the minimum over the batch (0 if any message is new). `popped_ms` is the steady time of the pop.
+    pub(super) fn give(
         &self,
         (key, group): (QueueKey, &Arc<str>),
         attempt: Option<&str>,
@@ -125,7 +120,7 @@ impl Orders {
 
     /// Acknowledges a message of the pop at `pop_ms`. If the queue has no batch, this accepts any offset, so the caller
     /// must then check the offset itself.
-    pub fn ack(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Acked {
+    pub(crate) fn ack(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Acked {
         let mut batches = self.batches.borrow_mut();
         let Some(last) = batches.get_mut(&(key, group.clone())) else {
             return Acked::Next { offset: offset.saturating_add(1), all: true };
@@ -144,7 +139,7 @@ impl Orders {
 
     /// Sets the time at which one message becomes visible again. Returns false unless `pop_ms` and `offset` match the
     /// last pop.
-    pub fn change(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64, visible_ms: i64) -> bool {
+    pub(crate) fn change(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64, visible_ms: i64) -> bool {
         let mut batches = self.batches.borrow_mut();
         let last = batches.get_mut(&(key, group.clone()));
         let Some(last) = last.filter(|last| last.pop_ms == pop_ms && last.offsets.contains(&offset)) else {
@@ -208,7 +203,7 @@ impl Orders {
     }
 
     /// Makes the whole batch popped at `pop_ms` visible again at `visible_ms`, without counting a delivery attempt.
-    pub fn suspend(&self, key: QueueKey, group: &Arc<str>, pop_ms: i64, visible_ms: i64) {
+    pub(crate) fn suspend(&self, key: QueueKey, group: &Arc<str>, pop_ms: i64, visible_ms: i64) {
         let mut batches = self.batches.borrow_mut();
         if let Some(last) = batches.get_mut(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms) {
             last.uncounted.extend(&last.offsets);
@@ -221,17 +216,17 @@ impl Orders {
     }
 
     /// Whether the group's last ordered pop of this queue is still tracked.
-    pub fn knows(&self, key: QueueKey, group: &Arc<str>) -> bool {
+    pub(crate) fn knows(&self, key: QueueKey, group: &Arc<str>) -> bool {
         self.batches.borrow().contains_key(&(key, group.clone()))
     }
 
     /// The number of `(queue, group)` pairs with a tracked ordered pop, among the queues for which `counts` is true.
-    pub fn count(&self, counts: impl Fn(QueueKey) -> bool) -> usize {
+    pub(crate) fn count(&self, counts: impl Fn(QueueKey) -> bool) -> usize {
         self.batches.borrow().keys().filter(|(key, _)| counts(*key)).count()
     }
 
     /// Drops the group's batch and so unblocks the queue, for example after an offset reset.
-    pub fn forget(&self, key: QueueKey, group: &Arc<str>) {
+    pub(crate) fn forget(&self, key: QueueKey, group: &Arc<str>) {
         if self.batches.borrow_mut().remove(&(key, group.clone())).is_some() {
             self.changed(key, group);
         }
@@ -262,16 +257,13 @@ impl Orders {
         self.dirty.set(true);
     }
 
-    pub fn dirty(&self) -> bool {
+    pub(crate) fn dirty(&self) -> bool {
         self.dirty.get()
-    }
-    pub fn mark_dirty(&self) {
-        self.dirty.set(true);
     }
 
     /// Returns the batches to persist as `(topic@group, queue id, info)`, and clears the dirty flag. First drops old
     /// batches and those of deleted topics.
-    pub fn export(&self, topics: &TopicTable, now_ms: i64) -> Vec<(String, u32, OrderInfo)> {
+    pub(crate) fn export(&self, topics: &TopicTable, now_ms: i64) -> Vec<(String, u32, OrderInfo)> {
         self.dirty.set(false);
         let mut batches = self.batches.borrow_mut();
         let is_needed = |last: &OrderedBatch| now_ms - last.popped_ms < KEPT_MS || last.has_acked_ahead();
@@ -286,7 +278,7 @@ impl Orders {
     }
 
     /// Loads the saved rows whose queues the shard `me` owns.
-    pub fn import(&self, me: ShardId, shards: u16, topics: &TopicTable, table: &OrderInfoTable) {
+    pub(crate) fn import(&self, me: ShardId, shards: u16, topics: &TopicTable, table: &OrderInfoTable) {
         let mut batches = self.batches.borrow_mut();
         for (name, queues) in &table.table {
             let Some((topic, group)) = names::split_topic_group(name) else { continue };
@@ -316,7 +308,7 @@ mod tests {
     }
 
     fn give(orders: &Orders, attempt: &str, pop_ms: i64, offsets: &[i64]) -> (Vec<(i64, i32)>, i32) {
-        let (counts, least) = orders.give((KEY, &group()), Some(attempt), (pop_ms, 10), offsets.to_vec());
+        let (counts, least) = orders.give((KEY, &group()), Some(attempt), (pop_ms, 10), pop_ms, offsets.to_vec());
         (counts.into_iter().collect(), least)
     }
 

@@ -18,7 +18,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 const LEVEL: &str = "QUEUE";
 
 /// Reads `consumerOrderInfo.json`, and gives each shard the rows of its queues.
-pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let parse = |text: &[u8]| fastjson::from_slice::<OrderInfoTable>(text);
     let stored = table_file::load(&shard.io, &shard.config(), FILE, parse).await?;
     shard.get::<Pop>().order_file.note(shard, FILE).await;
@@ -38,7 +38,7 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 }
 
 /// Writes the file when anything changed since it was last written.
-pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let file = &shard.get::<Pop>().order_file;
     let dirty = shard.run_on_all(|s| async move { s.get::<Pop>().orders.dirty() }).await;
     if dirty.contains(&true) {
@@ -67,6 +67,6 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
 }
 
 /// Saves the ordered pop state periodically until shutdown begins.
-pub async fn save_periodically(shard: Rc<Shard>) {
+pub(crate) async fn save_periodically(shard: Rc<Shard>) {
     shard.every(Task::Save(FILE), || PERIOD, save).await;
 }

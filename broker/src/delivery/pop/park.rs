@@ -9,7 +9,6 @@ use crate::base::placement::ShardId;
 use crate::base::responses;
 use crate::delivery::pop::ask::{ANY_QUEUE, Job, Outcome, Pass, by_owner};
 use crate::delivery::pop::take::{self, Mode, Target};
-pub use crate::delivery::pop::wake::notify_queue_changed;
 use crate::delivery::pop::{Pop, pause, position};
 use crate::shard::Shard;
 use crate::shard::consume_rate::Demand;
@@ -37,14 +36,14 @@ const PAUSE_MS: i64 = 50;
 const EMPTY_ATTEMPTS_MAX: u32 = 2;
 
 /// A long-polling request.
-pub enum Waiter {
+pub(crate) enum Waiter {
     Pop(Job),
     /// A `NOTIFICATION` request, which only asks whether there are messages to pop.
     Notify(Job),
 }
 
 impl Waiter {
-    pub fn job(&self) -> &Job {
+    pub(crate) fn job(&self) -> &Job {
         match self {
             Waiter::Pop(job) | Waiter::Notify(job) => job,
         }
@@ -69,7 +68,7 @@ enum Reply {
     Taken(Pass),
 }
 
-pub fn notified(has_message: bool, full: bool) -> Response {
+pub(crate) fn notified(has_message: bool, full: bool) -> Response {
     Response::ok().with("hasMsg", has_message).with("pollingFull", full)
 }
 
@@ -87,7 +86,7 @@ struct WaitList {
 }
 
 #[derive(Default)]
-pub struct Parked {
+pub(crate) struct Parked {
     lists: RefCell<HashMap<WaitListKey, Rc<WaitList>>>,
     /// The wait lists to wake when a topic gets messages.
     by_topic: RefCell<HashMap<TopicId, Vec<Rc<WaitList>>>>,
@@ -295,7 +294,7 @@ fn unwatch(shard: &Shard, list: &Rc<WaitList>, watching: &[TopicId]) {
 }
 
 /// Whether this request's queues have messages to pop. Returns `None` during shutdown.
-pub async fn available(shard: &Rc<Shard>, job: &Job) -> Option<bool> {
+pub(crate) async fn available(shard: &Rc<Shard>, job: &Job) -> Option<bool> {
     check_all_queues(shard, job, Asker::Notification, None).await.map(|state| state.available)
 }
 
@@ -380,7 +379,7 @@ fn check_queues(
 
 /// Parks a request for long polling. Returns false if that would exceed the memory ceiling, `maxPopPollingSize` or
 /// `popPollingSize`. The two settings apply per shard.
-pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
+pub(crate) fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     let parked = &shard.get::<Pop>().parked;
     let key: WaitListKey = {
         let job = waiter.job();
@@ -409,13 +408,13 @@ pub fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
 }
 
 /// The number of requests that are long polling on this shard for a topic, group and queue id.
-pub fn parked(shard: &Shard, topic: &Arc<str>, group: &str, queue_id: i32) -> usize {
+pub(crate) fn parked(shard: &Shard, topic: &Arc<str>, group: &str, queue_id: i32) -> usize {
     let key = (topic.clone(), Arc::from(group), queue_id.max(ANY_QUEUE));
     shard.get::<Pop>().parked.lists.borrow().get(&key).map_or(0, |list| list.waiting.borrow().len())
 }
 
 /// Wakes the pops that wait for `queue`, on every shard. Call on the queue's owner.
-pub fn wake_pollers(shard: &Shard, queue: &Queue) {
+pub(crate) fn wake_pollers(shard: &Shard, queue: &Queue) {
     for to in queue.pollers.take() {
         let topic = queue.key.topic;
         if to == shard.id {
@@ -427,7 +426,7 @@ pub fn wake_pollers(shard: &Shard, queue: &Queue) {
 }
 
 /// Wakes this shard's wait lists for `topic`, or all of them if it is `None`.
-pub fn wake_wait_lists(shard: &Shard, topic: Option<TopicId>) {
+pub(crate) fn wake_wait_lists(shard: &Shard, topic: Option<TopicId>) {
     match topic {
         Some(topic) => {
             if let Some(lists) = shard.get::<Pop>().parked.by_topic.borrow().get(&topic) {

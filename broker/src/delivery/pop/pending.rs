@@ -76,7 +76,7 @@ pub(super) enum Verdict {
 pub(super) struct Pending(flume::Receiver<Verdict>);
 
 impl Pending {
-    pub async fn verdict(self) -> Verdict {
+    pub(crate) async fn verdict(self) -> Verdict {
         self.0.recv_async().await.unwrap_or_else(|_| Verdict::Failed(stopping().into()))
     }
 }

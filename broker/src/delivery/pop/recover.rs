@@ -25,7 +25,7 @@ type Popped = HashMap<(String, String, u32), i64>;
 
 /// Advances consumer offsets past the messages popped since the last save. Call on shard 0, after every shard has
 /// loaded its queues and offsets.
-pub async fn restore(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn restore(shard: &Rc<Shard>) -> Result<(), StoreError> {
     restore_since(shard, persist::offsets_saved_ms(shard).unwrap_or(0)).await
 }
 

@@ -24,7 +24,7 @@ pub(super) struct RemainingKey {
 
 impl RemainingKey {
     /// Returns `None` if the result is never cached: for a peek, and for this shard's own queues.
-    pub fn of(shard: &Shard, attempt: &Attempt, targets: &[Target]) -> Option<Self> {
+    pub(crate) fn of(shard: &Shard, attempt: &Attempt, targets: &[Target]) -> Option<Self> {
         let lowest = targets
             .iter()
             .map(Target::key)
@@ -42,18 +42,18 @@ pub(super) struct RemainingCache {
 }
 
 impl RemainingCache {
-    pub fn expire(&self, now_ms: i64) {
+    pub(crate) fn expire(&self, now_ms: i64) {
         if now_ms - self.since_ms.get() >= PERIOD_MS {
             self.since_ms.set(now_ms);
             self.known.borrow_mut().clear();
         }
     }
 
-    pub fn get(&self, visit: &RemainingKey) -> Option<i64> {
+    pub(crate) fn get(&self, visit: &RemainingKey) -> Option<i64> {
         self.known.borrow().get(visit).copied()
     }
 
-    pub fn set(&self, visit: RemainingKey, rest: i64) {
+    pub(crate) fn set(&self, visit: RemainingKey, rest: i64) {
         let mut known = self.known.borrow_mut();
         if known.len() < ENTRIES_MAX {
             known.insert(visit, rest);

@@ -10,12 +10,12 @@
 //!
 //! Each queue has a [`ReviveReader`], whose [`Table`] holds the open checkpoints by their offset in that queue. The
 //! saved offset of the queue stays at the first open checkpoint, so a restart reads all open ones again.
-pub mod acting;
+pub(crate) mod acting;
 mod copy;
 mod retried;
 mod table;
 
-pub use table::Open;
+pub(crate) use table::Open;
 
 use crate::base::error::{BrokerError, stopping, tier_cause};
 use crate::delivery::append::void_pop;
@@ -54,7 +54,7 @@ const LOOK_BACK_ENTRIES: u64 = 256;
 const RETRY_MS: i64 = 1000;
 
 /// Starts the revive tasks on every shard, if this broker is a master that uses timers. They run until shutdown begins.
-pub async fn start(shard: &Rc<Shard>) {
+pub(crate) async fn start(shard: &Rc<Shard>) {
     let config = shard.config();
     if config.broker_id != 0 || !timer::is_in_use(shard) {
         return;

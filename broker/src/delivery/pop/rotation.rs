@@ -28,7 +28,7 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    pub fn at(count: u32) -> Self {
+    pub(crate) fn at(count: u32) -> Self {
         Turn { pop: count, queue: count }
     }
 }
@@ -42,7 +42,7 @@ pub(super) struct Rotations {
 }
 
 impl Rotations {
-    pub fn next_turn(&self, reader: Reader) -> Turn {
+    pub(crate) fn next_turn(&self, reader: Reader) -> Turn {
         let mut counters = self.counters.borrow_mut();
         if counters.len() >= COUNTERS_MAX {
             counters.clear();
@@ -53,7 +53,7 @@ impl Rotations {
     }
 
     /// Lets the next pop start at the same queue as one that retries have filled.
-    pub fn give_back(&self, reader: &Reader) {
+    pub(crate) fn give_back(&self, reader: &Reader) {
         if let Some(counter) = self.counters.borrow_mut().get_mut(reader) {
             counter.queue = counter.queue.wrapping_sub(1);
         }
@@ -70,7 +70,7 @@ pub(super) enum Choice {
 
 impl Choice {
     /// Whether the pop with the counter value `turn` makes this choice.
-    pub fn is_made(self, turn: u32, percent: u32) -> bool {
+    pub(crate) fn is_made(self, turn: u32, percent: u32) -> bool {
         // The fractional parts of the golden ratio and of the square roots of 2 and 3. Their multiples are spread
         // evenly, independently of each other and of `turn` modulo any number of queues.
         let step: u32 = match self {

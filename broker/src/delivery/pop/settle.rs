@@ -55,7 +55,7 @@ impl Handle {
     }
 
     /// Whether the handle's own invisible time has passed, and no renewal has extended it.
-    pub fn is_expired(&self, owner: &Shard, offset: i64) -> bool {
+    pub(crate) fn is_expired(&self, owner: &Shard, offset: i64) -> bool {
         let now_ms = owner.steady_ms();
         self.grant.visible_ms() <= now_ms && self.renewed_to_ms(owner, offset).is_none_or(|until| until <= now_ms)
     }
@@ -232,7 +232,7 @@ pub(crate) async fn change(owner: &Rc<Shard>, handle: &Handle, change: Change) -
     let system_error = |e: BrokerError| BrokerError::refused(code::SYSTEM_ERROR, e.to_string());
     // The new checkpoint is stored before the old one's acknowledgement, in the same submission to the writer. Wherever
     // a crash ends the log, one of the two checkpoints can still revive the message.
-    let renewed = log::gather_check_point_with(
+    let renewed = log::gather_check_point(
         owner,
         (grant.revive_queue, grant.route()),
         &check_point,

@@ -40,7 +40,7 @@ use uringmq_store::derived::consume_queue::QueueType;
 const READS_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     Pop,
     /// The queue is blocked until the delivered batch is acknowledged or visible again. No checkpoint is written.
     Ordered,
@@ -50,7 +50,7 @@ pub enum Mode {
 
 /// The parameters of one pop attempt, shared by all the queues that it reads.
 #[derive(Clone)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     pub origin: Origin,
     pub mode: Mode,
     /// The attempt id of an ordered pop.
@@ -70,14 +70,14 @@ pub struct Attempt {
 
 impl Attempt {
     /// Dates the pop at the steady time `cutoff_ms`, if that is later.
-    pub fn raise_to(&mut self, cutoff_ms: i64) {
+    pub(crate) fn raise_to(&mut self, cutoff_ms: i64) {
         let ahead_ms = (cutoff_ms - self.popped_ms).max(0);
         self.popped_ms += ahead_ms;
         self.pop_ms += ahead_ms;
     }
 
     /// The checkpoint of an unordered pop's read from the offset `start`.
-    pub fn grant(&self, shard: &Shard, target: &Target, start: i64) -> Grant {
+    pub(crate) fn grant(&self, shard: &Shard, target: &Target, start: i64) -> Grant {
         Grant {
             topic: target.topic.name.clone(),
             queue: target.queue,
@@ -105,7 +105,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub fn wanting(wanted: usize) -> Self {
+    pub(crate) fn wanting(wanted: usize) -> Self {
         Progress { wanted, bytes: 0, is_scanning: false }
     }
 
@@ -119,20 +119,20 @@ impl Progress {
 
 /// A queue to be popped.
 #[derive(Clone)]
-pub struct Target {
+pub(crate) struct Target {
     pub source: Source,
     pub topic: Arc<Topic>,
     pub queue: u32,
 }
 
 impl Target {
-    pub fn key(&self) -> QueueKey {
+    pub(crate) fn key(&self) -> QueueKey {
         QueueKey { topic: self.topic.id, queue: self.queue }
     }
 }
 
 /// The messages that a pop took from one queue.
-pub struct Part {
+pub(crate) struct Part {
     pub source: Source,
     pub queue: u32,
     /// The queue offset at which the read started.
@@ -146,13 +146,13 @@ pub struct Part {
 
 impl Part {
     /// The queue offset of each record.
-    pub fn offsets(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = i64> {
         self.positions.iter().map(|(_, _, nth)| self.start + i64::from(*nth))
     }
 }
 
 #[derive(Default)]
-pub struct Taken {
+pub(crate) struct Taken {
     pub parts: Vec<Part>,
     /// The number of messages remaining in the queues, for `restNum`.
     pub rest: i64,
@@ -161,7 +161,7 @@ pub struct Taken {
 }
 
 impl Taken {
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.parts.iter().map(|part| part.messages as usize).sum()
     }
 
@@ -250,7 +250,7 @@ fn blocked(shard: &Shard, attempt: &Attempt, key: QueueKey) -> Option<i64> {
 
 /// If the group exceeds `popInflightMessageThreshold` on this queue, returns when its first in-flight message becomes
 /// visible again.
-pub fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+pub(crate) fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
     let config = shard.config.borrow();
     if config.pop_limits_in_flight {
         let limit = usize::try_from(config.pop_in_flight_max).unwrap_or(0);
@@ -262,7 +262,7 @@ pub fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<
 
 /// The time in ms until an ordered pop can get more messages from this queue, or `None` if the group has consumed them
 /// all.
-pub fn pop_again_in_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+pub(crate) fn pop_again_in_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
     let now_ms = shard.steady_ms();
     let free_ms = shard.get::<Pop>().orders.blocked_to_ms(key, group, None, now_ms).unwrap_or(now_ms);
     (remaining(shard, key, shard.offsets.get(key, group).unwrap_or(0)) > 0).then_some(free_ms - now_ms)
@@ -438,7 +438,7 @@ fn record_taken(
     match attempt.mode {
         Mode::Peek => shard.count_found(key.topic, None, found),
         Mode::Ordered => {
-            let counts = pop.orders.give_at(
+            let counts = pop.orders.give(
                 (key, group),
                 attempt.attempt.as_deref(),
                 (attempt.pop_ms, attempt.invisible_ms),

@@ -3,7 +3,7 @@ use crate::shard::Shard;
 use uringmq_proto::types::QueueKey;
 
 /// Signals a change of the queue to the requests that are long polling on it. Call on the queue's owner.
-pub fn notify_queue_changed(shard: &Shard, key: QueueKey) {
+pub(crate) fn notify_queue_changed(shard: &Shard, key: QueueKey) {
     if let Some(queue) = shard.queues.get(key) {
         shard.events.queue_changed(shard, &queue);
     }

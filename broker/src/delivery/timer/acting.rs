@@ -19,7 +19,7 @@ use uringmq_store::derived::consume_queue::Entry;
 
 /// Whether a record of the timer queue is still pending, as a message or as a recall. Times are steady.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub(crate) enum Waits {
     /// The master has delivered the record, its destination was deleted, or it has no valid delivery time.
     No,
     Message {
@@ -33,7 +33,10 @@ pub enum Waits {
 
 /// Calls `each` with the queue offset, entry, record and state of every timer queue record that no later copy has
 /// replaced.
-pub async fn each(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry, &Record<'_>, Waits)) -> Result<(), StoreError> {
+pub(crate) async fn each(
+    shard: &Rc<Shard>,
+    mut each: impl FnMut(u64, &Entry, &Record<'_>, Waits),
+) -> Result<(), StoreError> {
     let config = shard.config();
     let check = copied_check(shard).await?;
     // The master had put the queue on its wheel up to the first value, and finished the slots before the second.
@@ -67,7 +70,7 @@ pub async fn each(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry, &Record<'
 }
 
 /// The recalls that apply to the wheel slots being delivered.
-pub struct Recalls {
+pub(crate) struct Recalls {
     /// Holds only the keys of the recalled messages, by the start of their slot (`out_ms`).
     near: Near,
     precision_ms: i64,
@@ -76,11 +79,7 @@ pub struct Recalls {
 }
 
 impl Recalls {
-    pub fn new(precision_ms: i64) -> Self {
-        Recalls::with_skew(precision_ms, 0)
-    }
-
-    pub(crate) fn with_skew(precision_ms: i64, skew_ms: i64) -> Self {
+    pub(crate) fn new(precision_ms: i64, skew_ms: i64) -> Self {
         Recalls { near: Near::default(), precision_ms, skew_ms }
     }
 
@@ -89,7 +88,7 @@ impl Recalls {
     }
 
     /// Registers a recall that has become due.
-    pub fn note(&mut self, recall: &Record<'_>) {
+    pub(crate) fn note(&mut self, recall: &Record<'_>) {
         let key = message::property(recall.properties, prop::TIMER_DEL_UNIQKEY);
         let (Ok(times), Some(key)) = (self.times(recall), key) else { return };
         if !self.near.has(times.out_ms) {
@@ -100,14 +99,14 @@ impl Recalls {
     }
 
     /// Whether a registered recall cancels this message.
-    pub fn is_recalled(&self, record: &Record<'_>) -> bool {
+    pub(crate) fn is_recalled(&self, record: &Record<'_>) -> bool {
         let property = |name| message::property(record.properties, name).unwrap_or_default();
         self.times(record)
             .is_ok_and(|times| self.near.is_deleted(times.out_ms, property(prop::REAL_TOPIC), property(prop::UNIQ_KEY)))
     }
 
     /// Drops the recalls of earlier slots. Call once all messages due before `due_ms` have been processed.
-    pub fn forget_before(&mut self, due_ms: i64) {
+    pub(crate) fn forget_before(&mut self, due_ms: i64) {
         // A timer can be due this long after its slot's start, so the recalls of those slots are still needed.
         self.near.sweep(due_ms.saturating_sub(spread_ms(TIMER_PRECISION_MAX_MS)));
     }

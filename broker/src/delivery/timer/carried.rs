@@ -80,13 +80,13 @@ pub(super) struct Carried {
 
 impl Carried {
     /// The commit log offset before which timers must be copied because the wall clock has stepped, if any.
-    pub fn misplaced_to(&self) -> Option<PhyOffset> {
+    pub(crate) fn misplaced_to(&self) -> Option<PhyOffset> {
         (self.misplaced_to.get() > self.replaced_to.get()).then(|| PhyOffset(self.misplaced_to.get()))
     }
 
     /// Call with the clock's present skew. Slots move by the skew in whole seconds (`shift_ms`), so only a change of
     /// that value misplaces the dates that are on the wheel.
-    pub fn observe_skew(&self, skew_ms: i64) {
+    pub(crate) fn observe_skew(&self, skew_ms: i64) {
         if shift_ms(skew_ms) != shift_ms(self.skew_ms.get()) {
             self.misplace_before(self.dates_to.get());
         }
@@ -94,7 +94,7 @@ impl Carried {
     }
 
     /// Call for each timer that waits for a date, with the skew in its record.
-    pub fn observe_date(&self, phy: PhyOffset, skew_ms: i64) {
+    pub(crate) fn observe_date(&self, phy: PhyOffset, skew_ms: i64) {
         self.dates_to.set(self.dates_to.get().max(phy.0 + 1));
         if shift_ms(skew_ms) != shift_ms(self.skew_ms.get()) {
             self.misplace_before(phy.0 + 1);
@@ -102,12 +102,12 @@ impl Carried {
     }
 
     /// How far the `TIMER_OUT_MS` of a timer from the slot `read_ms` on can be before its slot.
-    pub fn lag_ms(&self, read_ms: i64) -> i64 {
+    pub(crate) fn lag_ms(&self, read_ms: i64) -> i64 {
         if read_ms <= self.lag.get().until_ms { self.lag.get().ms } else { 0 }
     }
 
     /// Call for each timer, with the skew in its record.
-    pub fn observe_lag(&self, skew_ms: i64, slot_ms: i64, read_ms: i64) {
+    pub(crate) fn observe_lag(&self, skew_ms: i64, slot_ms: i64, read_ms: i64) {
         if shift_ms(skew_ms) < 0 {
             let ms = self.lag_ms(read_ms).max(shift_ms(skew_ms).saturating_neg());
             self.lag.set(Lag { ms, until_ms: self.lag.get().until_ms.max(slot_ms) });
@@ -120,18 +120,18 @@ impl Carried {
         self.file.mark_changed();
     }
 
-    pub fn replace_before(&self, end: PhyOffset) {
+    pub(crate) fn replace_before(&self, end: PhyOffset) {
         self.replaced_to.set(self.replaced_to.get().max(end.0));
     }
 
-    pub fn prove_replaced_before(&self, end: PhyOffset) {
+    pub(crate) fn prove_replaced_before(&self, end: PhyOffset) {
         self.replace_before(end);
         self.proven_to.set(self.proven_to.get().max(end.0));
     }
 
     /// If `record` was copied out of an expiring segment, marks its original and all earlier timers as replaced, so
     /// that they are not delivered. Call for each timer queue record, in order.
-    pub fn observe(&self, record: &Record<'_>) {
+    pub(crate) fn observe(&self, record: &Record<'_>) {
         if let Some(source) = source_of(record) {
             self.prove_replaced_before(source + 1);
             self.newest_copy.set(record.queue_offset as u64);

@@ -23,7 +23,7 @@ pub(crate) fn reported_counts(shard: &Shard) -> TimerMetrics {
 }
 
 #[derive(Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     topics: RefCell<BTreeMap<String, TimerMetric>>,
     version: Cell<DataVersion>,
     /// During a recount, the change of each topic's count since the recount began.
@@ -31,19 +31,19 @@ pub struct Counts {
 }
 
 impl Counts {
-    pub fn load(&self, stored: TimerMetrics) {
+    pub(crate) fn load(&self, stored: TimerMetrics) {
         self.version.set(stored.data_version);
         *self.topics.borrow_mut() = stored.timing_count;
     }
 
     /// Starts a recount. Until it finishes, the counts are based on the saved table.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         *self.since.borrow_mut() = Some(BTreeMap::new());
     }
 
     /// Ends a recount: replaces all counts with `counted`, the values as of `begin`, and reapplies the changes since
     /// then.
-    pub fn finish(&self, counted: &BTreeMap<String, i64>, now_ms: i64) {
+    pub(crate) fn finish(&self, counted: &BTreeMap<String, i64>, now_ms: i64) {
         let since = self.since.take();
         self.set(counted, now_ms);
         since.into_iter().flatten().for_each(|(topic, count)| self.add(&topic, count, now_ms));
@@ -58,13 +58,13 @@ impl Counts {
     }
 
     /// Finds the topic with this Java string hash, among the topics in the table.
-    pub fn topic_of(&self, hash: i32) -> Option<String> {
+    pub(crate) fn topic_of(&self, hash: i32) -> Option<String> {
         self.topics.borrow().keys().find(|topic| message::java_hash(topic, 0) == hash).cloned()
     }
 
     /// Adds `count`, which may be negative. The result is clamped at 0, because a table saved by another broker may be
     /// wrong.
-    pub fn add(&self, topic: &str, count: i64, now_ms: i64) {
+    pub(crate) fn add(&self, topic: &str, count: i64, now_ms: i64) {
         if let Some(since) = &mut *self.since.borrow_mut() {
             *since.entry(topic.to_owned()).or_default() += count;
         }
@@ -95,12 +95,12 @@ impl Counts {
         }
     }
 
-    pub fn table(&self) -> TimerMetrics {
+    pub(crate) fn table(&self) -> TimerMetrics {
         TimerMetrics { data_version: self.version.get(), timing_count: self.topics.borrow().clone() }
     }
 
     /// Returns the counts minus `done`, the messages per topic already delivered from unfinished slots.
-    pub fn table_less<'a>(&self, done: impl Iterator<Item = (&'a str, i64)>) -> TimerMetrics {
+    pub(crate) fn table_less<'a>(&self, done: impl Iterator<Item = (&'a str, i64)>) -> TimerMetrics {
         let mut table = self.table();
         for (topic, count) in done {
             if let Some(metric) = table.timing_count.get_mut(topic) {

@@ -31,7 +31,7 @@ const CLOCK_CHECK_MS: i64 = 100;
 /// Their delivery then waits for the difference.
 const SMALL_STEP_MS: i64 = 1000;
 
-pub async fn run(shard: Rc<Shard>) {
+pub(crate) async fn run(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
         dates::follow_clock(&shard).await;
         if shard.config.borrow().timer_stop_dequeue {

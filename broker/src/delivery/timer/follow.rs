@@ -29,7 +29,7 @@ pub(super) const LATE_MS: i64 = 10_000;
 /// How often the timer queue is polled when no notification arrives.
 const IDLE_MS: i64 = 500;
 
-pub async fn run(shard: Rc<Shard>) {
+pub(crate) async fn run(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
         let timers = shard.get::<Timers>();
         let stopped = shard.config.borrow().timer_stop_enqueue;
@@ -358,7 +358,7 @@ fn add_to_wheel(shard: &Shard, pending: PendingUnit) {
         rolls: unit.rolls(),
         record: Some(pending.record),
     };
-    near.add_in_order(pending.due_ms, pending.order, unit.phy, waiting);
+    near.add(pending.due_ms, pending.order, unit.phy, waiting);
     if is_first_due {
         timers.due.set();
     }

@@ -22,7 +22,7 @@ const IDLE_MS: i64 = 500;
 /// How often an overdue slot checks whether deliveries have made room in memory for more of its timers.
 const ROOM_CHECK_MS: i64 = 10;
 
-pub async fn run(shard: Rc<Shard>) {
+pub(crate) async fn run(shard: Rc<Shard>) {
     while !shard.stopping.is_closed() {
         let timers = shard.get::<Timers>();
         // The slots are not final during the replay at startup, or while dates are moved after a clock step.
@@ -169,7 +169,7 @@ fn add(shard: &Shard, slot_ms: i64, unit: &Unit, bytes: Vec<u8>) {
         rolls: unit.rolls(),
         record: Some(bytes.into()),
     };
-    near.add_in_order(due_ms, order, unit.phy, waiting);
+    near.add(due_ms, order, unit.phy, waiting);
 }
 
 /// A cursor over a slot's linked list of timer log units.

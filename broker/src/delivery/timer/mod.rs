@@ -24,7 +24,7 @@
 //! - An undeliverable message is skipped and counted, so it does not block others. One that cannot be read or stored
 //!   now is retried until it can be.
 //! - A message that rolls over carries its exact delivery time in `TIMER_DELIVER_MS`.
-pub mod acting;
+pub(crate) mod acting;
 pub(super) mod carried;
 pub(crate) mod carry;
 mod counts;
@@ -33,10 +33,10 @@ mod dates;
 mod fire;
 mod follow;
 mod load;
-pub mod near;
+pub(crate) mod near;
 pub(crate) mod pending;
 pub(crate) mod progress;
-pub mod put;
+pub(crate) mod put;
 pub(crate) mod recalls;
 mod recount;
 mod stops;
@@ -48,7 +48,7 @@ use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::base::quiet::SharedLogLimiter;
 use crate::config::BrokerConfig;
-use crate::control::persist;
+use crate::control::table_file;
 use crate::control::table_file::TableFile;
 use crate::delivery::carry::wait_until;
 use crate::delivery::system_queue;
@@ -91,7 +91,7 @@ const RETRY_MS: i64 = 200;
 
 /// The state of the timer service. Lives on shard 0.
 #[derive(Default)]
-pub struct Timers {
+pub(crate) struct Timers {
     /// The timer log and wheel. Set when the service starts, which happens only on a master.
     store: OnceCell<TimerStore<Io>>,
     near: RefCell<Near>,
@@ -224,7 +224,7 @@ impl Timers {
 
     /// The saved progress, as in `timercheck` and the `GET_TIMER_CHECK_POINT` response. On a slave, the progress that
     /// its master last reported. `None` until either is known.
-    pub fn check(&self) -> Option<TimerCheck> {
+    pub(crate) fn check(&self) -> Option<TimerCheck> {
         let known = self.store.get().is_some() || self.copied.get();
         known.then(|| self.saved.get())
     }
@@ -238,22 +238,22 @@ impl Timers {
     }
 
     /// The pending message counts per topic, including deleted topics.
-    pub fn metrics(&self) -> TimerMetrics {
+    pub(crate) fn metrics(&self) -> TimerMetrics {
         self.counts.table_less(self.near.borrow().done_counts())
     }
 
     /// The number of messages in the wheel slot for `slot_ms`.
-    pub fn waiting_at(&self, slot_ms: i64) -> i64 {
+    pub(crate) fn waiting_at(&self, slot_ms: i64) -> i64 {
         self.store.get().and_then(|store| store.wheel.get(slot_ms)).map_or(0, |slot| slot.num.into())
     }
 
     /// The total number of messages on the wheel.
-    pub fn waiting(&self) -> i64 {
+    pub(crate) fn waiting(&self) -> i64 {
         self.store.get().map_or(0, |store| store.wheel.total().max(0))
     }
 
     /// How far timer delivery (the wheel's read time) lags behind the wall time `now_ms`, in seconds.
-    pub fn read_behind_s(&self, now_ms: i64) -> i64 {
+    pub(crate) fn read_behind_s(&self, now_ms: i64) -> i64 {
         self.store.get().map_or(0, |_| (now_ms - self.carried.skew_ms.get() - self.read_ms.get()).max(0) / 1000)
     }
 
@@ -266,7 +266,7 @@ impl Timers {
     }
 
     /// The enqueue and delivery rates of the last sampling period, in messages per second.
-    pub fn rates(&self) -> (f64, f64) {
+    pub(crate) fn rates(&self) -> (f64, f64) {
         self.rates.get()
     }
 
@@ -286,7 +286,7 @@ impl Timers {
 }
 
 fn path(shard: &Shard, file: &str) -> PathBuf {
-    persist::path(&shard.config().store_root, file)
+    table_file::path(&shard.config().store_root, file)
 }
 
 fn queue_of(shard: &Shard) -> Result<(ShardId, QueueKey), StoreError> {
@@ -303,7 +303,7 @@ pub(crate) fn next_to_enqueue(shard: &Shard) -> Option<(QueueKey, u64)> {
 }
 
 /// The number of timer queue entries that are not on the wheel yet.
-pub async fn behind(shard: &Rc<Shard>) -> u64 {
+pub(crate) async fn behind(shard: &Rc<Shard>) -> u64 {
     let Ok((owner, key)) = queue_of(shard) else { return 0 };
     let max = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await;
     max.map_or(0, |max| max.saturating_sub(shard.get::<Timers>().queue_offset.get()))
@@ -312,7 +312,7 @@ pub async fn behind(shard: &Rc<Shard>) -> u64 {
 /// Loads the timer files, reconciles them with the commit log, and starts the timer tasks, which run until shutdown
 /// begins. `log_end` is where the commit log ended when the store was opened. Call on shard 0, after every shard has
 /// loaded its queues. Does nothing on a slave, or if timers are not in use.
-pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreError> {
+pub(crate) async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let config = shard.config();
     if config.broker_id != 0 || !is_in_use(shard) {
@@ -333,8 +333,7 @@ pub async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreErr
     let has_check = check.is_some();
     let check = check.unwrap_or_default();
     let seal = Seal::read(&shard.io, &path(shard, CHECK_FILE)).await?;
-    let store =
-        files::resume_sealed(shard.io.clone(), &files, &check, seal.as_ref(), log_end, shard.steady_ms()).await?;
+    let store = files::resume(shard.io.clone(), &files, &check, seal.as_ref(), log_end, shard.steady_ms()).await?;
     let fresh = !has_check && store.last.is_none();
     let read_ms = if fresh { floor_ms(shard.steady_ms(), files.precision_ms) } else { store.read_ms };
     timers.read_ms.set(read_ms);
@@ -386,10 +385,10 @@ pub(crate) fn is_in_use(shard: &Shard) -> bool {
 
 /// The layout of the timer files: the configured one, unless existing files use another. Call before the shards start.
 pub(crate) async fn stored_files(io: &Io, config: &BrokerConfig, clean: bool) -> Result<TimerFiles, StoreError> {
-    files::stored_layout(io, &files_of(config), &persist::path(&config.store_root, CHECK_FILE), clean).await
+    files::stored_layout(io, &files_of(config), &table_file::path(&config.store_root, CHECK_FILE), clean).await
 }
 
-pub fn files_of(config: &BrokerConfig) -> TimerFiles {
+pub(crate) fn files_of(config: &BrokerConfig) -> TimerFiles {
     TimerFiles {
         root: config.store_root.clone(),
         log_file_bytes: config.timer_log_file_bytes,
@@ -399,10 +398,10 @@ pub fn files_of(config: &BrokerConfig) -> TimerFiles {
 
 /// After a truncation of the commit log, removes the truncated messages from the timer files too. Call before the
 /// shards start.
-pub async fn cut(io: &Io, files: &TimerFiles, opened: &Opened) -> Result<(), StoreError> {
+pub(crate) async fn cut(io: &Io, files: &TimerFiles, opened: &Opened) -> Result<(), StoreError> {
     let queue = opened.queues.iter().find(|queue| queue.topic == names::WHEEL_TIMER_TOPIC && queue.queue == 0);
     let queue_end = queue.map_or(0, |queue| queue.bounds.max.0);
-    files::cut(io, files, &persist::path(&files.root, CHECK_FILE), opened.end, queue_end).await
+    files::cut(io, files, &table_file::path(&files.root, CHECK_FILE), opened.end, queue_end).await
 }
 
 /// On a slave, the master's last known timer progress, from memory or from `timercheck`.
@@ -416,7 +415,7 @@ async fn copied_check(shard: &Shard) -> Result<TimerCheck, StoreError> {
 
 /// On a slave, saves the master's timer progress and pending counts, so that a promotion does not repeat the master's
 /// deliveries. Does nothing if the timer service runs on this broker.
-pub async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
+pub(crate) async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
     let timers = shard.get::<Timers>();
     if timers.store.get().is_some() {
         return Ok(());
@@ -591,7 +590,7 @@ async fn save_periodically(shard: Rc<Shard>) {
 
 /// Syncs the timer log and wheel, and saves the progress. `last` marks the final save at shutdown, after the commit log
 /// is fully synced.
-pub async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
+pub(crate) async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
     shard.assert_shard_zero();
     let timers = shard.get::<Timers>();
     let Some(store) = timers.store.get() else { return Ok(()) };
@@ -667,7 +666,7 @@ pub(crate) async fn save_after(
 ///
 /// An overdue timer goes into the slot of the current read time, or an earlier one. So if the whole queue was enqueued
 /// at some read time, all overdue timers have been delivered once that slot is finished.
-pub async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, StoreError> {
+pub(crate) async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, StoreError> {
     shard.assert_shard_zero();
     let timers = shard.get::<Timers>();
     if timers.store.get().is_none() {
@@ -701,7 +700,7 @@ pub(crate) async fn may_repeat_before(shard: &Shard, to_ms: i64) -> bool {
 }
 
 /// Logs the timer totals. Called once at shutdown.
-pub fn log_totals(shard: &Shard) {
+pub(crate) fn log_totals(shard: &Shard) {
     let t = shard.get::<Timers>();
     let skew_ms = put::shift_ms(shard.skew_ms());
     if skew_ms != 0 && t.store.get().is_some() {
@@ -724,7 +723,7 @@ pub fn log_totals(shard: &Shard) {
 }
 
 /// Notifies the timer service on shard 0 that the timer queue has new entries.
-pub fn wake(shard: &Shard) {
+pub(crate) fn wake(shard: &Shard) {
     if shard.id == 0 {
         shard.get::<Timers>().arrived.set();
     } else {

@@ -20,7 +20,7 @@ const HELD_BYTES_MAX: usize = 32 << 20;
 
 /// A loaded timer message that has not been delivered yet.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub(crate) struct Waiting {
     /// The time of the message's wheel slot.
     pub slot_ms: i64,
     pub bytes: u32,
@@ -46,7 +46,7 @@ struct Slot {
 }
 
 #[derive(Debug, Default)]
-pub struct Near {
+pub(crate) struct Near {
     /// Keyed by due time, send order and commit log offset. The *send order* is the log offset of the original record,
     /// which a carried copy keeps.
     waiting: BTreeMap<(i64, u64, PhyOffset), Waiting>,
@@ -56,28 +56,23 @@ pub struct Near {
 }
 
 impl Near {
-    pub fn has(&self, slot_ms: i64) -> bool {
+    pub(crate) fn has(&self, slot_ms: i64) -> bool {
         self.slots.contains_key(&slot_ms)
     }
 
     /// Starts tracking a slot. If `loading` is true, the slot cannot finish until [`Near::loaded`] is called.
-    pub fn begin(&mut self, slot_ms: i64, loading: bool) {
+    pub(crate) fn begin(&mut self, slot_ms: i64, loading: bool) {
         self.slots.insert(slot_ms, Slot { loading, ..Slot::default() });
     }
 
-    pub fn loaded(&mut self, slot_ms: i64) {
+    pub(crate) fn loaded(&mut self, slot_ms: i64) {
         if let Some(slot) = self.slots.get_mut(&slot_ms) {
             slot.loading = false;
         }
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.waiting.len()
-    }
-
-    /// Adds a message. Does nothing if its slot is not tracked, or if it was already added.
-    pub fn add(&mut self, due_ms: i64, phy: PhyOffset, waiting: Waiting) {
-        self.add_in_order(due_ms, phy.0, phy, waiting);
     }
 
     pub(super) fn is_loading(&self, slot_ms: i64) -> bool {
@@ -88,8 +83,9 @@ impl Near {
         self.waiting.contains_key(&(due_ms, order, phy))
     }
 
-    /// Like [`Near::add`], but `order` breaks ties between equal due times, lowest first.
-    pub(super) fn add_in_order(&mut self, due_ms: i64, order: u64, phy: PhyOffset, mut waiting: Waiting) {
+    /// Adds a message. Does nothing if its slot is not tracked, or if it was already added. `order` breaks ties between
+    /// equal due times, lowest first.
+    pub(super) fn add(&mut self, due_ms: i64, order: u64, phy: PhyOffset, mut waiting: Waiting) {
         let Some(slot) = self.slots.get_mut(&waiting.slot_ms) else { return };
         let bytes = waiting.record.as_ref().map_or(0, |record| record.len());
         if self.held_bytes + bytes > HELD_BYTES_MAX {
@@ -104,14 +100,14 @@ impl Near {
     }
 
     /// Records a recall of the slot's message with this key. Does nothing if the slot is not tracked.
-    pub fn delete(&mut self, slot_ms: i64, key: &str) {
+    pub(crate) fn delete(&mut self, slot_ms: i64, key: &str) {
         if let Some(slot) = self.slots.get_mut(&slot_ms) {
             slot.deletes.insert(key.to_owned());
         }
     }
 
     /// Whether the slot has a recall for this message.
-    pub fn is_deleted(&self, slot_ms: i64, topic: &str, uniq_key: &str) -> bool {
+    pub(crate) fn is_deleted(&self, slot_ms: i64, topic: &str, uniq_key: &str) -> bool {
         self.slots.get(&slot_ms).is_some_and(|slot| {
             !slot.deletes.is_empty()
                 && (slot.deletes.contains(uniq_key) || slot.deletes.contains(&format!("{topic}+{uniq_key}")))
@@ -124,13 +120,13 @@ impl Near {
     }
 
     /// The due time of the next message.
-    pub fn next_due(&self) -> Option<i64> {
+    pub(crate) fn next_due(&self) -> Option<i64> {
         self.waiting.first_key_value().map(|((due_ms, ..), _)| *due_ms)
     }
 
     /// Removes and returns the messages due by `now_ms`, in order, up to `count` messages and `bytes` bytes. The first
     /// message may exceed `bytes`.
-    pub fn take_due(&mut self, now_ms: i64, count: usize, bytes: usize) -> Vec<(PhyOffset, Waiting)> {
+    pub(crate) fn take_due(&mut self, now_ms: i64, count: usize, bytes: usize) -> Vec<(PhyOffset, Waiting)> {
         let mut taken = Vec::new();
         let mut taken_bytes = 0;
         while let Some(first) = self.waiting.first_entry()
@@ -157,7 +153,7 @@ impl Near {
 
     /// Marks a message returned by `take_due` as finished. `topic` is the topic whose pending count includes it, if
     /// any.
-    pub fn done(&mut self, slot_ms: i64, topic: Option<&str>) {
+    pub(crate) fn done(&mut self, slot_ms: i64, topic: Option<&str>) {
         let Some(slot) = self.slots.get_mut(&slot_ms) else { return };
         slot.open = slot.open.saturating_sub(1);
         if let Some(topic) = topic {
@@ -169,12 +165,12 @@ impl Near {
     }
 
     /// Yields `(topic, number of messages no longer pending)` for each slot that is still tracked.
-    pub fn done_counts(&self) -> impl Iterator<Item = (&str, i64)> {
+    pub(crate) fn done_counts(&self) -> impl Iterator<Item = (&str, i64)> {
         self.slots.values().flat_map(|slot| slot.done.iter().map(|(topic, count)| (topic.as_str(), *count)))
     }
 
     /// Removes the finished slots before `before_ms`. Returns each slot's time and its message counts per topic.
-    pub fn sweep(&mut self, before_ms: i64) -> Vec<(i64, BTreeMap<String, i64>)> {
+    pub(crate) fn sweep(&mut self, before_ms: i64) -> Vec<(i64, BTreeMap<String, i64>)> {
         let finished: Vec<i64> = self
             .slots
             .range(..before_ms)
@@ -200,12 +196,12 @@ mod tests {
     #[test]
     fn due_messages_are_returned_in_due_time_order() {
         let mut near = Near::default();
-        near.add(1500, PhyOffset(9), waiting(1000, 10));
+        near.add(1500, 9, PhyOffset(9), waiting(1000, 10));
         assert_eq!(near.count(), 0, "its slot is not tracked");
         near.begin(1000, false);
         near.begin(2000, false);
         for (due, phy, slot) in [(1500, 3, 1000), (1200, 4, 1000), (2100, 1, 2000), (1500, 2, 1000), (1500, 2, 1000)] {
-            near.add(due, PhyOffset(phy), waiting(slot, 10));
+            near.add(due, phy, PhyOffset(phy), waiting(slot, 10));
         }
         assert_eq!((near.count(), near.next_due(), near.held_bytes), (4, Some(1200), 40));
         assert!(near.take_due(1199, 10, 1000).is_empty());
@@ -219,8 +215,8 @@ mod tests {
     fn a_slot_is_finished_once_it_is_loaded_and_all_its_messages_are_done() {
         let mut near = Near::default();
         near.begin(1000, true);
-        near.add(1500, PhyOffset(1), waiting(1000, 10));
-        near.add(1600, PhyOffset(2), waiting(1000, 10));
+        near.add(1500, 1, PhyOffset(1), waiting(1000, 10));
+        near.add(1600, 2, PhyOffset(2), waiting(1000, 10));
         near.delete(1000, "T+K");
         near.delete(1000, "L");
         assert!(near.is_deleted(1000, "T", "K") && near.is_deleted(1000, "U", "L"));
@@ -245,7 +241,7 @@ mod tests {
         let mut near = Near::default();
         for slot_ms in [1000, 2000] {
             near.begin(slot_ms, false);
-            near.add(slot_ms + 1, PhyOffset(1), waiting(slot_ms, 10));
+            near.add(slot_ms + 1, 1, PhyOffset(1), waiting(slot_ms, 10));
             near.take_due(slot_ms + 1, 10, 1000);
             near.finish(slot_ms, None);
         }
@@ -257,7 +253,7 @@ mod tests {
         let mut near = Near::default();
         near.begin(0, false);
         for n in 0..40 {
-            near.add(1, PhyOffset(n), waiting(0, 1 << 20));
+            near.add(1, n, PhyOffset(n), waiting(0, 1 << 20));
         }
         assert_eq!(near.held_bytes, HELD_BYTES_MAX);
         let taken = near.take_due(1, 100, usize::MAX);

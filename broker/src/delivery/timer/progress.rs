@@ -44,7 +44,7 @@ impl TimerProgress {
     }
 
     /// Converts the progress to Apache's `timercheck` format, for a broker whose own wheel is empty.
-    pub fn check(&self) -> TimerCheck {
+    pub(crate) fn check(&self) -> TimerCheck {
         let (queue_offset, master_queue_offset) = (self.first_waiting as i64, self.enqueued as i64);
         TimerCheck { read_ms: self.done_ms, queue_offset, master_queue_offset, ..TimerCheck::default() }
     }

@@ -24,20 +24,20 @@ pub(crate) struct Now {
 }
 
 impl Now {
-    pub fn of(shard: &Shard) -> Self {
+    pub(crate) fn of(shard: &Shard) -> Self {
         let skew_ms = shard.skew_ms();
         Now { wall_ms: shard.steady_ms() + skew_ms, skew_ms }
     }
 
     /// Completes the properties of a timer whose times were computed from `wall_ms`.
-    pub fn push_skew(self, text: &mut String) {
+    pub(crate) fn push_skew(self, text: &mut String) {
         if self.skew_ms != 0 {
             message::push_property(text, prop::TIMER_SKEW_MS, &self.skew_ms.to_string());
         }
     }
 
     /// Like [`Now::push_skew`], for a copy.
-    pub fn set_skew(self, edits: &mut Edits) {
+    pub(crate) fn set_skew(self, edits: &mut Edits) {
         if self.skew_ms == 0 {
             edits.remove(&[prop::TIMER_SKEW_MS])
         } else {
@@ -46,7 +46,7 @@ impl Now {
     }
 
     /// The inverse of [`steady_slot`]. That rounds down, so this rounds up.
-    pub fn wall_slot(self, slot_ms: i64, precision_ms: i64) -> i64 {
+    pub(crate) fn wall_slot(self, slot_ms: i64, precision_ms: i64) -> i64 {
         floor_ms(slot_ms.saturating_add(shift_ms(self.skew_ms) + precision_ms - 1), precision_ms)
     }
 }
@@ -65,7 +65,7 @@ pub(crate) fn steady_slot(out_ms: i64, skew_ms: i64, precision_ms: i64) -> i64 {
 
 /// The timer properties of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TimerProperties<'a> {
+pub(crate) struct TimerProperties<'a> {
     delay_sec: Option<&'a str>,
     delay_ms: Option<&'a str>,
     deliver_ms: Option<&'a str>,
@@ -77,7 +77,7 @@ pub struct TimerProperties<'a> {
 
 /// Whether a message is delivered immediately or waits as a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimerDecision {
+pub(crate) enum TimerDecision {
     /// Store the message directly in its real topic.
     Now,
     /// Store the message in the timer topic, with the slot time `out_ms` as its `TIMER_OUT_MS`.
@@ -85,14 +85,14 @@ pub enum TimerDecision {
 }
 
 impl<'a> TimerProperties<'a> {
-    pub fn of(properties: &'a str) -> Self {
+    pub(crate) fn of(properties: &'a str) -> Self {
         let mut requested = TimerProperties::default();
         message::properties(properties).for_each(|(name, value)| requested.take(name, value));
         requested
     }
 
     /// Records one property if it is a timer property. An empty value counts as absent.
-    pub fn take(&mut self, name: &str, value: &'a str) {
+    pub(crate) fn take(&mut self, name: &str, value: &'a str) {
         let value = (!value.is_empty()).then_some(value);
         match name {
             prop::TIMER_DELAY_SEC => self.delay_sec = value,
@@ -104,19 +104,19 @@ impl<'a> TimerProperties<'a> {
         }
     }
 
-    pub fn is_timer(&self) -> bool {
+    pub(crate) fn is_timer(&self) -> bool {
         !self.timed && self.has_time()
     }
 
     /// Whether the message has a delay or a delivery time, even one that has already been applied.
-    pub fn has_time(&self) -> bool {
+    pub(crate) fn has_time(&self) -> bool {
         self.delay_sec.is_some() || self.delay_ms.is_some() || self.deliver_ms.is_some()
     }
 
     /// The requested delivery time of a message stored at `stored_ms`. A huge negative delay yields a past time.
     ///
     /// Returns `None` if the value is missing or not a number, or if the time overflows.
-    pub fn time(&self, stored_ms: i64) -> Option<i64> {
+    pub(crate) fn time(&self, stored_ms: i64) -> Option<i64> {
         let number = |text: &str| text.parse::<i64>().ok();
         match (self.delay_sec, self.delay_ms, self.deliver_ms) {
             (Some(text), ..) => {
@@ -143,7 +143,7 @@ impl<'a> TimerProperties<'a> {
     ///
     /// A `rolled` timer has been stored in the timer topic again. The store time from which its delay counts is then
     /// lost, so `TIMER_DELIVER_MS` is used. Falls back to the end of the slot, so that delivery is never early.
-    pub fn due_ms(&self, out_ms: i64, stored_ms: i64, rolled: bool, precision_ms: i64) -> i64 {
+    pub(crate) fn due_ms(&self, out_ms: i64, stored_ms: i64, rolled: bool, precision_ms: i64) -> i64 {
         let (first, last) = (out_ms.saturating_add(1), out_ms.saturating_add(precision_ms));
         let asked = if rolled && self.is_relative() {
             self.deliver_ms.and_then(|text| text.parse().ok()).filter(|ms| (first..=last).contains(ms))
@@ -157,7 +157,7 @@ impl<'a> TimerProperties<'a> {
     ///
     /// # Errors
     /// Fails if timers are disabled, the time is invalid or too far ahead, or a recall's time has passed.
-    pub fn decide(&self, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, BrokerError> {
+    pub(crate) fn decide(&self, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, BrokerError> {
         if !self.is_timer() {
             return Ok(TimerDecision::Now);
         }
@@ -205,14 +205,14 @@ pub(super) fn slot_of(deliver_ms: i64, precision_ms: i64) -> i64 {
 }
 
 /// Appends the properties that a message needs in the timer topic: its slot time and its real destination.
-pub fn push_times(text: &mut String, out_ms: i64, topic: &str, queue: u32) {
+pub(crate) fn push_times(text: &mut String, out_ms: i64, topic: &str, queue: u32) {
     message::push_property(text, prop::TIMER_OUT_MS, &out_ms.to_string());
     message::push_property(text, prop::REAL_TOPIC, topic);
     message::push_property(text, prop::REAL_QID, &queue.to_string());
 }
 
 /// Whether `timerCongestNumEachSlot` limits the number of messages per slot.
-pub fn has_limit(config: &BrokerConfig) -> bool {
+pub(crate) fn has_limit(config: &BrokerConfig) -> bool {
     config.timer_congest_each_slot < i64::from(i32::MAX)
 }
 
@@ -220,7 +220,7 @@ pub fn has_limit(config: &BrokerConfig) -> bool {
 ///
 /// # Errors
 /// Fails if the message's slot is too full to accept it.
-pub fn check_congestion(shard: &Shard, properties: &str) -> Result<(), BrokerError> {
+pub(crate) fn check_congestion(shard: &Shard, properties: &str) -> Result<(), BrokerError> {
     let config = shard.config();
     let level: i32 = message::property(properties, prop::DELAY).and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     // A message with a delay level does not go to the wheel.

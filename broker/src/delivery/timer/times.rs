@@ -55,7 +55,7 @@ impl Date {
 impl Times {
     /// The times that a copy would have if it were stored with this skew. A date gets new steady times. Those of a
     /// duration do not depend on the skew, so it is returned unchanged, including its `skew_ms`.
-    pub fn with_skew(self, skew_ms: i64, precision_ms: i64) -> Times {
+    pub(crate) fn with_skew(self, skew_ms: i64, precision_ms: i64) -> Times {
         self.date.map_or(self, |date| date.steady(skew_ms, self.stored_ms, precision_ms))
     }
 
@@ -63,7 +63,7 @@ impl Times {
     ///
     /// A record's properties have a size limit, which the producer may have used up. If the exact time does not fit
     /// within that limit, it is left out, and the copy is due at the end of its slot.
-    pub fn write(&self, edits: &mut Edits, now: Now, precision_ms: i64) {
+    pub(crate) fn write(&self, edits: &mut Edits, now: Now, precision_ms: i64) {
         if self.date.is_none() {
             edits.set(prop::TIMER_OUT_MS, &now.wall_slot(self.out_ms, precision_ms).to_string());
             edits.set_if_it_fits(prop::TIMER_DELIVER_MS, &self.due_ms.saturating_add(now.skew_ms).to_string());

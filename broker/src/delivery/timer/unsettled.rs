@@ -35,18 +35,18 @@ pub(crate) struct UnsettledTimers {
 }
 
 impl UnsettledTimers {
-    pub fn is_unknown(&self) -> bool {
+    pub(crate) fn is_unknown(&self) -> bool {
         self.enqueued == 0
     }
 
     /// The first commit log offset from `phy` on that lies in a range.
-    pub fn next_from(&self, phy: PhyOffset) -> Option<PhyOffset> {
+    pub(crate) fn next_from(&self, phy: PhyOffset) -> Option<PhyOffset> {
         let (start, _) = self.ranges.get(self.ranges.partition_point(|(_, end)| *end <= phy.0))?;
         Some(phy.max(PhyOffset(*start)))
     }
 
     /// Whether the timer with these offsets is known to be finished.
-    pub fn is_settled(&self, queue_offset: u64, phy: PhyOffset) -> bool {
+    pub(crate) fn is_settled(&self, queue_offset: u64, phy: PhyOffset) -> bool {
         queue_offset < self.enqueued && self.next_from(phy) != Some(phy)
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct Ending {
 impl Ending {
     /// Reserves the transaction of `half` for one commit or rollback. The inner error means that it is already ended,
     /// or is being ended by another request.
-    pub async fn claim(shard: &Rc<Shard>, half: &Record<'_>) -> Result<Result<Self, Claim>, StoreError> {
+    pub(crate) async fn claim(shard: &Rc<Shard>, half: &Record<'_>) -> Result<Result<Self, Claim>, StoreError> {
         let first = first_offset(half);
         let own = half.queue_offset as u64;
         let phy = PhyOffset(half.phy_offset as u64);
@@ -74,7 +74,7 @@ impl Ending {
     }
 
     /// Marks the transaction as ended, without waiting. Shard 0 applies this before any later message from this shard.
-    pub fn finish(self, shard: &Rc<Shard>) {
+    pub(crate) fn finish(self, shard: &Rc<Shard>) {
         shard.spawn_on(0, move |shard| async move {
             let service = shard.get::<HalfMessages>();
             delivered::half_finished(&shard, self.first);
@@ -92,7 +92,7 @@ impl Ending {
     }
 
     /// Leaves the transaction as it was before the claim, because its commit could not be stored.
-    pub async fn give_back(self, shard: &Rc<Shard>) {
+    pub(crate) async fn give_back(self, shard: &Rc<Shard>) {
         let give_back = move |shard: Rc<Shard>| async move {
             let service = shard.get::<HalfMessages>();
             if self.was_discarded {

@@ -73,7 +73,7 @@ pub(super) fn action_for(half: &Record<'_>, age_ms: i64, policy: &Policy) -> Che
 }
 
 /// Converts a `CHECK_IMMUNITY_TIME_IN_SECONDS` value to ms. Returns `timeout_ms` if the value is -1 or not a number.
-pub fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
+pub(crate) fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
     match text.trim().parse::<i64>() {
         Ok(-1) | Err(_) => timeout_ms,
         Ok(seconds) => seconds.saturating_mul(1000),

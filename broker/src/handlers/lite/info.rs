@@ -70,7 +70,7 @@ async fn facts(shard: &Rc<Shard>, queue: &str, group: Option<&str>, wanted: Want
 }
 
 /// Handles `GET_BROKER_LITE_INFO`.
-pub async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
     let written = written(shard).await;
     let offset_table_size = persist::with_offsets_table(shard, |table| table.offset_table.len()).await;
     let orders = shard.run_on_all(|s| async move { s.get::<Pop>().orders.count(|key| is_lite(&s, key)) });
@@ -93,7 +93,7 @@ pub async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response,
 }
 
 /// Handles `GET_PARENT_TOPIC_INFO`.
-pub async fn parent_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn parent_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
     let parent = find_parent(shard, h.topic)?;
     let written = written(shard).await;
@@ -107,7 +107,7 @@ pub async fn parent_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
 }
 
 /// Handles `GET_LITE_TOPIC_INFO`.
-pub async fn topic_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn topic_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetLiteTopicInfo::decode(req.cmd)?;
     find_parent(shard, h.parent_topic)?;
     let queue = names::lite_queue(h.parent_topic, h.lite_topic);
@@ -125,7 +125,7 @@ pub async fn topic_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response
 }
 
 /// Handles `GET_LITE_CLIENT_INFO`.
-pub fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetLiteClientInfo::decode(req.cmd)?;
     let most = listed("maxCount", h.max_count)?;
     find_parent(shard, h.parent_topic)?;
@@ -145,7 +145,7 @@ pub fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, Broke
 }
 
 /// Handles `GET_LITE_GROUP_INFO`.
-pub async fn group_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn group_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetLiteGroupInfo::decode(req.cmd)?;
     let mut info = LiteGroupInfo {
         earliest_unconsumed_timestamp: -1,
@@ -201,7 +201,7 @@ async fn add_top_lags(shard: &Rc<Shard>, most: usize, info: &mut LiteGroupInfo) 
 }
 
 /// Handles `TRIGGER_LITE_DISPATCH`.
-pub fn trigger_dispatch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn trigger_dispatch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = TriggerLiteDispatch::decode(req.cmd)?;
     look_again(shard, &parent_of(shard, h.group)?, h.group, h.client_id);
     Ok(Response::ok().into())

@@ -1,4 +1,4 @@
 //! Lite topic requests: subscriptions, pops and `mqadmin` queries.
-pub mod info;
-pub mod pop;
-pub mod subscribe;
+pub(crate) mod info;
+pub(crate) mod pop;
+pub(crate) mod subscribe;

@@ -61,7 +61,7 @@ struct PoppedMessages {
 }
 
 /// Handles `POP_LITE_MESSAGE`.
-pub async fn pop_lite_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn pop_lite_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = PopLiteMessage::decode(req.cmd)?;
     let refused = |e| responses::of_error(&e).with("popTime", 0).with("invisibleTime", 0).with("reviveQid", 0);
     if req.frame.len() > REQUEST_BYTES_MAX {

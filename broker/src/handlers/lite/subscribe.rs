@@ -3,7 +3,7 @@
 use crate::base::error::{BrokerError, stopping};
 use crate::control::{self, Control, confirm};
 use crate::delivery::lite::{Lite, find_group, invalid, look_again, queue_name};
-use crate::delivery::pop::park;
+use crate::delivery::pop::wake;
 use crate::handlers::client::body;
 use crate::handlers::request::Request;
 use crate::metadata::attributes::LiteRules;
@@ -27,7 +27,7 @@ type Queues = BTreeSet<Arc<str>>;
 
 /// Handles `LITE_SUBSCRIPTION_CTL`. Applies the changes in order and stops at the first error. A change without a
 /// client, group or topic is skipped.
-pub async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let changes: SubscriptionChanges = if req.cmd.body.is_empty() { Default::default() } else { body(req)? };
     if changes.subscription_set.is_empty() {
         return Err(BrokerError::refused(code::ILLEGAL_OPERATION, "the request body has no subscriptionSet"));
@@ -218,7 +218,7 @@ async fn seek(shard: &Rc<Shard>, group: &str, queue: &str, option: OffsetOption)
         owner.caught_up().await;
         if let Some(to) = target(option, owner.offsets.get(key, &group), bounds(&owner, key).1 as i64) {
             owner.offsets.reset(key, &group, to);
-            park::notify_queue_changed(&owner, key);
+            wake::notify_queue_changed(&owner, key);
         }
     });
     Ok(done.await.ok_or_else(stopping)?)

@@ -37,7 +37,7 @@ pub(super) struct SendProps<'a> {
 }
 
 impl<'a> SendProps<'a> {
-    pub fn of(text: &'a str, indexed: bool) -> Self {
+    pub(crate) fn of(text: &'a str, indexed: bool) -> Self {
         let mut p = SendProps { text, wait: true, ..SendProps::default() };
         p.keys.indexed = indexed;
         for (name, value) in message::properties(text) {
@@ -70,7 +70,7 @@ impl<'a> SendProps<'a> {
 
     /// Refuses a batch for a property of [`prop::Owner::ClientAlone`] that would take effect on a single message. A
     /// batch goes to one queue, at once and as a whole.
-    pub fn check_for_batch(&self, send: &AdmittedSend<'_>) -> Result<(), BrokerError> {
+    pub(crate) fn check_for_batch(&self, send: &AdmittedSend<'_>) -> Result<(), BrokerError> {
         let topic = send.requested.topic;
         if self.inner_num.is_some() {
             let remark =
@@ -96,7 +96,7 @@ impl<'a> SendProps<'a> {
         Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark))
     }
 
-    pub fn valid_priority(&self) -> Option<u32> {
+    pub(crate) fn valid_priority(&self) -> Option<u32> {
         u32::try_from(self.priority?.parse::<i32>().ok()?).ok()
     }
 

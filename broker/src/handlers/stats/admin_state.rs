@@ -13,7 +13,7 @@ use uringmq_store::io::turn::AsyncLock;
 
 /// Statistics and configuration update state for administrative requests. Lives on shard 0.
 #[derive(Default)]
-pub struct AdminState {
+pub(crate) struct AdminState {
     pub(crate) history: TrafficHistory,
     pub started_ms: Cell<i64>,
     /// Raised by each `UPDATE_BROKER_CONFIG`.
@@ -35,7 +35,7 @@ impl Component for AdminState {
 }
 
 /// Samples the traffic every 10 s until shutdown, and starts a master's check for expiring messages. Runs on shard 0.
-pub async fn sample(shard: Rc<Shard>) {
+pub(crate) async fn sample(shard: Rc<Shard>) {
     shard.assert_shard_zero();
     if !shard.is_slave() {
         spawn_local(expiring::watch(shard.clone())).detach();

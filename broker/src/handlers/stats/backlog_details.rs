@@ -32,7 +32,7 @@ pub(super) struct Details {
 
 impl Details {
     /// `oldest_ms` is the steady store time of the group's oldest message.
-    pub async fn add(&mut self, owner: &Shard, row: &Offset, at: &Position, oldest_ms: Option<i64>) {
+    pub(crate) async fn add(&mut self, owner: &Shard, row: &Offset, at: &Position, oldest_ms: Option<i64>) {
         let Some(queue) = owner.queues.get(row.key) else { return };
         let end = queue.cq.max().0;
         if at.consumed >= end {

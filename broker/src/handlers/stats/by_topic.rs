@@ -38,7 +38,7 @@ fn is_kept(shard: &Shard, key: &EventKey) -> bool {
 }
 
 impl ByTopic {
-    pub async fn add(&self, shard: &Shard, more: Measures) {
+    pub(crate) async fn add(&self, shard: &Shard, more: Measures) {
         for (nth, (key, count)) in more.events.into_iter().enumerate() {
             yield_periodically(nth, STATISTICS_ROWS).await;
             let mut events = self.events.borrow_mut();
@@ -56,7 +56,7 @@ impl ByTopic {
     }
 
     /// Removes the rows of deleted topics and groups.
-    pub async fn forget_deleted(&self, shard: &Shard) {
+    pub(crate) async fn forget_deleted(&self, shard: &Shard) {
         let count = self.events.borrow().len();
         for index in (0..count).rev() {
             yield_periodically(index, STATISTICS_ROWS).await;
@@ -68,7 +68,7 @@ impl ByTopic {
         self.distributions.borrow_mut().retain(|(_, topic), _| topic.is_none_or(|id| listed(shard, id).is_some()));
     }
 
-    pub async fn add_metrics(&self, shard: &Shard, out: &mut Metrics) {
+    pub(crate) async fn add_metrics(&self, shard: &Shard, out: &mut Metrics) {
         // The series without a topic always exist, so that a query has a result before the first message.
         for (event, metric) in [(Event::TimerEnqueued, m::TIMERS_IN), (Event::TimerDelivered, m::TIMERS_OUT)] {
             if !self.events.borrow().contains_key(&EventKey { event, topic: None, group: None }) {

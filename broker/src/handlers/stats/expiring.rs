@@ -68,7 +68,7 @@ impl Risks {
         all.into_iter().take(PAIRS_MAX).map(|(pair, risk)| (pair.clone(), *risk)).collect()
     }
 
-    pub fn add_metrics(&self, out: &mut Metrics) {
+    pub(crate) fn add_metrics(&self, out: &mut Metrics) {
         for ((topic, group), Risk { removal, messages }) in self.first() {
             out.add(m::EXPIRING, &[&topic, &group], messages as f64);
             out.add(m::EXPIRES_IN, &[&topic, &group, removal.cause.name()], (removal.in_ms / 1000) as f64);
@@ -77,7 +77,7 @@ impl Risks {
 }
 
 /// Describes the earliest expected loss of unconsumed messages, for the runtime info. Must run on shard 0.
-pub fn unconsumed_expiry(shard: &Shard) -> Option<String> {
+pub(crate) fn unconsumed_expiry(shard: &Shard) -> Option<String> {
     let all = shard.get::<AdminState>().expiring.borrow().first();
     let ((topic, group), Risk { removal, messages }) = all.first()?;
     let minutes = removal.in_ms / 60_000;

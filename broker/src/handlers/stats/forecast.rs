@@ -16,7 +16,7 @@ pub(super) enum Cause {
 }
 
 impl Cause {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Cause::Age => "age",
             Cause::Size => "size",
@@ -49,7 +49,7 @@ pub(super) struct RetentionForecast {
 impl RetentionForecast {
     /// Predicts the removal of a closed segment, given its start offset and last write time. `None` if no rule will
     /// remove it.
-    pub fn removal(&self, (start, modified_ms): (PhyOffset, i64)) -> Option<Removal> {
+    pub(crate) fn removal(&self, (start, modified_ms): (PhyOffset, i64)) -> Option<Removal> {
         let all = [
             (self.by_age(start.0, modified_ms), Cause::Age),
             (self.by_size(start.0), Cause::Size),

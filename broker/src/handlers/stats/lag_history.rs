@@ -65,7 +65,7 @@ impl Sample {
 
 impl LagHistory {
     /// Called every 10 s.
-    pub async fn tick(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn tick(&self, shard: &Rc<Shard>) {
         if let Some(left) = self.ticks_to_skip.get().checked_sub(1) {
             self.ticks_to_skip.set(left);
             return;
@@ -86,7 +86,7 @@ impl LagHistory {
     }
 
     /// Returns `(time in ms, lag)` points. `skew_ms` is the wall clock minus the steady time.
-    pub fn of(&self, group: &str, skew_ms: i64) -> Vec<(i64, f64)> {
+    pub(crate) fn of(&self, group: &str, skew_ms: i64) -> Vec<(i64, f64)> {
         let point = |sample: &Sample| Some((sample.at_ms + skew_ms, sample.lag_of(group)? as f64));
         self.samples.borrow().iter().filter_map(point).collect()
     }

@@ -26,7 +26,7 @@ pub(super) fn parent_of(owner: &Shard, row: &Offset, scope: &Scope) -> Option<Ar
 }
 
 impl LiteLags {
-    pub fn add_queue(&mut self, owner: &Shard, parent: Arc<str>, row: Offset, at: &Position) {
+    pub(crate) fn add_queue(&mut self, owner: &Shard, parent: Arc<str>, row: Offset, at: &Position) {
         let lag = bounds(owner, row.key).1.saturating_sub(at.consumed);
         self.add(Subscription {
             lag: Some(lag),
@@ -38,7 +38,7 @@ impl LiteLags {
         });
     }
 
-    pub fn add(&mut self, more: Subscription) {
+    pub(crate) fn add(&mut self, more: Subscription) {
         match self.0.get_mut(&more.group) {
             Some(sum) => {
                 sum.lag = sum.lag.zip(more.lag).map(|(sum, more)| sum + more);
@@ -49,7 +49,7 @@ impl LiteLags {
         }
     }
 
-    pub fn into_rows(self) -> impl Iterator<Item = Subscription> {
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = Subscription> {
         self.0.into_values()
     }
 }

@@ -37,7 +37,7 @@ use uringmq_store::io::Io as _;
 const RESPONSE_BYTES: usize = 4 << 20;
 
 /// Handles `GET_BROKER_REPORT` on shard 0.
-pub async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetBrokerReport::decode(req.cmd)?;
     let scope = match (h.consumer_group, h.topic) {
         _ if h.node_only => Scope::Node,

@@ -43,7 +43,7 @@ impl Samples {
     }
 
     /// The rates over 10, 60 and 600 s in the Apache broker's format. A window with too few samples is left empty.
-    pub fn rates(&self, count: impl Fn(&Totals) -> u64) -> String {
+    pub(crate) fn rates(&self, count: impl Fn(&Totals) -> u64) -> String {
         let rate = |periods| {
             let first = self.recent.iter().nth_back(periods)?;
             let last = self.recent.back()?;

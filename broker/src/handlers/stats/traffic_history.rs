@@ -151,35 +151,35 @@ impl Default for TrafficHistory {
 }
 
 impl TrafficHistory {
-    pub fn uptime(&self) -> Duration {
+    pub(crate) fn uptime(&self) -> Duration {
         self.started.elapsed()
     }
 
-    pub fn until_next_tick(&self) -> Duration {
+    pub(crate) fn until_next_tick(&self) -> Duration {
         let uptime = self.started.elapsed();
         TICK * (tick_of(uptime) + 1) - uptime
     }
 
     /// Returns a series' counts in `window` and the seconds that they cover. `None` for an unknown series.
-    pub fn within(&self, series: &Series, window: Window) -> Option<(Count, f64)> {
+    pub(crate) fn within(&self, series: &Series, window: Window) -> Option<(Count, f64)> {
         Some(self.series.borrow().get(series)?.within(window, self.as_of.get()))
     }
 
-    pub fn series_count(&self) -> usize {
+    pub(crate) fn series_count(&self) -> usize {
         self.series.borrow().len()
     }
 
-    pub fn traffic(&self, series: &Series) -> Traffic {
+    pub(crate) fn traffic(&self, series: &Series) -> Traffic {
         self.series.borrow().get(series).map(|past| past.traffic(self.as_of.get())).unwrap_or_default()
     }
 
     /// Returns the series at `index`, so that a caller can iterate and yield without holding a borrow.
-    pub fn traffic_at(&self, index: usize) -> Option<(Series, Traffic)> {
+    pub(crate) fn traffic_at(&self, index: usize) -> Option<(Series, Traffic)> {
         self.series.borrow().get_index(index).map(|(series, past)| (series.clone(), past.traffic(self.as_of.get())))
     }
 
     /// Returns `(bucket start in ms, messages per second)` points for the last minute, hour and day.
-    pub fn chart(&self, series: &Series, now_ms: i64) -> Vec<Vec<(i64, f64)>> {
+    pub(crate) fn chart(&self, series: &Series, now_ms: i64) -> Vec<Vec<(i64, f64)>> {
         let all = self.series.borrow();
         let idle = SeriesHistory::default();
         let steps = |window| all.get(series).unwrap_or(&idle).steps(window, self.as_of.get());
@@ -187,25 +187,25 @@ impl TrafficHistory {
     }
 
     /// The last minute's send latencies, in microseconds.
-    pub fn send_times(&self) -> Histogram<u64> {
+    pub(crate) fn send_times(&self) -> Histogram<u64> {
         let mut sum = empty_histogram();
         self.send_times.borrow().iter().for_each(|(_, times)| sum += times);
         sum
     }
 
     /// The broker's traffic totals, as of the last call of `collect`.
-    pub fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         self.latest.get().totals
     }
 
     /// Collects the shards' counters and records the totals as a sample. Called once per tick.
-    pub async fn sample(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn sample(&self, shard: &Rc<Shard>) {
         self.collect(shard).await;
         self.samples.borrow_mut().push(self.latest.get(), shard.skew_ms());
     }
 
     /// Merges the traffic that all shards have counted since the last call.
-    pub async fn collect(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn collect(&self, shard: &Rc<Shard>) {
         let _turn = self.collecting.take().await;
         // The traffic counts for the tick of the previous collection, in which its period began.
         let tick = tick_of(self.as_of.get());
@@ -304,7 +304,7 @@ fn is_kept(shard: &Shard, series: &Series) -> bool {
 }
 
 /// Collects the traffic of all shards and returns its totals. Callable on any shard.
-pub async fn totals(shard: &Rc<Shard>) -> Totals {
+pub(crate) async fn totals(shard: &Rc<Shard>) -> Totals {
     let collected = shard.run_on(0, |first| async move {
         let history = first.get::<TrafficHistory>();
         history.collect(&first).await;

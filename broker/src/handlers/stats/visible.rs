@@ -42,7 +42,7 @@ pub(super) enum Sums {
 
 impl Visible {
     /// Must run on shard 0, which has the members of the groups.
-    pub async fn in_survey(shard: &Shard, sender: &Sender, survey: &Survey) -> Self {
+    pub(crate) async fn in_survey(shard: &Shard, sender: &Sender, survey: &Survey) -> Self {
         let mut visible = Visible::default();
         for (index, (_, topic)) in survey.topics.iter().enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
@@ -65,7 +65,7 @@ impl Visible {
     }
 
     /// Drops a conflict of a group that the user may not see, and replaces a text that could name a hidden topic.
-    pub fn conflict(&self, conflict: Conflict) -> Option<Conflict> {
+    pub(crate) fn conflict(&self, conflict: Conflict) -> Option<Conflict> {
         if !self.groups.contains(&conflict.group) {
             return None;
         }
@@ -86,7 +86,7 @@ impl Visible {
     }
 
     /// Removes from a report what the user may not see. The cost grows with the tables.
-    pub fn restrict(&self, report: &mut Report, scope: &Scope) -> Sums {
+    pub(crate) fn restrict(&self, report: &mut Report, scope: &Scope) -> Sums {
         // The patterns here and in `restrict_group` name every field, so that a new one does not compile until
         // someone has decided who may see it.
         let Report { node, topics, subscriptions, groups, omitted: _ } = report;

@@ -45,7 +45,7 @@ impl Member {
 
 /// A consumer group with at least one member.
 #[derive(Debug)]
-pub struct ConsumerGroup {
+pub(crate) struct ConsumerGroup {
     members: BTreeMap<ConnId, Member>,
     /// How many members have ever joined, which numbers their seniority.
     joins: u64,
@@ -78,7 +78,7 @@ impl ConsumerGroup {
         }
     }
 
-    pub fn members(&self) -> impl Iterator<Item = &Client> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Client> {
         self.subscribers().map(|member| &member.client)
     }
 
@@ -93,26 +93,17 @@ impl ConsumerGroup {
 
     /// Returns the members' client ids, sorted and deduplicated. A reconnecting client may briefly have two
     /// connections.
-    pub fn client_ids(&self) -> Vec<String> {
+    pub(crate) fn client_ids(&self) -> Vec<String> {
         let mut ids: Vec<String> = self.members().map(|client| client.client_id.to_string()).collect();
         ids.sort_unstable();
         ids.dedup();
         ids
     }
 
-    /// The newest connection of a client.
-    pub fn find(&self, client_id: &str) -> Option<&Client> {
-        self.members().filter(|client| &*client.client_id == client_id).max_by_key(|client| client.conn.serial)
-    }
-
     /// Builds the snapshot that the shards use to validate and filter the pulls of members that agree.
-    pub fn online(&self) -> OnlineGroup {
+    pub(crate) fn online(&self) -> OnlineGroup {
         let subscriptions = self.compiled.iter().map(|(topic, newest)| (topic.as_str().into(), newest.filter()));
-        OnlineGroup {
-            broadcasting: self.model == MessageModel::Broadcasting,
-            pulling: self.consume_type == ConsumeType::Actively,
-            subscriptions: subscriptions.collect(),
-        }
+        OnlineGroup { broadcasting: self.model == MessageModel::Broadcasting, subscriptions: subscriptions.collect() }
     }
 
     /// Adds or refreshes the member that sent a heartbeat.

@@ -54,7 +54,7 @@ pub(crate) struct Obsolete {
 impl Obsolete {
     /// Whether a receipt handle from before the deletion may still be valid. The entry must then stay while its name or
     /// a former consumer exists.
-    pub fn is_early(&self, horizon: Horizon) -> bool {
+    pub(crate) fn is_early(&self, horizon: Horizon) -> bool {
         self.generation.ms > horizon.expired_ms
     }
 }
@@ -62,7 +62,7 @@ impl Obsolete {
 impl Generations {
     /// The latest offset and time among the deletions that were forgotten early. Before that point, a name without an
     /// entry may have been deleted all the same.
-    pub fn forgotten(&self) -> Generation {
+    pub(crate) fn forgotten(&self) -> Generation {
         self.forgotten
     }
 
@@ -81,7 +81,7 @@ impl Generations {
     /// Returns the entries that may be forgotten, in the order in which to forget them. Reads the whole table.
     ///
     /// Resets come first. One that is obsolete because of a deletion would count again once that deletion is forgotten.
-    pub fn obsolete(&self, horizon: Horizon) -> Vec<Obsolete> {
+    pub(crate) fn obsolete(&self, horizon: Horizon) -> Vec<Obsolete> {
         let mut all = Vec::new();
         for (topic, groups) in self.resets.iter() {
             if groups.iter().any(|(group, reset)| self.is_reset_obsolete(topic, group, reset, horizon)) {
@@ -99,7 +99,7 @@ impl Generations {
     }
 
     /// Removes an entry, unless it has changed since it was found obsolete.
-    pub fn forget(&mut self, entry: &Obsolete, horizon: Horizon) {
+    pub(crate) fn forget(&mut self, entry: &Obsolete, horizon: Horizon) {
         let name = &entry.name;
         let is_settled = self.is_settled(entry, horizon);
         match entry.kind {
@@ -124,7 +124,7 @@ impl Generations {
     /// Completes a master's table (`self`) before a replica takes it in place of its `own`. The replica's log, which
     /// starts at `log_min`, may begin before the master's. It then has records of deletions that the master has
     /// forgotten, so those deletions are copied from `own`.
-    pub fn keep_unsettled(&mut self, own: &Generations, log_min: u64) {
+    pub(crate) fn keep_unsettled(&mut self, own: &Generations, log_min: u64) {
         let forgotten_to = self.forgotten.phy;
         for (name, deletion) in own.topics.iter() {
             // Only the master decides which deletions can be undone, so a past with remains is not taken over.

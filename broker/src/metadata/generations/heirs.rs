@@ -16,16 +16,16 @@ pub(super) struct Heirs {
 }
 
 impl Heirs {
-    pub fn by_topic(&self) -> &NameMap<Groups> {
+    pub(crate) fn by_topic(&self) -> &NameMap<Groups> {
         &self.by_topic
     }
 
-    pub fn topics_of<'a>(&'a self, group: &str) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
+    pub(crate) fn topics_of<'a>(&'a self, group: &str) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
         self.by_group.get(group).into_iter().flat_map(NameMap::keys)
     }
 
     /// Replaces the groups of a topic. `None` removes its row.
-    pub fn set(&mut self, topic: &Arc<str>, groups: Option<Groups>) {
+    pub(crate) fn set(&mut self, topic: &Arc<str>, groups: Option<Groups>) {
         let before = self.by_topic.get(topic).cloned().unwrap_or_default();
         let after = groups.clone().unwrap_or_default();
         for group in before.symmetric_difference(&after) {

@@ -68,15 +68,15 @@ fn join<T: Clone>(before: Tree<T>, after: Tree<T>) -> Tree<T> {
 }
 
 impl<T> NameMap<T> {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub fn get(&self, name: &str) -> Option<&T> {
+    pub(crate) fn get(&self, name: &str) -> Option<&T> {
         let mut node = self.root.as_ref()?;
         loop {
             node = match name.cmp(&node.name) {
@@ -87,12 +87,12 @@ impl<T> NameMap<T> {
         }
     }
 
-    pub fn contains_key(&self, name: &str) -> bool {
+    pub(crate) fn contains_key(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
 
     /// The entries in the order of their names.
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &T)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &T)> {
         let mut ancestors = Vec::new();
         let mut next = self.root.as_deref();
         std::iter::from_fn(move || {
@@ -106,14 +106,14 @@ impl<T> NameMap<T> {
         })
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
         self.iter().map(|(name, _)| name)
     }
 }
 
 impl<T: Clone> NameMap<T> {
     /// Inserts or replaces an entry. `None` removes it.
-    pub fn set(&mut self, name: &Arc<str>, value: Option<T>) {
+    pub(crate) fn set(&mut self, name: &Arc<str>, value: Option<T>) {
         let existed = self.contains_key(name);
         if !existed && value.is_none() {
             return;

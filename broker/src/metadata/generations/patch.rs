@@ -29,7 +29,7 @@ fn changed_or_emptied<T: Clone + Default + PartialEq>(name: &str, now: &NameMap<
 impl Generations {
     /// Returns a patch with the entries of `names` that differ from `before`. It omits the removal of forgotten
     /// entries, because each replica drops those itself.
-    pub fn patch_from(&self, before: &Generations, names: &BTreeSet<Arc<str>>) -> Generations {
+    pub(crate) fn patch_from(&self, before: &Generations, names: &BTreeSet<Arc<str>>) -> Generations {
         let mut patch = Generations { version: self.version, forgotten: self.forgotten, ..Self::default() };
         for name in names {
             patch.topics.set(name, changed(name, &self.topics, &before.topics));
@@ -50,7 +50,7 @@ impl Generations {
     }
 
     /// Applies a patch, and lowers times by the clock of the master that created it.
-    pub fn merge(&mut self, patch: &Generations) {
+    pub(crate) fn merge(&mut self, patch: &Generations) {
         let tables = [
             (&mut self.topics, &patch.topics),
             (&mut self.groups, &patch.groups),
@@ -82,7 +82,7 @@ impl Generations {
     }
 
     /// Makes the version, and all rows of `names`, equal to those of `other`.
-    pub fn copy_rows(&mut self, other: &Generations, names: impl Iterator<Item = Arc<str>>) {
+    pub(crate) fn copy_rows(&mut self, other: &Generations, names: impl Iterator<Item = Arc<str>>) {
         self.version = other.version;
         self.forgotten = other.forgotten;
         for name in names {
@@ -97,7 +97,7 @@ impl Generations {
 
     /// Returns the topics that this table shows as deleted at a later commit log offset than `other` does. Deletions at
     /// or below `log_min`, the start of the log, are ignored, and so are those that `other` may have forgotten.
-    pub fn deleted_beyond(&self, other: &Generations, log_min: PhyOffset) -> Vec<Arc<str>> {
+    pub(crate) fn deleted_beyond(&self, other: &Generations, log_min: PhyOffset) -> Vec<Arc<str>> {
         let ignored_to = log_min.0.max(other.forgotten.phy);
         let later = self.topics.iter().filter(|(name, own)| own.phy > other.topic(name).phy.max(ignored_to));
         later.map(|(name, _)| name.clone()).collect()

@@ -49,7 +49,7 @@ pub(super) struct Past {
 
 impl Past {
     /// Lowers the offsets of deletions to `end`, after the commit log has lost its tail.
-    pub fn lower_to(&mut self, end: u64) {
+    pub(crate) fn lower_to(&mut self, end: u64) {
         self.erased_to = self.erased_to.min(end);
         for remains in self.remains.iter_mut().filter(|remains| remains.at() > end) {
             Arc::make_mut(remains).log.iter_mut().for_each(|part| part.end = part.end.min(end));
@@ -58,7 +58,7 @@ impl Past {
 
     /// Whether the name's deletion must be remembered even if it lies before `log_min`, the start of the commit log:
     /// it can still be undone, or the log still has copies of the messages that were held for it.
-    pub fn needs_deletion(&self, log_min: u64) -> bool {
+    pub(crate) fn needs_deletion(&self, log_min: u64) -> bool {
         !self.remains.is_empty() || self.held_to > log_min
     }
 }
@@ -78,12 +78,12 @@ pub(crate) struct Remains {
 
 impl Remains {
     /// The commit log offset of the deletion.
-    pub fn at(&self) -> u64 {
+    pub(crate) fn at(&self) -> u64 {
         self.log.last().map_or(0, |part| part.end)
     }
 
     /// Whether this was a compaction topic that the tier has. `reserve.time=0` keeps a topic out of the tier.
-    pub fn is_compacted(&self) -> bool {
+    pub(crate) fn is_compacted(&self) -> bool {
         attributes::is_compaction(&self.config) && attributes::reserve_hours(&self.config) != Some(0)
     }
 }
@@ -108,7 +108,7 @@ pub(crate) struct Undeleted {
 
 impl Undeleted {
     /// Whether the topic's name meant this topic when the record at `phy` was written.
-    pub fn existed_at(&self, phy: u64) -> bool {
+    pub(crate) fn existed_at(&self, phy: u64) -> bool {
         phy >= self.from || self.log.iter().any(|part| part.contains(&phy))
     }
 }
@@ -123,16 +123,16 @@ impl Generations {
         }
     }
 
-    pub fn remains_of(&self, name: &str) -> &[Arc<Remains>] {
+    pub(crate) fn remains_of(&self, name: &str) -> &[Arc<Remains>] {
         self.pasts.get(name).map_or(&[], |past| &past.remains)
     }
 
-    pub fn all_remains(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Remains>)> {
+    pub(crate) fn all_remains(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Remains>)> {
         self.pasts.iter().flat_map(|(name, past)| past.remains.iter().map(move |remains| (name, remains)))
     }
 
     /// As [`Generations::deleted_topics`], with the earlier deletions that can be undone, in the order of the log.
-    pub fn all_deletions(&self) -> Vec<(Arc<str>, u64)> {
+    pub(crate) fn all_deletions(&self) -> Vec<(Arc<str>, u64)> {
         let earlier = self.all_remains().map(|(name, remains)| (name.clone(), remains.at()));
         let mut all = Vec::from_iter(earlier.filter(|(name, at)| *at < self.topic(name).phy));
         all.extend(self.deleted_topics());
@@ -141,37 +141,37 @@ impl Generations {
     }
 
     /// The undelete that brought back the present topic of this name, if any. A later deletion makes it obsolete.
-    pub fn undeleted(&self, name: &str) -> Option<&Arc<Undeleted>> {
+    pub(crate) fn undeleted(&self, name: &str) -> Option<&Arc<Undeleted>> {
         self.pasts.get(name)?.undeleted.as_ref().filter(|undeleted| undeleted.from == self.topic(name).phy)
     }
 
-    pub fn undeleted_compacted(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Undeleted>)> {
+    pub(crate) fn undeleted_compacted(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Undeleted>)> {
         self.pasts.keys().filter_map(|name| Some((name, self.undeleted(name).filter(|it| it.is_compacted)?)))
     }
 
     /// The topics whose undelete has begun, and is not finished: the present topic already owns the parts of the log
     /// that these remains still list.
-    pub fn undeleting(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Remains>)> {
+    pub(crate) fn undeleting(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Remains>)> {
         self.all_remains().filter(|(name, remains)| self.earlier_parts(name) == remains.log)
     }
 
     /// Whether the record at the commit log offset `phy` belongs to a deleted topic of this name.
-    pub fn is_deleted(&self, name: &str, phy: u64) -> bool {
+    pub(crate) fn is_deleted(&self, name: &str, phy: u64) -> bool {
         phy < self.topic(name).phy && !self.earlier_parts(name).iter().any(|part| part.contains(&phy))
     }
 
     /// The parts of the commit log before the name's last deletion that belong to the present topic.
-    pub fn earlier_parts(&self, name: &str) -> &[Range<u64>] {
+    pub(crate) fn earlier_parts(&self, name: &str) -> &[Range<u64>] {
         self.undeleted(name).map_or(&[], |undeleted| &undeleted.log)
     }
 
     /// The commit log offset before which the present topic has no record.
-    pub fn history_begins(&self, name: &str) -> u64 {
+    pub(crate) fn history_begins(&self, name: &str) -> u64 {
         self.earlier_parts(name).first().map_or(self.topic(name).phy, |part| part.start)
     }
 
     /// Call after the deletion, whose offset ends the last part of `remains.log`.
-    pub fn add_remains(&mut self, mut remains: Remains) {
+    pub(crate) fn add_remains(&mut self, mut remains: Remains) {
         let name: Arc<str> = remains.config.topic_name.as_str().into();
         if let Some(last) = remains.log.last_mut() {
             last.end = self.topic(&name).phy;
@@ -188,7 +188,7 @@ impl Generations {
 
     /// Records the deletion of `topics` at `next`, after a kill has interrupted it. `all_remains` describes those of
     /// them that can be undeleted. The table may have been saved with their deletion, which must not be recorded twice.
-    pub fn finish_deletion(&mut self, topics: Vec<Arc<str>>, all_remains: &[Remains], next: Generation) {
+    pub(crate) fn finish_deletion(&mut self, topics: Vec<Arc<str>>, all_remains: &[Remains], next: Generation) {
         for name in topics {
             let Some(remains) = all_remains.iter().find(|remains| remains.config.topic_name == *name) else {
                 self.end_topic(name, next);
@@ -208,7 +208,7 @@ impl Generations {
 
     /// Call when the deletion at the commit log offset `at` is final or undone. `log_end` is the present end of the
     /// log.
-    pub fn remove_remains(&mut self, name: &Arc<str>, at: u64, log_end: u64) {
+    pub(crate) fn remove_remains(&mut self, name: &Arc<str>, at: u64, log_end: u64) {
         let present_begins = self.history_begins(name);
         let is_deleting = self.deleting.contains(name);
         self.edit_past(name, |past| {
@@ -224,16 +224,16 @@ impl Generations {
     }
 
     /// Each topic with a final deletion, and the commit log offset before which its records must not be uploaded again.
-    pub fn erasures(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+    pub(crate) fn erasures(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
         self.pasts.iter().map(|(name, past)| (name.clone(), past.erased_to)).filter(|(_, end)| *end > 0)
     }
 
-    pub fn has_pasts(&self) -> bool {
+    pub(crate) fn has_pasts(&self) -> bool {
         !self.pasts.is_empty()
     }
 
     /// Marks the topics whose deletion begins. [`Generations::add_remains`] removes each mark.
-    pub fn set_deleting(&mut self, topics: BTreeSet<Arc<str>>) {
+    pub(crate) fn set_deleting(&mut self, topics: BTreeSet<Arc<str>>) {
         self.deleting = topics;
     }
 
@@ -242,7 +242,7 @@ impl Generations {
     ///
     /// `is_final` takes a topic and the commit log offset of its deletion, and says whether that can no longer be
     /// undone.
-    pub fn held_since(&self, properties: &str, phy: u64, is_final: impl Fn(&str, u64) -> bool) -> Option<i64> {
+    pub(crate) fn held_since(&self, properties: &str, phy: u64, is_final: impl Fn(&str, u64) -> bool) -> Option<i64> {
         if self.pasts.is_empty() && self.deleting.is_empty() {
             return None;
         }
@@ -271,7 +271,7 @@ impl Generations {
     }
 
     /// Begins an undelete. [`Generations::remove_remains`] finishes it.
-    pub fn undelete(&mut self, name: Arc<str>, undeleted: Undeleted) {
+    pub(crate) fn undelete(&mut self, name: Arc<str>, undeleted: Undeleted) {
         self.edit_past(&name, |past| past.undeleted = Some(Arc::new(undeleted)));
     }
 }

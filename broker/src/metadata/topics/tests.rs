@@ -184,23 +184,13 @@ fn a_recreated_topic_gets_the_id_of_its_leftover_queue_files() {
     assert!(!String::from_utf8(topics.file_text()).unwrap().contains("lost"));
     let made = topics.auto_create("lost", template("TBW102", 4), 8).unwrap().unwrap();
     assert_eq!(made.id, lost.id);
-    assert!(topics.delete_unlisted().is_empty());
+    assert!(topics.unused().is_empty());
 
     let (mut topics, _) = Topics::load(&boot(), None, [("lost".to_owned(), 3, QueueType::Plain)], 7);
-    assert_eq!(topics.delete_unlisted(), ["lost".into()]);
+    assert_eq!(topics.unused(), ["lost".into()]);
+    topics.remove_unlisted("lost");
     let table = topics.snapshot();
     assert!(table.stored("lost").is_none() && table.by_id(lost.id).is_none());
-}
-
-#[test]
-fn only_retry_topics_of_pop_go_with_their_topic() {
-    let mut topics = fresh();
-    for name in ["%RETRY%g_T", "%RETRY%g+T", "%RETRY%h_T", "%RETRY%g"] {
-        topics.ensure(name, 1, 0, None, 8).unwrap();
-    }
-    let groups = || ["g", "h", "i"].into_iter().map(Arc::from);
-    let found = topics.pop_retry_topics("T", groups(), |group| group == "h_T");
-    assert_eq!(found, ["%RETRY%g_T".into(), "%RETRY%g+T".into()] as [Arc<str>; 2]);
 }
 
 #[test]
@@ -236,7 +226,11 @@ fn changes_bring_a_shards_table_to_the_same_state_as_a_snapshot() {
             2 => drop(topics.delete([name.as_str(), light.as_str()], step)),
             3 => drop(topics.create_light_queue(&light, 2)),
             4 => drop(topics.adopt([(name, 3, QueueType::Plain)])),
-            5 => drop(topics.delete_unlisted()),
+            5 => {
+                for name in topics.unused() {
+                    topics.remove_unlisted(&name);
+                }
+            }
             _ => {
                 topics.take_changes().iter().for_each(|change| drop(table.change(change)));
                 let shown = |table: &TopicTable| {

@@ -26,7 +26,7 @@ use uringmq_store::{StoreError, store_files};
 
 /// The `GET_ALL_DELAY_OFFSET` header field by which a starting master asks a slave for the work that the slave did
 /// while acting as master.
-pub const FIELD: &str = "handOver";
+pub(crate) const FIELD: &str = "handOver";
 const FILE: &str = store_files::ESCAPED.name();
 /// How long a starting master waits for a NameServer, and then for each slave's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -114,7 +114,7 @@ impl Report {
 }
 
 /// Persists the work that this slave did for its master, so that it survives a restart. Does nothing if unchanged.
-pub async fn save(shard: &Rc<Shard>) {
+pub(crate) async fn save(shard: &Rc<Shard>) {
     let escape = shard.get::<Escape>();
     if let Err(e) = escape.file.save(shard, FILE, Report::text(shard)).await
         && let Some(times) = escape.save_failures.note(shard.now_ms())
@@ -124,13 +124,13 @@ pub async fn save(shard: &Rc<Shard>) {
 }
 
 /// Stops acting as master until the next check of the group's members, and waits briefly for in-flight sends.
-pub async fn stop_acting(shard: &Shard) {
+pub(crate) async fn stop_acting(shard: &Shard) {
     crate::replication::acting::set_acting(shard, false);
     poll::until(SETTLE_MAX, || shard.get::<Escape>().under_way.get() == 0).await;
 }
 
 /// Returns this slave's hand-over report for its master. The slave stops acting first, so that the report is complete.
-pub async fn give(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
+pub(crate) async fn give(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
     stop_acting(shard).await;
     Report::text(shard).await
 }
@@ -138,7 +138,7 @@ pub async fn give(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
 /// Loads the work done in a master's place: by this broker before it restarted and, on a master, by its slaves.
 /// Afterwards every shard can query it ([`crate::delivery::escape::was_done`]). Returns the offset that the slaves
 /// reached in each delay level. Call it after the broker has registered and before its services start.
-pub async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
+pub(crate) async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
     let config = shard.config();
     let mut levels = BTreeMap::new();
     let mut done = Done::default();

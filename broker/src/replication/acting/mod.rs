@@ -2,7 +2,7 @@
 //!
 //! Delay levels run as on a master; [`pending_work`] covers timers, half messages and pops. [`hand_over`] reports
 //! all four to the returning master.
-pub mod hand_over;
+pub(crate) mod hand_over;
 pub(crate) mod pending_work;
 
 use crate::control::Control;
@@ -17,7 +17,7 @@ use uringmq_runtime::spawn_local;
 
 /// Polls the group's live members, and acts as master while this slave has the smallest broker id. Runs until shutdown
 /// begins, on shard 0 of a slave that may act as master.
-pub async fn follow(shard: Rc<Shard>) {
+pub(crate) async fn follow(shard: Rc<Shard>) {
     spawn_local(pending_work::run(shard.clone())).detach();
     while !shard.stopping.is_closed() {
         let (cluster, name, id) = {

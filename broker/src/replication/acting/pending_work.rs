@@ -152,7 +152,7 @@ struct ActingPeriod<'s> {
 
 impl<'s> ActingPeriod<'s> {
     fn new(shard: &'s Rc<Shard>) -> Self {
-        let recalls = RefCell::new(Recalls::with_skew(shard.config().timer_precision_ms, shard.skew_ms()));
+        let recalls = RefCell::new(Recalls::new(shard.config().timer_precision_ms, shard.skew_ms()));
         ActingPeriod { shard, recalls, failures: SharedLogLimiter::default() }
     }
 

@@ -78,7 +78,7 @@ enum AskError {
 }
 
 #[derive(Debug, Error)]
-pub enum AgentError {
+pub(crate) enum AgentError {
     #[error("failed to start the heartbeat threads: {0}")]
     HeartbeatThreads(io::Error),
     #[error("failed to start the controller client thread: {0}")]
@@ -94,7 +94,7 @@ struct Intervals {
     lease: Duration,
 }
 
-pub struct Agent {
+pub(crate) struct Agent {
     endpoint: BrokerEndpoint,
     /// See [`BrokerEndpoint::advertised`].
     address: String,

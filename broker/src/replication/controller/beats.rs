@@ -75,7 +75,7 @@ struct Thread {
 }
 
 /// Owns the heartbeat threads, which end when this is dropped.
-pub struct Heartbeats {
+pub(crate) struct Heartbeats {
     content: Arc<Content>,
     threads: Vec<Thread>,
     /// Whether this start continues the connections of a restart within the process.
@@ -88,7 +88,7 @@ pub struct Heartbeats {
 impl Heartbeats {
     /// Starts the heartbeat threads, reusing any sockets inherited across a restart. They send nothing until `once` or
     /// `start_periodic` is called.
-    pub fn start(
+    pub(crate) fn start(
         config: &BrokerConfig,
         endpoint: BrokerEndpoint,
         offsets: Arc<HeartbeatOffsets>,
@@ -137,7 +137,7 @@ impl Heartbeats {
     }
 
     /// From now on, heartbeats go to these controllers.
-    pub fn send_to(&mut self, controllers: &[HostPort]) {
+    pub(crate) fn send_to(&mut self, controllers: &[HostPort]) {
         let mut unlisted = 0;
         self.threads.retain(|thread| {
             let is_listed = controllers.contains(&thread.at);
@@ -157,7 +157,7 @@ impl Heartbeats {
 
     /// Sends one heartbeat to each controller. Returns when all attempts are over, soon after most have succeeded, or
     /// after [`THREAD_WAIT`].
-    pub fn once(&self, id: i64) {
+    pub(crate) fn once(&self, id: i64) {
         let successes = self.request(id);
         let mut until = Instant::now() + THREAD_WAIT;
         let mut sent = 0;
@@ -199,13 +199,13 @@ impl Heartbeats {
     }
 
     /// Starts sending a heartbeat every `brokerHeartbeatInterval`.
-    pub fn start_periodic(&self, id: i64) {
+    pub(crate) fn start_periodic(&self, id: i64) {
         self.content.periodic_id.get_or_init(|| id);
         self.content.is_restarting.store(false, Ordering::Relaxed);
     }
 
     /// Stops the threads, and returns the open sockets of those that exit in time.
-    pub fn end(self) -> HeartbeatSockets {
+    pub(crate) fn end(self) -> HeartbeatSockets {
         drop((self.threads, self.socket_sender));
         let until = Instant::now() + THREAD_WAIT;
         HeartbeatSockets(std::iter::from_fn(|| self.sockets.recv_deadline(until).ok()).collect())

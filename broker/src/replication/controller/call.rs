@@ -16,25 +16,30 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUTS: Timeouts =
     Timeouts { connect: Duration::from_secs(1), write: Duration::from_secs(1), read: RESPONSE_TIMEOUT };
 
-pub fn connect(transport: &Transport, at: &HostPort) -> io::Result<Stream> {
+pub(crate) fn connect(transport: &Transport, at: &HostPort) -> io::Result<Stream> {
     blocking::connect_peer(&at.to_string(), transport, TIMEOUTS)
 }
 
 /// Sends a one-way request.
-pub fn oneway(transport: &Transport, stream: &mut Stream, code: i32, ext: &[(&str, Value<'_>)]) -> io::Result<()> {
+pub(crate) fn oneway(
+    transport: &Transport,
+    stream: &mut Stream,
+    code: i32,
+    ext: &[(&str, Value<'_>)],
+) -> io::Result<()> {
     let mut frame = Vec::new();
     transport.write_request(&mut frame, (code, 0, true), ext, &[]);
     stream.write_all(&frame)
 }
 
 /// A connection whose requests are signed with the broker's credentials.
-pub struct ControllerConnection {
+pub(crate) struct ControllerConnection {
     transport: Arc<Transport>,
     client: Client,
 }
 
 impl ControllerConnection {
-    pub fn connect(transport: &Arc<Transport>, at: &HostPort) -> io::Result<Self> {
+    pub(crate) fn connect(transport: &Arc<Transport>, at: &HostPort) -> io::Result<Self> {
         let client = Client::new(connect(transport, at)?, Framing::default()).with_response_timeout(RESPONSE_TIMEOUT);
         Ok(ControllerConnection { transport: transport.clone(), client })
     }
@@ -48,7 +53,12 @@ impl ControllerConnection {
     }
 
     /// Returns the response, whatever its code.
-    pub fn call(&mut self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) -> Result<OwnedCommand, CallError> {
+    pub(crate) fn call(
+        &mut self,
+        code: i32,
+        ext: &[(&str, Value<'_>)],
+        body: &[u8],
+    ) -> Result<OwnedCommand, CallError> {
         self.client.call(Request { code, ext, body, signer: self.transport.credentials() })
     }
 }

@@ -27,7 +27,7 @@ const LISTED_MAX: usize = CONTROLLERS_MAX + 1;
 /// The time between DNS lookups while some name has never resolved.
 const LOOKUP_SOON: Duration = Duration::from_secs(1);
 
-pub struct ControllerList {
+pub(crate) struct ControllerList {
     /// The value of `controllerAddr`. Saved members are used only if they were saved with the same value.
     setting: String,
     /// The entries of `controllerAddr`, or with DNS discovery their latest addresses.
@@ -45,7 +45,7 @@ pub struct ControllerList {
 
 impl ControllerList {
     /// Loads the saved members. If DNS discovery is enabled, blocks for the first lookup and starts the lookup thread.
-    pub fn open(config: &BrokerConfig) -> io::Result<Self> {
+    pub(crate) fn open(config: &BrokerConfig) -> io::Result<Self> {
         let mut list = ControllerList {
             setting: joined(&config.controller_addr.0),
             configured: config.controller_addr.0.clone(),
@@ -87,7 +87,7 @@ impl ControllerList {
     }
 
     /// Returns all controller addresses without duplicates, the leader's member list first.
-    pub fn all(&self) -> Vec<HostPort> {
+    pub(crate) fn all(&self) -> Vec<HostPort> {
         if self.is_of_node && !self.members.is_empty() {
             return self.members.clone();
         }
@@ -101,7 +101,7 @@ impl ControllerList {
     }
 
     /// Applies the result of a new DNS lookup, if there is one.
-    pub fn take_lookup(&mut self) {
+    pub(crate) fn take_lookup(&mut self) {
         if let Some(found) = self.lookups.as_ref().and_then(|lookups| lookups.try_recv().ok()) {
             self.configured = found;
             self.publish();
@@ -109,7 +109,7 @@ impl ControllerList {
     }
 
     /// Adopts and saves the leader's list of controller addresses, separated by `;`.
-    pub fn take_members(&mut self, listed: &str) {
+    pub(crate) fn take_members(&mut self, listed: &str) {
         let members = match read_list(listed) {
             Ok(members) => members,
             Err(why) => {

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 
 #[derive(Debug, Default)]
-pub struct HeartbeatSockets(pub Vec<(HostPort, TcpStream)>);
+pub(crate) struct HeartbeatSockets(pub Vec<(HostPort, TcpStream)>);
 
 fn close_on_exec(fd: RawFd, on: bool) -> io::Result<()> {
     let flag = if on { libc::FD_CLOEXEC } else { 0 };
@@ -34,17 +34,17 @@ pub(crate) fn adopt(fd: RawFd) -> Option<OwnedFd> {
 impl HeartbeatSockets {
     /// The environment variable that passes the sockets across a restart: `address=descriptor` entries separated by
     /// `,`.
-    pub const VARIABLE: &str = "URINGMQ_HEARTBEATS";
+    pub(crate) const VARIABLE: &str = "URINGMQ_HEARTBEATS";
 
     /// Keeps the sockets open across `exec`, and returns the value for [`HeartbeatSockets::VARIABLE`].
-    pub fn hand_on(self) -> String {
+    pub(crate) fn hand_on(self) -> String {
         let entry =
             |(at, stream): (HostPort, TcpStream)| Some(format!("{at}={}", keep_across_exec(stream.into()).ok()?));
         self.0.into_iter().filter_map(entry).collect::<Vec<_>>().join(",")
     }
 
     /// Adopts the sockets inherited across `exec`. Ignores descriptors that are not connected sockets.
-    pub fn take_over() -> Self {
+    pub(crate) fn take_over() -> Self {
         std::env::var(Self::VARIABLE).map_or_else(|_| HeartbeatSockets::default(), |text| Self::of_text(&text))
     }
 

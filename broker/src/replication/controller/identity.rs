@@ -35,7 +35,7 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let code = self.check_code.as_ref().map_or(String::new(), |code| format!("#{code}"));
         format!("{}#{}#{}{code}", self.cluster, self.broker, self.id)
     }
@@ -66,7 +66,7 @@ impl Files {
 ///
 /// # Errors
 /// Fails if the file is unreadable or malformed, or belongs to another broker.
-pub fn read(path: &Path, cluster: &str, broker: &str) -> Result<Option<Identity>, IdentityError> {
+pub(crate) fn read(path: &Path, cluster: &str, broker: &str) -> Result<Option<Identity>, IdentityError> {
     let text = match fs::read_to_string(path).inspect(|text| store_reads::count(text.len())) {
         Ok(text) => text,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),

@@ -21,7 +21,7 @@ pub(in crate::replication) struct LastMaster {
 
 impl LastMaster {
     /// Returns `None` unless `view` names another broker as master.
-    pub fn of(view: &View, own_id: i64, own_address: String) -> Option<Self> {
+    pub(crate) fn of(view: &View, own_id: i64, own_address: String) -> Option<Self> {
         let master = view.master.clone().filter(|master| master.id != own_id)?;
         Some(LastMaster {
             own_id,
@@ -33,11 +33,11 @@ impl LastMaster {
     }
 
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
-    pub fn read(root: &Path) -> Option<Self> {
+    pub(crate) fn read(root: &Path) -> Option<Self> {
         LAST_MASTER.read_copy(&LAST_MASTER.path(root)).ok()
     }
 
-    pub async fn save(&self, shard: &Shard) -> Result<(), StoreError> {
+    pub(crate) async fn save(&self, shard: &Shard) -> Result<(), StoreError> {
         LAST_MASTER.save(&shard.io, &shard.config().store_root, self).await
     }
 }

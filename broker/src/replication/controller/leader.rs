@@ -18,7 +18,7 @@ const CONFIRMATION_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Unusable(ArcSwap<Vec<HostPort>>);
 
 impl Unusable {
-    pub fn contains(&self, at: &HostPort) -> bool {
+    pub(crate) fn contains(&self, at: &HostPort) -> bool {
         self.0.load().contains(at)
     }
 

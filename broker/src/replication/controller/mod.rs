@@ -16,8 +16,8 @@ mod leader;
 mod reach;
 mod registration_file;
 
-pub use agent::{Agent, AgentError};
-pub use heartbeat_sockets::HeartbeatSockets;
+pub(crate) use agent::{Agent, AgentError};
+pub(crate) use heartbeat_sockets::HeartbeatSockets;
 pub(crate) use reach::Reach;
 
 use crate::base::disk_watch::DiskWatch;
@@ -42,7 +42,7 @@ const ORDERS_MAX: usize = 64;
 
 /// The broker group's master and SyncStateSet, as reported by the controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
+pub(crate) struct View {
     pub master: Option<Master>,
     /// The master epoch; 0 before the first election.
     pub epoch: i32,
@@ -51,7 +51,7 @@ pub struct View {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Master {
+pub(crate) struct Master {
     pub id: i64,
     /// The address of the master's broker port, not its HA port.
     pub address: String,
@@ -59,7 +59,7 @@ pub struct Master {
 
 /// The role that the controller has assigned to a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     Master {
         epoch: i32,
     },
@@ -69,19 +69,19 @@ pub enum Role {
 
 impl View {
     /// The role of broker `id`; `None` while the group has no master.
-    pub fn role_of(&self, id: i64) -> Option<Role> {
+    pub(crate) fn role_of(&self, id: i64) -> Option<Role> {
         let master = self.master.as_ref()?;
         Some(if master.id == id { Role::Master { epoch: self.epoch } } else { Role::Slave })
     }
 
     /// Returns the master epoch and the SyncStateSet epoch, which order views by age.
-    pub fn stamp(&self) -> SyncStateVersion {
+    pub(crate) fn stamp(&self) -> SyncStateVersion {
         SyncStateVersion { epoch: self.epoch, set_epoch: self.set_epoch }
     }
 
     /// Replaces this view with `received` unless that is older, and returns whether it did. A view can come from a poll
     /// or from the response to a change, so views can arrive out of order.
-    pub fn renew(&mut self, received: View) -> bool {
+    pub(crate) fn renew(&mut self, received: View) -> bool {
         let is_current = received.stamp() >= self.stamp();
         if is_current {
             *self = received;
@@ -91,7 +91,7 @@ impl View {
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum AlterError {
+pub(crate) enum AlterError {
     /// The change was not applied and never will be. The current SyncStateSet is unknown.
     #[error("failed to alter the SyncStateSet: {0}")]
     NotMade(String),
@@ -103,7 +103,7 @@ pub enum AlterError {
 }
 
 /// A command for the agent thread.
-pub enum Order {
+pub(crate) enum Order {
     /// Polls the controller at once, for example after `NOTIFY_BROKER_ROLE_CHANGED`.
     Look,
     /// Sends `CONTROLLER_ALTER_SYNC_STATE_SET` for a master. `done` receives the resulting view.
@@ -114,17 +114,13 @@ pub enum Order {
 
 /// The commit log state that heartbeats report. The shards keep it up to date.
 #[derive(Debug, Default)]
-pub struct HeartbeatOffsets {
+pub(crate) struct HeartbeatOffsets {
     pub epoch: AtomicI64,
     pub max_offset: AtomicI64,
     pub confirm_offset: AtomicI64,
 }
 
 impl HeartbeatOffsets {
-    pub fn set_log(&self, end: u64, confirm: u64) {
-        self.store(end, confirm as i64);
-    }
-
     /// Sets the log offsets that heartbeats report, adjusted for elections. A replica that has not caught up since an
     /// empty or unclean start reports `UNVERIFIED_LOG` as its confirm offset. A replica that lacks the data from before
     /// its log reports an end offset of 0, so that elections rank it last in its epoch.
@@ -142,7 +138,7 @@ impl HeartbeatOffsets {
 
 /// The shards' handle to the agent thread. Cheap to clone.
 #[derive(Clone)]
-pub struct Replicas {
+pub(crate) struct Replicas {
     /// The broker id that the controller assigned to this broker.
     pub id: i64,
     /// The log state that heartbeats report.
@@ -216,7 +212,7 @@ impl Replicas {
 
     /// Asks the agent to poll the controller. If its command queue is full, the request is dropped, which is harmless
     /// because the queue already holds poll requests.
-    pub fn look(&self) {
+    pub(crate) fn look(&self) {
         let _ = self.orders.try_send(Order::Look);
     }
 
@@ -225,7 +221,7 @@ impl Replicas {
     ///
     /// # Errors
     /// See [`AlterError`].
-    pub async fn alter(&self, change: Change) -> Result<View, AlterError> {
+    pub(crate) async fn alter(&self, change: Change) -> Result<View, AlterError> {
         let (done, answer) = flume::bounded(1);
         self.orders.send_async(Order::Alter { change, done }).await.map_err(|_| AlterError::Stopping)?;
         answer.recv_async().await.unwrap_or(Err(AlterError::Stopping))
@@ -233,7 +229,7 @@ impl Replicas {
 
     /// Stops the agent thread, and returns its heartbeat sockets, which stay open.
     #[expect(clippy::disallowed_methods, reason = "runs after the shards stop")]
-    pub fn end(&self) -> HeartbeatSockets {
+    pub(crate) fn end(&self) -> HeartbeatSockets {
         let (sender, sockets) = flume::bounded(1);
         match self.orders.send(Order::End(sender)) {
             Ok(()) => sockets.recv().unwrap_or_default(),
@@ -244,7 +240,7 @@ impl Replicas {
 
 /// How this broker is known to the controller.
 #[derive(Clone, Debug)]
-pub struct BrokerEndpoint {
+pub(crate) struct BrokerEndpoint {
     pub cluster: String,
     pub broker: String,
     pub address: SocketAddr,

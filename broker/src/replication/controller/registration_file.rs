@@ -33,19 +33,19 @@ pub(super) struct RegistrationFile {
 }
 
 impl RegistrationFile {
-    pub fn open(config: &BrokerConfig) -> Self {
+    pub(crate) fn open(config: &BrokerConfig) -> Self {
         let path = store_files::REGISTRATION.path(&config.store_root);
         let is_own = |saved: &Registration| saved.cluster == config.cluster_name && saved.name == config.broker_name;
         RegistrationFile { saved: sealed_file::read(&path).filter(is_own), path, saving: None }
     }
 
-    pub fn serial(&self) -> u64 {
+    pub(crate) fn serial(&self) -> u64 {
         self.saved.as_ref().map_or(0, |saved| saved.serial)
     }
 
     /// Starts a save, and returns false if one is running. It has a thread of its own, because the agent must be able
     /// to resign while the disk hangs.
-    pub fn begin_save(&mut self, registration: Registration) -> bool {
+    pub(crate) fn begin_save(&mut self, registration: Registration) -> bool {
         if self.saving.is_some() {
             return false;
         }
@@ -62,7 +62,7 @@ impl RegistrationFile {
     }
 
     /// Waits up to `limit` for a running save. Returns true if that has now succeeded.
-    pub fn finish_save(&mut self, limit: Duration) -> bool {
+    pub(crate) fn finish_save(&mut self, limit: Duration) -> bool {
         let Some(saving) = self.saving.take() else { return false };
         match saving.recv_timeout(limit) {
             Ok(Ok(saved)) => {

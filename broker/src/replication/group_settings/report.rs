@@ -57,7 +57,7 @@ pub(crate) fn respond(shard: &Shard) -> Response {
 
 impl Report {
     /// Returns `None` unless a broker of this group responds.
-    pub async fn fetch(shard: &Shard, address: &str) -> Option<Report> {
+    pub(crate) async fn fetch(shard: &Shard, address: &str) -> Option<Report> {
         let name = shard.config().broker_name.clone();
         let fields = [(FIELD, true.into())];
         let asked = (request::GET_BROKER_CONFIG, &fields[..], &[][..]);

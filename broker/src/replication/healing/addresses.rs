@@ -25,7 +25,7 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub fn add(&self, address: &str) -> Result<(), BrokerError> {
+    pub(crate) fn add(&self, address: &str) -> Result<(), BrokerError> {
         if !address.parse::<HostPort>().is_ok_and(|at| check_host(&at.host).is_ok() && at.to_string() == address) {
             return Err(BrokerError::refused(response::INVALID_PARAMETER, format!("{OWN_ADDRESS} must be HOST:PORT")));
         }
@@ -37,12 +37,12 @@ impl Addresses {
         Ok(())
     }
 
-    pub fn announced(&self) -> Vec<String> {
+    pub(crate) fn announced(&self) -> Vec<String> {
         let announced = self.announced.borrow();
         announced.iter().filter(|(_, at)| at.elapsed() < ANNOUNCED_TTL).map(|(it, _)| it.clone()).collect()
     }
 
-    pub async fn all(&self, shard: &Shard) -> Vec<String> {
+    pub(crate) async fn all(&self, shard: &Shard) -> Vec<String> {
         let mut all = BTreeSet::from_iter(self.announced());
         all.extend(calls::followed_master(shard).map(|master| master.broker));
         let config = shard.config();

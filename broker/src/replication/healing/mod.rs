@@ -52,12 +52,12 @@ impl Component for Healing {
 }
 
 impl Healing {
-    pub fn of(shard: &Shard) -> &Self {
+    pub(crate) fn of(shard: &Shard) -> &Self {
         shard.assert_shard_zero();
         shard.get()
     }
 
-    pub fn add_metrics(&self, out: &mut Metrics) {
+    pub(crate) fn add_metrics(&self, out: &mut Metrics) {
         out.set(names::REPAIRED, self.repaired.get() as f64);
         out.set(names::UNREPAIRED, self.damage.total.get() as f64);
         out.set(names::SCRUBBED, self.scrubbed_bytes.get() as f64);

@@ -22,13 +22,13 @@ pub(super) struct PeerWait(Cell<Option<Outage>>);
 
 impl PeerWait {
     /// Ends the outage. Call it when all replicas have responded.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.0.take();
     }
 
     /// Records a read that could not be repaired because a replica is unreachable. Returns true once the wait has
     /// expired and the record should be skipped.
-    pub fn is_over(&self, record: PhyOffset, now: Instant) -> bool {
+    pub(crate) fn is_over(&self, record: PhyOffset, now: Instant) -> bool {
         // Nothing watches the replica between reads, so it may have been back during a long pause. Another record then
         // gets a new wait. The same record does not, or a consumer that seldom retries would never get past it.
         let ongoing = self.0.get().filter(|outage| outage.last_record == record || now - outage.last_read < WAIT);

@@ -22,7 +22,7 @@ pub(super) struct QueueFronts {
 
 impl QueueFronts {
     /// Checks `records`, the verified log from offset `at` on.
-    pub async fn check(&mut self, shard: &Rc<Shard>, at: PhyOffset, records: &[u8]) {
+    pub(crate) async fn check(&mut self, shard: &Rc<Shard>, at: PhyOffset, records: &[u8]) {
         let mut fronts = Vec::new();
         // Collects a record if it is the oldest of its queue so far. `queued` is false for one that gets no entry.
         let mut add = |d: Dispatch<'_>| {
@@ -49,7 +49,7 @@ impl QueueFronts {
     }
 
     /// Call when the pass has covered the whole log.
-    pub fn finish(self, shard: &Shard) {
+    pub(crate) fn finish(self, shard: &Shard) {
         if !self.has_found_hidden {
             shard.findings.clear(FINDING);
         }

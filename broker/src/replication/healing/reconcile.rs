@@ -64,7 +64,7 @@ impl Window {
     }
 
     /// Returns the local copy's record at the log offset `offset`, if it is intact.
-    pub fn own_record(&self, offset: u64) -> Option<&[u8]> {
+    pub(crate) fn own_record(&self, offset: u64) -> Option<&[u8]> {
         self.record(&self.own, (offset - self.from) as usize).map(|found| found.bytes)
     }
 
@@ -119,7 +119,7 @@ impl Window {
     }
 
     /// Corrects `own`, starting with the record at log offset `start`.
-    pub fn reconcile(&mut self, start: u64) -> Reconciled {
+    pub(crate) fn reconcile(&mut self, start: u64) -> Reconciled {
         let mut result = Reconciled::default();
         let mut position = (start - self.from) as usize;
         let mut corrected = self.own.clone();

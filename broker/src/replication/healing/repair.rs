@@ -64,7 +64,7 @@ pub(super) struct Outcome {
 
 impl Outcome {
     /// The checked records, up to any damage that remains.
-    pub fn intact_records(&self) -> &[u8] {
+    pub(crate) fn intact_records(&self) -> &[u8] {
         // The blank record that ends a segment can reach beyond the window.
         let position = |offset: u64| self.window.own.len().min((offset - self.window.from) as usize);
         &self.window.own[position(self.intact.start)..position(self.intact.end)]

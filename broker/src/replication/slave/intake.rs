@@ -62,7 +62,7 @@ pub(super) struct Intake {
 impl Intake {
     /// `end` is the current end offset of this slave's log. `known` holds the bytes before `end` that the master
     /// will not send.
-    pub fn new(end: u64, known: &[u8]) -> Self {
+    pub(crate) fn new(end: u64, known: &[u8]) -> Self {
         let mut received = Received::default();
         received.bytes.extend_from_slice(known);
         Intake {
@@ -79,7 +79,7 @@ impl Intake {
     }
 
     /// Makes [`append_and_report`] return `Ok`, between two of its steps.
-    pub fn set_qualified(&self) {
+    pub(crate) fn set_qualified(&self) {
         self.has_qualified.set(true);
         self.filled.set();
     }

@@ -25,7 +25,7 @@ pub(super) struct KnownMaster {
 impl KnownMaster {
     /// `name` is the master's broker address in controller mode, and otherwise its HA address. Fails if the master
     /// belongs to another group.
-    pub async fn identify(shard: &Rc<Shard>, name: &str) -> Result<Self, Ended> {
+    pub(crate) async fn identify(shard: &Rc<Shard>, name: &str) -> Result<Self, Ended> {
         let named = ask_group(shard, name).await?;
         if let Some((address, group)) = &named {
             master_identity::check(shard, address, group).await?;
@@ -42,7 +42,7 @@ impl KnownMaster {
     }
 
     /// Connects to the HA port. If the master greets, checks that this port belongs to the group too.
-    pub async fn open_link(&self, shard: &Shard) -> Result<Link, Ended> {
+    pub(crate) async fn open_link(&self, shard: &Shard) -> Result<Link, Ended> {
         let link = connect(shard, &self.ha_address).await?;
         if self.greets {
             greeting::check_master(shard, &link).await?;
@@ -53,7 +53,7 @@ impl KnownMaster {
 
     /// Both addresses: as the NameServers have reported them, or else as the master has named them itself. `None` only
     /// with `haMasterAddress`, for a master without the greeting, until a NameServer has responded.
-    pub async fn addresses(&self, shard: &Rc<Shard>) -> Option<Master> {
+    pub(crate) async fn addresses(&self, shard: &Rc<Shard>) -> Option<Master> {
         let named_by_itself = || Some(Master { ha: self.ha_address.clone(), broker: self.broker_address.clone()? });
         master_broker(shard).await.or_else(named_by_itself)
     }

@@ -147,14 +147,14 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    pub fn push(&mut self, entry: &Entry) {
+    pub(crate) fn push(&mut self, entry: &Entry) {
         let mut line = fastjson::to_vec_strict(entry);
         line.push(b'\n');
         self.lines.push_back(line);
     }
 
     /// Adds rows as entries of up to `PAGE_ROWS` each, yielding to other tasks in between.
-    pub async fn push_rows<R>(&mut self, mut rows: impl Iterator<Item = R>, entry: impl Fn(Vec<R>) -> Entry) {
+    pub(crate) async fn push_rows<R>(&mut self, mut rows: impl Iterator<Item = R>, entry: impl Fn(Vec<R>) -> Entry) {
         loop {
             let page: Vec<R> = rows.by_ref().take(PAGE_ROWS).collect();
             let count = page.len();
@@ -168,16 +168,16 @@ impl Lines {
         }
     }
 
-    pub fn append(&mut self, mut other: Lines) {
+    pub(crate) fn append(&mut self, mut other: Lines) {
         self.lines.append(&mut other.lines);
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }
 
     /// The body of the next record: whole lines, or a part of one that is too long.
-    pub fn next_body(&self, segment_bytes: u64) -> Vec<u8> {
+    pub(crate) fn next_body(&self, segment_bytes: u64) -> Vec<u8> {
         let limit = BODY_BYTES_MAX.min(segment_bytes as usize / 2);
         let first = &self.lines[0][self.written..];
         let mut body = first[..first.len().min(limit)].to_vec();
@@ -190,7 +190,7 @@ impl Lines {
         body
     }
 
-    pub fn message<'a>(&self, shard: &Shard, topic: &'a Arc<Topic>, body: &'a [u8]) -> NewMessage<'a> {
+    pub(crate) fn message<'a>(&self, shard: &Shard, topic: &'a Arc<Topic>, body: &'a [u8]) -> NewMessage<'a> {
         let properties = if self.names_users { USERS_CHANGED } else { "" };
         NewMessage {
             flag: if self.written > 0 { CONTINUES } else { 0 },
@@ -200,7 +200,7 @@ impl Lines {
     }
 
     /// Consumes `bytes` of the pending lines, after a record with a body of that length was stored.
-    pub fn advance(&mut self, bytes: usize) {
+    pub(crate) fn advance(&mut self, bytes: usize) {
         (self.written, self.names_users) = (self.written + bytes, false);
         while let Some(length) = self.lines.front().map(Vec::len).filter(|length| *length <= self.written) {
             self.written -= length;
@@ -216,12 +216,12 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub fn is_inside_line(&self) -> bool {
+    pub(crate) fn is_inside_line(&self) -> bool {
         !self.partial.is_empty()
     }
 
     /// Decodes one state log record, and returns the entries that it completes. An entry can span several records.
-    pub async fn decode(&mut self, record: &Record<'_>) -> Vec<Entry> {
+    pub(crate) async fn decode(&mut self, record: &Record<'_>) -> Vec<Entry> {
         if record.prepared_transaction_offset != AUTHENTIC_MARK {
             return Vec::new();
         }

@@ -22,17 +22,17 @@ impl Component for IdWatch {
 }
 
 impl IdWatch {
-    pub fn of(shard: &Shard) -> &Self {
+    pub(crate) fn of(shard: &Shard) -> &Self {
         assert_eq!(shard.id, shard.ha_shard, "only the replication shard may use this state");
         shard.get()
     }
 
-    pub fn record_received(&self, end: u64) {
+    pub(crate) fn record_received(&self, end: u64) {
         self.received_to.set(self.received_to.get().max(end));
     }
 
     /// Records that the link wants an id for a queue entry. If this returns false, it must register the topic again.
-    pub fn admit(&self, id: TopicId) -> bool {
+    pub(crate) fn admit(&self, id: TopicId) -> bool {
         let mut unused = self.unused.borrow_mut();
         if !unused.contains(&id) {
             return true;
@@ -45,14 +45,14 @@ impl IdWatch {
     }
 
     /// Watches `ids` instead of the previous ones. Returns a log offset that is beyond all their earlier uses.
-    pub fn watch(&self, ids: HashSet<TopicId>) -> u64 {
+    pub(crate) fn watch(&self, ids: HashSet<TopicId>) -> u64 {
         self.unused.replace(ids);
         self.is_closed.set(false);
         self.received_to.get()
     }
 
     /// Returns the watched ids that were not used, and refuses them until the next `watch`.
-    pub fn close(&self) -> HashSet<TopicId> {
+    pub(crate) fn close(&self) -> HashSet<TopicId> {
         self.is_closed.set(true);
         self.unused.borrow().clone()
     }

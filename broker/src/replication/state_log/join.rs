@@ -93,18 +93,23 @@ enum Offer {
 
 impl Session {
     /// Whether a slave that polls should run another [`Session::round`].
-    pub fn may_ask_again(&self) -> bool {
+    pub(crate) fn may_ask_again(&self) -> bool {
         self.refused.is_some_and(|at| at.elapsed() >= ASK_AGAIN)
     }
 
     /// Whether the slave may have begun to apply the state log. It must not poll then.
-    pub fn is_joined(shard: &Shard) -> bool {
+    pub(crate) fn is_joined(shard: &Shard) -> bool {
         StateLog::of(shard).position.borrow().next.is_some()
     }
 
     /// Runs one sync round, which fetches a snapshot if the slave needs one. With a `ticket` (the slave waits to join
     /// the SyncStateSet), also catches up and saves the metadata. Returns false if the state log is not in use.
-    pub async fn round(&mut self, shard: &Rc<Shard>, conn: &Conn, ticket: Option<u64>) -> Result<bool, CopyError> {
+    pub(crate) async fn round(
+        &mut self,
+        shard: &Rc<Shard>,
+        conn: &Conn,
+        ticket: Option<u64>,
+    ) -> Result<bool, CopyError> {
         let state = StateLog::of(shard);
         let config = shard.config();
         let is_joining = self.checked.is_none() || ticket.is_some();

@@ -76,14 +76,14 @@ impl Component for StateLog {
 }
 
 impl StateLog {
-    pub fn of(shard: &Shard) -> &Self {
+    pub(crate) fn of(shard: &Shard) -> &Self {
         shard.assert_shard_zero();
         shard.get()
     }
 
     /// Records that a request changed this slave's metadata. The master's values replace the change within
     /// `slaveTablesPeriodMs`.
-    pub fn record_local_change(&self) {
+    pub(crate) fn record_local_change(&self) {
         self.has_local_change.set(true);
     }
 }

@@ -45,7 +45,7 @@ struct OpenSnapshot {
 }
 
 impl Reader {
-    pub fn seek(&self, next: Option<u64>) {
+    pub(crate) fn seek(&self, next: Option<u64>) {
         self.next.set(next);
         self.decoder.take();
         self.snapshot.take();

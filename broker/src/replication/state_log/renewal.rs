@@ -28,7 +28,7 @@ pub(super) struct Written {
 
 impl Written {
     /// Whether a state log that ends at the queue offset `next` needs a new snapshot.
-    pub fn is_outdated(&self, shard: &Shard, next: u64) -> bool {
+    pub(crate) fn is_outdated(&self, shard: &Shard, next: u64) -> bool {
         let config = shard.config();
         let records = next.saturating_sub(self.next);
         // A snapshot that is larger than the whole log would expire by being written, again and again.

@@ -32,7 +32,7 @@ pub(super) enum MasterTables {
 }
 
 impl MasterTables {
-    pub fn of(is_complete: Option<bool>) -> Self {
+    pub(crate) fn of(is_complete: Option<bool>) -> Self {
         match is_complete {
             Some(true) => MasterTables::Complete,
             Some(false) => MasterTables::Doubtful,

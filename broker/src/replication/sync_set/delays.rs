@@ -30,7 +30,7 @@ pub(super) struct Delays {
 
 impl Delays {
     /// Samples the `awaited` replicas and those on probation. `acked` returns `None` for one that is not connected.
-    pub fn sample(
+    pub(crate) fn sample(
         &mut self,
         awaited: &BTreeSet<i64>,
         acked: impl Fn(i64) -> Option<u64>,
@@ -56,16 +56,16 @@ impl Delays {
         }
     }
 
-    pub fn is_slow(&self, id: i64) -> bool {
+    pub(crate) fn is_slow(&self, id: i64) -> bool {
         self.records.get(&id).is_some_and(|record| record.is_slow)
     }
 
     /// Whether a replica is not merely slow, but has confirmed nothing for `limit`.
-    pub fn is_stalled(&self, id: i64, limit: Duration) -> bool {
+    pub(crate) fn is_stalled(&self, id: i64, limit: Duration) -> bool {
         self.records.get(&id).is_some_and(|record| record.stalled >= limit)
     }
 
-    pub fn is_on_probation(&self, id: i64) -> bool {
+    pub(crate) fn is_on_probation(&self, id: i64) -> bool {
         self.records.get(&id).is_some_and(|record| !record.probation.is_zero())
     }
 }

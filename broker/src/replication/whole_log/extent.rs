@@ -39,12 +39,12 @@ fn layout(config: &BrokerConfig) -> String {
 
 impl Extent {
     /// The extent of a log that begins at `min`.
-    pub fn new(config: &BrokerConfig, min: u64) -> Self {
+    pub(crate) fn new(config: &BrokerConfig, min: u64) -> Self {
         Extent { layout: layout(config), start: min, indexed_from: min, ..Extent::default() }
     }
 
     /// Returns `None` if the file is missing, damaged, or describes another log.
-    pub async fn load(io: &Io, config: &BrokerConfig) -> Option<Self> {
+    pub(crate) async fn load(io: &Io, config: &BrokerConfig) -> Option<Self> {
         let extent: Extent = LOG_EXTENT.load(io, &config.store_root).await.ok()??;
         // A file may have been saved without a checksum, but a changed digit moves an offset off a segment's start.
         let offsets = [extent.start, extent.expired, extent.indexed_from, extent.suspect.unwrap_or(0)];
@@ -52,20 +52,20 @@ impl Extent {
         (is_intact && extent.layout == layout(config)).then_some(extent)
     }
 
-    pub async fn save(&self, io: &Io, config: &BrokerConfig) -> Result<(), StoreError> {
+    pub(crate) async fn save(&self, io: &Io, config: &BrokerConfig) -> Result<(), StoreError> {
         if self.peers.is_empty() {
             return Ok(());
         }
         LOG_EXTENT.save(io, &config.store_root, self).await
     }
 
-    pub fn expire(&mut self, to: u64) {
+    pub(crate) fn expire(&mut self, to: u64) {
         self.expired = self.expired.max(to);
         self.start = self.start.max(self.expired);
     }
 
     /// Says what is missing from a log that begins at `min` and has these incomplete segments.
-    pub fn describe_lack(&self, min: u64, holes: &BTreeSet<u64>) -> Option<String> {
+    pub(crate) fn describe_lack(&self, min: u64, holes: &BTreeSet<u64>) -> Option<String> {
         let parts = [
             (self.start < min).then(|| format!("the segments from {} to {min}", self.start)),
             holes.first().map(|first| format!("all or part of segment {first:020}")),

@@ -85,7 +85,7 @@ pub(super) struct Fetcher<'a> {
 
 impl Fetcher<'_> {
     /// Copies `range`, which begins with a segment and ends with it or with one of its records.
-    pub async fn copy(&self, peer: &Replica, range: Range<u64>) -> Result<(), FetchError> {
+    pub(crate) async fn copy(&self, peer: &Replica, range: Range<u64>) -> Result<(), FetchError> {
         let mut window = Window { from: range.start, ..Window::default() };
         let mut is_closed = false;
         for at in range.clone().step_by(CHUNK_BYTES) {

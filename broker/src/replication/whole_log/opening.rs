@@ -58,7 +58,7 @@ pub(crate) struct Opening<'a> {
 impl<'a> Opening<'a> {
     /// Prepares the log for recovery. `synced` is the offset of its last synced record. Returns `None` for a broker
     /// that knows no peer.
-    pub async fn begin(
+    pub(crate) async fn begin(
         io: &'a Io,
         config: &'a BrokerConfig,
         keeper: &'a AclStore,
@@ -292,7 +292,7 @@ impl<'a> Opening<'a> {
     }
 
     /// Records what the recovered queues cover, and reports what the log lacks.
-    pub async fn finish(mut self, opened: &Opened) {
+    pub(crate) async fn finish(mut self, opened: &Opened) {
         let log = opened.min.0..opened.end.0;
         let report = &opened.report;
         let extent = &mut self.extent;

@@ -33,7 +33,7 @@ pub(super) struct SourceChoice {
 
 impl SourceChoice {
     /// Fetches the segment that begins at `start`. Fails only if this replica's own disk does.
-    pub async fn fetch(
+    pub(crate) async fn fetch(
         &mut self,
         shard: &Rc<Shard>,
         files: &Files,

@@ -19,7 +19,7 @@ pub(super) struct Disks {
 }
 
 impl Disks {
-    pub async fn measure(shard: &Shard) -> Self {
+    pub(crate) async fn measure(shard: &Shard) -> Self {
         let config = shard.config();
         let dirs = config.log_dirs();
         let spaces = places::spaces(&shard.io, &dirs).await.into_iter().take(dirs.writable().len()).flatten().collect();
@@ -27,19 +27,19 @@ impl Disks {
     }
 
     /// Whether the broker would delete unexpired segments, or refuse sends.
-    pub fn are_full(&self) -> bool {
+    pub(crate) fn are_full(&self) -> bool {
         !self.spaces.iter().any(|space| self.limits.is_in(*space))
     }
 
     /// The bytes that can be added before the disks are near their limits.
-    pub fn room(&self) -> u64 {
+    pub(crate) fn room(&self) -> u64 {
         let free_percent = 100 - self.limits.used_percent_max.saturating_sub(MARGIN_PERCENT);
         let free_bytes = self.limits.free_bytes_min.saturating_add(MARGIN_SEGMENTS * self.segment_bytes);
         let kept_free = |space: &Space| (space.total_bytes / 100 * u64::from(free_percent)).max(free_bytes);
         self.spaces.iter().map(|space| space.free_bytes.saturating_sub(kept_free(space))).sum()
     }
 
-    pub fn report(&self, shard: &Shard) {
+    pub(crate) fn report(&self, shard: &Shard) {
         if !self.are_full() {
             return shard.findings.clear(FINDING);
         }

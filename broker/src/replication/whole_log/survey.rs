@@ -30,7 +30,7 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub async fn round(&mut self, shard: &Shard, files: &Files) -> Result<(), StoreError> {
+    pub(crate) async fn round(&mut self, shard: &Shard, files: &Files) -> Result<(), StoreError> {
         let state = WholeLog::of(shard);
         let first = state.first(shard);
         let active = files.start_of(shard.settled_end().0);
@@ -49,7 +49,7 @@ impl Survey {
     }
 
     /// Makes the next rounds read a segment again that was fetched.
-    pub fn forget(&mut self, start: u64) {
+    pub(crate) fn forget(&mut self, start: u64) {
         self.holes.remove(&start);
         self.examined.remove(&start);
     }

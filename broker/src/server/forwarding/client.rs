@@ -34,7 +34,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    pub fn refuse(self, shard: &Shard, code: i32, remark: &'static str) {
+    pub(crate) fn refuse(self, shard: &Shard, code: i32, remark: &'static str) {
         shard.respond_or_refuse(self.origin, self.code, Response::err(code, remark));
     }
 }
@@ -72,12 +72,12 @@ struct HeartbeatForm {
 }
 
 impl Client {
-    pub fn new(conn: Rc<Conn>) -> Self {
+    pub(crate) fn new(conn: Rc<Conn>) -> Self {
         let (queue, deferred, link, is_registered, has_task, wakeup, registration, count) = Default::default();
         Client { conn, queue, deferred, link, is_registered, has_task, wakeup, registration, count }
     }
 
-    pub fn hold(&self, shard: &Shard, req: &Request<'_>) -> Held {
+    pub(crate) fn hold(&self, shard: &Shard, req: &Request<'_>) -> Held {
         self.conn.hold(req.frame.len());
         Held {
             frame: req.frame.to_vec(),
@@ -94,7 +94,7 @@ impl Client {
 
     /// Saves a heartbeat or `UNREGISTER_CLIENT` request for replay. Also forwards it, if this broker has registered the
     /// client with the master.
-    pub fn register(&self, shard: &Shard, req: &Request<'_>) {
+    pub(crate) fn register(&self, shard: &Shard, req: &Request<'_>) {
         let wrap = |out: &mut Vec<u8>| command::write_request(out, code::FORWARDED_REQUEST, 0, true, &[], req.frame);
         if self.is_registered.get()
             && let Some(link) = self.link.borrow().as_ref()
@@ -117,17 +117,17 @@ impl Client {
         *charge = Some(shard.memory.held.pool().charge(frames.len()));
     }
 
-    pub fn write_registration(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write_registration(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.registration.borrow().0);
     }
 
     /// The number of pending requests that expect a response.
-    pub fn unanswered(&self) -> usize {
+    pub(crate) fn unanswered(&self) -> usize {
         self.queue.borrow().iter().chain(&*self.deferred.borrow()).filter(|held| !held.origin.oneway).count()
     }
 
     /// Removes all waiting requests, in their order of arrival.
-    pub fn take_all(&self) -> Vec<Held> {
+    pub(crate) fn take_all(&self) -> Vec<Held> {
         let mut all = self.deferred.take();
         all.extend(self.queue.take());
         all.sort_by_key(|held| held.number);

@@ -115,7 +115,12 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub async fn open(shard: &Shard, conns: &Rc<Conns>, master: &str, client: &Rc<Client>) -> Result<Self, SyncError> {
+    pub(crate) async fn open(
+        shard: &Shard,
+        conns: &Rc<Conns>,
+        master: &str,
+        client: &Rc<Client>,
+    ) -> Result<Self, SyncError> {
         let _permit = ConnectionPermit::take().map_err(SyncError::Address)?;
         let exchange =
             Rc::new(Exchange { client: client.clone(), sent: RefCell::default(), returned: RefCell::default() });
@@ -125,17 +130,17 @@ impl Link {
         Ok(Link { conn, exchange, _permit })
     }
 
-    pub fn is_usable(&self) -> bool {
+    pub(crate) fn is_usable(&self) -> bool {
         self.conn.0.is_open() && self.exchange.returned.borrow().is_empty()
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.exchange.sent.borrow().is_empty()
     }
 
     /// Sends the client's queued requests and returns their number. One-way requests are wrapped as two-way, so that
     /// the master can reject them with `GO_AWAY`.
-    pub fn send_queue(&self) -> usize {
+    pub(crate) fn send_queue(&self) -> usize {
         let client = &self.exchange.client;
         let mut queue = client.queue.borrow_mut();
         // A registration makes the client's group rebalance, which must not follow from the queries of a rebalance.
@@ -171,7 +176,7 @@ impl Link {
     /// If the connection has broken, they fail only once the master is replaced, or after [`SETTLE_MAX`]. Clients retry
     /// at once, and a dying process closes its sockets one by one. An earlier failure would let a client spend its last
     /// attempts on the same master, through slaves whose connections are still open.
-    pub async fn close(self, shard: &Shard, is_master_replaced: impl Fn() -> bool) {
+    pub(crate) async fn close(self, shard: &Shard, is_master_replaced: impl Fn() -> bool) {
         let Exchange { client, sent, returned } = &*self.exchange;
         let has_only_polls = || sent.borrow().values().all(|held| rules::is_poll(held.code));
         let is_master_gone = || !self.conn.0.is_open() && is_master_replaced();

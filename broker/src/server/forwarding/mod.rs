@@ -75,7 +75,7 @@ impl Component for Forwarding {
 }
 
 impl Forwarding {
-    pub fn new(mode: Mode, links: Conns, intake: Intake) -> Self {
+    pub(crate) fn new(mode: Mode, links: Conns, intake: Intake) -> Self {
         let (ports, switches, is_stopping, clients, dismissed, outage, changes, tasks, is_watching) =
             Default::default();
         let mode = Cell::new(mode);
@@ -96,7 +96,7 @@ impl Forwarding {
         }
     }
 
-    pub fn of(shard: &Shard) -> &Self {
+    pub(crate) fn of(shard: &Shard) -> &Self {
         shard.get()
     }
 
@@ -105,7 +105,7 @@ impl Forwarding {
     }
 
     /// Drops the state of a closed connection. Its queued one-way requests are still forwarded.
-    pub fn forget(&self, id: ConnId) {
+    pub(crate) fn forget(&self, id: ConnId) {
         self.dismissed.borrow_mut().remove(&id);
         if let Some(client) = self.clients.borrow_mut().remove(&id) {
             client.wakeup.set();

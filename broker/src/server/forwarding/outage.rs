@@ -21,17 +21,17 @@ pub(super) struct Outage(RefCell<Option<Failures>>);
 
 impl Outage {
     /// Records a failure to reach `master`. `is_final` means a permanent refusal, so requests stop waiting immediately.
-    pub fn record_failure(&self, master: Option<&str>, is_final: bool, now: Instant) {
+    pub(crate) fn record_failure(&self, master: Option<&str>, is_final: bool, now: Instant) {
         let earlier = self.0.take().filter(|known| known.master.as_deref() == master && now < known.last + OUTAGE_GAP);
         let deadline = if is_final { now } else { earlier.map_or(now + HOLD_MAX, |known| known.deadline) };
         self.0.replace(Some(Failures { master: master.map(str::to_owned), deadline, last: now }));
     }
 
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.0.take();
     }
 
-    pub fn should_fail_fast(&self, master: Option<&str>, now: Instant) -> bool {
+    pub(crate) fn should_fail_fast(&self, master: Option<&str>, now: Instant) -> bool {
         let applies = |known: &Failures| known.master.as_deref() == master && now < known.last + PROBE;
         self.0.borrow().as_ref().is_some_and(|known| applies(known) && now >= known.deadline)
     }

@@ -167,7 +167,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         reader: LogReader::new(io.clone(), &parts.store).verifying_prop_crc(config.verify_prop_crc),
         tail: RefCell::new(shard::tail_cache::TailCache::new(parts.pools.plan.tail_cache)),
         appends: Appends::new(parts.store.delay_levels_ms.clone(), parts.pools.sends.clone()),
-        queues: shard::queues::Queues::new(io.clone(), parts.store.clone()).with_tiering(tiering),
+        queues: shard::queues::Queues::new(io.clone(), parts.store.clone(), tiering),
         offsets: shard::offsets::Offsets::default(),
         dispatch,
         group_filters: RefCell::default(),

@@ -35,7 +35,7 @@ pub(crate) struct First {
 }
 
 impl Original {
-    pub fn first(&self) -> Option<&First> {
+    pub(crate) fn first(&self) -> Option<&First> {
         match self {
             Original::Stored(first) => Some(first),
             Original::Item(_) => None,

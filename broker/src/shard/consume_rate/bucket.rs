@@ -23,7 +23,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    pub fn full(rate: u32, now_ms: i64) -> Self {
+    pub(crate) fn full(rate: u32, now_ms: i64) -> Self {
         let empty = Bucket { rate: rate.into(), credit: 0, refilled_ms: now_ms, last_full_ms: now_ms };
         Bucket { credit: empty.capacity(), ..empty }
     }
@@ -45,13 +45,13 @@ impl Bucket {
         }
     }
 
-    pub fn set_rate(&mut self, rate: u32, now_ms: i64) {
+    pub(crate) fn set_rate(&mut self, rate: u32, now_ms: i64) {
         self.refill(now_ms);
         self.rate = rate.into();
     }
 
     /// Grants `wanted` messages, or a portion if that is less. The error is the time in ms until it can.
-    pub fn take(&mut self, wanted: usize, now_ms: i64) -> Result<usize, u64> {
+    pub(crate) fn take(&mut self, wanted: usize, now_ms: i64) -> Result<usize, u64> {
         self.refill(now_ms);
         let granted = wanted.min(self.portion() as usize);
         let left = self.credit - granted as i64 * MESSAGE;
@@ -63,12 +63,12 @@ impl Bucket {
     }
 
     /// Takes back messages that were granted and not delivered. A negative number charges for an excess.
-    pub fn settle(&mut self, unused: i64, now_ms: i64) {
+    pub(crate) fn settle(&mut self, unused: i64, now_ms: i64) {
         self.refill(now_ms);
         self.credit += unused * MESSAGE;
     }
 
-    pub fn is_saturated(&mut self, now_ms: i64) -> bool {
+    pub(crate) fn is_saturated(&mut self, now_ms: i64) -> bool {
         self.refill(now_ms);
         now_ms - self.last_full_ms > SATURATED_MS
     }

@@ -35,7 +35,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub fn new(rate: u32, now_ms: i64) -> Self {
+    pub(crate) fn new(rate: u32, now_ms: i64) -> Self {
         Line {
             bucket: RefCell::new(Some(Bucket::full(rate, now_ms))),
             waiting: RefCell::default(),
@@ -59,35 +59,35 @@ impl Line {
         }
     }
 
-    pub fn set_rate(&self, rate: u32, now_ms: i64) {
+    pub(crate) fn set_rate(&self, rate: u32, now_ms: i64) {
         self.with_bucket(|bucket| bucket.set_rate(rate, now_ms));
         self.wake_first();
     }
 
-    pub fn remove_limit(&self) {
+    pub(crate) fn remove_limit(&self) {
         self.bucket.take();
         self.wake_first();
     }
 
     /// Returns granted messages that were not delivered. A negative number charges for an excess.
-    pub fn settle(&self, unused: i64, now_ms: i64) {
+    pub(crate) fn settle(&self, unused: i64, now_ms: i64) {
         self.with_bucket(|bucket| bucket.settle(unused, now_ms));
         self.wake_first();
     }
 
-    pub fn is_holding_back(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_holding_back(&self, now_ms: i64) -> bool {
         !self.waiting.borrow().is_empty() || self.with_bucket(|bucket| bucket.is_saturated(now_ms)) == Some(true)
     }
 
     /// Grants up to `wanted` messages if that needs no wait and passes nobody, and otherwise 0.
-    pub fn take_now(&self, wanted: usize, now_ms: i64) -> usize {
+    pub(crate) fn take_now(&self, wanted: usize, now_ms: i64) -> usize {
         if self.waiting.borrow().is_empty() { self.take(wanted, now_ms).unwrap_or(0) } else { 0 }
     }
 
     /// Waits for a grant of up to `wanted` messages. Returns 0 if `cancelled` ends first.
     ///
     /// Do not drop this future: its place would stay in the line, and block all later requests.
-    pub async fn wait(&self, shard: &Shard, reader: Reader, wanted: usize, cancelled: impl Future) -> usize {
+    pub(crate) async fn wait(&self, shard: &Shard, reader: Reader, wanted: usize, cancelled: impl Future) -> usize {
         let kept = self.kept_places.borrow_mut().remove(&reader);
         let place = kept.unwrap_or_else(|| self.next_place.replace(self.next_place.get() + 1));
         let woken = Rc::new(Event::default());

@@ -14,20 +14,20 @@ pub(super) struct GroupNumbers {
 }
 
 impl GroupNumbers {
-    pub fn get(&self, name: &str) -> Option<GroupNo> {
+    pub(crate) fn get(&self, name: &str) -> Option<GroupNo> {
         self.by_name.get(name).map(|(no, _)| *no)
     }
 
-    pub fn names(&self) -> &HashMap<GroupNo, Arc<str>> {
+    pub(crate) fn names(&self) -> &HashMap<GroupNo, Arc<str>> {
         &self.names
     }
 
     /// The name of a group that has a row.
-    pub fn name(&self, no: GroupNo) -> Arc<str> {
+    pub(crate) fn name(&self, no: GroupNo) -> Arc<str> {
         self.names[&no].clone()
     }
 
-    pub fn add_row(&mut self, name: &str) -> GroupNo {
+    pub(crate) fn add_row(&mut self, name: &str) -> GroupNo {
         if let Some((no, rows)) = self.by_name.get_mut(name) {
             *rows += 1;
             return *no;
@@ -39,7 +39,7 @@ impl GroupNumbers {
         self.last
     }
 
-    pub fn remove_row(&mut self, no: GroupNo) {
+    pub(crate) fn remove_row(&mut self, no: GroupNo) {
         let name = &self.names[&no];
         let (_, rows) = self.by_name.get_mut(name).expect("both tables have the same groups");
         *rows -= 1;

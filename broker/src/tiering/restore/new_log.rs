@@ -25,13 +25,18 @@ fn create_segment(dir: &Path, start: u64, bytes: u64) -> Result<BufWriter<File>,
 }
 
 impl NewLog {
-    pub fn create(dir: &Path, segment_bytes: u64, start: u64, checksums: Checksums) -> Result<Self, RestoreError> {
+    pub(crate) fn create(
+        dir: &Path,
+        segment_bytes: u64,
+        start: u64,
+        checksums: Checksums,
+    ) -> Result<Self, RestoreError> {
         let file = create_segment(dir, start, segment_bytes)?;
         Ok(NewLog { dir: dir.to_owned(), segment_bytes, checksums, end: start, file, queues: HashSet::new() })
     }
 
     /// Appends a copy of the record `of`, keeping its queue offset and store time.
-    pub fn append(&mut self, of: &Record<'_>) -> Result<(), RestoreError> {
+    pub(crate) fn append(&mut self, of: &Record<'_>) -> Result<(), RestoreError> {
         let mut properties = message::without(of.properties, &[prop::CRC32]);
         // This log lacks most messages, so a `DEDUP_STAMP` would not prove that its record is the latest with its id or
         // key. A half message keeps it, because it is checked for resends only at its commit.
@@ -76,12 +81,12 @@ impl NewLog {
         Ok(())
     }
 
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.end
     }
 
     /// Returns the queues that have a record.
-    pub fn finish(mut self) -> Result<HashSet<(String, u32)>, RestoreError> {
+    pub(crate) fn finish(mut self) -> Result<HashSet<(String, u32)>, RestoreError> {
         self.file.flush().map_err(at(&self.dir))?;
         Ok(self.queues)
     }

@@ -1,7 +1,7 @@
 //! Builds the metadata tables of a restored store. They come from the tier's snapshot, extended with the topics and
 //! queue offsets that were uploaded after it.
 use super::{RestoreError, at};
-use crate::control::{generations, persist};
+use crate::control::{generations, table_file};
 use crate::metadata::attributes::{self, RESERVE_TIME};
 use crate::metadata::generations::Generations;
 use crate::tiering::snapshot::{GENERATIONS, OFFSETS, POSITIONS, Positions, table_names};
@@ -64,7 +64,7 @@ fn config_from_tier(tier: &Tier, name: &str, default_hours: u32) -> TopicConfig 
 }
 
 impl Tables {
-    pub fn of(snapshot: Snapshot) -> Result<Self, RestoreError> {
+    pub(crate) fn of(snapshot: Snapshot) -> Result<Self, RestoreError> {
         let mut files = Files::from_iter(snapshot.files);
         let mut offsets = Vec::new();
         for name in OFFSETS {
@@ -82,7 +82,7 @@ impl Tables {
         })
     }
 
-    pub fn offset(&self, topic: &str, queue: i32, group: &str) -> Option<u64> {
+    pub(crate) fn offset(&self, topic: &str, queue: i32, group: &str) -> Option<u64> {
         let queues = self.offsets.last()?.1.offset_table.get(&format!("{topic}@{group}"))?;
         u64::try_from(*queues.get(&queue)?).ok()
     }
@@ -90,7 +90,7 @@ impl Tables {
     /// Sets the next offset of every queue to follow its last message in the tier. Queues in `logged` are left out,
     /// because they have records in the new commit log, from which recovery derives it. Returns the number of messages
     /// in the tier.
-    pub fn continue_after(&mut self, tier: &Tier, logged: &HashSet<(String, u32)>, default_hours: u32) -> u64 {
+    pub(crate) fn continue_after(&mut self, tier: &Tier, logged: &HashSet<(String, u32)>, default_hours: u32) -> u64 {
         let ends = &mut self.positions.ends;
         let mut messages = 0;
         let mut restarted = HashSet::new();
@@ -141,7 +141,7 @@ impl Tables {
 
     /// A compaction topic with `reserve.time=0` opts out of the tier, and so is restored empty. This gives it an empty
     /// file for its earlier offsets, which would otherwise count as lost from the disk.
-    pub fn cover_opt_outs(&self, root: &Path) -> Result<(), RestoreError> {
+    pub(crate) fn cover_opt_outs(&self, root: &Path) -> Result<(), RestoreError> {
         let opts_out = |topic| attributes::is_compaction(topic) && attributes::reserve_hours(topic) == Some(0);
         // The names come from the bucket, and become paths.
         let is_wanted =
@@ -161,7 +161,7 @@ impl Tables {
     }
 
     /// Writes `config/`, and returns the numbers of topics and groups.
-    pub fn write(mut self, root: &Path) -> Result<(usize, usize), RestoreError> {
+    pub(crate) fn write(mut self, root: &Path) -> Result<(usize, usize), RestoreError> {
         // The file names come from the bucket and are not trusted, so write only known tables.
         self.files.retain(|name, _| table_names().any(|known| known == *name));
         self.files.extend(self.offsets.iter().map(|(name, table)| (name.to_string(), fastjson::to_vec_pretty(table))));
@@ -172,7 +172,7 @@ impl Tables {
             serde_json::to_vec(&self.positions.ends).expect("numbers and texts"),
         );
         for (name, text) in &self.files {
-            let path = persist::path(root, name);
+            let path = table_file::path(root, name);
             std::fs::create_dir_all(root.join("config"))
                 .and_then(|()| std::fs::write(&path, text))
                 .map_err(at(&path))?;

@@ -39,14 +39,14 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Record<'_>> {
 }
 
 impl<'t> Waiting<'t> {
-    pub fn new(tables: &'t Tables, spool: &Path) -> Result<Self, RestoreError> {
+    pub(crate) fn new(tables: &'t Tables, spool: &Path) -> Result<Self, RestoreError> {
         let file = File::options().read(true).write(true).truncate(true).open(spool).map_err(at(spool))?;
         let replaced_to = tables.positions.unsettled.as_ref().map_or(0, |unsettled| unsettled.timers.replaced_to);
         Ok(Waiting { tables, spool: BufWriter::new(file), path: spool.to_owned(), replaced_to })
     }
 
     /// Adds the next record of the old commit log to the candidates, unless the snapshot shows it as already processed.
-    pub fn offer(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
+    pub(crate) fn offer(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         let Some(record) = parse(bytes) else { return Ok(()) };
         if record.topic == names::WHEEL_TIMER_TOPIC {
             self.replaced_to = self.replaced_to.max(timer::carried_from(&record).map_or(0, |source| source.0 + 1));
@@ -96,7 +96,7 @@ impl<'t> Waiting<'t> {
     }
 
     /// Appends the selected records to `log`. Returns the numbers of timer messages and of delayed messages.
-    pub fn copy_to(mut self, log: &mut NewLog) -> Result<(u64, u64), RestoreError> {
+    pub(crate) fn copy_to(mut self, log: &mut NewLog) -> Result<(u64, u64), RestoreError> {
         let spool =
             self.spool.flush().and_then(|()| self.spool.rewind()).and_then(|()| self.spool.get_ref().try_clone());
         let mut spool = BufReader::new(spool.map_err(at(&self.path))?);

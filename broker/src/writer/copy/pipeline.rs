@@ -37,13 +37,13 @@ pub(super) struct Pipeline<'a> {
 }
 
 impl<'a> Pipeline<'a> {
-    pub fn new(shard: &'a Rc<Shard>, copier: &'a Copier, log: &'a mut Log) -> Self {
+    pub(crate) fn new(shard: &'a Rc<Shard>, copier: &'a Copier, log: &'a mut Log) -> Self {
         let started_to = log.written();
         Pipeline { shard, copier, log, placed: VecDeque::new(), writes: VecDeque::new(), started_to, has_room: true }
     }
 
     /// Appends `first`, and the chunks that arrive before the disk is idle again.
-    pub async fn run(mut self, first: Job) {
+    pub(crate) async fn run(mut self, first: Job) {
         self.place(first).await;
         while !self.placed.is_empty() {
             if self.start_write() {

@@ -61,37 +61,37 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub fn new(capacity: usize) -> Self {
+    pub(crate) fn new(capacity: usize) -> Self {
         let mut nodes = Vec::with_capacity(capacity + 1);
         nodes.push(Node::default());
         Index { buckets: vec![NONE; capacity], nodes, free: NONE, multiplier: fastrand::u64(..) | 1 }
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.free == NONE && self.nodes.len() > self.buckets.len()
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         size_of_val(&self.buckets[..]) + size_of_val(&self.nodes[..])
     }
 
-    pub fn get(&self, topic: TopicId, name: Name) -> Option<Entry> {
+    pub(crate) fn get(&self, topic: TopicId, name: Name) -> Option<Entry> {
         let (_, slot) = self.find(topic, name);
         self.entry(slot)
     }
 
     /// Reads the names' buckets in one tight loop, so that their cache misses overlap.
-    pub fn prefetch(&self, names: impl Iterator<Item = Name>) {
+    pub(crate) fn prefetch(&self, names: impl Iterator<Item = Name>) {
         let buckets = names.filter_map(|name| self.buckets.get(self.bucket(name)));
         std::hint::black_box(buckets.fold(0, |all, bucket| all | bucket));
     }
 
-    pub fn oldest(&self, queue: &AgeQueue) -> Option<Entry> {
+    pub(crate) fn oldest(&self, queue: &AgeQueue) -> Option<Entry> {
         self.entry(queue.oldest)
     }
 
     /// Makes [`Index::get`] miss the name. Returns what [`Index::show_again`] needs.
-    pub fn hide(&mut self, topic: TopicId, name: Name) -> Slot {
+    pub(crate) fn hide(&mut self, topic: TopicId, name: Name) -> Slot {
         let (before, slot) = self.find(topic, name);
         if slot != NONE {
             self.unlink(before, slot);
@@ -100,7 +100,7 @@ impl Index {
     }
 
     /// Undoes the hiding of the entry that `successor` replaced, unless that entry has been removed since.
-    pub fn show_again(&mut self, slot: Slot, successor: &Entry) {
+    pub(crate) fn show_again(&mut self, slot: Slot, successor: &Entry) {
         let precedes =
             |old: Entry| old.topic == successor.topic && old.name == successor.name && old.phy < successor.phy;
         if self.entry(slot).is_some_and(precedes) {
@@ -109,7 +109,7 @@ impl Index {
     }
 
     /// The index must not be full, nor show the name.
-    pub fn push_newest(&mut self, queue: &mut AgeQueue, entry: Entry) {
+    pub(crate) fn push_newest(&mut self, queue: &mut AgeQueue, entry: Entry) {
         let slot = self.add(entry, NONE);
         match queue.len {
             0 => queue.oldest = slot,
@@ -120,7 +120,7 @@ impl Index {
     }
 
     /// As [`Index::push_newest`], at the other end.
-    pub fn push_oldest(&mut self, queue: &mut AgeQueue, entry: Entry) {
+    pub(crate) fn push_oldest(&mut self, queue: &mut AgeQueue, entry: Entry) {
         queue.oldest = self.add(entry, queue.oldest);
         if queue.len == 0 {
             queue.newest = queue.oldest;
@@ -128,7 +128,7 @@ impl Index {
         queue.len += 1;
     }
 
-    pub fn pop_oldest(&mut self, queue: &mut AgeQueue) -> Option<Entry> {
+    pub(crate) fn pop_oldest(&mut self, queue: &mut AgeQueue) -> Option<Entry> {
         let slot = queue.oldest;
         let entry = self.entry(slot)?;
         let (before, shown) = self.find(entry.topic, entry.name);

@@ -43,7 +43,7 @@ pub(crate) struct Section<'a> {
 }
 
 impl<'a> List<'a> {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = [self.range.start, self.range.end].map(u64::to_be_bytes).concat();
         for Section { topic, since, entries } in &self.sections {
             out.reserve(SECTION_HEAD_BYTES + topic.len() + entries.len() * LISTED_BYTES);
@@ -60,7 +60,7 @@ impl<'a> List<'a> {
     }
 
     /// Returns `None` if the body ends within a part, or a topic's name is not UTF-8.
-    pub fn decode(mut body: &'a [u8]) -> Option<Self> {
+    pub(crate) fn decode(mut body: &'a [u8]) -> Option<Self> {
         let range = number(&mut body, 8)?..number(&mut body, 8)?;
         let mut sections = Vec::new();
         while let Some(length) = number(&mut body, 1) {

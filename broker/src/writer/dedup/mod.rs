@@ -53,12 +53,12 @@ pub(crate) struct Dedup {
 }
 
 impl Dedup {
-    pub fn of(shard: &Shard) -> &Self {
+    pub(crate) fn of(shard: &Shard) -> &Self {
         &shard.get::<Writer>().dedup
     }
 
     /// Creates an empty table for a log that ends at `log_end`. Checked sends wait until [`Dedup::end_loading`].
-    pub fn begin_loading(&self, shard: &Shard, log_end: PhyOffset) {
+    pub(crate) fn begin_loading(&self, shard: &Shard, log_end: PhyOffset) {
         // The table takes up to half of the memory for sends, so a broker without one gives up nothing.
         let capacity = (shard.appends.memory.limit() / 2 / index::ENTRY_BYTES).clamp(1, ENTRIES_MAX);
         let mut table = Table::new(capacity, log_end.0);
@@ -69,7 +69,7 @@ impl Dedup {
         self.parked.replace(Some(Vec::new()));
     }
 
-    pub fn end_loading(&self, shard: &Shard) {
+    pub(crate) fn end_loading(&self, shard: &Shard) {
         let parked = self.parked.take().unwrap_or_default();
         // Each goes to the front of the writer's inbox, so the last goes first.
         for send in parked.into_iter().rev() {

@@ -38,7 +38,7 @@ pub(super) struct Resend {
 impl Resend {
     /// Reports the duplicates to the sender's shard, and gives the other items back to the writer, which judges them
     /// again.
-    pub async fn settle(self, shard: Rc<Shard>) {
+    pub(crate) async fn settle(self, shard: Rc<Shard>) {
         let _task = shard.memory.task(self.send.lens.len() * (size_of::<Record<'_>>() + size_of::<First>()));
         let run = self.send.runs[0];
         let originals = self.compare(&shard).await;

@@ -32,12 +32,12 @@ const KEY_BIT: u64 = 1;
 pub(crate) struct Name(pub u64);
 
 impl Name {
-    pub fn is_key(self) -> bool {
+    pub(crate) fn is_key(self) -> bool {
         self.0 & KEY_BIT != 0
     }
 
     /// The name under which a recall with this `TIMER_DEL_UNIQKEY` is remembered.
-    pub fn of_recall(delete_key: &str) -> Self {
+    pub(crate) fn of_recall(delete_key: &str) -> Self {
         Name(hash(&[b"recall", delete_key.as_bytes()]) & !KEY_BIT)
     }
 }
@@ -51,14 +51,14 @@ pub(crate) struct Stamp {
 
 impl Stamp {
     /// Adds something that must be equal too, or absent in both messages.
-    pub fn with_detail(self, name: &str, value: Option<&str>) -> Self {
+    pub(crate) fn with_detail(self, name: &str, value: Option<&str>) -> Self {
         let Some(value) = value else { return self };
         Stamp { details: hash(&[&self.details.to_le_bytes(), name.as_bytes(), value.as_bytes()]), ..self }
     }
 
     /// Appends the property. Each letter from `a` to `p` stands for four bits. The first eight letters are the low
     /// halves of the name's bytes, the next eight their high halves, and the details follow likewise.
-    pub fn push(self, properties: &mut String) {
+    pub(crate) fn push(self, properties: &mut String) {
         let words = [self.name.0, self.name.0 >> 4, self.details, self.details >> 4];
         let letters = words.map(|word| ((word & LOW_NIBBLES) + u64::from(b'a') * EACH_BYTE).to_le_bytes());
         let value = std::str::from_utf8(letters.as_flattened()).expect("ASCII letters");
@@ -66,13 +66,13 @@ impl Stamp {
     }
 
     /// Returns `None` for any other value, such as that of a copy.
-    pub fn parse(value: &str) -> Option<Self> {
+    pub(crate) fn parse(value: &str) -> Option<Self> {
         Self::of_letters(value.as_bytes().try_into().ok()?)
     }
 
     /// Returns an encoded record's stamp if that is its last property, as it usually is. Earlier fields cannot pass for
     /// one, because the length of such short properties has a zero byte.
-    pub fn at_end(record: &[u8]) -> Option<Self> {
+    pub(crate) fn at_end(record: &[u8]) -> Option<Self> {
         let (before, letters) = record.strip_suffix(&[VALUE_END as u8])?.split_last_chunk()?;
         let others = before.strip_suffix(&[NAME_END as u8])?.strip_suffix(prop::DEDUP_STAMP.as_bytes())?;
         if !others.ends_with(&[VALUE_END as u8]) {
@@ -92,7 +92,7 @@ impl Stamp {
         Some(Stamp { name: Name(name_low | (name_high << 4)), details: details_low | (details_high << 4) })
     }
 
-    pub fn find(properties: &str) -> Option<Self> {
+    pub(crate) fn find(properties: &str) -> Option<Self> {
         message::property(properties, prop::DEDUP_STAMP).and_then(Stamp::parse)
     }
 }
@@ -118,7 +118,7 @@ pub(crate) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    pub fn of(properties: &'a str) -> Self {
+    pub(crate) fn of(properties: &'a str) -> Self {
         let mut found = Identity::default();
         for (name, value) in message::properties(properties) {
             match name {
@@ -145,13 +145,13 @@ impl<'a> Identity<'a> {
         found
     }
 
-    pub fn has_stamp(&self) -> bool {
+    pub(crate) fn has_stamp(&self) -> bool {
         self.inherited.is_some() || self.inherited_key_hash.is_some()
     }
 
     /// Whether the message is sent again on purpose, and so must be stored. A service that copies the properties of a
     /// received message and sets its own key sends a new message.
-    pub fn is_copy(&self) -> bool {
+    pub(crate) fn is_copy(&self) -> bool {
         let Some(inherited) = self.inherited else { return false };
         if self.key.is_none() {
             return true;
@@ -165,7 +165,7 @@ impl<'a> Identity<'a> {
     }
 
     /// Appends the `DEDUP_OF`, by which a later send of this message shows whether its key is new.
-    pub fn push_key_hash(&self, properties: &mut String) {
+    pub(crate) fn push_key_hash(&self, properties: &mut String) {
         message::push_property(properties, prop::DEDUP_OF, &self.key_hash());
     }
 
@@ -175,7 +175,7 @@ impl<'a> Identity<'a> {
 
     /// Returns `None` for a message that has neither a key nor an id. The same key in other light queues is another
     /// name. With a key, fewer details count, because the application may have built its message again.
-    pub fn stamp(&self, topic: &str, client: IpAddr, flag: i32) -> Option<Stamp> {
+    pub(crate) fn stamp(&self, topic: &str, client: IpAddr, flag: i32) -> Option<Stamp> {
         let in_group = |stamp: Stamp| stamp.with_detail(prop::SHARDING_KEY, self.message_group);
         if let Some(key) = self.key {
             let name = Name(hash(&[topic, self.lights, key].map(str::as_bytes)) | KEY_BIT);
@@ -187,7 +187,7 @@ impl<'a> Identity<'a> {
         Some(in_group(Stamp { name, details: details.wrapping_add(self.others) }))
     }
 
-    pub fn name_by_id(&self, topic: &str, client: IpAddr) -> Option<Name> {
+    pub(crate) fn name_by_id(&self, topic: &str, client: IpAddr) -> Option<Name> {
         Some(Name(mix(hash(&[topic, self.id?].map(str::as_bytes)) ^ self.sender(client)) & !KEY_BIT))
     }
 

@@ -49,11 +49,11 @@ pub(crate) struct Window {
 
 impl Window {
     /// Whether a record with this log offset and steady store time is within the window.
-    pub fn includes(&self, phy: u64, stored_ms: i64, now_ms: i64) -> bool {
+    pub(crate) fn includes(&self, phy: u64, stored_ms: i64, now_ms: i64) -> bool {
         phy >= self.since && now_ms.saturating_sub(stored_ms).max(0) < self.length_ms
     }
 
-    pub fn is_of_topic(&self) -> bool {
+    pub(crate) fn is_of_topic(&self) -> bool {
         !self.topic.is_empty()
     }
 }
@@ -74,17 +74,17 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    pub fn new(capacity: usize, log_end: u64) -> Self {
+    pub(crate) fn new(capacity: usize, log_end: u64) -> Self {
         Table { capacity, listed_to: log_end, ..Table::default() }
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.index.bytes() + self.unlisted.capacity() * size_of::<(Entry, Slot)>()
     }
 
     /// Applies a topic's attributes. Returns true if checks have just begun, begun to include ids, or ended. The
     /// topic's entries then count only from the log offset `since`.
-    pub fn configure(&mut self, topic: &Topic, since: u64) -> bool {
+    pub(crate) fn configure(&mut self, topic: &Topic, since: u64) -> bool {
         let length_ms = i64::from(topic.config.dedup_window_s()) * 1000;
         if length_ms == 0 && !self.windows.contains_key(&topic.id) {
             return false;
@@ -108,7 +108,7 @@ impl Table {
     }
 
     /// Applies the change of a topic, which is `None` if it was deleted.
-    pub fn follow(&mut self, id: TopicId, topic: Option<&Topic>, log_end: u64) {
+    pub(crate) fn follow(&mut self, id: TopicId, topic: Option<&Topic>, log_end: u64) {
         let Some(topic) = topic else {
             self.close(id);
             return;
@@ -126,24 +126,24 @@ impl Table {
     }
 
     /// How far back every resend is recognised. A timer is not, if its recall may have been forgotten.
-    pub fn covered_ms(&self, window: &Window, now_ms: i64) -> i64 {
+    pub(crate) fn covered_ms(&self, window: &Window, now_ms: i64) -> i64 {
         let lost_ms = window.lost_ms.max(self.windows[&RECALLS].lost_ms);
         lost_ms.map_or(window.length_ms, |lost_ms| (now_ms - lost_ms).clamp(0, window.length_ms))
     }
 
     /// Speeds up the lookups of these names that follow.
-    pub fn prefetch(&self, names: impl Iterator<Item = Name>) {
+    pub(crate) fn prefetch(&self, names: impl Iterator<Item = Name>) {
         self.index.prefetch(names);
     }
 
     /// `now_ms` is called only if the name is known.
-    pub fn latest(&self, topic: TopicId, name: Name, now_ms: impl FnOnce() -> i64) -> Option<Entry> {
+    pub(crate) fn latest(&self, topic: TopicId, name: Name, now_ms: impl FnOnce() -> i64) -> Option<Entry> {
         let entry = self.index.get(topic, name)?;
         self.windows.get(&topic)?.includes(entry.phy, entry.stored_ms, now_ms()).then_some(entry)
     }
 
     /// Adds the entry of a record that has just been placed. Its topic must have a window.
-    pub fn insert(&mut self, entry: Entry) {
+    pub(crate) fn insert(&mut self, entry: Entry) {
         let differs = |latest: Entry| latest.content != entry.content;
         let is_conflict =
             entry.name.is_key() && self.latest(entry.topic, entry.name, || entry.stored_ms).is_some_and(differs);
@@ -165,7 +165,7 @@ impl Table {
     }
 
     /// Adds an entry that is older than all others of its topic, unless it is obsolete or has no room.
-    pub fn restore(&mut self, entry: Entry, now_ms: i64) {
+    pub(crate) fn restore(&mut self, entry: Entry, now_ms: i64) {
         let Some((position, _, window)) = self.windows.get_full(&entry.topic) else { return };
         let is_wanted = window.lost_ms.is_none() && window.includes(entry.phy, entry.stored_ms, now_ms);
         if !is_wanted || self.index.get(entry.topic, entry.name).is_some() {
@@ -182,7 +182,7 @@ impl Table {
 
     /// Makes the next lists cover `range` too, if it ends where they would begin. `entries` are all that a scan found
     /// there, in log order.
-    pub fn add_unlisted(&mut self, range: Range<u64>, entries: &VecDeque<Entry>) {
+    pub(crate) fn add_unlisted(&mut self, range: Range<u64>, entries: &VecDeque<Entry>) {
         if range.end == self.listed_to {
             self.listed_to = range.start;
             for entry in entries.iter().rev() {
@@ -192,18 +192,18 @@ impl Table {
     }
 
     /// Removes an entry whose record proves nothing, unless it has been replaced.
-    pub fn forget(&mut self, entry: &Entry) {
+    pub(crate) fn forget(&mut self, entry: &Entry) {
         if self.latest(entry.topic, entry.name, || entry.stored_ms) == Some(*entry) {
             self.index.hide(entry.topic, entry.name);
         }
     }
 
-    pub fn forget_name(&mut self, topic: TopicId, name: Name) {
+    pub(crate) fn forget_name(&mut self, topic: TopicId, name: Name) {
         self.index.hide(topic, name);
     }
 
     /// Undoes the insertions from the log offset `written` on.
-    pub fn roll_back(&mut self, written: u64) {
+    pub(crate) fn roll_back(&mut self, written: u64) {
         let kept = self.unlisted.partition_point(|(entry, _)| entry.phy < written);
         for (entry, replaced) in self.unlisted.drain(kept..).rev() {
             self.index.hide(entry.topic, entry.name);
@@ -225,7 +225,7 @@ impl Table {
 
     /// Removes some obsolete entries of the window at `position`. Returns whether more may remain. A closed window
     /// that is empty is replaced by the last one.
-    pub fn expire(&mut self, position: usize, now_ms: i64, log_start: u64) -> bool {
+    pub(crate) fn expire(&mut self, position: usize, now_ms: i64, log_start: u64) -> bool {
         let window = &mut self.windows[position];
         for _ in 0..STEP_ENTRIES {
             let Some(oldest) = self.index.oldest(&window.entries) else {
@@ -246,7 +246,7 @@ impl Table {
         true
     }
 
-    pub fn is_list_due(&self, written: u64) -> bool {
+    pub(crate) fn is_list_due(&self, written: u64) -> bool {
         let has_many = self.unlisted.get(UNLISTED_ENTRIES_MAX - 1).is_some_and(|(entry, _)| entry.phy < written);
         !self.windows.is_empty()
             && (has_many || !self.reset.is_empty() || written >= self.listed_to + UNLISTED_BYTES_MAX)
@@ -254,7 +254,7 @@ impl Table {
 
     /// Takes the next list of entries below the log offset `written`. It exceeds `bytes_max` by one topic and one entry
     /// at most.
-    pub fn take_list(&mut self, written: u64, bytes_max: usize) -> List<'_> {
+    pub(crate) fn take_list(&mut self, written: u64, bytes_max: usize) -> List<'_> {
         let mut sections = BTreeMap::new();
         let mut bytes = 0;
         while bytes < bytes_max {

@@ -14,7 +14,7 @@ use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Receipt};
 
-pub const SETTLE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(10);
 /// Bounds the linear searches in `add`: both the number of open batches examined and the number of pops per batch.
 const SEARCHED_MAX: usize = 64;
 
@@ -29,13 +29,13 @@ struct Batch {
 }
 
 #[derive(Default)]
-pub struct Acks {
+pub(crate) struct Acks {
     open: Mutex<Vec<Batch>>,
 }
 
 /// Returns the message's bit in its pop's bitmap, or `None` if it cannot be batched because it is ordered or out of the
 /// bitmap's range.
-pub fn bit_of(receipt: &Receipt<'_>) -> Option<u128> {
+pub(crate) fn bit_of(receipt: &Receipt<'_>) -> Option<u128> {
     if receipt.revive_queue == ORDER_REVIVE_QUEUE {
         return None;
     }
@@ -44,7 +44,7 @@ pub fn bit_of(receipt: &Receipt<'_>) -> Option<u128> {
 }
 
 /// Adds an acknowledgement to a batch. The receiver yields the result once the broker has responded to the batch.
-pub fn add(
+pub(crate) fn add(
     client: &Arc<Client>,
     topic: &str,
     group: &str,

@@ -22,15 +22,15 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{FLAG_ONEWAY, Response};
 
 /// The capacity of a stream's command queue. It is large because a broker checks many open transactions at once.
-pub const QUEUED_MAX: usize = 4096;
+pub(crate) const QUEUED_MAX: usize = 4096;
 const PENDING_MAX: usize = 16;
 const REPLY_MAX: Duration = Duration::from_secs(5);
 
 /// The sending end of a telemetry stream's queue of encoded, length-prefixed commands.
-pub type Stream = mpsc::Sender<(Vec<u8>, Charge)>;
+pub(crate) type Stream = mpsc::Sender<(Vec<u8>, Charge)>;
 
 #[derive(Default)]
-pub struct Commands {
+pub(crate) struct Commands {
     /// The newest of the client's streams, and its connection.
     stream: Mutex<Option<(Stream, Arc<Peer>)>>,
     nonce: AtomicU64,
@@ -38,7 +38,7 @@ pub struct Commands {
     pending: Mutex<VecDeque<(String, oneshot::Sender<TelemetryCommand>)>>,
 }
 
-pub fn send(stream: &Stream, budget: &Arc<Budget>, status: Status, command: Option<Command>) -> Outcome<()> {
+pub(crate) fn send(stream: &Stream, budget: &Arc<Budget>, status: Status, command: Option<Command>) -> Outcome<()> {
     let mut encoded = Vec::new();
     frame(&mut encoded, &TelemetryCommand { status: Some(status), command });
     let charge = budget.charge(encoded.len());
@@ -46,24 +46,24 @@ pub fn send(stream: &Stream, budget: &Arc<Budget>, status: Status, command: Opti
 }
 
 impl Commands {
-    pub fn attach(&self, stream: Stream, peer: Arc<Peer>) {
+    pub(crate) fn attach(&self, stream: Stream, peer: Arc<Peer>) {
         *lock(&self.stream) = Some((stream, peer));
     }
 
-    pub fn peer(&self) -> Option<Arc<Peer>> {
+    pub(crate) fn peer(&self) -> Option<Arc<Peer>> {
         lock(&self.stream).as_ref().map(|(_, peer)| peer.clone())
     }
 
-    pub fn is_attached(&self) -> bool {
+    pub(crate) fn is_attached(&self) -> bool {
         lock(&self.stream).is_some()
     }
 
     /// Detaches `stream`. Returns false if a newer stream has already replaced it.
-    pub fn detach(&self, stream: &Stream) -> bool {
+    pub(crate) fn detach(&self, stream: &Stream) -> bool {
         lock(&self.stream).take_if(|(attached, _)| attached.same_channel(stream)).is_some()
     }
 
-    pub fn deliver_reply(&self, nonce: &str, reply: TelemetryCommand) {
+    pub(crate) fn deliver_reply(&self, nonce: &str, reply: TelemetryCommand) {
         let mut pending = lock(&self.pending);
         if let Some((_, asker)) = pending.iter().position(|(known, _)| known == nonce).and_then(|at| pending.remove(at))
         {
@@ -96,7 +96,7 @@ async fn ask(client: &Client, command: impl FnOnce(String) -> Command) -> Outcom
     reply.ok_or_else(|| Fault::internal(format!("the gRPC client has not replied in {} s", REPLY_MAX.as_secs())))
 }
 
-pub fn forward(client: &Arc<Client>, link: &Arc<Link>, frame: Frame) {
+pub(crate) fn forward(client: &Arc<Client>, link: &Arc<Link>, frame: Frame) {
     let pushed = match frame.head.code {
         request::CHECK_TRANSACTION_STATE => check_transaction(client, &frame),
         request::NOTIFY_UNSUBSCRIBE_LITE => {

@@ -7,12 +7,12 @@ use uringmq_proto::command::Value;
 use uringmq_proto::receipt::Receipt;
 
 /// The request field that makes a UringMQ broker refuse expired handles.
-pub fn strict() -> (&'static str, Value<'static>) {
+pub(crate) fn strict() -> (&'static str, Value<'static>) {
     ("strict", true.into())
 }
 
 /// One message in an acknowledgement request.
-pub struct Acknowledged {
+pub(crate) struct Acknowledged {
     /// The index of the message's pop within the batch.
     pop: usize,
     offset: i64,
@@ -21,14 +21,14 @@ pub struct Acknowledged {
 }
 
 impl Acknowledged {
-    pub fn new(pop: usize, receipt: &Receipt<'_>) -> Self {
+    pub(crate) fn new(pop: usize, receipt: &Receipt<'_>) -> Self {
         let visible_ms = receipt.pop_ms.saturating_add(receipt.invisible_ms);
         Acknowledged { pop, offset: receipt.queue_offset, visible_ms }
     }
 
     /// Fails if the successful response to a `strict` request lists this message as expired. The Apache broker sends no
     /// such list, so the gateway's clock is used instead.
-    pub fn check(&self, response: &Frame) -> Outcome<()> {
+    pub(crate) fn check(&self, response: &Frame) -> Outcome<()> {
         let is_own = |(pop, offset): (&str, &str)| pop.parse() == Ok(self.pop) && offset.parse() == Ok(self.offset);
         let is_expired = match response.head.get("expired") {
             Some(list) => list.split(',').filter_map(|entry| entry.split_once(':')).any(is_own),

@@ -36,14 +36,14 @@ enum IfExpired {
 }
 
 /// The consumer group and topic that a receipt handle belongs to.
-pub struct Subject {
+pub(crate) struct Subject {
     pub group: String,
     pub topic: String,
 }
 
 /// A receipt handle, which identifies one delivery of a message.
 #[derive(Clone)]
-pub struct Handle {
+pub(crate) struct Handle {
     pub subject: Arc<Subject>,
     pub lite_topic: Option<String>,
     /// The broker's POP receipt (`extraInfo`), followed by a space and the message's commit log offset.
@@ -56,7 +56,7 @@ pub struct Handle {
 
 /// Whether a delivery counts against the group's retry limit if the message comes again.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Attempt {
+pub(crate) enum Attempt {
     Counted,
     Uncounted,
     /// Uncounted only once for each message, so that one which kills its consumers still becomes a dead letter.
@@ -64,12 +64,12 @@ pub enum Attempt {
     Spared,
 }
 
-pub fn text_of(receipt: &Receipt<'_>, log_offset: i64) -> String {
+pub(crate) fn text_of(receipt: &Receipt<'_>, log_offset: i64) -> String {
     format!("{} {log_offset}", receipt.text())
 }
 
 impl Handle {
-    pub fn new(subject: Arc<Subject>, lite_topic: Option<&str>, text: String) -> Self {
+    pub(crate) fn new(subject: Arc<Subject>, lite_topic: Option<&str>, text: String) -> Self {
         Handle { subject, lite_topic: lite_topic.map(str::to_owned), text, first_pop_ms: None, is_last_attempt: false }
     }
 
@@ -99,7 +99,7 @@ impl Handle {
         client.ask_master(&self.subject.topic, broker, Request::new(code, ext, SETTLE_MAX)).await
     }
 
-    pub async fn acknowledge(&self, client: &Arc<Client>) -> Outcome<()> {
+    pub(crate) async fn acknowledge(&self, client: &Arc<Client>) -> Outcome<()> {
         let (receipt, Subject { group, topic }) = (self.receipt()?, &*self.subject);
         let bit_in_batch = if self.lite_topic.is_none() { acks::bit_of(&receipt) } else { None };
         match bit_in_batch {
@@ -129,7 +129,7 @@ impl Handle {
 
     /// Changes the invisible time and returns the replacement handle. With `suspend`, the next delivery does not count
     /// as another attempt.
-    pub async fn change(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
+    pub(crate) async fn change(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
         let attempt = if suspend { Attempt::Uncounted } else { Attempt::Counted };
         // A push consumer reports a failure by setting the pause before the retry. No retry follows the last attempt.
         let invisible_ms = if self.is_last_attempt && !suspend { 0 } else { invisible_ms };
@@ -138,7 +138,7 @@ impl Handle {
 
     /// Changes the invisible time on the gateway's own initiative. The broker rejects this if the client has already
     /// acknowledged or changed the message through any gateway.
-    pub async fn renew(&self, client: &Client, invisible: Duration, attempt: Attempt) -> Outcome<Handle> {
+    pub(crate) async fn renew(&self, client: &Client, invisible: Duration, attempt: Attempt) -> Outcome<Handle> {
         let first_pop_ms = self.first_pop_ms.unwrap_or(self.receipt()?.pop_ms);
         self.replace(client, invisible.as_millis() as i64, attempt, Some(first_pop_ms)).await
     }
@@ -183,7 +183,7 @@ impl Handle {
 
     /// Stores the message as a dead letter, and then acknowledges it. An expired handle is accepted, because clients
     /// retry a rejected call forever. `failures` is the number of failed deliveries, if it is known.
-    pub async fn dead_letter(&self, client: &Client, failures: Option<i32>) -> Outcome<()> {
+    pub(crate) async fn dead_letter(&self, client: &Client, failures: Option<i32>) -> Outcome<()> {
         let (receipt, topic) = self.receipt_and_topic()?;
         let Some(offset) = self.log_offset(&receipt).filter(|offset| *offset >= 0) else {
             return refuse(Code::InvalidReceiptHandle, "receipt_handle has no commit log offset");

@@ -16,11 +16,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The id of the assignment that every concurrent consumer has.
-pub const MAIN_ID: i32 = -1;
+pub(crate) const MAIN_ID: i32 = -1;
 /// The batch size that clients are told to ask for, and the most that a pop gives: its checkpoint has a bitmap of 32
 /// bits.
 /// Clients ask for less if their cache has less room.
-pub const FULL_BATCH: i32 = 32;
+pub(crate) const FULL_BATCH: i32 = 32;
 /// A consumer that acknowledges this many messages in a second is busy.
 const BUSY_PER_SECOND: u32 = 100;
 /// A larger response shows that bytes, not rounds, limit the consumer.
@@ -98,28 +98,28 @@ impl Observed {
 }
 
 #[derive(Default)]
-pub struct Prefetch {
+pub(crate) struct Prefetch {
     observed: Mutex<Observed>,
     acknowledged: Notify,
 }
 
 impl Prefetch {
     /// Records a query for assignments, and returns whether the consumer gets the extra ones.
-    pub fn record_query(&self) -> bool {
+    pub(crate) fn record_query(&self) -> bool {
         lock(&self.observed).query()
     }
 
-    pub fn record_response(&self, bytes: usize) {
+    pub(crate) fn record_response(&self, bytes: usize) {
         lock(&self.observed).was_last_response_large = bytes > SMALL_RESPONSE_BYTES_MAX;
     }
 
-    pub fn record_acknowledgement(&self) {
+    pub(crate) fn record_acknowledgement(&self) {
         lock(&self.observed).acknowledge();
         self.acknowledged.notify_waiters();
     }
 
     /// Must be called once per second.
-    pub fn tick(&self) {
+    pub(crate) fn tick(&self) {
         lock(&self.observed).tick();
     }
 
@@ -137,7 +137,13 @@ impl Prefetch {
 }
 
 /// Waits until a receive may pop, for at most `poll`. Returns how many messages it may take, or `None` if it gets none.
-pub async fn admit(client: &Client, receive: &Receive, queue_id: i32, batch_size: i32, poll: Duration) -> Option<i32> {
+pub(crate) async fn admit(
+    client: &Client,
+    receive: &Receive,
+    queue_id: i32,
+    batch_size: i32,
+    poll: Duration,
+) -> Option<i32> {
     let prefetch = &client.prefetch;
     let step = lock(&prefetch.observed).receive(queue_id, batch_size);
     match step {

@@ -15,7 +15,7 @@ const BROKEN_TICKS_MAX: u32 = 10;
 /// arrive before its settings, and reopening a stream takes a moment.
 const STREAMLESS_TICKS_MAX: u32 = 10;
 
-pub struct Presence {
+pub(crate) struct Presence {
     /// The connection of the last call.
     peer: Arc<Peer>,
     silent_ticks: u32,
@@ -25,20 +25,20 @@ pub struct Presence {
 }
 
 impl Presence {
-    pub fn new(peer: &Arc<Peer>) -> Self {
+    pub(crate) fn new(peer: &Arc<Peer>) -> Self {
         Presence { peer: peer.clone(), silent_ticks: 0, unconnected_ticks: 0, streamless_ticks: None }
     }
 
-    pub fn record_call(&mut self, peer: &Arc<Peer>) {
+    pub(crate) fn record_call(&mut self, peer: &Arc<Peer>) {
         (self.peer, self.silent_ticks, self.unconnected_ticks) = (peer.clone(), 0, 0);
     }
 
-    pub fn expect_stream(&mut self) {
+    pub(crate) fn expect_stream(&mut self) {
         self.streamless_ticks.get_or_insert(0);
     }
 
     /// Advances the timers by one second. `stream` is the connection that carries the client's telemetry stream.
-    pub fn tick(&mut self, client_id: &str, stream: Option<&Peer>) {
+    pub(crate) fn tick(&mut self, client_id: &str, stream: Option<&Peer>) {
         // Behind a proxy, the telemetry connection may carry no other calls. Mark it as used so that it is not closed
         // as idle.
         if self.silent_ticks == 0
@@ -61,7 +61,7 @@ impl Presence {
         }
     }
 
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         let unconnected_max = if self.peer.is_broken() { BROKEN_TICKS_MAX } else { UNCONNECTED_TICKS_MAX };
         self.silent_ticks > SILENT_TICKS_MAX || self.unconnected_ticks > unconnected_max
     }

@@ -15,11 +15,11 @@ const END_MAX: Duration = Duration::from_secs(1);
 
 /// Whether the client's receives must end. Each receive in progress subscribes to it.
 #[derive(Default)]
-pub struct Receives(watch::Sender<bool>);
+pub(crate) struct Receives(watch::Sender<bool>);
 
 impl Receives {
     /// Ends the receives in progress, and waits until their messages are sent or released. No other can begin.
-    pub async fn end(&self) {
+    pub(crate) async fn end(&self) {
         self.0.send_replace(true);
         let _ = timeout(END_MAX, self.0.closed()).await; // On timeout, messages return after their invisible time.
     }
@@ -27,18 +27,18 @@ impl Receives {
 
 /// A receive, from its pop until its messages are sent or released.
 #[derive(Clone)]
-pub struct Receive(watch::Receiver<bool>);
+pub(crate) struct Receive(watch::Receiver<bool>);
 
 impl Receive {
     /// Returns `None` if the client has ended, or the gateway is stopping.
-    pub fn begin(client: &Client) -> Option<Self> {
+    pub(crate) fn begin(client: &Client) -> Option<Self> {
         let must_end = client.receives.0.subscribe();
         let may_begin = !*must_end.borrow() && !client.cluster.is_stopping.load(Ordering::SeqCst);
         may_begin.then_some(Receive(must_end))
     }
 
     /// Waits until `event` happens, `limit` has passed or the receive must end.
-    pub async fn wait(&self, limit: Duration, event: impl Future<Output = ()>) {
+    pub(crate) async fn wait(&self, limit: Duration, event: impl Future<Output = ()>) {
         let mut must_end = self.0.clone();
         tokio::select! {
             _ = timeout(limit, event) => {}
@@ -47,7 +47,13 @@ impl Receive {
     }
 
     /// Sends a pop and awaits its response. Asks the broker to respond early if the receive must end.
-    pub async fn pop(&mut self, client: &Client, address: &str, group: &str, pop: Request<'_>) -> Outcome<Frame> {
+    pub(crate) async fn pop(
+        &mut self,
+        client: &Client,
+        address: &str,
+        group: &str,
+        pop: Request<'_>,
+    ) -> Outcome<Frame> {
         let mut response = pin!(client.ask(address, pop));
         tokio::select! {
             biased;

@@ -69,7 +69,7 @@ type Slot = tokio::sync::Mutex<Option<Current>>;
 type Locked = OwnedMutexGuard<Option<Current>>;
 
 #[derive(Default)]
-pub struct Renewals {
+pub(crate) struct Renewals {
     /// The held messages, by the text of the handle that the consumer has.
     by_first_handle: Mutex<HashMap<String, Held>>,
     /// The messages of each receive, by its attempt id.
@@ -77,7 +77,7 @@ pub struct Renewals {
 }
 
 /// Exclusive access to a message's current receipt handle. The handle is not renewed while the claim exists.
-pub struct Claim<'a> {
+pub(crate) struct Claim<'a> {
     renewals: &'a Renewals,
     /// The handle in the client's request. It is used as it is if this gateway does not renew the message.
     given: Handle,
@@ -86,12 +86,12 @@ pub struct Claim<'a> {
 }
 
 impl Claim<'_> {
-    pub fn handle(&self) -> &Handle {
+    pub(crate) fn handle(&self) -> &Handle {
         self.slot.as_deref().and_then(Option::as_ref).map_or(&self.given, |current| &current.handle)
     }
 
     /// Stops renewing the message, unless `outcome` is an error that the client may retry. Returns `outcome` unchanged.
-    pub fn settle<T>(mut self, outcome: Outcome<T>) -> Outcome<T> {
+    pub(crate) fn settle<T>(mut self, outcome: Outcome<T>) -> Outcome<T> {
         let is_final = outcome.as_ref().err().is_none_or(|fault| fault.code == Code::InvalidReceiptHandle);
         if is_final && let Some(slot) = self.slot.as_mut() {
             **slot = None;
@@ -102,11 +102,11 @@ impl Claim<'_> {
 }
 
 impl Renewals {
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         lock(&self.by_first_handle).len()
     }
 
-    pub async fn claim(&self, given: Handle) -> Claim<'_> {
+    pub(crate) async fn claim(&self, given: Handle) -> Claim<'_> {
         let slot = lock(&self.by_first_handle).get(&given.text).map(|held| held.slot.clone());
         let slot = match slot {
             Some(slot) => Some(slot.lock_owned().await),
@@ -142,7 +142,12 @@ fn hold(client: &Client, first: String, current: Current, peer: &Arc<Peer>, rene
 }
 
 /// Starts renewing the messages of one receive, which are about to be sent to `peer`.
-pub fn begin(client: &Client, handles: impl Iterator<Item = Handle>, peer: &Arc<Peer>, attempt_id: Option<&str>) {
+pub(crate) fn begin(
+    client: &Client,
+    handles: impl Iterator<Item = Handle>,
+    peer: &Arc<Peer>,
+    attempt_id: Option<&str>,
+) {
     let expires = Instant::now() + invisible_time(client);
     let renewed_for = Duration::from_millis(client.cluster.settings.renew_max_ms as u64);
     let slots = Vec::from_iter(handles.map(|handle| {
@@ -161,7 +166,7 @@ struct Due {
 }
 
 /// Drops expired handles, and spawns a task that renews the handles that are due. It is called once per second.
-pub fn tick(client: &Arc<Client>) {
+pub(crate) fn tick(client: &Arc<Client>) {
     let now = Instant::now();
     let mut due = Vec::new();
     lock(&client.renewals.by_first_handle).retain(|_, held| {
@@ -220,7 +225,7 @@ async fn release_slots(client: &Client, slots: Vec<Arc<Slot>>, after: Duration, 
 }
 
 /// Releases the messages of a response that could not be sent.
-pub async fn release_unsent(client: &Client, handles: Vec<Handle>) {
+pub(crate) async fn release_unsent(client: &Client, handles: Vec<Handle>) {
     let release_one = |handle| async move {
         let claim = client.renewals.claim(handle).await;
         release(client, claim.handle(), RELEASED, Attempt::Uncounted).await;
@@ -230,20 +235,20 @@ pub async fn release_unsent(client: &Client, handles: Vec<Handle>) {
 }
 
 /// Releases the messages of earlier receives with this attempt id. A client repeats an id only if it got no messages.
-pub async fn release_attempt(client: &Client, attempt_id: &str) {
+pub(crate) async fn release_attempt(client: &Client, attempt_id: &str) {
     let Some(slots) = lock(&client.renewals.by_attempt).remove(attempt_id) else { return };
     let slots = slots.iter().filter_map(Weak::upgrade).collect();
     Box::pin(release_slots(client, slots, Duration::ZERO, Attempt::Uncounted)).await;
 }
 
 /// Releases the messages of a consumer that has ended. It may only have prefetched them.
-pub async fn release_all(client: &Client) {
+pub(crate) async fn release_all(client: &Client) {
     let slots = lock(&client.renewals.by_first_handle).drain().map(|(_, held)| held.slot).collect();
     release_slots(client, slots, RELEASED, Attempt::Spared).await;
 }
 
 /// Keeps the consumer's messages invisible for at least `time`, because the gateway is stopping.
-pub async fn prolong(client: &Client, time: Duration) {
+pub(crate) async fn prolong(client: &Client, time: Duration) {
     let time = time.max(invisible_time(client));
     let kept = |held: &Held| held.outlasts_stop().then(|| held.slot.clone());
     let slots = Vec::from_iter(lock(&client.renewals.by_first_handle).values().filter_map(kept));
@@ -254,7 +259,7 @@ pub async fn prolong(client: &Client, time: Duration) {
 /// A held message, in the form that passes from a stopping gateway to its next start.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Saved {
+pub(crate) struct Saved {
     group: String,
     topic: String,
     lite_topic: Option<String>,
@@ -264,7 +269,7 @@ pub struct Saved {
     renewed_for_ms: u64,
 }
 
-pub fn save(client: &Client) -> Vec<Saved> {
+pub(crate) fn save(client: &Client) -> Vec<Saved> {
     let saved = |(first, held): (&String, &Held)| {
         let (handle, first_pop_ms) = match held.slot.try_lock().as_deref() {
             Ok(Some(Current { handle, .. })) => (handle.text.clone(), handle.first_pop_ms),
@@ -286,7 +291,7 @@ pub fn save(client: &Client) -> Vec<Saved> {
 }
 
 /// Resumes the renewal of a saved message. It is due at once, and the broker refuses it if the handle has expired.
-pub fn restore(client: &Client, saved: Saved, peer: &Arc<Peer>) {
+pub(crate) fn restore(client: &Client, saved: Saved, peer: &Arc<Peer>) {
     let Saved { group, topic, lite_topic, first_handle, handle, first_pop_ms, renewed_for_ms } = saved;
     let subject = Arc::new(Subject { group, topic });
     let handle = Handle { first_pop_ms, ..Handle::new(subject, lite_topic.as_deref(), handle) };

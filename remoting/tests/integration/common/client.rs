@@ -20,7 +20,7 @@ const VERSION: i16 = 513;
 thread_local!(static LOGIN: RefCell<Arc<Transport>> = RefCell::default());
 
 /// The guard returned by [`Client::log_in`]. Dropping it restores this thread's default transport.
-pub struct Login;
+pub(crate) struct Login;
 
 impl Drop for Login {
     fn drop(&mut self) {
@@ -28,7 +28,7 @@ impl Drop for Login {
     }
 }
 
-pub struct Client {
+pub(crate) struct Client {
     pub stream: TcpStream,
     tls: Option<Stream>,
     transport: Arc<Transport>,
@@ -45,29 +45,29 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn connect(addr: SocketAddr) -> Self {
+    pub(crate) fn connect(addr: SocketAddr) -> Self {
         Client::connect_with(addr, &Client::login()).unwrap_or_else(|e| panic!("{addr}: {e}"))
     }
 
     /// Makes new clients on this thread use the credentials and TLS settings of `transport`, until the returned guard
     /// is dropped.
     #[must_use]
-    pub fn log_in(transport: Arc<Transport>) -> Login {
+    pub(crate) fn log_in(transport: Arc<Transport>) -> Login {
         LOGIN.set(transport);
         Login
     }
 
-    pub fn login() -> Arc<Transport> {
+    pub(crate) fn login() -> Arc<Transport> {
         LOGIN.with_borrow(Arc::clone)
     }
 
-    pub fn connect_with(addr: SocketAddr, transport: &Arc<Transport>) -> std::io::Result<Self> {
+    pub(crate) fn connect_with(addr: SocketAddr, transport: &Arc<Transport>) -> std::io::Result<Self> {
         let mut client = Client::of(TcpStream::connect(addr)?);
         client.secure(transport).map(|()| client)
     }
 
     /// Signs later requests with the credentials of `transport`, and performs the TLS handshake if it enables TLS.
-    pub fn secure(&mut self, transport: &Arc<Transport>) -> std::io::Result<()> {
+    pub(crate) fn secure(&mut self, transport: &Arc<Transport>) -> std::io::Result<()> {
         self.transport = transport.clone();
         if let Some(config) = transport.client_tls(Purpose::Remoting) {
             self.stream.set_read_timeout(Some(PATIENCE))?;
@@ -100,17 +100,17 @@ impl Client {
     }
 
     /// Like `connect`, but returns `None` if the connection fails.
-    pub fn try_connect(addr: SocketAddr) -> Option<Self> {
+    pub(crate) fn try_connect(addr: SocketAddr) -> Option<Self> {
         Client::connect_with(addr, &Client::login()).ok()
     }
 
     /// Connects a client that sends ROCKETMQ binary headers if `binary` is set, and JSON headers otherwise.
-    pub fn with_header_format(addr: SocketAddr, binary: bool) -> Self {
+    pub(crate) fn with_header_format(addr: SocketAddr, binary: bool) -> Self {
         Client { binary, ..Client::connect(addr) }
     }
 
     /// Sends a request without waiting for the response, and returns its `opaque`.
-    pub fn ask(&mut self, code: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> i32 {
+    pub(crate) fn ask(&mut self, code: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> i32 {
         self.opaque += 1;
         let frame = match self.binary {
             _ if self.transport.credentials().is_some() => {
@@ -131,12 +131,12 @@ impl Client {
     }
 
     /// Writes all of `bytes`, and panics on any error.
-    pub fn write(&mut self, bytes: &[u8]) {
+    pub(crate) fn write(&mut self, bytes: &[u8]) {
         self.write_all(bytes).expect("the peer reads");
     }
 
     /// Writes `bytes`, tolerating a close by the peer. The next read detects the close.
-    pub fn raw(&mut self, bytes: &[u8]) {
+    pub(crate) fn raw(&mut self, bytes: &[u8]) {
         match self.write_all(bytes) {
             Err(e) if !matches!(e.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => panic!("write: {e}"),
             _ => {}
@@ -144,12 +144,12 @@ impl Client {
     }
 
     /// The next frame; `None` when the peer closed.
-    pub fn receive(&mut self) -> Option<OwnedCommand> {
+    pub(crate) fn receive(&mut self) -> Option<OwnedCommand> {
         self.receive_or(|e| panic!("no answer: {e}"))
     }
 
     /// As `receive`, calling `nudge` each time that no input arrives for 20 ms.
-    pub fn receive_nudging(&mut self, nudge: impl Fn()) -> OwnedCommand {
+    pub(crate) fn receive_nudging(&mut self, nudge: impl Fn()) -> OwnedCommand {
         self.stream.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
         let on_error = |e: std::io::Error| {
             assert_eq!(e.kind(), ErrorKind::WouldBlock, "{e}");
@@ -186,7 +186,7 @@ impl Client {
     }
 
     /// Waits for the response with this `opaque`, skipping requests from the server.
-    pub fn answer_to(&mut self, opaque: i32) -> OwnedCommand {
+    pub(crate) fn answer_to(&mut self, opaque: i32) -> OwnedCommand {
         loop {
             let got = self.receive().unwrap_or_else(|| panic!("closed instead of an answer to {opaque}"));
             assert!(!self.responses_only || got.flag == 1, "not a response: {got:?}");
@@ -198,20 +198,20 @@ impl Client {
     }
 
     /// Sends a request and returns its response.
-    pub fn call(&mut self, code: i32, ext: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
+    pub(crate) fn call(&mut self, code: i32, ext: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
         let opaque = self.ask(code, 0, ext, body);
         self.answer_to(opaque)
     }
 
     /// A call that must succeed.
-    pub fn ok(&mut self, code: i32, ext: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
+    pub(crate) fn ok(&mut self, code: i32, ext: &[(&str, &str)], body: &[u8]) -> OwnedCommand {
         let answer = self.call(code, ext, body);
         assert_eq!(answer.code, 0, "code {code} {ext:?}: {:?}", answer.remark);
         answer
     }
 }
 
-pub fn json_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
+pub(crate) fn json_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
     let ext: Vec<_> = ext.iter().map(|(key, value)| ((*key).into(), Value::from(*value))).collect();
     let mut out = Vec::new();
     write_frame(&mut out, &Head { code, opaque, flag, remark: None, ext: &ext }, &[body]);
@@ -231,7 +231,7 @@ fn with_version(frame: &[u8], version: i32) -> Vec<u8> {
 
 /// Builds a frame with the ROCKETMQ binary header. A key length above 32767 is written unchecked, so a decoder reads it
 /// as negative.
-pub fn binary_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
+pub(crate) fn binary_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
     let mut fields = Vec::new();
     for (key, value) in ext {
         fields.extend_from_slice(&(key.len() as u16).to_be_bytes());
@@ -251,7 +251,7 @@ pub fn binary_frame(code: i32, opaque: i32, flag: i32, ext: &[(&str, &str)], bod
 }
 
 /// Builds a frame with the given serialize type and stated header length, which tests may set to invalid values.
-pub fn frame_of_parts(kind: u8, header_bytes: usize, header: &[u8], body: &[u8]) -> Vec<u8> {
+pub(crate) fn frame_of_parts(kind: u8, header_bytes: usize, header: &[u8], body: &[u8]) -> Vec<u8> {
     let mut out = ((4 + header.len() + body.len()) as u32).to_be_bytes().to_vec();
     out.push(kind);
     out.extend_from_slice(&(header_bytes as u32).to_be_bytes()[1..]);

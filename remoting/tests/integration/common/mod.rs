@@ -1,7 +1,7 @@
 //! Test support: an echo server on one or more executors.
 mod client;
 
-pub use client::Client;
+pub(crate) use client::Client;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::future::Future;
@@ -16,33 +16,33 @@ use uringmq_remoting::{Limits, Service};
 use uringmq_runtime::{Executor, ExecutorThread, spawn_local};
 
 /// The request code for which [`Tester`] echoes the body.
-pub const ECHO: i32 = 1;
+pub(crate) const ECHO: i32 = 1;
 /// The server never responds.
-pub const SILENCE: i32 = 2;
+pub(crate) const SILENCE: i32 = 2;
 /// The request body is a decimal number, and the server responds with that many bytes.
-pub const BYTES: i32 = 3;
+pub(crate) const BYTES: i32 = 3;
 /// The server echoes the body and then closes the connection.
-pub const ECHO_AND_CLOSE: i32 = 4;
+pub(crate) const ECHO_AND_CLOSE: i32 = 4;
 /// The server responds with the index of the connection's shard.
-pub const SHARD: i32 = 5;
+pub(crate) const SHARD: i32 = 5;
 /// The server sends a request with test code 77 to the client, and relays the client's response.
-pub const CALL_BACK: i32 = 6;
+pub(crate) const CALL_BACK: i32 = 6;
 /// The server keeps the request in flight, with its bytes counted, until the test calls `answer_held`.
-pub const HOLD: i32 = 7;
+pub(crate) const HOLD: i32 = 7;
 /// The server delays its response until a request with another code arrives.
-pub const LATE: i32 = 9;
+pub(crate) const LATE: i32 = 9;
 /// The server echoes the body through `write_frame`, in slices of 100 bytes.
-pub const ECHO_PIECES: i32 = 10;
+pub(crate) const ECHO_PIECES: i32 = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Event {
+pub(crate) enum Event {
     Opened,
     Request(i32),
     Turn,
     Closed,
 }
 
-pub struct Tester {
+pub(crate) struct Tester {
     shard: u16,
     events: flume::Sender<Event>,
     held: RefCell<HashMap<u64, Vec<(i32, usize)>>>,
@@ -141,24 +141,26 @@ enum Order {
     Stop,
 }
 
-pub struct Server {
+pub(crate) struct Server {
     pub addr: SocketAddr,
     pub events: flume::Receiver<Event>,
     orders: Vec<flume::Sender<Order>>,
     threads: Vec<ExecutorThread<()>>,
 }
 
-pub fn executor() -> Executor {
+pub(crate) fn executor() -> Executor {
     Executor::for_tool("test").unwrap().rings(64, 64 * 1024)
 }
 
 /// Runs `work` on a new executor and returns its result.
-pub fn within<T: Send + 'static, F: Future<Output = T> + 'static>(work: impl FnOnce() -> F + Send + 'static) -> T {
+pub(crate) fn within<T: Send + 'static, F: Future<Output = T> + 'static>(
+    work: impl FnOnce() -> F + Send + 'static,
+) -> T {
     executor().run(work).unwrap()
 }
 
 impl Server {
-    pub fn start(shards: usize, limits: Limits) -> Server {
+    pub(crate) fn start(shards: usize, limits: Limits) -> Server {
         let bound = listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = bound.addr;
         let balancer = ConnectionBalancer::new(shards);
@@ -174,25 +176,25 @@ impl Server {
         Server { addr, events, orders, threads }
     }
 
-    pub fn answer_held(&self) {
+    pub(crate) fn answer_held(&self) {
         self.orders.iter().for_each(|order| order.send(Order::AnswerHeld).unwrap());
     }
 
-    pub fn close_all(&self) {
+    pub(crate) fn close_all(&self) {
         self.orders.iter().for_each(|order| order.send(Order::CloseAll).unwrap());
     }
 
     /// Waits for the server's next event.
-    pub fn event(&self) -> Event {
+    pub(crate) fn event(&self) -> Event {
         self.events.recv_timeout(Duration::from_secs(20)).expect("the server says nothing")
     }
 
     /// Waits for the event `wanted`, skipping other events.
-    pub fn wait_for(&self, wanted: Event) {
+    pub(crate) fn wait_for(&self, wanted: Event) {
         while self.event() != wanted {}
     }
 
-    pub fn connect(&self) -> Client {
+    pub(crate) fn connect(&self) -> Client {
         Client::connect(self.addr)
     }
 }
@@ -238,21 +240,21 @@ impl Drop for Server {
     }
 }
 
-pub fn request(code: i32, opaque: i32, body: &[u8]) -> Vec<u8> {
+pub(crate) fn request(code: i32, opaque: i32, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     write_request(&mut out, code, opaque, false, &[("n", opaque.into())], body);
     out
 }
 
 impl Client {
-    pub fn expect_echo(&mut self, opaque: i32, body: &[u8]) {
+    pub(crate) fn expect_echo(&mut self, opaque: i32, body: &[u8]) {
         let answer = self.receive().expect("closed instead of an answer");
         assert_eq!((answer.code, answer.opaque, answer.flag), (0, opaque, 1));
         assert_eq!(answer.get("n"), Some(opaque.to_string().as_str()));
         assert!(answer.body == body, "another body");
     }
 
-    pub fn echo(&mut self, opaque: i32, body: &[u8]) {
+    pub(crate) fn echo(&mut self, opaque: i32, body: &[u8]) {
         self.write(&request(ECHO, opaque, body));
         self.expect_echo(opaque, body);
     }

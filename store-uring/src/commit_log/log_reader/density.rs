@@ -40,14 +40,14 @@ pub(super) struct Density {
 }
 
 impl Density {
-    pub fn new(cache_bytes: usize) -> Self {
+    pub(crate) fn new(cache_bytes: usize) -> Self {
         let blocks = (cache_bytes / BLOCK_BYTES).clamp(4, 128);
         let table = vec![Block::default(); blocks.max(2 * DENSE_BLOCKS)];
         Density { blocks: table.into(), regions: Vec::new(), reach: blocks as u64 / 2 }
     }
 
     /// Records that a consumer requested this range of the log.
-    pub fn count_request(&mut self, bytes: Range<u64>, now_ms: i64) {
+    pub(crate) fn count_request(&mut self, bytes: Range<u64>, now_ms: i64) {
         let mut page = bytes.start / ALIGN as u64;
         let end = bytes.end.div_ceil(ALIGN as u64);
         while page < end {
@@ -68,7 +68,7 @@ impl Density {
         }
     }
 
-    pub fn is_dense(&self, at: u64, now_ms: i64) -> bool {
+    pub(crate) fn is_dense(&self, at: u64, now_ms: i64) -> bool {
         let covers = |region: &Region| region.block.abs_diff(at / BLOCK_BYTES as u64) <= self.reach;
         self.regions.iter().any(|region| covers(region) && (0..REGION_MS).contains(&(now_ms - region.seen_ms)))
     }

@@ -39,13 +39,13 @@ pub(super) struct Span {
 }
 
 impl Span {
-    pub fn of_name(name: &str) -> Option<Span> {
+    pub(crate) fn of_name(name: &str) -> Option<Span> {
         let (from, to) = name.strip_suffix(NEW).unwrap_or(name).split_once('-')?;
         let span = Span { from: from.parse().ok()?, to: to.parse().ok()?, is_new: name.ends_with(NEW) };
         (span.from < span.to && span.name() == name).then_some(span)
     }
 
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{:020}-{:020}{}", self.from, self.to, if self.is_new { NEW } else { "" })
     }
 }
@@ -177,16 +177,16 @@ impl Run {
     }
 
     /// Stands for a file that is missing or has no valid block index. Its only block fails its checksum.
-    pub fn unreadable(span: Span) -> Run {
+    pub(crate) fn unreadable(span: Span) -> Run {
         let block = BlockIndexEntry { end: span.to, at: 0, bytes: 0, crc: !crc32fast::hash(&[]) };
         Run { span, block_index: Rc::new([block]), is_damaged: Cell::new(true) }
     }
 
-    pub fn mark_if_damage(&self, error: &StoreError) {
+    pub(crate) fn mark_if_damage(&self, error: &StoreError) {
         self.is_damaged.set(self.is_damaged.get() || is_damage(error));
     }
 
-    pub async fn open<I: Io>(io: &I, dir: &Path, span: Span) -> Result<Run, StoreError> {
+    pub(crate) async fn open<I: Io>(io: &I, dir: &Path, span: Span) -> Result<Run, StoreError> {
         let path = dir.join(span.name());
         let file = open(io, &path, Access::Read).await?;
         let length = file.len().await.map_err(|e| file_failed("stat", &path, e))?;
@@ -198,25 +198,25 @@ impl Run {
 
     /// Returns a copy of this file's metadata marked as compacted, for use once all older messages with the same keys
     /// are removed.
-    pub fn compacted(&self) -> Run {
+    pub(crate) fn compacted(&self) -> Run {
         Run::new(Span { is_new: false, ..self.span }, self.block_index.clone())
     }
 
     /// Returns the total size of the run's records.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.block_index.last().map_or(0, |last| last.at + u64::from(last.bytes))
     }
 
-    pub fn blocks(&self) -> usize {
+    pub(crate) fn blocks(&self) -> usize {
         self.block_index.len()
     }
 
     /// Returns the index of the file's first block that has a message at or after queue offset `offset`.
-    pub fn block_from(&self, offset: u64) -> Option<usize> {
+    pub(crate) fn block_from(&self, offset: u64) -> Option<usize> {
         Some(self.block_index.partition_point(|entry| entry.end <= offset)).filter(|index| *index < self.blocks())
     }
 
-    pub async fn reader<I: Io>(&self, io: &I, dir: &Path) -> Result<Reader<'_, I::File>, StoreError> {
+    pub(crate) async fn reader<I: Io>(&self, io: &I, dir: &Path) -> Result<Reader<'_, I::File>, StoreError> {
         let path = dir.join(self.span.name());
         let file = open(io, &path, Access::Read).await.inspect_err(|e| self.mark_if_damage(e))?;
         Ok(Reader { file, path, run: self })
@@ -230,7 +230,7 @@ pub(super) struct Reader<'a, F> {
 }
 
 impl<F: File> Reader<'_, F> {
-    pub async fn block(&self, index: usize) -> Result<Block, StoreError> {
+    pub(crate) async fn block(&self, index: usize) -> Result<Block, StoreError> {
         self.read(self.run.block_index[index]).await.inspect_err(|e| self.run.mark_if_damage(e))
     }
 
@@ -276,15 +276,15 @@ impl<'a> Message<'a> {
 }
 
 impl Block {
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.records.len()
     }
 
-    pub fn messages(&self, form: QueueType) -> impl Iterator<Item = Message<'_>> {
+    pub(crate) fn messages(&self, form: QueueType) -> impl Iterator<Item = Message<'_>> {
         self.starts.iter().filter_map(move |(_, bytes)| Message::parse(&self.records[bytes.clone()], form))
     }
 
-    pub fn record(&self, offset: u64) -> Option<&[u8]> {
+    pub(crate) fn record(&self, offset: u64) -> Option<&[u8]> {
         let index = self.starts.binary_search_by_key(&offset, |(offset, _)| *offset).ok()?;
         Some(&self.records[self.starts[index].1.clone()])
     }

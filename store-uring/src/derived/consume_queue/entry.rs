@@ -18,8 +18,8 @@ use crate::store_files;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 /// Size of an entry in a plain (`SimpleCQ`) queue.
-pub const ENTRY_BYTES: usize = 20;
-pub const BATCH_ENTRY_BYTES: usize = 46;
+pub(crate) const ENTRY_BYTES: usize = 20;
+pub(crate) const BATCH_ENTRY_BYTES: usize = 46;
 /// Maximum number of messages in one record. The Apache broker stores the count as a signed short.
 pub const BATCH_COUNT_MAX: u16 = i16::MAX as u16;
 /// The `bytes` value that marks a hole: a slot without a record.
@@ -144,7 +144,7 @@ impl Entry {
     /// Decodes a 20-byte entry. Returns `None` if the slot is unwritten or invalid: its size is not positive, or its
     /// offset is negative.
     #[inline]
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let phy = PhyOffset(u64::from_be_bytes(bytes[..8].try_into().expect("8 bytes")));
         let size = u32::from_be_bytes(bytes[8..12].try_into().expect("4 bytes"));
         let tags_code = i64::from_be_bytes(bytes[12..20].try_into().expect("8 bytes"));

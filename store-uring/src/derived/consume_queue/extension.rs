@@ -41,7 +41,7 @@ const CHUNK_BYTES: u64 = 64 * 1024;
 const CHUNKS: usize = 2;
 
 /// Whether an entry's tag code field holds the address of an extension unit instead of a tag hash.
-pub const fn is_address(tags_code: i64) -> bool {
+pub(crate) const fn is_address(tags_code: i64) -> bool {
     tags_code <= ADDRESS_MAX
 }
 
@@ -115,7 +115,7 @@ pub enum Read<'a> {
 
 /// The location and settings of a queue's extension files.
 #[derive(Clone, Debug)]
-pub struct ExtensionConfig {
+pub(crate) struct ExtensionConfig {
     pub dir: PathBuf,
     /// `mappedFileSizeConsumeQueueExt`. Must be at least [`EXTENSION_FILE_BYTES_MIN`] if `writes` is set.
     pub file_bytes: u64,
@@ -156,20 +156,20 @@ struct State<F: File> {
 }
 
 impl<I: Io> Extension<I> {
-    pub fn new(io: I, config: ExtensionConfig) -> Self {
+    pub(crate) fn new(io: I, config: ExtensionConfig) -> Self {
         let state =
             State { end: None, unsynced: Unsynced::default(), writer: None, reader: None, chunks: VecDeque::new() };
         Extension { io, config, state: RefCell::new(state) }
     }
 
     /// Whether `begin` has determined the append position.
-    pub fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         self.state.borrow().end.is_some()
     }
 
     /// Determines the append position and clears everything after it. `last` is the address of the newest unit that an
     /// entry references. Appending resumes after that unit, or in a new file if there is no such unit.
-    pub async fn begin(&self, last: Option<i64>) -> Result<(), StoreError> {
+    pub(crate) async fn begin(&self, last: Option<i64>) -> Result<(), StoreError> {
         let starts = self.file_starts().await?;
         let next_file = starts.last().map_or(0, |start| start + self.config.file_bytes);
         let end = match last {
@@ -203,7 +203,7 @@ impl<I: Io> Extension<I> {
     }
 
     /// Encodes `units` and assigns them addresses from the append position onward, without changing any state.
-    pub fn plan<'u>(&self, units: impl Iterator<Item = &'u Unit>) -> Plan {
+    pub(crate) fn plan<'u>(&self, units: impl Iterator<Item = &'u Unit>) -> Plan {
         let file_bytes = self.config.file_bytes;
         let mut at = self.state.borrow().end.expect("`begin` has set the append position");
         let mut plan = Plan { addresses: Vec::new(), pieces: vec![(at, Vec::new())], end: at };
@@ -229,7 +229,7 @@ impl<I: Io> Extension<I> {
 
     /// Writes the encoded units in `plan`, which must come from the latest call of `Extension::plan`. After an error,
     /// the same units can be encoded and written again.
-    pub async fn write(&self, plan: &Plan) -> Result<(), StoreError> {
+    pub(crate) async fn write(&self, plan: &Plan) -> Result<(), StoreError> {
         for (at, bytes) in plan.pieces.iter().filter(|(_, bytes)| !bytes.is_empty()) {
             let start = at - at % self.config.file_bytes;
             let file = self.writer(start).await?;
@@ -243,7 +243,7 @@ impl<I: Io> Extension<I> {
     }
 
     /// Decodes the unit at `address` from the cache and passes the result to `f`. Returns `None` on a cache miss.
-    pub fn look<T>(&self, address: i64, f: impl FnOnce(Read<'_>) -> T) -> Option<T> {
+    pub(crate) fn look<T>(&self, address: i64, f: impl FnOnce(Read<'_>) -> T) -> Option<T> {
         let s = self.state.borrow();
         let position = place_of(address);
         for (from, chunk) in s.chunks.iter().rev() {
@@ -267,7 +267,7 @@ impl<I: Io> Extension<I> {
     }
 
     /// Loads the chunk starting at `address` into the cache, for [`Extension::look`].
-    pub async fn load(&self, address: i64) -> Result<(), StoreError> {
+    pub(crate) async fn load(&self, address: i64) -> Result<(), StoreError> {
         let position = place_of(address);
         let file_bytes = self.config.file_bytes;
         let start = position - position % file_bytes;
@@ -302,7 +302,7 @@ impl<I: Io> Extension<I> {
 
     /// Deletes the files that lie entirely before `first`, the address of the oldest unit that an entry still
     /// references.
-    pub async fn trim(&self, first: i64) -> Result<(), StoreError> {
+    pub(crate) async fn trim(&self, first: i64) -> Result<(), StoreError> {
         for start in self.file_starts().await? {
             if start + self.config.file_bytes > place_of(first) {
                 break;
@@ -313,7 +313,7 @@ impl<I: Io> Extension<I> {
     }
 
     /// Removes all files.
-    pub async fn clear(&self) -> Result<(), StoreError> {
+    pub(crate) async fn clear(&self) -> Result<(), StoreError> {
         for start in self.file_starts().await? {
             self.remove_file(start).await?;
         }
@@ -322,7 +322,7 @@ impl<I: Io> Extension<I> {
     }
 
     /// Removes all files and their directories.
-    pub async fn destroy(&self) -> Result<(), StoreError> {
+    pub(crate) async fn destroy(&self) -> Result<(), StoreError> {
         self.clear().await?;
         for dir in self.config.dir.ancestors().take(2) {
             match self.io.remove_dir(dir).await {
@@ -336,18 +336,18 @@ impl<I: Io> Extension<I> {
     }
 
     /// Invalidates the append position and the read cache, after the queue was truncated.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         let mut s = self.state.borrow_mut();
         s.end = None;
         s.chunks.clear();
     }
 
-    pub fn unsynced(&self) -> bool {
+    pub(crate) fn unsynced(&self) -> bool {
         let s = self.state.borrow();
         !s.unsynced.files.is_empty() || s.unsynced.names
     }
 
-    pub async fn sync(&self) -> Result<(), StoreError> {
+    pub(crate) async fn sync(&self) -> Result<(), StoreError> {
         let Unsynced { files, names } = self.take_unsynced();
         if bug(Bug::UnitsNotSynced) {
             return Ok(());
@@ -381,28 +381,28 @@ impl<I: Io> Extension<I> {
     }
 
     /// Returns and clears the set of unsynced changes, which the caller is about to sync.
-    pub fn take_unsynced(&self) -> Unsynced {
+    pub(crate) fn take_unsynced(&self) -> Unsynced {
         std::mem::take(&mut self.state.borrow_mut().unsynced)
     }
 
     /// Marks the changes from `take_unsynced` as unsynced again, after the sync failed.
-    pub fn restore_unsynced(&self, unsynced: Unsynced) {
+    pub(crate) fn restore_unsynced(&self, unsynced: Unsynced) {
         let mut s = self.state.borrow_mut();
         unsynced.files.into_iter().for_each(|start| s.mark_unsynced(start));
         s.unsynced.names |= unsynced.names;
     }
 
-    pub fn holds_files(&self) -> bool {
+    pub(crate) fn holds_files(&self) -> bool {
         let s = self.state.borrow();
         s.writer.is_some() || s.reader.is_some()
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut s = self.state.borrow_mut();
         (s.writer, s.reader) = (None, None);
     }
 
-    pub fn shrink(&self) {
+    pub(crate) fn shrink(&self) {
         self.state.borrow_mut().chunks = VecDeque::new();
     }
 

@@ -53,7 +53,7 @@ impl<I: Io> ConsumeQueue<I> {
     /// Truncates the queue to end at `max`, in memory and on disk, and zeroes the rest of the last file. For recovery
     /// only: no other operation may be in progress. The next `sync` also covers the directories, which a killed process
     /// may have left unsynced.
-    pub async fn cut(&self, max: QueueOffset) -> Result<(), StoreError> {
+    pub(crate) async fn cut(&self, max: QueueOffset) -> Result<(), StoreError> {
         let _guard = self.lock.take().await;
         let bounds = self.state.borrow().bounds();
         // The slot after the last entry that stays. Only a cut in the middle of a batch queue must search for it.

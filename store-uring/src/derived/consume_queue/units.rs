@@ -29,7 +29,7 @@ impl<F: File> State<F> {
 
 impl<I: Io> ConsumeQueue<I> {
     /// Attaches the queue's extension files. Call it before the first read.
-    pub fn extended(mut self, config: ExtensionConfig) -> Self {
+    pub(crate) fn extended(mut self, config: ExtensionConfig) -> Self {
         assert!(self.form == QueueType::Plain, "a batch queue has no extension");
         self.extension = Some(Extension::new(self.io.clone(), config));
         self

@@ -27,7 +27,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// Sector size in bytes. A sector is written atomically: after a crash it is old or new, never a mix.
-pub const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;
 /// Number of polls after which [`block_on`] assumes that a future is stuck.
 const POLLS_MAX: usize = 1_000_000;
 /// The faults to inject. Each `*_at` field is a zero-based operation number, counted across the whole disk, and
@@ -129,11 +129,8 @@ impl SimIo {
     pub fn interrupt_every(&self, nth: u64, failures: u32) {
         self.disk.borrow_mut().interruptions = Interruptions { nth, failures, requests: 0 };
     }
-    /// Stops the machine now: every later operation fails.
-    pub fn crash(&self) {
-        self.disk.borrow_mut().crashed = true;
-    }
-    pub fn has_crashed(&self) -> bool {
+    #[cfg(test)]
+    fn has_crashed(&self) -> bool {
         self.disk.borrow().crashed
     }
     /// Returns a copy of the disk as a power failure would leave it now, with fault injection off.

@@ -15,7 +15,7 @@ use uringmq_store::state::checkpoint;
 
 /// Recovers the store and checks it against `model`, whose first `required` records must have survived. Returns the
 /// opened store and its record count, including expired records.
-pub async fn judge(io: SimIo, plan: &Plan, model: &Model, required: usize, what: &str) -> (Machine, usize) {
+pub(crate) async fn judge(io: SimIo, plan: &Plan, model: &Model, required: usize, what: &str) -> (Machine, usize) {
     judge_index_times(&io, &plan.config.root, what);
     let opened = Machine::open(io.clone(), &plan.config).await;
     let machine = opened.unwrap_or_else(|e| panic!("{what}: does not open: {e}"));

@@ -31,12 +31,12 @@ use uringmq_store::state::json_table;
 use uringmq_store::state::queue_ends;
 use uringmq_store::{StoreConfig, StoreError};
 
-pub const SHARDS: usize = 2;
+pub(crate) const SHARDS: usize = 2;
 const READ_BYTES: usize = 64 * 1024;
 /// Salt that makes the random choices for pipelined writes independent of those that generate records.
 const PIPELINE_SALT: u64 = 0x5bd1_e995_7a31_44c7;
 
-pub struct Machine {
+pub(crate) struct Machine {
     pub io: SimIo,
     pub config: StoreConfig,
     pub log: Appender<SimIo>,
@@ -58,20 +58,20 @@ struct Cursor {
     last: (PhyOffset, i64),
 }
 
-pub fn key(id: &QueueId) -> QueueKey {
+pub(crate) fn key(id: &QueueId) -> QueueKey {
     QueueKey { topic: TopicId(java_hash(&id.0, 0) as u32), queue: id.1 }
 }
 
-pub fn queue_dir(id: &QueueId) -> PathBuf {
+pub(crate) fn queue_dir(id: &QueueId) -> PathBuf {
     Path::new(ROOT).join(form_of(&id.0).dir()).join(&id.0).join(id.1.to_string())
 }
 
-pub fn table_path(n: usize) -> PathBuf {
+pub(crate) fn table_path(n: usize) -> PathBuf {
     Path::new(ROOT).join("config").join(["topics.json", "consumerOffset.json"][n])
 }
 
 /// Loads table `n` as the broker would, and returns its version number.
-pub async fn load_table(io: &SimIo, n: usize) -> Result<Option<u64>, StoreError> {
+pub(crate) async fn load_table(io: &SimIo, n: usize) -> Result<Option<u64>, StoreError> {
     let parse = |text: &[u8]| {
         let parsed = serde_json::from_slice::<serde_json::Value>(text).map_err(|e| e.to_string())?;
         parsed["version"].as_u64().ok_or_else(|| "no version".to_owned())
@@ -84,7 +84,7 @@ fn owner(id: &QueueId) -> usize {
 }
 
 /// Encoded records that are appended together to one queue.
-pub struct Run {
+pub(crate) struct Run {
     id: QueueId,
     numbered: bool,
     pub bytes: Vec<u8>,
@@ -109,17 +109,17 @@ impl Run {
 
 /// Returns a filter bitmap derived from a record's offset, so that checks can tell which record an extension unit
 /// belongs to.
-pub fn map_of(phy: PhyOffset) -> [u8; 4] {
+pub(crate) fn map_of(phy: PhyOffset) -> [u8; 4] {
     (phy.0 as u32).to_be_bytes()
 }
 
 impl Machine {
-    pub async fn open(io: SimIo, config: &StoreConfig) -> Result<Machine, StoreError> {
+    pub(crate) async fn open(io: SimIo, config: &StoreConfig) -> Result<Machine, StoreError> {
         let replayed = replay(&io, config).await?;
         Machine::open_after(io, config, &replayed).await
     }
 
-    pub async fn open_after(io: SimIo, config: &StoreConfig, replayed: &Replay) -> Result<Machine, StoreError> {
+    pub(crate) async fn open_after(io: SimIo, config: &StoreConfig, replayed: &Replay) -> Result<Machine, StoreError> {
         let opened = open::open_after(io.clone(), config, replayed, |_| {}).await?;
         checkpoint::mark_running(&io, &config.root).await?;
         let mut log = Appender::open(io.clone(), config, opened.min, opened.end).await?;
@@ -157,7 +157,7 @@ impl Machine {
 
     /// Appends random records while background work runs concurrently. On `Ok`, the model marks them as acknowledged.
     /// After an error, the model holds those that may be on disk.
-    pub async fn send(
+    pub(crate) async fn send(
         &mut self,
         plan: &Plan,
         random: &mut Random,
@@ -280,7 +280,7 @@ impl Machine {
 
     /// Deletes a topic as the broker does: destroys its queues, saves the topic table, and records the log offset of
     /// the deletion.
-    pub async fn delete(&mut self, topic: &str, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+    pub(crate) async fn delete(&mut self, topic: &str, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         self.write_behind().await?;
         model.borrow_mut().deleting = Some(topic.to_owned());
         self.dispatch_all().await?;
@@ -305,7 +305,7 @@ impl Machine {
 
     /// Flips a bit in a table's main, backup or checksum file. At most one of the three is corrupt at a time, so the
     /// table stays recoverable.
-    pub fn corrupt_table(&self, random: &mut Random, model: &Rc<RefCell<Model>>) {
+    pub(crate) fn corrupt_table(&self, random: &mut Random, model: &Rc<RefCell<Model>>) {
         let n = random.below(TABLES as u64) as usize;
         let part = random.pick(&[Part::Main, Part::Main, Part::Backup, Part::Checksum]);
         let table = &mut model.borrow_mut().tables[n];
@@ -326,7 +326,7 @@ impl Machine {
     }
 
     /// Generates a run of records. `shape` determines their queue and sizes, and `random` their keys.
-    pub fn make_run(&self, shape: &mut Random, random: &mut Random, model: &Rc<RefCell<Model>>, n: u64) -> Run {
+    pub(crate) fn make_run(&self, shape: &mut Random, random: &mut Random, model: &Rc<RefCell<Model>>, n: u64) -> Run {
         let numbered = !shape.one_in(9);
         let (topic, queues) = shape.pick(&TOPICS);
         let topic = if numbered { topic } else { HALF_TOPIC };
@@ -412,7 +412,7 @@ impl Machine {
     }
 
     /// Adds `run` to the appender's batch and to the model. Returns the run's end offset.
-    pub fn place(&mut self, run: &mut Run, model: &Rc<RefCell<Model>>) -> Result<u64, StoreError> {
+    pub(crate) fn place(&mut self, run: &mut Run, model: &Rc<RefCell<Model>>) -> Result<u64, StoreError> {
         let next = self.log.next(key(&run.id));
         let lights: Vec<_> = run.lights.iter().map(|id| (id.clone(), self.log.next(key(id)).0)).collect();
         let text = match (run.messages, lights.is_empty()) {
@@ -462,7 +462,7 @@ impl Machine {
     }
 
     /// Dispatches up to `READ_BYTES` more of the log to one shard's queues.
-    pub async fn dispatch(&mut self, shard: usize) -> Result<(), StoreError> {
+    pub(crate) async fn dispatch(&mut self, shard: usize) -> Result<(), StoreError> {
         let cursor = self.shards[shard];
         if cursor.at >= self.readable {
             return Ok(());
@@ -506,7 +506,7 @@ impl Machine {
         Ok(())
     }
 
-    pub async fn dispatch_all(&mut self) -> Result<(), StoreError> {
+    pub(crate) async fn dispatch_all(&mut self) -> Result<(), StoreError> {
         for shard in 0..SHARDS {
             while self.shards[shard].at < self.readable {
                 self.dispatch(shard).await?;
@@ -515,7 +515,7 @@ impl Machine {
         Ok(())
     }
 
-    pub async fn flush(&mut self, shard: usize) -> Result<(), StoreError> {
+    pub(crate) async fn flush(&mut self, shard: usize) -> Result<(), StoreError> {
         for (_, queue) in self.queues.iter().filter(|(id, _)| owner(id) == shard) {
             queue.flush().await?;
             if self.shards[shard].at.is_multiple_of(3) {
@@ -526,7 +526,7 @@ impl Machine {
         if shard == 0 { self.index.flush().await } else { Ok(()) }
     }
 
-    pub async fn checkpoint(&mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+    pub(crate) async fn checkpoint(&mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         let mut all = Vec::new();
         let mut index_ms = None;
         for (n, shard) in self.shards.iter().enumerate() {
@@ -546,12 +546,12 @@ impl Machine {
     }
 
     /// Lowers the model's checkpoint to at most `known`, because recovery may have moved the checkpoint back.
-    pub fn forget_checkpoints_above(&self, known: PhyOffset, model: &Rc<RefCell<Model>>) {
+    pub(crate) fn forget_checkpoints_above(&self, known: PhyOffset, model: &Rc<RefCell<Model>>) {
         let mut model = model.borrow_mut();
         model.checkpointed = model.checkpointed.min(known.0);
     }
 
-    pub async fn save_table(&mut self, n: usize, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+    pub(crate) async fn save_table(&mut self, n: usize, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         let version = {
             let table = &mut model.borrow_mut().tables[n];
             table.tried += 1;
@@ -565,7 +565,7 @@ impl Machine {
     }
 
     /// Simulates forced retention: deletes the oldest segment, then the queue and index files that point into it.
-    pub async fn run_retention(&mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+    pub(crate) async fn run_retention(&mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         let keeper = self.log.keeper();
         let Some((oldest, _)) = keeper.closed_segments().await?.first().copied() else { return Ok(()) };
         let synced = checkpoint::read(&self.io, &self.config.root).await?.logics_phy;
@@ -583,7 +583,7 @@ impl Machine {
     }
 
     /// Shuts the store down cleanly.
-    pub async fn stop(mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
+    pub(crate) async fn stop(mut self, model: &Rc<RefCell<Model>>) -> Result<(), StoreError> {
         self.write_behind().await?;
         self.dispatch_all().await?;
         self.checkpoint(model).await?;
@@ -607,7 +607,7 @@ fn table_text(version: u64) -> String {
 }
 
 /// Runs two futures concurrently, always polling `a` before `b`.
-pub async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
+pub(crate) async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
     let (mut a, mut b) = (pin!(a), pin!(b));
     let (mut a_done, mut b_done) = (None, None);
     poll_fn(|cx| {

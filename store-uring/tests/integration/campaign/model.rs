@@ -3,14 +3,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use uringmq_store::derived::consume_queue::Entry;
 
-pub const TABLES: usize = 2;
+pub(crate) const TABLES: usize = 2;
 
 /// A topic name and queue id.
-pub type QueueId = (String, u32);
+pub(crate) type QueueId = (String, u32);
 
 /// A record that was given to the appender, with the offsets assigned to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub(crate) struct Sent {
     pub phy: u64,
     pub bytes: Vec<u8>,
     /// The record's queue and queue offset; `None` for a prepared transaction record.
@@ -27,7 +27,7 @@ pub struct Sent {
 }
 
 impl Sent {
-    pub fn entry(&self) -> Entry {
+    pub(crate) fn entry(&self) -> Entry {
         use uringmq_proto::types::PhyOffset;
         let plain = Entry::new(PhyOffset(self.phy), self.bytes.len() as u32, self.tags_code);
         let base = self.at.as_ref().map_or(0, |(_, at)| *at);
@@ -41,7 +41,7 @@ impl Sent {
 
 /// The expected state of a JSON table, whose saves are numbered from 1.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Table {
+pub(crate) struct Table {
     /// Version of the last successful save; `tried` is that of the last attempt. 0 means none.
     pub saved: u64,
     pub tried: u64,
@@ -53,7 +53,7 @@ pub struct Table {
 
 /// One of a table's three files: the table itself, its backup or its checksum file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub(crate) enum Part {
     Main,
     Backup,
     Checksum,
@@ -62,7 +62,7 @@ pub enum Part {
 impl Table {
     /// Records that the last attempted save succeeded. `kept` is whether the previous version became the backup, which
     /// does not happen if it was corrupt or unreadable.
-    pub fn saved_now(&mut self, kept: bool) {
+    pub(crate) fn saved_now(&mut self, kept: bool) {
         if kept {
             self.kept = self.saved;
         }
@@ -70,14 +70,14 @@ impl Table {
         self.corrupted = self.corrupted.filter(|part| *part == Part::Backup && !kept);
     }
     /// Returns the versions that loading the table may correctly yield.
-    pub fn valid_versions(&self) -> std::ops::RangeInclusive<u64> {
+    pub(crate) fn valid_versions(&self) -> std::ops::RangeInclusive<u64> {
         let least = if self.corrupted == Some(Part::Main) { self.kept } else { self.saved };
         least..=self.tried
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Model {
+pub(crate) struct Model {
     /// All records in log order, excluding rejected ones. The last ones may be unacknowledged.
     pub log: Vec<Rc<Sent>>,
     /// Number of records acknowledged as written, which must survive a kill. The first `durable` records must also
@@ -100,31 +100,31 @@ pub struct Model {
 
 impl Model {
     /// Keeps only the first `count` records, which recovery found, and marks them durable.
-    pub fn found(&mut self, count: usize) {
+    pub(crate) fn found(&mut self, count: usize) {
         self.log.truncate(count);
         (self.written, self.durable) = (count, count);
     }
     /// Marks the records that end at or before offset `end` as written.
-    pub fn written_to(&mut self, end: u64) {
+    pub(crate) fn written_to(&mut self, end: u64) {
         let behind = self.log.iter().rev().take_while(|sent| sent.phy + sent.bytes.len() as u64 > end).count();
         self.written = self.log.len() - behind;
     }
-    pub fn all_written(&mut self) {
+    pub(crate) fn all_written(&mut self) {
         self.written = self.log.len();
     }
-    pub fn all_durable(&mut self) {
+    pub(crate) fn all_durable(&mut self) {
         self.durable = self.written;
     }
     /// Drops the records of a rejected batch.
-    pub fn refused(&mut self) {
+    pub(crate) fn refused(&mut self) {
         self.log.truncate(self.written);
     }
     /// Whether the topic of the n-th record was deleted since.
-    pub fn is_deleted(&self, n: usize) -> bool {
+    pub(crate) fn is_deleted(&self, n: usize) -> bool {
         self.deleted.get(&self.log[n].topic).is_some_and(|older| n < *older)
     }
     /// The next offset of a queue.
-    pub fn next(&self, id: &QueueId) -> u64 {
+    pub(crate) fn next(&self, id: &QueueId) -> u64 {
         let mut lights = self.log.iter().rev().flat_map(|sent| &sent.lights);
         if let Some((_, at)) = lights.find(|(of, _)| of == id) {
             return at + 1;
@@ -135,7 +135,7 @@ impl Model {
         of_queue.next().map_or(0, |((_, at), count)| at + count as u64)
     }
     /// Returns the expected entries of each queue, given the first `count` records.
-    pub fn queues(&self, count: usize) -> BTreeMap<QueueId, Vec<Entry>> {
+    pub(crate) fn queues(&self, count: usize) -> BTreeMap<QueueId, Vec<Entry>> {
         let mut queues: BTreeMap<QueueId, Vec<Entry>> = BTreeMap::new();
         for (n, sent) in self.log[..count].iter().enumerate() {
             // Deleting a topic does not remove its records from light queues.

@@ -10,57 +10,57 @@ use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::sim::SimIo;
 use uringmq_store::{Extensions, StoreConfig};
 
-pub const ROOT: &str = "/s";
+pub(crate) const ROOT: &str = "/s";
 /// The topics and their queue counts. An entry of the schedule topic has its message's due time in place of a tag's
 /// hash. The topic is included because recovery must compute that time again, from the store time and the delay level.
-pub const TOPICS: [(&str, u32); 5] =
+pub(crate) const TOPICS: [(&str, u32); 5] =
     [("A", 2), ("B", 1), ("%RETRY%group-with-a-long-name", 1), (BATCH_TOPIC, 1), (SCHEDULE_TOPIC, 2)];
 /// The topic with batch queues, whose records may hold many messages.
-pub const BATCH_TOPIC: &str = "Batch";
+pub(crate) const BATCH_TOPIC: &str = "Batch";
 /// The non-system topics of `TOPICS`, which a scenario may delete.
-pub const DELETABLE: [&str; 4] = [TOPICS[0].0, TOPICS[1].0, TOPICS[2].0, TOPICS[3].0];
+pub(crate) const DELETABLE: [&str; 4] = [TOPICS[0].0, TOPICS[1].0, TOPICS[2].0, TOPICS[3].0];
 /// The topic of the records that are flagged as prepared transactions. That flag keeps a record out of every consume
 /// queue, so the topic has no queues, and is not in `TOPICS`.
-pub const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
-pub const DELAY_LEVELS_MS: [u64; 2] = [1000, 5000];
+pub(crate) const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
+pub(crate) const DELAY_LEVELS_MS: [u64; 2] = [1000, 5000];
 
 /// The sets of light queues to which a record may also be dispatched.
-pub const LIGHTS: [&[&str]; 3] = [&["%LMQ%a"], &["%LMQ%b"], &["%LMQ%b", "%LMQ%a"]];
+pub(crate) const LIGHTS: [&[&str]; 3] = [&["%LMQ%a"], &["%LMQ%b"], &["%LMQ%b", "%LMQ%a"]];
 
 /// Returns a topic's consume queue type.
-pub fn form_of(topic: &str) -> QueueType {
+pub(crate) fn form_of(topic: &str) -> QueueType {
     if topic == BATCH_TOPIC { QueueType::Batch } else { QueueType::Plain }
 }
 
 /// A SplitMix64 pseudo-random number generator.
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Random(seed)
     }
-    pub fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         z ^ (z >> 31)
     }
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
-    pub fn one_in(&mut self, times: u64) -> bool {
+    pub(crate) fn one_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
-    pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.below(of.len() as u64) as usize]
     }
 }
 
 /// The settings of one scenario.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     pub config: StoreConfig,
     /// Whether sends wait for a sync, as with `SYNC_FLUSH`.
     pub sync_flush: bool,
@@ -79,7 +79,7 @@ pub struct Plan {
 impl Plan {
     /// Draws a scenario's settings. Some come from a second generator based on `seed`, so that the `ONCE_FAILED` seeds
     /// keep their exact sequence from `random`.
-    pub fn new(random: &mut Random, seed: u64) -> Self {
+    pub(crate) fn new(random: &mut Random, seed: u64) -> Self {
         let mut later = Random::new(seed ^ 0x5EED_01A7);
         let (extended, light_queues) =
             if ONCE_FAILED.contains(&seed) { (false, false) } else { (later.one_in(2), later.one_in(2)) };
@@ -119,7 +119,7 @@ impl Plan {
     }
 
     /// Changes a random setting, as an operator might before a restart.
-    pub fn change(&mut self, random: &mut Random) {
+    pub(crate) fn change(&mut self, random: &mut Random) {
         let config = &mut self.config;
         if self.spreads {
             let mut all = config.log_dirs.all().to_vec();
@@ -150,14 +150,14 @@ impl Plan {
 }
 
 /// The file of the segment that holds `at`, in whichever directory it is.
-pub fn segment_path(io: &SimIo, config: &StoreConfig, at: u64) -> PathBuf {
+pub(crate) fn segment_path(io: &SimIo, config: &StoreConfig, at: u64) -> PathBuf {
     let (dirs, name) = (&config.log_dirs, format!("{:020}", at - at % config.segment_bytes));
     let found = dirs.all().iter().map(|dir| dir.join(&name)).find(|path| io.contents(path).is_some());
     found.unwrap_or_else(|| dirs.first().join(name))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Append and acknowledge records, concurrently with log maintenance and queue flushes.
     Send,
     /// One shard dispatches more of the log to its queues.
@@ -184,7 +184,7 @@ pub enum Step {
 }
 
 impl Step {
-    pub fn next(random: &mut Random) -> Self {
+    pub(crate) fn next(random: &mut Random) -> Self {
         match random.below(70) {
             0..=27 => Step::Send,
             28..=37 => Step::Dispatch,

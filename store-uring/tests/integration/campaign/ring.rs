@@ -11,14 +11,14 @@ use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::sim::SimIo;
 
 impl Machine {
-    pub async fn attach_ring(&mut self, bytes: usize) -> Result<(), StoreError> {
+    pub(crate) async fn attach_ring(&mut self, bytes: usize) -> Result<(), StoreError> {
         self.log.attach_ring(Ring::create(&self.io, &self.config, Path::new("/shm"), bytes).await?);
         Ok(())
     }
 
     /// Acknowledges a few runs of records from the ring, some while a write is in flight. Falls back to an ordinary
     /// send if the ring accepts none.
-    pub async fn send_to_ring(
+    pub(crate) async fn send_to_ring(
         &mut self,
         plan: &Plan,
         random: &mut Random,
@@ -54,7 +54,7 @@ impl Machine {
     }
 
     /// Writes the records that are only in the ring to the commit log.
-    pub async fn write_behind(&mut self) -> Result<(), StoreError> {
+    pub(crate) async fn write_behind(&mut self) -> Result<(), StoreError> {
         if self.log.unwritten() == 0 {
             return Ok(());
         }
@@ -69,7 +69,7 @@ impl Machine {
 
 /// Simulates a broker without ring support running on a killed broker's store. It recovers without the ring's records,
 /// and appends its own at the same offsets.
-pub async fn run_other_broker(io: &SimIo, plan: &Plan, random: &mut Random, model: &Rc<RefCell<Model>>) {
+pub(crate) async fn run_other_broker(io: &SimIo, plan: &Plan, random: &mut Random, model: &Rc<RefCell<Model>>) {
     let mut other = Machine::open_after(io.clone(), &plan.config, &Replay::NoRing).await.expect("no faults");
     let count = model.borrow().log.partition_point(|sent| sent.phy < other.opened.end.0);
     model.borrow_mut().found(count);

@@ -17,7 +17,7 @@ const CHECKED_HEAD_BYTES: u64 = 8;
 
 impl Machine {
     /// Corrupts a random record or block below the checkpoint, if any is eligible.
-    pub fn corrupt_log(&self, random: &mut Random, model: &RefCell<Model>) {
+    pub(crate) fn corrupt_log(&self, random: &mut Random, model: &RefCell<Model>) {
         let model = &mut model.borrow_mut();
         let synced = PhyOffset(model.checkpointed);
         if random.one_in(3) {
@@ -73,7 +73,7 @@ impl Machine {
 
 /// Deletes a random consume queue file, as a file system repair might. Never picks a queue's last file, because after a
 /// crash nothing else records where the queue ended.
-pub fn lose_queue_file(io: &SimIo, random: &mut Random) {
+pub(crate) fn lose_queue_file(io: &SimIo, random: &mut Random) {
     let queues = QueueType::ALL.map(|form| Path::new(ROOT).join(form.dir()));
     let of_queue = |path: &PathBuf| queues.iter().any(|dir| path.starts_with(dir));
     let all: Vec<PathBuf> = io.paths().into_iter().filter(of_queue).collect();

@@ -20,7 +20,7 @@ const CONTINUE_EVERY: u64 = 8;
 
 /// Counters that summarize a campaign's coverage.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Totals {
+pub(crate) struct Totals {
     pub seeds: u64,
     pub steps: u64,
     pub records: u64,
@@ -32,7 +32,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    pub fn add(&mut self, other: Totals) {
+    pub(crate) fn add(&mut self, other: Totals) {
         self.seeds += other.seeds;
         self.steps += other.steps;
         self.records += other.records;
@@ -69,7 +69,7 @@ struct CrashChecker {
 }
 
 /// Runs the scenario for `seed`. Panics at the first mismatch with the model.
-pub fn run(seed: u64) -> Totals {
+pub(crate) fn run(seed: u64) -> Totals {
     let mut random = Random::new(seed.wrapping_mul(0x9E37_79B9));
     let plan = Plan::new(&mut random, seed);
     let checker = Rc::new(CrashChecker {

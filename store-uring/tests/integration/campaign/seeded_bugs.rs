@@ -6,7 +6,7 @@ use uringmq_store::io::seeded::{self, Bug};
 
 /// Number of further seeds tried for each bug before it counts as undetected.
 const SEEDS_MAX: u64 = 12;
-pub const THREAD: &str = "seeded bug";
+pub(crate) const THREAD: &str = "seeded bug";
 
 /// Returns a seed known to detect `bug` quickly. If it stops doing so, other seeds are tried.
 fn first_seed(bug: Bug) -> u64 {

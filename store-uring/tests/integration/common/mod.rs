@@ -19,11 +19,11 @@ use uringmq_store::state::checkpoint::{self, Checkpoint};
 use uringmq_store::state::queue_ends;
 use uringmq_store::{StoreConfig, StoreError};
 
-pub const ROOT: &str = "/s";
+pub(crate) const ROOT: &str = "/s";
 
 /// Returns a configuration whose files roll quickly: 8 KiB segments, 10 entries per queue file and 29 keys per index
 /// file.
-pub fn config() -> StoreConfig {
+pub(crate) fn config() -> StoreConfig {
     StoreConfig {
         root: ROOT.into(),
         log_dirs: LogDirs::single(Path::new(ROOT).join("commitlog")),
@@ -46,9 +46,9 @@ pub fn config() -> StoreConfig {
 }
 
 /// Message bodies by topic and queue id, in queue offset order.
-pub type Model = BTreeMap<(String, u32), Vec<Vec<u8>>>;
+pub(crate) type Model = BTreeMap<(String, u32), Vec<Vec<u8>>>;
 
-pub struct Store {
+pub(crate) struct Store {
     pub io: SimIo,
     pub config: StoreConfig,
     pub log: Appender<SimIo>,
@@ -63,18 +63,18 @@ fn key(topic: &str, queue: u32) -> QueueKey {
     QueueKey { topic: TopicId(java_hash(topic, 0) as u32), queue }
 }
 
-pub fn queue_dir(topic: &str, queue: u32) -> PathBuf {
+pub(crate) fn queue_dir(topic: &str, queue: u32) -> PathBuf {
     Path::new(ROOT).join("consumequeue").join(topic).join(queue.to_string())
 }
 
 /// The body of the n-th record of a queue, about 200 bytes.
-pub fn body(topic: &str, queue: u32, n: usize) -> Vec<u8> {
+pub(crate) fn body(topic: &str, queue: u32, n: usize) -> Vec<u8> {
     let text = format!("{topic}/{queue}/{n} ");
     text.repeat(200 / text.len()).into_bytes()
 }
 
 impl Store {
-    pub async fn open(io: SimIo, config: StoreConfig) -> Result<Store, StoreError> {
+    pub(crate) async fn open(io: SimIo, config: StoreConfig) -> Result<Store, StoreError> {
         let opened = open::open(io.clone(), &config, |_| {}).await?;
         let mut log = Appender::open(io.clone(), &config, opened.min, opened.end).await?;
         let mut queues = BTreeMap::new();
@@ -96,7 +96,13 @@ impl Store {
     }
     /// Appends and dispatches records to one queue, syncing the log if `sync` is set. The records count as acknowledged
     /// on return.
-    pub async fn put(&mut self, topic: &str, queue: u32, bodies: &[Vec<u8>], sync: bool) -> Result<(), StoreError> {
+    pub(crate) async fn put(
+        &mut self,
+        topic: &str,
+        queue: u32,
+        bodies: &[Vec<u8>],
+        sync: bool,
+    ) -> Result<(), StoreError> {
         let (mut bytes, mut lens) = (Vec::new(), Vec::new());
         for body in bodies {
             let name = String::from_utf8_lossy(body);
@@ -138,7 +144,7 @@ impl Store {
         Ok(())
     }
     /// Flushes and syncs the log, queues and index, then advances the checkpoint.
-    pub async fn sync(&mut self) -> Result<(), StoreError> {
+    pub(crate) async fn sync(&mut self) -> Result<(), StoreError> {
         self.log.write(true).await?;
         for q in self.queues.values() {
             q.flush().await?;
@@ -156,13 +162,13 @@ impl Store {
         Ok(())
     }
     /// Writes queue entries and index items without syncing them.
-    pub async fn flush(&mut self) -> Result<(), StoreError> {
+    pub(crate) async fn flush(&mut self) -> Result<(), StoreError> {
         for q in self.queues.values() {
             q.flush().await?;
         }
         self.index.flush().await
     }
-    pub async fn stop(mut self) -> Result<(), StoreError> {
+    pub(crate) async fn stop(mut self) -> Result<(), StoreError> {
         self.sync().await?;
         let last = checkpoint::read(&self.io, &self.config.root).await?;
         let ends = self.queues.iter().map(|((topic, queue), q)| (topic.as_str(), *queue, q.max()));
@@ -170,11 +176,11 @@ impl Store {
         checkpoint::mark_clean(&self.io, &self.config.root).await
     }
     /// Resets a queue's next offset to 0, as deleting its topic does.
-    pub fn forget(&mut self, topic: &str, queue: u32) {
+    pub(crate) fn forget(&mut self, topic: &str, queue: u32) {
         self.log.set_next(key(topic, queue), QueueOffset(0));
     }
     /// Reads all message bodies of all queues. An unreadable record gives an empty body.
-    pub async fn read_all_but_corrupt(&self) -> Model {
+    pub(crate) async fn read_all_but_corrupt(&self) -> Model {
         let reader = LogReader::new(self.io.clone(), &self.config);
         let mut model = Model::new();
         for (id, q) in &self.queues {
@@ -194,7 +200,7 @@ impl Store {
     }
     /// Reads all message bodies of all queues, asserting that each record has the right queue and offsets and can be
     /// found by its unique key.
-    pub async fn read_all(&self) -> Model {
+    pub(crate) async fn read_all(&self) -> Model {
         let reader = LogReader::new(self.io.clone(), &self.config);
         let limit = self.log.written();
         let mut model = Model::new();
@@ -240,13 +246,13 @@ impl Store {
     }
 }
 
-pub fn random(state: &mut u64) -> u64 {
+pub(crate) fn random(state: &mut u64) -> u64 {
     *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     *state >> 33
 }
 
 /// The number in the environment variable `name`, or `None` if that is unset or empty. Panics on any other text.
-pub fn number_in_env(name: &str) -> Option<u64> {
+pub(crate) fn number_in_env(name: &str) -> Option<u64> {
     let text = std::env::var(name).unwrap_or_default();
     if text.is_empty() {
         return None;
@@ -255,13 +261,13 @@ pub fn number_in_env(name: &str) -> Option<u64> {
 }
 
 /// The number of seeds to test: `default`, unless the `SEEDS` environment variable sets it.
-pub fn seed_count(default: u64) -> u64 {
+pub(crate) fn seed_count(default: u64) -> u64 {
     let count = number_in_env("SEEDS").unwrap_or(default);
     assert!(count > 0, "SEEDS=0 would test nothing");
     count
 }
 
 /// Returns the seeds to test: `0..few`, unless the `SEEDS` environment variable sets the count.
-pub fn seeds(few: u64) -> std::ops::Range<u64> {
+pub(crate) fn seeds(few: u64) -> std::ops::Range<u64> {
     0..seed_count(few)
 }

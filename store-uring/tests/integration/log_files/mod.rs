@@ -1,7 +1,7 @@
 //! Shared code for the commit log tests: records, a configuration with small files, and an independent checker that
 //! scans the files.
 
-pub mod refusing;
+pub(crate) mod refusing;
 
 use crate::common::seed_count;
 use std::future::{Future, poll_fn};
@@ -15,9 +15,9 @@ use uringmq_store::commit_log::log_reader::LogReader;
 use uringmq_store::io::Io;
 use uringmq_store::{StoreConfig, StoreError};
 
-pub const SEGMENT_BYTES: u64 = 64 * 1024;
+pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024;
 
-pub fn config(root: impl Into<PathBuf>) -> StoreConfig {
+pub(crate) fn config(root: impl Into<PathBuf>) -> StoreConfig {
     let root = root.into();
     StoreConfig {
         log_dirs: LogDirs::single(root.join("commitlog")),
@@ -36,12 +36,12 @@ pub fn config(root: impl Into<PathBuf>) -> StoreConfig {
     }
 }
 
-pub fn key(queue: u32) -> QueueKey {
+pub(crate) fn key(queue: u32) -> QueueKey {
     QueueKey { topic: TopicId(1), queue }
 }
 
 /// Encodes a record of exactly `bytes` (at least 92), with a body derived from `seed`.
-pub fn record(queue: u32, seed: u64, bytes: usize) -> Vec<u8> {
+pub(crate) fn record(queue: u32, seed: u64, bytes: usize) -> Vec<u8> {
     let body: Vec<u8> = (0..bytes - 92).map(|at| (seed as usize * 31 + at * 7) as u8 | 1).collect();
     let new = NewRecord {
         topic: "T",
@@ -64,13 +64,13 @@ pub fn record(queue: u32, seed: u64, bytes: usize) -> Vec<u8> {
 }
 
 /// An xorshift64* pseudo-random number generator.
-pub struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
         self.0 ^= self.0 >> 27;
@@ -79,20 +79,20 @@ impl Random {
 }
 
 /// Returns the seeds to test: 24 of them, unless the `SEEDS` environment variable sets the count.
-pub fn seeds() -> impl Iterator<Item = u64> {
+pub(crate) fn seeds() -> impl Iterator<Item = u64> {
     1..=seed_count(24)
 }
 
 /// The result of scanning a log as Apache's recovery does, up to the first bytes that are neither a record nor a blank.
 /// The CRC covers only the body, so a record torn after its body is detected by zeros in its topic.
-pub struct Scan {
+pub(crate) struct Scan {
     pub records: Vec<(u64, Vec<u8>)>,
     pub end: u64,
     /// The rest of the last segment is zeros.
     pub zeros_behind: bool,
 }
 
-pub async fn scan<I: Io>(io: I, config: &StoreConfig, min: u64) -> Scan {
+pub(crate) async fn scan<I: Io>(io: I, config: &StoreConfig, min: u64) -> Scan {
     let mut found = Scan { records: Vec::new(), end: min, zeros_behind: true };
     loop {
         // Use a fresh reader, since a cached block would hide changes past the log's end.
@@ -127,7 +127,7 @@ pub async fn scan<I: Io>(io: I, config: &StoreConfig, min: u64) -> Scan {
 }
 
 /// Queue offset of an encoded record.
-pub fn queue_offset(record: &[u8]) -> u64 {
+pub(crate) fn queue_offset(record: &[u8]) -> u64 {
     match parse(record, true).unwrap() {
         Found::Record(record) => record.queue_offset as u64,
         Found::Blank { .. } => panic!("a blank"),
@@ -135,7 +135,7 @@ pub fn queue_offset(record: &[u8]) -> u64 {
 }
 
 /// Runs two futures concurrently, always polling `a` before `b`.
-pub async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
+pub(crate) async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
     let (mut a, mut b) = (pin!(a), pin!(b));
     let (mut a_done, mut b_done) = (None, None);
     poll_fn(|cx| {

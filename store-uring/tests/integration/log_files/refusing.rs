@@ -11,7 +11,7 @@ use uringmq_store::io::{File, Io, Metadata, Open, Space};
 /// A simulated disk whose writes can be made to fail. With `fault` set to `(n, errno)`, all writes after the next n
 /// fail with `errno`.
 #[derive(Clone)]
-pub struct Refusing {
+pub(crate) struct Refusing {
     pub disk: SimIo,
     pub fault: Rc<Cell<Option<(u32, i32)>>>,
     /// Number of polls for which an all-zero (warming) write stays in flight.
@@ -21,12 +21,12 @@ pub struct Refusing {
 }
 
 impl Refusing {
-    pub fn new(disk: SimIo) -> Self {
+    pub(crate) fn new(disk: SimIo) -> Self {
         Refusing { disk, fault: Rc::default(), zeros_take: Rc::default(), mount: None }
     }
 }
 
-pub struct RefusingFile {
+pub(crate) struct RefusingFile {
     file: <SimIo as Io>::File,
     io: Refusing,
 }

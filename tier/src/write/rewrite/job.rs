@@ -39,7 +39,7 @@ pub(super) struct Edit {
 
 impl Edit {
     /// Adds the edit of a later round.
-    pub fn append(&mut self, later: Edit) {
+    pub(crate) fn append(&mut self, later: Edit) {
         self.removed.extend(later.removed);
         self.added.extend(later.added);
         for (id, first) in later.firsts {
@@ -49,7 +49,7 @@ impl Edit {
 }
 
 impl Job {
-    pub fn of(writer: &Writer) -> (Self, flume::Receiver<Command>) {
+    pub(crate) fn of(writer: &Writer) -> (Self, flume::Receiver<Command>) {
         let (commands, received) = flume::bounded(1);
         let job =
             Job { replica: writer.replica.clone(), host: writer.host.clone(), start_state: writer.state(), commands };
@@ -58,7 +58,7 @@ impl Job {
 
     /// Runs `command` in the writer's task, and waits for its result. A command that commits must also store a failure
     /// in `Jobs::failed_commit`: the commit may have taken effect, so the writer has to read the manifest again.
-    pub async fn on_writer<T: Send + 'static>(
+    pub(crate) async fn on_writer<T: Send + 'static>(
         &self,
         command: impl for<'w> FnOnce(&'w mut Writer) -> BoxFuture<'w, Result<T>> + Send + 'static,
     ) -> Result<T> {
@@ -74,7 +74,7 @@ impl Job {
     }
 
     /// Closes the open span if it begins before the commit log offset `end`, because only closed spans are rewritten.
-    pub async fn close_span_before(&self, end: u64) -> Result<()> {
+    pub(crate) async fn close_span_before(&self, end: u64) -> Result<()> {
         self.on_writer(move |writer| {
             Box::pin(async move {
                 let is_due = writer.state().open.first().is_some_and(|pack| pack.log_range().start < end);

@@ -8,7 +8,7 @@ use super::files::edit_json;
 use uringmq_bench::Clock;
 
 /// Starts a server whose wall clock the test can set. A long delay then elapses exactly when the test wants it to.
-pub fn start(name: &str, settings: &str) -> (Server, Clock) {
+pub(crate) fn start(name: &str, settings: &str) -> (Server, Clock) {
     let mut server = Server::stopped(name, settings);
     let clock = server.use_clock();
     server.start_stopped();
@@ -17,7 +17,7 @@ pub fn start(name: &str, settings: &str) -> (Server, Clock) {
 
 /// Makes a stopped server's next start look like one after a boot, when only the wall clock can tell how much time has
 /// passed.
-pub fn reboot(server: &Server) {
+pub(crate) fn reboot(server: &Server) {
     edit_json(&server.table("clock.json"), |saved| saved["bootId"] = "another".into());
     std::fs::remove_file(server.table("clock.json.sum")).unwrap();
 }

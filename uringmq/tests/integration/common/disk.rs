@@ -3,24 +3,24 @@ use super::needs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-pub const DISK_BYTES: u64 = 64 << 20;
+pub(crate) const DISK_BYTES: u64 = 64 << 20;
 
 /// A small loop-mounted ext4 filesystem, which is unmounted when the value is dropped.
-pub struct Disk(pub PathBuf);
+pub(crate) struct Disk(pub PathBuf);
 
 impl Disk {
     /// Skips the test and returns `None` where this user may not mount.
-    pub fn mount(dir: &Path) -> Option<Self> {
+    pub(crate) fn mount(dir: &Path) -> Option<Self> {
         Disk::with_reserve(dir, 0)
     }
 
     /// Mounts a disk with `percent` of its blocks reserved for root.
-    pub fn with_reserve(dir: &Path, percent: u8) -> Option<Self> {
+    pub(crate) fn with_reserve(dir: &Path, percent: u8) -> Option<Self> {
         Disk::formatted(dir, &["-m", &percent.to_string()])
     }
 
     /// Mounts a disk that is formatted with these `mkfs.ext4` options. Returns `None` if the test is skipped.
-    pub fn formatted(dir: &Path, options: &[&str]) -> Option<Self> {
+    pub(crate) fn formatted(dir: &Path, options: &[&str]) -> Option<Self> {
         if !(needs::root("mount an ext4 image") && needs::tools(&["mkfs.ext4", "umount", "fsfreeze"])) {
             return None;
         }
@@ -32,12 +32,12 @@ impl Disk {
     }
 
     /// The setting that puts a store on this disk.
-    pub fn store_setting(&self) -> String {
+    pub(crate) fn store_setting(&self) -> String {
         format!("storePathRootDir={}/store", self.0.display())
     }
 
     /// Sizes a ballast file so that `percent` of the disk is used, or as little as possible.
-    pub fn fill_to(&self, percent: u64) {
+    pub(crate) fn fill_to(&self, percent: u64) {
         let path = self.0.join("ballast");
         let mut ballast = std::fs::File::options().create(true).append(true).open(path).unwrap();
         let df = Command::new("df").args(["-B1", "--output=used,avail"]).arg(&self.0).output().unwrap().stdout;
@@ -59,10 +59,10 @@ impl Drop for Disk {
 }
 
 /// A filesystem whose writes block until the value is dropped.
-pub struct Frozen<'a>(&'a Disk);
+pub(crate) struct Frozen<'a>(&'a Disk);
 
 impl<'a> Frozen<'a> {
-    pub fn of(disk: &'a Disk) -> Self {
+    pub(crate) fn of(disk: &'a Disk) -> Self {
         assert!(Command::new("fsfreeze").arg("--freeze").arg(&disk.0).status().unwrap().success());
         Frozen(disk)
     }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use uringmq_proto::codes::request::GET_BROKER_RUNTIME_INFO;
 
 /// The broker's finding of this kind as `LEVEL: TEXT`; empty if it has none. Waits for a broker that is restarting.
-pub fn finding(broker: SocketAddr, kind: &str) -> String {
+pub(crate) fn finding(broker: SocketAddr, kind: &str) -> String {
     let info: Value = until("the runtime info", || {
         let response = Client::try_connect(broker)?.try_call(GET_BROKER_RUNTIME_INFO, &[], b"")?;
         serde_json::from_slice(&response.body).ok()
@@ -17,6 +17,6 @@ pub fn finding(broker: SocketAddr, kind: &str) -> String {
 }
 
 /// Waits until the finding contains `part`, and returns it.
-pub fn await_finding(broker: SocketAddr, kind: &str, part: &str) -> String {
+pub(crate) fn await_finding(broker: SocketAddr, kind: &str, part: &str) -> String {
     until(&format!("a finding {kind} with {part:?}"), || Some(finding(broker, kind)).filter(|text| text.contains(part)))
 }

@@ -18,15 +18,15 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 
 /// The `brokerName` of all brokers.
-pub const NAME: &str = "group";
+pub(crate) const NAME: &str = "group";
 /// The segment size of [`Node::broker`].
-pub const SEGMENT_BYTES: u64 = 1 << 20;
+pub(crate) const SEGMENT_BYTES: u64 = 1 << 20;
 
 /// The positions in [`Group::servers`].
-pub const CONTROLLER: usize = 0;
-pub const NAME_SERVER: usize = 1;
+pub(crate) const CONTROLLER: usize = 0;
+pub(crate) const NAME_SERVER: usize = 1;
 
-pub struct Group {
+pub(crate) struct Group {
     controller: SocketAddr,
     namesrv: SocketAddr,
     /// The brokers in start order. The controller assigns their ids in order of registration.
@@ -39,19 +39,19 @@ pub struct Group {
 
 impl Group {
     /// A controller, a NameServer and `count` brokers, started one after the other. `more` are settings of all brokers.
-    pub fn start(name: &str, count: usize, more: &str) -> Self {
+    pub(crate) fn start(name: &str, count: usize, more: &str) -> Self {
         Group::start_with(name, count, more, "")
     }
 
     /// Like `start`, but also waits until all brokers are in the SyncStateSet.
-    pub fn synced(name: &str, count: usize, more: &str) -> Self {
+    pub(crate) fn synced(name: &str, count: usize, more: &str) -> Self {
         let group = Group::start(name, count, more);
         group.in_sync(&Vec::from_iter(1..=count as i64));
         group
     }
 
     /// Like `start`; `of_all` holds settings for every server, including the controller and the NameServer.
-    pub fn start_with(name: &str, count: usize, more: &str, of_all: &str) -> Self {
+    pub(crate) fn start_with(name: &str, count: usize, more: &str, of_all: &str) -> Self {
         let dir = test_dir(name);
         let of_controller = format!("scanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500\n{of_all}");
         let servers = vec![
@@ -71,7 +71,7 @@ impl Group {
     }
 
     /// A handle that owns no processes, for querying this group from another thread.
-    pub fn observer(&self) -> Group {
+    pub(crate) fn observer(&self) -> Group {
         Group {
             controller: self.controller,
             namesrv: self.namesrv,
@@ -83,21 +83,21 @@ impl Group {
     }
 
     /// Directs later queries to this controller, which must be the leader.
-    pub fn ask_at(&mut self, controller: SocketAddr) {
+    pub(crate) fn ask_at(&mut self, controller: SocketAddr) {
         self.controller = controller;
     }
 
     /// The settings of brokers that are added from now on.
-    pub fn set_more(&mut self, more: &str) {
+    pub(crate) fn set_more(&mut self, more: &str) {
         more.clone_into(&mut self.more);
     }
 
     /// Starts one more broker.
-    pub fn add(&mut self) {
+    pub(crate) fn add(&mut self) {
         self.add_stopped().start();
     }
 
-    pub fn add_stopped(&mut self) -> &mut Node {
+    pub(crate) fn add_stopped(&mut self) -> &mut Node {
         let dir = self.dir.as_ref().expect("no observer").join(format!("broker-{}", self.brokers.len()));
         let settings = format!(
             "enableControllerMode=true\ncontrollerAddr={}\nnamesrvAddr={}\nbrokerName={NAME}\n\
@@ -109,12 +109,12 @@ impl Group {
     }
 
     /// Starts the stopped controller, and waits until it leads.
-    pub fn start_controller(&mut self) {
+    pub(crate) fn start_controller(&mut self) {
         self.servers[CONTROLLER].start();
         await_leader(&[self.controller]);
     }
 
-    pub fn controller(&self) -> Client {
+    pub(crate) fn controller(&self) -> Client {
         Client::connect(self.controller)
     }
 
@@ -129,29 +129,29 @@ impl Group {
         all.replicas_info_table.remove(NAME).unwrap_or_default()
     }
 
-    pub fn master_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn master_address(&self) -> Option<SocketAddr> {
         self.info().master_address.map(|address| address.parse().expect("an address"))
     }
 
     /// The master's index in `brokers` and its epoch, if the group has a master.
-    pub fn try_master(&self) -> Option<(usize, i32)> {
+    pub(crate) fn try_master(&self) -> Option<(usize, i32)> {
         let info = self.info();
         let address: SocketAddr = info.master_address?.parse().expect("an address");
         let index = self.brokers.iter().position(|broker| broker.addr == address).expect("one of ours");
         Some((index, info.master_epoch))
     }
 
-    pub fn master(&self) -> (usize, i32) {
+    pub(crate) fn master(&self) -> (usize, i32) {
         until("a master", || self.try_master())
     }
 
     /// Waits until a broker other than `brokers[old]` is elected. Returns its index and epoch.
-    pub fn await_other_master(&self, old: usize) -> (usize, i32) {
+    pub(crate) fn await_other_master(&self, old: usize) -> (usize, i32) {
         until("another master", || self.try_master().filter(|(new, _)| *new != old))
     }
 
     /// The broker id that the controller assigned to `brokers[index]`.
-    pub fn id_of(&self, index: usize) -> i64 {
+    pub(crate) fn id_of(&self, index: usize) -> i64 {
         let info = self.info();
         let address = self.brokers[index].addr.to_string();
         let all = info.in_sync_replicas.iter().chain(&info.not_in_sync_replicas);
@@ -159,25 +159,25 @@ impl Group {
     }
 
     /// Waits until the controller has noticed that the broker with this id is down.
-    pub fn await_dead(&self, id: i64) {
+    pub(crate) fn await_dead(&self, id: i64) {
         wait_for(&format!("the death of broker {id}"), || self.is_alive(id) == Some(false));
     }
 
     /// Whether the controller counts the broker with this id as alive; `None` if it does not know the id.
-    pub fn is_alive(&self, id: i64) -> Option<bool> {
+    pub(crate) fn is_alive(&self, id: i64) -> Option<bool> {
         let info = self.info();
         let mut all = info.in_sync_replicas.into_iter().chain(info.not_in_sync_replicas);
         all.find(|one| one.broker_id == id).map(|one| one.alive)
     }
 
     /// Elects a broker as an operator would, as soon as the controller permits it.
-    pub fn elect(&self, index: usize) {
+    pub(crate) fn elect(&self, index: usize) {
         let id = self.id_of(index);
         wait_for("the election", || self.designate(id).code == SUCCESS);
     }
 
     /// Asks the controller once to elect the broker with this id.
-    pub fn designate(&self, id: i64) -> OwnedCommand {
+    pub(crate) fn designate(&self, id: i64) -> OwnedCommand {
         let id = id.to_string();
         let fields =
             [("clusterName", "DefaultCluster"), ("brokerName", NAME), ("brokerId", &id), ("designateElect", "true")];
@@ -185,18 +185,18 @@ impl Group {
     }
 
     /// The broker ids in the SyncStateSet.
-    pub fn set(&self) -> BTreeSet<i64> {
+    pub(crate) fn set(&self) -> BTreeSet<i64> {
         self.info().in_sync_replicas.iter().map(|one| one.broker_id).collect()
     }
 
     /// Waits until the SyncStateSet consists of exactly these broker ids.
-    pub fn in_sync(&self, ids: &[i64]) {
+    pub(crate) fn in_sync(&self, ids: &[i64]) {
         let wanted: BTreeSet<i64> = ids.iter().copied().collect();
         wait_for(&format!("SyncStateSet {wanted:?}"), || self.set() == wanted);
     }
 
     /// Waits until the elected broker reports that it is the master, and returns a client connected to it.
-    pub fn client_of_master(&self) -> Client {
+    pub(crate) fn client_of_master(&self) -> Client {
         until("a master that serves", || {
             let mut client = Client::try_connect(self.master_address()?)?;
             let status = client.try_call(GET_BROKER_HA_STATUS, &[], b"")?;
@@ -205,7 +205,7 @@ impl Group {
     }
 
     /// Creates a topic at the master, and returns the client that did so.
-    pub fn client_with_topic(&self, topic: &str, queues: i32) -> Client {
+    pub(crate) fn client_with_topic(&self, topic: &str, queues: i32) -> Client {
         let mut client = self.client_of_master();
         client.create_topic(topic, queues);
         client
@@ -213,7 +213,7 @@ impl Group {
 
     /// Waits until the elected broker has taken over; it refuses lookups until then. Before that, the SyncStateSet is
     /// the inherited one, and may have members that the master is about to remove.
-    pub fn await_take_over(&self) {
+    pub(crate) fn await_take_over(&self) {
         let fields = [("topic", "any"), ("offset", "0")];
         wait_for("the master's take-over", || {
             self.client_of_master().call(VIEW_MESSAGE_BY_ID, &fields, b"").code != SYSTEM_BUSY
@@ -221,7 +221,7 @@ impl Group {
     }
 
     /// A broker's epochs as `(epoch, start offset, end offset)`, according to `GET_BROKER_EPOCH_CACHE`.
-    pub fn epochs(&self, index: usize) -> Vec<(i32, i64, i64)> {
+    pub(crate) fn epochs(&self, index: usize) -> Vec<(i32, i64, i64)> {
         let cache = self.epoch_cache(index).expect("it serves");
         cache.epoch_list.iter().map(|one| (one.epoch, one.start_offset, one.end_offset)).collect()
     }
@@ -238,14 +238,14 @@ impl Group {
     }
 
     /// Waits until the log of `slave` is as long as that of `master` is now.
-    pub fn await_copy(&self, slave: usize, master: usize) {
+    pub(crate) fn await_copy(&self, slave: usize, master: usize) {
         let end = self.written(master);
         wait_for("the slave's copy of the log", || self.written(slave) >= end);
     }
 
     /// Waits until all commit logs end at the same offset, and asserts that they are byte-identical. No client may send
     /// meanwhile.
-    pub fn same_logs(&self) {
+    pub(crate) fn same_logs(&self) {
         let (master, _) = self.master();
         let is_everywhere = |end: &u64| (0..self.brokers.len()).all(|index| self.written(index) == *end);
         let end = until("the same end of the log", || Some(self.written(master)).filter(is_everywhere));
@@ -261,7 +261,7 @@ impl Group {
 
     /// Simulates the loss of unsynced data in a power failure: zeroes a stopped broker's last segment from offset
     /// `from`.
-    pub fn erase_log_tail(&self, index: usize, from: u64) {
+    pub(crate) fn erase_log_tail(&self, index: usize, from: u64) {
         let name = format!("commitlog/{:020}", from - from % SEGMENT_BYTES);
         let path = self.brokers[index].store().join(name);
         let mut bytes = std::fs::read(&path).expect("the last segment");
@@ -271,7 +271,7 @@ impl Group {
         std::fs::write(&path, bytes).expect("the last segment, changed");
     }
 
-    pub fn no_panic(&self) {
+    pub(crate) fn no_panic(&self) {
         for (index, broker) in self.brokers.iter().enumerate() {
             let log = broker.log();
             assert!(!log.contains("panic") && !log.contains("queue offset gap"), "broker {index}: {log}");
@@ -291,6 +291,6 @@ impl Drop for Group {
     }
 }
 /// Makes every send wait for all members of the SyncStateSet.
-pub const ALL_ACK: &str = "allAckInSyncStateSet=true";
+pub(crate) const ALL_ACK: &str = "allAckInSyncStateSet=true";
 /// Settings that keep a dead member in the SyncStateSet.
-pub const NEVER_SHRINKS: &str = "checkSyncStateSetPeriod=600000\nshrinkSyncStateSetOnDisconnect=false";
+pub(crate) const NEVER_SHRINKS: &str = "checkSyncStateSetPeriod=600000\nshrinkSyncStateSetOnDisconnect=false";

@@ -9,18 +9,18 @@ use uringmq_gateway::api::*;
 use uringmq_gateway::client::{Client, Stream};
 use uringmq_security::Transport;
 /// Settings that open the gRPC port on a free port, and allow any invisible time.
-pub const ON: &str = "grpcPort=0\nshards=2\nminInvisibleTimeMillsForRecv=0\n";
+pub(crate) const ON: &str = "grpcPort=0\nshards=2\nminInvisibleTimeMillsForRecv=0\n";
 
 pub(super) static RUNTIME: LazyLock<Runtime> =
     LazyLock::new(|| tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
 
 /// Runs a future to its end, within a deadline.
-pub fn wait<T>(work: impl Future<Output = T>) -> T {
+pub(crate) fn wait<T>(work: impl Future<Output = T>) -> T {
     RUNTIME.block_on(async { tokio::time::timeout(std::time::Duration::from_secs(90), work).await.expect("in time") })
 }
 
 /// The gRPC address that the server logged at its most recent start.
-pub fn port_of(server: &Process) -> SocketAddr {
+pub(crate) fn port_of(server: &Process) -> SocketAddr {
     let find =
         || server.log().lines().rev().find_map(|line| line.split_once("gRPC port is open addr=")?.1.parse().ok());
     assert!(eventually(|| find().is_some()), "{}", server.log());
@@ -28,12 +28,12 @@ pub fn port_of(server: &Process) -> SocketAddr {
 }
 
 /// A new message id, in the form that the official clients use.
-pub fn unique() -> String {
+pub(crate) fn unique() -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     format!("01{:032X}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-pub fn message(topic: &str, body: &str, change: impl FnOnce(&mut SystemProperties)) -> Message {
+pub(crate) fn message(topic: &str, body: &str, change: impl FnOnce(&mut SystemProperties)) -> Message {
     let mut system = SystemProperties { message_id: unique(), ..Default::default() };
     change(&mut system);
     Message {
@@ -44,16 +44,16 @@ pub fn message(topic: &str, body: &str, change: impl FnOnce(&mut SystemPropertie
     }
 }
 
-pub fn system(message: &Message) -> &SystemProperties {
+pub(crate) fn system(message: &Message) -> &SystemProperties {
     message.system_properties.as_ref().unwrap()
 }
 
-pub fn body(message: &Message) -> &str {
+pub(crate) fn body(message: &Message) -> &str {
     std::str::from_utf8(&message.body).unwrap()
 }
 
 /// A simple consumer's receive request, without long polling.
-pub fn ask(group: &str, topic: &str) -> ReceiveMessageRequest {
+pub(crate) fn ask(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
         group: Resource::named(group),
         message_queue: Some(MessageQueue { topic: Resource::named(topic), ..Default::default() }),
@@ -65,21 +65,21 @@ pub fn ask(group: &str, topic: &str) -> ReceiveMessageRequest {
 }
 
 /// A push consumer's receive request, with automatic renewal and without long polling.
-pub fn ask_renewed(group: &str, topic: &str) -> ReceiveMessageRequest {
+pub(crate) fn ask_renewed(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest { auto_renew: true, ..ask(group, topic) }
 }
 
 /// The number of messages that the gateway renews for push consumers.
-pub fn renewed(server: &Server) -> usize {
+pub(crate) fn renewed(server: &Server) -> usize {
     Http::of(server).metric("uringmq_grpc_renewed_messages", &[]).unwrap() as usize
 }
 
-pub fn publishing(topic: &str) -> Settings {
+pub(crate) fn publishing(topic: &str) -> Settings {
     let topics = Vec::from_iter(Resource::named(topic));
     Settings { pub_sub: Some(PubSub::Publishing(Publishing { topics, ..Default::default() })), ..Default::default() }
 }
 
-pub fn subscribing(kind: ClientType, group: &str, topic: &str) -> Settings {
+pub(crate) fn subscribing(kind: ClientType, group: &str, topic: &str) -> Settings {
     let subscriptions = vec![SubscriptionEntry { topic: Resource::named(topic), expression: None }];
     let subscription = Subscription { group: Resource::named(group), subscriptions, ..Default::default() };
     Settings { client_type: Some(kind.into()), pub_sub: Some(PubSub::Subscription(subscription)), ..Default::default() }
@@ -87,58 +87,58 @@ pub fn subscribing(kind: ClientType, group: &str, topic: &str) -> Settings {
 
 /// A blocking client.
 #[derive(Clone)]
-pub struct Grpc(pub Client);
+pub(crate) struct Grpc(pub Client);
 
 impl Grpc {
-    pub fn connect(server: &Process) -> Self {
+    pub(crate) fn connect(server: &Process) -> Self {
         Grpc::through(port_of(server), &Transport::default())
     }
 
-    pub fn through(port: SocketAddr, transport: &Transport) -> Self {
+    pub(crate) fn through(port: SocketAddr, transport: &Transport) -> Self {
         Grpc(wait(Client::connect(port, &unique(), transport)).unwrap())
     }
 
     #[track_caller]
-    pub fn call<R: prost::Message + Default>(&self, method: &str, request: &impl prost::Message) -> R {
+    pub(crate) fn call<R: prost::Message + Default>(&self, method: &str, request: &impl prost::Message) -> R {
         wait(self.0.call(method, request)).unwrap()
     }
 
     /// Calls a method and returns the status of its first response message.
     #[track_caller]
-    pub fn status(&self, method: &str, request: &impl prost::Message) -> Status {
+    pub(crate) fn status(&self, method: &str, request: &impl prost::Message) -> Status {
         let first = wait(async { self.0.start(method, request).await?.next::<StatusResponse>().await });
         first.unwrap().unwrap().status.unwrap()
     }
 
-    pub fn terminate(&self) {
+    pub(crate) fn terminate(&self) {
         assert_eq!(self.status("NotifyClientTermination", &NotifyClientTerminationRequest::default()), Status::ok());
     }
 
-    pub fn route(&self, topic: &str) -> QueryRouteResponse {
+    pub(crate) fn route(&self, topic: &str) -> QueryRouteResponse {
         self.call("QueryRoute", &QueryRouteRequest { topic: Resource::named(topic), endpoints: None })
     }
 
-    pub fn await_route(&self, topic: &str, queues: usize) {
+    pub(crate) fn await_route(&self, topic: &str, queues: usize) {
         assert!(eventually(|| self.route(topic).message_queues.len() == queues), "{:?}", self.route(topic));
     }
 
-    pub fn try_send(&self, message: &Message) -> std::io::Result<SendMessageResponse> {
+    pub(crate) fn try_send(&self, message: &Message) -> std::io::Result<SendMessageResponse> {
         wait(self.0.call("SendMessage", &SendMessageRequest { messages: vec![message.clone()] }))
     }
 
     #[track_caller]
-    pub fn send(&self, message: &Message) -> SendResultEntry {
+    pub(crate) fn send(&self, message: &Message) -> SendResultEntry {
         let mut response = self.try_send(message).unwrap();
         assert!(response.status.as_ref().unwrap().is_ok(), "{response:?}");
         response.entries.remove(0)
     }
 
-    pub fn try_receive(&self, request: &ReceiveMessageRequest) -> (Status, Vec<Message>) {
+    pub(crate) fn try_receive(&self, request: &ReceiveMessageRequest) -> (Status, Vec<Message>) {
         wait(async { read_delivery(self.0.start("ReceiveMessage", request).await.unwrap()).await })
     }
 
     #[track_caller]
-    pub fn receive(&self, request: &ReceiveMessageRequest) -> Vec<Message> {
+    pub(crate) fn receive(&self, request: &ReceiveMessageRequest) -> Vec<Message> {
         let (status, messages) = self.try_receive(request);
         assert_eq!(status.code(), if messages.is_empty() { Code::MessageNotFound } else { Code::Ok }, "{status:?}");
         messages
@@ -146,7 +146,7 @@ impl Grpc {
 
     /// Receives until `count` messages have arrived, and asserts that there are no extra ones.
     #[track_caller]
-    pub fn receive_all(&self, request: &ReceiveMessageRequest, count: usize) -> Vec<Message> {
+    pub(crate) fn receive_all(&self, request: &ReceiveMessageRequest, count: usize) -> Vec<Message> {
         let (request, mut all) =
             (ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_ms(500)), ..request.clone() }, Vec::new());
         let has_all = eventually(|| {
@@ -157,14 +157,14 @@ impl Grpc {
         all
     }
 
-    pub fn ack(&self, group: &str, message: &Message) -> Code {
+    pub(crate) fn ack(&self, group: &str, message: &Message) -> Code {
         let SystemProperties { message_id, receipt_handle, lite_topic, .. } = system(message).clone();
         let entries = vec![AckMessageEntry { message_id, receipt_handle: receipt_handle.unwrap(), lite_topic }];
         let request = AckMessageRequest { group: Resource::named(group), topic: message.topic.clone(), entries };
         self.status("AckMessage", &request).code()
     }
 
-    pub fn change(&self, group: &str, message: &Message, invisible_ms: i64) -> ChangeInvisibleDurationResponse {
+    pub(crate) fn change(&self, group: &str, message: &Message, invisible_ms: i64) -> ChangeInvisibleDurationResponse {
         let request = ChangeInvisibleDurationRequest {
             group: Resource::named(group),
             topic: message.topic.clone(),
@@ -175,7 +175,7 @@ impl Grpc {
         self.call("ChangeInvisibleDuration", &request)
     }
 
-    pub fn forward(&self, group: &str, message: &Message) -> Status {
+    pub(crate) fn forward(&self, group: &str, message: &Message) -> Status {
         let request = ForwardMessageToDeadLetterQueueRequest {
             delivery_attempt: system(message).delivery_attempt(),
             group: Resource::named(group),
@@ -186,7 +186,7 @@ impl Grpc {
         self.status("ForwardMessageToDeadLetterQueue", &request)
     }
 
-    pub fn assignments(&self, group: &str, topic: &str) -> Vec<MessageQueue> {
+    pub(crate) fn assignments(&self, group: &str, topic: &str) -> Vec<MessageQueue> {
         let request =
             QueryAssignmentRequest { topic: Resource::named(topic), group: Resource::named(group), endpoints: None };
         let response: QueryAssignmentResponse = self.call("QueryAssignment", &request);
@@ -194,14 +194,14 @@ impl Grpc {
     }
 
     /// The same client on a new connection.
-    pub fn again_at(&self, port: SocketAddr) -> Self {
+    pub(crate) fn again_at(&self, port: SocketAddr) -> Self {
         let mut other = Grpc::through(port, &Transport::default());
         other.0.metadata = self.0.metadata.clone();
         other
     }
 
     /// Opens a telemetry stream and sends `settings`. Returns the stream and the server's first command.
-    pub fn telemetry(&self, settings: Settings) -> (Stream, TelemetryCommand) {
+    pub(crate) fn telemetry(&self, settings: Settings) -> (Stream, TelemetryCommand) {
         let mut stream = wait(self.0.open("Telemetry")).unwrap();
         stream
             .send(&TelemetryCommand { status: None, command: Some(Command::Settings(Box::new(settings))) }, false)
@@ -212,7 +212,7 @@ impl Grpc {
 }
 
 /// Reads a `ReceiveMessage` stream, and asserts its order: the status, the messages, and the delivery timestamp.
-pub async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) {
+pub(crate) async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) {
     let mut contents = Vec::new();
     while let Some(ReceiveMessageResponse { content }) = stream.next().await.unwrap() {
         contents.push(content.unwrap());
@@ -228,7 +228,7 @@ pub async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) {
 
 /// Starts a server with two-queue topics, each given as `name` or `name:TYPE`. Group `g` receives once from each, which
 /// fixes its start offsets.
-pub fn serve(name: &str, more: &str, topics: &[&str]) -> (Server, Grpc) {
+pub(crate) fn serve(name: &str, more: &str, topics: &[&str]) -> (Server, Grpc) {
     let server = Server::start(name, &format!("{ON}{more}"));
     let grpc = Grpc::connect(&server);
     for topic in topics {

@@ -3,19 +3,19 @@ use super::{Client, Message, now_ms, number_field, props, send_ext, send_field, 
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 
-pub const HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
-pub const COMMIT: &str = "8";
-pub const ROLLBACK: &str = "12";
+pub(crate) const HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
+pub(crate) const COMMIT: &str = "8";
+pub(crate) const ROLLBACK: &str = "12";
 
 /// Identifies a half message to its producer: its offset in the half queue, its commit log offset and its unique key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Half {
+pub(crate) struct Half {
     pub offset: i64,
     pub phy: i64,
     pub key: String,
 }
 
-pub fn try_send_half(
+pub(crate) fn try_send_half(
     client: &mut Client,
     topic: &str,
     queue: i32,
@@ -41,7 +41,14 @@ pub fn try_send_half(
 }
 
 /// Sends a half message and asserts success. `key` is both its unique key and its body.
-pub fn send_half(client: &mut Client, topic: &str, queue: i32, group: &str, key: &str, more: &[(&str, &str)]) -> Half {
+pub(crate) fn send_half(
+    client: &mut Client,
+    topic: &str,
+    queue: i32,
+    group: &str,
+    key: &str,
+    more: &[(&str, &str)],
+) -> Half {
     let answer = try_send_half(client, topic, queue, group, key, more);
     assert_eq!(answer.code, response::SUCCESS, "{key}: {:?}", answer.remark);
     assert_eq!(answer.get("queueId"), Some(queue.to_string().as_str()), "the queue that was asked for");
@@ -54,7 +61,7 @@ pub fn send_half(client: &mut Client, topic: &str, queue: i32, group: &str, key:
     }
 }
 
-pub fn end_ext<'a>(
+pub(crate) fn end_ext<'a>(
     group: &'a str,
     half: &'a Half,
     how: &'a str,
@@ -73,7 +80,7 @@ pub fn end_ext<'a>(
 }
 
 /// Sends `END_TRANSACTION`. `how` is [`COMMIT`] or [`ROLLBACK`], and `from_check` marks the reply to a check.
-pub fn try_end(client: &mut Client, group: &str, half: &Half, how: &str, from_check: bool) -> OwnedCommand {
+pub(crate) fn try_end(client: &mut Client, group: &str, half: &Half, how: &str, from_check: bool) -> OwnedCommand {
     let numbers = [half.offset.to_string(), half.phy.to_string()];
     client.call(
         request::END_TRANSACTION,
@@ -82,13 +89,13 @@ pub fn try_end(client: &mut Client, group: &str, half: &Half, how: &str, from_ch
     )
 }
 
-pub fn end(client: &mut Client, group: &str, half: &Half, how: &str) {
+pub(crate) fn end(client: &mut Client, group: &str, half: &Half, how: &str) {
     let answer = try_end(client, group, half, how, false);
     assert_eq!(answer.code, response::SUCCESS, "{half:?}: {:?}", answer.remark);
 }
 
 /// Registers the connection as a producer of `group`, so that it receives transaction checks.
-pub fn join(client: &mut Client, group: &str) {
+pub(crate) fn join(client: &mut Client, group: &str) {
     let body = format!(
         "{{\"clientID\":\"producer-of-{group}\",\"producerDataSet\":[{{\"groupName\":\"{group}\"}}],\"consumerDataSet\":[]}}"
     );
@@ -97,7 +104,7 @@ pub fn join(client: &mut Client, group: &str) {
 
 /// Waits for the next `CHECK_TRANSACTION_STATE`. Returns the position of the half message's newest copy, and the
 /// message.
-pub fn next_check(client: &mut Client) -> (Half, Message) {
+pub(crate) fn next_check(client: &mut Client) -> (Half, Message) {
     loop {
         let got = client.receive().expect("a check");
         if got.code != request::CHECK_TRANSACTION_STATE || got.flag & 1 != 0 {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 /// Mounts the resolver's files over the machine's.
 const SCRIPT: &str = r#"for file in hosts nsswitch.conf; do mount --bind "$HOSTS_DIR/$file" "/etc/$file"; done"#;
 
-pub struct Hosts {
+pub(crate) struct Hosts {
     dir: PathBuf,
     mounted: Vec<String>,
 }
@@ -13,7 +13,7 @@ pub struct Hosts {
 impl Hosts {
     /// Creates a resolver configuration that knows only `localhost` and uses no DNS. Returns `None` if the test is
     /// skipped.
-    pub fn new(dir: &Path) -> Option<Self> {
+    pub(crate) fn new(dir: &Path) -> Option<Self> {
         let hosts = Hosts { dir: dir.to_owned(), mounted: needs::mounts(SCRIPT)? };
         std::fs::write(dir.join("nsswitch.conf"), "hosts: files\n").expect("the resolver's configuration");
         hosts.set_entries("");
@@ -22,13 +22,13 @@ impl Hosts {
 
     /// Replaces all entries except `localhost` with `line`. The file is rewritten in place, because a bind mount would
     /// not follow a rename.
-    pub fn set_entries(&self, line: &str) {
+    pub(crate) fn set_entries(&self, line: &str) {
         std::fs::write(self.dir.join("hosts"), format!("127.0.0.1 localhost\n{line}\n")).expect("the hosts file");
     }
 
     /// A wrapper for [`crate::common::Process::through`] under which a process uses this hosts file. Without root, the
     /// process runs as root of its own user namespace.
-    pub fn wrapper(&self) -> Vec<String> {
+    pub(crate) fn wrapper(&self) -> Vec<String> {
         // `RESOLV_MULTI` makes the resolver return all addresses of a name that has several lines.
         let env = ["env", "RESOLV_MULTI=on", &format!("HOSTS_DIR={}", self.dir.display())].map(str::to_owned);
         [&env[..], &self.mounted].concat()

@@ -9,10 +9,11 @@ use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 use uringmq_security::tls::blocking::Stream;
 /// Settings that open the HTTP port, with metrics, on a free loopback port.
-pub const PROM: &str = "metricsExporterType=PROM\nmetricsPromExporterHost=127.0.0.1\nmetricsPromExporterPort=0\n";
+pub(crate) const PROM: &str =
+    "metricsExporterType=PROM\nmetricsPromExporterHost=127.0.0.1\nmetricsPromExporterPort=0\n";
 
 /// A minimal client for a server's HTTP port.
-pub struct Http {
+pub(crate) struct Http {
     pub addr: SocketAddr,
     transport: Arc<Transport>,
     source: IpAddr,
@@ -20,29 +21,29 @@ pub struct Http {
 
 impl Http {
     /// A client for the HTTP address that the server logged at its most recent start.
-    pub fn of(server: &Process) -> Self {
+    pub(crate) fn of(server: &Process) -> Self {
         let find =
             || server.log().lines().rev().find_map(|line| line.split_once("HTTP port is open addr=")?.1.parse().ok());
         assert!(eventually(|| find().is_some()), "{}", server.log());
         Http::at(find().unwrap())
     }
 
-    pub fn at(addr: SocketAddr) -> Self {
+    pub(crate) fn at(addr: SocketAddr) -> Self {
         Http { addr, transport: Arc::default(), source: [127, 0, 0, 1].into() }
     }
 
     /// The same client, at another loopback address.
-    pub fn from(self, source: IpAddr) -> Self {
+    pub(crate) fn from(self, source: IpAddr) -> Self {
         Http { source, ..self }
     }
 
     /// The same client, with the TLS settings of `transport`.
-    pub fn through(self, transport: Arc<Transport>) -> Self {
+    pub(crate) fn through(self, transport: Arc<Transport>) -> Self {
         Http { transport, ..self }
     }
 
     /// Sends a request such as `GET /path`, and returns the status and the body. `headers` may override `Host`.
-    pub fn call(&self, line: &str, headers: &[&str], body: &str) -> (u16, String) {
+    pub(crate) fn call(&self, line: &str, headers: &[&str], body: &str) -> (u16, String) {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::new(self.source, 0).into()).and_then(|()| socket.connect(&self.addr.into())).unwrap();
         let socket = TcpStream::from(socket);
@@ -62,19 +63,19 @@ impl Http {
         (text[9..12].parse().unwrap(), text.split_once("\r\n\r\n").unwrap().1.to_owned())
     }
 
-    pub fn get(&self, path: &str) -> (u16, String) {
+    pub(crate) fn get(&self, path: &str) -> (u16, String) {
         self.call(&format!("GET {path}"), &[], "")
     }
 
     /// The result of a call of the console's API that must succeed.
-    pub fn result(&self, path: &str) -> Value {
+    pub(crate) fn result(&self, path: &str) -> Value {
         let (status, body) = self.get(path);
         assert_eq!(status, 200, "{path}: {body}");
         serde_json::from_str::<Value>(&body).unwrap()["result"].take()
     }
 
     /// The sum of the samples of a metric that have all these labels; `None` if there is none.
-    pub fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
+    pub(crate) fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
         let (status, text) = self.get("/metrics");
         assert_eq!(status, 200, "{text}");
         let has_labels =
@@ -85,10 +86,10 @@ impl Http {
 }
 
 /// The console refuses a POST without this header, which its own pages send and another site's cannot.
-pub const CSRF_HEADER: &str = "X-Requested-With: uringmq";
+pub(crate) const CSRF_HEADER: &str = "X-Requested-With: uringmq";
 
 /// Logs in to the console. Returns the session's `Authorization` header, or the HTTP status on failure.
-pub fn log_in(http: &Http, user: &str, password: &str) -> Result<String, u16> {
+pub(crate) fn log_in(http: &Http, user: &str, password: &str) -> Result<String, u16> {
     let (status, body) = http.call("POST /api/login", &[CSRF_HEADER], &format!("user={user}&password={password}"));
     let body: Value = serde_json::from_str(&body).unwrap();
     body["token"].as_str().map(|token| format!("Authorization: Bearer {token}")).ok_or(status)

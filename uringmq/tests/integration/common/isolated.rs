@@ -4,15 +4,15 @@ use super::{needs, wrapped};
 use std::process::Command;
 
 /// A second local address inside the test's network namespace.
-pub const OTHER_ADDRESS: &str = "192.0.2.1";
+pub(crate) const OTHER_ADDRESS: &str = "192.0.2.1";
 
-pub fn run(words: &[&str]) {
+pub(crate) fn run(words: &[&str]) {
     Command::new(words[0]).args(&words[1..]).run().succeeds();
 }
 
 /// Returns true inside the test's own network and mount namespaces. Otherwise reruns `test` in such namespaces, and
 /// returns false once that run has passed or been skipped.
-pub fn is_isolated(test: &str) -> bool {
+pub(crate) fn is_isolated(test: &str) -> bool {
     const INSIDE: &str = "URINGMQ_TEST_ISOLATED";
     if std::env::var_os(INSIDE).is_some() {
         run(&["ip", "link", "set", "lo", "up"]);

@@ -15,18 +15,18 @@ use std::time::Duration;
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The binary under test: this build, unless `URINGMQ_BIN` has the absolute path of another.
-pub fn binary() -> &'static str {
+pub(crate) fn binary() -> &'static str {
     static CHOSEN: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("URINGMQ_BIN").ok());
     CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_uringmq"))
 }
 
 /// A command for the binary under test.
-pub fn uringmq() -> Command {
+pub(crate) fn uringmq() -> Command {
     command(binary())
 }
 
 /// A command for `program` under a wrapper, such as `unshare`, which may be empty.
-pub fn wrapped(wrapper: &[impl AsRef<OsStr>], program: impl AsRef<OsStr>) -> Command {
+pub(crate) fn wrapped(wrapper: &[impl AsRef<OsStr>], program: impl AsRef<OsStr>) -> Command {
     let Some((first, words)) = wrapper.split_first() else { return command(program) };
     let mut command = command(first);
     command.args(words).arg(program);
@@ -44,7 +44,7 @@ fn command(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// A server process, which is killed when the value is dropped.
-pub struct Running {
+pub(crate) struct Running {
     child: Child,
     log: PathBuf,
     /// The server's standard output up to and including the ready line.
@@ -53,14 +53,14 @@ pub struct Running {
 
 impl Running {
     /// Spawns the server and appends its standard error to the file `log`.
-    pub fn spawn(command: &mut Command, log: &Path) -> Self {
+    pub(crate) fn spawn(command: &mut Command, log: &Path) -> Self {
         let file = std::fs::File::options().create(true).append(true).open(log).expect("the log");
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(file).spawn().expect("the binary");
         Running { child, log: log.to_owned(), said: String::new() }
     }
 
     /// Waits for the ready line; later output is read and dropped. The error includes the log.
-    pub fn ready(mut self) -> Result<Self, String> {
+    pub(crate) fn ready(mut self) -> Result<Self, String> {
         let lines = BufReader::new(self.child.stdout.take().expect("piped")).lines();
         let (seen, ready) = mpsc::channel();
         std::thread::spawn(move || {
@@ -79,13 +79,13 @@ impl Running {
         Ok(self)
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Sends `signal`. For `SIGSTOP`, also waits until it has taken effect: the other threads run on until the one that
     /// receives the signal gets CPU time.
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill(Pid::from_raw(self.pid() as i32), signal).expect("the process exists");
         if signal == Signal::SIGSTOP {
             assert!(eventually(|| self.has_stopped_thread()), "SIGSTOP did not stop the server: {}", self.log());
@@ -100,13 +100,13 @@ impl Running {
     }
 
     /// Sends `signal` and waits for the process to exit. Returns its exit status and its log.
-    pub fn stop(self, signal: Signal) -> (ExitStatus, String) {
+    pub(crate) fn stop(self, signal: Signal) -> (ExitStatus, String) {
         self.signal(signal);
         self.wait()
     }
 
     /// Waits until the server exits, and returns its status and its log.
-    pub fn wait(mut self) -> (ExitStatus, String) {
+    pub(crate) fn wait(mut self) -> (ExitStatus, String) {
         let ended = eventually(|| self.child.try_wait().expect("its status").is_some());
         assert!(ended, "the server did not exit: {}", self.log());
         (self.child.wait().expect("its status"), self.log())
@@ -124,6 +124,6 @@ impl Drop for Running {
     }
 }
 
-pub fn read_log(path: &Path) -> String {
+pub(crate) fn read_log(path: &Path) -> String {
     String::from_utf8_lossy(&std::fs::read(path).expect("the log")).into_owned()
 }

@@ -9,7 +9,7 @@ use uringmq_proto::record::{self, Found};
 
 /// A stored message, as returned by a pull, a key query or a lookup by id.
 #[derive(Clone, Debug)]
-pub struct Message {
+pub(crate) struct Message {
     pub topic: String,
     pub queue_id: i32,
     pub queue_offset: i64,
@@ -28,17 +28,17 @@ pub struct Message {
 }
 
 impl Message {
-    pub fn prop(&self, name: &str) -> Option<&str> {
+    pub(crate) fn prop(&self, name: &str) -> Option<&str> {
         message::property(&self.properties, name)
     }
 
     /// The body as text.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
     /// Decodes all records in a response body and verifies their CRCs.
-    pub fn all(mut bytes: &[u8]) -> Vec<Message> {
+    pub(crate) fn all(mut bytes: &[u8]) -> Vec<Message> {
         let mut all = Vec::new();
         while !bytes.is_empty() {
             let Ok(Found::Record(r)) = record::parse(bytes, true) else { panic!("no record: {bytes:?}") };
@@ -65,12 +65,12 @@ impl Message {
 }
 
 /// The bodies of these messages as text.
-pub fn texts(messages: &[Message]) -> Vec<String> {
+pub(crate) fn texts(messages: &[Message]) -> Vec<String> {
     messages.iter().map(Message::text).collect()
 }
 
 /// Encodes message properties in wire format, with a separator after the last property.
-pub fn props(pairs: &[(&str, &str)]) -> String {
+pub(crate) fn props(pairs: &[(&str, &str)]) -> String {
     let mut text = String::new();
     for (name, value) in pairs {
         message::push_property(&mut text, name, value);
@@ -79,7 +79,7 @@ pub fn props(pairs: &[(&str, &str)]) -> String {
 }
 
 /// Encodes the body of a batch send from `(body, properties)` pairs.
-pub fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
+pub(crate) fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (body, properties) in items {
         message::push_batch_item(&mut out, &BatchItem { flag: 0, body, properties });
@@ -88,7 +88,7 @@ pub fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
 }
 
 /// The header fields of `SEND_MESSAGE_V2` and `SEND_BATCH_MESSAGE`. `reconsumed` is the value of `reconsumeTimes`.
-pub fn send_ext<'a>(
+pub(crate) fn send_ext<'a>(
     topic: &'a str,
     queue: &'a str,
     properties: &'a str,
@@ -112,7 +112,7 @@ pub fn send_ext<'a>(
 
 /// The response to a send. A number that it lacks is -1.
 #[derive(Debug)]
-pub struct Sent {
+pub(crate) struct Sent {
     pub code: i32,
     pub remark: String,
     pub queue_offset: i64,
@@ -134,7 +134,7 @@ impl Sent {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Pull<'a> {
+pub(crate) struct Pull<'a> {
     pub group: &'a str,
     pub topic: &'a str,
     pub queue: i32,
@@ -150,21 +150,21 @@ pub struct Pull<'a> {
 
 impl<'a> Pull<'a> {
     /// A pull of up to 32 messages that waits for up to 15 s if there are none.
-    pub fn at(topic: &'a str, queue: i32, offset: i64) -> Self {
+    pub(crate) fn at(topic: &'a str, queue: i32, offset: i64) -> Self {
         Pull { group: "test-group", topic, queue, offset, count: 32, expression: "*", kind: "TAG", suspend_ms: 15_000 }
     }
 
     /// The same pull without long polling.
-    pub fn now(self) -> Self {
+    pub(crate) fn now(self) -> Self {
         Pull { suspend_ms: 0, ..self }
     }
 
     /// The same pull with this tag expression.
-    pub fn of(self, expression: &'a str) -> Self {
+    pub(crate) fn of(self, expression: &'a str) -> Self {
         Pull { expression, ..self }
     }
 
-    pub fn sql(self, expression: &'a str) -> Self {
+    pub(crate) fn sql(self, expression: &'a str) -> Self {
         Pull { expression, kind: "SQL92", ..self }
     }
 }
@@ -172,7 +172,7 @@ impl<'a> Pull<'a> {
 /// The response to a pull: the offset to pull next, the queue's bounds and the messages. An offset that it lacks is
 /// `i64::MIN`.
 #[derive(Debug)]
-pub struct Pulled {
+pub(crate) struct Pulled {
     pub code: i32,
     pub remark: String,
     pub next: i64,
@@ -183,28 +183,28 @@ pub struct Pulled {
 
 impl Client {
     /// Creates or updates a topic, and asserts success.
-    pub fn create_topic(&mut self, topic: &str, queues: i32) {
+    pub(crate) fn create_topic(&mut self, topic: &str, queues: i32) {
         let answer = self.try_create_topic(topic, queues);
         assert_eq!(answer.code, response::SUCCESS, "{topic}: {:?}", answer.remark);
     }
 
-    pub fn try_create_topic(&mut self, topic: &str, queues: i32) -> OwnedCommand {
+    pub(crate) fn try_create_topic(&mut self, topic: &str, queues: i32) -> OwnedCommand {
         self.call(request::UPDATE_AND_CREATE_TOPIC, &topic_ext(topic, &queues.to_string(), &[]), b"")
     }
 
     /// Creates a topic with `queue.type=BatchCQ`.
-    pub fn create_batch_topic(&mut self, topic: &str, queues: &str) {
+    pub(crate) fn create_batch_topic(&mut self, topic: &str, queues: &str) {
         self.create_topic_with(topic, queues, "+queue.type=BatchCQ");
     }
 
     /// Creates or updates a topic with these attributes, and asserts success.
-    pub fn create_topic_with(&mut self, topic: &str, queues: &str, attributes: &str) {
+    pub(crate) fn create_topic_with(&mut self, topic: &str, queues: &str, attributes: &str) {
         self.ok(request::UPDATE_AND_CREATE_TOPIC, &topic_ext(topic, queues, &[("attributes", attributes)]), b"");
     }
 
     /// Sends a batch that has its own unique key, which a `BatchCQ` topic stores as one record. Returns the queue
     /// offset of the first message.
-    pub fn send_inner_batch(&mut self, topic: &str, queue: i32, key: &str, count: usize) -> i64 {
+    pub(crate) fn send_inner_batch(&mut self, topic: &str, queue: i32, key: &str, count: usize) -> i64 {
         let (queue, properties) = (queue.to_string(), props(&[("UNIQ_KEY", key), ("TAGS", "T")]));
         let ext = with_fields(send_ext(topic, &queue, &properties, "0"), &[(send_field::BATCH, "true")]);
         let bodies: Vec<String> = (0..count).map(|n| format!("{key}/{n}")).collect();
@@ -215,12 +215,12 @@ impl Client {
     }
 
     /// Sends `DELETE_TOPIC_IN_BROKER` and asserts success.
-    pub fn delete_topic(&mut self, topic: &str) {
+    pub(crate) fn delete_topic(&mut self, topic: &str) {
         self.ok(request::DELETE_TOPIC_IN_BROKER, &[("topic", topic)], b"");
     }
 
     /// Sends one message with `SEND_MESSAGE_V2`. Asserts success only if `must_succeed` is set.
-    pub fn send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
+    pub(crate) fn send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
         let sent =
             Sent::of(self.call(request::SEND_MESSAGE_V2, &send_ext(topic, &queue.to_string(), properties, "0"), body));
         assert!(!self.must_succeed || sent.code == response::SUCCESS, "{sent:?}");
@@ -228,24 +228,24 @@ impl Client {
     }
 
     /// Sends one message. Returns `None` if the connection closes before the response arrives.
-    pub fn try_send(&mut self, topic: &str, queue: i32, body: &[u8]) -> Option<Sent> {
+    pub(crate) fn try_send(&mut self, topic: &str, queue: i32, body: &[u8]) -> Option<Sent> {
         self.try_call(request::SEND_MESSAGE_V2, &send_ext(topic, &queue.to_string(), "", "0"), body).map(Sent::of)
     }
 
     /// Sends one message without waiting for the response.
-    pub fn ask_send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) {
+    pub(crate) fn ask_send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) {
         self.ask(request::SEND_MESSAGE_V2, 0, &send_ext(topic, &queue.to_string(), properties, "0"), body);
     }
 
     /// A send that must succeed.
-    pub fn sent(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
+    pub(crate) fn sent(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
         let sent = self.send(topic, queue, properties, body);
         assert_eq!(sent.code, response::SUCCESS, "{topic} {properties:?}: {}", sent.remark);
         sent
     }
 
     /// Sends `count` messages, many in flight at once; their bodies are their numbers.
-    pub fn send_many(&mut self, topic: &str, queue: i32, properties: &str, count: usize) {
+    pub(crate) fn send_many(&mut self, topic: &str, queue: i32, properties: &str, count: usize) {
         let queue = queue.to_string();
         let ext = send_ext(topic, &queue, properties, "0");
         let mut open = std::collections::VecDeque::new();
@@ -268,14 +268,14 @@ impl Client {
     }
 
     /// Sends `(body, properties)` pairs in one `SEND_BATCH_MESSAGE` request.
-    pub fn send_batch(&mut self, topic: &str, queue: i32, items: &[(&[u8], &str)]) -> Sent {
+    pub(crate) fn send_batch(&mut self, topic: &str, queue: i32, items: &[(&[u8], &str)]) -> Sent {
         let queue = queue.to_string();
         let ext = with_fields(send_ext(topic, &queue, "", "0"), &[(send_field::BATCH, "true")]);
         Sent::of(self.call(request::SEND_BATCH_MESSAGE, &ext, &batch_of(items)))
     }
 
     /// Sends `PULL_MESSAGE` and waits for the response. Asserts success only if `must_succeed` is set.
-    pub fn pull(&mut self, pull: &Pull<'_>) -> Pulled {
+    pub(crate) fn pull(&mut self, pull: &Pull<'_>) -> Pulled {
         // A read from the tier has 1.8 s, which a busy host can exceed. Consumers then repeat the pull.
         let pulled = until("a timely read from the tier", || {
             let opaque = self.ask_pull(pull);
@@ -286,7 +286,7 @@ impl Client {
     }
 
     /// Sends `PULL_MESSAGE` without waiting, and returns the request's opaque number.
-    pub fn ask_pull(&mut self, pull: &Pull<'_>) -> i32 {
+    pub(crate) fn ask_pull(&mut self, pull: &Pull<'_>) -> i32 {
         let mut flag = 0;
         if pull.suspend_ms > 0 {
             flag |= pull_flag::SUSPEND;
@@ -312,7 +312,7 @@ impl Client {
     }
 
     /// Waits for the response to the pull that `ask_pull` sent with this opaque number.
-    pub fn pulled(&mut self, opaque: i32) -> Pulled {
+    pub(crate) fn pulled(&mut self, opaque: i32) -> Pulled {
         let answer = self.answer_to(opaque);
         let number = |key| answer.get(key).and_then(|text| text.parse().ok()).unwrap_or(i64::MIN);
         Pulled {
@@ -326,7 +326,7 @@ impl Client {
     }
 
     /// Pulls from `offset` until `count` messages have arrived, following `nextBeginOffset` as a consumer does.
-    pub fn pull_all(&mut self, topic: &str, queue: i32, offset: i64, count: usize) -> Vec<Message> {
+    pub(crate) fn pull_all(&mut self, topic: &str, queue: i32, offset: i64, count: usize) -> Vec<Message> {
         let all = self.pull_at_least(topic, queue, offset, count);
         assert_eq!(all.len(), count);
         all
@@ -354,13 +354,13 @@ impl Client {
     }
 
     /// All messages that a queue has now, and any that arrive during the read. None may have expired.
-    pub fn stored_messages(&mut self, topic: &str, queue: i32) -> Vec<Message> {
+    pub(crate) fn stored_messages(&mut self, topic: &str, queue: i32) -> Vec<Message> {
         let (_, end) = self.bounds(topic, queue);
         self.pull_at_least(topic, queue, 0, end as usize)
     }
 
     /// Waits for a message with this body at or after `offset`, and returns its queue offset.
-    pub fn await_body(&mut self, topic: &str, queue: i32, mut offset: i64, body: &[u8]) -> i64 {
+    pub(crate) fn await_body(&mut self, topic: &str, queue: i32, mut offset: i64, body: &[u8]) -> i64 {
         until(&format!("{:.60} in {topic}", String::from_utf8_lossy(body)), || {
             let messages = self.pull(&Pull { suspend_ms: 1000, ..Pull::at(topic, queue, offset) }).messages;
             offset += messages.len() as i64;
@@ -370,26 +370,26 @@ impl Client {
 
     /// Waits until the queue's maximum offset is at least `end`.
     #[track_caller]
-    pub fn await_end(&mut self, topic: &str, queue: i32, end: i64) {
+    pub(crate) fn await_end(&mut self, topic: &str, queue: i32, end: i64) {
         let has_all = eventually(|| self.bounds(topic, queue).1 >= end);
         assert!(has_all, "queue {queue} of {topic} ends at {:?}, not at {end}", self.bounds(topic, queue));
     }
 
     /// Returns the queue's minimum and maximum offsets.
-    pub fn bounds(&mut self, topic: &str, queue: i32) -> (i64, i64) {
+    pub(crate) fn bounds(&mut self, topic: &str, queue: i32) -> (i64, i64) {
         let ext: [(&str, &str); 2] = [("topic", topic), ("queueId", &queue.to_string())];
         let mut ask = |code| number_field(&self.ok(code, &ext, b""), "offset");
         (ask(request::GET_MIN_OFFSET), ask(request::GET_MAX_OFFSET))
     }
 
     /// Moves a message to the dead-letter topic of `group`, as a send-back with a negative delay level does.
-    pub fn dead_letter(&mut self, message: &Message, group: &str) {
+    pub(crate) fn dead_letter(&mut self, message: &Message, group: &str) {
         let (delay_level, max_retries) = ("-1", "16");
         self.send_back(message, group, delay_level, max_retries);
     }
 
     /// Sends `CONSUMER_SEND_MSG_BACK` with this delay level and limit of retries, and asserts success.
-    pub fn send_back(&mut self, message: &Message, group: &str, level: &str, limit: &str) {
+    pub(crate) fn send_back(&mut self, message: &Message, group: &str, level: &str, limit: &str) {
         let ext: [(&str, &str); 7] = [
             ("offset", &message.phy_offset.to_string()),
             ("group", group),
@@ -403,7 +403,7 @@ impl Client {
     }
 
     /// Commits a consumer offset with `UPDATE_CONSUMER_OFFSET`.
-    pub fn commit(&mut self, group: &str, topic: &str, queue: i32, offset: i64) -> OwnedCommand {
+    pub(crate) fn commit(&mut self, group: &str, topic: &str, queue: i32, offset: i64) -> OwnedCommand {
         let (queue, offset) = (queue.to_string(), offset.to_string());
         let ext: [(&str, &str); 4] =
             [("consumerGroup", group), ("topic", topic), ("queueId", &queue), ("commitOffset", &offset)];
@@ -411,12 +411,12 @@ impl Client {
     }
 
     /// The group's offset according to `QUERY_CONSUMER_OFFSET`, or `None` for `QUERY_NOT_FOUND`.
-    pub fn committed(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
+    pub(crate) fn committed(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
         self.query_offset(group, topic, queue, &[])
     }
 
     /// Like `committed`, but returns `None` where the broker would default to offset 0 for a new group.
-    pub fn stored_offset(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
+    pub(crate) fn stored_offset(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
         self.query_offset(group, topic, queue, &[("setZeroIfNotFound", "false")])
     }
 
@@ -435,7 +435,7 @@ impl Client {
     }
 
     /// Returns the result of `SEARCH_OFFSET_BY_TIMESTAMP`. An empty `boundary` omits the `boundaryType` field.
-    pub fn search(&mut self, topic: &str, queue: i32, time_ms: i64, boundary: &str) -> i64 {
+    pub(crate) fn search(&mut self, topic: &str, queue: i32, time_ms: i64, boundary: &str) -> i64 {
         let (queue, time_ms) = (queue.to_string(), time_ms.to_string());
         let mut ext: Vec<(&str, &str)> =
             vec![("topic", topic), ("queueId", &queue), ("timestamp", &time_ms), ("boundaryType", boundary)];
@@ -444,7 +444,7 @@ impl Client {
     }
 
     /// Sends `QUERY_MESSAGE`, and returns the response code and the messages. `more` adds or overrides header fields.
-    pub fn query(&mut self, topic: &str, key: &str, more: &[(&str, &str)]) -> (i32, Vec<Message>) {
+    pub(crate) fn query(&mut self, topic: &str, key: &str, more: &[(&str, &str)]) -> (i32, Vec<Message>) {
         let end = i64::MAX.to_string();
         let mut ext: Vec<(&str, &str)> = vec![("topic", topic), ("key", key), ("maxNum", "32")];
         ext.extend([("beginTimestamp", "0"), ("endTimestamp", end.as_str())]);
@@ -454,7 +454,7 @@ impl Client {
     }
 
     /// Has the broker validate a subscription expression with `CHECK_CLIENT_CONFIG`.
-    pub fn check_subscription(&mut self, topic: &str, (kind, text): (&str, &str)) -> OwnedCommand {
+    pub(crate) fn check_subscription(&mut self, topic: &str, (kind, text): (&str, &str)) -> OwnedCommand {
         let body = format!(
             "{{\"clientId\":\"c\",\"group\":\"g\",\"subscriptionData\":{{\"topic\":\"{topic}\",\"subString\":\"{text}\",\"tagsSet\":[],\
              \"codeSet\":[],\"subVersion\":1,\"expressionType\":\"{kind}\",\"classFilterMode\":false}}}}"
@@ -464,7 +464,7 @@ impl Client {
 
     /// Sends the `HEART_BEAT` of a push consumer of one topic. `from_where` is, for example,
     /// `CONSUME_FROM_LAST_OFFSET`.
-    pub fn heartbeat(&mut self, group: &str, topic: &str, expression: (&str, &str), from_where: &str) {
+    pub(crate) fn heartbeat(&mut self, group: &str, topic: &str, expression: (&str, &str), from_where: &str) {
         let (kind, text) = expression;
         let version = next_version();
         let lists_tags = kind == "TAG" && text != "*";
@@ -498,7 +498,7 @@ fn next_version() -> u64 {
 
 /// Calls `send` with ever shorter property values until the broker accepts one, and returns that value. `send` returns
 /// the response code.
-pub fn longest_accepted(mut send: impl FnMut(&str) -> i32) -> String {
+pub(crate) fn longest_accepted(mut send: impl FnMut(&str) -> i32) -> String {
     // A record holds 32,767 bytes of properties, and the broker needs some of them for its own.
     let mut values = (32_400..32_767).rev().map(|bytes| "x".repeat(bytes));
     values.find(|value| send(value) == response::SUCCESS).expect("a value that fits")

@@ -8,7 +8,7 @@ use uringmq_runtime::{Backend, IoBackend};
 
 /// Whether this user is root. If not, the skip reason is "only root may" followed by `purpose`.
 #[must_use]
-pub fn root(purpose: &str) -> bool {
+pub(crate) fn root(purpose: &str) -> bool {
     let is_root = geteuid().is_root();
     if !is_root {
         skip(Lack::Rights, &format!("only root may {purpose}"));
@@ -18,7 +18,7 @@ pub fn root(purpose: &str) -> bool {
 
 /// Whether the servers that this test starts from now on use io_uring. It may wait for other tests' locked memory.
 #[must_use]
-pub fn io_uring() -> bool {
+pub(crate) fn io_uring() -> bool {
     let backend = uringmq_proto::settings::environment::value::<IoBackend>("ioBackend").unwrap().unwrap_or_default();
     rings::await_permit();
     let is_used = backend.select(1).is_ok_and(|selection| selection.backend == Backend::IoUring);
@@ -30,7 +30,7 @@ pub fn io_uring() -> bool {
 
 /// Whether all these programs are on the `PATH`.
 #[must_use]
-pub fn tools(programs: &[&str]) -> bool {
+pub(crate) fn tools(programs: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let missing = programs.iter().find(|program| !std::env::split_paths(&path).any(|dir| dir.join(program).is_file()));
     if let Some(program) = missing {
@@ -41,7 +41,7 @@ pub fn tools(programs: &[&str]) -> bool {
 
 /// Runs a command that fails only for lack of rights, and returns whether it succeeded.
 #[must_use]
-pub fn permitted(words: &[&str]) -> bool {
+pub(crate) fn permitted(words: &[&str]) -> bool {
     if !tools(&words[..1]) {
         return false;
     }
@@ -54,19 +54,19 @@ pub fn permitted(words: &[&str]) -> bool {
 
 /// Splits `line` into a command prefix for [`super::Process::through`]. Returns `None` if this user cannot run a
 /// program under that prefix.
-pub fn wrapper(line: &str) -> Option<Vec<String>> {
+pub(crate) fn wrapper(line: &str) -> Option<Vec<String>> {
     let words = Vec::from_iter(line.split(' '));
     permitted(&[&words[..], &["true"]].concat()).then(|| words.into_iter().map(str::to_owned).collect())
 }
 
 /// A [`wrapper`] that runs a program as root of new namespaces. `kinds` are options of `unshare`.
-pub fn namespaces(kinds: &str) -> Option<Vec<String>> {
+pub(crate) fn namespaces(kinds: &str) -> Option<Vec<String>> {
     let as_root = if geteuid().is_root() { "" } else { "--map-root-user " };
     wrapper(&format!("unshare {as_root}{kinds}"))
 }
 
 /// A [`wrapper`] that runs a program in a mount namespace of its own, after a shell script.
-pub fn mounts(script: &str) -> Option<Vec<String>> {
+pub(crate) fn mounts(script: &str) -> Option<Vec<String>> {
     let mut words = namespaces("--mount")?;
     if !tools(&["mount"]) {
         return None;
@@ -76,6 +76,6 @@ pub fn mounts(script: &str) -> Option<Vec<String>> {
 }
 
 /// A [`wrapper`] under which system calls fail or lie as `injections` say.
-pub fn tampering(calls: &str, injections: &str) -> Option<Vec<String>> {
+pub(crate) fn tampering(calls: &str, injections: &str) -> Option<Vec<String>> {
     wrapper(&format!("strace -D -f -q --seccomp-bpf -o /dev/null -e trace={calls} {injections}"))
 }

@@ -7,14 +7,14 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// A TCP proxy that can withhold the server's responses. Dropping it closes its connections.
-pub struct Relay {
+pub(crate) struct Relay {
     pub address: SocketAddr,
     loss: watch::Sender<()>,
     task: JoinHandle<()>,
 }
 
 impl Relay {
-    pub fn to(server: SocketAddr) -> Self {
+    pub(crate) fn to(server: SocketAddr) -> Self {
         let (listener, loss) = (wait(TcpListener::bind("127.0.0.1:0")).unwrap(), watch::Sender::new(()));
         let (address, signal) = (listener.local_addr().unwrap(), loss.clone());
         let task = RUNTIME.spawn(async move {
@@ -27,7 +27,7 @@ impl Relay {
     }
 
     /// Stops forwarding responses on all currently open connections, without closing them.
-    pub fn lose_responses(&self) {
+    pub(crate) fn lose_responses(&self) {
         self.loss.send_replace(());
     }
 }

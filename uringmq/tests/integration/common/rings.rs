@@ -43,9 +43,9 @@ impl Drop for Choice {
 }
 
 /// Whether the locked memory holds the rings of all tests at once.
-pub fn are_ample() -> bool {
+pub(crate) fn are_ample() -> bool {
     static ARE_AMPLE: LazyLock<bool> =
-        LazyLock::new(|| matches!(locked_memory::check(EXECUTORS_OF_ALL_TESTS), Ok(None)));
+        LazyLock::new(|| matches!(locked_memory::check(EXECUTORS_OF_ALL_TESTS), Ok(true)));
     *ARE_AMPLE
 }
 

@@ -12,25 +12,25 @@ use uringmq_proto::codes::request;
 use uringmq_security::signature::Credentials;
 use uringmq_security::{SecurityConfig, Transport};
 /// Every password is the user's name followed by this suffix.
-pub const SECRET: &str = "-s3cret";
+pub(crate) const SECRET: &str = "-s3cret";
 /// Settings that turn on authentication and authorization, and create the users `root` and `inner`.
-pub const ACL: &str = "authenticationEnabled=true\nauthorizationEnabled=true\n\
+pub(crate) const ACL: &str = "authenticationEnabled=true\nauthorizationEnabled=true\n\
                    initAuthenticationUser={\"username\":\"root\",\"password\":\"root-s3cret\"}\n\
                    innerClientAuthenticationCredentials={\"accessKey\":\"inner\",\"secretKey\":\"inner-s3cret\"}\n";
 
 /// A client that signs with this password, which may be wrong.
-pub fn signing(addr: SocketAddr, name: &str, secret: &str) -> Client {
+pub(crate) fn signing(addr: SocketAddr, name: &str, secret: &str) -> Client {
     Client::connect_with(addr, &Transport::for_client(Some(Credentials::new(name, secret)), false).unwrap()).unwrap()
 }
 
 /// A client that signs as `root`, `inner` or a user of [`add_user`].
-pub fn login(addr: SocketAddr, name: &str) -> Client {
+pub(crate) fn login(addr: SocketAddr, name: &str) -> Client {
     signing(addr, name, &format!("{name}{SECRET}"))
 }
 
 /// The request body for a user's ACL. Each entry is a space-separated resource, comma-separated actions, and optionally
 /// `Deny` or source addresses.
-pub fn acl(name: &str, entries: &[&str]) -> Vec<u8> {
+pub(crate) fn acl(name: &str, entries: &[&str]) -> Vec<u8> {
     let entry = |text: &&str| {
         let words: Vec<&str> = text.split(' ').collect();
         let sources: Vec<&str> = words[2..].iter().copied().filter(|word| *word != "Deny").collect();
@@ -42,7 +42,7 @@ pub fn acl(name: &str, entries: &[&str]) -> Vec<u8> {
 }
 
 /// Creates a normal user with the policy that [`acl`] builds from `entries`.
-pub fn add_user(root: &mut Client, name: &str, entries: &[&str]) {
+pub(crate) fn add_user(root: &mut Client, name: &str, entries: &[&str]) {
     let user = json!({"username": name, "password": format!("{name}{SECRET}"), "userType": "Normal"});
     root.ok(request::AUTH_CREATE_USER, &[("username", name)], user.to_string().as_bytes());
     if !entries.is_empty() {
@@ -51,7 +51,7 @@ pub fn add_user(root: &mut Client, name: &str, entries: &[&str]) {
 }
 
 /// Starts a server with access control, and returns it with a client that signs as the super user.
-pub fn secured(name: &str, more: &str) -> (Server, Client) {
+pub(crate) fn secured(name: &str, more: &str) -> (Server, Client) {
     let server = Server::start(name, &format!("shards=2\n{ACL}{more}"));
     let root = login(server.broker, "root");
     (server, root)
@@ -59,13 +59,13 @@ pub fn secured(name: &str, more: &str) -> (Server, Client) {
 
 /// The output of `uringmq admin secure`: a directory of certificates and credentials, and the server settings that use
 /// them.
-pub struct SecuritySetup {
+pub(crate) struct SecuritySetup {
     pub dir: PathBuf,
     pub settings: String,
 }
 
 impl SecuritySetup {
-    pub fn make(parent: &Path, name: &str) -> Self {
+    pub(crate) fn make(parent: &Path, name: &str) -> Self {
         let dir = parent.join(name);
         tool::command("admin secure --dir").arg(&dir).run().succeeds();
         SecuritySetup { settings: std::fs::read_to_string(dir.join("security.conf")).unwrap(), dir }
@@ -73,7 +73,7 @@ impl SecuritySetup {
 
     /// A TLS transport that signs as the administrator and verifies servers. `shows` is the path, without extension, of
     /// a client certificate and key to present.
-    pub fn client(&self, shows: Option<PathBuf>) -> Arc<Transport> {
+    pub(crate) fn client(&self, shows: Option<PathBuf>) -> Arc<Transport> {
         use uringmq_proto::settings::listed::Listed;
         let admin = Credentials::from_file(&self.dir.join("tools.yml")).unwrap();
         let mut config = SecurityConfig::default();
@@ -89,6 +89,6 @@ impl SecuritySetup {
 
 /// This thread's clients sign as the super user while the value lives.
 #[must_use]
-pub fn as_acl_super_user() -> impl Sized {
+pub(crate) fn as_acl_super_user() -> impl Sized {
     Client::log_in(Transport::for_client(Some(Credentials::new("root", "root-s3cret")), false).expect("no TLS"))
 }

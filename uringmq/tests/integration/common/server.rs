@@ -19,18 +19,18 @@ use uringmq_proto::codes::request;
 const HEALTH_TOPIC: &str = "healthy-client";
 
 /// A free port that a server can bind again after it has been killed.
-pub fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     uringmq_bench::free_port().expect("a free port")
 }
 
 /// A memory size from `/proc/PID/status`, such as `VmRSS`.
-pub fn memory_kib(pid: u32, field: &str) -> u64 {
+pub(crate) fn memory_kib(pid: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
     status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1)?.parse().ok()).expect(field)
 }
 
 /// Creates an empty directory for one test. Panics if another test uses the same name.
-pub fn test_dir(name: &str) -> PathBuf {
+pub(crate) fn test_dir(name: &str) -> PathBuf {
     static OWNERS: Mutex<BTreeMap<String, ThreadId>> = Mutex::new(BTreeMap::new());
     let me = std::thread::current().id();
     let owner = *OWNERS.lock().expect("nothing panics under this lock").entry(name.to_owned()).or_insert(me);
@@ -45,7 +45,7 @@ pub fn test_dir(name: &str) -> PathBuf {
 
 /// A `uringmq` process with its own directory for its configuration and log. It can be restarted on its existing files,
 /// and is killed when the value is dropped.
-pub struct Process {
+pub(crate) struct Process {
     child: Option<Running>,
     /// The subcommand: `standalone`, `broker`, `namesrv` or `controller`.
     server: &'static str,
@@ -58,23 +58,23 @@ pub struct Process {
 }
 
 impl Process {
-    pub fn new(server: &'static str, dir: PathBuf) -> Self {
+    pub(crate) fn new(server: &'static str, dir: PathBuf) -> Self {
         Process { child: None, server, dir, binary: binary().into(), through: Vec::new() }
     }
 
     /// Starts the process with this configuration and waits until it is ready. On failure, kills it and returns the
     /// reason.
-    pub fn start(&mut self, conf: &str) -> Result<(), String> {
+    pub(crate) fn start(&mut self, conf: &str) -> Result<(), String> {
         self.child = Some(self.spawn(conf).ready()?);
         Ok(())
     }
 
     /// Like `start`, but does not wait until the server is ready.
-    pub fn launch(&mut self, conf: &str) {
+    pub(crate) fn launch(&mut self, conf: &str) {
         self.child = Some(self.spawn(conf));
     }
 
-    pub fn conf_path(&self) -> PathBuf {
+    pub(crate) fn conf_path(&self) -> PathBuf {
         self.dir.join("broker.conf")
     }
 
@@ -88,7 +88,7 @@ impl Process {
         Running::spawn(command.args([self.server, "-c", "broker.conf"]).current_dir(&self.dir), &self.log_path())
     }
 
-    pub fn runs(&self) -> bool {
+    pub(crate) fn runs(&self) -> bool {
         self.child.is_some()
     }
 
@@ -97,76 +97,76 @@ impl Process {
     }
 
     /// Everything that the server has written to standard error since the test began, across restarts.
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         read_log(&self.log_path())
     }
 
     /// Waits until the log contains `text`.
     #[track_caller]
-    pub fn await_log(&self, text: &str) {
+    pub(crate) fn await_log(&self, text: &str) {
         assert!(within(CLUSTER_TIMEOUT, || self.log().contains(text)), "no {text:?} in {}", self.log());
     }
 
-    pub fn store(&self) -> PathBuf {
+    pub(crate) fn store(&self) -> PathBuf {
         self.dir.join("store")
     }
 
     /// The path of a file in the store's `config` directory.
-    pub fn table(&self, name: &str) -> PathBuf {
+    pub(crate) fn table(&self, name: &str) -> PathBuf {
         self.store().join("config").join(name)
     }
 
     /// Replaces `old`, which must occur, with `new` in a [`Self::table`].
-    pub fn edit_table(&self, name: &str, old: &str, new: &str) {
+    pub(crate) fn edit_table(&self, name: &str, old: &str, new: &str) {
         let text = std::fs::read_to_string(self.table(name)).expect(name);
         assert!(text.contains(old), "{text}");
         std::fs::write(self.table(name), text.replace(old, new)).expect(name);
     }
 
     /// Waits until a [`Self::table`] contains `text`, which then survives a kill. Returns the whole file.
-    pub fn await_saved(&self, name: &str, text: &str) -> String {
+    pub(crate) fn await_saved(&self, name: &str, text: &str) -> String {
         let read = || std::fs::read_to_string(self.table(name)).ok();
         until(&format!("{text:?} in {name}"), || read().filter(|saved| saved.contains(text)))
     }
 
     /// Gives the process a clock that the test can set, from its next start on.
-    pub fn use_clock(&mut self) -> Clock {
+    pub(crate) fn use_clock(&mut self) -> Clock {
         let clock = Clock::make(&self.dir.join("clock")).expect("a clock");
         self.through = clock.command_prefix();
         clock
     }
 
-    pub fn memory_kib(&self, field: &str) -> u64 {
+    pub(crate) fn memory_kib(&self, field: &str) -> u64 {
         memory_kib(self.pid(), field)
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.as_ref().expect("a live process").pid()
     }
 
     /// Sends the process a signal, named without the `SIG` prefix, such as `STOP`.
-    pub fn signal(&self, signal: &str) {
+    pub(crate) fn signal(&self, signal: &str) {
         self.child.as_ref().expect("a live process").signal(format!("SIG{signal}").parse().expect("a signal's name"));
     }
 
     /// Kills the process with SIGKILL and waits for it to exit.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.child = None;
     }
 
     /// Stops the process with SIGTERM and returns its exit status.
-    pub fn stop(&mut self) -> ExitStatus {
+    pub(crate) fn stop(&mut self) -> ExitStatus {
         self.child.take().expect("a live process").stop(Signal::SIGTERM).0
     }
 
     /// Stops the process and asserts its success if `is_clean`. Otherwise kills it.
-    pub fn stop_or_kill(&mut self, is_clean: bool) {
+    pub(crate) fn stop_or_kill(&mut self, is_clean: bool) {
         if is_clean { assert!(self.stop().success(), "{}", self.log()) } else { self.kill() }
     }
 }
 
 /// A `uringmq standalone` process on free ports, with its own directory. It is killed when the value is dropped.
-pub struct Server {
+pub(crate) struct Server {
     process: Process,
     pub broker: SocketAddr,
     pub namesrv: SocketAddr,
@@ -178,12 +178,12 @@ pub struct Server {
 
 impl Server {
     /// Starts a server on an empty store. `settings` holds configuration lines that override the defaults for tests.
-    pub fn start(name: &str, settings: &str) -> Self {
+    pub(crate) fn start(name: &str, settings: &str) -> Self {
         Server::start_through(Vec::new(), name, settings)
     }
 
     /// Like `start`, under a wrapper command: see [`Process::through`].
-    pub fn start_through(wrapper: Vec<String>, name: &str, settings: &str) -> Self {
+    pub(crate) fn start_through(wrapper: Vec<String>, name: &str, settings: &str) -> Self {
         let mut server = Server::stopped(name, settings);
         server.through = wrapper;
         server.start_stopped();
@@ -191,7 +191,7 @@ impl Server {
     }
 
     /// Like `start`, but leaves the server stopped.
-    pub fn stopped(name: &str, settings: &str) -> Self {
+    pub(crate) fn stopped(name: &str, settings: &str) -> Self {
         let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
         Server {
             process: Process::new("standalone", test_dir(name)),
@@ -203,30 +203,30 @@ impl Server {
     }
 
     /// Starts the stopped server on its existing store, on new ports.
-    pub fn start_stopped(&mut self) {
+    pub(crate) fn start_stopped(&mut self) {
         self.try_start().unwrap_or_else(|why| panic!("the server failed to start: {why}"));
     }
 
     /// Like `start_stopped`, but returns a new client.
-    pub fn resume(&mut self) -> Client {
+    pub(crate) fn resume(&mut self) -> Client {
         self.start_stopped();
         self.client()
     }
 
     /// Stops the server, which must succeed, and starts it again. Returns a new client.
-    pub fn restart(&mut self) -> Client {
+    pub(crate) fn restart(&mut self) -> Client {
         self.stop_or_kill(true);
         self.resume()
     }
 
     /// Kills the server and starts it again. Returns a new client.
-    pub fn kill_and_start(&mut self) -> Client {
+    pub(crate) fn kill_and_start(&mut self) -> Client {
         self.kill();
         self.resume()
     }
 
     /// Asserts that the server fails to start, and returns what that attempt logged.
-    pub fn refusal(&mut self) -> String {
+    pub(crate) fn refusal(&mut self) -> String {
         let before = if self.log_path().exists() { self.log().len() } else { 0 };
         self.try_start().expect_err("the server must refuse to start");
         self.log().split_off(before)
@@ -248,29 +248,29 @@ impl Server {
         self.process.start(&conf)
     }
 
-    pub fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         Client::connect(self.broker)
     }
 
     /// Creates a topic, and returns the client that did so.
-    pub fn client_with_topic(&self, topic: &str, queues: i32) -> Client {
+    pub(crate) fn client_with_topic(&self, topic: &str, queues: i32) -> Client {
         let mut client = self.client();
         client.create_topic(topic, queues);
         client
     }
 
     /// Creates a topic, and returns the server with a client.
-    pub fn with_topic(self, topic: &str, queues: i32) -> (Self, Client) {
+    pub(crate) fn with_topic(self, topic: &str, queues: i32) -> (Self, Client) {
         let client = self.client_with_topic(topic, queues);
         (self, client)
     }
 
-    pub fn namesrv_client(&self) -> Client {
+    pub(crate) fn namesrv_client(&self) -> Client {
         Client::connect(self.namesrv)
     }
 
     /// Waits until the NameServer lists the broker. A start waits at most 1 s for that.
-    pub fn await_registration(&self) {
+    pub(crate) fn await_registration(&self) {
         let port = format!(":{}\"", self.broker.port());
         wait_for("the registration", || {
             self.namesrv_client().text(request::GET_BROKER_CLUSTER_INFO, &[]).contains(&port)
@@ -279,7 +279,7 @@ impl Server {
 
     /// Asserts that the process has not panicked, that a new connection can send and pull, and that the NameServer
     /// responds. `after` names the preceding step in failure messages.
-    pub fn check_healthy(&self, after: &str) {
+    pub(crate) fn check_healthy(&self, after: &str) {
         let log = self.log();
         assert!(!log.contains("panic"), "after {after}: {log}");
         let mut client = self.client();
@@ -317,7 +317,7 @@ impl Drop for Server {
 
 /// A server shared by the concurrently running tests of a file. It is reference-counted and stops after the last of
 /// those tests, because a static value would never be dropped.
-pub struct Shared {
+pub(crate) struct Shared {
     name: &'static str,
     settings: &'static str,
     server: Mutex<Weak<Server>>,
@@ -325,7 +325,7 @@ pub struct Shared {
 }
 
 /// One test's reference to a [`Shared`] server, which keeps that server running.
-pub struct Lease(Arc<Server>);
+pub(crate) struct Lease(Arc<Server>);
 
 impl Deref for Lease {
     type Target = Server;
@@ -335,11 +335,11 @@ impl Deref for Lease {
 }
 
 impl Shared {
-    pub const fn new(name: &'static str, settings: &'static str) -> Self {
+    pub(crate) const fn new(name: &'static str, settings: &'static str) -> Self {
         Shared { name, settings, server: Mutex::new(Weak::new()), starts: AtomicU64::new(0) }
     }
 
-    pub fn lease(&self) -> Lease {
+    pub(crate) fn lease(&self) -> Lease {
         let mut shared = self.server.lock().unwrap_or_else(|failed| failed.into_inner());
         let server = shared.upgrade().unwrap_or_else(|| {
             let name = format!("{}-{}", self.name, self.starts.fetch_add(1, Ordering::Relaxed));
@@ -351,7 +351,7 @@ impl Shared {
 }
 
 /// Replaces the directory `to` with a copy of `from`.
-pub fn copy_dir(from: &Path, to: &Path) {
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
     let _ = std::fs::remove_dir_all(to); // it may not exist
     assert!(
         std::process::Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).status().unwrap().success()
@@ -360,20 +360,20 @@ pub fn copy_dir(from: &Path, to: &Path) {
 
 /// How a server ends: by SIGTERM, which must succeed, or by SIGKILL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub(crate) enum End {
     Stopped,
     Killed,
 }
 
 impl End {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             End::Stopped => "stopped",
             End::Killed => "killed",
         }
     }
 
-    pub fn apply(self, process: &mut Process) {
+    pub(crate) fn apply(self, process: &mut Process) {
         process.stop_or_kill(matches!(self, End::Stopped));
     }
 }

@@ -4,7 +4,7 @@ use std::io::Write;
 
 /// What a skipped test lacks. Under `.ci/run`, a lack of rights or tools is a failure.
 #[derive(Clone, Copy)]
-pub enum Lack {
+pub(crate) enum Lack {
     Rights,
     Tool,
     /// A property of the kernel or the hardware, which neither root nor a package provides.
@@ -12,7 +12,7 @@ pub enum Lack {
 }
 
 /// Marks the current test as skipped; the caller then returns. Call it on the test's thread, which has the test's name.
-pub fn skip(lack: Lack, reason: &str) {
+pub(crate) fn skip(lack: Lack, reason: &str) {
     let lack = match lack {
         Lack::Rights => "rights",
         Lack::Tool => "tool",

@@ -7,14 +7,14 @@ use uringmq_proto::record::{self, Found};
 
 /// Disables periodic metadata copies and saves, which would hide that a change is missing from the replicated state
 /// log.
-pub const LOG_ONLY: &str = "slaveTablesPeriodMs=600000\nflushConsumerOffsetInterval=600000\n\
+pub(crate) const LOG_ONLY: &str = "slaveTablesPeriodMs=600000\nflushConsumerOffsetInterval=600000\n\
                             flushDelayOffsetInterval=600000\ntransactionOpBatchInterval=600000";
 /// The flag of a request that gets no response.
-pub const ONE_WAY: i32 = 2;
+pub(crate) const ONE_WAY: i32 = 2;
 
 /// The settings of a replica with `count` shards. A broker's layout changes at 8 and at 16. All servers of a user share
 /// the locked-memory limit, so a replica of that size runs on epoll unless the limit is ample.
-pub fn shards(count: usize) -> String {
+pub(crate) fn shards(count: usize) -> String {
     let fits = count < 8 || rings::are_ample();
     let backend = if fits { "" } else { "ioBackend=epoll\n" };
     format!("shards={count}\n{backend}")
@@ -22,37 +22,37 @@ pub fn shards(count: usize) -> String {
 
 /// A queue as one consumer group uses it.
 #[derive(Clone, Copy)]
-pub struct GroupQueue<'a> {
+pub(crate) struct GroupQueue<'a> {
     pub group: &'a str,
     pub topic: &'a str,
     pub queue: i32,
 }
 
 impl GroupQueue<'_> {
-    pub fn lock_body(self, holder: &str) -> Vec<u8> {
+    pub(crate) fn lock_body(self, holder: &str) -> Vec<u8> {
         let queue = json!({"brokerName": "any", "topic": self.topic, "queueId": self.queue});
         json!({"clientId": holder, "consumerGroup": self.group, "mqSet": [queue]}).to_string().into_bytes()
     }
 
     /// Whether `holder` is granted the lock, or has it renewed.
-    pub fn lock(self, client: &mut Client, holder: &str) -> bool {
+    pub(crate) fn lock(self, client: &mut Client, holder: &str) -> bool {
         is_granted(&client.ok(request::LOCK_BATCH_MQ, &[], &self.lock_body(holder)))
     }
 
-    pub fn offset(self, client: &mut Client) -> Option<i64> {
+    pub(crate) fn offset(self, client: &mut Client) -> Option<i64> {
         client.stored_offset(self.group, self.topic, self.queue)
     }
 
-    pub fn commit(self, client: &mut Client, offset: i64) -> OwnedCommand {
+    pub(crate) fn commit(self, client: &mut Client, offset: i64) -> OwnedCommand {
         client.commit(self.group, self.topic, self.queue, offset)
     }
 
-    pub fn commit_one_way(self, client: &mut Client, offset: i64) {
+    pub(crate) fn commit_one_way(self, client: &mut Client, offset: i64) {
         self.ask(client, request::UPDATE_CONSUMER_OFFSET, ONE_WAY, &[("commitOffset", &offset.to_string())]);
     }
 
     /// Sends a pull from `offset` that also commits it, and returns the opaque number.
-    pub fn ask_committing_pull(self, client: &mut Client, offset: i64, suspend_ms: u64) -> i32 {
+    pub(crate) fn ask_committing_pull(self, client: &mut Client, offset: i64, suspend_ms: u64) -> i32 {
         let fields = [
             ("queueOffset", &*offset.to_string()),
             ("commitOffset", &offset.to_string()),
@@ -66,18 +66,18 @@ impl GroupQueue<'_> {
     }
 
     /// Sends a request that names this queue, and returns the opaque number.
-    pub fn ask(self, client: &mut Client, code: i32, flag: i32, more: &[(&str, &str)]) -> i32 {
+    pub(crate) fn ask(self, client: &mut Client, code: i32, flag: i32, more: &[(&str, &str)]) -> i32 {
         let own = [("consumerGroup", self.group), ("topic", self.topic), ("queueId", &self.queue.to_string())];
         client.ask(code, flag, &[&own, more].concat(), b"")
     }
 }
 
-pub fn is_granted(lock_response: &OwnedCommand) -> bool {
+pub(crate) fn is_granted(lock_response: &OwnedCommand) -> bool {
     !json_of(lock_response)["lockOKMQSet"][0].is_null()
 }
 
 /// The body of a successful response, or null.
-pub fn json_of(response: &OwnedCommand) -> Value {
+pub(crate) fn json_of(response: &OwnedCommand) -> Value {
     match response.code {
         0 if !response.body.is_empty() => uringmq_proto::fastjson::from_slice(&response.body).expect("JSON"),
         _ => Value::Null,
@@ -85,12 +85,12 @@ pub fn json_of(response: &OwnedCommand) -> Value {
 }
 
 /// The number of a topic's queues, if it exists.
-pub fn queue_count(client: &mut Client, topic: &str) -> Option<i64> {
+pub(crate) fn queue_count(client: &mut Client, topic: &str) -> Option<i64> {
     json_of(&client.call(request::GET_TOPIC_CONFIG, &[("topic", topic)], b""))["readQueueNums"].as_i64()
 }
 
 /// The bodies that a consumer gets from a topic's first queue now.
-pub fn bodies(client: &mut Client, topic: &str) -> Vec<String> {
+pub(crate) fn bodies(client: &mut Client, topic: &str) -> Vec<String> {
     let mut all = Vec::new();
     loop {
         let messages = client.pull(&Pull::at(topic, 0, all.len() as i64).now()).messages;
@@ -102,18 +102,18 @@ pub fn bodies(client: &mut Client, topic: &str) -> Vec<String> {
 }
 
 #[track_caller]
-pub fn assert_success(what: &str, response: OwnedCommand) {
+pub(crate) fn assert_success(what: &str, response: OwnedCommand) {
     assert_eq!(response.code, response::SUCCESS, "{what}: {:?}", response.remark);
 }
 
 #[track_caller]
-pub fn assert_not_replicated(what: &str, response: OwnedCommand) {
+pub(crate) fn assert_not_replicated(what: &str, response: OwnedCommand) {
     let says_so = response.remark.as_deref().is_some_and(|remark| remark.contains("not replicated"));
     assert!(response.code == response::FLUSH_SLAVE_TIMEOUT && says_so, "{what}: {response:?}");
 }
 
 /// How often `text` occurs in the segments of a broker's commit log.
-pub fn count_in_log(broker: &Process, text: &str) -> usize {
+pub(crate) fn count_in_log(broker: &Process, text: &str) -> usize {
     let segments = std::fs::read_dir(broker.store().join("commitlog")).expect("the commit log");
     // A segment that is being prepared may be renamed meanwhile.
     let contents = segments.filter_map(|entry| std::fs::read(entry.expect("an entry").path()).ok());
@@ -122,13 +122,13 @@ pub fn count_in_log(broker: &Process, text: &str) -> usize {
 
 /// The commit log offset of a stored message. The end of the log before the send is no substitute, because a broker
 /// appends records of its own at any time.
-pub fn log_offset(sent: &Sent) -> u64 {
+pub(crate) fn log_offset(sent: &Sent) -> u64 {
     u64::from_str_radix(&sent.msg_id[16..], 16).expect("an offset id")
 }
 
 /// A record of a commit log.
 #[derive(Debug, PartialEq, Eq)]
-pub struct LogRecord {
+pub(crate) struct LogRecord {
     pub start: u64,
     pub end: u64,
     pub topic: String,
@@ -136,7 +136,7 @@ pub struct LogRecord {
 }
 
 /// The intact records at the start of `bytes`, which are a part of a commit log.
-pub fn records_in(mut bytes: &[u8]) -> Vec<LogRecord> {
+pub(crate) fn records_in(mut bytes: &[u8]) -> Vec<LogRecord> {
     let mut records = Vec::new();
     while let Ok(found) = record::parse(bytes, true) {
         let length = match found {
@@ -154,7 +154,7 @@ pub fn records_in(mut bytes: &[u8]) -> Vec<LogRecord> {
 }
 
 /// All records of a stopped broker whose commit log starts at offset 0.
-pub fn log_records(broker: &Process) -> Vec<LogRecord> {
+pub(crate) fn log_records(broker: &Process) -> Vec<LogRecord> {
     assert!(!broker.runs(), "the log of a running broker can grow at any time");
     let mut log = Vec::new();
     let segment_at = |offset: usize| std::fs::read(broker.store().join(format!("commitlog/{offset:020}"))).ok();

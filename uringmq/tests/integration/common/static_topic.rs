@@ -6,7 +6,7 @@ use uringmq_proto::codes::request;
 
 /// Sends `UPDATE_AND_CREATE_STATIC_TOPIC` and returns the response code. Each logical queue is a list of mapping items:
 /// broker name, physical queue id, first logical offset, and physical end offset or -1.
-pub fn create(client: &mut Client, topic: &str, epoch: i64, queues: &[&[(&str, i32, i64, i64)]]) -> i32 {
+pub(crate) fn create(client: &mut Client, topic: &str, epoch: i64, queues: &[&[(&str, i32, i64, i64)]]) -> i32 {
     let item = |(generation, (broker, physical, logic, end)): (usize, &(&str, i32, i64, i64))| {
         json!({
             "bname": broker, "gen": generation, "queueId": physical, "logicOffset": logic,

@@ -6,13 +6,13 @@ use uringmq_proto::command::{Command, OwnedCommand};
 use uringmq_proto::frame::{self, Split};
 
 /// A proxy for one connection that records the bytes sent to the server. Its threads end with that connection.
-pub struct Tap {
+pub(crate) struct Tap {
     pub addr: SocketAddr,
     sent: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Tap {
-    pub fn to(server: SocketAddr) -> Tap {
+    pub(crate) fn to(server: SocketAddr) -> Tap {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let tap = Tap { addr: listener.local_addr().expect("its address"), sent: Arc::default() };
         let sent = tap.sent.clone();
@@ -35,7 +35,7 @@ impl Tap {
     }
 
     /// The requests with this code so far, oldest first.
-    pub fn requests(&self, code: i32) -> Vec<OwnedCommand> {
+    pub(crate) fn requests(&self, code: i32) -> Vec<OwnedCommand> {
         let mut all = commands(&self.sent.lock().unwrap());
         all.retain(|command| command.code == code);
         all
@@ -43,7 +43,7 @@ impl Tap {
 }
 
 /// The complete frames at the start of `stream`.
-pub fn commands(mut stream: &[u8]) -> Vec<OwnedCommand> {
+pub(crate) fn commands(mut stream: &[u8]) -> Vec<OwnedCommand> {
     let mut all = Vec::new();
     while let Split::Whole { frame, bytes } = frame::split(stream, false).expect("a frame") {
         all.push(OwnedCommand::from(&Command::decode(frame).expect("a header")));

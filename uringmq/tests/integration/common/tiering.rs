@@ -14,45 +14,45 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use uringmq_bench::Clock;
 use uringmq_proto::codes::request;
-pub const SEGMENT_BYTES: u64 = 1 << 20;
+pub(crate) const SEGMENT_BYTES: u64 = 1 << 20;
 /// Retention runs often, but deletes nothing until a test sets a limit. The client timeout exceeds any clock step.
-pub const SETTINGS: &str = "brokerName=broker-a\nmappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\n\
+pub(crate) const SETTINGS: &str = "brokerName=broker-a\nmappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\n\
     deleteCommitLogFilesInterval=0\ndeleteWhen=;\ndiskMaxUsedSpaceRatio=95\ntieredStoreGroupCommitTimeout=200\n\
     flushIntervalCommitLog=20\nenablePropertyFilter=true\nrecallMessageEnable=true\nmessageDelayLevel=1s 1h 1h\n\
     shards=2\nchannelExpiredTimeout=36000000000\nmetricsExporterType=PROM\n";
 
 /// A stopped server whose tier is in the directory `tier` beside its store.
-pub fn stopped(name: &str, settings: &str) -> Server {
+pub(crate) fn stopped(name: &str, settings: &str) -> Server {
     let mut server = Server::stopped(&format!("tiering-{name}"), "");
     server.settings = format!("{SETTINGS}tieredStoreUrl=file://{}\n{settings}", server.dir.join("tier").display());
     server
 }
 
-pub fn start(name: &str, settings: &str) -> (Server, Client) {
+pub(crate) fn start(name: &str, settings: &str) -> (Server, Client) {
     let mut server = stopped(name, settings);
     let client = server.resume();
     (server, client)
 }
 
-pub fn start_with_clock(name: &str, settings: &str) -> (Server, Clock, Client) {
+pub(crate) fn start_with_clock(name: &str, settings: &str) -> (Server, Clock, Client) {
     let mut server = stopped(name, settings);
     let clock = server.use_clock();
     let client = server.resume();
     (server, clock, client)
 }
 
-pub fn status(client: &mut Client) -> Value {
+pub(crate) fn status(client: &mut Client) -> Value {
     client.json(request::GET_TIER_STATUS, &[])
 }
 
 /// Waits until the tier has the commit log up to its present end.
-pub fn await_upload(client: &mut Client) {
+pub(crate) fn await_upload(client: &mut Client) {
     let end = client.log_range().end;
     wait_for("the log is uploaded", || status(client)["logEnd"].as_u64().unwrap() >= end);
 }
 
 /// Waits for a snapshot that was taken after this call. Sends a message, because an idle broker takes none.
-pub fn await_snapshot(client: &mut Client) {
+pub(crate) fn await_snapshot(client: &mut Client) {
     for _ in 0..2 {
         let before = status(client)["snapshotMs"].clone();
         client.sent("Filler", 0, "", b"x");
@@ -62,13 +62,13 @@ pub fn await_snapshot(client: &mut Client) {
 }
 
 /// Makes the log grow by at least `bytes`.
-pub fn fill(client: &mut Client, bytes: u64) {
+pub(crate) fn fill(client: &mut Client, bytes: u64) {
     (0..bytes.div_ceil(100_000)).for_each(|_| drop(client.sent("Filler", 0, "", &[7; 100_000])));
 }
 
 /// Makes retention on the broker `of` delete all current messages from its commit log. The filler messages that this
 /// needs are sent to `master`.
-pub fn expire_log_of(master: &mut Client, of: &mut Client) {
+pub(crate) fn expire_log_of(master: &mut Client, of: &mut Client) {
     let end = master.log_range().end;
     fill(master, 3 * SEGMENT_BYTES);
     of.update_config(&format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES));
@@ -77,12 +77,12 @@ pub fn expire_log_of(master: &mut Client, of: &mut Client) {
 }
 
 /// Leaves all messages so far only in the tier.
-pub fn expire_log(server: &Server) {
+pub(crate) fn expire_log(server: &Server) {
     expire_log_of(&mut server.client(), &mut server.client());
 }
 
 /// Sends the messages `numbers` to queue 0, and returns them as a consumer gets them. Odd ones have the tag `odd`.
-pub fn send(client: &mut Client, topic: &str, numbers: Range<i64>) -> Vec<Message> {
+pub(crate) fn send(client: &mut Client, topic: &str, numbers: Range<i64>) -> Vec<Message> {
     let mut first = None;
     for number in numbers.clone() {
         let (text, tag) = (number.to_string(), ["even", "odd"][number as usize % 2]);
@@ -98,53 +98,53 @@ pub fn send(client: &mut Client, topic: &str, numbers: Range<i64>) -> Vec<Messag
 }
 
 /// The fields that must be equal in a message and in its copy from the tier.
-pub fn identities(messages: &[Message]) -> Vec<(i64, i64, i64, &str, &[u8])> {
+pub(crate) fn identities(messages: &[Message]) -> Vec<(i64, i64, i64, &str, &[u8])> {
     messages.iter().map(|m| (m.queue_offset, m.phy_offset, m.store_timestamp_ms, &*m.properties, &*m.body)).collect()
 }
 
 #[track_caller]
-pub fn assert_replays(client: &mut Client, messages: &[Message]) {
+pub(crate) fn assert_replays(client: &mut Client, messages: &[Message]) {
     let replayed = client.pull_all(&messages[0].topic, 0, messages[0].queue_offset, messages.len());
     assert_eq!(identities(&replayed), identities(messages));
 }
 
 /// The files in one folder of the tier, such as `pack` or `commit`, sorted.
-pub fn objects(server: &Process, folder: &str) -> Vec<PathBuf> {
+pub(crate) fn objects(server: &Process, folder: &str) -> Vec<PathBuf> {
     files_in(&server.dir.join("tier/DefaultCluster/broker-a").join(folder))
 }
 
-pub fn admin(server: &Server, line: &str) -> Ran {
+pub(crate) fn admin(server: &Server, line: &str) -> Ran {
     server.await_registration();
     run_admin(server.namesrv, line)
 }
 
 /// Runs an [`admin`] command that must succeed, and returns all that it printed.
 #[track_caller]
-pub fn succeeds(server: &Server, line: &str) -> String {
+pub(crate) fn succeeds(server: &Server, line: &str) -> String {
     let ran = admin(server, line);
     ran.succeeds() + &ran.stderr
 }
 
 /// Runs an [`admin`] command that must fail, with `why` in either output.
 #[track_caller]
-pub fn fails(server: &Server, line: &str, why: &str) {
+pub(crate) fn fails(server: &Server, line: &str, why: &str) {
     let ran = admin(server, line);
     assert!(!ran.is_success() && ran.said().contains(why), "{why}: {ran:?}");
 }
 
 /// A command that restores into `store` with the configuration file of `server`.
-pub fn restore_command(server: &Process, store: &Path) -> Command {
+pub(crate) fn restore_command(server: &Process, store: &Path) -> Command {
     let mut command = tool::command("store restore -c");
     command.arg(server.conf_path()).arg(store);
     command
 }
 
-pub fn try_restore(server: &Process, flags: &[&str]) -> Ran {
+pub(crate) fn try_restore(server: &Process, flags: &[&str]) -> Ran {
     restore_command(server, &server.store()).args(flags).run()
 }
 
 /// Kills the server, deletes its store, restores it and starts it. Returns the report.
-pub fn lose_and_restore(server: &mut Server) -> String {
+pub(crate) fn lose_and_restore(server: &mut Server) -> String {
     server.kill();
     let _ = std::fs::remove_dir_all(server.store()); // a test may have deleted it
     let report = try_restore(server, &[]).succeeds();

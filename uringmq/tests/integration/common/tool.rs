@@ -5,26 +5,26 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 /// The binary under test, with `line` split at spaces as its arguments.
-pub fn command(line: &str) -> Command {
+pub(crate) fn command(line: &str) -> Command {
     let mut command = uringmq();
     command.args(line.split(' '));
     command
 }
 
-pub fn run(line: &str) -> Ran {
+pub(crate) fn run(line: &str) -> Ran {
     command(line).run()
 }
 
 /// A [`command`] of `uringmq admin` for this NameServer.
-pub fn admin_command(namesrv: SocketAddr, line: &str) -> Command {
+pub(crate) fn admin_command(namesrv: SocketAddr, line: &str) -> Command {
     command(&format!("admin {line} -n {namesrv}"))
 }
 
-pub fn run_admin(namesrv: SocketAddr, line: &str) -> Ran {
+pub(crate) fn run_admin(namesrv: SocketAddr, line: &str) -> Ran {
     admin_command(namesrv, line).run()
 }
 
-pub trait Run {
+pub(crate) trait Run {
     fn run(&mut self) -> Ran;
 }
 
@@ -39,7 +39,7 @@ impl Run for Command {
 
 /// The outcome of a command that prints UTF-8.
 #[derive(Debug)]
-pub struct Ran {
+pub(crate) struct Ran {
     command: String,
     pub code: Option<i32>,
     pub stdout: String,
@@ -47,42 +47,42 @@ pub struct Ran {
 }
 
 impl Ran {
-    pub fn is_success(&self) -> bool {
+    pub(crate) fn is_success(&self) -> bool {
         self.code == Some(0)
     }
 
     /// The standard output, followed by the standard error.
-    pub fn said(&self) -> String {
+    pub(crate) fn said(&self) -> String {
         format!("{}{}", self.stdout, self.stderr)
     }
 
     /// Asserts success, and returns the standard output.
     #[track_caller]
-    pub fn succeeds(&self) -> String {
+    pub(crate) fn succeeds(&self) -> String {
         assert!(self.is_success(), "{} failed: {}", self.command, self.said());
         self.stdout.clone()
     }
 
     /// Asserts failure, with `words` in the standard error.
     #[track_caller]
-    pub fn fails_with(&self, words: &str) {
+    pub(crate) fn fails_with(&self, words: &str) {
         assert!(!self.is_success() && self.stderr.contains(words), "expected a failure with {words:?}: {self:?}");
     }
 
     /// Asserts success, and parses the standard output.
     #[track_caller]
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.succeeds()).expect(&self.stdout)
     }
 
     /// The standard output of a success, or the standard error of a failure.
-    pub fn into_result(self) -> Result<String, String> {
+    pub(crate) fn into_result(self) -> Result<String, String> {
         if self.is_success() { Ok(self.stdout) } else { Err(self.stderr) }
     }
 }
 
 /// The JSON output of a `uringmq admin` command that must succeed.
 #[track_caller]
-pub fn admin(namesrv: SocketAddr, line: &str) -> Value {
+pub(crate) fn admin(namesrv: SocketAddr, line: &str) -> Value {
     run_admin(namesrv, &format!("{line} --json")).json()
 }

@@ -6,7 +6,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Sleeps between two polls. Busy polling would take CPU time from the server that the test is waiting for.
-pub fn pause() {
+pub(crate) fn pause() {
     std::thread::sleep(POLL_INTERVAL);
 }
 
@@ -18,7 +18,7 @@ fn back_off(begun: Instant, least: Duration) {
 
 /// Polls until `holds` returns true. Returns false if the deadline passes first.
 #[must_use]
-pub fn eventually(holds: impl FnMut() -> bool) -> bool {
+pub(crate) fn eventually(holds: impl FnMut() -> bool) -> bool {
     within(TIMEOUT, holds)
 }
 
@@ -38,7 +38,7 @@ pub(super) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(90);
 const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until `find` returns something. Panics with `what` if the deadline passes first.
-pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
         if let Some(found) = find() {
@@ -50,7 +50,7 @@ pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Like [`until`], for a condition.
-pub fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
     until(what, || holds().then_some(()));
 }
 
@@ -63,7 +63,7 @@ const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Use it only if what could break the condition reacts to an event, or has a period well below `WATCH` under the
 /// test's settings. Otherwise shorten that period, or wait for the task's next run with [`stays_until`].
 #[must_use]
-pub fn stays(mut holds: impl FnMut() -> bool) -> bool {
+pub(crate) fn stays(mut holds: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < WATCH {
         if !holds() {
@@ -77,7 +77,7 @@ pub fn stays(mut holds: impl FnMut() -> bool) -> bool {
 /// Whether `holds` is true at every poll until `has_run` is, and once after that. `has_run` shows that the task which
 /// could break the condition has had its chance. Panics with `what` if the deadline passes first.
 #[must_use]
-pub fn stays_until(what: &str, mut has_run: impl FnMut() -> bool, mut holds: impl FnMut() -> bool) -> bool {
+pub(crate) fn stays_until(what: &str, mut has_run: impl FnMut() -> bool, mut holds: impl FnMut() -> bool) -> bool {
     until(what, || {
         let is_last_poll = has_run();
         if !holds() {

@@ -30,7 +30,7 @@ pub(super) const NO_SCAN: &str = "scanInactiveMasterInterval=3600000";
 const ONE_WAY: i32 = 2;
 
 /// Starts a controller without peers, and waits until it leads.
-pub fn start(name: &str, more: &str) -> Node {
+pub(crate) fn start(name: &str, more: &str) -> Node {
     let node =
         Node::on_free_port("controller", test_dir(name), &format!("controllerStorePath=store\n{more}")).started();
     await_leader(&[node.addr]);

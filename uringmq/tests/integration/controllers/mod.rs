@@ -2,7 +2,7 @@
 //! comparison with the responses of Apache's controller. `bench-harness/interop/run-controller` tests with Apache
 //! brokers.
 mod against_apache;
-pub mod alone;
+pub(crate) mod alone;
 mod inside;
 mod members;
 mod pauses;

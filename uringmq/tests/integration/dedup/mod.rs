@@ -15,7 +15,7 @@ mod doubt;
 mod gateway;
 mod identity;
 mod pressure;
-pub mod recovery;
+pub(crate) mod recovery;
 mod responses;
 mod waiting;
 

@@ -19,7 +19,7 @@ const BUSY: &str = "Busy";
 const MANY: usize = 6000;
 
 /// Sends a message for each key, in batches. Returns how many were stored.
-pub fn send_keys(client: &mut Client, topic: &str, keys: Range<usize>) -> usize {
+pub(crate) fn send_keys(client: &mut Client, topic: &str, keys: Range<usize>) -> usize {
     let before = client.bounds(topic, 0).1;
     for batch in Vec::from_iter(keys.map(|key| props(&[(DEDUP_KEY, &key.to_string())]))).chunks(500) {
         let items = Vec::from_iter(batch.iter().map(|properties| (&b"x"[..], properties.as_str())));

@@ -40,7 +40,7 @@ use uringmq_proto::message::{BatchItem, parse_offset_id, push_batch_item};
 
 const SETTLE_MAX: Duration = Duration::from_secs(10);
 
-pub struct Case {
+pub(crate) struct Case {
     pub area: String,
     pub number: usize,
     pub name: String,
@@ -49,7 +49,7 @@ pub struct Case {
     commands: Vec<String>,
 }
 
-pub fn parse(area: &str, text: &str) -> Vec<Case> {
+pub(crate) fn parse(area: &str, text: &str) -> Vec<Case> {
     let mut cases: Vec<Case> = Vec::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(name) = line.strip_prefix("== ") {
@@ -72,7 +72,7 @@ pub fn parse(area: &str, text: &str) -> Vec<Case> {
 
 /// The servers that a case runs against.
 #[derive(Clone, Copy)]
-pub struct Servers {
+pub(crate) struct Servers {
     pub broker: SocketAddr,
     pub namesrv: SocketAddr,
 }
@@ -95,7 +95,7 @@ struct Run {
 }
 
 /// Runs a case and returns the transcript of its commands and their responses.
-pub fn run(case: &Case, servers: Servers) -> String {
+pub(crate) fn run(case: &Case, servers: Servers) -> String {
     let mut run = Run {
         servers,
         names: Names::of(&case.area, case.number),

@@ -8,16 +8,16 @@ use uringmq_proto::fastjson;
 use uringmq_proto::message;
 
 /// Converts between `@x` in a case's text and a name that is unique to that case.
-pub struct Names {
+pub(crate) struct Names {
     prefix: String,
 }
 
 impl Names {
-    pub fn of(area: &str, number: usize) -> Self {
+    pub(crate) fn of(area: &str, number: usize) -> Self {
         Names { prefix: format!("D_{area}_{number}_") }
     }
 
-    pub fn expanded(&self, text: &str) -> String {
+    pub(crate) fn expanded(&self, text: &str) -> String {
         let mut out = String::new();
         let mut rest = text;
         while let Some(at) = rest.find('@') {
@@ -30,7 +30,7 @@ impl Names {
         out + rest
     }
 
-    pub fn shortened(&self, text: &str) -> String {
+    pub(crate) fn shortened(&self, text: &str) -> String {
         text.replace(&self.prefix, "@")
     }
 }
@@ -60,7 +60,7 @@ const COUNTERS: [&str; 9] = [
     "topicPutTps",
 ];
 
-pub fn answer(code: i32, answer: &OwnedCommand) -> String {
+pub(crate) fn answer(code: i32, answer: &OwnedCommand) -> String {
     let mut ext: Vec<String> = answer
         .ext
         .iter()

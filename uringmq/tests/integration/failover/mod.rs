@@ -19,7 +19,7 @@ mod old_routes;
 mod pop_rounds;
 mod replacing;
 mod resigning;
-pub mod state;
+pub(crate) mod state;
 mod unclean;
 mod unnoticed;
 
@@ -90,7 +90,7 @@ fn kills_of_masters_lose_nothing_that_was_acknowledged() {
     kill_masters_under_load(&mut Group::start("failover-kills", 3, ALL_ACK));
 }
 
-pub fn kill_masters_under_load(group: &mut Group) {
+pub(crate) fn kill_masters_under_load(group: &mut Group) {
     group.in_sync(&[1, 2, 3]);
     group.client_of_master().create_topic(TOPIC, QUEUES);
     let end = Arc::new(AtomicBool::new(false));

@@ -110,7 +110,7 @@ fn assert_caused_by_host(failed: &Outcome, starts: &[Instant], ticks: &[Instant]
 
 /// Calls `change` for each of `steps`, while each of `brokers` has a producer. Every message must be stored once, and
 /// in order.
-pub fn assert_unnoticed<T>(
+pub(crate) fn assert_unnoticed<T>(
     group: &mut Group,
     brokers: &[usize],
     steps: impl IntoIterator<Item = T>,

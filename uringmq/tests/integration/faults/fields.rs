@@ -6,7 +6,7 @@ use Kind::{Bool, Int, Long, Text};
 use uringmq_proto::codes::request::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Text,
     /// A 32-bit integer.
     Int,
@@ -16,7 +16,7 @@ pub enum Kind {
 }
 
 #[derive(Debug)]
-pub struct Field {
+pub(crate) struct Field {
     pub name: &'static str,
     pub kind: Kind,
     pub required: bool,
@@ -26,7 +26,7 @@ pub struct Field {
 
 /// The format of a request's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BodyFormat {
+pub(crate) enum BodyFormat {
     /// A message payload, or no body.
     Bytes,
     /// A JSON object, which is required unless `body_optional` is set.
@@ -36,7 +36,7 @@ pub enum BodyFormat {
 }
 
 #[derive(Debug)]
-pub struct Request {
+pub(crate) struct Request {
     pub code: i32,
     pub fields: &'static [Field],
     /// A valid body, sent while the header fields are tested.
@@ -50,7 +50,7 @@ pub struct Request {
 
 impl Request {
     /// The header fields of a valid request.
-    pub fn good(&self) -> Vec<(&'static str, &'static str)> {
+    pub(crate) fn good(&self) -> Vec<(&'static str, &'static str)> {
         self.fields.iter().filter(|f| !f.good.is_empty()).map(|f| (f.name, f.good)).collect()
     }
 }
@@ -148,7 +148,7 @@ const PULL: &[Field] = &[
 /// The maximum `pollTime` is valid, so the broker would hold the request and the test would get no response.
 const FOREVER: &[(&str, &str)] = &[("pollTime", "9223372036854775807")];
 
-pub const BROKER: &[Request] = &[
+pub(crate) const BROKER: &[Request] = &[
     message(SEND_MESSAGE, LONG),
     message(SEND_MESSAGE_V2, LETTERS),
     message(SEND_REPLY_MESSAGE, LONG),
@@ -463,7 +463,7 @@ const BROKER_OF: [Field; 4] = [
     must("brokerId", Long, "0"),
 ];
 
-pub const NAMESRV: &[Request] = &[
+pub(crate) const NAMESRV: &[Request] = &[
     head(PUT_KV_CONFIG, &[must("namespace", Text, "n"), must("key", Text, "k"), must("value", Text, "v")]),
     head(GET_KV_CONFIG, &[must("namespace", Text, "n"), must("key", Text, "k")]),
     head(DELETE_KV_CONFIG, &[must("namespace", Text, "n"), must("key", Text, "k")]),

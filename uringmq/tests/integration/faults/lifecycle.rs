@@ -6,7 +6,7 @@ use crate::common::{Client, Message, Pair, Pull, Server, eventually, props, send
 use uringmq_proto::codes::{request, response};
 
 /// No periodic save runs in the first 10 s, so only state that a request persisted before its response survives a kill.
-pub const SETTINGS: &str = "shards=4\nflushConsumerOffsetInterval=3600000";
+pub(crate) const SETTINGS: &str = "shards=4\nflushConsumerOffsetInterval=3600000";
 
 fn has_topic(client: &mut Client, topic: &str) -> bool {
     client.call(request::GET_TOPIC_CONFIG, &[("topic", topic)], b"").code != response::TOPIC_NOT_EXIST

@@ -16,8 +16,8 @@ use crate::common::{Client, Message, Pull, Server, assert_remark, longest_accept
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::message::sys_flag::{TRANSACTION_COMMIT, TRANSACTION_MASK, TRANSACTION_NONE};
 
-pub const OP: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
-pub const DISCARD_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
+pub(crate) const OP: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
+pub(crate) const DISCARD_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 /// Settings under which half messages are checked quickly, and discarded after three checks.
 const QUICK: &str = "transactionTimeOut=500\ntransactionCheckInterval=300\ntransactionCheckMax=3\ntransactionOpBatchInterval=100\n\
                      flushConsumerOffsetInterval=1000";

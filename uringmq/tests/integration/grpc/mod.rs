@@ -33,11 +33,11 @@ use uringmq_gateway::client::Client;
 use uringmq_security::Transport;
 
 /// A transaction's message for the topic `t`.
-pub fn half(text: &str) -> Message {
+pub(crate) fn half(text: &str) -> Message {
     message("t", text, |s| s.set_message_type(MessageType::Transaction))
 }
 
 /// A FIFO message for the topic `t`. All have the same message group, so they go to one queue.
-pub fn in_order(text: &str) -> Message {
+pub(crate) fn in_order(text: &str) -> Message {
     message("t", text, |s| s.message_group = Some("order-7".into()))
 }

@@ -14,7 +14,7 @@ const NAMESRV: i32 = request::UPDATE_NAMESRV_CONFIG;
 const CONTROLLER: i32 = request::UPDATE_CONTROLLER_CONFIG;
 
 /// The configuration key under test.
-pub struct Key {
+pub(crate) struct Key {
     name: &'static str,
     request: i32,
     was_set: Cell<bool>,
@@ -28,13 +28,13 @@ impl Key {
     }
 
     /// A name for the probe's directory.
-    pub fn dir(&self) -> String {
+    pub(crate) fn dir(&self) -> String {
         format!("immediate-{}-{}", self.request, self.name)
     }
 
     /// Mounts a small filesystem for the probe. Returns `None` if the probe is skipped, in which case it need not set
     /// its key.
-    pub fn disk(&self) -> Option<Disk> {
+    pub(crate) fn disk(&self) -> Option<Disk> {
         let disk = Disk::mount(&test_dir(&format!("{}-disk", self.dir())));
         if disk.is_none() {
             self.was_set.set(true);
@@ -43,7 +43,7 @@ impl Key {
     }
 
     /// Changes the key on the server that `client` is connected to.
-    pub fn set(&self, client: &mut Client, value: &str) {
+    pub(crate) fn set(&self, client: &mut Client, value: &str) {
         client.ok(self.request, &[], format!("{}={value}", self.name).as_bytes());
         self.was_set.set(true);
     }
@@ -62,7 +62,7 @@ fn follows_log_level(key: &Key, server: &Process, client: &mut Client) {
 /// Generates a test for each `function => "key"` entry, and lists the keys in `KEYS`.
 macro_rules! probes {
     ($request:ident: $($probe:ident => $key:literal,)*) => {
-        pub const KEYS: &[&str] = &[$($key),*];
+        pub(crate) const KEYS: &[&str] = &[$($key),*];
 
         mod takes_effect {
             $(

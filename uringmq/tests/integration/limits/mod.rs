@@ -1,6 +1,6 @@
 //! Tests the memory limit, overload, and large metadata tables. `uringmq bench limits` measures them.
 mod memory;
-pub mod tables;
+pub(crate) mod tables;
 
 use crate::common::test_dir;
 use crate::common::tool::{Run, command};

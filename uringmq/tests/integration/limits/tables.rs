@@ -43,7 +43,7 @@ fn journals(server: &Server) -> [bool; 2] {
 }
 
 /// Grows the topic and group tables until changes are journaled, and then applies every kind of change.
-pub fn change_tables(client: &mut Client) {
+pub(crate) fn change_tables(client: &mut Client) {
     create_topics(client, &names("T", 300, 3));
     create_groups(client, &names("g", 300, 3));
     client.delete_topic("T001");
@@ -60,7 +60,7 @@ pub fn change_tables(client: &mut Client) {
 }
 
 /// Whether the last changes of [`change_tables`] are only in the journals.
-pub fn has_journaled_changes(server: &Server) -> bool {
+pub(crate) fn has_journaled_changes(server: &Server) -> bool {
     journals(server) == [true; 2] && !fs::read_to_string(server.table("topics.json")).unwrap().contains("Auto")
 }
 
@@ -96,7 +96,7 @@ fn verify_files(server: &Server) {
 }
 
 /// Starts the server, which must serve the changes of [`change_tables`] and merge its journals into the JSON files.
-pub fn verify(server: &mut Server) {
+pub(crate) fn verify(server: &mut Server) {
     let mut client = server.resume();
     verify_tables(&topics(&mut client), &groups(&mut client));
     assert_eq!(client.pull_all("Auto", 0, 0, 1)[0].body, b"acknowledged");

@@ -9,7 +9,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_security::Transport;
 
 /// Creates a dead letter for group `g`, and returns the form body for `POST /api/resend` that resends it.
-pub fn create_dead_letter(server: &Server, client: &mut Client) -> String {
+pub(crate) fn create_dead_letter(server: &Server, client: &mut Client) -> String {
     client.create_topic("T", 1);
     client.sent("T", 0, "", b"secret body");
     let message = client.pull_all("T", 0, 0, 1).remove(0);

@@ -2,7 +2,7 @@
 //! tests with a browser, promtool, mqadmin and the Apache broker.
 mod admin;
 mod bench_group;
-pub mod console;
+pub(crate) mod console;
 mod drain;
 mod lag;
 mod logs;

@@ -33,7 +33,7 @@ fn report(slave: &mut TcpStream, offset: i64) -> std::io::Result<()> {
 }
 
 /// Discards incoming data until the connection ends. Returns whether the master closed or reset it.
-pub fn is_closed(slave: &mut TcpStream) -> bool {
+pub(crate) fn is_closed(slave: &mut TcpStream) -> bool {
     let mut buffer = [0; 4096];
     loop {
         match slave.read(&mut buffer) {

@@ -5,13 +5,13 @@
 //! brokers, and then those of the master alone. With [`WAITING`], a send waits for the slave, unless it has
 //! `WAIT=false`. `set` replaces text in a broker's configuration for its next start.
 mod deletions;
-pub mod known_faults;
+pub(crate) mod known_faults;
 mod lives;
 mod offsets;
 mod promotion;
 mod reaching;
 mod state;
-pub mod truncation;
+pub(crate) mod truncation;
 
 use crate::common::state::{json_of, log_offset, queue_count};
 use crate::common::{
@@ -28,14 +28,14 @@ use uringmq_proto::codes::response::{
     SUCCESS, SYSTEM_BUSY, SYSTEM_ERROR, TOPIC_NOT_EXIST,
 };
 
-pub const TOPIC: &str = "copied";
+pub(crate) const TOPIC: &str = "copied";
 /// Makes a slave poll the master for metadata, as it does with an Apache master, instead of using the state log.
 const POLLING: &str = "replicateState=false";
 /// The timeout for a slave to reach an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends the request `code`, and returns the first number named `field` in its JSON response.
-pub fn number(client: &mut Client, code: i32, field: &str) -> i64 {
+pub(crate) fn number(client: &mut Client, code: i32, field: &str) -> i64 {
     let text = client.text(code, &[]);
     let (_, rest) = text.split_once(&format!("\"{field}\":")).unwrap_or_else(|| panic!("no {field} in {text}"));
     let digits: String = rest.chars().take_while(|c| c.is_ascii_digit() || *c == '-').collect();
@@ -43,7 +43,7 @@ pub fn number(client: &mut Client, code: i32, field: &str) -> i64 {
 }
 
 /// Pulls a queue from the slave, from `offset` to at least `end`, waiting for messages that it has not copied yet.
-pub fn pulled(slave: &Node, queue: i32, offset: i64, end: i64) -> Vec<Message> {
+pub(crate) fn pulled(slave: &Node, queue: i32, offset: i64, end: i64) -> Vec<Message> {
     let mut client = slave.client();
     let mut all = Vec::new();
     let mut pull = Pull::at(TOPIC, queue, offset).now();
@@ -256,7 +256,7 @@ fn check_pulls_before_first_offset(pair: &mut Pair, first: i64) {
 }
 
 /// The maximum offset of the master's commit log.
-pub fn master_log_end(client: &mut Client) -> i64 {
+pub(crate) fn master_log_end(client: &mut Client) -> i64 {
     number(client, request::GET_BROKER_HA_STATUS, "masterCommitLogMaxOffset")
 }
 
@@ -347,7 +347,7 @@ const ONLY_HERE: bool = true;
 const ALL_REPLICAS: bool = false;
 
 /// Sends `LOCK_BATCH_MQ` or `UNLOCK_BATCH_MQ` as client `who`, and returns the ids of the queues that were locked.
-pub fn lock(client: &mut Client, code: i32, who: &str, queues: &[i32], only_here: bool) -> Vec<i32> {
+pub(crate) fn lock(client: &mut Client, code: i32, who: &str, queues: &[i32], only_here: bool) -> Vec<i32> {
     let set =
         Vec::from_iter(queues.iter().map(|queue| json!({"brokerName": "pair", "queueId": queue, "topic": TOPIC})));
     let body = json!({"clientId": who, "consumerGroup": "orderly", "mqSet": set, "onlyThisBroker": only_here});

@@ -23,7 +23,7 @@ fn send(client: &mut Client, count: usize, text: &str, body_bytes: usize) {
 
 /// The truncation in the slave's repair report: its offset, and the numbers of bytes and of non-state records removed.
 /// Asserts that the removed bytes were saved to a file.
-pub fn reported_truncation(pair: &Pair) -> (u64, u64, u64) {
+pub(crate) fn reported_truncation(pair: &Pair) -> (u64, u64, u64) {
     let report = read_json(&pair.slave.table("repairReport.json"));
     let cut = &report["ordered_cut"];
     let number = |name: &str| cut[name].as_u64().unwrap_or_else(|| panic!("no {name} in {cut}"));
@@ -37,7 +37,7 @@ pub fn reported_truncation(pair: &Pair) -> (u64, u64, u64) {
 }
 
 /// Asserts that the slave is in sync: its log equals the master's from offset `from`, and it serves the same messages.
-pub fn assert_in_sync(pair: &Pair, from: u64) {
+pub(crate) fn assert_in_sync(pair: &Pair, from: u64) {
     let mut client = pair.master.client_with_topic(TOPIC, 2);
     let waited = client.send(TOPIC, 0, "", b"in step");
     assert_eq!(waited.code, response::SUCCESS, "{waited:?}");
@@ -59,7 +59,7 @@ pub fn assert_in_sync(pair: &Pair, from: u64) {
 
 /// Leaves the slave `lost` messages ahead of its stopped master, by restoring an older copy of the master's store.
 /// Returns the pair and the end offset of that copy's log.
-pub fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
+pub(crate) fn ahead(name: &str, both: &str, lost: usize) -> (Pair, u64) {
     let mut pair = Pair::start_master(name, both, WAITING);
     start_slave(&mut pair);
     let mut client = pair.master.client_with_topic(TOPIC, 2);

@@ -14,7 +14,7 @@ use std::path::Path;
 use uringmq_proto::codes::{request, response};
 use uringmq_store::timer::timer_check::TimerCheck;
 
-pub const DELAYED: &str = "delayed";
+pub(crate) const DELAYED: &str = "delayed";
 const QUEUES: i32 = 2;
 const MESSAGES: usize = 40;
 /// The delay levels; `LEVEL_MS` has the same values in ms.
@@ -24,7 +24,7 @@ const LEVEL_MS: [i64; 3] = [1_000, 12_000, 14_000];
 const CHECKS: &str =
     "transactionTimeOut=500\ntransactionCheckInterval=2000\ntransactionCheckMax=1000\ntransactionOpBatchInterval=50";
 
-pub struct Group {
+pub(crate) struct Group {
     /// The NameServer.
     names: Node,
     /// The master of `slave`, which the tests kill.
@@ -36,7 +36,7 @@ pub struct Group {
 
 /// Starts a NameServer, a master with its slave, and the master of a second broker group. `escape` sets
 /// `enableRemoteEscape`.
-pub fn group(dir: &Path, escape: bool) -> Group {
+pub(crate) fn group(dir: &Path, escape: bool) -> Group {
     group_with(dir, &format!("enableRemoteEscape={escape}"))
 }
 
@@ -55,7 +55,7 @@ fn group_with(dir: &Path, settings: &str) -> Group {
 }
 
 /// Maps each body in the topic `DELAYED` to the store times, in ms, of all its copies on this broker.
-pub fn arrived(client: &mut Client) -> BTreeMap<String, Vec<i64>> {
+pub(crate) fn arrived(client: &mut Client) -> BTreeMap<String, Vec<i64>> {
     let mut all: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     for queue in 0..QUEUES {
         let (mut at, max) = client.bounds(DELAYED, queue);
@@ -179,7 +179,7 @@ fn exactly(node: &Node, bodies: &[&str]) -> BTreeMap<String, Vec<i64>> {
 }
 
 /// Waits until the slave has all of the master's current messages, topics and groups.
-pub fn copied(group: &Group) {
+pub(crate) fn copied(group: &Group) {
     let mut client = group.leader.client_with_topic("last", 1);
     client.sent("last", 0, "", b"behind all others");
     client.create_group("reader");

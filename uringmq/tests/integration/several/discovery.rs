@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 /// A mock address server that returns a configurable raw HTTP response to each request for `/rocketmq/tests`.
-pub struct AddressServer {
+pub(crate) struct AddressServer {
     addr: SocketAddr,
     /// The raw HTTP response. If it is empty, the server does not respond; `None` stops the server's thread.
     response: Arc<Mutex<Option<String>>>,
@@ -23,7 +23,7 @@ fn ok(body: &str) -> String {
 
 impl AddressServer {
     /// Starts the server with an empty NameServer list.
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let (addr, response) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(Some(ok("")))));
         let shared = response.clone();
@@ -45,7 +45,7 @@ impl AddressServer {
         AddressServer { addr, response, thread: Some(thread) }
     }
 
-    pub fn settings(&self) -> String {
+    pub(crate) fn settings(&self) -> String {
         format!(
             "fetchNamesrvAddrByAddressServer=true\nrmqAddressServerDomain={}\nrmqAddressServerSubGroup=tests\n\
              fetchNamesrvAddrInterval=100\n",
@@ -57,7 +57,7 @@ impl AddressServer {
         *self.response.lock().unwrap() = Some(response);
     }
 
-    pub fn list(&self, names: &Node) {
+    pub(crate) fn list(&self, names: &Node) {
         self.respond(ok(&format!("{}\n", names.addr)));
     }
 }

@@ -1,10 +1,10 @@
 //! Several independent NameServers and several masters. A dead or unresponsive server blocks no other, a NameServer's
 //! host name may resolve to a new address, and a dead master's routes are removed.
-pub mod acting;
-pub mod discovery;
+pub(crate) mod acting;
+pub(crate) mod discovery;
 mod moves;
 mod replies;
-pub mod silent;
+pub(crate) mod silent;
 
 use crate::common::hosts::Hosts;
 use crate::common::routes::{brokers_of, master, name_server, name_servers, route, routed};

@@ -23,7 +23,7 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    pub fn before(minio: &Minio) -> Self {
+    pub(crate) fn before(minio: &Minio) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let rules = Arc::new(Mutex::new(Rules {
             refuses: |_| false,
@@ -44,26 +44,26 @@ impl Proxy {
     }
 
     /// Overrides the endpoint in [`Minio::settings`].
-    pub fn settings(&self) -> String {
+    pub(crate) fn settings(&self) -> String {
         format!("objectStoreEndpoint=http://127.0.0.1:{}\n", self.port)
     }
 
     /// Answers AccessDenied to the requests whose first line matches.
-    pub fn refuse(&self, matches: fn(&str) -> bool) {
+    pub(crate) fn refuse(&self, matches: fn(&str) -> bool) {
         self.rules.lock().unwrap().refuses = matches;
     }
 
-    pub fn delay(&self, each_request: Duration) {
+    pub(crate) fn delay(&self, each_request: Duration) {
         self.rules.lock().unwrap().delay = each_request;
     }
 
     /// Limits the rate of all uploads together.
-    pub fn limit(&self, bytes_per_second: u32) {
+    pub(crate) fn limit(&self, bytes_per_second: u32) {
         self.rules.lock().unwrap().byte_time = Duration::from_secs(1) / bytes_per_second;
     }
 
     /// The first line of each request so far.
-    pub fn requests(&self) -> Vec<String> {
+    pub(crate) fn requests(&self) -> Vec<String> {
         self.rules.lock().unwrap().requests.clone()
     }
 }

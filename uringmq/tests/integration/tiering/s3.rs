@@ -21,7 +21,7 @@ pub(super) struct Minio {
 
 impl Minio {
     /// Starts a server with the bucket `history`.
-    pub fn start(dir: &Path) -> Self {
+    pub(crate) fn start(dir: &Path) -> Self {
         Self::start_with(dir, free_port(), SECRET)
     }
 
@@ -41,7 +41,7 @@ impl Minio {
         Minio { process: Running::spawn(&mut command, &dir.join("minio.log")), port }
     }
 
-    pub fn settings(&self) -> String {
+    pub(crate) fn settings(&self) -> String {
         format!(
             "tieredStoreUrl=s3://history/mq?region=us-east-1\nobjectStoreEndpoint=http://127.0.0.1:{}\n\
              objectStoreAccessKey=test\nobjectStoreSecretKey={SECRET}\n",

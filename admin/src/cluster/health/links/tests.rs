@@ -5,7 +5,7 @@ const HOSTS: [&str; 3] = ["mq1", "mq2", "mq3"];
 const PORTS: [u16; 5] = [9876, 9877, 10911, 10912, 8081];
 
 /// The report of a node whose packets to these hosts and ports are dropped.
-pub fn report(host: &str, broken: &[(&str, u16)]) -> NodeLinks {
+pub(crate) fn report(host: &str, broken: &[(&str, u16)]) -> NodeLinks {
     let mut links = NodeLinks::default();
     links.host = host.to_owned();
     links.peers = HOSTS.map(str::to_owned).to_vec();

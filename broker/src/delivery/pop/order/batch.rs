@@ -40,7 +40,7 @@ pub(super) struct OrderedBatch {
 }
 
 impl OrderedBatch {
-    pub fn of(info: &OrderInfo) -> Self {
+    pub(crate) fn of(info: &OrderInfo) -> Self {
         let first = info.offsets.first().copied().unwrap_or(0);
         // The stored form has the first offset, and then each other's distance from it.
         let rest = info.offsets.iter().skip(1).map(|offset| first.saturating_add(*offset));
@@ -58,7 +58,7 @@ impl OrderedBatch {
         }
     }
 
-    pub fn stored(&self) -> OrderInfo {
+    pub(crate) fn stored(&self) -> OrderInfo {
         let first = self.offsets.first().copied().unwrap_or(0);
         let rest = self.offsets.iter().skip(1).map(|offset| offset - first);
         // The stored form counts this pop for every offset, so an uncounted offset is stored with one delivery fewer.
@@ -84,12 +84,12 @@ impl OrderedBatch {
     }
 
     /// Yields `(offset, is_acked)`, starting at the first unacknowledged message.
-    pub fn rest(&self) -> impl Iterator<Item = (i64, bool)> {
+    pub(crate) fn rest(&self) -> impl Iterator<Item = (i64, bool)> {
         let all = self.offsets.iter().enumerate().map(|(index, offset)| (*offset, self.is_acked(index)));
         all.skip_while(|(_, acked)| *acked)
     }
 
-    pub fn has_acked_ahead(&self) -> bool {
+    pub(crate) fn has_acked_ahead(&self) -> bool {
         self.rest().any(|(_, acked)| acked)
     }
 
@@ -108,12 +108,12 @@ impl OrderedBatch {
     }
 
     /// The unacknowledged offsets that this pop delivered.
-    pub fn in_flight(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = i64> {
         self.unacked().filter(|offset| !self.is_withheld(*offset))
     }
 
     /// The number of failed attempts of a message, as the next pop sees it. `attempt` is that pop's attempt id.
-    pub fn failures(&self, offset: i64, attempt: Option<&str>) -> i32 {
+    pub(crate) fn failures(&self, offset: i64, attempt: Option<&str>) -> i32 {
         if !self.attempt.matches(attempt) && self.offsets.contains(&offset) && offset == self.next() {
             self.attempts(offset)
         } else {
@@ -122,14 +122,14 @@ impl OrderedBatch {
     }
 
     /// Whether a message from the offset `from` on has failed, or is withheld because an earlier one has.
-    pub fn has_failed(&self, attempt: Option<&str>, from: i64) -> bool {
+    pub(crate) fn has_failed(&self, attempt: Option<&str>, from: i64) -> bool {
         let mut rest = self.unacked().filter(|offset| *offset >= from);
         rest.any(|offset| self.is_withheld(offset) || self.failures(offset, attempt) > 0)
     }
 
     /// If this batch redelivers part of `before`, merges in the rest of `before`, so that its out-of-order
     /// acknowledgements are kept and its other messages follow one by one.
-    pub fn inherit(&mut self, before: &OrderedBatch) {
+    pub(crate) fn inherit(&mut self, before: &OrderedBatch) {
         let Some(first) = self.offsets.first().copied().filter(|first| *first >= before.next()) else { return };
         self.spared.extend(before.spared.range(first..));
         let attempt = Some(self.attempt.as_str());
@@ -151,16 +151,16 @@ impl OrderedBatch {
     }
 
     /// The time by which all unacknowledged messages are visible again, or `None` if all are acknowledged.
-    pub fn blocked_to_ms(&self) -> Option<i64> {
+    pub(crate) fn blocked_to_ms(&self) -> Option<i64> {
         self.unacked().map(|offset| self.visible_at_ms(offset)).max()
     }
 
-    pub fn visible_at_ms(&self, offset: i64) -> i64 {
+    pub(crate) fn visible_at_ms(&self, offset: i64) -> i64 {
         self.visible_ms.get(&offset).copied().unwrap_or(self.popped_ms.saturating_add(self.invisible_ms))
     }
 
     /// The first unacknowledged offset, or the offset after the batch if all are acknowledged.
-    pub fn next(&self) -> i64 {
+    pub(crate) fn next(&self) -> i64 {
         let left = self.offsets.iter().enumerate().find(|(index, _)| !self.is_acked(*index));
         left.map_or_else(|| self.offsets.last().map_or(0, |last| last + 1), |(_, offset)| *offset)
     }

@@ -33,7 +33,7 @@ enum CheckPoints {
 }
 
 /// Finds the checkpoints that the master left with unacknowledged messages.
-pub struct Unsettled {
+pub(crate) struct Unsettled {
     revive_topic: String,
     table: Table,
     /// Counts the records. They come from several queues, so this number names a checkpoint in `table` in place of its
@@ -47,7 +47,7 @@ pub struct Unsettled {
 
 impl Unsettled {
     /// Starts the search by reading the unprocessed records of the revive queues.
-    pub async fn begin(shard: &Rc<Shard>) -> Result<Self, StoreError> {
+    pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<Self, StoreError> {
         let revive_topic = names::revive_topic(&shard.config().cluster_name);
         let mut found =
             Unsettled { revive_topic, table: Table::default(), records: 0, left_out: 0, skew_ms: shard.skew_ms() };
@@ -60,14 +60,14 @@ impl Unsettled {
     }
 
     /// Whether a record of the timer queue is on its way to the revive topic.
-    pub fn is_for(&self, record: &Record<'_>) -> bool {
+    pub(crate) fn is_for(&self, record: &Record<'_>) -> bool {
         message::property(record.properties, prop::REAL_TOPIC) == Some(&self.revive_topic)
     }
 
     /// Processes the next timer queue record that is destined for the revive topic. `waits` is true if the master has
     /// not delivered it. A checkpoint that the timer service has rolled (stored again) is left for the master: the scan
     /// may already have passed its acknowledgements, and would revive acknowledged messages.
-    pub fn take_timer(&mut self, record: &Record<'_>, waits: bool) {
+    pub(crate) fn take_timer(&mut self, record: &Record<'_>, waits: bool) {
         let has_rolled = message::property(record.properties, prop::TIMER_ROLL_TIMES).is_some();
         self.take(record, if waits && !has_rolled { CheckPoints::Open } else { CheckPoints::Ignore });
     }
@@ -94,7 +94,7 @@ impl Unsettled {
     }
 
     /// Applies all acknowledgements in the revive queues, and returns the checkpoints that remain open.
-    pub async fn finish(mut self, shard: &Rc<Shard>) -> Result<impl Iterator<Item = Open>, StoreError> {
+    pub(crate) async fn finish(mut self, shard: &Rc<Shard>) -> Result<impl Iterator<Item = Open>, StoreError> {
         if self.left_out > 0 {
             warn!(left_out = self.left_out, limit = OPEN_MAX, "too many pop checkpoints; leaving some for the master");
         }
@@ -112,7 +112,7 @@ impl Open {
     ///
     /// # Errors
     /// Fails if a message cannot be read or sent. The next call resumes at that message.
-    pub async fn escape(&mut self, shard: &Rc<Shard>) -> Result<(), EscapeError> {
+    pub(crate) async fn escape(&mut self, shard: &Rc<Shard>) -> Result<(), EscapeError> {
         let key = self.queue(shard).ok_or(EscapeError::Odd("topic or group is unknown on this slave"))?;
         let c = &self.check_point;
         let retry = retry::name(shard, &c.topic, &c.group);

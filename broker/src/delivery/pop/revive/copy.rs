@@ -44,7 +44,7 @@ pub(super) struct Revival {
 impl Revival {
     /// Creates the retry topic if needed. Returns `None` if the messages need no retry, for example because their topic
     /// was deleted.
-    pub async fn prepare(shard: &Rc<Shard>, open: Open, revive_queue: i32) -> Result<Option<Self>, BrokerError> {
+    pub(crate) async fn prepare(shard: &Rc<Shard>, open: Open, revive_queue: i32) -> Result<Option<Self>, BrokerError> {
         let Some(key) = open.queue(shard) else { return Ok(None) };
         let retry = if escape::was_done(shard, &open.item()) {
             None
@@ -56,7 +56,7 @@ impl Revival {
 
     /// Stores the retries and an acknowledgement of the checkpoint, and waits for the writer. May be called on any
     /// shard.
-    pub async fn run(self, shard: &Rc<Shard>) -> Result<(), BrokerError> {
+    pub(crate) async fn run(self, shard: &Rc<Shard>) -> Result<(), BrokerError> {
         shard.run_on(shard.owner(self.key), move |owner| self.store(owner)).await.ok_or_else(stopping)?
     }
 

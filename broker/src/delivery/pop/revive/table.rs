@@ -31,7 +31,7 @@ pub(super) struct Position {
 
 /// A checkpoint that still has unacknowledged messages.
 #[derive(Clone)]
-pub struct Open {
+pub(crate) struct Open {
     pub(super) check_point: CheckPoint,
     pub(super) terms: Terms,
     pub(super) key: Key,
@@ -41,12 +41,12 @@ pub struct Open {
 
 impl Open {
     /// The steady time at which the checkpoint's messages become visible again.
-    pub fn visible_ms(&self) -> i64 {
+    pub(crate) fn visible_ms(&self) -> i64 {
         self.terms.popped_ms.saturating_add(self.check_point.invisible_ms)
     }
 
     /// Identifies this checkpoint in the set of items that an acting slave has processed.
-    pub fn item(&self) -> Item {
+    pub(crate) fn item(&self) -> Item {
         Item::Pop(self.key.check_point_id())
     }
 

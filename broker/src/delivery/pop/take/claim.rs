@@ -27,7 +27,7 @@ pub(crate) struct Confirmed {
 
 impl Claim {
     /// Adds what the pop has taken from further queues.
-    pub fn extend(&mut self, more: Claim) {
+    pub(crate) fn extend(&mut self, more: Claim) {
         self.taken.parts.extend(more.taken.parts);
         self.taken.rest += more.taken.rest;
         self.taken.failed = more.taken.failed;
@@ -35,7 +35,7 @@ impl Claim {
         self.locked.extend(more.locked);
     }
 
-    pub async fn confirm(self, shard: &Rc<Shard>, attempt: &Attempt) -> Confirmed {
+    pub(crate) async fn confirm(self, shard: &Rc<Shard>, attempt: &Attempt) -> Confirmed {
         let Claim { mut taken, check_points, locked } = self;
         if let Err(error) = confirm_locks(shard, attempt, locked).await {
             taken.parts = Vec::new();

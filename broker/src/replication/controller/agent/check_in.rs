@@ -64,7 +64,7 @@ struct Raised {
 }
 
 impl CheckInState {
-    pub fn new(config: &BrokerConfig, offsets: Arc<HeartbeatOffsets>) -> Self {
+    pub(crate) fn new(config: &BrokerConfig, offsets: Arc<HeartbeatOffsets>) -> Self {
         CheckInState {
             group: OwnGroup::of(config),
             offsets,

@@ -40,7 +40,7 @@ pub(super) struct Resignation {
 }
 
 impl Resignation {
-    pub fn new(config: &BrokerConfig) -> Self {
+    pub(crate) fn new(config: &BrokerConfig) -> Self {
         let (requester, requests) = flume::bounded(super::ORDERS_MAX);
         Resignation {
             requests,

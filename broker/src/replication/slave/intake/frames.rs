@@ -25,13 +25,13 @@ pub(super) struct Frames {
 }
 
 impl Frames {
-    pub fn new(protocol: Protocol) -> Self {
+    pub(crate) fn new(protocol: Protocol) -> Self {
         Frames { protocol, ..Frames::default() }
     }
 
     /// Appends the frame bodies in `bytes` to `intake`. Each frame must start at the offset where the previous one
     /// ended.
-    pub fn take(&mut self, mut bytes: &[u8], intake: &Intake) -> Result<(), Ended> {
+    pub(crate) fn take(&mut self, mut bytes: &[u8], intake: &Intake) -> Result<(), Ended> {
         while !bytes.is_empty() {
             if self.body_left > 0 {
                 let (body, rest) = bytes.split_at(bytes.len().min(self.body_left));

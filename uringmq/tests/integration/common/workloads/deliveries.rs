@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// With one revive queue, POP checkpoints are revived in order. No transaction is checked until the test lowers
 /// `transactionTimeOut`.
-pub const SETTINGS: &str = "reviveQueueNum=1\ntransactionTimeOut=600000\ntransactionCheckInterval=200\n\
+pub(crate) const SETTINGS: &str = "reviveQueueNum=1\ntransactionTimeOut=600000\ntransactionCheckInterval=200\n\
                             transactionCheckMax=100000";
 const COUNT: usize = 8;
 const TIMER_STEP_MS: usize = 300;
@@ -18,7 +18,7 @@ const SILENT: &str = "silent";
 const LAST: &str = "last";
 
 #[derive(Default)]
-pub struct Deliveries {
+pub(crate) struct Deliveries {
     /// The bodies that each topic must get.
     expected: BTreeMap<&'static str, Vec<String>>,
     open: Vec<Half>,
@@ -27,7 +27,7 @@ pub struct Deliveries {
 }
 
 impl Deliveries {
-    pub fn new(client: &mut Client) -> Self {
+    pub(crate) fn new(client: &mut Client) -> Self {
         for topic in ["Timers", "Delays", "Commits"] {
             client.create_topic(topic, 1);
         }
@@ -57,7 +57,7 @@ impl Deliveries {
     }
 
     /// Returns when some messages of each kind have just been delivered and others still wait.
-    pub fn run(&mut self, client: &mut Client) {
+    pub(crate) fn run(&mut self, client: &mut Client) {
         let round = self.popped.len();
         let name = |kind: &str, n: usize| format!("{kind}-{round}-{n}");
         for n in 0..COUNT {
@@ -93,7 +93,7 @@ impl Deliveries {
 
     /// Asserts that every message was delivered exactly once. It first adds a sentinel of each kind that is due after
     /// all other messages, so any duplicate arrives before the sentinel.
-    pub fn assert_each_once(mut self, client: &mut Client) {
+    pub(crate) fn assert_each_once(mut self, client: &mut Client) {
         self.send(client, "Timers", ("TIMER_DELAY_MS", &((COUNT + 1) * TIMER_STEP_MS).to_string()), LAST);
         self.send(client, "Delays", ("DELAY", "1"), LAST);
         self.pop(client);
@@ -116,7 +116,7 @@ impl Deliveries {
 
 /// Waits for the expected bodies. Returns a description of the mismatch unless the topic has exactly these bodies, in
 /// any order.
-pub fn miscounted(client: &mut Client, topic: &str, expected: &[String]) -> Option<String> {
+pub(crate) fn miscounted(client: &mut Client, topic: &str, expected: &[String]) -> Option<String> {
     let mut found = Vec::new();
     let has_all = eventually(|| {
         found = bodies(client, topic);

@@ -8,7 +8,7 @@ const HELD: i32 = 0;
 const RELEASED: i32 = 1;
 
 /// A topic with one queue that is held and one that was released, both by lock and by ordered pop.
-pub struct Holders {
+pub(crate) struct Holders {
     topic: &'static str,
     in_flight: Popped,
 }
@@ -22,7 +22,7 @@ fn pop(client: &mut Client, topic: &str, queue: i32, attempt: &str) -> Option<Po
 }
 
 impl Holders {
-    pub fn take(client: &mut Client, topic: &'static str) -> Self {
+    pub(crate) fn take(client: &mut Client, topic: &'static str) -> Self {
         client.create_topic(topic, 2);
         let [in_flight, done] = [HELD, RELEASED].map(|queue| {
             client.send_many(topic, queue, "", 2);
@@ -34,7 +34,7 @@ impl Holders {
         Holders { topic, in_flight }
     }
 
-    pub fn assert_kept(self, client: &mut Client) {
+    pub(crate) fn assert_kept(self, client: &mut Client) {
         let Holders { topic, in_flight } = self;
         let locks = [HELD, RELEASED].map(|queue| queue_of(topic, queue).lock(client, "second"));
         let pops = [HELD, RELEASED].map(|queue| pop(client, topic, queue, "second").map(|popped| popped.offset));

@@ -9,11 +9,11 @@ use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SUCCESS};
 use uringmq_proto::command::OwnedCommand;
 
 /// After `establish`, this queue has five messages and the consumer offset 2.
-pub const READERS: GroupQueue<'_> = GroupQueue { group: "readers", topic: "Kept", queue: 0 };
+pub(crate) const READERS: GroupQueue<'_> = GroupQueue { group: "readers", topic: "Kept", queue: 0 };
 const NEW_PASSWORD: &str = "changed-s3cret";
 
 #[derive(Clone, Copy)]
-pub enum Stage {
+pub(crate) enum Stage {
     Established,
     Changed,
 }
@@ -22,32 +22,32 @@ fn call(client: &mut Client, code: i32, fields: &[(&str, &str)], body: Value) ->
     client.call(code, fields, body.to_string().as_bytes())
 }
 
-pub fn set_group(client: &mut Client, group: &str, retries: i32) -> OwnedCommand {
+pub(crate) fn set_group(client: &mut Client, group: &str, retries: i32) -> OwnedCommand {
     call(client, UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], json!({"groupName": group, "retryMaxTimes": retries}))
 }
 
-pub fn set_mode(client: &mut Client, group: &str, mode: &str) -> OwnedCommand {
+pub(crate) fn set_mode(client: &mut Client, group: &str, mode: &str) -> OwnedCommand {
     call(client, SET_MESSAGE_REQUEST_MODE, &[], json!({"topic": "Kept", "consumerGroup": group, "mode": mode}))
 }
 
-pub fn set_readable(client: &mut Client, topic: &str, readable: &str) -> OwnedCommand {
+pub(crate) fn set_readable(client: &mut Client, topic: &str, readable: &str) -> OwnedCommand {
     client.call(UPDATE_AND_GET_GROUP_FORBIDDEN, &[("group", "readers"), ("topic", topic), ("readable", readable)], b"")
 }
 
-pub fn rewind(client: &mut Client, group: &str) -> OwnedCommand {
+pub(crate) fn rewind(client: &mut Client, group: &str) -> OwnedCommand {
     let fields = [("topic", "Kept"), ("group", group), ("timestamp", "0"), ("isForce", "true")];
     client.call(INVOKE_BROKER_TO_RESET_OFFSET, &fields, b"")
 }
 
-pub fn delete_topic(client: &mut Client, topic: &str) -> OwnedCommand {
+pub(crate) fn delete_topic(client: &mut Client, topic: &str) -> OwnedCommand {
     client.call(DELETE_TOPIC_IN_BROKER, &[("topic", topic)], b"")
 }
 
-pub fn delete_group(client: &mut Client, group: &str) -> OwnedCommand {
+pub(crate) fn delete_group(client: &mut Client, group: &str) -> OwnedCommand {
     client.call(DELETE_SUBSCRIPTIONGROUP, &[("groupName", group), ("cleanOffset", "true")], b"")
 }
 
-pub fn delete_user(client: &mut Client, user: &str) -> OwnedCommand {
+pub(crate) fn delete_user(client: &mut Client, user: &str) -> OwnedCommand {
     client.call(AUTH_DELETE_USER, &[("username", user)], b"")
 }
 
@@ -63,7 +63,7 @@ fn map_topic(client: &mut Client, topic: &str) -> OwnedCommand {
 }
 
 /// Creates the metadata and messages of [`Stage::Established`].
-pub fn establish(client: &mut Client) {
+pub(crate) fn establish(client: &mut Client) {
     for (topic, messages) in [("Kept", 5), ("Resized", 0), ("Deleted", 2), ("Recreated", 3)] {
         client.create_topic(topic, 1);
         client.send_many(topic, 0, "", messages);
@@ -83,7 +83,7 @@ pub fn establish(client: &mut Client) {
 }
 
 /// Applies the changes that lead to [`Stage::Changed`]. `check` gets the response to each change.
-pub fn change(client: &mut Client, check: fn(&str, OwnedCommand)) {
+pub(crate) fn change(client: &mut Client, check: fn(&str, OwnedCommand)) {
     check("commit", READERS.commit(client, 4));
     check("reset", rewind(client, "rewound"));
     check("create a group", set_group(client, "created", 5));
@@ -122,7 +122,7 @@ pub fn change(client: &mut Client, check: fn(&str, OwnedCommand)) {
     check("delete a user", delete_user(client, "deleted"));
 }
 
-pub fn is_admitted(mut user: Client) -> bool {
+pub(crate) fn is_admitted(mut user: Client) -> bool {
     queue_count(&mut user, "Kept").is_some()
 }
 
@@ -185,18 +185,18 @@ fn differences(broker: &Node, stage: Stage) -> Vec<String> {
 
 /// Checks the state without waiting, because a master must have all state before its first response.
 #[track_caller]
-pub fn assert_at_master(master: &Node, stage: Stage) {
+pub(crate) fn assert_at_master(master: &Node, stage: Stage) {
     let found = differences(master, stage);
     assert!(found.is_empty(), "{found:#?}");
 }
 
 /// Polls for the state, because a slave applies state log records shortly after it has acknowledged them.
 #[track_caller]
-pub fn await_at_slave(slave: &Node, stage: Stage) {
+pub(crate) fn await_at_slave(slave: &Node, stage: Stage) {
     assert!(eventually(|| differences(slave, stage).is_empty()), "{:#?}", differences(slave, stage));
 }
 
-pub fn assert_no_password_in_log(broker: &Node) {
+pub(crate) fn assert_no_password_in_log(broker: &Node) {
     assert!(count_in_log(broker, "Kept") > 0, "the search finds nothing at all");
     // All passwords end alike. In Base64, one of three alignments of that ending would appear.
     let encoded = ["-s3cre", "s3cret", "d-s3cr"].map(|part| BASE64_STANDARD.encode(part));

@@ -1,7 +1,7 @@
 //! Every acknowledged change of state survives a failover, as an acknowledged message does.
 mod clocks;
 mod lease;
-pub mod unconfirmed;
+pub(crate) mod unconfirmed;
 
 use crate::common::group::{ALL_ACK, Group};
 use crate::common::security::{ACL, as_acl_super_user};

@@ -138,7 +138,7 @@ fn consumers_and_producers_learn_that_their_progress_is_not_replicated() {
 
 /// Deletes a user and a topic of [`Stage::Established`] on a master that rejects sends. The consumer `first`, which
 /// holds the lock of [`READERS`], must still be able to pull and to renew its lock.
-pub fn revoke(master: &Node, mut check: impl FnMut(&str, OwnedCommand)) {
+pub(crate) fn revoke(master: &Node, mut check: impl FnMut(&str, OwnedCommand)) {
     let mut client = master.client();
     check("delete a user", tables::delete_user(&mut client, "deleted"));
     check("delete a topic", tables::delete_topic(&mut client, "Deleted"));
@@ -148,7 +148,7 @@ pub fn revoke(master: &Node, mut check: impl FnMut(&str, OwnedCommand)) {
     assert_eq!(["first", "second"].map(|holder| READERS.lock(&mut client, holder)), [true, false]);
 }
 
-pub fn is_revoked(broker: &Node) -> bool {
+pub(crate) fn is_revoked(broker: &Node) -> bool {
     let admitted = ["deleted", "demoted"].map(|user| is_admitted(login(broker.addr, user)));
     admitted == [false, true] && queue_count(&mut broker.client(), "Deleted").is_none()
 }

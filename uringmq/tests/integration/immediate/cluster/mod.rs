@@ -7,14 +7,14 @@ mod replication;
 
 use crate::common::{pause, stays};
 
-pub const KEYS: &[&[&str]] = &[reads::KEYS, registration::KEYS, replication::KEYS];
-pub const NAMESRV_KEYS: &[&str] = namesrv::KEYS;
-pub const CONTROLLER_KEYS: &[&str] = controller::KEYS;
+pub(crate) const KEYS: &[&[&str]] = &[reads::KEYS, registration::KEYS, replication::KEYS];
+pub(crate) const NAMESRV_KEYS: &[&str] = namesrv::KEYS;
+pub(crate) const CONTROLLER_KEYS: &[&str] = controller::KEYS;
 
 /// Like `eventually`, but gives up after a few seconds. `holds` must send a request to the server: the limit is in
 /// round trips, so it grows when the server is slow.
 #[must_use]
-pub fn soon(mut holds: impl FnMut() -> bool) -> bool {
+pub(crate) fn soon(mut holds: impl FnMut() -> bool) -> bool {
     (0..1000).any(|_| {
         pause();
         holds()
@@ -24,6 +24,6 @@ pub fn soon(mut holds: impl FnMut() -> bool) -> bool {
 /// Whether a periodic task has stopped running. `is_ignored` creates new work for the task and reports whether it
 /// [`stays`] undone. It gets several tries, numbered from 1, because a run that was already scheduled still happens.
 #[must_use]
-pub fn goes_idle(is_ignored: impl FnMut(i64) -> bool) -> bool {
+pub(crate) fn goes_idle(is_ignored: impl FnMut(i64) -> bool) -> bool {
     (1..=4).any(is_ignored)
 }

@@ -13,7 +13,7 @@ mod timers;
 mod topics;
 mod transactions;
 
-pub const KEYS: &[&[&str]] = &[
+pub(crate) const KEYS: &[&[&str]] = &[
     consumers::KEYS,
     expiry::KEYS,
     filters::KEYS,

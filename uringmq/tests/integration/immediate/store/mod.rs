@@ -3,4 +3,4 @@ mod lite;
 mod retention;
 mod tier;
 
-pub const KEYS: &[&[&str]] = &[lite::KEYS, retention::KEYS, tier::KEYS];
+pub(crate) const KEYS: &[&[&str]] = &[lite::KEYS, retention::KEYS, tier::KEYS];

@@ -49,17 +49,17 @@ fn light_queues_and_lite_topics_keep_their_backlog_through_two_restores() {
 }
 
 /// Texts without repetitions, whose first occurrence in a block LZ4 leaves as it is.
-pub const SECRET: &str = "q7Zk2VxW9pLm4RtY8bNc3HsJ";
-pub const PUBLIC: &str = "f5Gd1KaE6uQo0XiB7wMz2CvT";
+pub(crate) const SECRET: &str = "q7Zk2VxW9pLm4RtY8bNc3HsJ";
+pub(crate) const PUBLIC: &str = "f5Gd1KaE6uQo0XiB7wMz2CvT";
 
-pub fn objects_with(server: &Server, text: &str) -> Vec<PathBuf> {
+pub(crate) fn objects_with(server: &Server, text: &str) -> Vec<PathBuf> {
     let middle = &text.as_bytes()[4..20];
     let has_text = |path: &PathBuf| std::fs::read(path).unwrap_or_default().windows(16).any(|part| part == middle);
     objects(server, "").iter().flat_map(|folder| files_in(folder)).filter(has_text).collect()
 }
 
 /// Sends a message, and returns it as a consumer does. The level -1 makes it a dead letter.
-pub fn send_back(client: &mut Client, topic: &str, body: &str, level: &str) {
+pub(crate) fn send_back(client: &mut Client, topic: &str, body: &str, level: &str) {
     let offset = client.sent(topic, 0, "", body.as_bytes()).queue_offset;
     let phy = client.pull_all(topic, 0, offset, 1)[0].phy_offset.to_string();
     client.ok(

@@ -16,20 +16,20 @@ use std::fs;
 
 const FOLDERS: [&str; 7] = ["commit", "compacted", "keys", "pack", "snapshot", "state", "summary"];
 
-pub fn delete(path: &Path) {
+pub(crate) fn delete(path: &Path) {
     fs::remove_file(path).unwrap();
 }
 
-pub fn damage(path: &Path) {
+pub(crate) fn damage(path: &Path) {
     flip(path, path.metadata().unwrap().len() / 2, 1);
 }
 
 /// The folder's objects, without those that are being written.
-pub fn stored(server: &Process, folder: &str) -> Vec<PathBuf> {
+pub(crate) fn stored(server: &Process, folder: &str) -> Vec<PathBuf> {
     objects(server, folder).into_iter().filter(|path| !path.to_string_lossy().contains('#')).collect()
 }
 
-pub fn verify(server: &Server) -> Ran {
+pub(crate) fn verify(server: &Server) -> Ran {
     wait_for("the broker is registered", || admin(server, "tier status").is_success());
     admin(server, "tier verify")
 }

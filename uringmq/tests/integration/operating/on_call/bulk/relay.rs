@@ -13,7 +13,7 @@ const OWN_CODES: std::ops::Range<i32> = 31000..32000;
 const CONNECTIONS_MAX: usize = 8;
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// As the Apache broker does, knows none of UringMQ's requests. Runs requests that arrive together in reverse order,
     /// as its thread pool may.
     LikeApache,
@@ -22,7 +22,7 @@ pub enum Fault {
 }
 
 /// Returns the address to use as the NameServer's.
-pub fn start(server: &Server, fault: Fault) -> SocketAddr {
+pub(crate) fn start(server: &Server, fault: Fault) -> SocketAddr {
     let front = listen(server.broker, fault, None);
     listen(server.namesrv, fault, Some([server.broker, front]))
 }
