@@ -210,13 +210,11 @@ impl Files {
                 line_and_column: error.location().map(|at| (at.line(), at.column())),
                 source: Lookalike::find(text).map_or_else(|| fault_of(&error.to_string()), YamlError::Lookalike),
             };
-            let document = match parsed.map_err(wrong) {
-                // A few characters of a comment in GBK are line breaks in UTF-8.
-                Err(AclError::Yaml { source: YamlError::Syntax, .. }) if has_invalid_bytes => {
-                    return Err(AclError::NotUtf8 { path: path.clone() });
-                }
-                parsed => parsed?.unwrap_or_default(),
-            };
+            // A few characters of a comment in GBK are line breaks in UTF-8.
+            if parsed.is_err() && has_invalid_bytes {
+                return Err(AclError::NotUtf8 { path: path.clone() });
+            }
+            let document = parsed.map_err(wrong)?.unwrap_or_default();
             // Invalid UTF-8 is tolerated only in comments, which are not part of the parsed document.
             if has_invalid_bytes && document.to_text().contains(char::REPLACEMENT_CHARACTER) {
                 return Err(AclError::NotUtf8 { path: path.clone() });
