@@ -532,8 +532,10 @@ impl Shard {
         self.push_appends();
     }
 
-    /// Queues the records of a client's send. The client gets its response once they are stored.
-    pub(crate) fn append_send(&self, run: RunBuilder<'_>, pending: PendingSend, numbered: bool, wait_durable: bool) {
+    /// Queues the records of a client's send. The client gets its response once they are synced and replicated as the
+    /// settings require. That holds with `WAIT=false` too, which some client libraries set unasked.
+    pub(crate) fn append_send(&self, run: RunBuilder<'_>, pending: PendingSend, numbered: bool) {
+        let wait_durable = true;
         let is_group_full = run.finish(Pending::Send(pending), numbered, wait_durable);
         if is_group_full {
             self.push_appends();

@@ -18,7 +18,6 @@ pub(super) struct SendProps<'a> {
     pub text: &'a str,
     pub keys: KeyProps<'a>,
     pub delay: Option<&'a str>,
-    pub wait: bool,
     /// Whether TRAN_MSG is true.
     pub half: bool,
     pub timer: TimerProperties<'a>,
@@ -38,14 +37,13 @@ pub(super) struct SendProps<'a> {
 
 impl<'a> SendProps<'a> {
     pub(crate) fn of(text: &'a str, indexed: bool) -> Self {
-        let mut p = SendProps { text, wait: true, ..SendProps::default() };
+        let mut p = SendProps { text, ..SendProps::default() };
         p.keys.indexed = indexed;
         for (name, value) in message::properties(text) {
             match name {
                 prop::UNIQ_KEY => p.keys.uniq_key = Some(value),
                 prop::KEYS => p.keys.keys = Some(value),
                 prop::TAGS => p.keys.tags = Some(value),
-                prop::WAIT => p.wait = !value.eq_ignore_ascii_case("false"),
                 prop::DELAY => (p.delay, p.timed) = (Some(value), true),
                 prop::PRIORITY => p.priority = Some(value),
                 prop::SHARDING_KEY => p.in_order = true,

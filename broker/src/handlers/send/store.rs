@@ -61,7 +61,6 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
     };
     let mut keys = KeyProps { uniq_key: Some(uniq_key), ..props.keys };
     let real_topic = &*send.requested.topic.name;
-    let mut wait = props.wait;
     let mut recall = Box::default();
     match to.deferral {
         None => {}
@@ -70,9 +69,6 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
             stored.add_real_queue(real_topic, to.real_queue);
             stored.add(prop::TRANSACTION_ID, uniq_key);
             senders::note(send.shard, send.req.origin.conn, send.requested.topic.id, uniq_key);
-            // `END_TRANSACTION` reads the half message from the log, so it must be readable when the producer gets the
-            // response.
-            wait = true;
         }
         Some(Deferral::Timer { out_ms, now }) => {
             put::push_times(stored.added.to_mut(), out_ms, real_topic, to.real_queue);
@@ -108,7 +104,7 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
         stored.check_room_for_offsets(lights.len())?;
         lights = &[];
     }
-    append(send, to.target, uniq_key, wait, |run, pending| {
+    append(send, to.target, uniq_key, |run, pending| {
         let record = record(send, to.target, &stored.kept, &stored.added);
         let max = send.config.message_bytes_max;
         run.record_late(&record, &keys, to.inner_messages, lights).map_err(|e| encode_refusal(e, max))?;
@@ -168,7 +164,7 @@ fn store_recall(
 }
 
 pub(super) fn batch(send: &AdmittedSend<'_>, props: &SendProps<'_>, form: BatchForm) -> Result<(), BrokerError> {
-    append(send, send.requested, props.keys.uniq_key.unwrap_or_default(), props.wait, |run, pending| {
+    append(send, send.requested, props.keys.uniq_key.unwrap_or_default(), |run, pending| {
         match form {
             BatchForm::Records => {
                 encode_items(send, run)?;
@@ -234,7 +230,6 @@ fn append(
     send: &AdmittedSend<'_>,
     target: TargetQueue<'_>,
     uniq_key: &str,
-    wait_durable: bool,
     encode: impl FnOnce(&mut RunBuilder<'_>, &mut PendingSend) -> Result<(), BrokerError>,
 ) -> Result<(), BrokerError> {
     let mut pending = pending_send(send, target, uniq_key);
@@ -254,7 +249,7 @@ fn append(
     pending.held_bytes = run.bytes();
     pending.conn.hold(pending.held_bytes);
     let numbered = true;
-    send.shard.append_send(run, pending, numbered, wait_durable);
+    send.shard.append_send(run, pending, numbered);
     Ok(())
 }
 

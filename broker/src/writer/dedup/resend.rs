@@ -49,7 +49,7 @@ impl Resend {
         // acknowledgement covers those.
         let newest = originals.iter().flatten().filter_map(Original::first).max_by_key(|first| first.receipt.phy);
         let outcome = match newest {
-            Some(newest) if rest.lens.is_empty() => Some(confirm(&shard, newest, run.wait_durable).await),
+            Some(newest) if rest.lens.is_empty() => Some(confirm(&shard, newest).await),
             _ => None,
         };
         if let Some(window) = Dedup::of(&shard).table.borrow_mut().windows.get_mut(&self.topic) {
@@ -152,10 +152,10 @@ fn is_current(shard: &Shard, entry: &Entry, first: &Record<'_>) -> bool {
 }
 
 /// Waits until the first message meets the conditions under which a new one would be acknowledged.
-async fn confirm(shard: &Rc<Shard>, first: &First, wait_durable: bool) -> Result<Receipt, Refusal> {
+async fn confirm(shard: &Rc<Shard>, first: &First) -> Result<Receipt, Refusal> {
     let keeper = &shard.get::<Writer>().keeper;
-    let confirmed = if wait_durable { await_replicated(shard, first.end).await } else { Ok(()) };
-    if wait_durable && confirmed.is_ok() {
+    let confirmed = await_replicated(shard, first.end).await;
+    if confirmed.is_ok() {
         let is_over = || keeper.poisoned().is_some() || shard.stopping.is_closed();
         wait_until(|| shard.marks.readable().0 >= first.end || is_over()).await;
     }

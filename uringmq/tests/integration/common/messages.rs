@@ -237,6 +237,23 @@ impl Client {
         self.ask(request::SEND_MESSAGE_V2, 0, &send_ext(topic, &queue.to_string(), properties, "0"), body);
     }
 
+    /// Sends one-way, to each given queue its body, and waits until the broker shows them all. A master without a
+    /// controller does that before a slave has them.
+    pub(crate) fn send_unconfirmed(
+        &mut self,
+        topic: &str,
+        properties: &str,
+        sends: impl Iterator<Item = (i32, Vec<u8>)>,
+    ) {
+        const ONE_WAY: i32 = 2;
+        let mut ends = std::collections::BTreeMap::new();
+        for (queue, body) in sends {
+            *ends.entry(queue).or_insert_with(|| self.bounds(topic, queue).1) += 1;
+            self.ask(request::SEND_MESSAGE_V2, ONE_WAY, &send_ext(topic, &queue.to_string(), properties, "0"), &body);
+        }
+        super::wait_for("the one-way sends", || ends.iter().all(|(queue, end)| self.bounds(topic, *queue).1 == *end));
+    }
+
     /// A send that must succeed.
     pub(crate) fn sent(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
         let sent = self.send(topic, queue, properties, body);

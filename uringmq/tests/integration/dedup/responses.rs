@@ -30,7 +30,8 @@ fn a_resend_fails_until_the_slave_has_the_first_record() {
     let mut pair =
         Pair::start_master("dedup-unreplicated", "", "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=300");
     let mut client = with_topic(pair.master.client());
-    let first = stored(&mut client, &[ID, (prop::WAIT, "false")], "x");
+    let first = try_send(&mut client, &[], &[ID], "x");
+    assert_eq!(first.code, response::FLUSH_SLAVE_TIMEOUT);
     let second = try_send(&mut client, &[], &[ID], "x");
     assert_eq!(second.code, response::FLUSH_SLAVE_TIMEOUT);
     assert_eq!(second.get("msgId"), first.get("msgId"));

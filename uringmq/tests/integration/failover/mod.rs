@@ -361,14 +361,21 @@ fn the_sync_state_set_never_shrinks_below_its_minimum() {
     let waiting = std::thread::spawn(move || sender.send(TOPIC, 0, "", b"waits for a second copy").code);
     wait_for("the master's copy", || count_in_log(&group.brokers[0], "waits for a second copy") > 0);
     group.brokers[1].kill();
-    let unwaited = props(&[("WAIT", "false")]);
-    wait_for("a refusal", || client.send(TOPIC, 1, &unwaited, b"x").remark.contains("minInSyncReplicas"));
+    // A send that arrives before the master has noticed waits too, so each has its own thread.
+    let mut probes = Vec::new();
+    wait_for("a refusal", || {
+        let mut prober = group.client_of_master();
+        probes.push(std::thread::spawn(move || prober.send(TOPIC, 1, "", b"x").remark));
+        probes.iter().any(|probe| probe.is_finished())
+    });
     assert!(stays(|| !waiting.is_finished() && group.set().len() == 2), "{:?}", group.set());
 
     // A new replica takes the place of the dead one.
     group.add();
     group.in_sync(&[1, 3]);
     assert_eq!(waiting.join().expect("the sender"), SUCCESS);
+    let remarks = Vec::from_iter(probes.into_iter().map(|probe| probe.join().expect("a probe")));
+    assert!(remarks.iter().any(|remark| remark.contains("minInSyncReplicas")), "{remarks:?}");
     client.sent(TOPIC, 0, "", b"copied again");
     group.no_panic();
 }

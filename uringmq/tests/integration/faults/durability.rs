@@ -104,16 +104,15 @@ fn verify_acknowledgements(ops: &[Op]) -> HashMap<u64, String> {
     acked
 }
 
-/// Sends messages of varying size, every third with `WAIT=false`. Returns the commit log offset of each, and whether it
-/// had `WAIT=true`.
-fn load(mut client: Client, seed: u64, body_bytes_max: u64) -> Vec<(u64, bool)> {
+/// Sends messages of varying size, every third with `WAIT=false`. Returns the commit log offset of each.
+fn load(mut client: Client, seed: u64, body_bytes_max: u64) -> Vec<u64> {
     let waits = [props(&[("WAIT", "true")]), props(&[("WAIT", "false")])];
     let mut acknowledged = Vec::new();
     for n in 0..SENDS {
         let waits_too = !(n + seed).is_multiple_of(3);
         let body = vec![b'd'; ((n * 7919 + seed * 104_729) % body_bytes_max) as usize + 1];
         let sent = client.sent(TOPIC, (n as i32) % QUEUES, &waits[usize::from(!waits_too)], &body);
-        acknowledged.push((log_offset(&sent), waits_too));
+        acknowledged.push(log_offset(&sent));
     }
     acknowledged
 }
@@ -140,13 +139,13 @@ fn acknowledgements_follow_their_writes(flush: &str, shards: u32) {
     server.client().create_topic(TOPIC, QUEUES);
     // A few bodies together must be large enough to start a second, concurrent write.
     let most = if flush == "SYNC_FLUSH" { 60_000 } else { 180_000 };
-    let acknowledged: Vec<(u64, bool)> = std::thread::scope(|scope| {
+    let acknowledged: Vec<u64> = std::thread::scope(|scope| {
         let loads: Vec<_> = (0..CLIENTS).map(|seed| (server.client(), seed)).collect();
         let loads: Vec<_> =
             loads.into_iter().map(|(client, seed)| scope.spawn(move || load(client, seed, most))).collect();
         loads.into_iter().flat_map(|load| load.join().expect("a load")).collect()
     });
-    let end = acknowledged.iter().map(|(at, _)| *at).max().expect("some");
+    let end = acknowledged.iter().copied().max().expect("some");
     assert!(end > SEGMENT_BYTES, "the log rolled: {end}");
     let flags = writers_flags(&server, end);
     assert!(!flags.is_empty(), "one writes to it");
@@ -157,10 +156,9 @@ fn acknowledgements_follow_their_writes(flush: &str, shards: u32) {
     let recorded = verify_acknowledgements(&operations);
     assert!(count_concurrent_writes(&operations) > 0, "one write at a time");
     assert!(acknowledged.len() as u64 == CLIENTS * SENDS);
-    for (at, waited) in acknowledged {
+    for at in acknowledged {
         let kind = recorded.get(&at).unwrap_or_else(|| panic!("no acknowledgement of {at} is recorded"));
-        let durable = waited && flush == "SYNC_FLUSH";
-        assert_eq!(kind == "AckedDurable", durable, "at {at}");
+        assert_eq!(kind == "AckedDurable", flush == "SYNC_FLUSH", "at {at}");
     }
 }
 

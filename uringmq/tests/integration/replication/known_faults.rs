@@ -5,7 +5,7 @@
 //! misbehave: they connect to the master's HA port, and *report* offsets, by which a slave says where its log ends. A
 //! report is 8 bytes. A frame of the master has a log offset (8 bytes), a length (4) and that much of the log.
 use super::{FLUSH_SLAVE_TIMEOUT, TOPIC, master_log_end, number, until};
-use crate::common::{Client, Pair, WAITING, props, send_ext, wait_for};
+use crate::common::{Client, Pair, WAITING, send_ext, wait_for};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -84,12 +84,8 @@ fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
 fn an_offset_reported_for_unsent_data_does_not_count_as_replicated() {
     let pair = Pair::start_master("replication-unsent", "", &ALONE.replace("300", "2000"));
     let mut client = pair.master.client_with_topic(TOPIC, 1);
-    let unwaited = props(&[("WAIT", "false")]);
-    let body = vec![7; 100_000];
     // Send more data than the socket buffers can hold.
-    for _ in 0..320 {
-        client.sent(TOPIC, 0, &unwaited, &body);
-    }
+    client.send_unconfirmed(TOPIC, "", (0..320).map(|_| (0, vec![7; 100_000])));
     let mut slave = slave_at(&pair, 1);
     let mut head = [0; FRAME_HEAD_BYTES];
     slave.read_exact(&mut head).expect("the log");

@@ -2,8 +2,8 @@
 //! whichever broker is killed, and the slave's log is byte-identical to the master's.
 //!
 //! A [`Pair`] is a master, a slave and a NameServer, with segments of 1 MiB. Its constructors take the settings of both
-//! brokers, and then those of the master alone. With [`WAITING`], a send waits for the slave, unless it has
-//! `WAIT=false`. `set` replaces text in a broker's configuration for its next start.
+//! brokers, and then those of the master alone. With [`WAITING`], a send waits for the slave.
+//! `set` replaces text in a broker's configuration for its next start.
 mod deletions;
 pub(crate) mod known_faults;
 mod lives;
@@ -13,7 +13,7 @@ mod reaching;
 mod state;
 pub(crate) mod truncation;
 
-use crate::common::state::{json_of, log_offset, queue_count};
+use crate::common::state::{json_of, queue_count};
 use crate::common::{
     Client, Message, Node, Pair, Pull, WAITING, eventually, now_ms, props, start_slave, topic_ext, until, wait_for,
 };
@@ -86,8 +86,8 @@ fn a_send_waits_for_the_slave_and_times_out_when_there_is_none() {
     let mut client = pair.master.client_with_topic(TOPIC, 1);
     let alone = client.send(TOPIC, 0, "", b"alone");
     assert_eq!((alone.code, alone.queue_offset, alone.msg_id.len()), (FLUSH_SLAVE_TIMEOUT, 0, 32), "{alone:?}");
-    let unwaited = client.sent(TOPIC, 0, &props(&[("WAIT", "false")]), b"unwaited");
-    assert_eq!(unwaited.queue_offset, 1);
+    let unwaited = client.send(TOPIC, 0, &props(&[("WAIT", "false")]), b"unwaited");
+    assert_eq!((unwaited.code, unwaited.queue_offset), (FLUSH_SLAVE_TIMEOUT, 1), "WAIT=false weakens nothing");
     pair.slave.start();
     let mut sent = 2;
     wait_for("the slave in sync", || {
@@ -137,16 +137,12 @@ fn a_slave_has_an_identical_log_when_in_sync_after_lagging_and_after_a_kill() {
         client.sent(TOPIC, n % 4, "", &body); // crosses a segment boundary
     }
     assert!(pair.slave.stop().success());
-    let unwaited = props(&[("WAIT", "false"), ("KEYS", "behind")]);
-    for n in 0..1200 {
-        client.sent(TOPIC, n % 4, &unwaited, &body);
-    }
+    let behind = props(&[("KEYS", "behind")]);
+    client.send_unconfirmed(TOPIC, &behind, (0..1200).map(|n| (n % 4, body.clone())));
     pair.slave.start();
     client.sent(TOPIC, 0, "", b"in step");
     pair.slave.kill();
-    for n in 0..400 {
-        client.sent(TOPIC, n % 4, &unwaited, &body);
-    }
+    client.send_unconfirmed(TOPIC, &behind, (0..400).map(|n| (n % 4, body.clone())));
     pair.slave.start();
     client.sent(TOPIC, 0, "", b"in step again");
     let end = master_log_end(&mut client);
@@ -203,13 +199,8 @@ fn a_sync_flush_slave_catches_up_while_producers_have_priority() {
 fn a_slave_with_sync_from_last_file_begins_with_the_last_segment() {
     let mut pair = Pair::start_master("replication-late", "syncFromLastFile=true", WAITING);
     let mut client = pair.master.client_with_topic(TOPIC, 1);
-    let unwaited = props(&[("WAIT", "false")]);
-    let mut offsets = Vec::new();
-    for n in 0..900 {
-        let body = format!("{n} {}", "x".repeat(3000));
-        let sent = client.sent(TOPIC, 0, &unwaited, body.as_bytes());
-        offsets.push(log_offset(&sent));
-    }
+    client.send_unconfirmed(TOPIC, "", (0..900).map(|n| (0, format!("{n} {}", "x".repeat(3000)).into_bytes())));
+    let offsets = Vec::from_iter(client.pull_all(TOPIC, 0, 0, 900).iter().map(|message| message.phy_offset as u64));
     pair.slave.start();
     client.sent(TOPIC, 0, "", b"in step");
     let end = master_log_end(&mut client) as u64;

@@ -14,11 +14,8 @@ const CUT: &str = "slaveTruncateBytesMax=100000000";
 
 /// Sends `count` messages alternately to two queues, with `text` as their key, without waiting for the slave.
 fn send(client: &mut Client, count: usize, text: &str, body_bytes: usize) {
-    let unwaited = props(&[("WAIT", "false"), ("KEYS", text)]);
-    for n in 0..count {
-        let body = format!("{text} {n} {}", "x".repeat(body_bytes));
-        client.sent(TOPIC, n as i32 % 2, &unwaited, body.as_bytes());
-    }
+    let body = |n| format!("{text} {n} {}", "x".repeat(body_bytes)).into_bytes();
+    client.send_unconfirmed(TOPIC, &props(&[("KEYS", text)]), (0..count).map(|n| (n as i32 % 2, body(n))));
 }
 
 /// The truncation in the slave's repair report: its offset, and the numbers of bytes and of non-state records removed.

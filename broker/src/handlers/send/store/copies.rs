@@ -23,8 +23,7 @@ fn illegal(remark: &str) -> BrokerError {
 
 pub(in crate::handlers::send) fn store(send: &AdmittedSend<'_>) -> Result<(), BrokerError> {
     let uniq_key = ""; // each message has its own
-    let wait_durable = true;
-    append(send, send.requested, uniq_key, wait_durable, |run, pending| {
+    append(send, send.requested, uniq_key, |run, pending| {
         for (count, item) in (1i64..).zip(message::batch_items(send.req.cmd.body)) {
             ranges::check("the number of messages", count, 1..=COPIES_MAX)?;
             encode(send, &item.map_err(|e| illegal(&e.to_string()))?, run)?;
