@@ -221,6 +221,11 @@ impl BrokerConfig {
         reader.finish(|config, warnings| config.complete(machine, warnings))
     }
 
+    /// Whether the file, the environment or a flag sets `key`.
+    pub fn is_given(&self, key: &str) -> bool {
+        self.given.contains(&key)
+    }
+
     /// Applies the body of an `UPDATE_BROKER_CONFIG` request to a copy of the configuration. One invalid value fails
     /// the whole update.
     pub fn update(&self, text: &str) -> Result<(BrokerConfig, Updated), UpdateError> {

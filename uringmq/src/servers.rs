@@ -28,6 +28,8 @@ use uringmq_store::store_files;
 /// The configuration of `standalone` if no file is given: all data in one directory, and a NameServer on the default
 /// port.
 const STANDALONE: &str = "storePathRootDir=uringmq-data\nnamesrvAddr=127.0.0.1:9876\n";
+/// The store of [`STANDALONE`].
+const STANDALONE_STORE: &str = "uringmq-data";
 
 /// The start of the line that announces a broker. The line ends with its address.
 pub(crate) const BROKER_READY: &str = "uringmq ready: broker";
@@ -47,6 +49,20 @@ fn check_not_of_node(config: &BrokerConfig) -> Result<(), String> {
     Err(format!(
         "this store belongs to a group; start it with `uringmq node`. To leave for good, delete {}",
         path.display()
+    ))
+}
+
+/// A file that names no store means Apache's `~/store`. Whoever adds a file to a `standalone` that has run without one
+/// would find it empty.
+fn check_no_other_store(config: &BrokerConfig) -> Result<(), String> {
+    let former = Path::new(STANDALONE_STORE);
+    if config.is_given("storePathRootDir") || !file::has_entries(&store_files::COMMIT_LOG.path(former)) {
+        return Ok(());
+    }
+    Err(format!(
+        "./{STANDALONE_STORE} has a store, but this file would use {other}; add the line \
+         storePathRootDir={STANDALONE_STORE} to keep that store, or storePathRootDir={other}",
+        other = config.store_root.display()
     ))
 }
 
@@ -286,6 +302,7 @@ pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
         return Ok(0);
     }
     let mut config = loaded.config;
+    check_no_other_store(&config)?;
     check_not_of_node(&config)?;
     drill::confine(&mut config)?;
     allocator::tune_for(&config);
@@ -457,7 +474,7 @@ mod tests {
     #[test]
     fn standalone_needs_no_file() {
         let config = broker(STANDALONE);
-        assert_eq!(config.store_root, Path::new("uringmq-data"));
+        assert_eq!(config.store_root, Path::new(STANDALONE_STORE));
         assert_eq!(config.commit_log_dir, Path::new("uringmq-data/commitlog"));
         let namesrv = super::namesrv_config(&config);
         assert_eq!(namesrv.kv_path, Path::new("uringmq-data/namesrv/kvConfig.json"));

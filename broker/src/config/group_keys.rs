@@ -122,7 +122,7 @@ impl BrokerConfig {
         let source = match stored.table.rows.get(key) {
             Some(row) if self.follows_group(key) => format!("the group, from {}", row.source),
             _ if self.updates.load().contains_key(key) || stored.own.is_requested(key) => "updateBrokerConfig".into(),
-            _ if self.given.contains(&key) => "this broker's configuration".into(),
+            _ if self.is_given(key) => "this broker's configuration".into(),
             _ => "the default".into(),
         };
         if self.pending.contains_key(key) { format!("the last start; after a restart, {source}") } else { source }

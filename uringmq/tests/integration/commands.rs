@@ -58,6 +58,17 @@ fn an_unusable_configuration_file_is_named_in_the_error() {
     assert_fails(&["broker", "-n", "a:1,b:2", "-p"], 1, "flag -n: namesrvAddr = 'a:1,b:2'");
 }
 
+#[test]
+fn standalone_with_a_new_file_names_the_store_that_it_would_leave() {
+    let dir = Dir::new("former-store");
+    std::fs::create_dir_all(dir.0.join("uringmq-data/commitlog")).unwrap();
+    dir.file("uringmq-data/commitlog/00000000000000000000", "");
+    dir.file("one.conf", "fileReservedTime=168\n");
+    let ran = command("standalone -c one.conf").current_dir(&dir.0).env("HOME", &dir.0).run();
+    ran.fails_with("add the line storePathRootDir=uringmq-data");
+    assert!(!dir.0.join("store").exists());
+}
+
 /// DLedger mode is not implemented. Ignoring the setting would keep one copy of the data where the user expects
 /// several.
 #[test]
