@@ -32,7 +32,8 @@ listed_config! {
     /// A broker takes only signed requests. A NameServer takes changes, and a controller any request, only from the two
     /// users below; on a node, from the broker's users.
     "authenticationEnabled" => authentication: bool = false;
-    /// A broker checks each request against its user's policies. Needs `authenticationEnabled`.
+    /// A broker checks each request against its user's policies. Needs `authenticationEnabled`, and follows it
+    /// unless set.
     "authorizationEnabled" => authorization: bool = false;
     /// The first administrator, as `{"username":"…","password":"…"}`. A broker creates this super user at each start if
     /// it is missing; a node does so only once. A value that the broker group has never had replaces its password.

@@ -19,6 +19,9 @@ impl BrokerConfig {
         if self.broker_name.is_empty() {
             self.broker_name = machine.host_name.clone();
         }
+        if !self.is_given("authorizationEnabled") {
+            self.security.authorization = self.security.authentication;
+        }
         self.complete_addresses(machine, warnings)?;
         if self.ha_listen_port == 0 && self.listen_port != 0 {
             self.ha_listen_port =

@@ -123,9 +123,19 @@ fn a_normal_user_sees_no_secret_and_cannot_create_a_super_user() {
 }
 
 #[test]
+fn authentication_alone_applies_the_policies() {
+    let server = Server::start("security-implied", &ACL.replace("authorizationEnabled=true\n", ""));
+    add_user(&mut login(server.broker, "root"), "app", &["Topic:* Pub", "Topic:Denied Pub Deny"]);
+    let mut app = login(server.broker, "app");
+    let codes = ["T", "Denied"].map(|topic| app.send(topic, 0, "", b"x").code);
+    assert_eq!(codes, [response::SUCCESS, response::NO_PERMISSION]);
+}
+
+#[test]
 fn without_policies_any_user_passes_but_only_a_super_user_manages_users() {
     // The request 28, `GET_BROKER_RUNTIME_INFO`, needs no signature.
-    let settings = format!("{}authenticationWhitelist=28", ACL.replace("authorizationEnabled=true\n", ""));
+    let settings =
+        format!("{}authenticationWhitelist=28", ACL.replace("authorizationEnabled=true", "authorizationEnabled=false"));
     let server = Server::start("security-authentication", &settings);
     add_user(&mut login(server.broker, "root"), "app", &[]);
     let mut app = login(server.broker, "app");
