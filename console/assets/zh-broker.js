@@ -315,6 +315,7 @@ export const FINDINGS = {
     "主节点不提供密码；它需要启用 authenticationEnabled 并拥有此 Broker 的内部用户",
   "cannot read the ACL file {}: {}": "无法读取 ACL 文件 {}：{}",
   "{} is not UTF-8; save the file as UTF-8": "{} 不是 UTF-8 编码；请以 UTF-8 保存该文件",
+  "every user of this host can read {}: chmod failed: {}": "此主机的所有用户都能读取 {}：chmod 失败：{}",
   "{} has no account": "{} 中没有账号",
   "there is no such account": "没有这个账号",
   "aclFileFullPath is not one of this broker's ACL files": "aclFileFullPath 不是此 Broker 的 ACL 文件",

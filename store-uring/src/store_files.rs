@@ -260,6 +260,12 @@ store_files! {
 /// The folder of most small files.
 const CONFIG_DIR: &str = "config";
 
+/// The folders that the store at `root` can have. The root itself may hold other files too.
+pub fn folders(root: &Path) -> impl Iterator<Item = PathBuf> {
+    let rows = ALL.iter().filter(|file| file.format == Folder);
+    rows.map(|folder| folder.relative).chain([CONFIG_DIR]).map(|folder| root.join(folder))
+}
+
 impl StoreFile {
     /// The last part of the path.
     pub const fn name(&self) -> &'static str {

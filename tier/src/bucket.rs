@@ -16,6 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::timeout;
+use tracing::warn;
+use uringmq_base::private;
 use uringmq_proto::body::tier::TierTraffic;
 
 /// The slowest link carries this many bytes within `Bucket::timeout`.
@@ -84,6 +86,14 @@ pub(crate) struct Bucket {
     counters: Counters,
 }
 
+/// Makes the existing directory of a `file://` tier private. Blocks.
+pub(crate) fn close_to_others(directory: Option<&std::path::Path>) {
+    let Some(dir) = directory else { return };
+    if let Err(error) = private::close(dir) {
+        warn!(%error, dir = %dir.display(), "every user of this host can read the tier: chmod failed");
+    }
+}
+
 impl Bucket {
     pub(crate) fn new(settings: &Settings) -> Self {
         let (directory, prefix) = settings.location.root();
@@ -113,7 +123,12 @@ impl Bucket {
         let connect = || async {
             let location = self.location.clone();
             let access = self.access.clone();
-            blocking(move || location.connect(&access).map(Arc::new)).await?
+            let directory = self.directory.clone();
+            blocking(move || {
+                close_to_others(directory.as_deref());
+                location.connect(&access).map(Arc::new)
+            })
+            .await?
         };
         let late = |_| Err(TierError::Unavailable(format!("no response within {:?}", self.timeout).into()));
         let client = timeout(self.timeout, connection.client.get_or_try_init(connect)).await.unwrap_or_else(late);

@@ -1,5 +1,6 @@
 //! The broker's handle on the tier. All work runs on the tier's own threads, so a shard may call the methods that are
 //! not marked as blocking.
+use crate::bucket::close_to_others;
 use crate::error::{Result, TierError};
 use crate::format::row::{QueueId, Row, Target};
 use crate::host::{Host, Role, Settings};
@@ -60,7 +61,9 @@ impl Tier {
     pub fn open(settings: &Settings, on_thread_start: impl Fn() + Send + Sync + 'static) -> Result<Self> {
         let tier = Self::unconnected(settings, on_thread_start)?;
         if !tier.has_manifest() {
-            tier.replica.bucket().reconnect(settings.location.connect(&settings.access)?);
+            let bucket = tier.replica.bucket();
+            close_to_others(bucket.directory.as_deref());
+            bucket.reconnect(settings.location.connect(&settings.access)?);
         }
         Ok(tier)
     }

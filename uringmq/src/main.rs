@@ -19,7 +19,9 @@ mod servers;
 mod watching;
 
 use cli::{Cli, Command};
+use nix::sys::stat::{Mode, umask};
 use servers::refuse;
+use uringmq_base::private;
 use uringmq_broker::base::stop_signal::can_ignore_panic;
 use uringmq_monitor::logs;
 
@@ -36,6 +38,9 @@ fn main() {
     if matches!(cli.what, Command::Bench(_) | Command::Store(_) | Command::Admin(_)) {
         logs::start_plain();
     }
+    if !matches!(cli.what, Command::Bench(_) | Command::Completions { .. } | Command::Man { .. }) {
+        create_files_private();
+    }
     die_on_panic();
     let status = match cli.what {
         Command::Standalone(args) => servers::standalone(args).unwrap_or_else(|why| refuse("standalone", &why)),
@@ -51,6 +56,12 @@ fn main() {
     };
     logs::summarise();
     std::process::exit(status);
+}
+
+/// Sets the umask so that the other users of the host cannot read the stores, tiers and exports of this process.
+fn create_files_private() {
+    let inherited = umask(Mode::empty());
+    umask(Mode::from_bits_truncate(!private::mode(!inherited.bits())));
 }
 
 /// Makes a panic on any thread abort the process, because a partly working broker is worse than a restart.

@@ -10,13 +10,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use thiserror::Error;
+use uringmq_base::private;
 use uringmq_monitor::host;
 use uringmq_runtime::{IoBackend, limits};
-use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::known_dirs;
 use uringmq_store::io::direct::{self, MemoryFilesystem};
 use uringmq_store::state::lock::StoreLock;
+use uringmq_store::{StoreConfig, store_files};
 
 /// The open-file limit below which startup warns. A busy broker needs this many for connections, segments and queue
 /// files.
@@ -70,6 +71,12 @@ pub(crate) fn prepare_store(
     // Verify again, because two paths may resolve to the same newly created directory.
     known_dirs::verify_blocking(root, log_dirs)?;
     checked.lock.include(log_dirs.all())?;
+    // The umask covers only new files, not those that a copy or another broker has left.
+    for dir in store_files::folders(root).chain(log_dirs.all().iter().cloned()) {
+        if let Err(error) = private::close(&dir) {
+            checked.warnings.push(format!("every user of this host can read {}: chmod failed: {error}", dir.display()));
+        }
+    }
     Ok((checked, buffered))
 }
 

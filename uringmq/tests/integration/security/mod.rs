@@ -6,6 +6,7 @@ mod files;
 mod internal_ports;
 mod list_deletions;
 mod misread;
+mod private_files;
 mod reach;
 mod slave_rights;
 mod tls;
