@@ -138,11 +138,11 @@ export const CHECKS = {
     "订阅关系一致后，可用 resetOffsetByTime 投递这些消息，其他消息会重复投递。",
   "A member takes the reset with its next pull. Restart one that stays stuck.":
     "重置在成员下次拉取时生效。请重启一直卡住的成员。",
-  "Raise it with updateSubGroup --merge --attributes +consume.rate=N, or remove it with --attributes=-consume.rate. More consumers will not help.":
-    "请用 updateSubGroup --merge --attributes +consume.rate=N 调高，或用 --attributes=-consume.rate 取消限速。增加消费者没有作用。",
+  "Raise it with updateSubGroup --attributes +consume.rate=N, or remove it with --attributes=-consume.rate. More consumers will not help.":
+    "请用 updateSubGroup --attributes +consume.rate=N 调高，或用 --attributes=-consume.rate 取消限速。增加消费者没有作用。",
   "Read the broker's log.": "请查看 Broker 的日志。",
   "Consuming is disabled for the group.": "该消费组已被禁止消费。",
-  "Enable it with updateSubGroup --merge -s true.": "请用 updateSubGroup --merge -s true 启用。",
+  "Enable it with updateSubGroup -s true.": "请用 updateSubGroup -s true 启用。",
   "No consumer of the group is connected.": "该消费组没有消费者在线。",
   "Start its consumers, and check their NameServer address and group name.":
     "请启动消费者，并检查其 NameServer 地址和消费组名称。",
@@ -160,8 +160,8 @@ export const CHECKS = {
     "{1} 上的 {0} 每秒写入 {2} 条消息，而该消费组每秒消费 {3} 条。",
   "Add consumer threads, or members up to the number of queues.": "请增加消费线程，或增加成员（不超过队列数）。",
   "hidden from consumers, because readQueueNums is {}": "readQueueNums 为 {}，消费者看不到这些队列",
-  "Raise it with updateTopic --merge -r until these queues are consumed.":
-    "请用 updateTopic --merge -r 调大，直到这些队列消费完毕。",
+  "Raise it with updateTopic -r until these queues are consumed.":
+    "请用 updateTopic -r 调大，直到这些队列消费完毕。",
   "locked by {}, which is not a member of the group": "被 {=0} 锁定，而它不是该消费组的成员",
   "By default, the lock expires a minute after its last renewal. If it does not, stop that client.":
     "默认情况下，锁在最后一次续期一分钟后过期。如果没有过期，请停止该客户端。",

@@ -114,8 +114,8 @@ export const REMARKS = {
     "该消费组按顺序消费，Broker 会把重试消息再次变为死信；请重发到原主题",
   "the group consumes lite topics, which have no retries; resend it to the topic":
     "该消费组消费的是 Lite 主题，没有重试；请重发到原主题",
-  "{}: this has reset {}; --merge keeps the settings that are not given":
-    "{}：此操作重置了 {}；--merge 可保留未指定的设置",
+  "{}: this has reset {}": "{}：此操作重置了 {}",
+  "{}; the change must read what it keeps, unless it has --replace": "{}；此更改需要先读取要保留的内容，除非使用 --replace",
   "{} from {} to {}": "{} 从 {} 变为 {}",
   "by its offset alone": "仅根据位点判断",
   "or filtered out; the group is offline": "也可能已被过滤；消费组不在线",

@@ -26,7 +26,7 @@ use uringmq_proto::typed::Unit;
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
 pub(super) enum Command {
-    /// Create or replace a consumer group; with --merge, change some of its settings
+    /// Create a consumer group, or change the given settings of one
     UpdateSubGroup(UpdateSubGroupArgs),
     /// Delete a consumer group; without -b also its retry and dead-letter topics
     DeleteSubGroup(DeleteSubGroupArgs),
@@ -138,8 +138,11 @@ pub(super) struct UpdateSubGroupArgs {
     /// Attribute changes, as +a=b,-c
     #[arg(long)]
     attributes: Option<String>,
-    /// Keep the settings that are not given, instead of resetting them to their defaults
+    /// Reset the settings that are not given to their defaults, as mqadmin does
     #[arg(long)]
+    replace: bool,
+    /// Warn if the group did not exist
+    #[arg(long, conflicts_with = "replace")]
     merge: bool,
 }
 
@@ -163,7 +166,7 @@ fn update(cluster: &Cluster, args: &UpdateSubGroupArgs) -> Result<Vec<Changed>> 
         set(&mut config.which_broker_when_consume_slowly, slow_replica.map(i64::from));
         set(&mut config.notify_consumer_ids_changed_enable, notifies);
     };
-    let edit = Edit { name: &args.group_name, apply, attributes: args.attributes.as_deref(), merges: args.merge };
+    let edit = Edit { name: &args.group_name, apply, attributes: args.attributes.as_deref(), merges: !args.replace };
     change_each(&args.targets.masters(cluster)?, |address| {
         let is_new = args.merge && matches!(cluster.group_config(address, edit.name), Ok(None));
         let remark = cluster.edit_group(address, &edit)?;

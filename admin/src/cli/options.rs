@@ -80,9 +80,13 @@ impl Connection {
         self.tls || self.tls_ca.is_some() || self.tls_cert.is_some()
     }
 
-    /// Returns these options with absolute paths, and with `tls` set if another option implies it.
-    pub(crate) fn to_profile(&self) -> Self {
-        let mut all = Connection { tls: self.uses_tls(), ..self.clone() };
+    /// Returns the profile `saved` with these options, with absolute paths, and with `tls` set if another option
+    /// implies it.
+    pub(crate) fn to_profile(&self, saved: &Self) -> Self {
+        let mut all = self.or(saved);
+        all.tls = all.uses_tls();
+        // A new CA must not end the check of the hosts.
+        all.tls_hosts = all.tls_hosts.or_else(|| saved.tls_hosts.clone());
         let Connection { credentials, user_password_file, tls_ca, tls_cert, tls_key, tls_key_password_file, .. } =
             &mut all;
         for path in

@@ -27,6 +27,9 @@ pub(super) enum Action {
         /// The profile
         #[arg(id = "NAME")]
         name: String,
+        /// Drop the saved options that are not given
+        #[arg(long)]
+        replace: bool,
     },
     /// List the profiles
     List,
@@ -63,7 +66,13 @@ impl Command {
         let (Self::Profile(action), mut all) = (self, load()?);
         match action {
             Action::List => return out.finish(all),
-            Action::Save { name } => _ = all.insert(name.clone(), given.to_profile()),
+            Action::Save { name, replace } => {
+                if *replace {
+                    all.remove(name);
+                }
+                let saved = all.entry(name.clone()).or_default();
+                *saved = given.to_profile(saved);
+            }
             Action::Delete { name } => _ = all.remove(name).ok_or_else(|| Error::UnknownProfile(name.clone()))?,
         }
         let path = path().ok_or(Error::Usage("neither HOME nor XDG_CONFIG_HOME is set"))?;

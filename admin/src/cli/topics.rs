@@ -31,7 +31,7 @@ pub(super) enum Command {
     GetTopicConfig(TopicArgs),
     /// List the clusters that have a topic
     TopicClusterList(TopicArgs),
-    /// Create or replace a topic; with --merge, change some of its settings
+    /// Create a topic, or change the given settings of one
     UpdateTopic(UpdateTopicArgs),
     /// Change a topic's permission
     UpdateTopicPerm(UpdateTopicPermArgs),
@@ -259,8 +259,11 @@ pub(super) struct UpdateTopicArgs {
     /// Attribute changes, as a=b or +a=b to set, and -c to remove; for example, dedup.window=5m,reserve.time=365d
     #[arg(short = 'a', long)]
     attributes: Option<String>,
-    /// Keep the settings that are not given, instead of resetting them to their defaults
+    /// Reset the settings that are not given to their defaults, as mqadmin does
     #[arg(long)]
+    replace: bool,
+    /// Warn if the topic did not exist
+    #[arg(long, conflicts_with = "replace")]
     merge: bool,
 }
 
@@ -277,7 +280,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
             config.topic_sys_flag = config.topic_sys_flag & !(1 << bit) | i32::from(is_set) << bit;
         }
     };
-    let edit = Edit { name: &args.topic, apply, attributes: args.attributes.as_deref(), merges: args.merge };
+    let edit = Edit { name: &args.topic, apply, attributes: args.attributes.as_deref(), merges: !args.replace };
     let masters = args.targets.masters(cluster)?;
     let ordered = RefCell::new(BTreeMap::new());
     cluster.warn_if_edit_moves_keys(&masters, &edit);
@@ -293,7 +296,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     })?;
     cluster.warn_of_ineffective_dedup(&masters, &args.topic);
     let ordered = ordered.into_inner();
-    let may_change_order = !args.merge || write.is_some() || order.is_some();
+    let may_change_order = args.replace || write.is_some() || order.is_some();
     if may_change_order && let Some(first) = ordered.values().next() {
         let named =
             if args.targets.broker_addr.is_some() { brokers_with(cluster, &args.topic, None)? } else { masters };

@@ -164,6 +164,9 @@ pub(super) struct PutAclArgs {
     /// Only from these addresses or CIDR ranges
     #[arg(id = "sourceIp", short = 'i', long)]
     source_ip: Option<String>,
+    /// Drop what the resources have for other actions, as mqadmin does
+    #[arg(long)]
+    replace: bool,
 }
 
 fn put_acl(cluster: &Cluster, args: &PutAclArgs, code: i32) -> Result<Vec<Changed>> {
@@ -175,7 +178,8 @@ fn put_acl(cluster: &Cluster, args: &PutAclArgs, code: i32) -> Result<Vec<Change
         source_ips: args.source_ip.as_deref(),
         decision: &args.decision,
     };
-    change(cluster, &args.policy.targets, &Change::put_entries(code, &entries)?)
+    let put = if args.replace { Change::put_entries } else { Change::amend_entries };
+    change(cluster, &args.policy.targets, &put(code, &entries)?)
 }
 
 #[derive(Args)]

@@ -35,7 +35,7 @@ pub(crate) fn remedy(kind: Kind) -> &'static str {
         Kind::Skipped => "Once the members agree, resetOffsetByTime delivers these messages, and repeats the others.",
         Kind::UntakenReset => "A member takes the reset with its next pull. Restart one that stays stuck.",
         Kind::RateLimit => {
-            "Raise it with updateSubGroup --merge --attributes +consume.rate=N, or remove it with --attributes=-consume.rate. More consumers will not help."
+            "Raise it with updateSubGroup --attributes +consume.rate=N, or remove it with --attributes=-consume.rate. More consumers will not help."
         }
         _ => "Read the broker's log.",
     }
@@ -60,7 +60,7 @@ fn of_group(report: &Report, group: &Group) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |cause: String, remedy| found.push(Finding { cause, remedy });
     if group.is_disabled {
-        add("Consuming is disabled for the group.".to_owned(), "Enable it with updateSubGroup --merge -s true.");
+        add("Consuming is disabled for the group.".to_owned(), "Enable it with updateSubGroup -s true.");
     }
     if group.members.is_empty() && report.subscriptions.iter().any(has_lag) {
         add(
@@ -144,7 +144,7 @@ fn of_queues(
         let hidden = read_queues.filter(|count| i64::from(queue.id) >= i64::from(*count)).map(|read_queues| {
             (
                 format!("hidden from consumers, because readQueueNums is {read_queues}"),
-                "Raise it with updateTopic --merge -r until these queues are consumed.",
+                "Raise it with updateTopic -r until these queues are consumed.",
             )
         });
         if let Some(cause) = hidden.or_else(|| of_queue(group, queue, is_limited)) {

@@ -1,6 +1,6 @@
 //! Changes the settings of topics and groups. The protocol always replaces all of them, so a change of one setting
 //! reads the others first.
-use super::{Cluster, Fields, Outcome, none_if_code};
+use super::{Cluster, Failure, Fields, Outcome, none_if_code};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -135,11 +135,19 @@ impl Cluster {
 
     fn warn_of_resets(&self, address: &str, resets: &[String]) {
         if !resets.is_empty() {
-            self.warn(format!(
-                "{address}: this has reset {}; --merge keeps the settings that are not given",
-                resets.join(", ")
-            ));
+            self.warn(format!("{address}: this has reset {}", resets.join(", ")));
         }
+    }
+}
+
+/// Adds the remedy if a server has refused to show the settings that a change must keep.
+fn unread(failure: Failure) -> Failure {
+    match failure.code {
+        Some(response::NO_PERMISSION | response::REQUEST_CODE_NOT_SUPPORTED) => {
+            let text = format!("{}; the change must read what it keeps, unless it has --replace", failure.text);
+            Failure { text, ..failure }
+        }
+        _ => failure,
     }
 }
 
@@ -153,7 +161,7 @@ fn attribute_changes(text: &str) -> impl Iterator<Item = String> {
 /// description of each setting that reverts to its default because the user did not give it.
 fn combine<T: Serialize>(edit: &Edit<'_, T>, current: Outcome<Option<T>>, mut fresh: T) -> Outcome<(T, Vec<String>)> {
     // Without a merge the current settings serve only for the warning, so the change needs no right to read them.
-    let mut current = if edit.merges { current? } else { current.unwrap_or_default() };
+    let mut current = if edit.merges { current.map_err(unread)? } else { current.unwrap_or_default() };
     current.iter_mut().chain([&mut fresh]).for_each(edit.apply);
     Ok(match current {
         Some(merged) if edit.merges => (merged, Vec::new()),

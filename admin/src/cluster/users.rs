@@ -12,7 +12,8 @@ use uringmq_proto::body::on_call::{INITIAL_USER, INNER_USER};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
 use uringmq_proto::typed;
-use uringmq_security::acl::wire::AclInfo;
+use uringmq_security::acl::amended;
+use uringmq_security::acl::wire::{AclInfo, EntryInfo};
 use uringmq_security::signature::Credentials;
 
 /// Request header fields. A field whose value is `None` is not sent.
@@ -49,9 +50,45 @@ pub(crate) struct Entries<'a> {
 pub(crate) struct Change<'a> {
     code: i32,
     fields: Vec<(&'a str, Value<'a>)>,
-    body: String,
+    body: Body<'a>,
     /// The existing user that it updates or deletes.
     alters: Option<&'a str>,
+}
+
+enum Body<'a> {
+    Fixed(String),
+    /// Entries for this subject. Each broker gets them together with those of its own that must stay.
+    Amendment {
+        subject: &'a str,
+        entries: Vec<EntryInfo>,
+    },
+}
+
+fn acl_body(subject: &str, policy_type: Option<&str>, entries: &[EntryInfo]) -> String {
+    let mut policy = json!({"entries": entries});
+    if let Some(policy_type) = policy_type {
+        policy["policyType"] = policy_type.into();
+    }
+    json!({"subject": subject, "policies": [policy]}).to_string()
+}
+
+impl Entries<'_> {
+    fn to_wire(&self) -> Outcome<Vec<EntryInfo>> {
+        let list = |name: &str, text: &str| match typed::list(text) {
+            Ok(items) => Ok(Vec::from_iter(items.into_iter().map(str::to_owned))),
+            Err(why) => Err(format!("{name} is '{text}'; {why}")),
+        };
+        let actions = list("actions", self.actions)?;
+        let sources = self.source_ips.filter(|text| !text.trim().is_empty());
+        let sources = sources.map(|text| list("sourceIp", text)).transpose()?.unwrap_or_default();
+        let entry = |resource| EntryInfo {
+            resource: Some(resource),
+            actions: Some(actions.clone()),
+            source_ips: Some(sources.clone()),
+            decision: Some(self.decision.to_owned()),
+        };
+        Ok(list("resources", self.resources)?.into_iter().map(entry).collect())
+    }
 }
 
 /// Brokers take a blank field for an absent one: they would keep the old password, or delete the whole policy.
@@ -67,7 +104,12 @@ impl<'a> Change<'a> {
     pub(crate) fn put_user(code: i32, user: &UserBody<'a>) -> Outcome<Self> {
         refuse_blank("password", user.password)?;
         let alters = (code == request::AUTH_UPDATE_USER).then_some(user.username);
-        Ok(Change { code, fields: vec![("username", user.username.into())], body: json!(user).to_string(), alters })
+        Ok(Change {
+            code,
+            fields: vec![("username", user.username.into())],
+            body: Body::Fixed(json!(user).to_string()),
+            alters,
+        })
     }
 
     /// Marks the new password as an applied value of `initAuthenticationUser`. A file with it then changes nothing,
@@ -81,25 +123,20 @@ impl<'a> Change<'a> {
         Change {
             code: request::AUTH_DELETE_USER,
             fields: vec![("username", name.into())],
-            body: String::new(),
+            body: Body::Fixed(String::new()),
             alters: Some(name),
         }
     }
 
     /// `code` is `AUTH_CREATE_ACL` or `AUTH_UPDATE_ACL`. Both replace the entries that the resources have.
     pub(crate) fn put_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
-        let list = |name: &str, text: &'a str| typed::list(text).map_err(|why| format!("{name} is '{text}'; {why}"));
-        let actions = list("actions", given.actions)?;
-        let sources = given.source_ips.filter(|text| !text.trim().is_empty());
-        let sources = sources.map(|text| list("sourceIp", text)).transpose()?.unwrap_or_default();
-        let entries = list("resources", given.resources)?.into_iter().map(
-            |resource| json!({"resource": resource, "actions": actions, "sourceIps": sources, "decision": given.decision}),
-        );
-        let mut policy = json!({"entries": Vec::from_iter(entries)});
-        if let Some(policy_type) = given.policy_type {
-            policy["policyType"] = policy_type.into();
-        }
-        let body = json!({"subject": given.subject, "policies": [policy]}).to_string();
+        let body = Body::Fixed(acl_body(given.subject, given.policy_type, &given.to_wire()?));
+        Ok(Change { code, fields: vec![("subject", given.subject.into())], body, alters: None })
+    }
+
+    /// As [`Change::put_entries`] for the `Custom` policy, but the resources keep the actions that are not given.
+    pub(crate) fn amend_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
+        let body = Body::Amendment { subject: given.subject, entries: given.to_wire()? };
         Ok(Change { code, fields: vec![("subject", given.subject.into())], body, alters: None })
     }
 
@@ -111,7 +148,7 @@ impl<'a> Change<'a> {
     ) -> Outcome<Self> {
         refuse_blank("resource", resource)?;
         let fields = present(&[("subject", Some(subject)), ("policyType", policy_type), ("resource", resource)]);
-        Ok(Change { code: request::AUTH_DELETE_ACL, fields, body: String::new(), alters: None })
+        Ok(Change { code: request::AUTH_DELETE_ACL, fields, body: Body::Fixed(String::new()), alters: None })
     }
 }
 
@@ -142,7 +179,8 @@ impl Cluster {
         let stays_elsewhere =
             change.alters.filter(|name| targets.iter().any(|it| self.has_fixed_user(&it.address, name)));
         let changed = changes::each(&targets, |address| {
-            Ok(self.ok(address, change.code, &change.fields, change.body.as_bytes())?.remark)
+            let body = self.body_for(address, &change.body)?;
+            Ok(self.ok(address, change.code, &change.fields, body.as_bytes())?.remark)
         })?;
         if let Some(name) = stays_elsewhere {
             self.warn(format!(
@@ -151,6 +189,16 @@ impl Cluster {
             ));
         }
         Ok(changed)
+    }
+
+    fn body_for(&self, address: &str, body: &Body<'_>) -> Outcome<String> {
+        let (subject, entries) = match body {
+            Body::Fixed(text) => return Ok(text.clone()),
+            Body::Amendment { subject, entries } => (*subject, entries),
+        };
+        let current = self.query_users(address, request::AUTH_GET_ACL, &[("subject", Some(subject))])?;
+        let entries = amended(&current.unwrap_or_default(), entries).map_err(|why| why.to_string())?;
+        Ok(acl_body(subject, None, &entries))
     }
 
     /// The name that a broker's file gives for [`INNER_USER`] or [`INITIAL_USER`].

@@ -1,5 +1,6 @@
 //! A broker's users and their policies. ACL 2.0 and ACL 1.0 store them differently, but share one evaluator.
 mod admin;
+mod amend;
 mod error;
 mod first_user;
 pub(crate) mod followed;
@@ -14,6 +15,7 @@ mod table;
 mod white;
 pub mod wire;
 
+pub use amend::amended;
 pub use error::AclError;
 pub(crate) use error::AuthError;
 pub use keeper::{AclStore, REVISION_FIELD, VERSION_FIELD};

@@ -5,7 +5,7 @@ use crate::networks::Networks;
 use std::cmp::Reverse;
 use std::fmt;
 use std::net::IpAddr;
-use std::ops::BitOr;
+use std::ops::{BitAnd, BitOr};
 use uringmq_proto::{names, typed};
 
 const RESOURCE_BYTES_MAX: usize = 300;
@@ -50,6 +50,13 @@ impl Actions {
     pub fn names(self) -> Vec<&'static str> {
         let set = Self::NAMES.iter().enumerate().filter(|(bit, _)| self.0 >> bit & 1 != 0);
         if self == Self::ALL { vec!["All"] } else { set.map(|(_, name)| *name).collect() }
+    }
+}
+
+impl BitAnd for Actions {
+    type Output = Self;
+    fn bitand(self, other: Self) -> Self {
+        Actions(self.0 & other.0)
     }
 }
 

@@ -3,7 +3,7 @@ use crate::common::http::{CSRF_HEADER, Http, log_in};
 use crate::common::security::{SecuritySetup, add_user, secured};
 use crate::common::tool::{admin, run_admin};
 use crate::common::{Client, Pull, Server, eventually};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use uringmq_proto::codes::{request, response};
 use uringmq_security::Transport;
@@ -128,7 +128,9 @@ fn a_secured_cluster_serves_the_console_by_tls_and_admin_with_its_credentials() 
     assert_eq!(run("getUser -c DefaultCluster -u app")[0]["userStatus"], "disable");
     assert_eq!(run("listUser -c DefaultCluster -f ap").as_array().unwrap().len(), 1);
     run("createAcl -c DefaultCluster -s User:app -r Topic:a,Group:b -a Pub,Sub -d Allow -i 10.0.0.0/8");
-    run("updateAcl -c DefaultCluster -s User:app -r Topic:a -a Pub -d Deny");
+    run("createAcl -c DefaultCluster -s User:app -r Group:b -a Get -d Allow -i 10.0.0.0/8");
+    assert_eq!(run("listAcl -c DefaultCluster -r Group")[0]["actions"], json!(["Pub", "Sub", "Get"]));
+    run("updateAcl -c DefaultCluster -s User:app -r Topic:a -a Pub -d Deny --replace");
     run("deleteAcl -c DefaultCluster -s User:app -r Group:b");
     let entries = run("getAcl -c DefaultCluster -s User:app");
     assert!(

@@ -1,4 +1,4 @@
-//! Tests offset resets, `--merge` updates of topics and groups, and the connection profiles of `uringmq admin`.
+//! Tests offset resets, updates of topics and groups, and the connection profiles of `uringmq admin`.
 use super::*;
 use crate::common::tool::run_admin;
 use crate::common::{now_ms, tool};
@@ -28,30 +28,31 @@ fn a_reset_takes_any_form_of_time_and_shows_before_and_after() {
 }
 
 #[test]
-fn a_merge_keeps_the_other_settings_and_a_replacement_lists_what_it_reset() {
+fn an_update_keeps_the_other_settings_and_a_replacement_lists_what_it_reset() {
     let (server, mut client) = start("merge", "");
     let warnings = |line: &str| run_admin(server.namesrv, line).stderr;
     let group = || admin(server.namesrv, "getConsumerConfig -g g")[0]["config"].clone();
     assert_eq!(warnings("updateSubGroup -g g -s false -o true -r 3 --attributes +priority.factor=5"), "");
     let mut expected = group();
-    assert!(column(&admin(server.namesrv, "lag -g g")["findings"], "remedy")[0].contains("--merge"));
+    assert!(column(&admin(server.namesrv, "lag -g g")["findings"], "remedy")[0].contains("updateSubGroup -s true"));
     expected["consumeEnable"] = true.into();
-    assert_eq!((warnings("updateSubGroup -g g --merge -s true"), group()), (String::new(), expected));
+    assert_eq!((warnings("updateSubGroup -g g -s true"), group()), (String::new(), expected));
     assert!(
-        warnings("updateSubGroup -g g -s true")
-            .contains("reset consumeMessageOrderly from true to false, retryMaxTimes from 3 to 16;")
+        warnings("updateSubGroup -g g --replace -s true")
+            .contains("reset consumeMessageOrderly from true to false, retryMaxTimes from 3 to 16\n")
     );
 
     let mut topic = || client.json(request::GET_TOPIC_CONFIG, &[("topic", "Wide")]);
     assert_eq!(
         warnings("updateTopic -t Wide -r 16 -w 16 -u true")
-            + &warnings("updateTopic -t Wide --merge -s true -a +reserve.time=0"),
+            + &warnings("updateTopic -t Wide -s true -a +reserve.time=0"),
         ""
     );
     let merged = topic();
     assert_eq!([&merged["readQueueNums"], &merged["writeQueueNums"], &merged["topicSysFlag"]], [16, 16, 3]);
     assert!(
-        warnings("updateTopic -t Wide -w 16").contains("reset readQueueNums from 16 to 8, topicSysFlag from 3 to 0;")
+        warnings("updateTopic -t Wide --replace -w 16")
+            .contains("reset readQueueNums from 16 to 8, topicSysFlag from 3 to 0\n")
     );
     assert_eq!((&topic()["readQueueNums"], &topic()["attributes"]), (&json!(8), &json!({"reserve.time": "0"})));
 }
@@ -75,6 +76,23 @@ fn a_profile_saves_the_connection_and_help_has_sections() {
         help.contains("\nTopics:\n  topicList ") && help.contains("\n  secure ") && help.contains("--profile"),
         "{help}"
     );
+}
+
+#[test]
+fn saving_a_profile_changes_only_what_is_given() {
+    let dir = crate::common::test_dir("profiles-again");
+    let save = |flags: &str| {
+        let printed = tool::command(&format!("admin profile save p {flags} --json")).env("XDG_CONFIG_HOME", &dir).run();
+        serde_json::from_str::<serde_json::Value>(&printed.said()).unwrap()["p"].clone()
+    };
+    let mut expected = save("-n a --tls-ca /ca.pem --tls-hosts a,b --credentials /tools.yml");
+    assert_eq!([&expected["tlsHosts"], &expected["credentials"]], ["a,b", "/tools.yml"]);
+    expected["namesrvAddr"] = "b".into();
+    assert_eq!(save("-n b"), expected);
+    expected["tlsCa"] = "/new.pem".into();
+    assert_eq!(save("--tls-ca /new.pem"), expected);
+    let replaced = save("-n c --replace");
+    assert!(replaced["tls"] == false && replaced["credentials"].is_null(), "{replaced}");
 }
 
 #[test]
