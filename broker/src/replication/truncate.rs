@@ -7,8 +7,8 @@
 //!   search asks the master's broker port for single records. Any record may have been acknowledged, so the limit
 //!   applies to all of them.
 //!
-//! A running broker does not truncate. It copies the bytes to a file, saves an *order* ([`uringmq_store::recovery::cut`]), and
-//! restarts, and recovery carries the order out.
+//! A running broker does not truncate. It copies the bytes to a file, saves an *order*
+//! ([`uringmq_store::recovery::cut`]), and restarts, and recovery carries the order out.
 //!
 //! An incomplete record does not count as a record: it is truncated regardless of the limit, as it would be at startup.
 //! A log that shares no record with the master's belongs to another broker and is left untouched.

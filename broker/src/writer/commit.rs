@@ -38,8 +38,8 @@ pub(super) fn announce(shard: &Shard, mut waiting: PendingBatch, written: Writte
 }
 
 impl Unsynced {
-    /// Acknowledges the broker's own messages that need only be written, and passes the batch to replication, which runs in
-    /// parallel with the sync. `commit` handles the other messages.
+    /// Acknowledges the broker's own messages that need only be written, and passes the batch to replication, which
+    /// runs in parallel with the sync. `commit` handles the other messages.
     pub(super) fn begin(shard: &Shard, mut waiting: PendingBatch, written: Written) -> Self {
         let marks = &shard.marks;
         let since = Instant::now();

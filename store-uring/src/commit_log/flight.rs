@@ -56,7 +56,7 @@ impl<I: Io> Flight<I> {
 }
 
 impl<I: Io> Appender<I> {
-    /// Returns the number of pipelined writes that were started and not yet passed to `land`.
+    /// Returns the number of pipelined writes that were started and not yet passed to `complete_write`.
     pub fn in_flight(&self) -> usize {
         self.pipeline.flights
     }
