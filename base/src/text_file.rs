@@ -2,7 +2,7 @@
 //! block.
 #![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 use crate::kept_files;
-use encoding_rs::UTF_8;
+use encoding_rs::{Encoding, UTF_8, UTF_16LE};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -15,20 +15,32 @@ pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 pub const NOT_TEXT: &str =
     "it has a zero byte, so it is neither UTF-8 nor UTF-16 with a byte order mark; save it as UTF-8";
 
+pub const NOT_ALL_UTF16: &str = "it starts as UTF-16, but not all of it is; save it as UTF-8 before you append to it";
+
 /// Decodes UTF-8, or the encoding that a byte order mark names. Comments may be in any encoding that extends ASCII, so
 /// bytes that are not UTF-8 become U+FFFD. The caller must refuse that character in a value.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let (text, encoding, is_malformed) = UTF_8.decode(bytes);
-    if is_malformed && encoding != UTF_8 {
-        return Err(io::Error::new(
-            ErrorKind::InvalidData,
-            "it starts as UTF-16 but is not valid UTF-16; save it as UTF-8",
-        ));
+    if (is_malformed && encoding != UTF_8) || ends_in_other_encoding(&text, encoding) {
+        return Err(io::Error::new(ErrorKind::InvalidData, NOT_ALL_UTF16));
     }
     if text.contains('\0') {
         return Err(io::Error::new(ErrorKind::InvalidData, NOT_TEXT));
     }
     Ok(text.into_owned())
+}
+
+/// Whether `text` was decoded from UTF-16 to which lines of UTF-8 were appended, as by `cat security.conf >> FILE`.
+/// Such lines decode to noise on the last line, and the settings in them would be lost. Their final line feed is then
+/// the last byte of another character, or half a character.
+pub fn ends_in_other_encoding(text: &str, encoding: &Encoding) -> bool {
+    let Some(last) = text.chars().next_back() else { return false };
+    if encoding == UTF_8 || last == '\n' {
+        return false;
+    }
+    let [low, high, ..] = u32::from(last).to_le_bytes();
+    let last_byte = if encoding == UTF_16LE { high } else { low };
+    last_byte == b'\n' || last == char::REPLACEMENT_CHARACTER
 }
 
 /// Drops a byte order mark, and converts the UTF-16 that it announces to UTF-8. Any other bytes pass unchanged. The
@@ -115,8 +127,19 @@ mod tests {
     }
 
     #[test]
-    fn half_a_character_of_utf16_is_refused() {
-        assert!(decode(b"\xff\xfea\0b").unwrap_err().to_string().contains("not valid UTF-16"));
+    fn lines_of_utf8_after_utf16_are_refused() {
+        for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+            for appended in ["b=1\n", "b=12\n", "b=12\r\n", "b"] {
+                let bytes = [&utf16("\u{feff}# comment", unit), appended.as_bytes()].concat();
+                assert_eq!(decode(&bytes).unwrap_err().to_string(), NOT_ALL_UTF16, "{appended:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn utf16_needs_no_final_line_feed() {
+        // In UTF-16, this character has the byte of a line feed.
+        assert_eq!(decode(&utf16("\u{feff}# \u{4e0a}", u16::to_le_bytes)).unwrap(), "# \u{4e0a}");
     }
 
     #[test]

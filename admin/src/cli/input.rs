@@ -1,8 +1,8 @@
 //! Splits the input of `produce` and `import` into lines.
 use super::error::{Error, Result};
-use encoding_rs::Encoding;
+use encoding_rs::{Encoding, UTF_8};
 use std::io::{BufRead, BufReader, Read, stdin};
-use uringmq_base::text_file::{self, BYTE_ORDER_MARK, NOT_TEXT};
+use uringmq_base::text_file::{self, BYTE_ORDER_MARK, NOT_ALL_UTF16, NOT_TEXT};
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 
 /// Reads all of standard input as one body. The input may be binary, so it is never decoded.
@@ -31,13 +31,14 @@ pub(super) fn each_numbered_line(
     each: &mut dyn FnMut(u64, &[u8]) -> Result<()>,
 ) -> Result<()> {
     // The decoder waits for three bytes, and would hold back a first line of one character.
-    if Encoding::for_bom(input.fill_buf().map_err(Error::Input)?).is_none() {
-        return split(input, each);
+    match Encoding::for_bom(input.fill_buf().map_err(Error::Input)?) {
+        None => split(input, UTF_8, each),
+        Some((encoding, _)) => split(BufReader::new(text_file::transcoded(input)), encoding, each),
     }
-    split(BufReader::new(text_file::transcoded(input)), each)
 }
 
-fn split(mut input: impl BufRead, each: &mut dyn FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
+/// `encoding` is the one from which `input` was converted.
+fn split(mut input: impl BufRead, encoding: &Encoding, each: &mut dyn FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
     let mut bytes = Vec::new();
     let mut number = 0;
     loop {
@@ -48,6 +49,9 @@ fn split(mut input: impl BufRead, each: &mut dyn FnMut(u64, &[u8]) -> Result<()>
             LARGE_FRAME_BYTES_MAX => return Err(Error::InputTooLarge),
             _ if bytes.contains(&0) => return Err(Error::BadLine { number, why: NOT_TEXT.to_owned() }),
             _ => {}
+        }
+        if !bytes.ends_with(b"\n") && text_file::ends_in_other_encoding(&String::from_utf8_lossy(&bytes), encoding) {
+            return Err(Error::BadLine { number, why: NOT_ALL_UTF16.to_owned() });
         }
         // Files that were concatenated have a mark at the start of a later line.
         let line = bytes.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(&bytes);

@@ -17,8 +17,10 @@ pub fn read(path: &Path) -> Result<String, ConfigError> {
 fn edited(old: &[u8], changes: &[(String, String)]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     text_file::transcoded(old).read_to_end(&mut bytes)?;
+    let mark = text_file::BYTE_ORDER_MARK.as_bytes();
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n').map(|line| line.strip_prefix(mark).unwrap_or(line));
     // One character for each byte carries comments of any encoding through the edit. The added text is ASCII.
-    let text = String::from_iter(bytes.into_iter().map(char::from));
+    let text = String::from_iter(lines.flatten().copied().map(char::from));
     let text = properties::edit(&text, changes).map_err(io::Error::other)?;
     Ok(text.chars().map(|c| c as u8).collect())
 }
@@ -44,6 +46,11 @@ mod tests {
     #[test]
     fn an_edit_keeps_a_comment_that_is_not_utf8() {
         assert_eq!(edit(b"# \xd6\xd0\xce\xc4\na=1000\n"), b"# \xd6\xd0\xce\xc4\na=2\n");
+    }
+
+    #[test]
+    fn an_edit_finds_the_key_that_begins_a_concatenated_file() {
+        assert_eq!(edit("a=0\n\u{feff}a=1\n".as_bytes()), b"a=0\na=2\n");
     }
 
     #[test]

@@ -153,6 +153,8 @@ fn produce_decodes_marked_lines_and_keeps_other_bytes() {
     for bytes in [&utf16("order\n", u16::to_le_bytes)[..], b"\xff\xfe\0\0a\0\0\0"] {
         produce(&server).stdin(input(bytes)).run().fails_with("line 1: it has a zero byte");
     }
+    let appended = [&marked("")[0], &b"one\n"[..]].concat();
+    produce(&server).stdin(input(&appended)).run().fails_with("line 1: it starts as UTF-16, but not all");
     assert_sends(b"a\xd6\xd0\n", &[], &[b"a\xd6\xd0"]);
     assert_sends(b"a\0\n", &["--whole"], &[b"a\0\n"]);
 }
