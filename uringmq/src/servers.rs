@@ -297,12 +297,12 @@ fn namesrv_variable_warning(machine: &Machine, config: &BrokerConfig) -> Option<
 pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
     let loaded = kept_config::load(|| load_standalone(&args, &Machine::this()))?;
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
+    check_no_other_store(&loaded.config)?;
     if args.print {
         say(&loaded.to_marked_text());
         return Ok(0);
     }
     let mut config = loaded.config;
-    check_no_other_store(&config)?;
     check_not_of_node(&config)?;
     drill::confine(&mut config)?;
     allocator::tune_for(&config);

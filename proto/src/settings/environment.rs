@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 const PREFIX: &str = "URINGMQ_";
 /// The `URINGMQ_` variables that cause no warning in a server that has no such key. The build, the tests or a
 /// restarting broker set the first four. `IO_BACKEND` also applies to tools, so it may be set for a whole host.
-const NOT_KEYS: [&str; 5] = ["BIN", "COMMIT", "TEST_ISOLATED", "HEARTBEATS", "IO_BACKEND"];
+const NOT_KEYS: [&str; 6] = ["BIN", "COMMIT", "PROFILE", "TEST_ISOLATED", "HEARTBEATS", "IO_BACKEND"];
 
 /// An environment variable whose name starts with `URINGMQ_`.
 pub(super) struct Variable {
