@@ -279,6 +279,9 @@ export const FINDINGS = {
   "the permission '{}' is not PUB, SUB, PUB|SUB or DENY": "权限“{=0}”不是 PUB、SUB、PUB|SUB 或 DENY",
   "more than {} white addresses": "白名单地址超过 {} 个",
   "'{}' is not an address pattern": "“{=0}”不是地址模式",
+  "{} has an entry with some of these actions for other sources; give the same sources, or --replace":
+    "{} 已有针对其他来源地址、包含其中某些操作的条目；请给出相同的来源地址，或使用 --replace",
+  "The policies have changed meanwhile; repeat the command.": "策略已在此期间被修改；请重新执行该命令。",
   "Group:%DLQ%* would apply to every group. For dead letters, write Topic:%DLQ%*.":
     "Group:%DLQ%* 会作用于所有消费组。死信请写 Topic:%DLQ%*。",
   "This replaces the earlier {} of {} on {}.": "这将替换 {=2} 上原有的 {=0} 条目（{=1}）。",

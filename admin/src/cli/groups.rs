@@ -138,7 +138,7 @@ pub(super) struct UpdateSubGroupArgs {
     /// Attribute changes, as +a=b,-c
     #[arg(long)]
     attributes: Option<String>,
-    /// Reset the settings that are not given to their defaults, as mqadmin does
+    /// Reset the settings that are not given to their defaults, as mqadmin does; attributes stay
     #[arg(long)]
     replace: bool,
     /// Warn if the group did not exist

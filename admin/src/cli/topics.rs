@@ -259,7 +259,7 @@ pub(super) struct UpdateTopicArgs {
     /// Attribute changes, as a=b or +a=b to set, and -c to remove; for example, dedup.window=5m,reserve.time=365d
     #[arg(short = 'a', long)]
     attributes: Option<String>,
-    /// Reset the settings that are not given to their defaults, as mqadmin does
+    /// Reset the settings that are not given to their defaults, as mqadmin does; attributes stay
     #[arg(long)]
     replace: bool,
     /// Warn if the topic did not exist

@@ -21,9 +21,9 @@ pub(super) enum Command {
     GetUser(UserArgs),
     /// List the users
     ListUser(ListUserArgs),
-    /// Add entries to a user's policy, replacing those for the same resources
+    /// Allow or deny actions on resources to a user
     CreateAcl(PutAclArgs),
-    /// Replace entries of a user's policy
+    /// The same as createAcl
     UpdateAcl(PutAclArgs),
     /// Delete a user's policy, or its entry for a resource
     DeleteAcl(DeleteAclArgs),
@@ -164,7 +164,7 @@ pub(super) struct PutAclArgs {
     /// Only from these addresses or CIDR ranges
     #[arg(id = "sourceIp", short = 'i', long)]
     source_ip: Option<String>,
-    /// Drop what the resources have for other actions, as mqadmin does
+    /// Drop the other entries and actions of these resources, as mqadmin does
     #[arg(long)]
     replace: bool,
 }

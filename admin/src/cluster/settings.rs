@@ -141,9 +141,12 @@ impl Cluster {
 }
 
 /// Adds the remedy if a server has refused to show the settings that a change must keep.
-fn unread(failure: Failure) -> Failure {
+pub(super) fn unread(failure: Failure) -> Failure {
     match failure.code {
-        Some(response::NO_PERMISSION | response::REQUEST_CODE_NOT_SUPPORTED) => {
+        // A user that does not exist is refused with the same code as a missing right.
+        Some(response::NO_PERMISSION | response::REQUEST_CODE_NOT_SUPPORTED)
+            if !failure.text.contains("is not exist") =>
+        {
             let text = format!("{}; the change must read what it keeps, unless it has --replace", failure.text);
             Failure { text, ..failure }
         }

@@ -3,18 +3,22 @@
 //! Two users come from a server's configuration file. The *inner* user (`innerClientAuthenticationCredentials`) signs
 //! the server's own requests. The *initial* user (`initAuthenticationUser`) is the first administrator.
 use super::changes::{self, Changed};
-use super::{Broker, Cluster, Outcome, parse};
+use super::settings::unread;
+use super::{Broker, Cluster, Outcome, none_if_code, parse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::on_call::{INITIAL_USER, INNER_USER};
-use uringmq_proto::codes::request;
+use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Value;
 use uringmq_proto::typed;
-use uringmq_security::acl::amended;
-use uringmq_security::acl::wire::{AclInfo, EntryInfo};
+use uringmq_security::acl::wire::{AclInfo, BASED_ON_FIELD, EntryInfo};
+use uringmq_security::acl::{amended, fingerprint};
 use uringmq_security::signature::Credentials;
+
+/// An amendment of policies starts again each time that another change has come between its read and its write.
+const AMEND_TRIES_MAX: usize = 20;
 
 /// Request header fields. A field whose value is `None` is not sent.
 pub(crate) type OptionalFields<'a> = [(&'a str, Option<&'a str>)];
@@ -178,10 +182,7 @@ impl Cluster {
         // This is asked before the change, after which this client's own password may no longer work.
         let stays_elsewhere =
             change.alters.filter(|name| targets.iter().any(|it| self.has_fixed_user(&it.address, name)));
-        let changed = changes::each(&targets, |address| {
-            let body = self.body_for(address, &change.body)?;
-            Ok(self.ok(address, change.code, &change.fields, body.as_bytes())?.remark)
-        })?;
+        let changed = changes::each(&targets, |address| self.send_change(address, change))?;
         if let Some(name) = stays_elsewhere {
             self.warn(format!(
                 "the NameServers and controllers cannot learn of this change. They accept {name} with the password of \
@@ -191,14 +192,26 @@ impl Cluster {
         Ok(changed)
     }
 
-    fn body_for(&self, address: &str, body: &Body<'_>) -> Outcome<String> {
-        let (subject, entries) = match body {
-            Body::Fixed(text) => return Ok(text.clone()),
+    /// Returns the broker's remark.
+    fn send_change(&self, address: &str, change: &Change<'_>) -> Outcome<Option<String>> {
+        let (subject, given) = match &change.body {
+            Body::Fixed(body) => return Ok(self.ok(address, change.code, &change.fields, body.as_bytes())?.remark),
             Body::Amendment { subject, entries } => (*subject, entries),
         };
-        let current = self.query_users(address, request::AUTH_GET_ACL, &[("subject", Some(subject))])?;
-        let entries = amended(&current.unwrap_or_default(), entries).map_err(|why| why.to_string())?;
-        Ok(acl_body(subject, None, &entries))
+        let amend = || {
+            let current = self.query_users(address, request::AUTH_GET_ACL, &[("subject", Some(subject))]);
+            let current: AclInfo = current.map_err(unread)?.unwrap_or_default();
+            let entries = amended(&current, given).map_err(|why| why.to_string())?;
+            let mut fields = change.fields.clone();
+            fields.push((BASED_ON_FIELD, fingerprint(&current).into()));
+            Ok(self.ok(address, change.code, &fields, acl_body(subject, None, &entries).as_bytes())?.remark)
+        };
+        for _ in 1..AMEND_TRIES_MAX {
+            if let Some(remark) = none_if_code(response::SYSTEM_BUSY, amend())? {
+                return Ok(remark);
+            }
+        }
+        amend()
     }
 
     /// The name that a broker's file gives for [`INNER_USER`] or [`INITIAL_USER`].

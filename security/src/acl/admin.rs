@@ -2,8 +2,8 @@
 //! it has an equivalent.
 use super::policy::{Policy, Resource};
 use super::table::{Table, USERS_MAX, User, policy_index, subject_name};
-use super::wire::{AS_INITIAL_FIELD, AclInfo, COPY_FIELD, INEFFECTIVE_FIELD, UserInfo};
-use super::{echo, first_user, ineffective, surprises};
+use super::wire::{AS_INITIAL_FIELD, AclInfo, BASED_ON_FIELD, COPY_FIELD, INEFFECTIVE_FIELD, UserInfo};
+use super::{echo, fingerprint, first_user, ineffective, surprises};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::HashSet;
@@ -105,6 +105,9 @@ pub(super) fn change(
 fn put_acl(table: &mut Table, cmd: &OwnedCommand, context: &RequestContext<'_>) -> Result<Response, Response> {
     let acl: AclInfo = body(cmd, "an ACL")?;
     let old = subject(table, named(cmd, "subject", acl.subject.as_deref())?)?;
+    if cmd.get(BASED_ON_FIELD).is_some_and(|read| read != fingerprint(&old.acl("").unwrap_or_default())) {
+        return Err(Response::err(response::SYSTEM_BUSY, "The policies have changed meanwhile; repeat the command."));
+    }
     let mut user = old.clone();
     if acl.policies.iter().flatten().all(|policy| policy.entries.as_ref().is_none_or(Vec::is_empty)) {
         return Err(refused("The policies is empty."));

@@ -79,6 +79,10 @@ pub enum RuleError {
     NeverMatches { resource: String, why: String },
     #[error("Group:%DLQ%* would apply to every group. For dead letters, write Topic:%DLQ%*.")]
     AllGroups,
+    #[error(
+        "{resource} has an entry with some of these actions for other sources; give the same sources, or --replace"
+    )]
+    OtherSources { resource: String },
 }
 
 /// Why the table of users cannot be loaded, changed or saved.

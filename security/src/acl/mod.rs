@@ -15,7 +15,7 @@ mod table;
 mod white;
 pub mod wire;
 
-pub use amend::amended;
+pub use amend::{amended, fingerprint};
 pub use error::AclError;
 pub(crate) use error::AuthError;
 pub use keeper::{AclStore, REVISION_FIELD, VERSION_FIELD};

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 pub const INEFFECTIVE_FIELD: &str = "uringmqIneffective";
 /// Marks a request's policy as a copy from another broker. It is stored even if its entries can never match.
 pub const COPY_FIELD: &str = "uringmqCopy";
+/// The [`fingerprint`](super::fingerprint) of the policies from which a request's entries were computed. If they have
+/// changed since, the response is `SYSTEM_BUSY`.
+pub const BASED_ON_FIELD: &str = "uringmqBasedOn";
 /// UringMQ only: a field of `AUTH_UPDATE_USER` which says that `initAuthenticationUser` will get this password.
 pub const AS_INITIAL_FIELD: &str = "asInitialUser";
 

@@ -11,7 +11,7 @@ use crate::common::{Pair, Pull, Server, eventually, tool};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use uringmq_proto::codes::request::{
-    AUTH_CREATE_ACL, AUTH_CREATE_USER, AUTH_DELETE_ACL, AUTH_DELETE_USER, AUTH_GET_USER, AUTH_LIST_USER,
+    AUTH_CREATE_ACL, AUTH_CREATE_USER, AUTH_DELETE_ACL, AUTH_DELETE_USER, AUTH_GET_ACL, AUTH_GET_USER, AUTH_LIST_USER,
     AUTH_UPDATE_ACL, AUTH_UPDATE_USER, GET_BROKER_CONFIG, GET_BROKER_RUNTIME_INFO, GET_SUBSCRIPTIONGROUP_CONFIG,
     UPDATE_BROKER_CONFIG,
 };
@@ -120,6 +120,18 @@ fn a_normal_user_sees_no_secret_and_cannot_create_a_super_user() {
         response::SUCCESS
     );
     assert!(!server.log().contains(SECRET), "{}", server.log());
+}
+
+#[test]
+fn a_change_that_was_computed_from_other_policies_is_refused() {
+    let server = Server::start("security-based-on", ACL);
+    let mut root = login(server.broker, "root");
+    add_user(&mut root, "app", &["Topic:T Pub"]);
+    let read = root.ok(AUTH_GET_ACL, &[("subject", "User:app")], b"");
+    let based_on = uringmq_security::acl::fingerprint(&serde_json::from_slice(&read.body).unwrap());
+    let codes = ["Topic:T Pub,Sub", "Topic:T Pub,Get"]
+        .map(|entry| root.call(AUTH_CREATE_ACL, &[("uringmqBasedOn", &based_on)], &acl("app", &[entry])).code);
+    assert_eq!(codes, [response::SUCCESS, response::SYSTEM_BUSY]);
 }
 
 #[test]
