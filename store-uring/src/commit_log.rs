@@ -160,8 +160,8 @@ impl<I: Io> Appender<I> {
     /// `Refused` if a segment is missing or has the wrong size; `Io` on a disk error.
     pub async fn open(io: I, config: &StoreConfig, min: PhyOffset, end: PhyOffset) -> Result<Self, StoreError> {
         let dirs = &config.log_dirs;
-        let places = SegmentDirs::make(&io, &dirs).await?;
-        known_dirs::record(&io, &config.root, &dirs).await?;
+        let places = SegmentDirs::make(&io, dirs).await?;
+        known_dirs::record(&io, &config.root, dirs).await?;
         let shared = Rc::new(Shared::new(io, config, places, min.0, end.0));
         shared.clear_scratch_dirs().await?;
         shared.remove_segments_after(end.0).await?;

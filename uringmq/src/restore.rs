@@ -15,11 +15,12 @@ pub(crate) fn run(job: &RestoreJob<'_>) -> Result<String, String> {
         )]);
     }
     let next_steps = next_steps(job, &config);
-    let mut options = RestoreOptions::default();
-    options.is_forced = job.is_forced;
-    options.is_read_only = job.is_read_only;
-    options.at_ms = job.at_ms;
-    options.may_drop = job.may_drop;
+    let options = RestoreOptions {
+        is_forced: job.is_forced,
+        is_read_only: job.is_read_only,
+        at_ms: job.at_ms,
+        may_drop: job.may_drop,
+    };
     let done = uringmq_broker::restore(config, job.root, options, job.progress).map_err(|error| error.to_string())?;
     warn_of(&done.shortfalls);
     let left_out = match done.left_out.dropped_messages {

@@ -99,12 +99,11 @@ pub(crate) async fn change(server: &Controller, _: NoHeader, call: &Call<'_>) ->
         Ok(step) => step,
         Err(refusal) => return refuse(refusal.to_string()),
     };
-    let mut state = NodeChangeState::default();
-    state.progress = take(server, &change.group, step).await?;
-    if let Progress::Stepped(what) = &state.progress {
+    let progress = take(server, &change.group, step).await?;
+    if let Progress::Stepped(what) = &progress {
         info!(by = %call.peer, "{what}");
     }
-    state.members = members(server);
+    let state = NodeChangeState { progress, members: members(server) };
     Ok(Response::ok().body(serde_json::to_vec(&state).expect("serializable as JSON")))
 }
 

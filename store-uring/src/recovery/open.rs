@@ -124,7 +124,7 @@ pub async fn open_after<I: Io>(
         make_dir(&io, &config.root.join(dir)).await?;
     }
     let dirs = &config.log_dirs;
-    let mut several = known_dirs::verify(&io, &config.root, &dirs).await?;
+    let mut several = known_dirs::verify(&io, &config.root, dirs).await?;
     for dir in dirs.all() {
         make_dir(&io, dir).await?;
     }

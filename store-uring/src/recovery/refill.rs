@@ -48,8 +48,8 @@ impl<I: Io> SegmentFiles<I> {
     /// Returns the size of each file. Fails if a directory of the log is missing or not mounted.
     pub async fn list(&self) -> Result<BTreeMap<u64, u64>, StoreError> {
         let dirs = &self.config.log_dirs;
-        known_dirs::verify(&self.io, &self.config.root, &dirs).await?;
-        let files = segment_files(&self.io, &dirs, &mut Vec::new()).await?;
+        known_dirs::verify(&self.io, &self.config.root, dirs).await?;
+        let files = segment_files(&self.io, dirs, &mut Vec::new()).await?;
         Ok(files.into_iter().map(|(start, _, bytes)| (start, bytes)).collect())
     }
 

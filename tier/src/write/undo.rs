@@ -31,12 +31,11 @@ pub(crate) fn removals(
     grace_hours: u32,
     now_ms: i64,
 ) -> impl Iterator<Item = (TierRemoval, UndoChange)> {
-    let removal = move |name: &str, cause: String, since_ms: i64| {
-        let mut removal = TierRemoval::default();
-        removal.topic = name.to_owned();
-        removal.cause = cause;
-        removal.seconds_left = grace_left_ms(state, since_ms, grace_hours, now_ms) / 1000;
-        removal
+    let removal = move |name: &str, cause: String, since_ms: i64| TierRemoval {
+        topic: name.to_owned(),
+        cause,
+        seconds_left: grace_left_ms(state, since_ms, grace_hours, now_ms) / 1000,
+        ..TierRemoval::default()
     };
     // The entry of a deletion that was undone stays until its grace period ends, but it is no removal any more.
     let deleted = state.undo.deletions().filter(|(name, deleted)| {

@@ -65,13 +65,14 @@ impl NodeService {
     /// The report if no link is broken.
     fn intact_report(&self) -> NodeLinks {
         let own = self.roster.card();
-        let mut report = NodeLinks::default();
-        report.is_candidate = self.roster.is_candidate();
         let hosts = if own.running_group.is_empty() { own.peers } else { own.running_group };
-        report.peers = Vec::from_iter(BTreeSet::from_iter(hosts.into_iter().chain([own.address.clone()])));
-        report.host = own.address;
-        report.ports.clone_from(&self.ports);
-        report
+        NodeLinks {
+            is_candidate: self.roster.is_candidate(),
+            peers: Vec::from_iter(BTreeSet::from_iter(hosts.into_iter().chain([own.address.clone()]))),
+            host: own.address,
+            ports: self.ports.clone(),
+            ..NodeLinks::default()
+        }
     }
 
     /// Tries one link, and describes it if it is broken. [`DNS_PORT`] stands for the lookup of the host's name.

@@ -442,10 +442,11 @@ mod tests {
     }
 
     fn members(version: u64, voters: &[(&str, u64)]) -> NodeMembers {
-        let mut members = NodeMembers::default();
-        members.version = version;
-        members.voters = voters.iter().map(|(host, id)| ((*host).to_owned(), *id)).collect();
-        members
+        NodeMembers {
+            version,
+            voters: voters.iter().map(|(host, id)| ((*host).to_owned(), *id)).collect(),
+            ..NodeMembers::default()
+        }
     }
 
     #[test]

@@ -153,8 +153,7 @@ impl Agent {
             Agent::new(config, endpoint, offsets.clone(), to_agent, to_shards).map_err(AgentError::HeartbeatThreads)?;
         agent.spent_epoch = own;
         agent.findings = findings;
-        let mut standing = Standing::default();
-        standing.is_incomplete = agent.findings.missing().is_some();
+        let standing = Standing { is_incomplete: agent.findings.missing().is_some(), ..Standing::default() };
         agent.beats.standing().store(Arc::new(standing));
         agent.is_starting = true;
         let role = loop {

@@ -55,11 +55,13 @@ pub(super) fn publish(shard: &Shard) {
         shard.findings.clear(STUTTER);
     }
     let is_disk_full = shard.marks.disk_full.load(Ordering::Relaxed) != 0;
-    let mut standing = Standing::default();
-    standing.awaits_all = shard.config.borrow().all_in_sync();
-    standing.is_incomplete = shard.findings.missing().is_some();
-    standing.is_impaired = is_disk_full || stutters;
-    standing.unreached = replicas.reach.unreached();
+    let mut standing = Standing {
+        awaits_all: shard.config.borrow().all_in_sync(),
+        is_incomplete: shard.findings.missing().is_some(),
+        is_impaired: is_disk_full || stutters,
+        unreached: replicas.reach.unreached(),
+        ..Standing::default()
+    };
     if !shard.is_slave() {
         fitness.unfit_since.update(|since| (!standing.is_fit()).then(|| since.unwrap_or(now)));
         standing.wants_relief = fitness.unfit_since.get().is_some_and(|since| now - since >= UNFIT_MIN);

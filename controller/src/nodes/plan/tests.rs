@@ -58,12 +58,13 @@ impl Survey {
 }
 
 fn change(add: &str, remove: &str) -> NodeChange {
-    let mut change = NodeChange::default();
-    change.add = add.chars().map(String::from).collect();
-    change.remove = remove.chars().map(String::from).collect();
-    change.may_commit = true;
-    change.route_wait_seconds = 35;
-    change
+    NodeChange {
+        add: add.chars().map(String::from).collect(),
+        remove: remove.chars().map(String::from).collect(),
+        may_commit: true,
+        route_wait_seconds: 35,
+        ..NodeChange::default()
+    }
 }
 
 fn under_way(text: &str) -> Result<Step, Refusal> {

@@ -6,16 +6,20 @@ const PORTS: [u16; 5] = [9876, 9877, 10911, 10912, 8081];
 
 /// The report of a node whose packets to these hosts and ports are dropped.
 pub(crate) fn report(host: &str, broken: &[(&str, u16)]) -> NodeLinks {
-    let mut links = NodeLinks::default();
-    links.host = host.to_owned();
-    links.peers = HOSTS.map(str::to_owned).to_vec();
-    links.ports = PORTS.to_vec();
+    let mut links = NodeLinks {
+        host: host.to_owned(),
+        peers: HOSTS.map(str::to_owned).to_vec(),
+        ports: PORTS.to_vec(),
+        ..NodeLinks::default()
+    };
     for &(host, port) in broken {
-        let mut fault = BrokenLink::default();
-        fault.host = host.to_owned();
-        fault.port = port;
-        fault.error = "why".to_owned();
-        fault.is_for_clients = port == 8081;
+        let fault = BrokenLink {
+            host: host.to_owned(),
+            port,
+            error: "why".to_owned(),
+            is_for_clients: port == 8081,
+            ..BrokenLink::default()
+        };
         links.broken.push(fault);
     }
     links
