@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Broker {
     /// `host:port` of its remoting port.
-    pub address: String,
+    pub(crate) address: String,
     /// The broker's `registerCheckCode`. It lets a broker that got no response request the same id again.
-    pub check_code: String,
+    pub(crate) check_code: String,
 }
 
 /// Brokers that hold the same messages; one of them is the master.
@@ -36,7 +36,7 @@ impl Group {
     }
 
     /// Whether the group has never had a master.
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.master_epoch == 0
     }
 }
