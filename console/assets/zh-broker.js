@@ -108,8 +108,7 @@ export const FINDINGS = {
   "it uses its own retention until a NameServer names its master, and that responds":
     "在 NameServer 给出主节点且主节点响应之前，它使用自己的保留策略",
   "{}={} waits for a restart of this master": "{}={} 需重启此主节点后生效",
-  "is Apache's broker, so set retention and quorum there too":
-    "是 Apache Broker，请同时在那里设置保留策略和副本数",
+  "is Apache's broker, so set retention and quorum there too": "是 Apache Broker，请同时在那里设置保留策略和副本数",
   "has not reported its settings; check that it runs and accepts this broker's credentials":
     "未报告其配置；请检查它是否在运行并接受此 Broker 的凭据",
   "{}={} (not {})": "{}={}（而非 {}）",
@@ -380,8 +379,7 @@ export const FINDINGS = {
   "the broker needs enableControllerMode=true and forwardToMaster=true":
     "Broker 需要设置 enableControllerMode=true 和 forwardToMaster=true",
   "that NameServer is Apache's": "该 NameServer 是 Apache 的",
-  "the master is Apache's, or has forwardToMaster=false":
-    "主节点是 Apache 的，或设置了 forwardToMaster=false",
+  "the master is Apache's, or has forwardToMaster=false": "主节点是 Apache 的，或设置了 forwardToMaster=false",
   "{} cannot be resolved: {}": "无法解析 {}：{}",
   "{} NameServers were found, and at most {} are used": "发现 {} 个 NameServer，最多使用 {} 个",
   "the broker is shutting down": "Broker 正在关闭",

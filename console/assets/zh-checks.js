@@ -160,8 +160,7 @@ export const CHECKS = {
     "{1} 上的 {0} 每秒写入 {2} 条消息，而该消费组每秒消费 {3} 条。",
   "Add consumer threads, or members up to the number of queues.": "请增加消费线程，或增加成员（不超过队列数）。",
   "hidden from consumers, because readQueueNums is {}": "readQueueNums 为 {}，消费者看不到这些队列",
-  "Raise it with updateTopic -r until these queues are consumed.":
-    "请用 updateTopic -r 调大，直到这些队列消费完毕。",
+  "Raise it with updateTopic -r until these queues are consumed.": "请用 updateTopic -r 调大，直到这些队列消费完毕。",
   "locked by {}, which is not a member of the group": "被 {=0} 锁定，而它不是该消费组的成员",
   "By default, the lock expires a minute after its last renewal. If it does not, stop that client.":
     "默认情况下，锁在最后一次续期一分钟后过期。如果没有过期，请停止该客户端。",

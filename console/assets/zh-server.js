@@ -115,7 +115,8 @@ export const REMARKS = {
   "the group consumes lite topics, which have no retries; resend it to the topic":
     "该消费组消费的是 Lite 主题，没有重试；请重发到原主题",
   "{}: this has reset {}": "{}：此操作重置了 {}",
-  "{}; the change must read what it keeps, unless it has --replace": "{}；此更改需要先读取要保留的内容，除非使用 --replace",
+  "{}; the change must read what it keeps, unless it has --replace":
+    "{}；此更改需要先读取要保留的内容，除非使用 --replace",
   "{} from {} to {}": "{} 从 {} 变为 {}",
   "by its offset alone": "仅根据位点判断",
   "or filtered out; the group is offline": "也可能已被过滤；消费组不在线",
