@@ -59,3 +59,14 @@ pub(crate) fn ring_dir() -> (TempDir, String) {
         format!("asyncFlushAck=MEMORY\nasyncFlushRingDir={}\nasyncFlushRingBytes=65536", dir.path().display());
     (dir, settings)
 }
+
+/// `text` in UTF-16, without a byte order mark.
+pub(crate) fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(unit).collect()
+}
+
+/// `text` as Windows editors save it, with CRLF and a byte order mark, in UTF-16LE, UTF-16BE and UTF-8.
+pub(crate) fn marked(text: &str) -> [Vec<u8>; 3] {
+    let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    [utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes), text.into_bytes()]
+}

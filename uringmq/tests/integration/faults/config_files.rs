@@ -1,5 +1,6 @@
 //! Configuration files as operators write and mount them, the servers' diagnostics about their keys, and changes at run
 //! time.
+use crate::common::files::{marked, utf16};
 use crate::common::tool::Run;
 use crate::common::{Client, Node, Pop, Server, needs, test_dir, uringmq};
 use std::fs;
@@ -67,14 +68,12 @@ fn a_doubtful_name_only_warns_over_an_existing_store_and_its_pops_are_acknowledg
 #[test]
 fn a_marked_file_gives_the_same_settings_and_any_other_encoding_is_refused() {
     let dir = test_dir("config-encodings");
-    let text = "# 端口\r\nlistenPort=1234\r\n";
-    let marked = format!("\u{feff}{text}");
-    let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
-    let utf32 = Vec::from_iter(marked.chars().flat_map(|c| u32::from(c).to_le_bytes()));
+    let text = "# 端口\nlistenPort=1234\n";
+    let utf32 = Vec::from_iter(format!("\u{feff}{text}").chars().flat_map(|c| u32::from(c).to_le_bytes()));
     for server in ["broker", "namesrv", "controller"] {
         let (ok, expected, said) = print(&dir, server, text);
         assert!(ok && expected.contains("\nlistenPort=1234\n"), "{said}");
-        for bytes in [marked.clone().into(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes)] {
+        for bytes in marked(text) {
             let (ok, printed, said) = print(&dir, server, bytes);
             assert!(ok, "{said}");
             assert_eq!(printed, expected);

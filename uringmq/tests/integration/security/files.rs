@@ -1,6 +1,7 @@
 //! ACL files, credentials and the input of `admin produce`, as editors save them and containers mount them.
 use super::ACCOUNT_NOT_UPDATED;
 use super::accounts::ACCOUNTS;
+use crate::common::files::{marked, utf16};
 use crate::common::http::{Http, log_in};
 use crate::common::security::{login, signing};
 use crate::common::tool::{Run, admin_command};
@@ -10,16 +11,6 @@ use std::process::Command;
 use uringmq_proto::codes::{request, response};
 
 const NEWCOMER: [(&str, &str); 3] = [("accessKey", "newcomer"), ("secretKey", "newcomer-s3cret"), ("admin", "true")];
-
-fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
-    text.encode_utf16().flat_map(unit).collect()
-}
-
-/// `text` as Windows editors save it, with CRLF and a byte order mark, in UTF-16LE, UTF-16BE and UTF-8.
-fn marked(text: &str) -> [Vec<u8>; 3] {
-    let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-    [utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes), text.into_bytes()]
-}
 
 fn yaml_forms(text: &str) -> impl Iterator<Item = Vec<u8>> {
     marked(text).into_iter().chain([[&b"# \xd6\xd0\xce\xc4\n"[..], text.as_bytes()].concat()])

@@ -1,5 +1,6 @@
 //! Finding, exporting and importing messages.
 use super::*;
+use crate::common::files::{marked, utf16};
 use crate::common::{Message, send_ext, send_field, tool, with_fields};
 use std::process::Stdio;
 use uringmq_proto::codes::request;
@@ -140,16 +141,14 @@ fn a_hundred_thousand_messages_are_exported_and_imported() {
 #[test]
 fn an_import_is_the_same_with_a_mark_and_as_utf16_and_refuses_other_encodings() {
     let (server, _client) = start("import-encodings", "");
-    let text = "{\"body\":\"订单\"}\r\n{\"body\":\"\u{a05}😀\"}\r\n";
-    let marked = format!("\u{feff}{text}");
-    let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+    let text = "{\"body\":\"订单\"}\n{\"body\":\"\u{a05}😀\"}\n";
     let import = |bytes: &[u8]| {
         std::fs::write(server.dir.join("in"), bytes).unwrap();
         run(&server, "import in -t T")
     };
     import(&utf16(text, u16::to_le_bytes)).fails_with("line 1: it has a zero byte");
     import(b"{\"body\":\"\xb6\xa9\xb5\xa5\"}\r\n").fails_with("line 1: byte 10 is not UTF-8");
-    for bytes in [text.into(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into()] {
+    for bytes in marked(text).into_iter().chain([text.into()]) {
         import(&bytes).succeeds();
     }
     let mut bodies = Vec::from_iter(run(&server, "consume -t T").succeeds().lines().map(str::to_owned));
