@@ -534,7 +534,8 @@ impl Shard {
 
     /// Queues the records of a client's send. The client gets its response once they are synced and replicated as the
     /// settings require. That holds with `WAIT=false` too, which some client libraries set unasked.
-    pub(crate) fn append_send(&self, run: RunBuilder<'_>, pending: PendingSend, numbered: bool) {
+    pub(crate) fn append_send(&self, run: RunBuilder<'_>, pending: PendingSend) {
+        let numbered = true;
         let wait_durable = true;
         let is_group_full = run.finish(Pending::Send(pending), numbered, wait_durable);
         if is_group_full {

@@ -248,8 +248,7 @@ fn append(
     }
     pending.held_bytes = run.bytes();
     pending.conn.hold(pending.held_bytes);
-    let numbered = true;
-    send.shard.append_send(run, pending, numbered);
+    send.shard.append_send(run, pending);
     Ok(())
 }
 
