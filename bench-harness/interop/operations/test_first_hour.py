@@ -107,7 +107,14 @@ def test_a_search_that_ran_out_of_time_says_not_yet_and_goes_on(page):
     expect(page.get_by_text("Nothing was found.")).to_be_hidden()
     picture(page, "not-yet")
     press(page, "Keep searching")
-    expect(page.locator("#message pre")).to_have_text("needle")
+    # The search has the lowest priority, so on busy cores only its progress can have a deadline.
+    found, progress = page.locator("#message pre"), page.get_by_text("No match among")
+    for _ in range(100_000):
+        before = progress.all_inner_texts()
+        until("the search to go on", lambda before=before: found.count() or progress.all_inner_texts() != before)
+        if found.count():
+            break
+    expect(found).to_have_text("needle")
 
 
 def test_a_tour_of_the_tools_and_the_console_logs_no_warning(page, servers):
