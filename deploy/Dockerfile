@@ -16,7 +16,11 @@ RUN groupadd --system --gid 10911 uringmq \
 COPY --from=build /src/target/dist/uringmq /usr/local/bin/uringmq
 COPY deploy/broker.conf /etc/uringmq/broker.conf
 COPY deploy/namesrv.conf /etc/uringmq/namesrv.conf
-# Without this key the console is on the container's loopback, which a published port does not reach.
+# Without these keys the servers and the console are on the container's loopback, which a published port does not reach.
+# So until there are users, publish only on 127.0.0.1, and do not use these two files on the host's network.
+# They are not variables, which would override a mounted file and a node's --address.
+RUN echo bindAddress=0.0.0.0 >>/etc/uringmq/namesrv.conf
+RUN echo bindAddress=0.0.0.0 >>/etc/uringmq/broker.conf
 RUN echo metricsExporterType=PROM >>/etc/uringmq/broker.conf
 USER uringmq
 WORKDIR /var/lib/uringmq

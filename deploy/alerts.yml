@@ -86,6 +86,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumer_group }} is over ten minutes behind on {{ $labels.topic }}; run uringmq admin lag -g {{ $labels.consumer_group }}."
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqgroupbehind
+      # With the cause `refused`, the members whose subscriptions differ get no messages.
       - alert: UringMQMembersDisagree
         expr: max by (cluster, consumer_group, cause) (uringmq_consumer_member_conflicts) > 0
         for: 5m
@@ -93,6 +94,7 @@ groups:
         annotations:
           summary: "The members of {{ $labels.consumer_group }} disagree ({{ $labels.cause }}); run uringmq admin lag -g {{ $labels.consumer_group }}."
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqmembersdisagree
+      # A group refuses such a member, unless it has subscription.strict=false.
       - alert: UringMQMessagesSkipped
         expr: increase(uringmq_consumer_skipped_messages_total[10m]) > 0 or (uringmq_consumer_skipped_messages_total unless uringmq_consumer_skipped_messages_total offset 10m)
         labels: {severity: critical}
@@ -137,6 +139,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumer_group }} has new dead letters."
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqdeadletters
+      # Unless transactionCheckMax is set, only a half message that no producer could ever decide is discarded.
       - alert: UringMQTransactionsDiscarded
         expr: increase(uringmq_discarded_transactions_total[10m]) > 0
         labels: {severity: warning}

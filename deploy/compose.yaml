@@ -1,7 +1,7 @@
-# NameServer and broker as two containers on the host's network, so that the address which the broker advertises is the host's.
+# NameServer and broker as two containers on the host's network. They have no users, so they listen only on the host's 127.0.0.1.
 #   docker build -f deploy/Dockerfile -t uringmq .  &&  docker compose -f deploy/compose.yaml up -d
 # It needs no privileges, and runs on epoll where Docker forbids io_uring. compose.io_uring.yaml allows it.
-# It has one replica, and is open to all who reach the host. compose.node.yaml is replicated and secured.
+# It has one replica. To serve other hosts, give both .conf files users or a bindAddress. compose.node.yaml is replicated and secured.
 x-server: &server
   image: uringmq
   network_mode: host

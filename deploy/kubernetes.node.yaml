@@ -51,7 +51,8 @@ spec:
   template:
     metadata:
       labels: *labels
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "5557"}
+      # The scrape job also needs ca.pem, the server name mq, and the login of a user with Get on the cluster or the metricsToken.
+      annotations: {prometheus.io/scrape: "true", prometheus.io/scheme: https, prometheus.io/port: "5557"}
     spec:
       automountServiceAccountToken: false
       # The variables of a Service named uringmq would be read as configuration keys.

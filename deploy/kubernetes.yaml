@@ -1,5 +1,7 @@
 # Two NameServers, three controllers, and one group of three brokers that fails over. It needs no privileges, and runs on
 # epoll where the container runtime forbids io_uring. docs/deploy/platforms.md says how to allow it.
+# Without the Secret `uringmq-servers-security`, any pod can read and delete everything. With it, a scrape of the annotated
+# ports needs https, ca.pem, and the metricsToken of its security.conf or the administrator's login.
 # For a new cluster, use kubernetes.node.yaml, which is always secured and never puts two replicas on one host.
 apiVersion: v1
 kind: ConfigMap
@@ -22,6 +24,8 @@ data:
     fi
     exec uringmq "$server" -c /tmp/server.conf "$@"
   common.conf: |
+    # Without the Secret the servers have no users, and would not serve other pods.
+    bindAddress=0.0.0.0
     metricsExporterType=PROM
     logFormat=json
   namesrv.conf: |

@@ -76,7 +76,7 @@ def test_docker_run_publishes_on_loopback_and_the_image_serves_each_port(create)
     assert_listens(container.host, ports)
 
 
-def test_compose_opens_grpc_and_http_and_becomes_healthy(create):
+def test_compose_opens_its_ports_only_to_the_host_and_becomes_healthy(create):
     for service in compose("compose.yaml")["services"].values():
         container = create(HOSTS[0])
         for source, target, *_ in (volume.split(":") for volume in service["volumes"] if volume.startswith("./")):
@@ -84,7 +84,10 @@ def test_compose_opens_grpc_and_http_and_becomes_healthy(create):
         assert not is_healthy(container, service)
         container.start(service["command"], service["environment"])
         container.until(is_healthy, container, service)
-    assert_listens(HOSTS[0], [9876, 10911, 8081, 5557])
+    for port in [9876, 10909, 10911, 10912, 8081, 5557, 5558]:
+        assert succeeds(*container.enter, "bash", "-c", f": </dev/tcp/127.0.0.1/{port}"), port
+        with pytest.raises(ConnectionRefusedError):
+            assert_listens(HOSTS[0], [port])
 
 
 def test_compose_nodes_form_a_secured_group(create, security):
@@ -122,6 +125,15 @@ def mount_secret(container, pod, security):
     container.mount_secrets([security / name for name in SECRET_FILES], directory)
 
 
+def assert_scrape_needs_login(host, annotations, security):
+    scheme, port = (annotations[f"prometheus.io/{name}"] for name in ("scheme", "port"))
+    curl = ["curl", "--silent", "--noproxy", "*", "--cacert", security / "ca.pem", "--connect-to", f"::{host}:", "--write-out", "%{http_code}"]
+    scrape = [*curl, f"{scheme}://mq:{port}/metrics"]
+    assert run(*scrape).stdout.endswith("401")
+    user = yaml.safe_load((security / "tools.yml").read_text())
+    assert "\nuringmq_ready" in run(*scrape, "--user", f"{user['accessKey']}:{user['secretKey']}").stdout
+
+
 def test_the_stateful_set_forms_a_secured_group(create, security):
     [(name, nodes)] = objects("kubernetes.node.yaml", "StatefulSet").items()
     pod = nodes["template"]["spec"]
@@ -140,6 +152,7 @@ def test_the_stateful_set_forms_a_secured_group(create, security):
     for container in containers:
         container.until(passes, container, "readinessProbe")
     assert_secured_group(container, security)
+    assert_scrape_needs_login(container.host, nodes["template"]["metadata"]["annotations"], security)
     doctor = container.relocate(re.search(r"^kubectl exec .* -- (.*) < security/tools.yml", MANUAL, re.MULTILINE)[1])
     container.until(succeeds, *container.enter, "sh", "-c", f"cat {security}/tools.yml | {doctor}")
     for service in objects("kubernetes.node.yaml", "Service").values():
@@ -195,5 +208,6 @@ def test_the_released_manifest_configures_valid_servers(create, security, server
         mount_secret(container, pod, security)
     done = run(*map(container.relocate, spec["command"]), "-p", env={"PATH": os.environ["PATH"], "POD_NAME": f"{server}-2", "POD_IP": "10.231.0.1"})
     assert (done.returncode, done.stderr) == (0, "") and "\nmetricsExporterType=PROM\n" in done.stdout
+    assert "\nbindAddress=0.0.0.0\n" in f"\n{done.stdout}"
     assert ("\nauthenticationEnabled=true\n" in done.stdout) == is_secured
     assert [Path(file).exists() for file in re.findall(r"^tls\.\S+Path=(.+)", done.stdout, re.MULTILINE)] == [True] * 6 * is_secured
