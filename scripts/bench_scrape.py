@@ -65,7 +65,8 @@ def measure(binary: str, broker: str, console: str, rounds: int) -> None:
 def main(binary: str, topics: str = "5000", rounds: str = "9") -> None:
     with tempfile.TemporaryDirectory(prefix="uringmq-scrape.") as home:
         conf, namesrv = Path(home, "broker.conf"), f"127.0.0.1:{free_port()}"
-        conf.write_text(f"bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort=0\nnamesrvAddr={namesrv}\nstorePathRootDir={home}/store\nlogLevel=warn\n")
+        # The time of a sync would hide what a scrape adds to a send.
+        conf.write_text(f"flushDiskType=ASYNC_FLUSH\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort=0\nnamesrvAddr={namesrv}\nstorePathRootDir={home}/store\nlogLevel=warn\n")
         with subprocess.Popen([binary, "standalone", "-c", str(conf), "--console-port", "0", "--grpc-port", "0"], stdout=subprocess.PIPE, text=True) as server:
             try:
                 assert server.stdout is not None

@@ -5,7 +5,8 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 REPO=$(cd "$HERE/../.." && pwd)
 . "$HERE/target.sh"
 
-TARGET=ours SHARDS=2 SPLIT=no FLUSH=ASYNC_FLUSH KEEP=
+# Without FLUSH, each broker has its own default flushDiskType. Those differ, so a run that compares their figures sets it.
+TARGET=ours SHARDS=2 SPLIT=no FLUSH='' KEEP=
 CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/uringmq-interop}
 JAVA=${JAVA_HOME:+$JAVA_HOME/bin/}java
 # For runs that measure what clients with their default timeouts see.

@@ -21,8 +21,6 @@ namesrvAddr=127.0.0.1:$3
 listenPort=$4
 storePathRootDir=$2
 storePathCommitLog=$2/commitlog
-brokerRole=ASYNC_MASTER
-flushDiskType=$FLUSH
 autoCreateTopicEnable=true
 cleanFileForciblyEnable=false
 mappedFileSizeCommitLog=16777216
@@ -31,6 +29,7 @@ recallMessageEnable=true
 transactionTimeOut=2000
 transactionCheckInterval=3000
 EOF
+  if [ -n "${FLUSH:-}" ]; then echo "flushDiskType=$FLUSH" >>"$1"; fi
   if [ -n "${MORE_CONF:-}" ]; then printf '%s\n' "$MORE_CONF" >>"$1"; fi
   if [ "$TARGET" = ours ] && ! grep -q '^grpcPort=' "$1"; then echo grpcPort=-1 >>"$1"; fi
   case $TARGET in

@@ -27,7 +27,7 @@ configure_broker() {
   mkdir -p "$dir/store"
   BROKER_NAME=${1%-*} write_conf "$dir/conf" "$dir/store" "$2" "$port"
   # The controller assigns the roles, and all timeouts keep their defaults.
-  sed -i -E '/^(brokerId|brokerRole|transaction|waitTime|grpcPort|metrics)/d' "$dir/conf"
+  sed -i -E '/^(brokerId|transaction|waitTime|grpcPort|metrics)/d' "$dir/conf"
   if [ "$TARGET" = ours ]; then own=("grpcPort=$grpc_port" metricsExporterType=PROM "metricsPromExporterPort=$((grpc_port + 1))"); fi
   configure broker "$dir" brokerIP2=127.0.0.1 "haListenPort=$((port + 1))" enableControllerMode=true "controllerAddr=127.0.0.1:$3" \
     allAckInSyncStateSet=true minInSyncReplicas=2 "${FILE_SIZES[@]}" \

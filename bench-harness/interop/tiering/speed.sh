@@ -29,7 +29,7 @@ fill() { bench send --json-bodies --conns 4 --inflight 32 --secs 600 --count "$M
 # with_broker TARGET NAME SETTINGS COMMAND...: runs the command with a new broker, and its directory as the last argument.
 with_broker() {
   # shellcheck disable=SC2034 # start_target reads them
-  local dir=$WORK/$2 TARGET=$1 MORE_CONF=$3 code=0
+  local dir=$WORK/$2 TARGET=$1 FLUSH=ASYNC_FLUSH MORE_CONF=$3 code=0
   start_target "$dir" && "${@:4}" "$dir" || code=$?
   stop_target
   rm -rf "$dir"

@@ -45,7 +45,7 @@ start_nodes() {
 
 refuses_anonymous_client() { eventually anonymous_send_is_refused; }
 
-anonymous_send_is_refused() { [[ $(uringmq admin produce --tls -t HardStop anonymous 2>&1) == *'username cannot be null'* ]]; }
+anonymous_send_is_refused() { [[ $(uringmq admin produce --tls-ca "$SECURITY/ca.pem" -t HardStop anonymous 2>&1) == *'username cannot be null'* ]]; }
 
 kill_master() {
   eventually group_is_whole

@@ -4,8 +4,8 @@
 # The unit itself waits without limit.
 start_standalone() { timeout "$WAIT_SECONDS" systemctl start uringmq@standalone; }
 
+# The package's file does not set the key.
 start_standalone_with_sync_flush() {
-  sed -i 's/^flushDiskType=.*/flushDiskType=SYNC_FLUSH/' /etc/uringmq/standalone.conf
   start_standalone
   admin getBrokerConfig -b 127.0.0.1:10911 >/run/config
   grep -qE '\bflushDiskType\b.*\bSYNC_FLUSH\b' /run/config

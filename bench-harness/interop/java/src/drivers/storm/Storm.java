@@ -161,7 +161,6 @@ public final class Storm {
             "namesrvAddr=" + nameServer, "storePathRootDir=" + work.resolve("store"), "mappedFileSizeCommitLog=16777216",
             "maxHashSlotNum=10000", "maxIndexNum=40000", "warmAheadBytes=0", "cleanFileForciblyEnable=false", "shards=" + shards,
             "messageDelayLevel=1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s", "transactionTimeOut=2000",
-            "transactionCheckMax=1000000", // checks count while the sender is down, which repeated kills can make longer than the default 15
             "transactionCheckInterval=1000", "flushConsumerOffsetInterval=500", "flushDelayOffsetInterval=500",
             "enableLmq=true", "enableMultiDispatch=true", "transactionOpBatchInterval=500", "timerFlushIntervalMs=1000",
             "registerNameServerPeriod=10000", "");

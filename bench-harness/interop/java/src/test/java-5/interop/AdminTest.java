@@ -216,7 +216,7 @@ class AdminTest extends Interop {
     @Test
     void ordersOfQueuesAreConfigured() throws Exception {
         Properties enabled = new Properties();
-        enabled.setProperty("orderMessageEnable", "true"); // off by default
+        enabled.setProperty("orderMessageEnable", "true"); // off by default in Apache's NameServer
         admin.updateNameServerConfig(enabled, List.of(NAMESRV));
         TopicConfig config = new TopicConfig(topic, 8, 8, 6);
         config.setOrder(true);

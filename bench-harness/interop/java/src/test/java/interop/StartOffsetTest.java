@@ -60,20 +60,42 @@ class StartOffsetTest extends Interop {
         last.assertExactly("", all.subList(40, 60));
     }
 
-    /** A queue whose first message is still there and recent makes a new group start at 0, whatever it asked for. */
+    /** A queue whose first message is still there and recent makes a new group start at 0, even if it asked for the end. */
     @ParameterizedTest
-    @EnumSource(names = {"CONSUME_FROM_FIRST_OFFSET", "CONSUME_FROM_LAST_OFFSET", "CONSUME_FROM_TIMESTAMP"})
+    @EnumSource(names = {"CONSUME_FROM_FIRST_OFFSET", "CONSUME_FROM_LAST_OFFSET"})
     void newGroupOnAYoungQueueStartsAtZero(ConsumeFromWhere from) throws Exception {
         DefaultMQProducer producer = producerFor(topic, 2);
         sendAll(producer, topic, "m", 20);
         Received received = new Received();
         DefaultMQPushConsumer consumer = clients.push(group);
         consumer.setConsumeFromWhere(from);
-        consumer.setConsumeTimestamp(second(System.currentTimeMillis() + 60_000));
         consumer.subscribe(topic, "*");
         consumer.registerMessageListener(received.concurrently());
         consumer.start();
         received.assertExactly("m", numbered("m", 20));
+    }
+
+    /** Apache's broker starts this group at 0 too. */
+    @Test
+    void newGroupOnAYoungQueueStartsAtItsTimestamp() throws Exception {
+        DefaultMQProducer producer = producerFor(topic, 2);
+        sendAll(producer, topic, "old-", 20);
+        LockSupport.parkNanos(Duration.ofMillis(1100).toNanos());
+        String between = second(System.currentTimeMillis());
+        LockSupport.parkNanos(Duration.ofMillis(1100).toNanos());
+        sendAll(producer, topic, "new-", 20);
+        Received received = new Received();
+        DefaultMQPushConsumer consumer = clients.push(group);
+        consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_TIMESTAMP);
+        consumer.setConsumeTimestamp(between);
+        consumer.subscribe(topic, "*");
+        consumer.registerMessageListener(received.concurrently());
+        consumer.start();
+        List<String> wanted = new ArrayList<>(numbered("new-", 20));
+        if ("apache".equals(System.getProperty("interop.target"))) {
+            wanted.addAll(numbered("old-", 20));
+        }
+        received.assertExactly("", wanted);
     }
 
     @Test
