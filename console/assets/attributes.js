@@ -28,11 +28,14 @@ const ATTRIBUTES = {
       label: t("Retention in the tier: hours, or such as 365d"),
       placeholder: t("the broker's default"),
     },
-    "dedup.window": { label: t("Deduplication window: seconds, or such as 10m"), placeholder: t("off") },
+    "dedup.window": {
+      label: t("Deduplication window: seconds, or such as 10m"),
+      placeholder: t("5m, only with a DEDUP_KEY"),
+    },
     "dedup.by": {
       label: t("Deduplicates"),
       choices: [
-        ["ID", t("all messages")],
+        ["ID", t("all messages, if a window is set")],
         ["KEY", t("only messages with a DEDUP_KEY")],
       ],
     },
@@ -42,8 +45,9 @@ const ATTRIBUTES = {
     "subscription.strict": {
       label: t("Refuses members whose subscriptions differ"),
       choices: [
-        ["false", t("no")],
-        ["true", t("yes")],
+        ["", t("once members disagree")],
+        ["true", t("always")],
+        ["false", t("never")],
       ],
     },
   },

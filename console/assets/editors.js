@@ -24,12 +24,25 @@ const yesOrNo = (value) =>
     String(value),
   );
 
+/**
+ * `false` leaves the order to each topic, unless `updateSubGroup -o false` has set `ignoresOrder`. No form changes that.
+ * @param {Row} group
+ */
+const order = ({ consumeMessageOrderly, ignoresOrder }) =>
+  select(
+    [
+      ["false", ignoresOrder ? t("never") : t("on FIFO and ordered topics")],
+      ["true", t("always")],
+    ],
+    String(consumeMessageOrderly),
+  );
+
 /** @type {(kind: Kind, settings: Row) => Inputs} */
 function inputsOf(kind, settings) {
   if (kind === "group") {
     return {
       consumeEnable: [t("May consume"), yesOrNo(settings.consumeEnable)],
-      consumeMessageOrderly: [t("Consumes in order"), yesOrNo(settings.consumeMessageOrderly)],
+      consumeMessageOrderly: [t("Consumes in order"), order(settings)],
       consumeBroadcastEnable: [t("May broadcast"), yesOrNo(settings.consumeBroadcastEnable)],
       retryMaxTimes: [t("Retries before a dead letter"), number(settings.retryMaxTimes)],
     };

@@ -6,6 +6,9 @@ import { panel, unread } from "./panel.js";
 import { actions, button, card, el, note } from "./parts.js";
 import { table } from "./table.js";
 
+/** How long a broker remembers a `DEDUP_KEY` if the topic has no `dedup.window`. */
+const KEY_WINDOW_SECONDS = 300;
+
 /** @param {number} value */
 const hours = (value) =>
   value >= 48 && value % 24 === 0 ? t("{} days", count(value / 24)) : t("{} hours", count(value));
@@ -49,8 +52,8 @@ function inTier({ error, tierHours }, row) {
 /** @type {Show} */
 function deduplication(seconds, { attributes, droppedResends }) {
   if (seconds === 0) return t("off");
-  const window =
-    attributes["dedup.by"] === "KEY" ? t("{}, with a DEDUP_KEY", span(seconds * 1000)) : span(seconds * 1000);
+  const needsKey = attributes?.["dedup.window"] === undefined || attributes["dedup.by"] === "KEY";
+  const window = needsKey ? t("{}, with a DEDUP_KEY", span(seconds * 1000)) : span(seconds * 1000);
   const dropped = droppedResends !== null && t("Resends dropped since the broker's start: {}", count(droppedResends));
   return el("div", {}, window, dropped && el("div", { className: "muted" }, dropped));
 }
@@ -67,11 +70,12 @@ const STORAGE = [
 
 /** @param {string} name */
 export function storageCard(name) {
+  const holdsOnlyCopies = /^%(RETRY|DLQ)%/.test(name);
   /** @param {Row} row */
   const withDefaults = (row) => ({
     ...row,
     type: row.attributes?.["message.type"] ?? "NORMAL",
-    windowSeconds: Number(row.attributes?.["dedup.window"] ?? 0),
+    windowSeconds: Number(row.attributes?.["dedup.window"] ?? (holdsOnlyCopies ? 0 : KEY_WINDOW_SECONDS)),
   });
   const content = panel("topic-storage", { name }, (rows) => [table(STORAGE, "", rows.map(withDefaults))]);
   content.load();

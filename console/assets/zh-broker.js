@@ -9,6 +9,8 @@ export const FINDINGS = {
   "this needs a super user.": "需要超级用户。",
   "only a super user can read the broker's internal topics.": "只有超级用户能读取 Broker 的内部主题。",
   "it needs {} on the message's topic.": "需要该消息所属主题的 {} 权限。",
+  "%RETRY%{} has the retries of another group, so only a super user can create the group {}":
+    "%RETRY%{} 存有另一个消费组的重试消息，因此只有超级用户能创建消费组 {}",
   "{}={} at {} waits for the same edit at {}, so it is still {}":
     "{2} 上的 {0}={1} 正在等待 {3} 做相同的修改，目前仍为 {4}",
   "the configuration of {}": "{} 的配置",
@@ -411,6 +413,12 @@ export const FINDINGS = {
     "已损坏，按 Key 查询可能遗漏消息；请重启 Broker 以重建",
   "HA address {}: {}; correct brokerIP2 on the master, and restart it":
     "HA 地址 {}：{}；请修正主节点的 brokerIP2 并重启",
+  "the master's HA port: {}; {}": "主节点的 HA 端口：{}；{}",
+  "a slave's innerClientAuthenticationCredentials must be those of a super user of its master":
+    "从节点的 innerClientAuthenticationCredentials 必须是主节点上某个超级用户的凭据",
+  "it did not log in; list a slave that cannot, such as Apache's, in nodeAddresses":
+    "对方没有登录；请把无法登录的从节点（如 Apache 的从节点）列入 nodeAddresses",
+  "replica {}": "副本 {}",
   "broker id {} belongs to the slave at {}": "Broker ID {} 属于位于 {} 的从节点",
   "the slaves at {} do not check which group they follow, yet their acknowledgements count; run UringMQ there, and give them the master's innerClientAuthenticationCredentials if it has any":
     "位于 {} 的从节点不校验所跟随的组，但其确认仍被计入；请在那里运行 UringMQ，如果主节点设置了 innerClientAuthenticationCredentials，也请为它们设置",

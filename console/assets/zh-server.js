@@ -4,6 +4,8 @@ export const REMARKS = {
   "{} did not respond in time": "{} 响应超时",
   "{} closed the connection; it may need TLS (--tls), or have TLS disabled":
     "{} 关闭了连接；它可能要求 TLS（--tls），或未启用 TLS",
+  "{} has a certificate that is not trusted ({}); name its CA with --tls-ca":
+    "{} 的证书不受信任（{}）；请用 --tls-ca 指定其 CA",
   "cannot reach {}: {}": "无法连接 {}：{}",
   "this broker's host cannot reach its advertised address {}: {}": "此 Broker 所在主机无法连接其公布的地址 {}：{}",
   "the user's rights depend on the client address, which the broker refused to apply: {}":
@@ -91,7 +93,8 @@ export const REMARKS = {
   "the dead letter was sent, but is not marked as redriven: {}": "死信已发送，但未标记为已重投：{}",
   "messages skipped: {}, delivered again: {}": "跳过的消息：{}，重新投递：{}",
   "{}, POP retries dropped: {}": "{}，丢弃的 POP 重试：{}",
-  "{} lies in the future, so the whole backlog is skipped": "{} 是未来的时间，全部堆积都会被跳过",
+  "{} lies in the future; to skip the whole backlog, give the time `now`":
+    "{} 是未来的时间；要跳过全部堆积，请把时间设为 `now`",
   "group {} does not exist on {}": "{1} 上不存在消费组 {0}",
   "whether group {} exists is unknown: {}": "无法确定消费组 {} 是否存在：{}",
   "offset {} is outside queue {}, which is from {} to {}": "位点 {} 超出队列 {} 的范围（{} 到 {}）",
@@ -232,8 +235,6 @@ export const REMARKS = {
   "the list of tags is empty, so nothing can match; * matches all": "Tag 列表为空，不会匹配任何消息；* 匹配全部",
   "broker {} returned only its newest {} matches, and may have more; uringmq admin find reads all":
     "Broker {} 只返回了最新的 {} 条匹配，可能还有更多；uringmq admin find 会读取全部",
-  "the filter of group {} on topic {} is unknown, as when no member is connected; it will skip the letters that it no longer subscribes to":
-    "消费组 {} 在主题 {} 上的过滤条件未知（例如没有成员在线）；它会跳过不再订阅的死信",
   "group {} no longer subscribes to its tag or properties in topic {}, so it stays pending":
     "消费组 {} 在主题 {} 中不再订阅其 Tag 或属性，因此它仍待处理",
   "it is a dead letter, which no consumer would get. Add -t {} to deliver it to its group, -t {} for all groups, or -t {} to store it as a dead letter":

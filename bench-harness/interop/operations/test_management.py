@@ -147,7 +147,7 @@ def test_a_deletion_shows_what_would_be_lost_and_needs_the_name(page: Page) -> N
     assert {"Doomed", "%DLQ%leavers"}.isdisjoint(admin("topicList"))
 
 
-def test_a_user_whom_the_name_server_does_not_know_deletes_the_route_too(page: Page, secured: Secured) -> None:
+def test_a_user_with_rights_on_one_topic_deletes_its_route_too(page: Page, secured: Secured) -> None:
     secured.create("Owned")
     secured.admin("createUser", "-u", "owner", "-p", "owner-s3cret")
     secured.admin("createAcl", "-s", "User:owner", "-r", "Topic:Owned", "-a", "All", "-d", "Allow")
@@ -187,7 +187,7 @@ def test_a_topic_shows_its_type_size_retention_and_producers(page: Page, java: A
     until("the messages", lambda: admin("topicStatus", "-t", "Facts")[0]["maxOffset"] == 301)
     admin("updateBrokerConfig", "-b", BROKER, "-k", "fileReservedTime", "-v", 96)
     visit(page, "topic?name=Facts")
-    expect(page.locator("#storage td")).to_have_text(["broker-a", "FIFO", "off", "about 3 MiB", re.compile("^4 days"), "no tier"])
+    expect(page.locator("#storage td")).to_have_text(["broker-a", "FIFO", re.compile("^5 min, with a DEDUP_KEY"), "about 3 MiB", re.compile("^4 days"), "no tier"])
     until("the producer's heartbeat", lambda: run("producerConnection", "-g", "shop", "-t", "Facts").returncode == 0)
     press(page, "Find producers")
     expect(line(page, "#producers", "1")).to_contain_text(re.compile("shop.*JAVA"))

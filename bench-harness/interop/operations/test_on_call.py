@@ -16,7 +16,7 @@ def download(page, scope, name):
 
 
 def test_too_few_replicas_and_a_dead_master_lead_the_first_page(page, servers):
-    console = servers.start("master", "brokerRole=SYNC_MASTER", command="standalone")
+    console = servers.start("master", "brokerRole=SYNC_MASTER", "inSyncReplicas=1", command="standalone")
     servers.start("other", "brokerName=broker-b")
     until("both brokers", lambda: len(servers.admin("clusterList")) == 2)
     servers.create("Orders")
@@ -177,6 +177,28 @@ def test_forms_create_edit_and_send_without_resetting_other_settings(page):
     group = admin("getConsumerConfig", "-g", "ordered")[0]["config"]
     assert (group["consumeEnable"], group["consumeMessageOrderly"]) == (False, True)
     assert len(admin("topicStatus", "-t", "Wide")) == 16 and text("consume", "-t", "Wide") == "from a form\n"
+
+
+def test_the_form_of_a_group_leaves_order_and_strictness_to_their_defaults(page):
+    visit(page, "groups")
+    log_in(page)
+    press(page, "Create a group")
+    dialog(page).get_by_label("Name", exact=True).fill("formed")
+    press(dialog(page), "Create")
+    expect(page.locator("h1")).to_have_text("formed")
+    group = admin("getConsumerConfig", "-g", "formed")[0]["config"]
+    assert (group["consumeMessageOrderly"], group.get("ignoresOrder"), group["attributes"]) == (False, None, {})
+    press(page, "Edit")
+    order = dialog(page).get_by_label("Consumes in order").locator("option:checked")
+    expect(order).to_have_text("on FIFO and ordered topics")
+    dialog(page).get_by_label("Refuses members").select_option(label="never")
+    press(dialog(page), "Save")
+    press(dialog(page), "Change")
+    expect(status(page)).to_contain_text("Saved on")
+    assert admin("getConsumerConfig", "-g", "formed")[0]["config"] == {**group, "attributes": {"subscription.strict": "false"}}
+    admin("updateSubGroup", "-g", "formed", "-o", "false")
+    press(page, "Edit")
+    expect(order).to_have_text("never")
 
 
 def test_messages_are_copied_by_export_and_import(page, tmp_path):
