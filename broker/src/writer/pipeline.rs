@@ -140,9 +140,9 @@ impl Pipeline {
             await_checkpoint(&self.shard, writer).await;
         }
         // The log allows no concurrent write now. If that is still so with none in flight, the batch needs
-        // `write_alone`.
+        // `write_alone`. That may sync, and would wait for ever behind a sync that only this task polls.
         if !self.log.may_start() {
-            if self.flights.is_empty() {
+            if self.flights.is_empty() && self.sync.is_none() {
                 self.write_alone().await;
                 writer.tail_moved.set();
                 return true;
@@ -201,7 +201,7 @@ impl Pipeline {
         begun
     }
 
-    /// Writes a batch with no other write in flight. This is required when rolling to a new segment, and after a failed
+    /// Writes a batch with no other write or sync in flight. This is required when rolling to a new segment, and after a failed
     /// write.
     async fn write_alone(&mut self) {
         let mut waiting = mem::replace(&mut self.filling, PendingBatch::new());
