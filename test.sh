@@ -272,7 +272,7 @@ deny() {
 }
 
 # Two runs: the choice of Java classes would be taken for one of Go tests.
-interop_3() { interop --shards 3 --sync --only java5 --tests "$SHORT" && interop --shards 3 --sync --only go; }
+interop_3() { interop --shards 3 --async --only java5 --tests "$SHORT" && interop --shards 3 --async --only go; }
 
 interop_short() { interop --only java5 --tests "$SHORT" && interop --only go --only python; }
 

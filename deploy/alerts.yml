@@ -139,6 +139,13 @@ groups:
         annotations:
           summary: "{{ $labels.consumer_group }} has new dead letters."
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqdeadletters
+      - alert: UringMQTransactionsOpen
+        expr: uringmq_finding{finding=~"transactions|undecided"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} has transactions that no producer decides."
+          runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqtransactionsopen
       # Unless transactionCheckMax is set, only a half message that no producer could ever decide is discarded.
       - alert: UringMQTransactionsDiscarded
         expr: increase(uringmq_discarded_transactions_total[10m]) > 0

@@ -65,8 +65,8 @@ use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_proto::headers::route::NO_ALIASES;
 use uringmq_proto::typed;
-use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
+use uringmq_security::{Transport, tls};
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 const NAMESRV_PORT: u16 = 9876;
@@ -121,6 +121,9 @@ fn no_response(address: &str, error: &io::Error) -> Failure {
         _ if is_closed(error) => {
             format!("{address} closed the connection; it may need TLS (--tls), or have TLS disabled")
         }
+        _ if tls::is_untrusted(error) => {
+            format!("{address} has a certificate that is not trusted ({error}); name its CA with --tls-ca")
+        }
         _ => format!("cannot reach {address}: {error}"),
     })
 }
@@ -162,6 +165,11 @@ enum Bound {
     Time(i64),
 }
 
+/// The addresses in a typed list of NameServers, each with its port.
+pub(crate) fn name_servers(list: &str) -> Vec<String> {
+    typed::items(list).map(with_port).collect()
+}
+
 pub struct Cluster {
     pub(crate) namesrv: Vec<String>,
     transport: Arc<Transport>,
@@ -187,7 +195,7 @@ impl Cluster {
     /// Creates a client. `namesrv` lists addresses separated by `;` or `,`, by default on port 9876. `transport`
     /// provides the TLS settings; requests are signed with `credentials`.
     pub fn new(namesrv: &str, transport: Arc<Transport>, credentials: Option<Credentials>) -> Self {
-        let namesrv = typed::items(namesrv).map(with_port).collect();
+        let namesrv = name_servers(namesrv);
         let timeout = Cell::new(Duration::from_secs(10));
         Cluster {
             namesrv,

@@ -120,7 +120,7 @@ impl Floor {
         };
         vec![
             of("A write", "ASYNC_FLUSH", &self.write),
-            of("A write with a sync", "SYNC_FLUSH, which nodes use,", &self.sync),
+            of("A write with a sync", "SYNC_FLUSH, the default,", &self.sync),
             format!(
                 "The disk of {} writes {} MB/s in a short burst, which allows at most {} msg/s of {} bytes.",
                 self.dir,

@@ -1,4 +1,4 @@
-//! The broker's configuration. It uses Apache's properties file format, key names and defaults, and adds a few UringMQ
+//! The broker's configuration. It uses Apache's properties file format and key names, and adds a few UringMQ
 //! keys. All values are read at startup, validated together and passed down by value. A run-time update is applied to a
 //! copy, completely or not at all.
 //!
@@ -30,6 +30,8 @@ mod tier;
 
 /// The maximum number of queues per topic. It is limited because routes, pops and statistics list every queue.
 pub(crate) const QUEUES_MAX: i64 = 65_536;
+/// The value of `transactionCheckMax` that sets no limit: the largest that Apache's tools can read.
+pub(crate) const UNLIMITED_CHECKS: u32 = i32::MAX as u32;
 /// The upper limit of `timerPrecisionMs`.
 pub(crate) const TIMER_PRECISION_MAX_MS: i64 = 60_000;
 
@@ -51,7 +53,7 @@ pub(crate) use uringmq_proto::settings::{ConfigError, ConfigValue, ValueSource};
 pub use values::HostPort;
 pub(crate) use values::{AsyncFlushAck, BrokerRole, CpuSet, FlushDiskType, HostPortError, NamesrvAddrs, RequestMode};
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 use uringmq_proto::frame::{FRAME_BYTES_MAX, HEADER_ROOM_BYTES, LARGE_FRAME_BYTES_MAX};
@@ -103,6 +105,7 @@ impl Settings for BrokerConfig {
 
     fn check(&self) -> Result<(), Fault> {
         self.check_identity().and_then(|()| self.check_store()).and_then(|()| self.check_memory())?;
+        self.check_reach()?;
         system_properties::check(self)?;
         self.tier.check()?;
         self.acl.check(&self.security)
@@ -116,6 +119,7 @@ impl Settings for BrokerConfig {
 
     fn record_given_keys(&mut self, is_given: impl Fn(&str) -> bool) {
         self.given = Self::keys().iter().map(|key| key.name).filter(|key| is_given(key)).collect();
+        self.security.record_given_keys(is_given);
     }
 
     fn has_data(&self) -> bool {
@@ -160,10 +164,26 @@ impl BrokerConfig {
     /// As [`BrokerConfig::load`], for offline store tools. It accepts the unsupported settings that would stop a
     /// broker.
     pub fn load_offline(file: Option<&Path>, machine: &Machine) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
+        Self::load_for_tool(Reader::offline(machine.cpus), file, machine)
+    }
+
+    /// As [`BrokerConfig::load`], for a tool that needs the tier's keys.
+    pub fn load_for_restore(file: &Path, machine: &Machine) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
+        Self::load_for_tool(Reader::new(machine.cpus), Some(file), machine)
+    }
+
+    /// No client connects to a tool, so it does not matter who could reach the broker.
+    fn load_for_tool(
+        reader: Reader<BrokerConfig>,
+        file: Option<&Path>,
+        machine: &Machine,
+    ) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
         let text = file.map(file::read).transpose()?.unwrap_or_default();
-        let (config, mut warnings) =
-            Self::read(Reader::offline(machine.cpus), file, &text, None, machine)?.into_parts();
-        // No client connects to a store tool, and it often runs in a container without a network.
+        let bind = |reader: &mut Reader<BrokerConfig>| {
+            reader.config().bind_address.0.get_or_insert(Ipv4Addr::UNSPECIFIED.into());
+            Ok(())
+        };
+        let (config, mut warnings) = Self::read_with(reader, file, &text, machine, &bind)?.into_parts();
         warnings.retain(|warning| *warning != config.unreachable_warning());
         Ok((config, warnings))
     }
@@ -265,6 +285,7 @@ impl BrokerConfig {
         let for_acknowledgements = match self.role {
             _ if self.controller_mode => self.min_in_sync_replicas,
             BrokerRole::SyncMaster => self.in_sync_replicas.max(2),
+            _ if self.counts_copies() => self.in_sync_replicas,
             _ => 1,
         };
         self.total_replicas.max(for_acknowledgements as usize)
@@ -319,7 +340,12 @@ impl BrokerConfig {
     }
 
     fn bind_ip(&self) -> IpAddr {
-        self.bind_address.parse().expect("checked when the configuration was read")
+        self.bind_address.ip(self.has_users(), &self.broker_ip1)
+    }
+
+    /// Whether clients log in.
+    pub fn has_users(&self) -> bool {
+        self.security.authentication || self.acl.plain
     }
 
     /// The number of shards (executor threads) to start. On two cores the default is one, leaving a core for kernel I/O
@@ -353,7 +379,12 @@ impl BrokerConfig {
 
     /// Whether an acknowledgement waits for slaves when `in_sync` replicas, including the master, are in sync.
     pub(crate) fn awaits_slaves(&self, in_sync: u32) -> bool {
-        self.role == BrokerRole::SyncMaster && (self.copies(in_sync) > 1 || self.all_in_sync())
+        self.counts_copies() && (self.copies(in_sync) > 1 || self.all_in_sync())
+    }
+
+    /// Whether `inSyncReplicas` applies: on any master but a written `ASYNC_MASTER`.
+    fn counts_copies(&self) -> bool {
+        self.role == BrokerRole::SyncMaster || (self.role == BrokerRole::AsyncMaster && !self.is_given("brokerRole"))
     }
 
     /// The number of copies, including the master's, that an acknowledgement waits for when `in_sync` replicas are in

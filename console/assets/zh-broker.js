@@ -9,8 +9,8 @@ export const FINDINGS = {
   "this needs a super user.": "需要超级用户。",
   "only a super user can read the broker's internal topics.": "只有超级用户能读取 Broker 的内部主题。",
   "it needs {} on the message's topic.": "需要该消息所属主题的 {} 权限。",
-  "%RETRY%{} has the retries of another group, so only a super user can create the group {}":
-    "%RETRY%{} 存有另一个消费组的重试消息，因此只有超级用户能创建消费组 {}",
+  "%RETRY%{} has the retries of another group, so a super user must create {} with updateSubGroup":
+    "%RETRY%{} 存有另一个消费组的重试消息，因此须由超级用户用 updateSubGroup 创建 {}",
   "{}={} at {} waits for the same edit at {}, so it is still {}":
     "{2} 上的 {0}={1} 正在等待 {3} 做相同的修改，目前仍为 {4}",
   "the configuration of {}": "{} 的配置",
@@ -418,7 +418,6 @@ export const FINDINGS = {
     "从节点的 innerClientAuthenticationCredentials 必须是主节点上某个超级用户的凭据",
   "it did not log in; list a slave that cannot, such as Apache's, in nodeAddresses":
     "对方没有登录；请把无法登录的从节点（如 Apache 的从节点）列入 nodeAddresses",
-  "replica {}": "副本 {}",
   "broker id {} belongs to the slave at {}": "Broker ID {} 属于位于 {} 的从节点",
   "the slaves at {} do not check which group they follow, yet their acknowledgements count; run UringMQ there, and give them the master's innerClientAuthenticationCredentials if it has any":
     "位于 {} 的从节点不校验所跟随的组，但其确认仍被计入；请在那里运行 UringMQ，如果主节点设置了 innerClientAuthenticationCredentials，也请为它们设置",
@@ -616,6 +615,8 @@ export const FINDINGS = {
   "{} exists, so it stays the default in spite of -Duser.home": "{} 已存在，因此尽管设置了 -Duser.home，它仍是默认路径",
   "{} (topic {})": "{}（主题 {}）",
   "and more": "等",
+  "many checks have not decided some transactions of the producer groups {}; look at their checkers":
+    "生产者组 {} 的部分事务经多次回查仍未决；请检查其回查逻辑",
   "open transactions wait for a producer that can answer their checks, in the producer groups {}. Start a producer of the group, and let it send to that topic: a Java producer does not connect before its first send":
     "生产者组 {} 中有未结束的事务在等待能够应答回查的生产者。请启动该组的生产者，并让它向该主题发送消息：Java 生产者在首次发送之前不会连接",
   "the commit log's disk has failed, and writes are stopped until a restart":

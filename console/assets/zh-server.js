@@ -41,7 +41,9 @@ export const REMARKS = {
   "dedup.window does not span broker groups": "dedup.window 不跨 Broker 组生效",
   "A remoting producer retries on another group, which stores the message again. Keep the topic on one group, or send by gRPC or with a queue selector.":
     "Remoting 生产者会在另一个组上重试，使消息再次存储。请将主题只放在一个组上，或使用 gRPC 或队列选择器发送。",
-  "dedup.by has no effect without dedup.window": "未设置 dedup.window 时 dedup.by 不生效",
+  "consumers would not read all queues that producers write to; change the read and the write queues together":
+    "消费者将无法读取生产者写入的全部队列；请同时修改读队列数和写队列数",
+  "dedup.by=ID has no effect without dedup.window": "未设置 dedup.window 时 dedup.by=ID 不生效",
   "{}, but several take sends to {}. {}": "{}，但有多个组接收 {} 的消息。{}",
   "not checked: the lists of ordered topics: {}": "未检查顺序主题的队列列表：{}",
   "has no write permission, so it takes no messages": "没有写权限，不接收新消息",
@@ -218,8 +220,8 @@ export const REMARKS = {
   "expected one or more items, separated by commas": "应为一项或多项，用逗号分隔",
   "a duration such as 90s, 5m, 1h30m or 365d": "时长，如 90s、5m、1h30m 或 365d",
   "a size such as 512B, 4KiB, 16MiB or 2GB": "大小，如 512B、4KiB、16MiB 或 2GB",
-  "the NameServers and controllers cannot learn of this change. They accept {} with the password of initAuthenticationUser in their files, until you change that and restart them":
-    "NameServer 和 Controller 无法得知此变更。在修改其配置文件中的 initAuthenticationUser 并重启之前，它们仍接受 {} 的原密码",
+  "separate NameServers and controllers cannot learn of this change. They accept {} with the password of initAuthenticationUser in their files, until you change that and restart them":
+    "单独运行的 NameServer 和 Controller 无法得知此变更。在修改其配置文件中的 initAuthenticationUser 并重启之前，它们仍接受 {} 的原密码",
   "{} still signs as {}; restart it with the new security.conf first":
     "{} 仍以 {} 的身份签名；请先用新的 security.conf 重启它",
   "timer and delayed messages that came due while the topic was deleted arrive within an hour, in any order; the messages of lite topics come back only in their parent topic":

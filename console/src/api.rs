@@ -1,6 +1,6 @@
 //! Decides who may make which call of the console's JSON API. The calls themselves are in `uringmq_admin::calls`.
 use crate::listener::Peer;
-use crate::login::{LoginError, Password, USER};
+use crate::login::{Login, LoginError, Password, USER};
 use crate::replies::{self, JSON, Reply};
 use crate::{Port, health, rights};
 use http_body_util::{BodyExt, Limited};
@@ -43,7 +43,7 @@ pub(crate) async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incomi
     // A large body is read only while holding a permit, which bounds memory. Only a logged-in user gets the permit this
     // early, so that a slow anonymous upload cannot block other calls.
     let acquire = async || port.calls.clone().acquire_owned().await.expect("the semaphore is never closed");
-    let may_upload = head.method == Method::POST && port.sessions.user(token(&head), Instant::now()).is_some();
+    let may_upload = head.method == Method::POST && port.sessions.login(token(&head), Instant::now()).is_some();
     let (permit, bytes_max) =
         if may_upload { (Some(acquire().await), UPLOAD_BYTES_MAX) } else { (None, FORM_BYTES_MAX) };
     let Ok(body) = Limited::new(body, bytes_max).collect().await.map(|body| body.to_bytes()) else {
@@ -103,20 +103,22 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
     if server_status.transport.enforces_tls() && !peer.has_tls && !peer.ip.is_loopback() {
         return Err((StatusCode::FORBIDDEN, "this broker enforces TLS: open the console by https".to_owned()));
     }
-    let admits = |user: &Credentials| password.admits(&broker.users, user).map_err(internal_error);
+    let admit = |user: &Credentials| password.admit(&broker.users, user).map_err(internal_error);
     let token = token(head);
-    let mut user = port.sessions.user(token, Instant::now());
-    if !user.as_ref().map_or(Ok(true), admits)? {
-        port.sessions.close(token);
-        user = None;
-    }
+    let user = match port.sessions.login(token, Instant::now()) {
+        Some(login) if admit(&login.user)?.as_ref() == Some(&login) => Some(login.user),
+        _ => {
+            port.sessions.close(token);
+            None
+        }
+    };
     match (name, is_post) {
         ("session", false) => {
             return Ok(
                 json!({"user": user.as_ref().map(Credentials::name), "hint": hint(password, broker.users.authenticates(), is_local)}),
             );
         }
-        ("login", true) => return log_in(port, peer.ip, form, &admits),
+        ("login", true) => return log_in(port, peer.ip, form, &admit),
         ("logout", true) => {
             port.sessions.close(token);
             return Ok(json!({}));
@@ -206,17 +208,16 @@ fn log_in(
     port: &Port,
     from: IpAddr,
     form: &Form,
-    admits: &dyn Fn(&Credentials) -> Result<bool, Refusal>,
+    admit: &dyn Fn(&Credentials) -> Result<Option<Login>, Refusal>,
 ) -> Result<Value, Refusal> {
     if !port.sessions.may_try(from, Instant::now()) {
         return Err((StatusCode::TOO_MANY_REQUESTS, "Too many failed logins. Try again in a minute.".to_owned()));
     }
     let field = |name: &str| form.get(name).map_or("", String::as_str);
-    let user = Credentials::new(field("user"), field("password"));
-    if !admits(&user)? {
+    let Some(login) = admit(&Credentials::new(field("user"), field("password")))? else {
         warn!(peer = %from, "console login refused");
         return Err((StatusCode::FORBIDDEN, "The name or the password is wrong.".to_owned()));
-    }
-    let token = port.sessions.open(user, from, Instant::now()).map_err(internal_error)?;
+    };
+    let token = port.sessions.open(login, from, Instant::now()).map_err(internal_error)?;
     Ok(json!({"token": token}))
 }

@@ -1,10 +1,10 @@
-//! The names under which a broker's HTTP port responds. A web page whose name was made to resolve to this host (DNS
+//! The names under which a server's HTTP port responds. A web page whose name was made to resolve to this host (DNS
 //! rebinding) passes the browser's same-origin rule, but its requests still carry that name in `Host`.
 use hyper::header::HOST;
 use hyper::{HeaderMap, Uri};
 use std::net::IpAddr;
 
-pub(crate) const ANY: &str = "*";
+const ANY: &str = "*";
 
 pub(crate) enum AllowedHosts {
     Any,

@@ -8,6 +8,7 @@ mod listener;
 mod login;
 mod replies;
 mod rights;
+mod scrapers;
 
 pub use login::Password;
 
@@ -17,12 +18,12 @@ use hyper::{Method, Request, StatusCode};
 use listener::Peer;
 use replies::Reply;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use uringmq_monitor::{ConsoleConfig, MonitorConfig, Watch, priority};
+use uringmq_monitor::{MonitorConfig, Watch, priority};
 use uringmq_net::listen;
-use uringmq_security::signature::Credentials;
+use uringmq_security::config::Secret;
 
 /// The maximum number of concurrent scrapes. Each holds its whole response in memory until it is sent.
 const SCRAPES_MAX: usize = 2;
@@ -31,7 +32,10 @@ const CALLS_MAX: usize = 4;
 pub struct Settings {
     pub monitor: MonitorConfig,
     /// The address to listen on if `metricsPromExporterHost` is empty.
-    pub bind_address: String,
+    pub bind_ip: IpAddr,
+    /// The value of `consoleAllowedHosts`.
+    pub allowed_hosts: String,
+    pub metrics_token: Secret,
     /// The servers of this process. The first one gives the TLS settings, and is the console's broker.
     pub servers: Vec<Watch>,
     /// The console's password settings, or `None` to disable the console.
@@ -41,22 +45,17 @@ pub struct Settings {
 struct Port {
     settings: Settings,
     hosts: AllowedHosts,
-    metrics_token: Option<Credentials>,
     sessions: login::Sessions,
     scrapes: Arc<Semaphore>,
     calls: Arc<Semaphore>,
     checks: checks::ClusterChecks,
 }
 
-/// Serves until the process ends. Returns the address that it listens on. `config` has `consoleAllowedHosts` and
-/// `metricsToken`, if the server knows these keys.
-pub fn start(settings: Settings, config: Option<&ConsoleConfig>) -> io::Result<SocketAddr> {
-    let (allowed_hosts, metrics_token) = match config {
-        Some(config) => (config.allowed_hosts.as_str(), config.metrics_token.expose()),
-        None => (hosts::ANY, ""),
-    };
+/// Serves until the process ends. Returns the address that it listens on.
+pub fn start(settings: Settings) -> io::Result<SocketAddr> {
     let (http_host, http_port) = (&settings.monitor.http_host, settings.monitor.http_port);
-    let host = if http_host.is_empty() { &settings.bind_address } else { http_host }.trim_matches(['[', ']']);
+    let bound = settings.bind_ip.to_string();
+    let host = if http_host.is_empty() { &bound } else { http_host }.trim_matches(['[', ']']);
     let named =
         |error: io::Error| io::Error::new(error.kind(), format!("cannot listen on {host}:{http_port}: {error}"));
     let (socket, addr) = listen_on(host, http_port).map_err(named)?;
@@ -69,11 +68,10 @@ pub fn start(settings: Settings, config: Option<&ConsoleConfig>) -> io::Result<S
         .enable_time()
         .build()?;
     let [scrapes, calls] = [SCRAPES_MAX, CALLS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
-    let hosts = AllowedHosts::new(allowed_hosts, addr.ip());
+    let hosts = AllowedHosts::new(&settings.allowed_hosts, addr.ip());
     let port = Arc::new(Port {
         settings,
         hosts,
-        metrics_token: (!metrics_token.is_empty()).then(|| Credentials::new("", metrics_token)),
         sessions: login::Sessions::default(),
         scrapes,
         calls,
@@ -96,11 +94,6 @@ fn listen_on(host: &str, port: u16) -> io::Result<(TcpListener, SocketAddr)> {
     listen::on(SocketAddr::new(ip, port))
 }
 
-fn may_scrape(port: &Port, request: &Request<Incoming>) -> bool {
-    let given = request.headers().get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-    port.metrics_token.as_ref().is_none_or(|token| token.matches(&Credentials::new("", given.unwrap_or_default())))
-}
-
 async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incoming>) -> Reply {
     let path = request.uri().path();
     let has_console = port.settings.console.is_some();
@@ -112,10 +105,10 @@ async fn respond(port: Arc<Port>, peer: Peer, request: Request<Incoming>) -> Rep
         _ if ![Method::GET, Method::HEAD].contains(request.method()) => {
             replies::text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served")
         }
-        "/metrics" if !may_scrape(&port, &request) => {
-            replies::text(StatusCode::UNAUTHORIZED, "send the broker's metricsToken as Authorization: Bearer TOKEN")
-        }
-        "/metrics" => health::metrics(port).await,
+        "/metrics" => match scrapers::refusal(&port, peer, request.headers()).await {
+            Some(refusal) => refusal,
+            None => health::metrics(port).await,
+        },
         "/healthz" => health::alive(&port).await,
         "/readyz" => health::ready(&port).await,
         _ if has_console => replies::asset(path).unwrap_or_else(not_found),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::warn;
 use uringmq_base::text_file;
+use uringmq_proto::body::identity::RandomId;
 use uringmq_security::acl::AclStore;
 use uringmq_security::config::Secret;
 use uringmq_security::signature::Credentials;
@@ -69,14 +70,23 @@ impl Password {
         Ok(Credentials::new(USER, text.trim()))
     }
 
-    /// Whether `given` may use the console. With ACL any user may, because the brokers authorize each request.
-    pub(crate) fn admits(&self, users: &AclStore, given: &Credentials) -> Result<bool, LoginError> {
-        if users.authenticates() {
-            Ok(users.table().logged_in(given).is_some())
+    /// Returns `None` unless `given` may use the console. With ACL any user may, because the brokers authorize each
+    /// request.
+    pub(crate) fn admit(&self, users: &AclStore, given: &Credentials) -> Result<Option<Login>, LoginError> {
+        let id = if users.authenticates() {
+            users.table().logged_in(given).map(|user| user.login_id())
         } else {
-            Ok(self.credentials()?.matches(given))
-        }
+            self.credentials()?.matches(given).then_some(None)
+        };
+        Ok(id.map(|id| Login { user: given.clone(), id }))
     }
+}
+
+/// A session lasts while [`Password::admit`] still gives the same login.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Login {
+    pub user: Credentials,
+    id: Option<RandomId>,
 }
 
 /// Generates the password file, if one is needed, once the broker has opened its store.
@@ -99,8 +109,8 @@ pub(crate) struct Sessions(Mutex<Tables>);
 
 #[derive(Default)]
 struct Tables {
-    /// The open sessions as (token, user, login time), oldest first.
-    open: VecDeque<(Credentials, Credentials, Instant)>,
+    /// The open sessions as (token, login, login time), oldest first.
+    open: VecDeque<(Credentials, Login, Instant)>,
     attempts: HashMap<IpAddr, (Instant, u32)>,
 }
 
@@ -109,7 +119,7 @@ impl Sessions {
         self.0.lock().expect("a panic ends the process")
     }
 
-    /// Whether `from` may attempt another login. The attempt counts as failed unless [`Sessions::open`] is called next.
+    /// Whether `from` may attempt another login. The attempt counts as failed unless [`Sessions::succeeded`] is called.
     pub(crate) fn may_try(&self, from: IpAddr, now: Instant) -> bool {
         let attempts = &mut self.tables().attempts;
         attempts.retain(|_, (first, _)| now.duration_since(*first) < FAILURES_SPAN);
@@ -121,19 +131,23 @@ impl Sessions {
         *count <= FAILURES_MAX
     }
 
+    pub(crate) fn succeeded(&self, from: IpAddr) {
+        self.tables().attempts.entry(from).and_modify(|(_, count)| *count = count.saturating_sub(1));
+    }
+
     /// Opens a session after a successful login and returns its token.
-    pub(crate) fn open(&self, user: Credentials, from: IpAddr, now: Instant) -> Result<String, LoginError> {
+    pub(crate) fn open(&self, login: Login, from: IpAddr, now: Instant) -> Result<String, LoginError> {
         let token = generate_secret()?;
+        self.succeeded(from);
         let mut tables = self.tables();
-        tables.attempts.entry(from).and_modify(|(_, count)| *count = count.saturating_sub(1));
         if tables.open.len() == SESSIONS_MAX {
             tables.open.pop_front();
         }
-        tables.open.push_back((Credentials::new("", &token), user, now));
+        tables.open.push_back((Credentials::new("", &token), login, now));
         Ok(token)
     }
 
-    pub(crate) fn user(&self, token: &str, now: Instant) -> Option<Credentials> {
+    pub(crate) fn login(&self, token: &str, now: Instant) -> Option<Login> {
         let token = Credentials::new("", token);
         self.tables()
             .open
@@ -156,11 +170,11 @@ mod tests {
     fn sessions_expire_and_guesses_are_limited_for_each_address() {
         let (sessions, now, from) = (Sessions::default(), Instant::now(), IpAddr::from([10, 0, 0, 1]));
         assert!(sessions.may_try(from, now));
-        let token = sessions.open(Credentials::new("u", "p"), from, now).unwrap();
+        let token = sessions.open(Login { user: Credentials::new("u", "p"), id: None }, from, now).unwrap();
         assert!(
-            sessions.user(&token, now).is_some()
-                && sessions.user("", now).is_none()
-                && sessions.user(&token, now + SESSION_MAX).is_none()
+            sessions.login(&token, now).is_some()
+                && sessions.login("", now).is_none()
+                && sessions.login(&token, now + SESSION_MAX).is_none()
         );
         assert_eq!((0..20).filter(|_| sessions.may_try(from, now)).count(), 10);
         assert!(sessions.may_try([10, 0, 0, 2].into(), now) && sessions.may_try(from, now + FAILURES_SPAN));

@@ -8,6 +8,7 @@ use uringmq_monitor::MonitorConfig;
 use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home_for};
 use uringmq_proto::settings::{ConfigError, ValueSource};
+use uringmq_security::binding::{self, BindAddress};
 use uringmq_security::{SecurityConfig, Transport};
 
 /// Apache's keys that are accepted but have no effect, with their defaults. Most configure the Java server's thread
@@ -60,8 +61,8 @@ listed_config! {
     ["Honoured keys"]
     /// The port of a single controller. With peers, a second port if the file names it. 0 takes a free port.
     "listenPort" => listen_port: u16 = 19876, Restart;
-    /// The IP address that all ports are bound to.
-    "bindAddress" => bind_address: String = "0.0.0.0".to_owned(), Restart;
+    /// The IP address that all ports are bound to. Empty: all with `authenticationEnabled`, and otherwise loopback.
+    "bindAddress" => bind_address: BindAddress = BindAddress::default(), Restart;
     /// Must be `DLedger`: peers are named by the `controllerDLeger` keys.
     "controllerType" => controller_type: String = "DLedger".to_owned(), Restart;
     /// The name that the controllers share; a controller of another group is refused.
@@ -108,14 +109,16 @@ impl Settings for ControllerConfig {
     const ACCEPTED: &'static [(&'static str, &'static str)] = ACCEPTED;
 
     fn check(&self) -> Result<(), (&'static str, String)> {
-        if self.bind_address.parse::<IpAddr>().is_err() {
-            return Err(("bindAddress", "is not an IP address".to_owned()));
-        }
         if self.controller_type != "DLedger" {
             let why = "is not supported: list the controllers in controllerDLegerPeers and do not set controllerType";
             return Err(("controllerType", why.to_owned()));
         }
-        self.check_peers().and_then(|()| self.security.check_without_users())
+        self.check_peers()?;
+        let has_remote_peer = self.all_peers().iter().any(|(_, address)| binding::is_for_others(host_of(address)));
+        let signs = self.security.signs_of_other_hosts().into_iter();
+        let signs = signs.chain([("controllerDLegerPeers", has_remote_peer)]);
+        self.bind_address.check(self.security.authentication, signs)?;
+        self.security.check_without_users()
     }
 
     fn black_list(&self) -> &str {
@@ -128,11 +131,17 @@ impl Settings for ControllerConfig {
 
     fn record_given_keys(&mut self, is_given: impl Fn(&str) -> bool) {
         self.listen_port_given = is_given("listenPort");
+        self.security.record_given_keys(is_given);
     }
 
     fn has_data(&self) -> bool {
         self.own_dir().exists()
     }
+}
+
+/// The host of `host:port`.
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 impl ControllerConfig {
@@ -181,9 +190,13 @@ impl ControllerConfig {
         self.embedded
     }
 
+    pub fn bind_ip(&self) -> IpAddr {
+        let peers = self.all_peers();
+        self.bind_address.ip(self.security.authentication, peers.address(self.number()).map_or("", host_of))
+    }
+
     fn bound(&self, port: u16) -> SocketAddr {
-        let ip = self.bind_address.parse().expect("checked when the configuration was read");
-        SocketAddr::new(ip, port)
+        SocketAddr::new(self.bind_ip(), port)
     }
 
     pub(crate) fn all_peers(&self) -> Peers {

@@ -45,9 +45,6 @@ listed_config! {
     /// The host names under which the console is served, separated by `,`, besides `localhost` and IP addresses; `*`
     /// allows any. Empty: none on a loopback listener, and any on another.
     "consoleAllowedHosts" => allowed_hosts: String = String::new();
-    /// The bearer token that a request for `/metrics` must carry. Empty: none, so all who reach the console can read
-    /// the names of all topics and groups there.
-    "metricsToken" => metrics_token: Secret = Secret::default();
 }
 
 impl MonitorConfig {

@@ -1,13 +1,14 @@
-//! The NameServer's configuration, with Apache's keys and defaults. It is read once at startup. `UPDATE_NAMESRV_CONFIG`
+//! The NameServer's configuration, with Apache's keys. It is read once at startup. `UPDATE_NAMESRV_CONFIG`
 //! changes it and `GET_NAMESRV_CONFIG` returns it.
 use crate::route_table::Rules;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use uringmq_monitor::MonitorConfig;
 use uringmq_proto::listed_config;
 use uringmq_proto::settings::listed::{Settings, home_for};
 use uringmq_runtime::IoBackend;
+use uringmq_security::binding::BindAddress;
 use uringmq_security::{SecurityConfig, Transport};
 
 /// Apache's keys that are accepted but have no effect, with their defaults. They configure the Java server's thread
@@ -76,14 +77,14 @@ listed_config! {
     "listenPort" => listen_port: u16 = 9876, Restart;
     /// UringMQ only. A second port, whose clients get each broker's `outsideAddress`. 0: none.
     "namesrvOutsidePort" => outside_port: u16 = 0, Restart;
-    /// The IP address that the ports are bound to.
-    "bindAddress" => bind_address: String = "0.0.0.0".to_owned(), Restart;
+    /// The IP address that the ports are bound to. Empty: all with `authenticationEnabled`, and otherwise loopback.
+    "bindAddress" => bind_address: BindAddress = BindAddress::default(), Restart;
     /// The file of the key-value table.
     "kvConfigPath" => kv_path: PathBuf = home_for("namesrv").join("namesrv/kvConfig.json"), Restart;
     /// Where run-time updates are saved without a `-c` file.
     "configStorePath" => store_path: PathBuf = home_for("namesrv").join("namesrv/namesrv.properties"), Restart;
-    /// Routes carry the order configuration of their topic.
-    "orderMessageEnable" => order_message: bool = false, AtOnce;
+    /// The route of an ordered topic lists its queues, also those of a broker that is down, so that keys keep theirs.
+    "orderMessageEnable" => order_message: bool = true, AtOnce;
     /// The response to a registration carries the order configuration of all topics.
     "returnOrderTopicConfigToBroker" => return_order_config: bool = true, AtOnce;
     /// How often brokers are checked for missing heartbeats, in ms.
@@ -123,9 +124,9 @@ impl Settings for NamesrvConfig {
     const ACCEPTED: &'static [(&'static str, &'static str)] = ACCEPTED;
 
     fn check(&self) -> Result<(), (&'static str, String)> {
-        if self.bind_address.parse::<IpAddr>().is_err() {
-            return Err(("bindAddress", "is not an IP address".to_owned()));
-        }
+        let signs = self.security.signs_of_other_hosts().into_iter();
+        let signs = signs.chain([("namesrvOutsidePort", self.outside_port != 0)]);
+        self.bind_address.check(self.security.authentication, signs)?;
         if self.outside_port != 0 && self.outside_port == self.listen_port {
             return Err(("namesrvOutsidePort", "must differ from listenPort".to_owned()));
         }
@@ -141,6 +142,10 @@ impl Settings for NamesrvConfig {
         self.store_path = path.to_owned();
     }
 
+    fn record_given_keys(&mut self, is_given: impl Fn(&str) -> bool) {
+        self.security.record_given_keys(is_given);
+    }
+
     #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
     fn has_data(&self) -> bool {
         self.kv_path.exists()
@@ -149,8 +154,7 @@ impl Settings for NamesrvConfig {
 
 impl NamesrvConfig {
     pub fn listen_addr(&self) -> SocketAddr {
-        let ip = self.bind_address.parse().expect("checked when the configuration was read");
-        SocketAddr::new(ip, self.listen_port)
+        SocketAddr::new(self.bind_address.ip(self.security.authentication, ""), self.listen_port)
     }
 
     /// Returns the settings that affect the route table.
@@ -176,7 +180,7 @@ mod tests {
     #[test]
     fn defaults_and_a_file_over_them() {
         let (config, warnings) = NamesrvConfig::load(None).unwrap();
-        assert_eq!((config.listen_addr().to_string().as_str(), warnings.len()), ("0.0.0.0:9876", 0));
+        assert_eq!((config.listen_addr().to_string().as_str(), warnings.len()), ("127.0.0.1:9876", 0));
         assert!(config.kv_path.ends_with("namesrv/kvConfig.json"));
         let (config, warnings) =
             load("\u{feff}listenPort = 19876 \r\nserverWorkerThreads=4\nmyKey=1\nmyKey=2").unwrap();
@@ -197,6 +201,7 @@ mod tests {
             ("enableTopicList=yes", "n.conf line 1: enableTopicList = 'yes' is neither true nor false"),
             ("scanNotActiveBrokerInterval=0", "n.conf line 1: scanNotActiveBrokerInterval = '0' must be above 0"),
             ("bindAddress=x", "n.conf line 1: bindAddress = 'x' is not an IP address"),
+            ("nodeAddresses=10.0.0.0/8", "n.conf line 1: nodeAddresses = '10.0.0.0/8' shows that other hosts"),
             ("a=\\u1", "configuration file n.conf, line 1"),
         ] {
             let error = load(text).unwrap_err().to_string();
@@ -232,8 +237,8 @@ mod tests {
         let refused = config.update("orderMessageEnable=true\nscanNotActiveBrokerInterval=x").map(|_| ());
         assert!(matches!(refused, Err(UpdateError::Value { key, .. }) if key == "scanNotActiveBrokerInterval"));
         assert!(config.update("orderMessageEnable=true\\nkvConfigPath=/x").is_err(), "no new lines by way of a value");
-        let new = config.update("orderMessageEnable=true\nnobodyKnows=1\nserverWorkerThreads=2").unwrap();
-        assert!(new.order_message && !config.order_message);
+        let new = config.update("orderMessageEnable=false\nnobodyKnows=1\nserverWorkerThreads=2").unwrap();
+        assert!(!new.order_message && config.order_message);
         assert_eq!(new.get("serverWorkerThreads").as_deref(), Some("2"));
         assert_eq!(new.get("nobodyKnows"), None);
     }

@@ -203,9 +203,14 @@ pub(crate) fn register_topic(server: &Namesrv, header: RegisterTopic<'_>, req: &
     now(Response::ok())
 }
 
-pub(crate) fn delete_topic(server: &Namesrv, header: DeleteTopicInNamesrv<'_>, _: &Request<'_>) -> Handled {
+pub(crate) fn delete_topic(server: &Namesrv, header: DeleteTopicInNamesrv<'_>, req: &Request<'_>) -> Handled {
     server.table.borrow_mut().delete_topic(header.topic, header.cluster_name);
     info!(topic = header.topic, cluster = header.cluster_name, "topic deleted");
+    // Producers would follow the list of its queues in a new topic of this name.
+    let is_gone = server.table.borrow().route(header.topic).is_none();
+    if is_gone && server.kv.borrow().get(ORDER_TOPIC_CONFIG, header.topic).is_some() {
+        return delete_kv(server, KvKey { namespace: ORDER_TOPIC_CONFIG, key: header.topic }, req);
+    }
     now(Response::ok())
 }
 

@@ -289,6 +289,7 @@ impl Service for Namesrv {
         self.requests.set(self.requests.get() + 1);
         let admitted = match requests::who(cmd.code) {
             requests::Who::Anyone => Ok(()),
+            requests::Who::Users => self.transport.check_user(conn.peer().ip(), cmd),
             requests::Who::Nodes => self.transport.check_node(conn.peer().ip(), cmd),
         };
         let outcome = admitted

@@ -12,11 +12,13 @@ pub struct Row {
     pub name: &'static str,
 }
 
-/// The senders that are allowed to use a request code. Lookups are open to anyone, because clients need routes before
-/// they can reach a broker, and many do not sign these requests.
+/// The senders that are allowed to use a request code. Routes and the brokers' addresses are open to anyone, because
+/// clients need them before they can reach a broker, and many do not sign these requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
     Anyone,
+    /// Those who may view the cluster, from any address.
+    Users,
     /// Brokers and the administrator.
     Nodes,
 }
@@ -45,9 +47,9 @@ macro_rules! requests {
 requests! {
     // Columns: request code, allowed senders, header type, handler.
     PUT_KV_CONFIG                      => Nodes,  PutKvConfig,           h::put_kv;
-    GET_KV_CONFIG                      => Anyone, KvKey,                 h::get_kv;
+    GET_KV_CONFIG                      => Users,  KvKey,                 h::get_kv;
     DELETE_KV_CONFIG                   => Nodes,  KvKey,                 h::delete_kv;
-    GET_KVLIST_BY_NAMESPACE            => Anyone, KvNamespace,           h::list_kv;
+    GET_KVLIST_BY_NAMESPACE            => Users,  KvNamespace,           h::list_kv;
     GET_ALL_KV_CONFIG                  => Nodes,  NoHeader,              h::all_kv;
     REGISTER_BROKER                    => Nodes,  RegisterBroker,        h::register_broker;
     UNREGISTER_BROKER                  => Nodes,  UnregisterBroker,      h::unregister_broker;
@@ -64,12 +66,12 @@ requests! {
     PROBE_LINKS                        => Anyone, NoHeader,              h::probe_links;
     WIPE_WRITE_PERM_OF_BROKER          => Nodes,  BrokerNameOnly,        h::wipe_write_perm;
     ADD_WRITE_PERM_OF_BROKER           => Nodes,  BrokerNameOnly,        h::add_write_perm;
-    GET_ALL_TOPIC_LIST_FROM_NAMESERVER => Anyone, NoHeader,              h::all_topics;
-    GET_TOPICS_BY_CLUSTER              => Anyone, GetTopicsByCluster,    h::topics_of_cluster;
-    GET_SYSTEM_TOPIC_LIST_FROM_NS      => Anyone, NoHeader,              h::system_topics;
-    GET_UNIT_TOPIC_LIST                => Anyone, NoHeader,              h::unit_topics;
-    GET_HAS_UNIT_SUB_TOPIC_LIST        => Anyone, NoHeader,              h::unit_topics;
-    GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => Anyone, NoHeader,              h::unit_topics;
+    GET_ALL_TOPIC_LIST_FROM_NAMESERVER => Users,  NoHeader,              h::all_topics;
+    GET_TOPICS_BY_CLUSTER              => Users,  GetTopicsByCluster,    h::topics_of_cluster;
+    GET_SYSTEM_TOPIC_LIST_FROM_NS      => Users,  NoHeader,              h::system_topics;
+    GET_UNIT_TOPIC_LIST                => Users,  NoHeader,              h::unit_topics;
+    GET_HAS_UNIT_SUB_TOPIC_LIST        => Users,  NoHeader,              h::unit_topics;
+    GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => Users,  NoHeader,              h::unit_topics;
     UPDATE_NAMESRV_CONFIG              => Nodes,  NoHeader,              h::update_config;
     GET_NAMESRV_CONFIG                 => Nodes,  NoHeader,              h::get_config;
 }

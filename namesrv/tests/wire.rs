@@ -223,7 +223,7 @@ fn a_repeated_deletion_succeeds_only_once_it_is_saved() {
 
 #[test]
 fn configuration_at_run_time() {
-    let server = Server::start("myKey=1\n");
+    let server = Server::start("myKey=1\norderMessageEnable=false\n");
     let mut client = server.client();
     client.register("0", "m:1", &body(1, &["T", "U"]));
     client.ok(PUT_KV_CONFIG, &[("namespace", "ORDER_TOPIC_CONFIG"), ("key", "T"), ("value", "b:4")], b"");

@@ -304,6 +304,17 @@ pub mod response {
         USER_NOT_EXIST = 3001,
         POLICY_NOT_EXIST = 3002,
     }
+
+    /// The remark of the `SYSTEM_ERROR` that a send gets in place of `status`, where an election can discard its message.
+    pub fn unconfirmed_remark(status: i32) -> String {
+        format!("[{}]the message is not confirmed, and may or may not be delivered; send it again", name(status))
+    }
+
+    /// The status for which [`unconfirmed_remark`] stands.
+    pub fn unconfirmed_status(remark: &str) -> Option<i32> {
+        let (tag, _) = remark.strip_prefix('[')?.split_once(']')?;
+        [FLUSH_DISK_TIMEOUT, FLUSH_SLAVE_TIMEOUT].into_iter().find(|status| name(*status) == tag)
+    }
 }
 
 /// Shorthand for [`request::name`].

@@ -24,13 +24,17 @@ listed_config! {
         pub node_host: Option<String> = None;
         /// The node has the files of a secured group, but still admits unsigned requests and peers without TLS.
         pub is_being_secured: bool = false;
-        /// The broker whose users the NameServer and the controller of a node accept.
+        /// The broker whose users a NameServer or a controller beside it accepts.
         pub users_of: Option<LocalBroker> = None;
+        /// Without `tls.client.trustCertPath`, outgoing connections trust the CAs of the operating system.
+        pub trusts_system: bool = false;
+        /// The keys that a file, the environment or a flag sets.
+        pub(crate) given: Vec<&'static str> = Vec::new();
     }
 
     ["Authentication"]
-    /// A broker takes only signed requests. A NameServer takes changes, and a controller any request, only from the two
-    /// users below; on a node, from the broker's users.
+    /// A broker takes only signed requests. A NameServer takes changes and requests for lists, and a controller any
+    /// request, only from the two users below; on a node and in `standalone`, from the broker's users.
     "authenticationEnabled" => authentication: bool = false;
     /// A broker checks each request against its user's policies. Needs `authenticationEnabled`, and follows it
     /// unless set.
@@ -40,7 +44,10 @@ listed_config! {
     "initAuthenticationUser" => first_user: Secret = Secret::default();
     /// The super user that signs this server's own requests, as `{"accessKey":"…","secretKey":"…"}`.
     "innerClientAuthenticationCredentials" => inner_user: Secret = Secret::default();
-    /// UringMQ only. Who may use a broker's HA port, change a NameServer or reach a controller. Empty: any address.
+    /// UringMQ only. The bearer token that a request for `/metrics` carries in place of a login. Empty: none.
+    "metricsToken" => metrics_token: Secret = Secret::default();
+    /// UringMQ only. Who may use a broker's HA port, which then needs no login, change a NameServer or reach a
+    /// controller. Empty: any address.
     "nodeAddresses" => node_addresses: Networks = Networks::default();
     /// UringMQ only. The load balancers whose PROXY protocol header is trusted. Empty: none.
     "proxyProtocolAddresses" => proxy_addresses: Networks = Networks::default();
@@ -70,9 +77,10 @@ listed_config! {
     "tls.enable" => outgoing: bool = false;
     /// The same as `tls.enable`.
     "useTLS" => outgoing_alias: bool = false;
-    /// The CA certificates for verifying other servers. Empty: outgoing connections accept any certificate.
+    /// The CA certificates for verifying other servers. Outgoing TLS needs them, except on loopback.
     "tls.client.trustCertPath" => trusted_for_servers: PathBuf = PathBuf::new();
-    /// Makes `tls.client.trustCertPath` mandatory.
+    /// `true` makes `tls.client.trustCertPath` mandatory in any case. A written `false` lets outgoing connections accept
+    /// any certificate without it.
     "tls.client.authServer" => verifies_servers: bool = false;
     /// The certificate chain that outgoing connections present.
     "tls.client.certPath" => client_chain: PathBuf = PathBuf::new();
@@ -112,7 +120,7 @@ listed_config! {
     "migrateAuthFromV1Enabled" => migrates: bool = false;
 }
 
-/// The broker of the same `uringmq node`.
+/// The broker of the same `uringmq node` or `uringmq standalone`.
 #[derive(Clone, Debug, Default)]
 pub struct LocalBroker {
     pub store_root: PathBuf,
@@ -224,6 +232,15 @@ pub(crate) fn is_set(path: &Path) -> bool {
 }
 
 impl SecurityConfig {
+    /// For [`Settings::record_given_keys`](uringmq_proto::settings::listed::Settings::record_given_keys).
+    pub fn record_given_keys(&mut self, is_given: impl Fn(&str) -> bool) {
+        self.given.extend(Self::keys().iter().map(|key| key.name).filter(|key| is_given(key)));
+    }
+
+    pub(crate) fn is_given(&self, key: &str) -> bool {
+        self.given.contains(&key)
+    }
+
     /// The user of `initAuthenticationUser`.
     pub fn administrator(&self) -> Result<Option<Credentials>, Fault> {
         self.first_user.credentials(["username", "password"]).map_err(|why| ("initAuthenticationUser", why.to_string()))
@@ -319,6 +336,7 @@ impl SecurityConfig {
             if key.starts_with("tls.") && Self::key(key).is_some() {
                 let assigned = readable(&pair.value).and_then(|text| all.assign(key, text).expect("a listed key"));
                 assigned.map_err(|why| invalid(key, why))?;
+                all.record_given_keys(|known| known == key);
                 if security::is_secret(key)
                     && !pair.value.is_empty()
                     && let Some(warning) = security::world_readable_warning(path)

@@ -8,7 +8,7 @@ use uringmq_proto::typed;
 pub struct Hosts(Vec<String>);
 
 impl Hosts {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -3,6 +3,7 @@
 //! crate.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod acl;
+pub mod binding;
 pub mod config;
 mod files;
 pub mod hosts;

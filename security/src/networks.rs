@@ -36,6 +36,10 @@ impl Networks {
         self.is_empty() || self.contains(address)
     }
 
+    pub(crate) fn has_other_hosts(&self) -> bool {
+        self.0.iter().any(|net| !net.network().is_loopback())
+    }
+
     /// Returns an item that contains no client's address. Clients' IPv4-mapped addresses are compared as IPv4.
     pub(crate) fn impossible(&self) -> Option<String> {
         let is_impossible = |net: &&IpNet| {

@@ -12,9 +12,10 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing::warn;
+use tracing::{info, warn};
 use uringmq_proto::command::{Command, Value};
 
 /// The timeout for a TLS handshake.
@@ -32,7 +33,7 @@ pub struct Transport {
     users: Vec<Credentials>,
     /// Whether the first of `users` signs outgoing requests.
     signs: bool,
-    /// On the NameServer and the controller of a node: the users of its broker.
+    /// On a NameServer or a controller beside a broker: the users of that broker.
     broker_users: FollowedUsers,
 }
 
@@ -53,6 +54,8 @@ pub enum NodeError {
     UnlistedAddress(IpAddr),
     #[error("the request is not signed with innerClientAuthenticationCredentials or initAuthenticationUser")]
     NotSigned,
+    #[error("this server has no users yet, because its broker has not loaded or received them; ask another")]
+    NoUsersYet,
     #[error("the request is not signed: give the tool the credentials of a user")]
     Anonymous,
     #[error(transparent)]
@@ -96,8 +99,17 @@ impl Transport {
 
     /// Creates a client-only transport for tools. With `tls`, it accepts any server certificate.
     pub fn for_client(credentials: Option<Credentials>, tls: bool) -> Result<Arc<Self>, TlsError> {
+        Self::client_with(credentials, tls, PathBuf::new())
+    }
+
+    /// Like [`Transport::for_client`], with TLS that trusts only the CA certificates in the file `authority`.
+    pub fn for_verifying_client(credentials: Option<Credentials>, authority: PathBuf) -> Result<Arc<Self>, TlsError> {
+        Self::client_with(credentials, true, authority)
+    }
+
+    fn client_with(credentials: Option<Credentials>, tls: bool, authority: PathBuf) -> Result<Arc<Self>, TlsError> {
         let mut config = SecurityConfig::default();
-        (config.mode, config.outgoing) = (TlsMode::Disabled, tls);
+        (config.mode, config.outgoing, config.trusted_for_servers) = (TlsMode::Disabled, tls, authority);
         let contexts = contexts::watched(&config, true)?;
         Ok(Arc::new(Transport {
             config,
@@ -180,27 +192,47 @@ impl Transport {
         }
     }
 
-    /// Refuses a request to a NameServer or a controller unless a server or the administrator sent it. On a node, the
-    /// broker's users take the administrator's place as soon as there are any.
+    /// Refuses a change of a NameServer, or a request to a controller, from an address or a user without the right.
     pub fn check_node(&self, peer: IpAddr, cmd: &Command<'_>) -> Result<(), NodeError> {
         self.check_address(peer)?;
+        self.check_user(peer, cmd)
+    }
+
+    /// Refuses a request to a NameServer or a controller from a user without the right.
+    pub fn check_user(&self, peer: IpAddr, cmd: &Command<'_>) -> Result<(), NodeError> {
         let signed = |user: &Credentials| cmd.ext.get(ACCESS_KEY) == Some(user.name()) && user.signed(cmd);
-        if !self.config.authentication {
+        if !self.config.authentication || self.own_users().iter().any(signed) {
             return Ok(());
         }
         let Some(table) = &*self.broker_users.load() else {
-            return if self.users.iter().any(signed) { Ok(()) } else { Err(NodeError::NotSigned) };
+            return Err(if self.config.users_of.is_some() { NodeError::NoUsersYet } else { NodeError::NotSigned });
         };
-        // The broker adds this user to its table only at its start, for which it needs these servers.
-        if self.credentials().is_some_and(signed) {
-            return Ok(());
-        }
         let Caller::User(user) = table.identify(cmd, peer)? else { return Err(NodeError::Anonymous) };
-        let cluster = self.config.users_of.as_ref().and_then(|broker| broker.cluster.get());
-        match servers::missing_right(user, cluster.map(String::as_str), peer, cmd) {
+        match servers::missing_right(user, self.cluster(), peer, cmd) {
             None => Ok(()),
             Some(right) => Err(NodeError::MissingRight { user: user.name().to_owned(), right }),
         }
+    }
+
+    /// Whether a NameServer or a controller shows its metrics to a client that logs in as `given`, or not at all.
+    pub fn shows_metrics(&self, given: Option<&Credentials>, peer: IpAddr) -> bool {
+        let is_admitted = |given: &Credentials| {
+            let table = self.broker_users.load();
+            let user = table.as_ref().and_then(|table| table.logged_in(given));
+            self.own_users().iter().any(|own| own.matches(given))
+                || user.is_some_and(|user| user.may_view(self.cluster().unwrap_or_default(), peer))
+        };
+        !self.config.authentication || given.is_some_and(is_admitted)
+    }
+
+    /// The configured users that a NameServer or a controller accepts. Beside a broker that is only the one as whom the
+    /// broker signs, which it needs for its start: the file may have an administrator's password that was replaced.
+    fn own_users(&self) -> &[Credentials] {
+        if self.config.users_of.is_some() { &self.users[..self.users.len().min(1)] } else { &self.users }
+    }
+
+    fn cluster(&self) -> Option<&str> {
+        self.config.users_of.as_ref()?.cluster.get().map(String::as_str)
     }
 
     /// Whether this node still admits unsigned requests and peers without TLS.
@@ -218,35 +250,37 @@ impl Transport {
         self.contexts.load().authorities()
     }
 
-    /// Whether any host can act as a cluster node: on the HA port for `Replication`, or towards a NameServer or
-    /// controller for `Remoting`.
+    /// Whether these settings let any host act as a cluster node: on the HA port for `Replication`, or towards a
+    /// NameServer or controller for `Remoting`.
     pub fn is_open_to_nodes(&self, purpose: Purpose) -> bool {
         let is_checked = if purpose == Purpose::Replication { self.config.ha_tls } else { self.config.authentication };
         self.config.node_addresses.is_empty() && (!is_checked || self.config.is_being_secured)
     }
 
-    /// Like [`Transport::load`], but also warns if a NameServer or controller is unprotected. `risk` describes what any
-    /// host could then do.
+    /// Like [`Transport::load`], for a NameServer or controller. `risk` describes what any host could do without a login.
     pub fn load_for(server: &str, config: &SecurityConfig, bound: IpAddr, risk: &str) -> Result<Arc<Self>, TlsError> {
         let transport = Self::load(config)?;
-        let risk = format!("{risk} (authenticationEnabled, nodeAddresses)");
-        transport.warn_if_open(server, bound, &[(transport.is_open_to_nodes(Purpose::Remoting), &risk)]);
+        transport.review_exposure(server, bound, transport.is_open_to_nodes(Purpose::Remoting).then_some(risk))?;
         Ok(transport)
     }
 
-    /// Logs one warning if the server is reachable from other hosts and has an unprotected feature. Each item of
-    /// `risks` is (whether the feature is unprotected, what any host can then do).
-    pub fn warn_if_open(&self, server: &str, bound: IpAddr, risks: &[(bool, &str)]) {
-        let open: Vec<&str> = risks.iter().filter(|risk| risk.0).map(|risk| risk.1).collect();
-        if !open.is_empty() && !bound.to_canonical().is_loopback() {
-            warn!(
-                "any host that reaches this {server} can {}; `uringmq admin secure` writes these settings, and \
-                 bindAddress=127.0.0.1 keeps other hosts out",
-                open.join(", and ")
-            );
-        } else if self.config.connects_by_tls() && !is_set(&self.config.trusted_for_servers) {
-            warn!("outgoing TLS connections of this {server} accept any certificate; set tls.client.trustCertPath");
+    /// Logs who can reach a server that is not protected against `risk`.
+    ///
+    /// # Errors
+    /// Fails if the server would sign its requests for whoever shows it a certificate, unless the operator has said so.
+    pub fn review_exposure(&self, server: &str, bound: IpAddr, risk: Option<&str>) -> Result<(), TlsError> {
+        let config = &self.config;
+        if bound.to_canonical().is_loopback() {
+            info!("this {server} listens only on loopback; for other hosts, secure it or set bindAddress");
+            return Ok(());
         }
+        if let Some(risk) = risk {
+            warn!(
+                "any host that reaches this {server} can {risk}; `uringmq admin secure` writes settings against that"
+            );
+        }
+        let is_unverified = config.connects_by_tls() && !is_set(&config.trusted_for_servers);
+        if is_unverified && !config.is_given("tls.client.authServer") { Err(TlsError::Unverified) } else { Ok(()) }
     }
 }
 

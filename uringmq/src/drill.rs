@@ -27,7 +27,7 @@ fn address_of(config: &BrokerConfig) -> Result<Option<IpAddr>, String> {
 }
 
 fn move_to(config: &mut BrokerConfig, ip: IpAddr) {
-    config.bind_address = ip.to_string();
+    config.bind_address.0 = Some(ip);
     config.monitor.http_host.clear();
     if ip.is_unspecified() {
         return;
@@ -49,7 +49,7 @@ mod tests {
         let mut config = BrokerConfig::default();
         let address = |config: &BrokerConfig| address_of(config).unwrap().map(|ip| ip.to_string());
         for (bound, chosen) in [("0.0.0.0", "127.0.0.1"), ("192.0.2.1", "127.0.0.1"), ("127.0.0.9", "127.0.0.9")] {
-            config.bind_address = bound.to_owned();
+            config.bind_address.0 = bound.parse().ok();
             assert_eq!(address(&config).as_deref(), Some(chosen));
         }
         config.tier.read_only_namesrv.0.push("192.0.2.2:9876".parse().unwrap());

@@ -7,7 +7,7 @@ use uringmq_broker::config::{BrokerConfig, Machine};
 
 pub(crate) fn run(job: &RestoreJob<'_>) -> Result<String, String> {
     let (config, _) =
-        BrokerConfig::load(Some(job.config_file), None, &Machine::this()).map_err(|error| error.to_string())?;
+        BrokerConfig::load_for_restore(job.config_file, &Machine::this()).map_err(|error| error.to_string())?;
     if std::path::absolute(job.root).ok() != std::path::absolute(&config.store_root).ok() {
         warn_of(&[format!(
             "set storePathRootDir={0} before you start the broker, or give a node --dir {0}",

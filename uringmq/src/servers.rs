@@ -9,6 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use uringmq_admin::cli::NAMESRV_DEFAULT;
 use uringmq_broker::base::descriptors;
@@ -23,6 +24,7 @@ use uringmq_net::resolve;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_proto::settings::reader::{self, Loaded, Reader};
 use uringmq_proto::settings::{ConfigError, ValueSource, file};
+use uringmq_security::config::LocalBroker;
 use uringmq_store::store_files;
 
 /// The configuration of `standalone` if no file is given: all data in one directory, and a NameServer on the default
@@ -183,7 +185,8 @@ pub(crate) fn namesrv(args: NamesrvArgs) -> Exit {
     }
     let config = loaded.config;
     let controller = inside.as_ref().map(|(config, _)| &config.monitor.watch);
-    let (stop, _) = watching::start(watching::http(&config.monitor, &config.bind_address, controller))?;
+    let http = watching::http(&config.monitor, &config.security, config.listen_addr().ip(), controller);
+    let (stop, _) = watching::start(http)?;
     warn_of(&Vec::from_iter(start_checks::open_files()));
     descriptors::share_out(0);
     let ready = |addr| say(&format!("The Controller Server boot success. serializeType=JSON, address {addr}\n"));
@@ -227,7 +230,7 @@ pub(crate) fn controller(args: ControllerArgs) -> Exit {
         return Ok(0);
     }
     let config = loaded.config;
-    let (stop, _) = watching::start(watching::http(&config.monitor, &config.bind_address, None))?;
+    let (stop, _) = watching::start(watching::http(&config.monitor, &config.security, config.bind_ip(), None))?;
     warn_of(&Vec::from_iter(start_checks::open_files()));
     Ok(uringmq_controller::run(config, async move { stop.wait().await }, |addr| {
         announce(&format!(
@@ -307,6 +310,7 @@ pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
     drill::confine(&mut config)?;
     allocator::tune_for(&config);
     let namesrv = namesrv_config(&config);
+    check_namesrv_has_users(&config, &namesrv)?;
     let gateway = Gateway::of(&config, IfUnbound::RunWithoutGrpc);
     let inside = [&namesrv.monitor.watch].into_iter().chain(gateway.iter().map(|it| &it.watch));
     let (stop, http) = watching::start(watching::http_of_broker(&config, inside))?;
@@ -328,12 +332,13 @@ pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
 
 /// The banner's line that says who can reach its ports. Their addresses there are only those for a client on this host.
 fn exposure(config: &BrokerConfig) -> String {
-    if !config.listen_addr().ip().is_unspecified() {
-        return String::new();
-    }
-    let authenticates = config.security.authentication || config.acl.plain;
-    let rights = if authenticates { "" } else { ", and anyone who reaches them can do anything" };
-    format!("open     these ports listen on all interfaces{rights}; bindAddress restricts them\n")
+    let line = match (config.bind_address.0, config.has_users()) {
+        (None, false) => "closed   without users, only this host can connect; bindAddress=0.0.0.0 admits anyone",
+        (Some(ip), _) if !ip.is_unspecified() => return String::new(),
+        (_, true) => "open     these ports listen on all interfaces",
+        (_, false) => "open     these ports listen on all interfaces, and anyone who reaches them can do anything",
+    };
+    format!("{line}\n")
 }
 
 /// On a terminal, makes a banner stand out from the log lines before it.
@@ -370,11 +375,15 @@ fn startup_banner(
 }
 
 /// Returns the configuration of the in-process NameServer, which uses the port of the first address in `namesrvAddr`.
-/// It listens on all interfaces, unless `bindAddress` restricts the broker and the host is that address or loopback.
+/// It listens on all interfaces, unless the broker listens on one address and the host is that address or loopback.
 /// Its files are kept under the broker's store.
 fn namesrv_config(broker: &BrokerConfig) -> NamesrvConfig {
     let first = &broker.namesrv_addr.0[0];
-    let host = if first.host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { first.host.parse().ok() };
+    let host = if first.host.eq_ignore_ascii_case("localhost") {
+        Some(Ipv4Addr::LOCALHOST.into())
+    } else {
+        first.host.parse().ok()
+    };
     let bound = broker.listen_addr().ip();
     let ip: IpAddr = match host {
         Some(host) if !bound.is_unspecified() && (host == bound || IpAddr::is_loopback(&host)) => host,
@@ -388,14 +397,27 @@ fn namesrv_config(broker: &BrokerConfig) -> NamesrvConfig {
         saved.inspect_err(|error| tracing::warn!("using the NameServer's defaults: {error}")).unwrap_or_default();
     config.listen_port = first.port;
     config.outside_port = broker.namesrv_outside_port;
-    config.bind_address = ip.to_string();
+    config.bind_address.0 = Some(ip);
     config.kv_path = dir.join("kvConfig.json");
     config.store_path = store_path;
     config.security = broker.security.clone();
     // Disable the NameServer's authentication if the configuration defines no user, because the broker could not sign
     // its registration.
     config.security.authentication &= broker.security.check_without_users().is_ok();
+    let cluster = Arc::new(broker.cluster_name.clone().into());
+    config.security.users_of = Some(LocalBroker { store_root: broker.store_root.clone(), cluster });
     config
+}
+
+/// A broker with users listens on all addresses, and clients need its NameServer there too.
+fn check_namesrv_has_users(broker: &BrokerConfig, namesrv: &NamesrvConfig) -> Result<(), String> {
+    if broker.bind_address.0.is_some() || !broker.has_users() || namesrv.security.authentication {
+        return Ok(());
+    }
+    Err("the broker has users, but its NameServer can have none without authenticationEnabled and \
+         initAuthenticationUser. Add the line bindAddress=0.0.0.0 to let anyone who reaches the NameServer list topics \
+         and change routes, or secure both with `uringmq admin secure`"
+        .to_owned())
 }
 
 /// Reads what `updateNamesrvConfig` has saved. The environment is the broker's, so it does not apply.
@@ -428,21 +450,35 @@ mod tests {
         let beside = |addr: &str| {
             namesrv_config(&broker(&format!("storePathRootDir=/d\nnamesrvAddr={addr}"))).listen_addr().to_string()
         };
-        assert_eq!(beside("127.0.0.1:19876"), "0.0.0.0:19876");
-        assert_eq!(beside("[::1]:9876"), "[::]:9876");
-        assert_eq!(beside("127.0.0.1:19876\nbindAddress=127.0.0.1"), "127.0.0.1:19876");
+        assert_eq!(beside("127.0.0.1:19876"), "127.0.0.1:19876");
+        assert_eq!(beside("[::1]:9876"), "[::1]:9876");
+        assert_eq!(beside("127.0.0.1:19876\nbindAddress=0.0.0.0"), "0.0.0.0:19876");
+        assert_eq!(beside("[::1]:9876\nbindAddress=0.0.0.0"), "[::]:9876");
         assert_eq!(beside("localhost:1;other:2\nbindAddress=10.1.2.3"), "127.0.0.1:1");
         assert_eq!(beside("10.1.2.3:9876\nbindAddress=10.1.2.3"), "10.1.2.3:9876");
-        assert_eq!(beside("10.1.2.3:9876"), "0.0.0.0:9876");
-        assert_eq!(beside("some.host:9876"), "0.0.0.0:9876");
+        assert_eq!(beside("some.host:9876\nbindAddress=0.0.0.0"), "0.0.0.0:9876");
     }
 
-    /// The container image runs `standalone` with this file and publishes the NameServer port, so loopback would not
-    /// work.
     #[test]
-    fn the_sample_configuration_serves_routes_on_all_interfaces() {
+    fn a_name_server_without_users_is_not_opened_by_those_of_its_broker() {
+        let check = |text: &str| {
+            let config = broker(&format!("{STANDALONE}{text}"));
+            check_namesrv_has_users(&config, &namesrv_config(&config))
+        };
+        for text in ["aclEnable=true", "authenticationEnabled=true"] {
+            assert!(check(text).unwrap_err().contains("bindAddress=0.0.0.0"), "{text}");
+            assert!(check(&format!("{text}\nbindAddress=0.0.0.0")).is_ok(), "{text}");
+        }
+        let user = r#"initAuthenticationUser={"username":"root","password":"secret"}"#;
+        assert!(check("").is_ok() && check(&format!("authenticationEnabled=true\n{user}")).is_ok());
+    }
+
+    #[test]
+    fn the_sample_configuration_is_closed_and_synced() {
         let sample = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/broker.conf")).unwrap();
-        assert_eq!(namesrv_config(&broker(&sample)).listen_addr().to_string(), "0.0.0.0:9876");
+        let config = broker(&sample);
+        assert!(config.listen_addr().ip().is_loopback() && namesrv_config(&config).listen_addr().ip().is_loopback());
+        assert_eq!(config.get("flushDiskType", 1).as_deref(), Some("SYNC_FLUSH"));
     }
 
     #[test]
@@ -486,7 +522,7 @@ mod tests {
             None,
             &exposure(&config),
         );
-        assert!(text.contains("\nopen     these ports listen on all interfaces, and anyone"), "{text}");
+        assert!(text.contains("\nclosed   without users, only this host"), "{text}");
         assert!(text.lines().count() == 6 && text.contains("\nconsole  http://127.0.0.1:5557/\n"), "{text}");
         assert!(text.lines().last().unwrap().starts_with("uringmq ready"));
     }

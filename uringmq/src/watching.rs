@@ -1,12 +1,13 @@
 //! Services common to all server processes: signal handling, log summaries, the HTTP port and systemd notifications.
 use sd_notify::NotifyState;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use tracing::{info, warn};
 use uringmq_broker::base::stop_signal::{self, StopHandle};
 use uringmq_broker::config::BrokerConfig;
 use uringmq_console::{Password, Settings};
-use uringmq_monitor::{ConsoleConfig, MonitorConfig, Watch, logs};
+use uringmq_monitor::{MonitorConfig, Watch, logs};
+use uringmq_security::SecurityConfig;
 use uringmq_store::store_files;
 
 /// Sets up logging, and logs the configuration warnings.
@@ -15,39 +16,38 @@ pub(crate) fn start_log(config: &MonitorConfig, warnings: &[String]) {
     warnings.iter().chain(&config.extra_labels().1).for_each(|warning| warn!("{warning}"));
 }
 
-/// The settings of the HTTP port.
-pub(crate) struct Http {
-    settings: Settings,
-    /// The keys that restrict the port. Only a broker has them, because only its port exposes topic and group names.
-    restrictions: Option<ConsoleConfig>,
-}
-
 /// Builds the HTTP settings for a process's main server and the servers embedded in it (`inside`).
 pub(crate) fn http<'a>(
     monitor: &'a MonitorConfig,
-    bind_address: &str,
+    security: &SecurityConfig,
+    bind_ip: IpAddr,
     inside: impl IntoIterator<Item = &'a Watch>,
-) -> Http {
-    let servers = [&monitor.watch].into_iter().chain(inside).cloned().collect();
-    let settings = Settings { monitor: monitor.clone(), bind_address: bind_address.to_owned(), servers, console: None };
-    Http { settings, restrictions: None }
+) -> Settings {
+    Settings {
+        monitor: monitor.clone(),
+        bind_ip,
+        allowed_hosts: String::new(),
+        metrics_token: security.metrics_token.clone(),
+        servers: [&monitor.watch].into_iter().chain(inside).cloned().collect(),
+        console: None,
+    }
 }
 
-pub(crate) fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<Item = &'a Watch>) -> Http {
+pub(crate) fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<Item = &'a Watch>) -> Settings {
     let password = Password {
         configured: config.console.password.clone(),
         file: store_files::CONSOLE_PASSWORD.path(&config.store_root),
     };
-    let settings = Settings {
-        console: if config.console.is_enabled { Some(password) } else { None },
-        ..http(&config.monitor, &config.bind_address, inside).settings
-    };
-    Http { settings, restrictions: Some(config.console.clone()) }
+    Settings {
+        console: config.console.is_enabled.then_some(password),
+        allowed_hosts: config.console.allowed_hosts.clone(),
+        ..http(&config.monitor, &config.security, config.listen_addr().ip(), inside)
+    }
 }
 
 /// Starts signal handling, log summaries and the HTTP port. Must be called before any other thread exists. Returns the
 /// shutdown handle that signals trigger, and the HTTP address if the port is open.
-pub(crate) fn start(http: Http) -> io::Result<(StopHandle, Option<SocketAddr>)> {
+pub(crate) fn start(http: Settings) -> io::Result<(StopHandle, Option<SocketAddr>)> {
     Ok((handle_signals()?, open_http(http)))
 }
 
@@ -60,11 +60,11 @@ pub(crate) fn handle_signals() -> io::Result<StopHandle> {
 }
 
 /// The second half of [`start`].
-pub(crate) fn open_http(Http { settings, restrictions }: Http) -> Option<SocketAddr> {
+pub(crate) fn open_http(settings: Settings) -> Option<SocketAddr> {
     if !settings.monitor.serves_http() {
         return None;
     }
-    let opened = uringmq_console::start(settings, restrictions.as_ref());
+    let opened = uringmq_console::start(settings);
     match &opened {
         Ok(addr) => info!(%addr, "HTTP port is open"),
         Err(error) => warn!("running without metrics and console: {error} (metricsPromExporterPort)"),

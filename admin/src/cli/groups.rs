@@ -110,7 +110,7 @@ pub(super) struct UpdateSubGroupArgs {
     /// Whether the group may broadcast [default: false]
     #[arg(id = "consumeBroadcastEnable", short = 'd', long, value_parser = boolean())]
     consume_broadcast_enable: Option<Parsed<bool>>,
-    /// Whether the group consumes in order [default: false]
+    /// Whether gRPC consumers keep the order [default: on FIFO and ordered topics]
     #[arg(id = "consumeMessageOrderly", short = 'o', long, value_parser = boolean())]
     consume_message_orderly: Option<Parsed<bool>>,
     /// The number of queues in the group's retry topic [default: 1]
@@ -159,6 +159,7 @@ fn update(cluster: &Cluster, args: &UpdateSubGroupArgs) -> Result<Vec<Changed>> 
         set(&mut config.consume_from_min_enable, from_min);
         set(&mut config.consume_broadcast_enable, broadcasts);
         set(&mut config.consume_message_orderly, orderly);
+        set(&mut config.ignores_order, orderly.map(|is_ordered| !is_ordered));
         set(&mut config.retry_queue_nums, retry_queues);
         set(&mut config.retry_max_times, retries);
         set(&mut config.group_retry_policy, policy.clone());

@@ -2,7 +2,7 @@
 use super::error::{Error, Result};
 use super::passwords;
 use super::render::visible;
-use crate::cluster::Cluster;
+use crate::cluster::{self, Cluster};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -33,14 +33,18 @@ pub(super) struct Connection {
     /// A file with the password of that user
     #[arg(global = true, long, value_name = "FILE", requires = "user")]
     user_password_file: Option<String>,
-    /// Connect by TLS; without --tls-ca, accept any certificate
+    /// Connect by TLS; without --tls-ca, verify the servers with the system's CAs
     #[arg(global = true, long)]
     tls: bool,
+    /// Connect by TLS, and accept any certificate
+    #[arg(global = true, long, conflicts_with_all = ["tls_ca", "tls_hosts"])]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tls_insecure: bool,
     /// Connect by TLS, and verify the servers with this CA certificate
     #[arg(global = true, long, value_name = "FILE")]
     tls_ca: Option<String>,
-    /// A server's certificate must be valid for one of these hosts
-    #[arg(global = true, long, value_name = "HOST,HOST", requires = "tls_ca", value_parser = checked_hosts)]
+    /// A server's certificate must be valid for one of these hosts [default without --tls-ca: those of -n]
+    #[arg(global = true, long, value_name = "HOST,HOST", value_parser = checked_hosts)]
     tls_hosts: Option<String>,
     /// Connect by TLS, and present this client certificate
     #[arg(global = true, long, value_name = "FILE", requires = "tls_key")]
@@ -57,18 +61,26 @@ fn checked_hosts(text: &str) -> std::result::Result<String, String> {
     Hosts::read(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
+/// The hosts of a list of NameServers, separated by commas.
+fn hosts_of(namesrv: &str) -> String {
+    let addresses = cluster::name_servers(namesrv);
+    let hosts = addresses.iter().filter_map(|address| Some(address.rsplit_once(':')?.0.trim_matches(['[', ']'])));
+    Vec::from_iter(hosts).join(",")
+}
+
 impl Connection {
     /// Returns these options, completed from the profile `saved`. Options that belong together (the user and password
     /// file, the client certificate and key, the CA and hosts) all come from the same source.
     pub(crate) fn or(&self, saved: &Self) -> Self {
         let user = if self.credentials.is_some() || self.user.is_some() { self } else { saved };
         let key = if self.tls_cert.is_some() { self } else { saved };
-        let trust = if self.tls_ca.is_some() { self } else { saved };
+        let trust = if self.tls_ca.is_some() || self.tls_insecure { self } else { saved };
         Connection {
             namesrv_addr: self.namesrv_addr.clone().or_else(|| saved.namesrv_addr.clone()),
             tls: self.tls || saved.tls,
             tls_ca: trust.tls_ca.clone(),
-            tls_hosts: trust.tls_hosts.clone(),
+            tls_hosts: self.tls_hosts.clone().or_else(|| trust.tls_hosts.clone()),
+            tls_insecure: trust.tls_insecure && self.tls_hosts.is_none(),
             tls_cert: key.tls_cert.clone(),
             tls_key: key.tls_key.clone(),
             tls_key_password_file: key.tls_key_password_file.clone(),
@@ -77,7 +89,7 @@ impl Connection {
     }
 
     fn uses_tls(&self) -> bool {
-        self.tls || self.tls_ca.is_some() || self.tls_cert.is_some()
+        self.tls || self.tls_insecure || self.tls_ca.is_some() || self.tls_hosts.is_some() || self.tls_cert.is_some()
     }
 
     /// Returns the profile `saved` with these options, with absolute paths, and with `tls` set if another option
@@ -86,7 +98,7 @@ impl Connection {
         let mut all = self.or(saved);
         all.tls = all.uses_tls();
         // A new CA must not end the check of the hosts.
-        all.tls_hosts = all.tls_hosts.or_else(|| saved.tls_hosts.clone());
+        all.tls_hosts = all.tls_hosts.or_else(|| saved.tls_hosts.clone()).filter(|_| !all.tls_insecure);
         let Connection { credentials, user_password_file, tls_ca, tls_cert, tls_key, tls_key_password_file, .. } =
             &mut all;
         for path in
@@ -100,8 +112,8 @@ impl Connection {
     /// Creates the cluster client. `namesrv` is used only if these options name no NameServer.
     pub(crate) fn client(&self, namesrv: Option<&str>) -> Result<Cluster> {
         let credentials = self.credentials()?;
-        let transport = self.transport()?;
-        Ok(Cluster::new(self.namesrv_addr.as_deref().or(namesrv).unwrap_or(NAMESRV_DEFAULT), transport, credentials))
+        let namesrv = self.namesrv_addr.as_deref().or(namesrv).unwrap_or(NAMESRV_DEFAULT);
+        Ok(Cluster::new(namesrv, self.transport(namesrv)?, credentials))
     }
 
     fn credentials(&self) -> Result<Option<Credentials>> {
@@ -116,7 +128,7 @@ impl Connection {
         })
     }
 
-    fn transport(&self) -> Result<Arc<Transport>> {
+    fn transport(&self, namesrv: &str) -> Result<Arc<Transport>> {
         if !self.uses_tls() {
             return Ok(Arc::default());
         }
@@ -126,9 +138,11 @@ impl Connection {
         tls.trusted_for_servers = path(&self.tls_ca);
         tls.client_chain = path(&self.tls_cert);
         tls.client_key = path(&self.tls_key);
-        if let Some(hosts) = &self.tls_hosts {
-            tls.node_hosts =
-                Hosts::read(hosts).map_err(|_| Error::Usage("the profile's tlsHosts is not a list of hosts"))?;
+        tls.trusts_system = self.tls_ca.is_none() && !self.tls_insecure;
+        // A public CA signs for anyone, so its certificate proves nothing without a name.
+        if let Some(hosts) = self.tls_hosts.clone().or_else(|| tls.trusts_system.then(|| hosts_of(namesrv))) {
+            let hosts = Hosts::read(&hosts).ok().filter(|hosts| !hosts.is_empty());
+            tls.node_hosts = hosts.ok_or(Error::Usage("the hosts of the servers' certificates are not valid"))?;
         }
         if let Some(path) = &self.tls_key_password_file {
             tls.client_key_password = passwords::from_file("tls-key-password-file", path)?.as_str().into();

@@ -4,7 +4,7 @@ use super::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
 use super::output::{Output, warn_unless};
 use super::targets::{Changed, Targets, brokers_with, change_each, cluster_or_only, masters_of};
 use crate::cluster::rows::{merged_subscriptions, merged_topics};
-use crate::cluster::settings::{Edit, set};
+use crate::cluster::settings::{Edit, check_all_are_read, new_topic, set};
 use crate::cluster::{Cluster, parse};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use uringmq_monitor::report::{Scope, is_system_topic};
 use uringmq_proto::body::stats::{TopicList, TopicStatsTable};
 use uringmq_proto::body::topic::TopicConfig;
-use uringmq_proto::codes::request;
+use uringmq_proto::codes::{request, response};
 use uringmq_proto::names;
 
 #[derive(Subcommand)]
@@ -88,10 +88,17 @@ impl TopicListArgs {
 }
 
 fn list(cluster: &Cluster, args: &TopicListArgs) -> Result<BTreeSet<String>> {
-    let all: TopicList = parse(&cluster.ask_namesrv(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[])?)?;
+    let all: Vec<String> = match cluster.ask_namesrv(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[]) {
+        // The brokers know every user, and name the topics that this one may read.
+        Err(failure) if failure.code == Some(response::NO_PERMISSION) => {
+            let topics = cluster.reports(&Scope::All)?.into_iter().flat_map(|report| report.topics);
+            topics.map(|topic| topic.name.to_string()).collect()
+        }
+        listed => parse::<TopicList>(&listed?)?.topic_list.into_iter().collect(),
+    };
     cluster.warn_of_missing(None, None);
     let is_wanted = args.filter(cluster)?;
-    Ok(all.topic_list.into_iter().filter(|topic| is_wanted(topic)).collect())
+    Ok(all.into_iter().filter(|topic| is_wanted(topic)).collect())
 }
 
 #[derive(Serialize)]
@@ -282,9 +289,17 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     };
     let edit = Edit { name: &args.topic, apply, attributes: args.attributes.as_deref(), merges: !args.replace };
     let masters = args.targets.masters(cluster)?;
+    let current = Vec::from_iter(masters.iter().filter_map(|it| cluster.topic_config(&it.address, edit.name).ok()));
+    for config in current.iter().filter(|_| edit.merges) {
+        let kept = config.clone().unwrap_or_else(|| new_topic(edit.name));
+        check_all_are_read(read, write, &kept)?;
+    }
     let ordered = RefCell::new(BTreeMap::new());
     cluster.warn_if_edit_moves_keys(&masters, &edit);
     out.print_warnings();
+    if !order.unwrap_or(edit.merges) && current.iter().flatten().any(|config| config.order) {
+        cluster.withdraw_order(edit.name)?;
+    }
     let done = change_each(&masters, |address| {
         let is_new = args.merge && matches!(cluster.topic_config(address, edit.name), Ok(None));
         let (remark, config) = cluster.edit_topic(address, &edit)?;
@@ -298,10 +313,15 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     let ordered = ordered.into_inner();
     let may_change_order = args.replace || write.is_some() || order.is_some();
     if may_change_order && let Some(first) = ordered.values().next() {
+        let mut queues = BTreeMap::new();
         let named =
             if args.targets.broker_addr.is_some() { brokers_with(cluster, &args.topic, None)? } else { masters };
-        let queues = named.into_iter().map(|broker| (broker.name, *ordered.get(&broker.address).unwrap_or(first)));
-        cluster.publish_order(&args.topic, &queues.collect())?;
+        for broker in named {
+            let unchanged = || Some(cluster.topic_config(&broker.address, edit.name).ok()??.write_queue_nums);
+            let count = ordered.get(&broker.address).copied().or_else(unchanged).unwrap_or(*first);
+            queues.insert(broker.name, count);
+        }
+        cluster.publish_order(&args.topic, &queues)?;
     }
     Ok(done)
 }

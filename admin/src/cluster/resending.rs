@@ -13,7 +13,6 @@ use super::{Broker, Cluster, Failure, Outcome, none_if_code};
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap};
 use uringmq_proto::codes::response;
-use uringmq_proto::message::prop;
 use uringmq_proto::names;
 
 /// The queues that a group's dead letters are sent to.
@@ -82,21 +81,12 @@ impl<'a> Targets<'a> {
         Ok(lane)
     }
 
-    /// A pop applies the group's present filter to its retries too, so it would drop a copy that no longer matches.
+    /// Apache's broker, and a remoting client that pops, would drop a copy that no longer matches the group's filter.
     fn check_filter(&mut self, letter: &Message) -> Outcome<()> {
         let Some(topic) = letter.first_topic() else { return Ok(()) };
         let group = self.group;
         if !self.filters.contains_key(topic) {
             let filter = self.filter_of_retries(&letter.broker, topic).ok().flatten();
-            // An ordered message is never retried, so it lacks `FIRST_POP_TIME`. But only gRPC clients, which pop,
-            // forward one to the dead letters.
-            let was_popped =
-                [prop::FIRST_POP_TIME, prop::SHARDING_KEY].iter().any(|name| letter.property(name).is_some());
-            if filter.is_none() && was_popped {
-                self.cluster.warn(format!(
-                    "the filter of group {group} on topic {topic} is unknown, as when no member is connected; it will skip the letters that it no longer subscribes to"
-                ));
-            }
             self.filters.insert(topic.to_owned(), filter.unwrap_or_default());
         }
         if self.filters[topic].matches(letter) {

@@ -141,10 +141,8 @@ impl Cluster {
             self.check_moves_back(holders, header)?;
         }
         if header.offset < 0 && header.timestamp_ms > now_ms() + FUTURE_MS_MIN {
-            self.warn(format!(
-                "{} lies in the future, so the whole backlog is skipped",
-                time::show(header.timestamp_ms.min(SHOWN_MS_MAX))
-            ));
+            let time = time::show(header.timestamp_ms.min(SHOWN_MS_MAX));
+            return Err(format!("{time} lies in the future; to skip the whole backlog, give the time `now`").into());
         }
         let mut reset = Reset { queues: Vec::new(), effect: Effect::NONE };
         for holder in holders {

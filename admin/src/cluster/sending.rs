@@ -186,14 +186,14 @@ impl<'a> Sender<'a> {
         properties
     }
 
-    /// A copy keeps its id and key, so a topic with `dedup.window` would drop it as a resend of its original. The
+    /// A copy keeps its id and key, so its topic could drop it as a resend of its original. The
     /// stamp `DEDUP_COPY` tells the broker to store it.
     fn mark_as_copy(&self, properties: &mut String) {
         let look_up = || match self.cluster.topic_config(&self.broker.address, &self.topic) {
             Ok(config) => config.is_some_and(|config| config.dedup_window_s() > 0),
             Err(_) => true,
         };
-        if *self.may_deduplicate.get_or_init(look_up) {
+        if message::property(properties, prop::DEDUP_KEY).is_some() || *self.may_deduplicate.get_or_init(look_up) {
             *properties = message::without(properties, &[prop::DEDUP_STAMP, prop::DEDUP_OF]);
             message::push_property(properties, prop::DEDUP_STAMP, message::DEDUP_COPY);
         }

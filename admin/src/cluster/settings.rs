@@ -52,6 +52,15 @@ pub(crate) fn new_group(name: &str) -> SubscriptionGroupConfig {
     }
 }
 
+/// Refuses a change of one number of queues that would let producers write where no consumer reads.
+pub(crate) fn check_all_are_read(read: Option<i32>, write: Option<i32>, kept: &TopicConfig) -> Outcome<()> {
+    let is_one_given = read.is_some() != write.is_some();
+    if is_one_given && write.unwrap_or(kept.write_queue_nums) > read.unwrap_or(kept.read_queue_nums) {
+        return Err("consumers would not read all queues that producers write to; change the read and the write queues together".into());
+    }
+    Ok(())
+}
+
 impl Cluster {
     pub(crate) fn broker_config(&self, address: &str) -> Outcome<Config> {
         self.server_config(address, request::GET_BROKER_CONFIG, &[])
@@ -103,6 +112,12 @@ impl Cluster {
         let value = Vec::from_iter(queues.iter().map(|(broker, count)| format!("{broker}:{count}"))).join(";");
         let ext = [("namespace", names::ORDER_NAMESPACE.into()), ("key", topic.into()), ("value", value.into())];
         self.update_name_servers(request::PUT_KV_CONFIG, &ext)
+    }
+
+    /// Removes that list. Call it before the topic's own flag is cleared, which brokers set again from the list.
+    pub(crate) fn withdraw_order(&self, topic: &str) -> Outcome<()> {
+        let ext = [("namespace", names::ORDER_NAMESPACE.into()), ("key", topic.into())];
+        self.update_name_servers(request::DELETE_KV_CONFIG, &ext)
     }
 
     /// Creates or updates a group on one broker. Returns the broker's remark.

@@ -185,7 +185,7 @@ impl Cluster {
         let changed = changes::each(&targets, |address| self.send_change(address, change))?;
         if let Some(name) = stays_elsewhere {
             self.warn(format!(
-                "the NameServers and controllers cannot learn of this change. They accept {name} with the password of \
+                "separate NameServers and controllers cannot learn of this change. They accept {name} with the password of \
                  initAuthenticationUser in their files, until you change that and restart them"
             ));
         }

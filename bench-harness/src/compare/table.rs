@@ -180,7 +180,7 @@ pub(super) fn notes(measured: &Measured, sides: &[&'static str]) -> String {
         out += &format!(" The whole machine paused in {paused} of the counted rounds.");
     }
     if sides.contains(&"memory") {
-        out += " UringMQ acknowledges after the write by default (asyncFlushAck=WRITE), and from memory with asyncFlushAck=MEMORY.";
+        out += " Under ASYNC_FLUSH, UringMQ acknowledges after the write (asyncFlushAck=WRITE), or from memory with asyncFlushAck=MEMORY.";
     }
     out
 }

@@ -17,18 +17,30 @@ pub(crate) struct Login {
     /// Sign requests with the accessKey and secretKey of this file, which has the form of mqadmin's tools.yml
     #[arg(long, value_name = "FILE")]
     credentials: Option<PathBuf>,
-    /// Connect by TLS, and accept any certificate
+    /// Connect by TLS; without --credentials, any certificate is accepted
     #[arg(long)]
     tls: bool,
+    /// Connect by TLS, and verify the server with the CA certificates in this file
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
 }
 
 impl Login {
     pub(crate) fn apply(self) -> Result<(), BenchError> {
+        if self.tls && self.credentials.is_some() && self.tls_ca.is_none() {
+            let why = "an impostor could replay signed requests; name the server's CA with --tls-ca";
+            return Err(BenchError::Process(why.to_owned()));
+        }
         let open = || {
             let credentials = self.credentials.as_deref().map(Credentials::from_file).transpose();
-            Transport::for_client(credentials.map_err(io::Error::other)?, self.tls).map_err(io::Error::other)
+            let credentials = credentials.map_err(io::Error::other)?;
+            match self.tls_ca {
+                Some(authority) => Transport::for_verifying_client(credentials, authority),
+                None => Transport::for_client(credentials, self.tls),
+            }
+            .map_err(io::Error::other)
         };
-        let transport = open().map_err(BenchError::io("--credentials"))?;
+        let transport = open().map_err(BenchError::io("--credentials or --tls-ca"))?;
         TRANSPORT.get_or_init(|| transport);
         Ok(())
     }

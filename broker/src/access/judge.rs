@@ -4,6 +4,7 @@ use super::Access;
 use crate::base::error::BrokerError;
 use crate::shard::Shard;
 use std::net::IpAddr;
+use uringmq_proto::codes::response;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
@@ -133,8 +134,7 @@ impl Judge<'_> {
         let is_real = |(group, topic): &(&str, &str)| {
             named_group == Some(group) || (exists && is_group(group) && self.shard.topic(topic).is_some())
         };
-        let mut splits =
-            owner.match_indices('_').map(|(at, _)| (&owner[..at], &owner[at + 1..])).filter(is_real).peekable();
+        let mut splits = splits(owner).filter(is_real).peekable();
         if splits.peek().is_none() { self.group(owner, actions) } else { splits.try_for_each(popped) }
     }
 
@@ -197,5 +197,29 @@ impl Judge<'_> {
 
     pub(super) fn reply_topic(&self) -> String {
         names::reply_topic(&self.shard.config.borrow().cluster_name)
+    }
+}
+
+/// The groups and topics whose POP retry topic would be the retry topic of the group `owner`.
+fn splits(owner: &str) -> impl Iterator<Item = (&str, &str)> {
+    owner.match_indices('_').map(|(at, _)| (&owner[..at], &owner[at + 1..]))
+}
+
+/// Refuses a new group whose retry topic holds another group's POP retries, because rights on the new group would then
+/// open them. `_` in the older form of such a name makes it ambiguous.
+pub(crate) fn check_new_group(shard: &Shard, name: &str) -> Verdict {
+    let is_group = |name: &str| shard.groups.borrow().get(name).is_some();
+    if !shard.get::<Access>().keeper.authorizes() || is_group(name) || shard.topic(&names::retry_topic(name)).is_none()
+    {
+        return Ok(());
+    }
+    match splits(name).find(|(group, topic)| is_group(group) && shard.topic(topic).is_some()) {
+        Some(_) => Err(BrokerError::refused(
+            response::NO_PERMISSION,
+            format!(
+                "%RETRY%{name} has the retries of another group, so a super user must create {name} with updateSubGroup"
+            ),
+        )),
+        None => Ok(()),
     }
 }

@@ -20,6 +20,9 @@ pub enum BrokerError {
     NoTopic(String),
     #[error("subscription group [{0}] does not exist")]
     NoGroup(String),
+    /// A send must go to the control shard first; see `TopicConfig::has_dedup_keys`. No client gets this.
+    #[error("the topic has had no DEDUP_KEY yet")]
+    FirstDedupKey,
     /// SYSTEM_BUSY; the text begins with a bracketed tag, such as `[OVERLOAD]` or `[REJECTREQUEST]`.
     #[error("{0}")]
     Busy(Cow<'static, str>),

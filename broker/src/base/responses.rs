@@ -9,7 +9,7 @@ use uringmq_tier::TierError;
 pub(crate) fn code_of(e: &BrokerError) -> i32 {
     match e {
         BrokerError::UnknownCode(_) => code::REQUEST_CODE_NOT_SUPPORTED,
-        BrokerError::Header(_) | BrokerError::Body(_) => code::SYSTEM_ERROR,
+        BrokerError::Header(_) | BrokerError::Body(_) | BrokerError::FirstDedupKey => code::SYSTEM_ERROR,
         BrokerError::NoTopic(_) => code::TOPIC_NOT_EXIST,
         BrokerError::NoGroup(_) => code::SUBSCRIPTION_GROUP_NOT_EXIST,
         BrokerError::Busy(_) => code::SYSTEM_BUSY,

@@ -2,6 +2,7 @@
 use super::{BrokerConfig, HostPort, Machine};
 use std::net::{IpAddr, Ipv4Addr};
 use uringmq_proto::settings::listed::Fault;
+use uringmq_security::binding::is_for_others;
 
 const NAME_BYTES_MAX: usize = 253;
 
@@ -39,6 +40,22 @@ impl BrokerConfig {
         self.moved_to.load().as_deref().map(HostPort::to_string)
     }
 
+    /// Refuses to listen on loopback by default if the settings involve other hosts.
+    pub(super) fn check_reach(&self) -> Result<(), Fault> {
+        let has_remote = |addresses: &[HostPort]| addresses.iter().any(|address| is_for_others(&address.host));
+        let signs = [
+            ("brokerIP1", is_for_others(&self.broker_ip1)),
+            ("brokerIP2", is_for_others(&self.broker_ip2)),
+            ("outsideAddress", !self.outside_address.is_empty()),
+            ("namesrvOutsidePort", self.namesrv_outside_port != 0),
+            ("namesrvAddr", has_remote(&self.namesrv_addr.0)),
+            ("fetchNamesrvAddrByAddressServer", self.namesrv_by_address_server),
+            ("controllerAddr", has_remote(&self.controller_addr.0)),
+            ("haMasterAddress", has_remote(self.ha_master_address.parse().ok().as_slice())),
+        ];
+        self.bind_address.check(self.has_users(), signs.into_iter().chain(self.security.signs_of_other_hosts()))
+    }
+
     pub(super) fn check_outside_address(&self) -> Result<(), String> {
         if self.outside_address.is_empty() {
             return Ok(());
@@ -53,7 +70,7 @@ impl BrokerConfig {
     /// Gives `brokerIP1`, the host for clients, and `brokerIP2`, the host for replication, their defaults. Also sets
     /// `store_ip`, the address in records.
     pub(super) fn complete_addresses(&mut self, machine: &Machine, warnings: &mut Vec<String>) -> Result<(), Fault> {
-        let bound = self.bind_address.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified());
+        let bound = Some(self.bind_ip()).filter(|ip| !ip.is_unspecified());
         let own = bound.or_else(|| machine.own_address());
         let own_or_loopback = own.unwrap_or(Ipv4Addr::LOCALHOST.into());
         let mut resolve = |key: &'static str, host: &str| -> Result<Option<IpAddr>, Fault> {
@@ -80,7 +97,8 @@ impl BrokerConfig {
             warnings.extend(other_family_warning("brokerIP1", &self.broker_ip1, bound));
             warnings.extend(other_family_warning("brokerIP2", &self.broker_ip2, bound));
         }
-        if resolved.is_some_and(|ip| ip.is_loopback() || ip.is_unspecified()) {
+        let is_closed = bound.is_some_and(|ip| ip.is_loopback());
+        if !is_closed && resolved.is_some_and(|ip| ip.is_loopback() || ip.is_unspecified()) {
             warnings.push(self.unreachable_warning());
         }
         Ok(())

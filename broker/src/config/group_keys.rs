@@ -4,6 +4,7 @@
 //! (`control/settings.rs`). A value that needs a restart stays *pending* until then: it is listed in `pending`, and the
 //! running value remains.
 use super::group::file::{self, Stored};
+use super::group::members::{Member, Own};
 use super::group::table::{Keys, Table, Values};
 use super::group::{GroupSettings, members};
 use super::{BrokerConfig, BrokerRole, Effect};
@@ -41,6 +42,21 @@ impl BrokerConfig {
         GROUP_KEYS.contains_key(key) && !(self.has_own_retention() && is_retention(key))
     }
 
+    /// Whether this broker's own value of a key counts for the group. The default of `inSyncReplicas` follows the role, so
+    /// a change to a role that waits for no slave must not pass for an edit.
+    pub(crate) fn has_say_in(&self, key: &str, own: &Own) -> bool {
+        let is_unwritten = !self.is_given(key) && !own.is_requested(key);
+        let is_idle_quorum = key == "inSyncReplicas" && is_unwritten && !self.controller_mode && !self.counts_copies();
+        self.follows_group(key) && !is_idle_quorum
+    }
+
+    /// Describes this broker as a member of its group, with the values in which it has a say.
+    pub(crate) fn as_member(&self, own: &Own, address: String, id: Option<i64>) -> Member {
+        let mut member = own.as_member(address, id);
+        member.values.iter_mut().for_each(|values| values.retain(|key, _| self.has_say_in(key, own)));
+        member
+    }
+
     /// Reads the stored settings at the start, and puts them in force. Blocking.
     pub(crate) fn open_group_settings(&mut self) {
         let (mut stored, are_equal) = file::load(&self.store_root);
@@ -57,7 +73,7 @@ impl BrokerConfig {
         if self.role != BrokerRole::Slave {
             // `settle` only needs to know whether the master was elected, not its address or its real id.
             let id = if self.controller_mode { Some(0) } else { None };
-            let own = stored.own.as_member(String::new(), id);
+            let own = self.as_member(&stored.own, String::new(), id);
             members::settle(&mut expected.table, &GROUP_KEYS, &own, &stored.others);
         }
         self.put_group_values(&expected);

@@ -1,6 +1,6 @@
 //! The table of supported keys. Each entry gives the name, type, default, when a change takes effect, the limit and a
 //! description. The configuration struct, its parsing and printing, run-time updates and `docs/reference/configuration.md` are
-//! all generated from this table. Names and defaults are those of Apache RocketMQ 5.5.0 unless the description says
+//! all generated from this table. Names are those of Apache RocketMQ 5.5.0 unless the description says
 //! "UringMQ only".
 use super::group::GroupSettings;
 use super::memory::CACHE_BYTES_DEFAULT;
@@ -8,7 +8,7 @@ use super::rates::Rates;
 use super::values::{
     AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, RequestMode, TopicNames,
 };
-use super::{IoMode, QUEUES_MAX, TIMER_PRECISION_MAX_MS};
+use super::{IoMode, QUEUES_MAX, TIMER_PRECISION_MAX_MS, UNLIMITED_CHECKS};
 use arc_swap::ArcSwap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -19,6 +19,7 @@ use uringmq_proto::settings::update::Pending;
 use uringmq_proto::{frame, ha, listed_config};
 use uringmq_remoting::listener::CONNECTIONS_DEFAULT_MAX;
 use uringmq_runtime::IoBackend;
+use uringmq_security::binding::BindAddress;
 use uringmq_security::{AclConfig, SecurityConfig, Transport};
 
 /// The upper limit of `maxMessageSize`: the largest frame minus the space reserved for the request header.
@@ -65,13 +66,13 @@ listed_config! {
     "brokerClusterName" => cluster_name: String = "DefaultCluster".to_owned(), Restart, Limit::Name(108);
     /// 0 for a master, above 0 for a slave.
     "brokerId" => broker_id: i64 = 0, Restart;
-    /// A SYNC_MASTER waits for `inSyncReplicas` copies before it acknowledges a message.
+    /// A SYNC_MASTER waits for `inSyncReplicas` copies before it acknowledges a message. So does a master without this key.
     "brokerRole" => role: BrokerRole = BrokerRole::AsyncMaster, Restart;
-    /// The host name or address given to clients, as written. Empty: `bindAddress`, or else the source address of the
-    /// default route. An update changes a lone broker's route at once.
+    /// The host name or address given to clients, as written. Empty: the address that it listens on, or else the source
+    /// address of the default route. An update changes a lone broker's route at once.
     "brokerIP1" => broker_ip1: String = String::new(), Restart;
-    /// The host name or address given to slaves. Empty: `bindAddress`, or else `brokerIP1` if that is an address of this
-    /// host, or else the source address of the default route.
+    /// The host name or address given to slaves. Empty: the address that it listens on, or else `brokerIP1` if that is an
+    /// address of this host, or else the source address of the default route.
     "brokerIP2" => broker_ip2: String = String::new(), Restart;
     /// The port for clients; the fast (VIP) port is 2 below it. 0 takes a free port. An update changes a lone broker's
     /// route at once.
@@ -82,8 +83,9 @@ listed_config! {
     "outsideAddress" => outside_address: String = String::new(), AtOnce;
     /// UringMQ only. The outside port of the NameServer in `standalone` and `node`. 0: none.
     "namesrvOutsidePort" => namesrv_outside_port: u16 = 0, Restart;
-    /// The IP address that all ports are bound to. `0.0.0.0` stands for every IPv4 and IPv6 address.
-    "bindAddress" => bind_address: String = "0.0.0.0".to_owned(), Restart;
+    /// The IP address that all ports are bound to. `0.0.0.0` stands for every IPv4 and IPv6 address. Empty: all
+    /// with `authenticationEnabled` or `aclEnable`, and otherwise [loopback](addresses.md#listening).
+    "bindAddress" => bind_address: BindAddress = BindAddress::default(), Restart;
     /// The NameServers. The flag `-n` overrides it; `NAMESRV_ADDR` is used if it is empty.
     "namesrvAddr" => namesrv_addr: NamesrvAddrs = NamesrvAddrs::default(), AtOnce;
     /// The sum of 4 (read), 2 (write) and 1 (inherit).
@@ -137,7 +139,7 @@ listed_config! {
     "recallMessageEnable" => recall_message: bool = false, AtOnce;
     /// Allows SQL92 filters.
     "enablePropertyFilter" => property_filter: bool = false, AtOnce;
-    /// Applies a group's filters to its retry topic too.
+    /// Applies a group's filters to its retries too.
     "filterSupportRetry" => filter_supports_retry: bool = false, AtOnce;
     /// With `enableConsumeQueueExt`, stores a bit map of the filters that each new message matches.
     "enableCalcFilterBitMap" => filter_bit_maps: bool = false, AtOnce;
@@ -175,7 +177,8 @@ listed_config! {
     "enableRetryTopicV2" => pop_retry_v2: bool = false, AtOnce;
     /// Retried messages keep the name of their retry topic.
     "popResponseReturnActualRetryTopic" => pop_gives_retry_topic: bool = false, AtOnce;
-    /// A new group that asks for the newest messages gets the whole queue if its first message is recent.
+    /// A new group that asks for the newest messages gets the whole queue if its first message is recent, and not only
+    /// those since its creation.
     "initPopOffsetByCheckMsgInMem" => pop_from_first_in_memory: bool = true, AtOnce;
     /// The maximum number of waiting pops on each shard.
     "maxPopPollingSize" => pop_parked_max: usize = 100_000, AtOnce;
@@ -268,10 +271,10 @@ listed_config! {
     ["Transactions"]
     /// The age of a half message at which it is first checked, in ms.
     "transactionTimeOut" => transaction_timeout_ms: u64 = 6_000, AtOnce;
-    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`. Waiting for a producer uses no
-    /// checks.
-    "transactionCheckMax" => transaction_checks_max: u32 = 15, AtOnce;
-    /// The time between checks, in ms.
+    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`; the default is no limit. With one, it
+    /// also moves after `fileReservedTime`, but at least 72 hours. Waiting for a producer uses no checks.
+    "transactionCheckMax" => transaction_checks_max: u32 = UNLIMITED_CHECKS, AtOnce;
+    /// The time between checks, in ms. After the 15th check of a message it grows, to 20 times as much.
     "transactionCheckInterval" => transaction_check_ms: u64 = 30_000, AtOnce, 1..;
     /// The longest wait before ended transactions are recorded, in ms.
     "transactionOpBatchInterval" => transaction_op_batch_ms: u64 = 3_000, AtOnce, 1..;
@@ -356,9 +359,9 @@ listed_config! {
 
     ["Durability"]
     /// What an acknowledgement waits for: the direct write (ASYNC_FLUSH) or stable storage (SYNC_FLUSH).
-    "flushDiskType" => flush_disk_type: FlushDiskType = FlushDiskType::AsyncFlush, Restart;
+    "flushDiskType" => flush_disk_type: FlushDiskType = FlushDiskType::SyncFlush, Restart;
     /// UringMQ only. MEMORY makes ASYNC_FLUSH acknowledge from a ring in shared memory, which outlives the process, and
-    /// write within about 2 ms. It has no effect with SYNC_FLUSH.
+    /// write within about 2 ms. It implies ASYNC_FLUSH, and has no effect with a written SYNC_FLUSH.
     "asyncFlushAck" => async_flush_ack: AsyncFlushAck = AsyncFlushAck::Write, Restart;
     /// UringMQ only. The directory of that ring. It must be on tmpfs.
     "asyncFlushRingDir" => ring_dir: PathBuf = PathBuf::from("/dev/shm"), Restart;
@@ -368,8 +371,8 @@ listed_config! {
     "flushIntervalCommitLog" => flush_interval_ms: u64 = 500, Restart, 1..;
     /// UringMQ only. ASYNC_FLUSH also syncs after this many bytes, which keeps each flush short. 0: by time only.
     "flushBytesCommitLog" => flush_bytes: u64 = 256 << 10, Restart;
-    /// With SYNC_FLUSH, a send that is not durable after this many ms gets FLUSH_DISK_TIMEOUT; it may still be stored.
-    /// A master that waits for slaves adds `slaveTimeout`.
+    /// With SYNC_FLUSH, a send that is not durable after this many ms gets FLUSH_DISK_TIMEOUT, or in controller
+    /// mode SYSTEM_ERROR; it may still be stored. A master that waits for slaves adds `slaveTimeout`.
     "syncFlushTimeout" => sync_flush_timeout_ms: u64 = 5_000, AtOnce;
 
     ["Retention"]
@@ -451,9 +454,10 @@ listed_config! {
     "haFlowControlEnable" => ha_flow_control: bool = false, AtOnce;
     /// The maximum number of bytes per second to each slave.
     "maxHaTransferByteInSecond" => ha_bytes_per_s_max: u64 = 100 << 20, AtOnce, 1..;
-    /// A send that slaves have not confirmed after this many ms gets FLUSH_SLAVE_TIMEOUT.
+    /// A send that slaves have not confirmed after this many ms gets FLUSH_SLAVE_TIMEOUT, or in controller mode
+    /// SYSTEM_ERROR.
     "slaveTimeout" => slave_timeout_ms: u64 = 3_000, AtOnce;
-    /// The copies that a SYNC_MASTER waits for, its own included.
+    /// The copies that a master waits for, its own included. With `brokerRole=SYNC_MASTER` the default is 2.
     group(Quorum) "inSyncReplicas" => in_sync_replicas: u32 = 1, AtOnce, 1..;
     /// With `enableSlaveActingMaster`, fewer copies suffice while slaves are missing, down to `minInSyncReplicas`.
     group(Off) "enableAutoInSyncReplicas" => auto_in_sync_replicas: bool = false, AtOnce;
@@ -525,9 +529,11 @@ listed_config! {
     "syncControllerMetadataPeriod" => sync_controller_metadata_ms: u64 = 10_000, Restart, 1..;
     /// Among equally long logs, the smaller value wins an election.
     "brokerElectionPriority" => election_priority: i32 = i32::MAX, Restart;
-    /// A message is acknowledged when every member of the SyncStateSet has it.
-    group(On) "allAckInSyncStateSet" => all_ack_in_sync_state_set: bool = false, Restart;
-    /// Sends are refused while fewer replicas are in sync. The master does not shrink the SyncStateSet below this.
+    /// A message is acknowledged when every member of the SyncStateSet has it. With a written `inSyncReplicas=1`
+    /// the default is `false`.
+    group(On) "allAckInSyncStateSet" => all_ack_in_sync_state_set: bool = true, Restart;
+    /// Sends are refused while fewer replicas are in sync. The master does not shrink the SyncStateSet below this. In
+    /// controller mode without a written `allAckInSyncStateSet`, the default is `inSyncReplicas`.
     group(Quorum) "minInSyncReplicas" => min_in_sync_replicas: u32 = 1, AtOnce, 1..;
     /// How often the master checks for lagging members of the SyncStateSet, in ms.
     "checkSyncStateSetPeriod" => check_sync_state_set_ms: u64 = 5_000, Restart, 1..;

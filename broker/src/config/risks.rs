@@ -1,5 +1,5 @@
 //! Says which settings let one fault lose acknowledged messages.
-use super::{BrokerConfig, BrokerRole};
+use super::BrokerConfig;
 
 /// The number of replicas in sync when a master has lost all its slaves.
 const ONLY_MASTER_IN_SYNC: u32 = 1;
@@ -27,7 +27,7 @@ impl BrokerConfig {
     }
 
     fn loss_without_controller(&self) -> Option<&'static str> {
-        if self.role != BrokerRole::SyncMaster || self.in_sync_replicas < 2 {
+        if !self.counts_copies() || self.in_sync_replicas < 2 {
             return Some(
                 "no message waits for a slave, so a failure of this master can lose acknowledged messages; set \
                  brokerRole=SYNC_MASTER and inSyncReplicas=2",

@@ -1,6 +1,5 @@
 //! Checks constraints between configuration values, and derives the values that depend on other keys or on the machine.
-use super::{BrokerConfig, BrokerRole, HostPort, Machine};
-use std::net::IpAddr;
+use super::{AsyncFlushAck, BrokerConfig, BrokerRole, FlushDiskType, HostPort, Machine};
 use std::path::Path;
 use uringmq_filter::bloom::Bloom;
 use uringmq_proto::settings::listed::Fault;
@@ -19,9 +18,7 @@ impl BrokerConfig {
         if self.broker_name.is_empty() {
             self.broker_name = machine.host_name.clone();
         }
-        if !self.is_given("authorizationEnabled") {
-            self.security.authorization = self.security.authentication;
-        }
+        self.complete_implied();
         self.complete_addresses(machine, warnings)?;
         if self.ha_listen_port == 0 && self.listen_port != 0 {
             self.ha_listen_port =
@@ -52,13 +49,6 @@ impl BrokerConfig {
             warnings.push(format!("brokerId {} is ignored: a master always uses brokerId 0", self.broker_id));
             self.broker_id = 0;
         }
-        if self.role == BrokerRole::SyncMaster && self.in_sync_replicas <= 1 && !self.controller_mode {
-            warnings.push(
-                "brokerRole is SYNC_MASTER, but with inSyncReplicas=1 no message waits for a slave; set inSyncReplicas=2 to have each \
-                 message copied to a slave before it is acknowledged"
-                    .to_owned(),
-            );
-        }
         if self.namesrv_by_address_server && !self.namesrv_addr.0.is_empty() {
             warnings.push(
                 "the address server is not asked while namesrvAddr is set (fetchNamesrvAddrByAddressServer)".to_owned(),
@@ -66,6 +56,27 @@ impl BrokerConfig {
         }
         self.round_sizes();
         Ok(())
+    }
+
+    /// Gives a key that is not written the value that the written ones need to keep their meaning.
+    fn complete_implied(&mut self) {
+        if !self.is_given("authorizationEnabled") {
+            self.security.authorization = self.security.authentication;
+        }
+        if !self.is_given("flushDiskType") && self.async_flush_ack == AsyncFlushAck::Memory {
+            self.flush_disk_type = FlushDiskType::AsyncFlush;
+        }
+        if !self.is_given("inSyncReplicas") {
+            if self.role == BrokerRole::SyncMaster && !self.controller_mode {
+                self.in_sync_replicas = 2;
+            }
+        } else if self.controller_mode && !self.is_given("allAckInSyncStateSet") {
+            self.all_ack_in_sync_state_set = self.in_sync_replicas > 1;
+            // The SyncStateSet could otherwise shrink below the written number of copies.
+            if !self.is_given("minInSyncReplicas") {
+                self.min_in_sync_replicas = self.in_sync_replicas;
+            }
+        }
     }
 
     fn round_sizes(&mut self) {
@@ -81,9 +92,6 @@ impl BrokerConfig {
         }
         if self.cluster_name.is_empty() {
             return fault("brokerClusterName", "is blank");
-        }
-        if self.bind_address.parse::<IpAddr>().is_err() {
-            return fault("bindAddress", "is not an IP address");
         }
         if matches!(self.listen_port, 1 | 2) {
             return fault("listenPort", "leaves no port for the fast listener, which takes listenPort - 2");

@@ -20,8 +20,10 @@ fn machine() -> Machine {
     }
 }
 
+/// Loads `text` for a broker that other hosts may reach, unless it has its own `bindAddress`.
 fn load_on(machine: &Machine, text: &str, flag: Option<&str>) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
-    BrokerConfig::from_text(Some(Path::new("b.conf")), text, flag, machine)
+    let open = if text.contains("bindAddress") { "" } else { "\nbindAddress=0.0.0.0" };
+    BrokerConfig::from_text(Some(Path::new("b.conf")), &format!("{text}{open}"), flag, machine)
 }
 
 fn load(text: &str) -> BrokerConfig {
@@ -44,13 +46,14 @@ fn short_replication_timeouts_shorten_the_heartbeat() {
 }
 
 #[test]
-fn defaults_are_apache_s_and_follow_the_machine() {
+fn defaults_are_safe_and_follow_the_machine() {
     let (config, warnings) = BrokerConfig::from_text(None, "", None, &machine()).unwrap();
     assert_eq!(warnings, Vec::<String>::new());
     assert_eq!((config.broker_name.as_str(), config.cluster_name.as_str()), ("host-a", "DefaultCluster"));
     assert_eq!((config.listen_port, config.ha_listen_port, config.fast_listen_addr().port()), (10911, 10912, 10909));
-    assert_eq!(config.broker_addr(10911), "10.0.0.5:10911");
-    assert_eq!(config.ha_addr(), "10.0.0.5:10912");
+    assert_eq!(config.broker_addr(10911), "127.0.0.1:10911");
+    assert_eq!(config.ha_addr(), "127.0.0.1:10912");
+    assert_eq!(config.flush_disk_type, FlushDiskType::SyncFlush);
     assert_eq!(config.store_root, Path::new("/home/mq/store"));
     assert_eq!(config.commit_log_dir, Path::new("/home/mq/store/commitlog"));
     assert_eq!(config.shard_count(4), 4);
@@ -245,13 +248,12 @@ fn an_advertised_family_without_a_listener_causes_a_warning() {
 fn roles_and_ids() {
     // The id 0, which is the default, is the master's. So a slave needs another.
     assert!(refusal("brokerRole=SLAVE").contains("brokerId = '0' must be above 0"));
-    // Only a `SYNC_MASTER` waits for slaves, and only if `inSyncReplicas`, which counts the master, is above 1. The
+    // A master waits for slaves if `inSyncReplicas`, which counts the master, is above 1. The
     // argument of `awaits_slaves` is the number of replicas that are in sync.
     assert!(!load("brokerRole=SLAVE\nbrokerId=1\ninSyncReplicas=2").awaits_slaves(1));
-    assert!(
-        !load("inSyncReplicas=2").awaits_slaves(1) && load("brokerRole=SYNC_MASTER\ninSyncReplicas=2").awaits_slaves(1)
-    );
-    assert!(warnings("brokerRole=SYNC_MASTER")[0].contains("set inSyncReplicas=2"));
+    let waits = |text| load(text).awaits_slaves(1);
+    assert_eq!(["", "inSyncReplicas=2", "brokerRole=SYNC_MASTER"].map(waits), [false, true, true]);
+    assert!(!waits("brokerRole=ASYNC_MASTER\ninSyncReplicas=2") && !waits("brokerRole=SYNC_MASTER\ninSyncReplicas=1"));
     assert!(
         warnings("brokerRole=SYNC_MASTER\ninSyncReplicas=2").is_empty()
             && warnings("brokerRole=ASYNC_MASTER").is_empty()
@@ -277,11 +279,15 @@ fn roles_and_ids() {
     assert!(alone.contains("controllerAddr") && alone.contains("blank"), "{alone}");
     // The controller assigns the role and the id, so the file's are replaced by those of a `SYNC_MASTER` until then.
     let led = load("enableControllerMode=true\ncontrollerAddr=h:1;h:2\nbrokerRole=SLAVE\nbrokerId=0");
-    assert_eq!((led.role, led.controller_addr.0.len(), led.confirms()), (BrokerRole::SyncMaster, 2, false));
+    assert_eq!((led.role, led.controller_addr.0.len(), led.confirms()), (BrokerRole::SyncMaster, 2, true));
     // `confirms` says that consumers read only up to the confirm offset. On a master that takes `allAckInSyncStateSet`,
     // which counts only in controller mode.
-    let all = load("enableControllerMode=true\ncontrollerAddr=h:1\nallAckInSyncStateSet=true");
-    assert!(all.confirms() && all.awaits_slaves(1) && !load("allAckInSyncStateSet=true").awaits_slaves(1));
+    assert!(led.awaits_slaves(1) && !load("allAckInSyncStateSet=true").awaits_slaves(1));
+    let confirms = |line| load(&format!("enableControllerMode=true\ncontrollerAddr=h:1\n{line}")).confirms();
+    assert_eq!(
+        ["inSyncReplicas=2", "inSyncReplicas=1", "allAckInSyncStateSet=false"].map(confirms),
+        [true, false, false]
+    );
     for text in ["controllerAddr=h", "minInSyncReplicas=0", "checkSyncStateSetPeriod=0"] {
         assert!(refusal(text).contains(&text[..text.find('=').unwrap()]), "{text}");
     }

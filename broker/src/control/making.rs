@@ -41,6 +41,10 @@ impl PendingCreations {
         self.waiting.borrow_mut().entry(topic.to_owned()).or_default().push(request);
     }
 
+    pub(crate) fn has(&self, topic: &str) -> bool {
+        self.waiting.borrow().contains_key(topic)
+    }
+
     /// Queues `request` behind the others that wait for `topic`. Returns it as `Err` if the topic is not being created.
     pub(crate) fn join(&self, topic: &str, request: Forward) -> Result<(), Forward> {
         match self.waiting.borrow_mut().get_mut(topic) {

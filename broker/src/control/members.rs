@@ -6,7 +6,8 @@
 //!
 //! A group *awaits* the members that were connected before this broker's restart: they keep their share of the queues
 //! for a grace period, in which they can reconnect. A *strict* group requires the same subscriptions, its *terms*, of
-//! all members. A *roster* gives the shards each member's own subscriptions, for a group whose members are not alike.
+//! all members; by default a group is strict while they disagree.
+//! A *roster* gives the shards each member's own subscriptions, for a group whose members are not alike.
 mod conflicts;
 mod file;
 mod grace;
@@ -108,8 +109,8 @@ pub(super) fn review(shard: &Shard, name: &Arc<str>) -> Option<Arc<Roster>> {
     let members = &control.members;
     let mut grace = members.take_grace(name);
     members.changed.set();
-    let Some(is_strict) = control.groups.borrow().get(name).map(|config| attributes::is_strict(&config.attributes))
-    else {
+    let strictness = control.groups.borrow().get(name).map(|config| attributes::strictness(name, &config.attributes));
+    let Some(strictness) = strictness else {
         // The group does not exist, so its grace is not put back, and an empty row removes it from the file.
         members.conflicts.set(name, Vec::new());
         members.file.set(file::Row { group: name.clone(), ids: BTreeSet::new(), required: None });
@@ -117,7 +118,7 @@ pub(super) fn review(shard: &Shard, name: &Arc<str>) -> Option<Arc<Roster>> {
     };
     let clients = control.clients.borrow();
     let group = clients.group(name);
-    let must_rebalance = grace.update(group, is_strict, shard.steady_ms(), shard.config.borrow().member_grace_ms);
+    let must_rebalance = grace.update(group, strictness, shard.steady_ms(), shard.config.borrow().member_grace_ms);
     if must_rebalance {
         notify_members(shard, name, BY_BROKER);
     }

@@ -24,6 +24,7 @@ pub(crate) mod stamps;
 pub(crate) mod table_file;
 
 use crate::Io;
+use crate::access::judge;
 use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
 use crate::config::RequestMode;
@@ -586,16 +587,19 @@ pub(crate) fn ensure_group(shard: &Shard, name: &str) -> Option<SubscriptionGrou
     try_ensure_group(shard, name).ok().flatten()
 }
 
-/// As [`ensure_group`], but reports the group limit as an error.
+/// As [`ensure_group`], but reports a refusal as an error.
 ///
 /// # Errors
-/// Fails if a new group would exceed `maxGroups`.
+/// Fails if a new group would exceed `maxGroups`, or give access to the retries of another.
 pub(crate) fn try_ensure_group(shard: &Shard, name: &str) -> Result<Option<SubscriptionGroupConfig>, BrokerError> {
     let control = shard.get::<Control>();
     let auto = auto_create(&shard.config.borrow());
     let count = control.groups.borrow().count();
     let is_new = control.groups.borrow().get(name).is_none();
     ranges::check_group_count(&shard.config.borrow(), count, is_new.into())?;
+    if is_new {
+        judge::check_new_group(shard, name)?;
+    }
     let found = control.groups.borrow_mut().find_or_make(name, auto, shard.now_ms()).map(|(c, made)| (c.clone(), made));
     let Some((config, made)) = found else { return Ok(None) };
     if made {

@@ -12,7 +12,8 @@
 //!   ended or replaced by a newer copy ([`halves`]).
 //! - A half message is an *orphan* if its real topic was deleted, and *held* while that can be undone ([`append`]).
 //! - Its *immunity time* is a delay of the first check that its producer can set.
-//! - One that is too old or too often checked is *discarded*: it moves to a topic where an operator can resume it.
+//! - One that was checked often *rests* between checks, for ever longer.
+//! - With `transactionCheckMax`, one that is too old or too often checked is *discarded*: it moves to a topic where an operator can resume it.
 //!
 //! Differences from Apache's broker:
 //!
@@ -32,6 +33,7 @@ mod passed;
 mod policy;
 mod producers;
 pub(crate) mod senders;
+mod stuck;
 
 pub(crate) use policy::immunity_ms;
 
@@ -52,9 +54,8 @@ use futures_lite::future;
 use halves::{Claim, Halves, State};
 use passed::Passed;
 use policy::{CheckAction, Policy, action_for};
-use producers::{lacks_producer, report_unanswered, send_check};
+use producers::{lacks_producer, send_check};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,8 +96,8 @@ pub(crate) struct HalfMessages {
     escaped: RefCell<hashbrown::HashSet<u64>>,
     /// Set when enough transactions have ended to fill an op message.
     full: Event,
-    /// A round-robin counter that spreads check requests over a group's producers.
-    round_robin: Cell<usize>,
+    /// Counts the check passes since the start, including the one that runs.
+    passes: Cell<u64>,
     /// Serializes the tasks that advance through the half queue: the check scan and retention.
     scan_lock: AsyncLock,
     /// The commit log offset at which the last expiring segment ends. Earlier records may be deleted at any moment, so
@@ -107,12 +108,16 @@ pub(crate) struct HalfMessages {
     lists_from: Cell<u64>,
     /// Set at shutdown. A later commit could be stored without its op message, so none may begin.
     is_closed: Cell<bool>,
-    /// The first few producer groups, with their topics, that the current pass could not ask.
-    unanswered: RefCell<BTreeSet<String>>,
+    /// The producer groups that the current pass could not ask.
+    unanswered: stuck::Groups,
+    /// Those that have left many checks of a message without an outcome.
+    undecided: stuck::Groups,
     /// The topics of the half messages that the last census found open, by queue offset.
     counted: RefCell<hashbrown::HashMap<u64, Arc<str>>>,
     /// On every shard: the connections and topics that it has reported to shard 0.
     reported: RefCell<hashbrown::HashSet<(ConnId, TopicId)>>,
+    /// On every shard: the hash of each producer connection's client id.
+    clients: RefCell<hashbrown::HashMap<ConnId, u32>>,
     checks: Cell<u64>,
     discarded: Cell<u64>,
 }
@@ -325,8 +330,9 @@ async fn check_periodically(shard: Rc<Shard>) {
 
 /// Asks producers about their open transactions. A failed pass keeps its progress, and the next one resumes it.
 async fn check(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    shard.get::<HalfMessages>().passes.update(|passes| passes + 1);
     let passed = pass(shard).await;
-    report_unanswered(shard);
+    stuck::report(shard);
     let saved = save_progress(shard).await;
     passed.and(saved)
 }
@@ -403,7 +409,7 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
     }
 }
 
-/// Whether a pass would do nothing but copy half messages that are held or have no connected producer. These can wait
+/// Whether a pass would do nothing but copy half messages that rest, are held or have no connected producer. These can wait
 /// for days, so they are left in place until a later half message needs processing.
 async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, StoreError> {
     let halves = &shard.get::<HalfMessages>().halves;
@@ -428,10 +434,11 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
                 open += 1;
                 let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
                 let Some(half) = bytes.as_deref().and_then(half_in) else { return Ok(false) };
-                match action_for(&half, age_ms(shard, &half), &policy) {
+                match review(shard, &half, &policy) {
                     // A pass would stop here, having done nothing else.
                     CheckAction::Wait => return Ok(true),
                     _ if append::is_held(shard, &half) => {}
+                    CheckAction::Rest if !append::is_orphan(shard, &half) => {}
                     CheckAction::Check if lacks_producer(shard, &half) && !append::is_orphan(shard, &half) => {}
                     _ => return Ok(false),
                 }
@@ -442,6 +449,15 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
     }
     // If nothing could be read, the offset may be outside the queue, which a pass corrects.
     Ok(offset > first)
+}
+
+/// What is due for an open half message. One that many checks have not decided is remembered for [`stuck::report`].
+fn review(shard: &Shard, half: &Record<'_>, policy: &Policy) -> CheckAction {
+    let action = action_for(half, age_ms(shard, half), policy);
+    if policy::is_long_undecided(half) && !matches!(action, CheckAction::Discard(_)) {
+        shard.get::<HalfMessages>().undecided.add(half);
+    }
+    action
 }
 
 /// Skips, checks, requeues or discards one half message. Returns whether the pass may move past it.
@@ -477,7 +493,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry) -> Result<bool, St
     if append::is_orphan(shard, &half) {
         return Ok(true);
     }
-    match action_for(&half, age_ms(shard, &half), &Policy::of(shard)) {
+    match review(shard, &half, &Policy::of(shard)) {
         CheckAction::Wait => return Ok(false),
         CheckAction::Check if !lacks_producer(shard, &half) => {
             // The request names the copy, so that is stored first. The transaction can end meanwhile.
@@ -487,7 +503,9 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry) -> Result<bool, St
                 send_check(shard, &half, &properties, &receipt);
             }
         }
-        CheckAction::Immune | CheckAction::Check => drop(requeue(shard, &half, Requeue::WithoutCheck).await?),
+        CheckAction::Immune | CheckAction::Rest | CheckAction::Check => {
+            drop(requeue(shard, &half, Requeue::WithoutCheck).await?)
+        }
         CheckAction::Discard(why) => discard(shard, &half, why).await?,
     }
     Ok(true)

@@ -7,6 +7,7 @@
 use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::control::{self, Control, members};
+use crate::delivery::transaction::senders;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::untaken_resets;
 use crate::metadata::clients::Beat;
@@ -95,6 +96,9 @@ pub(crate) fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
             Ok(()) => clients.register_producer(&beat, name, now_ms),
             Err(e) => changes.refused = Some(e),
         }
+    }
+    if !data.producer_data_set.is_empty() {
+        senders::note_client(shard, beat.conn, beat.client_id);
     }
     if !changes.topics.is_empty() {
         // The save and the registration go on in the background.

@@ -10,6 +10,7 @@
 //!    topic is ready. Its handler then runs again with `retried` set, and fails if it still misses something.
 //!
 //! Every send to a retry topic takes this way too, and so does a timer while the slots of the timer wheel have a limit.
+//! The first `DEDUP_KEY` of a topic does too, even if it was retried before.
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::{self, Control};
@@ -19,7 +20,7 @@ use crate::delivery::timer::put;
 use crate::delivery::{append, light_queues};
 use crate::handlers::arrival::Arrival;
 use crate::handlers::request::{Answer, Request};
-use crate::handlers::send_common::{make_uniq_key, with_region};
+use crate::handlers::send_common::{make_uniq_key, stored, with_region};
 use crate::metadata::ranges;
 use crate::metadata::snapshot::Topic;
 use crate::metadata::topics::{self, Template};
@@ -141,9 +142,17 @@ fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
     pending
 }
 
-/// Auto-creates the topic of a send, if the topic does not exist yet.
+/// Auto-creates the topic of a send, if the topic does not exist yet. If it does, prepares it for a first `DEDUP_KEY`.
 fn first_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>) -> Result<Answer, BrokerError> {
-    if shard.get::<Control>().topics.borrow().get(h.topic).is_none() {
+    let control = shard.get::<Control>();
+    if has_dedup_key(req, h) && !control.making.has(h.topic) {
+        let changed = control.topics.borrow_mut().admit_dedup_keys(h.topic, shard.now_ms());
+        if let Some(topic) = changed {
+            retry_when_published(shard, req, topic);
+            return Ok(Answer::Later);
+        }
+    }
+    if control.topics.borrow().get(h.topic).is_none() {
         ranges::check_new_topic(&shard.config(), h.topic)?;
     }
     let default_topic = h.default_topic;
@@ -155,6 +164,12 @@ fn first_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>) -> Resu
     with_topic(shard, req, (h.topic, h.default_topic_queue_nums.min(template_queues)), |topics| {
         topics.auto_create(h.topic, template, now_ms)
     })
+}
+
+fn has_dedup_key(req: &Request<'_>, h: &SendMessage<'_>) -> bool {
+    let has_key = |properties| message::property(properties, prop::DEDUP_KEY).is_some();
+    let mut items = message::batch_items(req.cmd.body).map_while(Result::ok);
+    has_key(h.properties) || (h.batch && items.any(|item| has_key(item.properties)))
 }
 
 fn topic_for_retries(
@@ -198,8 +213,16 @@ fn with_topic(
     let made = make(&mut control.topics.borrow_mut()).map_err(refused)?;
     let Some(topic) = made else { return Err(BrokerError::NoTopic(name.to_owned())) };
     info!(topic = %topic.name, queues = topic.config.write_queue_nums, by = %req.origin.peer, "topic auto-created by a send");
-    control.making.begin(name, forward_of(req));
-    control.making.count(name, shard.memory.task(req.frame.len()));
+    retry_when_published(shard, req, topic);
+    Ok(Answer::Later)
+}
+
+/// Saves and publishes a topic that has just been put into the table. Then retries the request, and those that have
+/// joined it.
+fn retry_when_published(shard: &Rc<Shard>, req: &Request<'_>, topic: Arc<Topic>) {
+    let control = shard.get::<Control>();
+    control.making.begin(&topic.name, forward_of(req));
+    control.making.count(&topic.name, shard.memory.task(req.frame.len()));
     let saved = control.topics_made();
     let shard = shard.clone();
     spawn_local(async move {
@@ -215,7 +238,6 @@ fn with_topic(
         }
     })
     .detach();
-    Ok(Answer::Later)
 }
 
 /// Returns the retry limit: the client's `maxReconsumeTimes` if its version supports that, or else the group's.
@@ -316,11 +338,8 @@ impl DeadLetter {
         shard.count_dead_letters(message::property(&self.properties, prop::RETRY_TOPIC), &self.group, 1);
         let mut id = String::new();
         message::write_offset_id(&mut id, shard.store_host, receipt.phy.0);
-        let code = if receipt.replicated { code::SUCCESS } else { code::FLUSH_SLAVE_TIMEOUT };
-        let answer = Response { code, ..Response::ok() }
-            .with("msgId", id)
-            .with("queueId", 0)
-            .with("queueOffset", receipt.queue_offset.0);
+        let answer =
+            stored(shard, receipt).with("msgId", id).with("queueId", 0).with("queueOffset", receipt.queue_offset.0);
         Ok(match message::property(&self.properties, prop::UNIQ_KEY) {
             Some(key) => answer.with("transactionId", key.to_owned()),
             None => answer,

@@ -1,5 +1,6 @@
 //! Requests that create, update, delete and read subscription groups, or forbid a group to read a topic. Runs on the
 //! control shard.
+use crate::access::judge;
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
 use crate::handlers::client::{body, json_answer};
@@ -40,6 +41,9 @@ async fn create_all(
     wanted: Vec<SubscriptionGroupConfig>,
 ) -> Result<Response, BrokerError> {
     let control = shard.get::<Control>();
+    if !req.sender().is_super(shard) {
+        wanted.iter().try_for_each(|config| judge::check_new_group(shard, &config.group_name))?;
+    }
     let changed = {
         let mut groups = control.groups.borrow_mut();
         for config in &wanted {
@@ -98,7 +102,7 @@ async fn delete_one(shard: &Rc<Shard>, req: &Request<'_>, name: &str, with_offse
 pub(crate) fn group_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GroupOnly::decode(req.cmd)?;
     match control::try_ensure_group(shard, h.group)? {
-        Some(config) => Ok(json_answer(&config)),
+        Some(config) => Ok(json_answer(&SubscriptionGroupConfig { created_ms: None, ..config })),
         None => Err(BrokerError::refused(code::SUBSCRIPTION_GROUP_NOT_EXIST, "No group in this broker")),
     }
 }

@@ -112,6 +112,7 @@ pub(crate) fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
     let total = shard.get::<Control>().groups.borrow().listed_count();
     answer(shard, req, (range_of(req, h.group_seq, h.max_group_num), "totalGroupNum", total), async |shard, range| {
         let mut table = listing::groups(shard, range).await;
+        table.subscription_group_table.values_mut().for_each(|config| config.created_ms = None);
         let entries = table.subscription_group_table.len();
         let encode = move || {
             fitting(fastjson::to_vec(&table), || {

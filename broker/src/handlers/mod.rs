@@ -39,7 +39,6 @@ mod send_rate;
 pub(crate) mod static_topic;
 pub(crate) mod stats;
 pub(crate) mod tier;
-mod time_search;
 pub(crate) mod timer;
 pub(crate) mod topic;
 pub(crate) mod transaction;

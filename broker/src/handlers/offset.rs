@@ -12,17 +12,18 @@ use crate::base::responses;
 use crate::control::{self, Control, confirm, persist, resets};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::reset_notice::reset_body;
-use crate::handlers::time_search::{Boundary, offset_by_time, time_target};
 use crate::handlers::{lifecycle, relay, replicated, untaken_resets};
 use crate::metadata::ranges;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
 use crate::shard::queue_info::{bounds, queue_key, store_time_at, topics_of_group};
 use crate::shard::queues::Queue;
+use crate::shard::time_search::{Boundary, offset_at_creation, offset_by_time, time_target};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
+use uringmq_proto::body::heartbeat::ConsumeFromWhere;
 use uringmq_proto::body::offset::{CorrectionOffsetBody, QueueOffsets};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
@@ -46,26 +47,41 @@ fn offset_answer(offset: u64) -> Response {
 }
 
 /// Handles `QUERY_CONSUMER_OFFSET` on the queue's owner shard.
-///
-/// A group without a stored offset gets 0 as long as message 0 has not expired. So a new group on a young queue starts
-/// at the beginning whatever its `consumeFromWhere`, which deliberately matches the Apache broker. Apache also requires
-/// the message to be in the page cache, and assumes so when it cannot tell; UringMQ only requires it to exist.
-pub(crate) fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) async fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = QueryConsumerOffset::decode(req.cmd)?;
     let key = queue_key(shard, h.topic, h.queue_id);
     if let Some(offset) = key.and_then(|key| shard.offsets.get(key, h.consumer_group)) {
-        return Ok(Response::ok().with("offset", offset).into());
+        return Ok(Response::ok().with("offset", offset));
     }
-    let remark = if h.set_zero_if_not_found == Some(false) {
-        "Not found, do not set to zero, maybe this group boot first"
-    } else if let Some(start) = key.and_then(|key| report_inherited_start(shard, key, h.consumer_group)) {
-        return Ok(offset_answer(start).into());
-    } else if key.is_some_and(|key| starts_at_zero(shard, key)) {
-        return Ok(offset_answer(0).into());
-    } else {
-        "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"
+    let not_found = |remark| BrokerError::refused(code::QUERY_NOT_FOUND, remark);
+    if h.set_zero_if_not_found == Some(false) {
+        return Err(not_found("Not found, do not set to zero, maybe this group boot first"));
+    }
+    let start = match key {
+        Some(key) => first_offset(shard, key, h.consumer_group).await?,
+        None => None,
     };
-    Err(BrokerError::refused(code::QUERY_NOT_FOUND, remark))
+    start.map(offset_answer).ok_or_else(|| not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
+}
+
+/// Where a group without a stored offset begins; `None` leaves that to its client's `consumeFromWhere`.
+///
+/// As with the Apache broker, it gets 0 as long as message 0 has not expired, unless it wants to begin at a time. One
+/// that wants the newest messages gets those since its creation.
+async fn first_offset(shard: &Shard, key: QueueKey, name: &str) -> Result<Option<u64>, StoreError> {
+    if let Some(start) = report_inherited_start(shard, key, name) {
+        return Ok(Some(start));
+    }
+    let group = shard.groups.borrow().get(name).cloned();
+    let is_retry = shard.topics.borrow().by_id(key.topic).is_some_and(|it| it.name.starts_with(names::RETRY_PREFIX));
+    // Clients have rules of their own for their retry topics, and skip retries if they want to begin at a time.
+    let from_where = group.as_ref().and_then(|group| group.online.as_ref()?.from_where).filter(|_| !is_retry);
+    match (from_where, group.zip(shard.queues.get(key))) {
+        (Some(ConsumeFromWhere::Timestamp), _) => Ok(None),
+        _ if starts_at_zero(shard, key) => Ok(Some(0)),
+        (Some(ConsumeFromWhere::LastOffset), Some((group, queue))) => offset_at_creation(shard, &queue, &group).await,
+        _ => Ok(None),
+    }
 }
 
 /// Returns the queue's min offset if its topic was recreated and the group consumed the deleted topic. Also records it

@@ -10,7 +10,7 @@ use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::config::BrokerConfig;
 use crate::handlers::request::{Answer, Request};
-use crate::handlers::send_common::{admit, check_space, with_region};
+use crate::handlers::send_common::{admit, check_space, stored, unconfirmed, with_region};
 use crate::handlers::{create, send_rate, static_topic};
 use crate::metadata::mappings::logical_offset;
 use crate::metadata::snapshot::{Topic, TopicTable};
@@ -36,7 +36,7 @@ struct AdmittedSend<'a> {
     header: &'a SendMessage<'a>,
     requested: TargetQueue<'a>,
     now_ms: i64,
-    /// Whether the topic has a `dedup.window`.
+    /// Whether the topic recognises resends.
     dedups: bool,
 }
 
@@ -144,7 +144,13 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
     let dedups = topic.config.dedup_window_s() > 0;
     let send =
         AdmittedSend { shard, config: &config, topics: &topics, req, header: &h, requested, now_ms: now, dedups };
-    if h.batch { send_batch(&send) } else { send_one(&send) }
+    match if h.batch { send_batch(&send) } else { send_one(&send) } {
+        Err(BrokerError::FirstDedupKey) => {
+            shard.forward(0, req.frame, req.origin);
+            Ok(Answer::Later)
+        }
+        outcome => outcome,
+    }
 }
 
 fn send_one(send: &AdmittedSend<'_>) -> Result<Answer, BrokerError> {
@@ -170,7 +176,7 @@ fn send_batch(send: &AdmittedSend<'_>) -> Result<Answer, BrokerError> {
     let Err(e) = stored else { return Ok(Answer::Later) };
     match message::property(props.text, prop::UNIQ_KEY) {
         // For a batch stored as one record (an inner batch), error responses carry `batchUniqId` too.
-        Some(key) if send.requested.topic.form() == QueueType::Batch => {
+        Some(key) if send.requested.topic.form() == QueueType::Batch && !matches!(e, BrokerError::FirstDedupKey) => {
             Ok(refuse(send.shard, &e).with("batchUniqId", key.to_owned()).into())
         }
         _ => Err(e),
@@ -184,14 +190,14 @@ fn illegal(max: usize) -> BrokerError {
     BrokerError::refused(code::MESSAGE_ILLEGAL, remark)
 }
 
-/// Responds with `FLUSH_DISK_TIMEOUT` to a send whose flush is overdue. The offsets are placeholders, because they are
+/// Responds to a send whose flush is overdue. The offsets are placeholders, because they are
 /// not known yet.
 pub(crate) fn answer_overdue(shard: &Shard, send: &PendingSend) {
     let mut id = String::new();
     message::write_offset_id(&mut id, shard.store_host, u64::MAX);
     let ids = vec![id; send.batch_lens.len().max(1)].join(",");
-    let response =
-        Response::err(code::FLUSH_DISK_TIMEOUT, "not durable within syncFlushTimeout; the message may still be stored");
+    let mut response = unconfirmed(shard, code::FLUSH_DISK_TIMEOUT);
+    response.remark.get_or_insert("not durable within syncFlushTimeout; the message may still be stored".into());
     let response = response.with("msgId", ids).with("queueId", send.queue_id).with("queueOffset", -1i64);
     send.conn.respond(send.opaque, &with_region(shard, response));
 }
@@ -204,6 +210,10 @@ pub(crate) fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Recei
     }
     match outcome {
         Ok(receipt) => {
+            let Response { code, remark, .. } = stored(shard, receipt);
+            if let Some(remark) = remark {
+                return send.conn.respond(send.opaque, &with_region(shard, Response::err(code, remark)));
+            }
             // The offset id of each record. Those of a batch follow each other in the log, with the sizes `batch_lens`.
             let ids = |out: &mut Vec<u8>| {
                 let mut phy = receipt.phy.0;
@@ -216,7 +226,6 @@ pub(crate) fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Recei
             };
             let config = shard.config.borrow();
             let uniq = std::str::from_utf8(&send.uniq_key).unwrap_or("");
-            let code = if receipt.replicated { code::SUCCESS } else { code::FLUSH_SLAVE_TIMEOUT };
             let fields = |ext: &mut ExtWriter<'_>| {
                 ext.plain_field("msgId", ids);
                 ext.field("queueId", &send.queue_id.into());

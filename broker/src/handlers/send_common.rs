@@ -1,6 +1,7 @@
 //! Helpers shared by ordinary sends, reply messages and the sends that the control shard handles.
 use crate::base::error::BrokerError;
 use crate::shard::Shard;
+use crate::shard::appends::Receipt;
 use std::cell::RefCell;
 use std::sync::atomic::Ordering;
 use uringmq_proto::codes::response as code;
@@ -13,6 +14,21 @@ use uringmq_store::StoreError;
 pub(super) fn with_region(shard: &Shard, response: Response) -> Response {
     let config = shard.config.borrow();
     response.with(prop::MSG_REGION, config.region_id.clone()).with(prop::TRACE_ON, config.trace_on)
+}
+
+/// The response code and remark of a send that may be stored, but has not been confirmed in time. `status` is
+/// `FLUSH_DISK_TIMEOUT` or `FLUSH_SLAVE_TIMEOUT`, which clients return like a success. An election can discard the
+/// message, so in controller mode they get an error instead.
+pub(super) fn unconfirmed(shard: &Shard, status: i32) -> Response {
+    if shard.config.borrow().controller_mode {
+        return Response::err(code::SYSTEM_ERROR, code::unconfirmed_remark(status));
+    }
+    Response { code: status, ..Response::ok() }
+}
+
+/// The response to a send that the log has taken, without its fields.
+pub(super) fn stored(shard: &Shard, receipt: Receipt) -> Response {
+    if receipt.replicated { Response::ok() } else { unconfirmed(shard, code::FLUSH_SLAVE_TIMEOUT) }
 }
 
 /// Checks that the broker accepts sends now, and that a topic with this name may be sent to.

@@ -435,6 +435,7 @@ mod tests {
             name: "g".into(),
             config: Default::default(),
             online: Some(crate::metadata::snapshot::OnlineGroup {
+                from_where: Default::default(),
                 broadcasting: false,
                 subscriptions: topics.iter().map(|t| ((*t).into(), Arc::new(Subscription::everything()))).collect(),
             }),

@@ -54,6 +54,9 @@ pub(crate) fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
         let remark = "Message store is slave mode, so end transaction is forbidden. ";
         return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, remark));
     }
+    if h.from_transaction_check {
+        transaction::senders::note_answer(shard, req.origin.conn);
+    }
     let commit = match h.commit_or_rollback {
         // The outcome is unknown, so a transaction check will resolve it. No response is expected, and Apache sends
         // none.
@@ -223,7 +226,7 @@ async fn commit_half(shard: &Rc<Shard>, half: &Record<'_>, stored: &[u8]) -> Res
 /// Appends the committed copy of a half message to its real topic, or to the schedule or timer topic if it is delayed.
 async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), BrokerError> {
     let topic = shard.topic(real_topic(half)).ok_or_else(|| BrokerError::NoTopic(real_topic(half).to_owned()))?;
-    let mut edits = Edits::removing(&[prop::TRAN_FIRST_STORE_MS]);
+    let mut edits = Edits::removing(&[prop::TRAN_FIRST_STORE_MS, prop::TRAN_SENDER]);
     edits.keep_if_they_fit(transaction::OF_CHECKS);
     let levels = shard.appends.delay_levels_ms().len();
     let level: i32 = message::property(half.properties, prop::DELAY).and_then(|level| level.parse().ok()).unwrap_or(0);

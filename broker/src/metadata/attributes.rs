@@ -151,9 +151,23 @@ pub(crate) fn priority_factor(group: &Attributes) -> u32 {
     group.get(PRIORITY_FACTOR).and_then(|text| text.parse().ok()).unwrap_or(PRIORITY_FACTOR_DEFAULT)
 }
 
-/// Whether the group refuses members whose subscriptions differ from those of its first member.
-pub(crate) fn is_strict(group: &Attributes) -> bool {
-    group.get(STRICT).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+/// When a group refuses members whose subscriptions differ from those of its first member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Strictness {
+    Never,
+    /// Once members that share their offsets disagree. Until then the group binds nobody, so it can change its filter
+    /// between two deployments without a pause, and broadcasting members may differ.
+    OnConflict,
+    Always,
+}
+
+/// Tools read all topics as the system's groups, and commit nothing.
+pub(crate) fn strictness(name: &str, group: &Attributes) -> Strictness {
+    match group.get(STRICT) {
+        Some(text) if text.eq_ignore_ascii_case("true") => Strictness::Always,
+        None if !names::is_system_group(name) => Strictness::OnConflict,
+        _ => Strictness::Never,
+    }
 }
 
 /// The most messages per second that this broker delivers to the group.

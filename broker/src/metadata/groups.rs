@@ -215,7 +215,8 @@ impl Groups {
 
     /// Creates or updates a group. Returns false if nothing changed.
     pub(crate) fn put(&mut self, wanted: SubscriptionGroupConfig, now_ms: i64) -> Result<bool, GroupError> {
-        let config = self.check(wanted)?;
+        let created_ms = self.get(&wanted.group_name).map_or(Some(now_ms), |config| config.created_ms);
+        let config = SubscriptionGroupConfig { created_ms, ..self.check(wanted)? };
         if self.configs.get(config.group_name.as_str()) == Some(&config) {
             return Ok(false);
         }
@@ -238,7 +239,8 @@ impl Groups {
             if !allowed || self.check_name(name).is_err() {
                 return None;
             }
-            self.configs.insert(name.into(), SubscriptionGroupConfig::new(name));
+            let config = SubscriptionGroupConfig { created_ms: Some(now_ms), ..SubscriptionGroupConfig::new(name) };
+            self.configs.insert(name.into(), config);
             if !light {
                 self.changed(name, now_ms);
             }
@@ -398,7 +400,10 @@ mod tests {
         assert!(groups.find_or_make("bad name", AUTO, 8).is_none());
         let before = groups.version();
         let (config, made) = groups.find_or_make("g", AUTO, 8).unwrap();
-        assert_eq!((config, made), (&SubscriptionGroupConfig::new("g"), true));
+        assert_eq!(
+            (config, made),
+            (&SubscriptionGroupConfig { created_ms: Some(8), ..SubscriptionGroupConfig::new("g") }, true)
+        );
         assert!(!groups.find_or_make("g", no, 8).unwrap().1);
         assert_eq!(groups.version().counter, before.counter + 1);
     }

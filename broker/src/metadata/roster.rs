@@ -90,5 +90,6 @@ impl Roster {
 }
 
 fn refusal(group: &str, required: &Terms, asked: &str) -> String {
-    format!("the consumer group[{group}] has {STRICT}=true and subscribes to {}, not to {asked}", required.text)
+    let terms = &required.text;
+    format!("the consumer group[{group}] subscribes to {terms}, not to {asked}; its members must agree ({STRICT})")
 }

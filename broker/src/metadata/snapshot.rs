@@ -6,6 +6,7 @@ use std::sync::Arc;
 use uringmq_filter::{Expression, bloom};
 use uringmq_proto::body::filter::ConsumerFilterData;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
+use uringmq_proto::body::heartbeat::ConsumeFromWhere;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::types::TopicId;
 use uringmq_store::derived::consume_queue::QueueType;
@@ -166,6 +167,8 @@ pub(crate) struct Group {
 #[derive(Clone, Debug)]
 pub(crate) struct OnlineGroup {
     pub broadcasting: bool,
+    /// Where the members want to begin, if they are push consumers. Others send a constant.
+    pub from_where: Option<ConsumeFromWhere>,
     pub subscriptions: HashMap<Arc<str>, Arc<Subscription>>,
 }
 

@@ -327,8 +327,9 @@ impl Topics {
         if !policy.mixed && attributes::asks_mixed(&wanted.attributes) {
             return Err(TopicError::Mixed);
         }
-        let current = self.listed.get(name.as_str()).map(|topic| &topic.config.attributes);
-        wanted.attributes = attributes::apply_to_topic(current, &wanted.attributes)?;
+        let current = self.listed.get(name.as_str()).map(|topic| &topic.config);
+        wanted.attributes = attributes::apply_to_topic(current.map(|config| &config.attributes), &wanted.attributes)?;
+        wanted.has_dedup_keys = current.is_some_and(|config| config.has_dedup_keys);
         Ok(wanted)
     }
 
@@ -396,6 +397,12 @@ impl Topics {
         config.read_queue_nums = config.read_queue_nums.max(queues);
         config.write_queue_nums = config.write_queue_nums.max(queues);
         self.store(config, now_ms)
+    }
+
+    /// Sets [`TopicConfig::has_dedup_keys`]. Returns `None` if the topic does not need that.
+    pub(crate) fn admit_dedup_keys(&mut self, name: &str, now_ms: i64) -> Option<Arc<Topic>> {
+        let topic = self.listed.get(name).filter(|topic| topic.config.awaits_dedup_keys())?;
+        Some(self.store(TopicConfig { has_dedup_keys: true, ..topic.config.clone() }, now_ms))
     }
 
     /// Sets the order flag on the existing topics in `names`, and never clears it. Returns the changed topics.
@@ -651,6 +658,7 @@ pub(crate) fn config_of_header(h: &uringmq_proto::headers::topic::CreateTopic<'_
     let attributes: Attributes = attributes::parse_changes(h.attributes.unwrap_or_default())?;
     Ok(TopicConfig {
         attributes,
+        has_dedup_keys: false,
         order: h.order,
         perm: h.perm,
         read_queue_nums: h.read_queue_nums,

@@ -39,7 +39,7 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::listener::{Accepting, Bound};
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{sleep, spawn_local, timeout, yield_to_io};
-use uringmq_security::transport::NodeError;
+use uringmq_security::transport::{HANDSHAKE_MAX, NodeError};
 use uringmq_store::StoreError;
 
 /// The target size of one socket write from the tail cache.
@@ -50,7 +50,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORTS_BYTES: usize = 4096;
 /// The most slaves connected at once. Far above real deployments, this bounds the memory for their buffers.
 const SLAVES_MAX: usize = 64;
-/// Limits on the TLS handshakes that are in progress.
+/// Limits on the TLS handshakes and logins that are in progress.
 const HANDSHAKES_MAX: usize = 1024;
 const HANDSHAKES_PER_HOST_MAX: usize = 16;
 /// The first bytes of a TLS handshake. No offset report or HA handshake starts with them.
@@ -63,10 +63,12 @@ const HANDSHAKE_PREFIX: [u8; 4] = 1u32.to_be_bytes();
 enum AdmitError {
     #[error(transparent)]
     NotNode(#[from] NodeError),
-    #[error("too many TLS handshakes are under way, limit {HANDSHAKES_PER_HOST_MAX} a host")]
+    #[error("too many handshakes are under way, limit {HANDSHAKES_PER_HOST_MAX} a host")]
     TooManyHandshakes,
     #[error("{0} (haTlsEnable)")]
     Handshake(#[source] io::Error),
+    #[error("{0}")]
+    Login(#[source] io::Error),
     #[error("too many slaves, limit {SLAVES_MAX}")]
     TooManySlaves,
 }
@@ -96,8 +98,9 @@ pub(crate) async fn serve(shard: Rc<Shard>, bound: Bound) {
         let peer = link.peer;
         spawn_local(async move {
             match admit(&shard, link, &pending).await {
-                Ok(link) => run(shard, link).await,
-                Err(AdmitError::Handshake(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+                Ok(slave) => run(shard, slave).await,
+                Err(AdmitError::Handshake(error) | AdmitError::Login(error))
+                    if error.kind() == io::ErrorKind::UnexpectedEof => {}
                 Err(why) => {
                     let line = || format!("closed the connection of {peer} to the HA port: {why}");
                     refusals.borrow_mut().paced(Instant::now(), line).iter().for_each(|line| warn!("{line}"));
@@ -108,9 +111,9 @@ pub(crate) async fn serve(shard: Rc<Shard>, bound: Bound) {
     }
 }
 
-/// Checks a new connection's address and the connection limits, and performs the TLS handshake. `pending` has the peer
+/// Checks a new connection's address and the connection limits, and performs the handshakes. `pending` has the peer
 /// address of each handshake in progress, so that one host cannot take all slots.
-async fn admit(shard: &Shard, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Result<Link, AdmitError> {
+async fn admit(shard: &Shard, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Result<Slave, AdmitError> {
     let transport = shard.config().transport.clone();
     let host = link.peer.ip();
     transport.check_address(host)?;
@@ -119,19 +122,31 @@ async fn admit(shard: &Shard, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Res
         return Err(AdmitError::TooManyHandshakes);
     }
     pending.borrow_mut().push(host);
-    let secured = link.secure_as_master(&transport).await;
+    let secured = secure(shard, link).await;
     let place = pending.borrow().iter().position(|other| *other == host);
     pending.borrow_mut().swap_remove(place.expect("added above"));
-    let link = secured.map_err(AdmitError::Handshake)?;
-    if replication(shard).slaves.borrow().len() < SLAVES_MAX { Ok(link) } else { Err(AdmitError::TooManySlaves) }
+    let slave = secured?;
+    if replication(shard).slaves.borrow().len() < SLAVES_MAX { Ok(slave) } else { Err(AdmitError::TooManySlaves) }
+}
+
+/// Performs the TLS handshake or the login, if this master needs one.
+async fn secure(shard: &Shard, link: Link) -> Result<Slave, AdmitError> {
+    let transport = shard.config().transport.clone();
+    let slave = Slave::new(link.secure_as_master(&transport).await.map_err(AdmitError::Handshake)?);
+    if greeting::needs_login(shard, slave.link.peer.ip()) {
+        let outcome = timeout(HANDSHAKE_MAX, greeting::log_in(shard, &slave.link)).await;
+        outcome.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())).map_err(AdmitError::Login)?;
+        slave.has_greeted.set(true);
+    }
+    Ok(slave)
 }
 
 fn replication(shard: &Shard) -> &Replication {
     shard.get::<Replication>()
 }
 
-async fn run(shard: Rc<Shard>, link: Link) {
-    let slave = Rc::new(Slave::new(link));
+async fn run(shard: Rc<Shard>, slave: Slave) {
+    let slave = Rc::new(slave);
     let peer = slave.link.peer;
     let has_spoken = Cell::new(false);
     replication(&shard).add_slave(&shard, slave.clone());

@@ -5,6 +5,7 @@ use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::config::BrokerRole;
 use crate::control;
+use crate::delivery::transaction;
 use crate::handlers::request::{Answer, Handler, Home, Lane, Request, Row};
 use crate::handlers::{create, static_topic};
 use crate::replication::controller::Replicas;
@@ -70,6 +71,7 @@ impl Service for BrokerService {
     fn on_close(&self, conn: &Rc<Conn>) {
         let id = conn.id();
         Forwarding::of(&self.shard).forget(id);
+        transaction::senders::forget(&self.shard, id);
         let on_control = move |shard: Rc<Shard>| {
             shard.get::<Access>().forget(id);
             control::on_conn_closed(&shard, id);

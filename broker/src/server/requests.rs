@@ -103,7 +103,7 @@ requests! {
     END_TRANSACTION          => Local,   Light, sync, END, h::transaction::end_transaction;
     RESUME_CHECK_HALF_MESSAGE => Control, Light, edit, RESUME, h::transaction::resume_check;
 
-    QUERY_CONSUMER_OFFSET    => Owner,   Light, sync, READ_OFFSET, h::offset::query_consumer_offset;
+    QUERY_CONSUMER_OFFSET    => Owner,   Light, task, READ_OFFSET, h::offset::query_consumer_offset;
     UPDATE_CONSUMER_OFFSET   => Owner,   Light, sync, COMMIT, h::offset::update_consumer_offset;
     SEARCH_OFFSET_BY_TIMESTAMP => Owner, Read,  task, QUEUE_BOUNDS, h::offset::search_offset;
     GET_MAX_OFFSET           => Owner,   Light, sync, QUEUE_BOUNDS, h::offset::max_offset;

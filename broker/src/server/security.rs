@@ -10,7 +10,6 @@ use uringmq_base::store_reads;
 use uringmq_proto::settings::listed::Settings;
 use uringmq_security::Transport;
 use uringmq_security::acl::AclStore;
-use uringmq_security::tls::Purpose;
 
 /// Loads the TLS settings into `config.transport`, and loads the users. Blocking; the caller must hold the store lock.
 pub(super) fn open(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError> {
@@ -26,16 +25,7 @@ fn read(config: &mut BrokerConfig) -> Result<Arc<AclStore>, RunError> {
     let position = store_reads::read(table_file::path(&config.store_root, stamps::POSITION)).unwrap_or_default();
     let is_shared = table_file::is_member(config, &position);
     let acl_store = AclStore::load(&config.security, &config.acl, &config.store_root, home.as_deref(), is_shared)?;
-    let exposures = [
-        (
-            !acl_store.authenticates() || acl_store.admits_unsigned(),
-            "read, write and reconfigure everything (authenticationEnabled, authorizationEnabled)",
-        ),
-        (
-            config.transport.is_open_to_nodes(Purpose::Replication),
-            "copy the log from the HA port (haTlsEnable, nodeAddresses)",
-        ),
-    ];
-    config.transport.warn_if_open("broker", config.listen_addr().ip(), &exposures);
+    let risk = (!acl_store.needs_login()).then_some("read, write and reconfigure everything");
+    config.transport.review_exposure("broker", config.listen_addr().ip(), risk)?;
     Ok(Arc::new(acl_store))
 }

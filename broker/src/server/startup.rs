@@ -190,7 +190,7 @@ fn try_run(
     {
         tiering::check_master(tier, &config, opened.end.0)?;
     }
-    users.apply_first_user(&config.security)?;
+    users.apply_first_user(&config.security, config.role != BrokerRole::Slave)?;
     identity::establish(&config, &findings);
     let ha = match config.role {
         BrokerRole::Slave => ha_port::bind_on_slave(&config),

@@ -33,6 +33,7 @@ pub(crate) mod stages;
 pub(crate) mod tables;
 pub(crate) mod tail_cache;
 mod tiered;
+pub(crate) mod time_search;
 pub(crate) mod traffic;
 mod unflushed;
 pub(crate) mod upkeep;

@@ -194,6 +194,7 @@ mod tests {
             name: "g".into(),
             config: Default::default(),
             online: Some(OnlineGroup {
+                from_where: Default::default(),
                 broadcasting: false,
                 subscriptions: subscriptions.map(|(topic, s)| (topic.into(), Arc::new(s))).into_iter().collect(),
             }),

@@ -36,7 +36,7 @@ impl Fault {
     /// Maps a remoting error response to a gRPC status.
     pub(crate) fn of_response(code: i32, remark: Option<&str>) -> Self {
         let remark = remark.map_or_else(|| format!("response code {code}"), str::to_owned);
-        let code = match code {
+        let code = match rc::unconfirmed_status(&remark).unwrap_or(code) {
             rc::NO_PERMISSION | rc::SYSTEM_ERROR
                 if AUTH_REMARK_PREFIXES.iter().any(|start| remark.starts_with(start)) =>
             {

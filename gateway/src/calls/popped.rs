@@ -24,6 +24,8 @@ pub(crate) struct Popped {
     /// Whether this is the first delivery to this group. If so, any `failures` were another group's, as in a dead
     /// letter.
     is_new: bool,
+    /// Whether it comes from the group's retry topic.
+    pub is_retry: bool,
 }
 
 impl Popped {
@@ -83,6 +85,7 @@ pub(crate) fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite:
             queue_offset: receipt.queue_offset,
             failures: ordered_failures.unwrap_or(record.reconsume_times),
             is_new: ordered_failures.is_none() && receipt.source == Source::Topic,
+            is_retry: receipt.source != Source::Topic,
         });
         at += record.bytes;
     }

@@ -228,7 +228,8 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         Box::pin(tokio::time::sleep(STOPPING_PAUSE)).await;
         return no_new_message();
     };
-    let is_concurrent_push = kind == ClientType::PushConsumer && !group.is_ordered;
+    let is_ordered = group.is_ordered(route.is_ordered);
+    let is_concurrent_push = kind == ClientType::PushConsumer && !is_ordered;
     let admitted = if is_concurrent_push {
         prefetch::admit(&client, &receive, queue.id, request.batch_size, poll).await
     } else {
@@ -260,7 +261,7 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
         init_mode: INIT_MODE_MAX,
         exp_type: Some(&filter.expression_type),
         exp: Some(&filter.sub_string),
-        order: group.is_ordered,
+        order: is_ordered,
         attempt_id,
     };
     let (code, mut ext) =
@@ -296,7 +297,7 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     }
     if request.auto_renew {
         let handles = messages.iter().map(|popped| Handle {
-            is_last_attempt: !group.is_ordered && !is_lite && popped.failures >= attempts_max - 1,
+            is_last_attempt: !is_ordered && !is_lite && popped.failures >= attempts_max - 1,
             ..popped.handle.clone()
         });
         renewal::begin(&client, handles, &call.caller.peer, attempt_id);
@@ -310,8 +311,8 @@ fn no_new_message() -> Outcome<Delivery> {
     refuse(Code::MessageNotFound, "no new message")
 }
 
-/// Returns the messages to deliver. Messages that have exhausted their attempts are dead-lettered, and messages that
-/// matched only by a tag hash collision are acknowledged.
+/// Returns the messages to deliver. Messages that have exhausted their attempts are dead-lettered, and new ones that
+/// matched only by a tag hash collision are acknowledged. A retry is owed to the group whatever its present filter.
 async fn retain_deliverable(
     client: &Arc<Client>,
     all: Vec<Popped>,
@@ -320,7 +321,8 @@ async fn retain_deliverable(
 ) -> Vec<Popped> {
     let matches = |popped: &Popped| {
         let tag = || message::property(outgoing::record_in(&popped.stored)?.properties, prop::TAGS);
-        filter.tags_set.is_empty() || tag().is_some_and(|tag| filter.tags_set.iter().any(|wanted| wanted == tag))
+        let is_wanted = |tag| filter.tags_set.iter().any(|wanted| wanted == tag);
+        filter.tags_set.is_empty() || popped.is_retry || tag().is_some_and(is_wanted)
     };
     let (kept, others): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|popped| matches(popped) && !popped.has_exhausted(attempts_max));

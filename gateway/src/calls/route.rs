@@ -144,7 +144,7 @@ pub(crate) async fn query_assignment(call: &Call, request: QueryAssignmentReques
     for (brokers, _) in route.masters().filter(|(brokers, _)| brokers.read_queues > 0) {
         // A client processes each assignment's ordered messages sequentially, so ordered groups get several assignments
         // for parallelism.
-        let (first_id, count) = if group.is_ordered && group.lite_parent.is_none() {
+        let (first_id, count) = if group.is_ordered(route.is_ordered) && group.lite_parent.is_none() {
             (0, brokers.read_queues.min(share))
         } else {
             // The extra assignments have the ids below `MAIN_ID`.

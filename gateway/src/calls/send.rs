@@ -19,7 +19,7 @@ use uringmq_proto::codes::request;
 use uringmq_proto::headers::pop::RecallMessage;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::headers::transaction::EndTransaction;
-use uringmq_proto::message::{self, prop, sys_flag};
+use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::{names, recall};
 use uringmq_security::acl::Actions;
 
@@ -99,12 +99,10 @@ pub(crate) async fn send_message(call: &Call, request: SendMessageRequest) -> Ou
 /// other message goes to the next queue, on a broker that has not just failed if there is one.
 fn target_of<'a>(call: &Call, route: &'a Route, message: &Incoming<'_>) -> Outcome<Target<'a>> {
     let is_avoided = |address: &str| call.cluster.is_avoided(address);
-    match message.sharding_key {
-        Some(key) => route.queue_of(key),
-        None if route.has_home_groups() => {
-            route.home_queue(message::property(&message.properties, prop::DEDUP_KEY).unwrap_or(message.id), is_avoided)
-        }
-        None => route.next_queue(|address| !is_avoided(address)).or_else(|_| route.next_queue(|_| true)),
+    match (message.sharding_key, route.home_name(&message.properties, message.id)) {
+        (Some(key), _) => route.queue_of(key),
+        (None, Some(name)) => route.home_queue(name, is_avoided),
+        (None, None) => route.next_queue(|address| !is_avoided(address)).or_else(|_| route.next_queue(|_| true)),
     }
 }
 
@@ -113,7 +111,7 @@ fn target_of<'a>(call: &Call, route: &'a Route, message: &Incoming<'_>) -> Outco
 ///
 /// Only a fault with `is_unsent` is retried: the message is then known not to be stored, so no duplicate can result.
 async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, message: &Incoming<'_>) -> SendResultEntry {
-    let is_broker_fixed = message.sharding_key.is_some() || route.has_home_groups();
+    let is_broker_fixed = message.sharding_key.is_some() || route.home_name(&message.properties, message.id).is_some();
     let mut tries_before_waiting = if is_broker_fixed { 1 } else { route.groups.len() };
     let mut waiting_since = None;
     let mut newer_route: Option<Arc<Route>> = None;

@@ -11,6 +11,7 @@ use crate::clients::client::commands::{self, Stream};
 use crate::clients::client::prefetch::FULL_BATCH;
 use crate::clients::client::{Client, Role};
 use crate::cluster::group::Group;
+use futures_util::future::join_all;
 use std::sync::{Arc, Weak};
 use uringmq_security::acl::Actions;
 
@@ -55,7 +56,7 @@ impl Telemetry {
             Some(PubSub::Subscription(subscription)) => {
                 let group = group_of(call, &role).await?;
                 settings.backoff_policy = Some(group.retry_policy());
-                complete_consumer(subscription, &group);
+                complete_consumer(subscription, &group, has_ordered_topic(call, &role).await);
             }
             Some(PubSub::Publishing(publishing)) => settings.backoff_policy = Some(complete_producer(call, publishing)),
             None => return refuse(Code::BadRequest, "the settings have neither publishing nor subscription"),
@@ -145,8 +146,14 @@ async fn group_of(call: &Call, role: &Role) -> Outcome<Arc<Group>> {
     }
 }
 
-fn complete_consumer(subscription: &mut Subscription, group: &Group) {
-    subscription.fifo = Some(group.is_ordered);
+async fn has_ordered_topic(call: &Call, role: &Role) -> bool {
+    let routes = join_all(role.subscriptions.iter().map(|data| Box::pin(call.cluster.route(&data.topic)))).await;
+    routes.iter().flatten().any(|route| route.is_ordered)
+}
+
+/// A client works in order on all its topics or on none.
+fn complete_consumer(subscription: &mut Subscription, group: &Group, has_ordered_topic: bool) {
+    subscription.fifo = Some(group.is_ordered(has_ordered_topic));
     subscription.receive_batch_size = Some(FULL_BATCH);
     subscription.long_polling_timeout = Some(Duration::of_ms(receive::POLL_MS_MAX));
     subscription.lite_subscription_quota = Some(group.lite_quota);

@@ -1,24 +1,33 @@
-//! Chooses the broker group for a message of a topic with `dedup.window`. Only the group that stored a message can
+//! Chooses the broker group for a message that is deduplicated. Only the group that stored a message can
 //! recognise its resend, so all gateways rank the groups alike, by rendezvous hashing. The highest is the message's
 //! *home* group. If that is unreachable, sends wait for it up to `OUTAGE_MAX`, and then go to the next in rank.
 //!
 //! Of a [`Route`], `shares` lists every broker group with its number of writable queues, also while it is down, and
 //! `masters()` those that have a master now. `outages` has the time since which each group is unreachable. Only a
 //! stored message ends an outage. A fault with `is_unsent` makes the caller wait for a failover, and try again.
-use super::route::{Route, Target};
+use super::route::{Dedup, Route, Target};
 use crate::api::Code;
 use crate::base::fault::{Fault, Outcome};
 use crate::base::lock;
 use md5::{Digest, Md5};
 use std::time::{Duration, Instant};
+use uringmq_proto::message::{self, prop};
 
 /// How long sends insist on an unreachable group. It is shorter than a call's wait for a failover.
 const OUTAGE_MAX: Duration = Duration::from_secs(4);
 
 impl Route {
-    /// Whether sends must use [`Route::home_queue`]. With one writable group, there is nothing to choose.
-    pub(crate) fn has_home_groups(&self) -> bool {
-        self.deduplicates && self.writable_groups().count() > 1
+    /// The name by which a message must use [`Route::home_queue`], if any. With one writable group, there is nothing to
+    /// choose.
+    pub(crate) fn home_name<'a>(&self, properties: &'a str, id: &'a str) -> Option<&'a str> {
+        if !self.has_home_groups() {
+            return None;
+        }
+        message::property(properties, prop::DEDUP_KEY).or((self.dedup == Dedup::All).then_some(id))
+    }
+
+    fn has_home_groups(&self) -> bool {
+        self.dedup != Dedup::None && self.writable_groups().count() > 1
     }
 
     /// Includes groups that are down, because a resend is most likely during a failover.
@@ -71,7 +80,7 @@ mod tests {
     fn route(live: &[&str]) -> Route {
         let mut route = Route::new(&Default::default());
         let share = Share { queues: 1, listed: Instant::now() };
-        route.deduplicates = true;
+        route.dedup = Dedup::All;
         route.shares.extend(["a", "b", "c"].map(|name| (name.to_owned(), share)));
         for &name in live {
             let addresses = [(0, name.to_owned())].into();
@@ -84,6 +93,17 @@ mod tests {
     fn homes(route: &Route, avoided: &str) -> String {
         let home = |name: u8| route.home_queue(&name.to_string(), |address| address == avoided);
         (0..10).map(|name| home(name).map_or("-", |target| target.broker)).collect()
+    }
+
+    #[test]
+    fn by_default_only_a_message_with_a_key_has_a_home() {
+        let mut route = route(&["a", "b", "c"]);
+        for (dedup, names) in
+            [(Dedup::None, [None, None]), (Dedup::WithKey, [Some("k"), None]), (Dedup::All, [Some("k"), Some("id")])]
+        {
+            route.dedup = dedup;
+            assert_eq!(["DEDUP_KEY\u{1}k\u{2}", ""].map(|properties| route.home_name(properties, "id")), names);
+        }
     }
 
     #[test]

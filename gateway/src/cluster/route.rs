@@ -43,6 +43,14 @@ pub(super) struct Share {
     pub listed: Instant,
 }
 
+/// Which messages of a topic must reach the broker group that has their first attempt.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Dedup {
+    None,
+    WithKey,
+    All,
+}
+
 pub(crate) struct Route {
     /// Sorted by name.
     pub groups: Vec<BrokerGroup>,
@@ -52,9 +60,10 @@ pub(crate) struct Route {
     pub(super) shares: BTreeMap<String, Share>,
     /// Rotates sends over the queues. If anything else advanced it, sends could always skip the same queues.
     pub(super) sends: Arc<AtomicUsize>,
-    /// Whether the topic has `dedup.window`.
-    pub(super) deduplicates: bool,
-    /// For such a topic, when each unreachable broker group was first found so.
+    /// Whether the topic is of the type FIFO, or marked as ordered.
+    pub is_ordered: bool,
+    pub(super) dedup: Dedup,
+    /// For messages that are deduplicated, when each unreachable broker group was first found so.
     pub(super) outages: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
@@ -97,7 +106,7 @@ impl Route {
         let share = |group: &BrokerGroup| Share { queues: group.write_queues, listed: Instant::now() };
         let shares = groups.iter().map(|group| (group.name.clone(), share(group))).collect();
         let sends = Arc::new(random().into());
-        Route { groups, kind: None, shares, sends, deduplicates: false, outages: Arc::default() }
+        Route { groups, kind: None, shares, sends, is_ordered: false, dedup: Dedup::None, outages: Arc::default() }
     }
 
     /// The groups that have a master, with its address.

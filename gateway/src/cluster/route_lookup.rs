@@ -6,7 +6,7 @@
 //! not mention it at all.
 use super::Cluster;
 use super::link::Frame;
-use super::route::{Route, Share, type_named};
+use super::route::{Dedup, Route, Share, type_named};
 use crate::api::{Code, MessageType};
 use crate::base::fault::{Fault, Outcome};
 use futures_util::future::join_all;
@@ -41,11 +41,17 @@ pub(super) async fn fetch(cluster: Arc<Cluster>, topic: String, old: Option<Arc<
     match (cluster.fetch_config(&topic, &route).await, &old) {
         (Ok(config), _) => {
             route.kind = type_named(config.attributes.get("message.type").map(String::as_str));
-            route.deduplicates = config.dedup_window_s() > 0;
+            route.is_ordered = config.order || route.kind == Some(MessageType::Fifo);
+            route.dedup = match config.dedup_window_s() {
+                0 if !config.awaits_dedup_keys() => Dedup::None,
+                1.. if config.dedups_by_id() => Dedup::All,
+                _ => Dedup::WithKey,
+            };
         }
         (Err(_), Some(old)) => {
             route.kind = old.kind;
-            route.deduplicates = old.deduplicates;
+            route.is_ordered = old.is_ordered;
+            route.dedup = old.dedup;
         }
         (Err(fault), None) => return Err(fault),
     }

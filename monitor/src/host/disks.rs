@@ -139,7 +139,7 @@ pub(super) fn write_cache(disk: &Path) -> Finding {
         Some("write back") => Finding::costly(
             subject,
             "write back, so a sync waits for the disk's volatile cache".to_owned(),
-            "Under SYNC_FLUSH, which nodes use, each send pays for that. Turning the cache off is safe, but makes some disks slower: compare `uringmq bench floor` before and after.",
+            "Under SYNC_FLUSH, the default, each send pays for that. Turning the cache off is safe, but makes some disks slower: compare `uringmq bench floor` before and after.",
             command,
         ),
         _ => Finding::unchecked(subject, "its queue/write_cache cannot be read"),

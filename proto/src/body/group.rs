@@ -22,11 +22,17 @@ pub struct SubscriptionGroupConfig {
     pub consume_from_min_enable: bool,
     pub consume_message_orderly: bool,
     pub consume_timeout_minute: i32,
+    /// UringMQ only: the wall time at which the broker created the group, if known. It is stored, but not shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created_ms: Option<i64>,
     #[serde(deserialize_with = "nullable")]
     pub group_name: String,
     #[serde(deserialize_with = "nullable")]
     pub group_retry_policy: GroupRetryPolicy,
     pub group_sys_flag: i32,
+    /// UringMQ only: an operator has set `consume_message_orderly` to false, so that it holds for ordered topics too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignores_order: bool,
     pub notify_consumer_ids_changed_enable: bool,
     pub retry_max_times: i32,
     pub retry_queue_nums: i32,
@@ -45,9 +51,11 @@ impl Default for SubscriptionGroupConfig {
             consume_from_min_enable: true,
             consume_message_orderly: false,
             consume_timeout_minute: 15,
+            created_ms: None,
             group_name: String::new(),
             group_retry_policy: GroupRetryPolicy::default(),
             group_sys_flag: 0,
+            ignores_order: false,
             notify_consumer_ids_changed_enable: true,
             retry_max_times: 16,
             retry_queue_nums: 1,

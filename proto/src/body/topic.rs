@@ -2,6 +2,7 @@
 use super::mapping::{TopicQueueMappingDetail, TopicQueueMappingInfo};
 pub use super::version::DataVersion;
 use super::{nullable, text_enum};
+use crate::names::{DLQ_PREFIX, RETRY_PREFIX};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -17,6 +18,8 @@ pub const QUEUE_TYPE: &str = "queue.type";
 pub const QUEUE_TYPE_BATCH: &str = "BatchCQ";
 /// The topic attribute with the seconds for which a resent message is not stored again, and its largest value.
 pub const DEDUP_WINDOW: &str = "dedup.window";
+/// Without that attribute, a `DEDUP_KEY` holds for this long.
+const DEDUP_WINDOW_S_DEFAULT: u32 = 300;
 pub const DEDUP_WINDOW_S_MAX: u32 = 86_400;
 /// The topic attribute that says how a resend is recognised, and its value for `DEDUP_KEY` alone.
 pub const DEDUP_BY: &str = "dedup.by";
@@ -30,6 +33,10 @@ pub const ROUTE_ALIASES: &str = "route.aliases";
 pub struct TopicConfig {
     #[serde(deserialize_with = "nullable")]
     pub attributes: BTreeMap<String, String>,
+    /// UringMQ only: the broker has got a message with a `DEDUP_KEY` while the topic had no [`DEDUP_WINDOW`]. A start
+    /// looks for recent keys only in such topics.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_dedup_keys: bool,
     pub order: bool,
     /// Bits of [`crate::names::perm`].
     pub perm: i32,
@@ -46,6 +53,7 @@ impl Default for TopicConfig {
     fn default() -> Self {
         TopicConfig {
             attributes: BTreeMap::new(),
+            has_dedup_keys: false,
             order: false,
             perm: 6,
             read_queue_nums: 16,
@@ -69,15 +77,26 @@ impl TopicConfig {
         self.attributes.get(ROUTE_ALIASES).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
-    /// The value of [`DEDUP_WINDOW`]; 0 if every send is stored.
+    /// The seconds for which resends are recognised; 0 if none is, or none has had to be.
     #[inline]
     pub fn dedup_window_s(&self) -> u32 {
-        self.attributes.get(DEDUP_WINDOW).and_then(|text| text.parse().ok()).unwrap_or(0).min(DEDUP_WINDOW_S_MAX)
+        match self.attributes.get(DEDUP_WINDOW) {
+            Some(text) => text.parse().unwrap_or(0).min(DEDUP_WINDOW_S_MAX),
+            None if self.has_dedup_keys => DEDUP_WINDOW_S_DEFAULT,
+            None => 0,
+        }
+    }
+
+    /// Whether a message with a `DEDUP_KEY` must first set [`TopicConfig::has_dedup_keys`]. The topics of retries and
+    /// dead letters hold only copies.
+    pub fn awaits_dedup_keys(&self) -> bool {
+        let is_of_group = self.topic_name.starts_with(RETRY_PREFIX) || self.topic_name.starts_with(DLQ_PREFIX);
+        !self.has_dedup_keys && !self.attributes.contains_key(DEDUP_WINDOW) && !is_of_group
     }
 
     /// Whether a message without `DEDUP_KEY` is recognised by its id, given a window.
     pub fn dedups_by_id(&self) -> bool {
-        self.attributes.get(DEDUP_BY).is_none_or(|by| by != DEDUP_BY_KEY)
+        self.attributes.contains_key(DEDUP_WINDOW) && self.attributes.get(DEDUP_BY).is_none_or(|by| by != DEDUP_BY_KEY)
     }
 }
 

@@ -49,6 +49,8 @@ names! {
     /// UringMQ only: the steady store time of a transaction's first half message. The born time is no substitute,
     /// because it comes from the client's clock.
     TRAN_FIRST_STORE_MS = "TRAN_FIRST_STORE_MS", Broker;
+    /// UringMQ only: on a half message, a hash of its sender's client id.
+    TRAN_SENDER = "TRAN_SENDER", Broker;
     MSG_REGION = "MSG_REGION", Broker;
     TRACE_ON = "TRACE_ON", Broker;
     CLUSTER = "CLUSTER", Broker;

@@ -147,8 +147,11 @@ impl AclStore {
             }
         }
         ineffective::log(&table);
-        if let Some(first) = security.administrator().unwrap_or_default() {
-            let has_other_super = security.node_host.is_some() && acl_store.inner.is_some();
+        let has_other_super = security.node_host.is_some() && acl_store.inner.is_some();
+        // An empty node may have an outdated file, so its administrator waits for `apply_first_user` on a master.
+        let waits_for_role = has_other_super && acl_store.has_only_inner(&table);
+        acl_store.is_blank.fetch_or(waits_for_role, Ordering::AcqRel);
+        if !waits_for_role && let Some(first) = security.administrator().unwrap_or_default() {
             let if_deleted = if has_other_super { IfDeleted::LeaveOut } else { IfDeleted::CreateAgain };
             first_user::prepare(&mut table, &first, acl_store.inner.as_ref(), if_deleted)?;
         }
@@ -163,7 +166,7 @@ impl AclStore {
 
     /// Applies a new value of `initAuthenticationUser`. A broker calls this once it has a role, so that a start with
     /// secrets that its controllers refuse revokes nothing.
-    pub fn apply_first_user(&self, security: &SecurityConfig) -> Result<(), AclError> {
+    pub fn apply_first_user(&self, security: &SecurityConfig, is_master: bool) -> Result<(), AclError> {
         let has_users = security.authentication && !self.is_plain() && self.stored() != StoredUsers::Lost;
         if !has_users {
             return Ok(());
@@ -171,6 +174,9 @@ impl AclStore {
         let Some(first) = security.administrator().unwrap_or_default() else { return Ok(()) };
         let mut state = self.state();
         let mut table = Table::clone(&self.table());
+        if is_master && self.has_only_inner(&table) {
+            first_user::prepare(&mut table, &first, self.inner.as_ref(), IfDeleted::LeaveOut)?;
+        }
         first_user::apply(&mut table, &first);
         self.commit_at(&mut state, table, AT_START)
     }
@@ -213,6 +219,11 @@ impl AclStore {
         self.admits_unsigned
     }
 
+    /// Whether strangers are kept out.
+    pub fn needs_login(&self) -> bool {
+        self.authenticates && !self.admits_unsigned
+    }
+
     pub fn needs_signature(&self, code: i32) -> bool {
         !self.admits_unsigned && !self.codes_without_signature.contains(&code)
     }
@@ -223,6 +234,12 @@ impl AclStore {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("a panic ends the process")
+    }
+
+    /// Whether the table has never had a user that the configuration of this broker did not bring.
+    fn has_only_inner(&self, table: &Table) -> bool {
+        let inner = self.inner.as_ref().map(Credentials::name);
+        table.first_users.is_empty() && table.users.keys().all(|name| Some(name.as_str()) == inner)
     }
 
     fn add_inner(&self, table: &mut Table) {

@@ -1,4 +1,4 @@
-//! The rights that a normal user needs at the NameServer and the controller of a node. They match those of the broker's
+//! The rights that a normal user needs at a NameServer or controller beside its broker. They match those of the broker's
 //! requests for the same purpose. Requests that only servers send are left to super users.
 use super::policy::{Actions, Entry, Kind};
 use super::table::User;
@@ -28,6 +28,14 @@ fn needed<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Right<'a> {
         | request::FORGET_MISSING_BROKERS
         | request::CONTROLLER_ELECT_MASTER => Right::Cluster(Actions::UPDATE),
         request::GET_NAMESRV_CONFIG
+        | request::GET_KV_CONFIG
+        | request::GET_KVLIST_BY_NAMESPACE
+        | request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER
+        | request::GET_TOPICS_BY_CLUSTER
+        | request::GET_SYSTEM_TOPIC_LIST_FROM_NS
+        | request::GET_UNIT_TOPIC_LIST
+        | request::GET_HAS_UNIT_SUB_TOPIC_LIST
+        | request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST
         | request::GET_CONTROLLER_CONFIG
         | request::CONTROLLER_GET_METADATA_INFO
         | request::CONTROLLER_GET_REPLICA_INFO

@@ -8,6 +8,7 @@ use crate::signature::{ACCESS_KEY, Credentials};
 use hashbrown::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::command::Command;
 
 pub(super) const USERS_MAX: usize = 10_000;
@@ -23,11 +24,25 @@ pub struct User {
     pub(super) policies: [Policy; 2],
     /// ACL 1.0: from these addresses the user needs no signature.
     pub(super) white: WhiteList,
+    pub(super) login_id: Option<RandomId>,
 }
 
 impl User {
     pub(super) fn new(credentials: Credentials, is_super: bool) -> Self {
-        User { credentials, is_super, is_enabled: true, policies: Default::default(), white: WhiteList::default() }
+        let (policies, white) = Default::default();
+        User { credentials, is_super, is_enabled: true, policies, white, login_id: None }
+    }
+
+    /// Changes whenever a request creates the user, or changes its password or status. So a session that has ended by
+    /// such a change stays ended if the change is undone.
+    pub fn login_id(&self) -> Option<RandomId> {
+        self.login_id
+    }
+
+    /// Whether the user may see the names of all topics and groups.
+    pub fn may_view(&self, cluster: &str, peer: IpAddr) -> bool {
+        let entry = self.decide(Kind::Cluster, cluster, Actions::GET | Actions::LIST, peer);
+        self.is_super || entry.is_some_and(Entry::allows)
     }
 
     pub fn name(&self) -> &str {
@@ -80,12 +95,12 @@ impl User {
             Some(given) => Err(RuleError::UnknownChoice { field, given, choices: [yes, no] }),
         };
         let base = old.cloned().unwrap_or_else(|| User::new(Credentials::new(name, ""), false));
-        Ok(User {
-            credentials: Credentials::new(name, &password),
-            is_super: flag("userType", &info.user_type, ["Super", "Normal"], base.is_super)?,
-            is_enabled: flag("userStatus", &info.user_status, ["enable", "disable"], base.is_enabled)?,
-            ..base
-        })
+        let credentials = Credentials::new(name, &password);
+        let is_super = flag("userType", &info.user_type, ["Super", "Normal"], base.is_super)?;
+        let is_enabled = flag("userStatus", &info.user_status, ["enable", "disable"], base.is_enabled)?;
+        let keeps_login = credentials == base.credentials && is_enabled == base.is_enabled;
+        let login_id = if keeps_login { base.login_id } else { Some(RandomId::generate()) };
+        Ok(User { credentials, is_super, is_enabled, login_id, ..base })
     }
 
     pub(super) fn info(&self, with_password: bool) -> UserInfo {
@@ -94,6 +109,7 @@ impl User {
             password: with_password.then(|| self.credentials.secret().to_owned()),
             user_type: Some(if self.is_super { "Super" } else { "Normal" }.to_owned()),
             user_status: Some(if self.is_enabled { "enable" } else { "disable" }.to_owned()),
+            login_id: self.login_id.filter(|_| with_password),
         }
     }
 
@@ -185,7 +201,8 @@ impl Table {
         let mut table = Table::default();
         for info in users {
             let name = info.username.as_deref().ok_or(RuleError::NoUsername)?;
-            table.put(User::from_info(name, info, None).map_err(|error| in_user(name, error))?);
+            let user = User::from_info(name, info, None).map_err(|error| in_user(name, error))?;
+            table.put(User { login_id: info.login_id, ..user });
         }
         for acl in acls {
             let name = subject_name(acl.subject.as_deref().unwrap_or_default())?;

@@ -1,5 +1,6 @@
 //! The JSON bodies of the `AUTH_*` user and ACL requests. The stored table uses the same types.
 use serde::{Deserialize, Serialize};
+use uringmq_proto::body::identity::RandomId;
 
 /// An `AUTH_LIST_ACL` request with this field gets no policies. Its response has the same field, with a line for each
 /// stored entry that can never match.
@@ -20,6 +21,9 @@ pub struct UserInfo {
     pub password: Option<String>,
     pub user_type: Option<String>,
     pub user_status: Option<String>,
+    /// See [`User::login_id`](super::User::login_id). It accompanies the password, and requests cannot set it.
+    #[serde(default, rename = "uringmqLoginId", skip_serializing_if = "Option::is_none")]
+    pub login_id: Option<RandomId>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -153,6 +153,7 @@ impl Contexts {
         let own = || identity("tls.server", &config.server_chain, &config.server_key, &config.server_key_password);
         let nodes = || {
             let trusted = Trusted::read("tls.client.trustCertPath", &config.trusted_for_servers)?;
+            let trusted = trusted.or_else(|| config.trusts_system.then(Trusted::of_system));
             Ok::<_, TlsError>(Arc::new(NodeVerifier::new(trusted, config.node_hosts.clone(), &maker.provider)))
         };
         let mut all = Contexts { validities: Validity::of_files(config), ..Contexts::default() };
@@ -203,7 +204,7 @@ fn check(c: &SecurityConfig) -> Result<(), TlsError> {
             "tls.server.certPath",
             &c.server_chain,
         ),
-        (has_hosts, "tls.node.hosts", "tls.client.trustCertPath", &c.trusted_for_servers),
+        (has_hosts && !c.trusts_system, "tls.node.hosts", "tls.client.trustCertPath", &c.trusted_for_servers),
         (requires, requirement, "tls.server.trustCertPath", &c.trusted_for_clients),
         (c.verifies_clients, "tls.server.authClient=true", "tls.server.trustCertPath", &c.trusted_for_clients),
         (c.verifies_servers, "tls.client.authServer=true", "tls.client.trustCertPath", &c.trusted_for_servers),
@@ -218,6 +219,10 @@ fn check(c: &SecurityConfig) -> Result<(), TlsError> {
     }
     match (requires, c.mode) {
         (true, TlsMode::Disabled) => Err(TlsError::ClientAuthWithoutTls { setting: requirement }),
+        // A stranger would just leave out TLS.
+        (true, TlsMode::Permissive) if !c.is_given("tls.server.mode") => {
+            Err(TlsError::MissingSetting { setting: requirement, key: "tls.server.mode=enforcing" })
+        }
         (true, TlsMode::Permissive) => {
             warn!("plain connections need no client certificate; set tls.server.mode=enforcing to refuse them");
             Ok(())

@@ -16,6 +16,11 @@ pub enum TlsError {
     MissingSetting { setting: &'static str, key: &'static str },
     #[error("{setting} excludes tls.server.mode=disabled")]
     ClientAuthWithoutTls { setting: &'static str },
+    #[error(
+        "outgoing TLS connections would accept any certificate; set tls.client.trustCertPath, or accept that with the \
+         line tls.client.authServer=false"
+    )]
+    Unverified,
     #[error("tls.protocols names neither TLSv1.2 nor TLSv1.3")]
     NoProtocol,
     #[error("tls.ciphers names none of {}", .supported.join(", "))]
@@ -103,4 +108,10 @@ pub enum TlsError {
 /// Quotes a path as a single shell word.
 fn quoted(path: &Path) -> String {
     format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+}
+
+/// Whether a handshake has failed because no trusted CA has signed the peer's certificate.
+pub fn is_untrusted(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)))
 }

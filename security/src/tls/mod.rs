@@ -13,7 +13,7 @@ mod session;
 mod verify;
 mod x509;
 
-pub use error::TlsError;
+pub use error::{TlsError, is_untrusted};
 pub(crate) use review::Review;
 pub use review::Severity;
 pub use session::{Session, Socket};

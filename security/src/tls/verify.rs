@@ -41,6 +41,13 @@ impl Trusted {
         Self::of(files::chain(key, path)?).map(Some).map_err(unusable)
     }
 
+    /// The CAs of the operating system, or those that `SSL_CERT_FILE` or `SSL_CERT_DIR` names. Blocking.
+    pub(super) fn of_system() -> Self {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        Trusted { roots: Arc::new(roots), certificates: Vec::new() }
+    }
+
     pub(super) fn of(certificates: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         certificates.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;

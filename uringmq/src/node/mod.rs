@@ -117,7 +117,9 @@ fn run(args: &NodeArgs) -> Step<i32> {
     let lock = lock(&args.dir, &stop)?;
     let roster = Arc::new(Roster::new(&args.dir, Card::load(args, &settings)?));
     namesrv.greeter = Some(Arc::new(NodeService::new(roster.clone(), &settings.broker.config)));
-    watching::open_http(watching::http(&namesrv.monitor, &namesrv.bind_address, [&monitor.watch]));
+    let mut http = watching::http(&namesrv.monitor, &namesrv.security, ip, [&monitor.watch]);
+    http.allowed_hosts.clone_from(&settings.broker.config.console.allowed_hosts);
+    watching::open_http(http);
 
     // The broker needs both servers to hand over, so a signal does not reach them directly.
     let servers_stop = StopHandle::new();

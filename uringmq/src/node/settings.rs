@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use uringmq_broker::config::{BrokerConfig, Machine};
 use uringmq_controller::ControllerConfig;
@@ -21,7 +21,7 @@ use uringmq_store::store_files;
 /// The file from which the broker learns the NameServers of other groups.
 pub(super) const NAME_SERVERS_FILE: &str = store_files::NAME_SERVERS.name();
 
-/// Where the defaults of a node's broker differ from those of `uringmq broker`.
+/// The defaults of a node's broker that differ from those of `uringmq broker`, or that there follow other keys.
 const DEFAULTS: [(&str, &str); 11] = [
     ("allAckInSyncStateSet", "true"),
     ("minInSyncReplicas", "2"),
@@ -283,14 +283,15 @@ fn add_node(reader: &mut Reader<BrokerConfig>, args: &NodeArgs, assignment: &Ass
     let hosts = assignment.group.as_ref().map_or(&args.peers, |group| &group.peers);
     let voters = assignment.group.as_ref().map_or(hosts.len(), |group| group.voters().len());
     reader.config().counts_nodes = !reader.is_given("totalReplicas");
-    let bind_address = assignment.ip.map(|ip| ("bindAddress", "--address", ip.to_string()));
     let of_flags = [
+        // A node judges its exposure itself, once it has resolved its address.
+        ("bindAddress", "--address", assignment.ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()).to_string()),
         ("storePathRootDir", "--dir", args.dir.to_string_lossy().into_owned()),
         ("brokerIP1", "--address", args.address.clone()),
         ("brokerIP2", "--address", args.address.clone()),
         ("totalReplicas", "--peers", voters.to_string()),
     ];
-    for (key, flag, value) in of_flags.into_iter().chain(bind_address) {
+    for (key, flag, value) in of_flags {
         set_default(reader, key, &value, ValueSource::Flag(flag))?;
     }
     // The file of a former `standalone` must not take the broker out of its group.

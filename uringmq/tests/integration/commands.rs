@@ -90,7 +90,7 @@ fn dledger_mode_is_refused_and_the_error_names_the_alternatives() {
 #[test]
 fn the_effective_configuration_does_not_depend_on_the_order_of_flags() {
     let dir = Dir::new("print");
-    let file = dir.file("b.conf", "namesrvAddr=file:1\nbrokerName=x\nmyKey=1\n");
+    let file = dir.file("b.conf", "namesrvAddr=file:1\nbindAddress=0.0.0.0\nbrokerName=x\nmyKey=1\n");
     let orders = [
         ["-c", &file, "-n", "flag:1;flag:2", "-p"],
         ["-n", "flag:1;flag:2", "-p", "-c", &file],
@@ -106,8 +106,8 @@ fn the_effective_configuration_does_not_depend_on_the_order_of_flags() {
     }
     let output = run(&["broker", "-m", "-c", &file]);
     assert!(output.stdout.contains("namesrvAddr=file:1\n") && output.stdout.lines().count() < 20);
-    let environment = uringmq().args(["broker", "-p"]).env("NAMESRV_ADDR", "env:1;env:2").run();
-    assert!(environment.stdout.contains("\nnamesrvAddr=env:1;env:2\n"));
+    let environment = uringmq().args(["broker", "-p"]).env("NAMESRV_ADDR", "localhost:1;localhost:2").run();
+    assert!(environment.stdout.contains("\nnamesrvAddr=localhost:1;localhost:2\n"));
     let output = run(&["namesrv", "-p", "-n", "ignored"]);
     assert_eq!(output.code, Some(0));
     assert!(output.stdout.contains("listenPort=9876\n"));
@@ -300,7 +300,7 @@ fn a_bench_sweep_reports_every_combination() {
     assert!(lines.iter().any(|line| line["front"] == true), "{lines:?}");
     let html = std::fs::read_to_string(&page).unwrap();
     for wanted in
-        ["CPU time a message in µs", "<small>floor ", "<th>write</th>", "<code>shards=2</code>", "<dt>kernel</dt>"]
+        ["CPU time a message in µs", "<small>floor ", "<th>sync</th>", "<code>shards=2</code>", "<dt>kernel</dt>"]
     {
         assert!(html.contains(wanted), "{wanted}");
     }

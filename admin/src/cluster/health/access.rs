@@ -2,9 +2,10 @@
 use super::check::{Area, Check};
 use crate::cluster::Cluster;
 use crate::cluster::settings::{Config, is_on};
-use std::net::IpAddr;
 use uringmq_proto::codes::request;
+use uringmq_proto::settings::ConfigValue;
 use uringmq_security::acl::wire::INEFFECTIVE_FIELD;
+use uringmq_security::binding::BindAddress;
 
 const REMEDY: &str = "Secure the cluster with uringmq admin secure, or keep other hosts out with a firewall.";
 
@@ -13,7 +14,8 @@ pub(super) fn of_broker(subject: &str, config: &Config) -> Check {
     let risks = [
         (lacks("authenticationEnabled"), "any host can read, write and reconfigure everything"),
         (lacks("authorizationEnabled"), "any user can read and write every topic"),
-        (!is_on(config, "haTlsEnable") && !lists_nodes(config), "any host can copy the log from the HA port"),
+        // Only UringMQ has this key, and asks a slave for a login.
+        (!config.contains_key("haTlsEnable"), "any host can copy the log from the HA port"),
     ];
     judge(subject, config, risks.into_iter().find_map(|(holds, risk)| holds.then_some(risk)))
 }
@@ -48,18 +50,10 @@ fn lists_nodes(config: &Config) -> bool {
     config.get("nodeAddresses").is_some_and(|list| !list.is_empty())
 }
 
-fn has_open_metrics(config: &Config) -> bool {
-    config.get("metricsExporterType").is_some_and(|exporter| exporter.eq_ignore_ascii_case("PROM"))
-        && config.get("metricsToken").is_some_and(String::is_empty)
-}
-
 fn judge(subject: &str, config: &Config, risk: Option<&str>) -> Check {
-    let bound = config.get("bindAddress").and_then(|address| address.parse::<IpAddr>().ok());
+    let has_users = is_on(config, "authenticationEnabled") || is_on(config, "aclEnable");
+    let bound = config.get("bindAddress").and_then(|text| BindAddress::read(text).ok()).map(|it| it.ip(has_users, ""));
     match risk {
-        // No warning: NameServers list the same names to anyone.
-        None if has_open_metrics(config) => {
-            Check::ok(subject, "access is restricted, except to /metrics; see metricsToken".to_owned())
-        }
         None => Check::ok(subject, "access is restricted".to_owned()),
         Some(_) if bound.is_some_and(|ip| ip.to_canonical().is_loopback()) => {
             Check::ok(subject, "access is open, but only on loopback".to_owned())
@@ -86,7 +80,7 @@ mod tests {
         }
         assert_eq!(of_broker("b", &config).finding, "access is restricted");
         assert_eq!(of_server("n", Some(&config)).finding, "access is restricted");
-        config.extend([("metricsExporterType".into(), "PROM".into()), ("metricsToken".into(), String::new())]);
-        assert!(of_broker("b", &config).finding.contains("except to /metrics"));
+        let by_default = Config::from([("bindAddress".to_owned(), String::new())]);
+        assert_eq!(of_broker("b", &by_default).finding, "access is open, but only on loopback");
     }
 }

@@ -4,7 +4,7 @@
 //! is *spread* if it has a window and several groups take its sends. `doctor` and `updateTopic` warn of that.
 use super::table::Holdings;
 use crate::cluster::{Broker, Cluster, Outcome};
-use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
+use uringmq_proto::body::topic::{DEDUP_BY, DEDUP_BY_KEY, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::request;
 use uringmq_proto::names::perm;
 
@@ -45,10 +45,11 @@ impl Cluster {
     pub(crate) fn warn_of_ineffective_dedup(&self, changed: &[Broker], topic: &str) {
         let config_on = |broker: &Broker| self.topic_config(&broker.address, topic).ok().flatten();
         let changed = Vec::from_iter(changed.iter().filter_map(config_on));
+        let asks_for_ids = |config: &TopicConfig| config.attributes.get(DEDUP_BY).is_some_and(|by| by != DEDUP_BY_KEY);
+        if changed.iter().any(|config| asks_for_ids(config) && !config.dedups_by_id()) {
+            self.warn("dedup.by=ID has no effect without dedup.window".to_owned());
+        }
         if changed.iter().all(|config| config.dedup_window_s() == 0) {
-            if changed.iter().any(|config| !config.dedups_by_id()) {
-                self.warn("dedup.by has no effect without dedup.window".to_owned());
-            }
             return;
         }
         let configs = Vec::from_iter(self.leaders().unwrap_or_default().iter().filter_map(config_on));

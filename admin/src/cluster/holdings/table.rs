@@ -172,7 +172,7 @@ impl Holdings {
                     self.static_topics.insert(name, config);
                 }
             } else if !is_of_group && !is_system_topic(&name, &self.broker.cluster, &self.broker.name) {
-                self.add(Kind::Topic, &name, json!(config));
+                self.add(Kind::Topic, &name, json!(TopicConfig { has_dedup_keys: false, ..config.clone() }));
                 self.topics.insert(name, config);
             }
         }
@@ -207,6 +207,7 @@ impl Holdings {
             if user.password.is_none() && self.authenticates() {
                 self.unread = Some("passwords (only a super user sees them)".to_owned());
             }
+            let user = UserInfo { login_id: None, ..user }; // each group has its own
             self.add(Kind::User, user.username.as_deref().unwrap_or_default(), json!(user));
         }
         for acl in list_of::<AclInfo>(&acls)? {

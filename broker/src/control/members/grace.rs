@@ -8,6 +8,7 @@
 //! A *strict* group requires the same [`Terms`] of all members, and *admits* only those that have them. The
 //! longest-serving member sets the terms. `members.rs` keeps one [`Grace`] for each such group, and calls
 //! [`Grace::update`] after each change.
+use crate::metadata::attributes::Strictness;
 use crate::metadata::clients::{ConsumerGroup, Member};
 use crate::metadata::subscriptions::Terms;
 use std::collections::BTreeSet;
@@ -106,16 +107,19 @@ impl Grace {
     pub(crate) fn update(
         &mut self,
         group: Option<&ConsumerGroup>,
-        is_strict: bool,
+        strictness: Strictness,
         now_ms: i64,
         grace_ms: i64,
     ) -> bool {
         let has_freed_queues = self.update_awaited(group, now_ms);
         let terms_before = self.required();
         let previous = self.required.take();
-        if is_strict {
+        if strictness != Strictness::Never {
             let renewed = previous.and_then(|required| required.renewed(group, now_ms, grace_ms));
-            self.required = renewed.or_else(|| Required::of_first_member(group));
+            let is_due = strictness == Strictness::Always || group.is_some_and(ConsumerGroup::disagrees);
+            // Terms whose holder is away outlast the conflict, so that a refused member cannot take over meanwhile.
+            let holds = |required: &Required| is_due || matches!(required.basis, Basis::Until(_));
+            self.required = renewed.or_else(|| Required::of_first_member(group)).filter(holds);
         }
         has_freed_queues || self.required() != terms_before
     }

@@ -221,15 +221,21 @@ pub(crate) async fn take(
     (claim, progress)
 }
 
-fn pull_of(attempt: &Attempt, key: QueueKey, offset: i64, want: usize) -> PullAsk {
+fn pull_of(shard: &Shard, attempt: &Attempt, target: &Target, offset: i64, want: usize) -> PullAsk {
+    // A retry or a redriven dead letter is owed to the group, even if that has changed its filter since.
+    let (filter, by_properties) = if target.source == Source::Topic || shard.config.borrow().filter_supports_retry {
+        (attempt.filter.clone(), attempt.by_properties.clone())
+    } else {
+        (Arc::new(Subscription::everything()), PropertyFilter::None)
+    };
     PullAsk {
         origin: attempt.origin,
-        key,
+        key: target.key(),
         group: attempt.group.clone(),
         offset,
         max_count: want as u32,
-        filter: attempt.filter.clone(),
-        by_properties: attempt.by_properties.clone(),
+        filter,
+        by_properties,
         suspend_ms: None,
         commit: None,
         delta: None,
@@ -321,13 +327,13 @@ async fn take_one(
     for _ in 0..READS_MAX {
         let position_before = position(shard, key, group);
         offset = align_to_record(shard, key, offset).await?;
-        let pull = pull_of(attempt, key, offset, want);
+        let pull = pull_of(shard, attempt, target, offset, want);
         let mut scan = shard.look(&pull).await?;
         shard.prefetch_after(&pull, &scan.positions, scan.next);
         let has_last_attempt = screen_retries(shard, attempt, target, offset, &mut scan).await?;
         // Nothing matched although the group has no filter, so these are messages that it must not receive.
         let only_skipped =
-            scan.status == PullStatus::NoMatchedMessage && attempt.filter.all && attempt.by_properties.is_none();
+            scan.status == PullStatus::NoMatchedMessage && pull.filter.all && pull.by_properties.is_none();
         // The position moves back if an earlier checkpoint fails during the read. Going on would skip its messages.
         let has_moved = attempt.mode == Mode::Pop && position(shard, key, group) != position_before;
         if has_moved || is_outdated(shard, attempt, target) {

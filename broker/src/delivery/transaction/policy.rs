@@ -1,11 +1,16 @@
 //! Decides whether an open half message waits, is checked or is discarded.
 use super::number_of;
+use crate::config::UNLIMITED_CHECKS;
 use crate::shard::Shard;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
 
 /// A half message is not discarded for its age before this many hours, even if `fileReservedTime` is lower.
 const RESERVED_HOURS_MIN: u32 = 72;
+/// This many checks follow each other at `transactionCheckInterval`.
+const PROMPT_CHECKS: u64 = 15;
+/// After those, each pause is one interval longer than the one before, up to this many.
+const PAUSE_INTERVALS_MAX: u64 = 20;
 /// The size of the property [`prop::TRAN_FIRST_STORE_MS`], with 13 digits and two separators.
 const FIRST_STORE_BYTES: usize = prop::TRAN_FIRST_STORE_MS.len() + 15;
 
@@ -16,6 +21,8 @@ pub(super) enum CheckAction {
     Wait,
     /// Requeue the message without a check, because the immunity time that its producer set has not elapsed.
     Immune,
+    /// Requeue the message without a check, because the pause after its last one has not ended.
+    Rest,
     Check,
     /// Discard the message for the given reason: it is malformed, too old, or has reached the check limit.
     Discard(&'static str),
@@ -25,6 +32,7 @@ pub(super) enum CheckAction {
 #[derive(Clone, Copy)]
 pub(super) struct Policy {
     timeout_ms: i64,
+    interval_ms: u64,
     checks_max: u64,
     reserved_ms: i64,
 }
@@ -33,12 +41,27 @@ impl Policy {
     pub(super) fn of(shard: &Shard) -> Self {
         let config = shard.config.borrow();
         let reserved_hours = config.file_reserved_hours.max(RESERVED_HOURS_MIN);
+        let has_limit = config.transaction_checks_max < UNLIMITED_CHECKS;
+        let reserved_ms = shard.clock.with_downtime(i64::from(reserved_hours) * 3_600_000);
         Policy {
             timeout_ms: config.transaction_timeout_ms as i64,
+            interval_ms: config.transaction_check_ms,
             checks_max: config.transaction_checks_max.into(),
-            reserved_ms: shard.clock.with_downtime(i64::from(reserved_hours) * 3_600_000),
+            reserved_ms: if has_limit { reserved_ms } else { i64::MAX },
         }
     }
+}
+
+/// Whether the message has had all the checks that follow each other without a pause.
+pub(super) fn is_long_undecided(half: &Record<'_>) -> bool {
+    number_of(half, prop::TRANSACTION_CHECK_TIMES).is_some_and(|checks| checks >= PROMPT_CHECKS)
+}
+
+/// The age, in intervals, before which a message with this many checks gets no further one.
+fn rests_until(checks: u64) -> u64 {
+    let Some(pauses) = checks.checked_sub(PROMPT_CHECKS - 1).filter(|pauses| *pauses > 0) else { return 0 };
+    let growing = pauses.min(PAUSE_INTERVALS_MAX - 1);
+    PROMPT_CHECKS - 1 + (2..=growing + 1).sum::<u64>() + (pauses - growing) * PAUSE_INTERVALS_MAX
 }
 
 pub(super) fn action_for(half: &Record<'_>, age_ms: i64, policy: &Policy) -> CheckAction {
@@ -46,14 +69,23 @@ pub(super) fn action_for(half: &Record<'_>, age_ms: i64, policy: &Policy) -> Che
     if property(prop::REAL_TOPIC).is_none_or(str::is_empty) || number_of(half, prop::REAL_QID).is_none() {
         return CheckAction::Discard("REAL_TOPIC or REAL_QID is missing or invalid");
     }
-    if number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0) >= policy.checks_max {
+    let checks = number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0);
+    if checks >= policy.checks_max {
         return CheckAction::Discard("transactionCheckMax reached");
+    }
+    if checks >= PROMPT_CHECKS && property(prop::PGROUP).is_none() {
+        return CheckAction::Discard("it names no producer group that could be asked");
     }
     if age_ms > policy.reserved_ms {
         return CheckAction::Discard("older than fileReservedTime");
     }
     // A store time far in the future, as in a store of another broker, must not stop the scan.
     let young = |limit_ms: i64| age_ms.saturating_abs() <= limit_ms;
+    // Without this property the age begins again with each copy, and the pause would never end.
+    let knows_age = property(prop::TRAN_FIRST_STORE_MS).is_some();
+    if knows_age && age_ms.unsigned_abs() < rests_until(checks).saturating_mul(policy.interval_ms) {
+        return CheckAction::Rest;
+    }
     match property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS) {
         Some(text) if young(immunity_ms(text, policy.timeout_ms)) => {
             // An immune message is requeued. Its copy has `TRAN_PREPARED_QUEUE_OFFSET`, and keeps its age only if
@@ -87,7 +119,7 @@ mod tests {
     use crate::delivery::transaction::half_in;
     use uringmq_proto::names;
 
-    const POLICY: Policy = Policy { timeout_ms: 6000, checks_max: 3, reserved_ms: 3_600_000 };
+    const POLICY: Policy = Policy { timeout_ms: 6000, interval_ms: 30_000, checks_max: 3, reserved_ms: 3_600_000 };
 
     /// The decision at `now_ms` for a half message with these properties and a store time of 1 ms.
     fn action(now_ms: i64, properties: &[(&str, &str)]) -> CheckAction {
@@ -128,6 +160,24 @@ mod tests {
         ] {
             assert_eq!(immune(seconds, now), want, "{seconds} s, {now}");
         }
+    }
+
+    #[test]
+    fn checks_go_on_with_growing_pauses() {
+        assert_eq!([0, 14, 15, 16, 17].map(rests_until), [0, 0, 16, 19, 23]);
+        assert_eq!([32, 33, 34, 1000].map(|checks| rests_until(checks) - rests_until(checks - 1)), [19, 20, 20, 20]);
+        let unlimited = Policy { checks_max: UNLIMITED_CHECKS.into(), reserved_ms: i64::MAX, ..POLICY };
+        let after_15_checks = |group: &str, age_ms| {
+            let mut text = String::from(group);
+            let counts = [(prop::TRANSACTION_CHECK_TIMES, "15"), (prop::TRAN_FIRST_STORE_MS, "1")];
+            for (name, value) in [("REAL_TOPIC", "T"), ("REAL_QID", "0")].into_iter().chain(counts) {
+                message::push_property(&mut text, name, value);
+            }
+            action_for(&half_in(&testing::record(names::TRANS_HALF_TOPIC, &text)).unwrap(), age_ms, &unlimited)
+        };
+        let actions = [479_999, 480_000, 1000 * 3_600_000].map(|age_ms| after_15_checks("PGROUP\u{1}p\u{2}", age_ms));
+        assert_eq!(actions, [CheckAction::Rest, CheckAction::Check, CheckAction::Check]);
+        assert!(matches!(after_15_checks("", 480_000), CheckAction::Discard(_)));
     }
 
     /// A malformed half message must be discarded, so that it does not block the checks of later ones.

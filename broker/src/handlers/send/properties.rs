@@ -7,7 +7,7 @@ use crate::delivery::timer::put::TimerProperties;
 use crate::handlers::arrival::{self, Arrival};
 use crate::metadata::attributes;
 use crate::shard::appends::KeyProps;
-use uringmq_proto::codes::response as code;
+use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 
@@ -33,6 +33,7 @@ pub(super) struct SendProps<'a> {
     pub timed: bool,
     /// Whether the message has a sharding key.
     pub in_order: bool,
+    has_dedup_key: bool,
 }
 
 impl<'a> SendProps<'a> {
@@ -47,6 +48,7 @@ impl<'a> SendProps<'a> {
                 prop::DELAY => (p.delay, p.timed) = (Some(value), true),
                 prop::PRIORITY => p.priority = Some(value),
                 prop::SHARDING_KEY => p.in_order = true,
+                prop::DEDUP_KEY => p.has_dedup_key = true,
                 prop::TRAN_MSG => p.half = value.eq_ignore_ascii_case("true"),
                 prop::TIMER_DELAY_SEC
                 | prop::TIMER_DELAY_MS
@@ -129,6 +131,13 @@ pub(super) fn read<'a>(
     buffer: &'a mut String,
 ) -> Result<SendProps<'a>, BrokerError> {
     let props = SendProps::of(sent, send.config.index_enabled);
+    // The copies of `SEND_COPIES` are stored whatever their keys.
+    if props.has_dedup_key
+        && send.requested.topic.config.awaits_dedup_keys()
+        && send.req.cmd.code != request::SEND_COPIES
+    {
+        return Err(BrokerError::FirstDedupKey);
+    }
     if !props.to_rewrite {
         return Ok(props);
     }

@@ -4,13 +4,11 @@
 //! it was stored now.
 use crate::delivery::timer::put::{Now, TimerProperties};
 use crate::delivery::timer::recalls;
-use crate::handlers::send_common::with_region;
+use crate::handlers::send_common::{stored, with_region};
 use crate::metadata::mappings::logical_offset;
 use crate::shard::Shard;
 use crate::shard::appends::resends::{First, Original};
 use crate::shard::appends::{PendingSend, Receipt};
-use uringmq_proto::codes::response as code;
-use uringmq_proto::command::Response;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::{names, recall};
 
@@ -25,8 +23,7 @@ pub(crate) fn answer(shard: &Shard, send: &PendingSend, receipt: Receipt, origin
     let requested = (send.queue_id, logical_offset(receipt.queue_offset.0, send.offset_delta));
     let (queue, offset) = first.map_or(requested, |first| position(shard, first));
     let ids = offset_ids(shard, send, receipt, originals);
-    let mut response = Response::ok().with("msgId", ids).with("queueId", queue).with("queueOffset", offset);
-    response.code = if receipt.replicated { code::SUCCESS } else { code::FLUSH_SLAVE_TIMEOUT };
+    let mut response = stored(shard, receipt).with("msgId", ids).with("queueId", queue).with("queueOffset", offset);
     let single = if send.batch_lens.is_empty() { first } else { None };
     let first_id = single.and_then(|first| message::property(&first.properties, prop::UNIQ_KEY));
     let id = first_id.or(std::str::from_utf8(&send.uniq_key).ok()).filter(|id| !id.is_empty());

@@ -69,6 +69,12 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
             stored.add_real_queue(real_topic, to.real_queue);
             stored.add(prop::TRANSACTION_ID, uniq_key);
             senders::note(send.shard, send.req.origin.conn, send.requested.topic.id, uniq_key);
+            if let Some(sender) = senders::client_of(send.shard, send.req.origin.conn)
+                && stored.bytes_with_offsets(to.light_queues.len()) + STAMPS_BYTES_MAX + 2 * SPARE_BYTES
+                    <= PROPERTIES_BYTES_MAX
+            {
+                stored.add(prop::TRAN_SENDER, &sender.to_string());
+            }
         }
         Some(Deferral::Timer { out_ms, now }) => {
             put::push_times(stored.added.to_mut(), out_ms, real_topic, to.real_queue);

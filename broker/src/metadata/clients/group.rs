@@ -87,6 +87,19 @@ impl ConsumerGroup {
         self.members.values()
     }
 
+    /// Whether members differ so that messages would be skipped or left waiting. Those that all broadcast never do.
+    /// gRPC clients divide no queues, and some name their topics one by one, so only their filters must match.
+    pub(crate) fn disagrees(&self) -> bool {
+        let known = || self.subscribers().map(|member| &member.subscriptions).filter(|own| own.are_known());
+        if known().all(|own| own.is_broadcasting) || known().zip(known().skip(1)).all(|(a, b)| a.terms == b.terms) {
+            return false;
+        }
+        let mut forms = BTreeMap::new();
+        let mut filters = known().flat_map(|own| &own.terms.filters);
+        !known().all(|own| own.are_from_gateway())
+            || filters.any(|(topic, form)| *forms.entry(topic).or_insert(form) != form)
+    }
+
     pub(crate) fn member(&self, conn: ConnId) -> Option<&Member> {
         self.members.get(&conn)
     }
@@ -103,7 +116,11 @@ impl ConsumerGroup {
     /// Builds the snapshot that the shards use to validate and filter the pulls of members that agree.
     pub(crate) fn online(&self) -> OnlineGroup {
         let subscriptions = self.compiled.iter().map(|(topic, newest)| (topic.as_str().into(), newest.filter()));
-        OnlineGroup { broadcasting: self.model == MessageModel::Broadcasting, subscriptions: subscriptions.collect() }
+        OnlineGroup {
+            broadcasting: self.model == MessageModel::Broadcasting,
+            from_where: (self.consume_type == ConsumeType::Passively).then_some(self.from_where),
+            subscriptions: subscriptions.collect(),
+        }
     }
 
     /// Adds or refreshes the member that sent a heartbeat.

@@ -62,7 +62,7 @@ fn problems(config: &BrokerConfig, stored: &Stored, mut problems: Vec<String>) -
 /// Describes the keys whose values at the start differ from the group's, if there are any.
 fn overruled(config: &BrokerConfig, stored: &Stored) -> Option<String> {
     let differs = |(key, own): (String, String)| {
-        let value = stored.table.value(&key).filter(|value| **value != own && config.follows_group(&key))?;
+        let value = stored.table.value(&key).filter(|value| **value != own && config.has_say_in(&key, &stored.own))?;
         Some(format!("{key}={value} (not {own})"))
     };
     let all = Vec::from_iter(stored.own.started.clone().into_iter().filter_map(differs));

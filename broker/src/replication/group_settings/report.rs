@@ -35,9 +35,7 @@ pub(super) struct Report {
 
 pub(super) fn own_member(shard: &Shard) -> Member {
     let id = shard.try_get::<Replicas>().map(|replicas| replicas.id);
-    let mut own = settings::stored(shard).own.as_member(shard.address(), id);
-    own.values.iter_mut().for_each(|values| values.retain(|key, _| shard.config().follows_group(key)));
-    own
+    shard.config().as_member(&settings::stored(shard).own, shard.address(), id)
 }
 
 pub(crate) fn respond(shard: &Shard) -> Response {

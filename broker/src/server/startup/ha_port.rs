@@ -13,8 +13,9 @@ pub(super) fn bind(config: &mut BrokerConfig, findings: &Findings) -> Result<Bou
     let mut addr = config.listen_addr();
     addr.set_port(config.ha_listen_port);
     let mut bound = listener::bind(addr);
-    // Without TLS or an address list, a firewall rule for the configured port may be all that protects the log.
-    let may_move = config.controller_mode && !config.transport.is_open_to_nodes(Purpose::Replication);
+    // Without logins, TLS or an address list, a firewall rule for the configured port may be all that protects the log.
+    let needs_login = config.has_users() && !config.transport.is_being_secured();
+    let may_move = config.controller_mode && (needs_login || !config.transport.is_open_to_nodes(Purpose::Replication));
     if may_move && let Err(error) = &bound {
         let text = format!(
             "cannot listen on haListenPort ({error}), so slaves may be unable to follow; free that port, and restart this broker"

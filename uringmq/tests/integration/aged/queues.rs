@@ -14,7 +14,6 @@ use crate::common::{Process, Server, wait_for};
 use std::fs;
 use std::path::PathBuf;
 use uringmq_proto::codes::request::CLEAN_EXPIRED_CONSUMEQUEUE;
-use uringmq_proto::codes::response::FLUSH_SLAVE_TIMEOUT;
 
 const MIB: u64 = 1 << 20;
 /// A queue file has 10 entries. Retention deletes nothing until a test sets a limit.
@@ -235,7 +234,7 @@ fn a_former_master_truncates_its_log_without_reading_the_whole_segment() {
     fill(&mut client, SETTLED_BYTES);
     assert!(group.brokers[1].stop().success());
     client.update_config("slaveTimeout=20");
-    assert_eq!(client.send("Filler", 0, "", b"only here").code, FLUSH_SLAVE_TIMEOUT);
+    assert!(client.send("Filler", 0, "", b"only here").is_unconfirmed());
     assert!(group.brokers[0].stop().success());
     group.brokers[1].launch();
     group.await_other_master(0);

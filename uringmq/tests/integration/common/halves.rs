@@ -102,6 +102,14 @@ pub(crate) fn join(client: &mut Client, group: &str) {
     client.ok(request::HEART_BEAT, &[], body.as_bytes());
 }
 
+/// A new connection of the client `client_id`, which is a producer of the group `p`.
+pub(crate) fn producer(server: &super::Server, client_id: &str) -> Client {
+    let mut client = server.client();
+    let heartbeat = serde_json::json!({"clientID": client_id, "producerDataSet": [{"groupName": "p"}]});
+    client.ok(request::HEART_BEAT, &[], heartbeat.to_string().as_bytes());
+    client
+}
+
 /// Waits for the next `CHECK_TRANSACTION_STATE`. Returns the position of the half message's newest copy, and the
 /// message.
 pub(crate) fn next_check(client: &mut Client) -> (Half, Message) {

@@ -1,5 +1,6 @@
 //! A client for a server's HTTP port: metrics, health checks and the console's API.
 use super::{Process, eventually};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -74,15 +75,22 @@ impl Http {
         serde_json::from_str::<Value>(&body).unwrap()["result"].take()
     }
 
-    /// The sum of the samples of a metric that have all these labels; `None` if there is none.
+    /// The sum of the samples of a metric that have all these labels; `None` if there is none. It logs in as
+    /// this thread's clients do.
     pub(crate) fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
-        let (status, text) = self.get("/metrics");
+        let login = super::Client::login().credentials().map(|user| basic(user.name(), user.secret()));
+        let (status, text) = self.call("GET /metrics", login.as_deref().as_slice(), "");
         assert_eq!(status, 200, "{text}");
         let has_labels =
             |line: &&str| labels.iter().all(|(label, value)| line.contains(&format!("{label}=\"{value}\"")));
         let samples = text.lines().filter(|line| line.starts_with(&format!("{name}{{"))).filter(has_labels);
         samples.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).reduce(|a, b| a + b)
     }
+}
+
+/// The header of a login with the scheme `Basic`.
+pub(crate) fn basic(user: &str, password: &str) -> String {
+    format!("Authorization: Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
 }
 
 /// The console refuses a POST without this header, which its own pages send and another site's cannot.

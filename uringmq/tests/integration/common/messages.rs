@@ -121,6 +121,12 @@ pub(crate) struct Sent {
 }
 
 impl Sent {
+    /// Whether a master in controller mode has stored the message, but its slaves have not confirmed it in time.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.code == response::SYSTEM_ERROR
+            && response::unconfirmed_status(&self.remark) == Some(response::FLUSH_SLAVE_TIMEOUT)
+    }
+
     fn of(answer: OwnedCommand) -> Self {
         let number = |key| answer.get(key).and_then(|text| text.parse().ok()).unwrap_or(-1);
         Sent {

@@ -31,7 +31,8 @@ impl Node {
     pub(crate) fn broker(dir: PathBuf, settings: &str) -> Self {
         let settings = format!(
             "brokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nstorePathRootDir={}\nmappedFileSizeCommitLog=1048576\n\
-             maxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nshards=2\nregisterNameServerPeriod=10000\n{settings}",
+             maxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\nshards=2\nregisterNameServerPeriod=10000\n\
+             syncFlushTimeout=60000\n{settings}",
             dir.join("store").display()
         );
         Node::on_free_port("broker", dir, &settings)
@@ -82,7 +83,7 @@ impl Node {
 
     /// Kills the slave of a [`Pair`] if it runs, and starts it as a master. Returns a new client.
     pub(crate) fn promote(&mut self) -> Client {
-        self.set("brokerRole=SLAVE\nbrokerId=1", "");
+        self.set("brokerRole=SLAVE\nbrokerId=1", "brokerRole=ASYNC_MASTER");
         self.kill_and_start();
         self.client()
     }

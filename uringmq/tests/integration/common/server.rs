@@ -234,12 +234,12 @@ impl Server {
 
     fn try_start(&mut self) -> Result<(), String> {
         let (broker, namesrv) = (free_port(), free_port());
-        // Small files keep the tests fast, and a full disk of the machine deletes nothing. `settings` comes last,
-        // because the last line for a key wins.
+        // Small files keep the tests fast, a full disk of the machine deletes nothing, and a busy one fails no
+        // send. `settings` comes last, because the last line for a key wins.
         let conf = format!(
             "brokerIP1=127.0.0.1\nbindAddress=127.0.0.1\nlistenPort={broker}\nnamesrvAddr=127.0.0.1:{namesrv}\nstorePathRootDir={}\n\
              mappedFileSizeCommitLog=8388608\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nwarmAheadBytes=0\n\
-             cleanFileForciblyEnable=false\nmetricsPromExporterPort=0\ngrpcPort=-1\n{}\n",
+             cleanFileForciblyEnable=false\nsyncFlushTimeout=60000\nmetricsPromExporterPort=0\ngrpcPort=-1\n{}\n",
             self.store().display(),
             self.settings
         );

@@ -88,5 +88,5 @@ fn update_topic_and_doctor_warn_while_several_groups_take_sends() {
     assert_eq!(static_topic::create(&mut server.client(), "Other", 1, &[&[("broker-a", 0, 0, -1)]]), response::SUCCESS);
     let said = output("doctor --json");
     assert!(said.contains("several take sends to Other") && !said.contains("does not support"), "{said}");
-    assert!(output("updateTopic -t Keys -a +dedup.by=KEY").contains("dedup.by has no effect"));
+    assert!(output("updateTopic -t Keys -a +dedup.by=ID").contains("dedup.by=ID has no effect"));
 }

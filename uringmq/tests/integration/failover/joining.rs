@@ -1,5 +1,5 @@
 //! A replica is in the SyncStateSet only when it is able to lead.
-use super::{FLUSH_SLAVE_TIMEOUT, TOPIC, served};
+use super::{TOPIC, served};
 use crate::common::group::{self, ALL_ACK, CONTROLLER, Group};
 use crate::common::http::{Http, PROM};
 use crate::common::isolated::{is_isolated, run};
@@ -87,7 +87,7 @@ fn a_replica_copies_queue_ends_while_a_dead_member_holds_the_confirm_offset_back
     group.in_sync(&[1, 2]);
     group.brokers[1].kill();
     client.update_config("slaveTimeout=100");
-    assert_eq!(client.send("Filler", 0, "", b"unconfirmed").code, FLUSH_SLAVE_TIMEOUT);
+    assert!(client.send("Filler", 0, "", b"unconfirmed").is_unconfirmed());
     group.add();
     group.in_sync(&[1, 3]);
     assert_eq!(group.brokers[2].client().bounds(TOPIC, 0), (1, 1));

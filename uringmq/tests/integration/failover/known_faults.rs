@@ -3,7 +3,7 @@
 //!
 //! Each test names the fault in its comment. The tests play the slave themselves where a real one would never
 //! misbehave: they connect to the master's HA port, and *report* offsets, by which a slave says where its log ends.
-use super::{FLUSH_SLAVE_TIMEOUT, QUEUES, TOPIC};
+use super::{QUEUES, TOPIC};
 use crate::common::group::Group;
 use crate::common::{Client, until, wait_for};
 use crate::replication::known_faults::is_closed;
@@ -42,13 +42,14 @@ fn report(replica: &mut TcpStream, offset: i64) {
 /// A replica that reports an offset beyond the master's log must not make later sends count as replicated.
 #[test]
 fn an_offset_reported_outside_the_masters_log_does_not_count_as_replicated() {
-    let group = Group::synced("failover-bad-offset", 1, "inSyncReplicas=2\nslaveTimeout=300");
+    let group =
+        Group::synced("failover-bad-offset", 1, "inSyncReplicas=2\nallAckInSyncStateSet=false\nslaveTimeout=300");
     let master = group.master_address().expect("a master");
     let mut client = group.client_with_topic(TOPIC, QUEUES);
     // Sends a message, which must time out for lack of a replica, and returns the end of the log.
     let mut unacknowledged = |what: &str| {
         let sent = client.send(TOPIC, 0, "", b"nobody has it");
-        assert_eq!(sent.code, FLUSH_SLAVE_TIMEOUT, "{what}: {sent:?}");
+        assert!(sent.is_unconfirmed(), "{what}: {sent:?}");
         status(&mut client).master_commit_log_max_offset
     };
     let mut end = unacknowledged("no replica");

@@ -9,7 +9,7 @@
 //! - `master()` waits for a master, and returns its index and epoch.
 //! - `same_logs()` asserts that the replicas have identical commit logs.
 //! - With [`ALL_ACK`], a send waits for the whole SyncStateSet. With [`NEVER_SHRINKS`], a dead member stays in it, so
-//!   sends end with `FLUSH_SLAVE_TIMEOUT`: they are stored, but not *confirmed*.
+//!   sends end with an error: they are stored, but not *confirmed*.
 mod aliases;
 mod epochs;
 mod healing;
@@ -26,13 +26,13 @@ mod unnoticed;
 use crate::common::files::files_in;
 use crate::common::group::{ALL_ACK, CONTROLLER, Group, NEVER_SHRINKS};
 use crate::common::state::{assert_success, count_in_log, log_offset, log_records, records_in};
-use crate::common::{Client, Pull, props, stays, until, wait_for};
+use crate::common::{Client, Node, Pull, props, stays, until, wait_for};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::request;
-use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SUCCESS, SYSTEM_ERROR};
+use uringmq_proto::codes::response::{SUCCESS, SYSTEM_ERROR};
 
 const TOPIC: &str = "failover";
 const QUEUES: i32 = 4;
@@ -66,7 +66,7 @@ fn send_until_stopped(group: &Group, end: &AtomicBool, acknowledged: &AtomicUsiz
                 all.entry(queue).or_default().push(body);
                 acknowledged.fetch_add(1, Ordering::Relaxed);
             }
-            Some(sent) if sent.code == FLUSH_SLAVE_TIMEOUT => {} // stored, but may be lost in a failover
+            Some(sent) if sent.is_unconfirmed() => {} // stored, but may be lost in a failover
             _ => {
                 client = None;
                 std::thread::sleep(Duration::from_millis(20));
@@ -74,6 +74,13 @@ fn send_until_stopped(group: &Group, end: &AtomicBool, acknowledged: &AtomicUsiz
         }
     }
     all
+}
+
+/// The log offset of the record with this body. The error of an unconfirmed send does not name it.
+fn stored_at(broker: &Node, body: &[u8]) -> u64 {
+    let segments = files_in(&broker.store().join("commitlog")).into_iter();
+    let mut records = segments.flat_map(|path| records_in(&std::fs::read(path).expect("a segment")));
+    records.find(|record| record.body == body).expect("the record").start
 }
 
 /// Asserts that `wanted` is a subsequence of `served`.
@@ -146,8 +153,8 @@ fn messages_that_only_the_old_master_has_are_not_served_and_are_truncated() {
     for n in 0..8 {
         let body = format!("only here {n}").into_bytes();
         let sent = client.send(TOPIC, n % QUEUES, "", &body);
-        assert_eq!(sent.code, FLUSH_SLAVE_TIMEOUT, "{sent:?}");
-        unconfirmed.push((log_offset(&sent), body));
+        assert!(sent.is_unconfirmed(), "{sent:?}");
+        unconfirmed.push((stored_at(&group.brokers[old], &body), body));
     }
     for queue in 0..QUEUES {
         assert_eq!(served(&mut client, queue).len(), 10, "consumers see what all members have");
@@ -197,8 +204,8 @@ fn a_restarted_slave_serves_no_message_until_its_master_has_confirmed_its_log() 
     group.brokers[away].kill();
     client.update_config("slaveTimeout=300");
     let unconfirmed = client.send(TOPIC, 0, &props(&[("KEYS", "open")]), b"unconfirmed");
-    assert_eq!(unconfirmed.code, FLUSH_SLAVE_TIMEOUT);
-    let offset = log_offset(&unconfirmed).to_string();
+    assert!(unconfirmed.is_unconfirmed());
+    let offset = stored_at(&group.brokers[master], b"unconfirmed").to_string();
     group.await_copy(slave, master);
     group.brokers[slave].stop();
     group.brokers[slave].start();

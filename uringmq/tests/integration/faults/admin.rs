@@ -77,7 +77,7 @@ fn flags_work_in_any_order() {
     let dir = test_dir("faults-admin-flags");
     std::fs::write(
         dir.join("b.conf"),
-        "listenPort=12345\nnamesrvAddr=1.2.3.4:9\nbrokerName=of-the-file\nbrokerIP1=127.0.0.1\nstorePathRootDir=s\n",
+        "listenPort=12345\nnamesrvAddr=1.2.3.4:9\nbrokerName=of-the-file\nbindAddress=127.0.0.1\nstorePathRootDir=s\n",
     )
     .unwrap();
     let flags = [&["-c", "b.conf"][..], &["-n", "5.6.7.8:1;9.9.9.9:2"], &["-p"]];

@@ -225,8 +225,8 @@ fn running_values_are_shown_and_paths_are_never_changed_by_a_request() {
 fn an_update_is_refused_if_the_next_start_would_be() {
     let server = Server::start("config-next-start", "");
     let mut client = server.client();
-    assert_eq!(client.update_config("flushDiskType=SYNC_FLUSH"), "waiting for a restart: flushDiskType");
-    assert!(shows(&mut client, request::GET_BROKER_CONFIG, "flushDiskType=ASYNC_FLUSH"));
+    assert_eq!(client.update_config("flushDiskType=ASYNC_FLUSH"), "waiting for a restart: flushDiskType");
+    assert!(shows(&mut client, request::GET_BROKER_CONFIG, "flushDiskType=SYNC_FLUSH"));
     for line in [
         "brokerRole=SLAVE",
         "brokerName=a #b",

@@ -207,7 +207,7 @@ fn offsets_of_an_unknown_topic_are_deleted_when_it_is_created() {
 
 const START_MODES: [&str; 3] = ["CONSUME_FROM_LAST_OFFSET", "CONSUME_FROM_FIRST_OFFSET", "CONSUME_FROM_TIMESTAMP"];
 
-/// A new group's offset is 0 while the queue's first message exists, whatever its start mode, and otherwise not found.
+/// A new group's offset is 0 while the queue's first message exists, unless it wants to start at a time.
 /// Clients depend on this behaviour of the Apache broker.
 #[test]
 fn a_new_group_starts_at_offset_zero_while_the_first_message_exists() {
@@ -218,7 +218,8 @@ fn a_new_group_starts_at_offset_zero_while_the_first_message_exists() {
     for mode in START_MODES {
         let group = format!("f06-{mode}");
         client.heartbeat(&group, "Small", ("TAG", "*"), mode);
-        assert_eq!(client.committed(&group, "Small", 0), Some(0), "{mode}");
+        let start = (mode != "CONSUME_FROM_TIMESTAMP").then_some(0);
+        assert_eq!(client.committed(&group, "Small", 0), start, "{mode}");
         assert_eq!(client.stored_offset(&group, "Small", 0), None, "{mode}");
     }
     server.check_healthy("F06");
@@ -246,7 +247,8 @@ fn pulls_searches_and_new_groups_follow_the_deletion_of_the_first_segment() {
     for mode in START_MODES {
         let group = format!("f06-{mode}");
         client.heartbeat(&group, "Head", ("TAG", "*"), mode);
-        assert_eq!(client.committed(&group, "Head", 0), None, "{mode}");
+        let at_creation = (mode == "CONSUME_FROM_LAST_OFFSET").then_some(max);
+        assert_eq!(client.committed(&group, "Head", 0), at_creation, "{mode}");
     }
     server.check_healthy("F02, F03, F06 without the head");
 }

@@ -132,6 +132,8 @@ fn the_default_address_is_the_source_of_the_default_route() {
     }
     let ip = |line: &str| run(&Vec::from_iter(["ip"].into_iter().chain(line.split(' '))));
     ip("link add first type veth peer name second");
+    let conf = test_dir("faults-default-route").join("broker.conf");
+    std::fs::write(&conf, "bindAddress=0.0.0.0").unwrap();
     let networks = [("first", "10.1.0"), ("second", "10.2.0")];
     for (link, network) in networks {
         ip(&format!("address add {network}.5/24 dev {link}"));
@@ -139,7 +141,7 @@ fn the_default_address_is_the_source_of_the_default_route() {
     }
     for (link, network) in networks {
         ip(&format!("route replace default via {network}.1 dev {link}"));
-        let printed = uringmq().args(["broker", "-p"]).run().said();
+        let printed = uringmq().args(["broker", "-p", "-c"]).arg(&conf).run().said();
         for key in ["brokerIP1", "brokerIP2"] {
             assert!(printed.contains(&format!("{key}={network}.5")), "{link}: {printed}");
         }

@@ -164,7 +164,7 @@ fn flush_timeout(key: &Key) {
     let Some(disk) = key.disk() else { return };
     let settings = format!(
         "{}\nflushDiskType=SYNC_FLUSH\nsyncFlushTimeout=3600000\n\
-         brokerRole=SYNC_MASTER\nslaveTimeout=3600000",
+         brokerRole=SYNC_MASTER\ninSyncReplicas=1\nslaveTimeout=3600000",
         disk.store_setting()
     );
     let server = Server::start(&key.dir(), &settings);

@@ -198,12 +198,12 @@ fn without_its_slave_a_master_promises_no_longer_retention_but_lowers_its_quorum
 }
 
 #[test]
-fn default_settings_cause_a_warning_and_a_learner_keeps_its_retention() {
-    let mut group = Group::start("settings-learner", 1, "");
+fn weak_acknowledgements_cause_a_warning_and_a_learner_keeps_its_retention() {
+    let mut group = Group::start("settings-learner", 1, "allAckInSyncStateSet=false");
     let warning = "an election can lose acknowledged messages";
     assert!(group.brokers[0].log().lines().any(|line| line.contains("WARN") && line.contains(warning)));
     assert!(eventually(|| run_admin(group.servers[NAME_SERVER].addr, "doctor").stdout.contains(warning)));
-    group.set_more("asyncLearner=true\nfileReservedTime=9000");
+    group.set_more("allAckInSyncStateSet=false\nasyncLearner=true\nfileReservedTime=9000");
     group.add();
     group.client_of_master().update_config("fileReservedTime=100\ntieredStoreFileReservedTime=100");
     let learner = &mut group.brokers[1];

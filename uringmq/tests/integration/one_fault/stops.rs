@@ -20,8 +20,9 @@ fn await_exit(broker: &mut Node) {
 }
 
 #[test]
-fn a_master_with_default_settings_leaves_no_successor_that_lacks_its_messages() {
-    let mut group = Group::start("stop-defaults", 2, "haMaxTimeSlaveNotCatchup=600000\nhaHousekeepingInterval=600000");
+fn a_master_that_waits_for_no_slave_leaves_no_successor_that_lacks_its_messages() {
+    let settings = "allAckInSyncStateSet=false\nhaMaxTimeSlaveNotCatchup=600000\nhaHousekeepingInterval=600000";
+    let mut group = Group::start("stop-unwaited", 2, settings);
     for (round, returns_in_time) in [(1, true), (2, false)] {
         group.await_take_over();
         group.in_sync(&[1, 2]);

@@ -65,7 +65,9 @@ fn a_copy_of_a_masters_store_does_not_start_beside_it() {
 
 #[test]
 fn a_replica_that_other_controllers_elected_does_not_depose_the_master() {
-    let (mut group, other) = (Group::start("own-controllers", 2, ""), Group::start("other-controllers", 0, ""));
+    // Otherwise the replica would keep what it has confirmed as a master, and stay outside the group.
+    let mut group = Group::start("own-controllers", 2, "allAckInSyncStateSet=false");
+    let other = Group::start("other-controllers", 0, "");
     group.in_sync(&[1, 2]);
     assert!(group.brokers[1].stop().success());
     group.in_sync(&[1]);

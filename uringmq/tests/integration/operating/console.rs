@@ -97,7 +97,7 @@ fn with_acl_only_an_enabled_user_sees_anything() {
         &[("username", "boss")],
         br#"{"username":"boss","password":"pw","userType":"Super"}"#,
     );
-    assert_eq!(["/api/topics", "/", "/metrics"].map(|path| http.get(path).0), [401, 200, 200]);
+    assert_eq!(["/api/topics", "/", "/metrics"].map(|path| http.get(path).0), [401, 200, 401]);
     assert_eq!([log_in(&http, "admin", "unused"), log_in(&http, "app", "guess")], [Err(403), Err(403)]);
     let session = log_in(&http, "boss", "pw").unwrap();
     assert_eq!(http.call("GET /api/topics", &[&session], "").0, 200);
@@ -156,6 +156,7 @@ fn the_idle_queue_the_lock_and_the_differing_member_are_named() {
     first.create_topic("T", 3);
     (0..3).for_each(|queue| first.send_many("T", queue, "", 2));
     (0..3).for_each(|queue| drop(first.pull_all("T", queue, 0, 2)));
+    first.update_group(serde_json::json!({"groupName": "g", "attributes": {"+subscription.strict": "false"}}));
     first.subscribe("g", "T");
     assert_eq!(first.commit("g", "T", 0, 1).code, response::SUCCESS);
     first.pull(&Pull { group: "g", ..Pull::at("T", 0, 1) });

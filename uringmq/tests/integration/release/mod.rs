@@ -12,6 +12,7 @@ mod aged;
 mod carried;
 mod controller;
 mod dedup;
+mod defaults;
 mod features;
 mod files;
 mod member;

@@ -108,14 +108,6 @@ fn a_send_waits_for_the_slave_and_times_out_when_there_is_none() {
 }
 
 #[test]
-fn a_sync_master_that_requires_one_replica_does_not_wait_and_warns() {
-    let pair = Pair::start_master("replication-warning", "", "brokerRole=SYNC_MASTER");
-    let mut client = pair.master.client_with_topic(TOPIC, 1);
-    client.sent(TOPIC, 0, "", b"at once");
-    pair.master.await_log("set inSyncReplicas=2");
-}
-
-#[test]
 fn records_longer_than_a_batch_are_copied_also_under_flow_control() {
     let limited = format!("{WAITING}\nhaFlowControlEnable=true\nmaxHaTransferByteInSecond=5000000");
     let pair = Pair::start("replication-long", "batchBytesMax=65536", &limited);

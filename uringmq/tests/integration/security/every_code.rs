@@ -151,14 +151,14 @@ fn every_broker_request_is_served_only_to_authorized_users() {
 #[test]
 fn the_name_server_serves_routes_to_all_and_takes_changes_from_nodes() {
     let server = Server::start("security-codes-namesrv", ACL);
-    add_user(&mut login(server.broker, "root"), "app", &["* All"]);
+    add_user(&mut login(server.broker, "root"), "app", &["Topic:* All"]);
     let mut changes = Vec::new();
     for request in NAMESRV {
         for mut client in
             [server.namesrv_client(), signing(server.namesrv, "inner", "a guess"), login(server.namesrv, "app")]
         {
             let answer = client.call(request.code, &request.good(), request.body.as_bytes());
-            assert_eq!(answer.code == super::NO_PERMISSION, who(request.code) == Who::Nodes, "{}", request.code);
+            assert_eq!(answer.code == super::NO_PERMISSION, who(request.code) != Who::Anyone, "{}", request.code);
         }
         for user in ["root", "inner"] {
             let answer = login(server.namesrv, user).call(request.code, &request.good(), request.body.as_bytes());

@@ -17,7 +17,7 @@ use uringmq_security::tls::blocking::Stream;
 use uringmq_security::{SecurityConfig, Transport};
 
 /// Whether the HA port answers a slave's first report.
-pub(super) fn serves_log(server: &Server, transport: &Transport) -> bool {
+pub(crate) fn serves_log(server: &Server, transport: &Transport) -> bool {
     let socket = TcpStream::connect((server.broker.ip(), server.broker.port() + 1)).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     Stream::handshake(socket, transport.client_tls(Purpose::Replication))
@@ -130,9 +130,6 @@ fn an_unsecured_server_that_other_hosts_can_reach_warns_once() {
         Vec::from_iter(server.log()[before..].lines().filter(|line| line.contains("any host")).map(str::to_owned))
     };
     let open = warnings("bindAddress=0.0.0.0");
-    assert!(
-        open.len() == 2 && open[0].contains("authenticationEnabled") && open[0].contains("haTlsEnable"),
-        "{open:?}"
-    );
+    assert!(open.len() == 2 && open.iter().all(|line| line.contains("uringmq admin secure")), "{open:?}");
     assert_eq!(warnings(&format!("bindAddress=0.0.0.0\n{}", setup.settings)), [""; 0]);
 }

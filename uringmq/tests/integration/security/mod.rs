@@ -3,7 +3,7 @@ mod accounts;
 mod certificates;
 mod every_code;
 mod files;
-mod internal_ports;
+pub(crate) mod internal_ports;
 mod list_deletions;
 mod misread;
 mod private_files;

@@ -64,7 +64,7 @@ fn a_popped_message_is_retried_and_acknowledged_with_the_rights_of_its_topic() {
     add_user(&mut root, "prefixed", &["Group:team* Sub", "Topic:* Sub", "Topic:mine All Deny"]);
     let by_name = Pull { group: "team-2", ..Pull::at("%RETRY%team_mine", 0, 0) };
     assert!(login(server.broker, "prefixed").pull(&by_name).remark.contains("Topic:mine"));
-    root.heartbeat("team_mine", "other", ("TAG", "*"), "CONSUME_FROM_LAST_OFFSET");
+    root.create_group("team_mine");
     assert!(eventually(|| app.pop(&Pop::of("mine", "team")).remark.contains("Group:team_mine")));
 }
 

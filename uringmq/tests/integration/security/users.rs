@@ -268,12 +268,17 @@ fn the_tool_says_that_a_separate_name_server_keeps_the_old_password() {
     server.start_stopped();
     let admin = |line: &str| {
         let keys = setup.dir.display();
-        tool::run_admin(server.namesrv, &format!("{line} --dir {keys} --tls --credentials {keys}/tools.yml"))
+        tool::run_admin(
+            server.namesrv,
+            &format!("{line} --dir {keys} --tls-ca {keys}/ca.pem --credentials {keys}/tools.yml"),
+        )
     };
     admin("replacePassword nodes").fails_with("is not a node");
     admin("replacePassword administrator").fails_with("is not a node");
-    let update =
-        format!("updateUser -u admin -p another-password --tls --credentials {}/tools.yml", setup.dir.display());
+    let update = format!(
+        "updateUser -u admin -p another-password --tls-ca {0}/ca.pem --credentials {0}/tools.yml",
+        setup.dir.display()
+    );
     let ran = tool::run_admin(server.namesrv, &update);
     assert!(ran.is_success() && ran.stderr.contains("cannot learn of this change"), "{ran:?}");
 }

@@ -3,6 +3,7 @@ use super::{Attempt, Mode, Target};
 use crate::base::error::BrokerError;
 use crate::delivery::pop::position;
 use crate::shard::Shard;
+use crate::shard::time_search::offset_at_creation;
 use uringmq_proto::receipt::Source;
 use uringmq_proto::types::QueueOffset;
 use uringmq_store::StoreError;
@@ -37,14 +38,16 @@ async fn start_offset(shard: &Shard, attempt: &Attempt, target: &Target) -> Resu
     if attempt.from_min || was_former_consumer || target.source != Source::Topic {
         return Ok(queue.min() as i64);
     }
-    // Start at the last message, unless the message at offset 0 still counts as in memory by the Apache broker's rule.
+    // Start at offset 0 if that message still counts as in memory by the Apache broker's rule.
     let mut first = Vec::new();
     if min == 0 && max > 0 && shard.config.borrow().pop_from_first_in_memory {
         queue.cq.read(QueueOffset(0), 1, &mut first).await.map_err(|e: StoreError| BrokerError::from(e))?;
     }
-    let config = shard.config.borrow();
-    match first.first() {
-        Some(entry) if shard.is_hot(&config, entry.phy) => Ok(0),
-        _ => Ok(max.saturating_sub(1) as i64),
+    if first.first().is_some_and(|entry| shard.is_hot(&shard.config.borrow(), entry.phy)) {
+        return Ok(0);
     }
+    // Apache's broker starts at the last message, whatever has been sent since the group's creation.
+    let last = max.saturating_sub(1);
+    let at_creation = Box::pin(offset_at_creation(shard, &queue, &attempt.group)).await?;
+    Ok(at_creation.map_or(last, |offset| offset.min(last)) as i64)
 }

@@ -2,7 +2,7 @@
 use super::{Admin, TwoGroups};
 use crate::common::group::{ALL_ACK, Group, NAME, NAME_SERVER};
 use crate::common::http::{Http, PROM};
-use crate::common::security::add_user;
+use crate::common::security::{add_user, as_acl_super_user};
 use crate::common::{Node, Pair, Server, eventually, free_port, tool};
 
 #[track_caller]
@@ -119,7 +119,9 @@ fn differences_fail_only_if_they_harm_clients() {
     let expected =
         "user viewer is missing; policy of viewer is missing; topic Both has message.type NORMAL instead of FIFO";
     groups.admin.await_check("fail", expected);
+    let login = as_acl_super_user();
     await_problem(&groups.servers.master, "groups");
+    drop(login);
     groups.admin.ok("copyMetadata --from old --to new -t Both --overwrite");
     let viewer = Admin::signing(&groups.servers.namesrv, "viewer");
     viewer.await_health();

@@ -44,7 +44,10 @@ impl Hosts {
     #[track_caller]
     fn await_access(&self, credentials: &str, is_accepted: bool) {
         for (host, read) in FIRST.into_iter().flat_map(|host| READS.map(|read| (host, read))) {
-            let line = format!("admin {} --tls --credentials {credentials}", read.replace("HOST", &format!("@{host}")));
+            let line = format!(
+                "admin {} --tls-ca made/ca.pem --credentials {credentials}",
+                read.replace("HOST", &format!("@{host}"))
+            );
             until(&line, || {
                 let ran = self.command(&line).run();
                 let is_refused = ran.said().contains("NO_PERMISSION");
@@ -81,10 +84,10 @@ fn all_servers_of_a_node_share_its_users_and_their_rights() {
     hosts.await_access("viewer.yml", false);
     hosts.admin("createAcl -s User:viewer -r Cluster:DefaultCluster -a Get -d Allow");
     hosts.await_access("viewer.yml", true);
-    hosts.admin_flags = "--tls --credentials viewer.yml";
+    hosts.admin_flags = "--tls-ca made/ca.pem --credentials viewer.yml";
     hosts.await_failure("wipeWritePerm -b broker-a", "It needs Update on Cluster:DefaultCluster");
 
-    hosts.admin_flags = "--tls --credentials second.yml";
+    hosts.admin_flags = "--tls-ca made/ca.pem --credentials second.yml";
     hosts.admin("updateTopic -t Brief");
     hosts.admin("deleteTopic -t Brief");
     assert!(!hosts.admin("topicList").contains("Brief"));
@@ -202,7 +205,7 @@ fn an_open_group_is_secured_by_two_rolling_restarts() {
     assert!(!said.contains("admits anyone") && !said.contains("same values"), "{said}");
     hosts.admin_flags = "--tls-ca made/ca.pem --credentials orders.yml";
     hosts.send();
-    hosts.admin_flags = "--tls";
+    hosts.admin_flags = "--tls-ca made/ca.pem";
     hosts.await_failure("produce -t Orders unsigned", "not signed");
     hosts.stop(3);
     hosts.node_flags = "--security security --insecure";
@@ -221,6 +224,30 @@ fn a_replaced_password_does_not_return_with_a_file_that_has_it() {
     hosts.start(&[next]);
     hosts.elect(next);
     hosts.check();
+    hosts.await_access("security/tools.yml", false);
+}
+
+#[test]
+fn a_node_that_returns_empty_refuses_the_replaced_password() {
+    let mut hosts = Hosts::secured("node-empty-password", "--hosts @1,@2,@3");
+    hosts.start(&FIRST);
+    hosts.send();
+    hosts.admin("replacePassword administrator --dir made");
+    hosts.await_access("security/tools.yml", false);
+    hosts.stop(3);
+    hosts.wipe(2);
+    hosts.launch(2);
+    let change =
+        "admin updateNamesrvConfig -k logLevel -v info -n @2 --tls-ca made/ca.pem --credentials security/tools.yml";
+    let said = until("an answer", || {
+        let ran = hosts.command(change).run();
+        assert!(!ran.is_success(), "{ran:?}");
+        Some(ran.said()).filter(|said| said.contains("NO_PERMISSION"))
+    });
+    assert!(said.contains("no users yet"), "{said}");
+    hosts.start(&[3]);
+    hosts.await_ready(&[2]);
+    hosts.await_access("made/tools.yml", true);
     hosts.await_access("security/tools.yml", false);
 }
 

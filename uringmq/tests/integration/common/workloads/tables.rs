@@ -115,7 +115,7 @@ pub(crate) fn change(client: &mut Client, check: fn(&str, OwnedCommand)) {
     check("recreate a topic", client.try_create_topic("Recreated", 1));
     for topic in ["Created", "Recreated", "AutoCreated"] {
         let sent = client.send(topic, 0, "", b"new");
-        assert!(matches!(sent.code, SUCCESS | FLUSH_SLAVE_TIMEOUT), "{topic}: {sent:?}");
+        assert!(matches!(sent.code, SUCCESS | FLUSH_SLAVE_TIMEOUT) || sent.is_unconfirmed(), "{topic}: {sent:?}");
     }
     // A first commit above 0 would be treated as a stale offset of the deleted topic.
     (0..2).for_each(|offset| check("commit to a recreated topic", client.commit("rewound", "Recreated", 0, offset)));

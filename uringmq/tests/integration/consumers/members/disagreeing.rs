@@ -1,4 +1,5 @@
-//! Each member has its own subscriptions. Members that disagree are named, and what they skip is counted.
+//! Each member has its own subscriptions. In a group that is not strict, members that disagree are named, and what they skip is counted.
+use super::strict::set_strict;
 use super::{Member, PATIENT, assert_named, assert_no_conflict, conflicts, fill, findings, skipped};
 use crate::common::grpc::{self, Grpc};
 use crate::common::state::shards;
@@ -11,6 +12,7 @@ use uringmq_proto::codes::response;
 fn members_on_different_tags_are_named_and_their_skips_counted() {
     for count in [1, 8] {
         let server = Server::start(&format!("members-tags-{count}"), &format!("{PATIENT}{}", shards(count)));
+        set_strict(&server, false);
         fill(&server, "abcbb");
         let (mut one, mut two) = (Member::join(&server, "one", "a"), Member::join(&server, "two", "b"));
         for _ in 0..2 {
@@ -29,6 +31,7 @@ fn members_on_different_tags_are_named_and_their_skips_counted() {
 #[test]
 fn sql_filters_and_pops_count_their_skips_too() {
     let server = Server::start("members-sql", PATIENT);
+    set_strict(&server, false);
     fill(&server, "abcbb");
     let (mut one, mut two) = (Member::join(&server, "one", "a"), Member::join(&server, "two", "TAGS='b'"));
     assert_eq!(one.client.pop(&Pop { queue: 0, expression: "a", ..Pop::of("T", "g") }).bodies(), ["a"]);
@@ -41,6 +44,7 @@ fn sql_filters_and_pops_count_their_skips_too() {
 #[test]
 fn grpc_members_on_different_tags_are_named_and_can_be_refused() {
     let (server, one) = grpc::serve("members-grpc", PATIENT, &["T"]);
+    set_strict(&server, false);
     let two = Grpc::connect(&server);
     let of_tag = |tag: &str| ReceiveMessageRequest {
         filter_expression: Some(FilterExpression { kind: FilterType::Tag.into(), expression: tag.into() }),
@@ -55,13 +59,14 @@ fn grpc_members_on_different_tags_are_named_and_can_be_refused() {
     fill(&server, "ab");
     let (status, _) = two.try_receive(&of_tag("b"));
     assert_eq!(status.code(), Code::Forbidden);
-    assert!(status.message.ends_with("subscribes to T (a), not to T (b)"), "{}", status.message);
+    assert!(status.message.contains("subscribes to T (a), not to T (b)"), "{}", status.message);
     one.receive_all(&of_tag("a"), 2);
 }
 
 #[test]
 fn members_with_other_topics_or_another_model_are_named() {
     let server = Server::start("members-topics", PATIENT);
+    set_strict(&server, false);
     fill(&server, "a");
     let mut one = Member::join(&server, "one", "*");
     let two = Member { topics: vec![("U", "*")], ..Member::new(server.client(), "two", "") }.joined();
@@ -103,6 +108,7 @@ fn each_broadcasting_member_keeps_its_own_filter() {
 #[test]
 fn a_newer_filter_leaves_with_its_member() {
     let server = Server::start("members-newer", PATIENT);
+    set_strict(&server, false);
     fill(&server, "abc");
     let mut wide = Member::join(&server, "wide", "a||b");
     Member { version: 2, ..Member::new(server.client(), "narrow", "a") }.joined().leave();

@@ -1,11 +1,13 @@
-//! A group with `subscription.strict=true` refuses members that differ from its first.
+//! A strict group refuses members that differ from its first.
 use super::{GRACE_S, Member, PATIENT, assert_named, fill};
+use crate::common::grpc::{self, Grpc};
 use crate::common::{Pop, Pull, Server, clock, eventually};
 use serde_json::json;
+use uringmq_gateway::api::{Code, FilterExpression, FilterType, ReceiveMessageRequest};
 use uringmq_proto::codes::request::NOTIFY_CONSUMER_IDS_CHANGED;
 use uringmq_proto::codes::response::NO_PERMISSION;
 
-fn set_strict(server: &Server, is_on: bool) {
+pub(super) fn set_strict(server: &Server, is_on: bool) {
     let attributes = json!({"+subscription.strict": is_on.to_string()});
     server.client().update_group(json!({"groupName": "g", "attributes": attributes}));
 }
@@ -14,7 +16,7 @@ fn refused(server: &Server) -> Member {
     let mut member = Member::new(server.client(), "two", "b");
     let refusal = member.beat();
     assert_eq!(refusal.code, NO_PERMISSION);
-    assert!(refusal.remark.unwrap().ends_with("subscription.strict=true and subscribes to T (a), not to T (b)"));
+    assert!(refusal.remark.unwrap().contains("subscribes to T (a), not to T (b); its members must agree"));
     member
 }
 
@@ -52,4 +54,31 @@ fn a_refused_member_takes_over_only_after_the_grace_period() {
     clock.elapse(GRACE_S).unwrap();
     assert!(eventually(|| two.sharers() == ["two"]));
     assert_eq!(two.pull(0).unwrap(), "b");
+}
+
+#[test]
+fn by_default_a_differing_member_waits_and_a_rolling_change_completes() {
+    let (server, clock) = clock::start("strict-default", PATIENT);
+    fill(&server, "ab");
+    let (mut one, mut two) = (Member::join(&server, "one", "a"), refused(&server));
+    assert_eq!(one.sharers(), ["one"]);
+    assert_eq!(two.pull(0), Err(NO_PERMISSION));
+    one.leave();
+    clock.elapse(GRACE_S).unwrap();
+    assert!(eventually(|| two.sharers() == ["two"]));
+    assert_eq!(two.joined().pull(0).unwrap(), "b");
+}
+
+#[test]
+fn by_default_grpc_members_may_differ_in_their_topics_but_not_in_a_filter() {
+    let (server, one) = grpc::serve("strict-grpc", PATIENT, &["T", "U"]);
+    let two = Grpc::connect(&server);
+    let code = |member: &Grpc, topic: &str, tag: &str| {
+        let filter_expression = Some(FilterExpression { kind: FilterType::Tag.into(), expression: tag.into() });
+        member.try_receive(&ReceiveMessageRequest { filter_expression, ..grpc::ask("g", topic) }).0.code()
+    };
+    assert_eq!(code(&two, "U", "*"), Code::MessageNotFound);
+    assert_eq!(code(&two, "U", "shipped"), Code::Forbidden);
+    assert_eq!(code(&one, "U", "*"), Code::MessageNotFound);
+    assert_eq!(code(&two, "U", "*"), Code::MessageNotFound, "the conflict is over");
 }

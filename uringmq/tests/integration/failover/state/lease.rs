@@ -15,7 +15,11 @@ use uringmq_proto::codes::response;
 const LEASE: Duration = Duration::from_secs(5);
 
 fn settings() -> String {
-    format!("{PROM}{LOG_ONLY}\nhaSendHeartbeatInterval=1000\ncontrollerHeartBeatTimeoutMills={}", LEASE.as_millis())
+    // Sends then wait for nothing but the lease.
+    format!(
+        "{PROM}{LOG_ONLY}\nallAckInSyncStateSet=false\nhaSendHeartbeatInterval=1000\ncontrollerHeartBeatTimeoutMills={}",
+        LEASE.as_millis()
+    )
 }
 
 /// A TCP proxy that is a broker's only path to the controller, so that a test can partition them.

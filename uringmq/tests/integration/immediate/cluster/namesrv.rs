@@ -61,9 +61,9 @@ fn order_message(key: &Key) {
     let (names, mut client) = start(key, "");
     register(&mut client, "0", &["T"], &[]);
     put_order_config(&mut client);
-    assert_eq!(route(&names, "T").order_topic_conf, None);
-    key.set(&mut client, "true");
     assert_eq!(route(&names, "T").order_topic_conf.as_deref(), Some(ORDER));
+    key.set(&mut client, "false");
+    assert_eq!(route(&names, "T").order_topic_conf, None);
 }
 
 fn return_order_config(key: &Key) {

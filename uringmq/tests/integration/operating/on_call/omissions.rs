@@ -76,15 +76,15 @@ fn a_letter_that_the_groups_filter_would_drop_stays_pending() {
 }
 
 #[test]
-fn a_redrive_for_an_absent_group_that_pops_warns_of_its_filter() {
+fn a_redriven_letter_arrives_though_the_group_returns_with_another_tag() {
     let (server, mut client) = start("redrive-absent", "");
     add_letters(&server, &mut client, 0..0);
-    client.sent("%DLQ%g", 0, &props(&[("RETRY_TOPIC", "T"), ("1ST_POP_TIME", "1")]), b"letter");
+    client.sent("%DLQ%g", 0, &props(&[("RETRY_TOPIC", "T"), ("TAGS", "paid"), ("1ST_POP_TIME", "1")]), b"letter");
     client.await_end("%DLQ%g", 0, 1);
-    assert_has(&notes(&server, "dlq redrive -g g"), "the filter of group g on topic T is unknown");
+    assert_eq!(admin(server.namesrv, "dlq redrive -g g")["redriven"], 1);
     let retrying = || admin(server.namesrv, "lag -g g")["failures"]["retrying"].clone();
     assert!(eventually(|| retrying() == 1), "the copy waits for the group, which has no offset for it");
-    let popped = client.pop_all(&Pop::of("T", "g"), 1);
+    let popped = client.pop_all(&Pop { expression: "shipped", ..Pop::of("T", "g") }, 1);
     assert_eq!(popped[0].body(), "letter");
     client.acked("g", &popped[0]);
     assert!(eventually(|| retrying() == 0));

@@ -108,6 +108,7 @@ fn the_console_and_lag_show_a_user_only_their_topic_and_group() {
     let mut member = login(server.broker, "tenant");
     member.subscribe("team", "Mine");
     assert_eq!(column(&shown("group?name=team")["members"], "subscribes"), ["Mine (*)"]);
+    root.update_group(serde_json::json!({"groupName": "team", "attributes": {"+subscription.strict": "false"}}));
     root.subscribe("team", "foreign-topic");
     assert_eq!(column(&shown("group?name=team")["members"], "subscribes"), ["(hidden)"; 2]);
 

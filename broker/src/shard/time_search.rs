@@ -1,5 +1,6 @@
 //! Finds the offset in a queue that corresponds to a store time.
 use crate::base::error::{BrokerError, tier_failed};
+use crate::metadata::snapshot::Group;
 use crate::shard::Shard;
 use crate::shard::queue_info::{entry_from, steady_time_at, store_time_at};
 use crate::shard::queues::Queue;
@@ -19,7 +20,7 @@ pub(crate) enum Boundary {
 
 impl Boundary {
     /// Parses the header field, ignoring case. The default is `Lower`.
-    pub(super) fn of(text: Option<&str>) -> Result<Self, BrokerError> {
+    pub(crate) fn of(text: Option<&str>) -> Result<Self, BrokerError> {
         match text {
             None => Ok(Boundary::Lower),
             Some(text) if text.eq_ignore_ascii_case("lower") => Ok(Boundary::Lower),
@@ -105,6 +106,12 @@ pub(crate) async fn search<E>(
         Boundary::Upper if below_is_gone => low,
         Boundary::Upper => low - 1,
     })
+}
+
+/// The offset of the first message that a queue has got since the creation of `group`, if that time is known.
+pub(crate) async fn offset_at_creation(owner: &Shard, queue: &Queue, group: &Group) -> Result<Option<u64>, StoreError> {
+    let Some(created_ms) = group.config.created_ms else { return Ok(None) };
+    offset_by_time(owner, queue, created_ms, Boundary::Lower).await.map(Some)
 }
 
 /// The target offset of a reset by time, on the queue's owner. A negative time means the end of the queue.
