@@ -8,6 +8,7 @@ mod compaction;
 mod consumers;
 mod controllers;
 mod dedup;
+mod defaults;
 mod differential;
 mod failover;
 mod faults;
