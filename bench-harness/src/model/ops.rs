@@ -188,12 +188,12 @@ impl Filter {
 }
 
 impl AckMode {
-    /// The line of a broker's configuration that selects this mode.
-    pub(crate) fn setting(self) -> &'static str {
+    /// The line of a broker's configuration that selects this mode. The default needs none.
+    pub(crate) fn setting(self) -> Option<&'static str> {
         match self {
-            AckMode::Write => "asyncFlushAck=WRITE",
-            AckMode::Memory => "asyncFlushAck=MEMORY",
-            AckMode::Sync => "flushDiskType=SYNC_FLUSH",
+            AckMode::Write => Some("flushDiskType=ASYNC_FLUSH"),
+            AckMode::Memory => Some("asyncFlushAck=MEMORY"),
+            AckMode::Sync => None,
         }
     }
 }
@@ -401,7 +401,7 @@ impl Storage {
     /// What a start without further words means.
     pub(super) const PLAIN: Storage = Storage {
         has_tier: false,
-        ack_mode: AckMode::Write,
+        ack_mode: AckMode::Sync,
         deduplicates: false,
         is_aged: false,
         has_light_queues: true,
@@ -435,7 +435,7 @@ impl Display for Sequence {
         if !self.storage.has_state_log {
             write!(f, " no-state-log")?;
         }
-        if self.storage.ack_mode != AckMode::Write {
+        if self.storage.ack_mode != AckMode::Sync {
             write!(f, " {}", self.storage.ack_mode)?;
         }
         self.ops.iter().try_for_each(|op| write!(f, "; {op}"))
@@ -482,7 +482,7 @@ mod tests {
             sequence.storage,
             Storage {
                 has_tier: false,
-                ack_mode: AckMode::Write,
+                ack_mode: AckMode::Sync,
                 deduplicates: false,
                 is_aged: false,
                 has_light_queues: true,

@@ -1,6 +1,6 @@
 //! The broker that `bench model` tests. Clients and sequences know only the trait, so a replicated group can take the
 //! place of the single broker: its `stop` ends the master, and its `start` returns the addresses of the next one.
-use super::ops::Storage;
+use super::ops::{AckMode, Storage};
 use crate::support::clock::Clock;
 use crate::support::error::BenchError;
 use crate::support::ports::free_port;
@@ -42,7 +42,7 @@ pub(crate) fn settings() -> String {
          enableTopicMessageTypeCheck=false\nmappedFileSizeCommitLog={SEGMENT_BYTES}\n\
          mappedFileSizeTimerLog=1048576\nmaxHashSlotNum=1000\nmaxIndexNum=10000\nwarmAheadBytes=0\n\
          deleteWhen={every_hour}\ncleanResourceInterval=300\ncleanFileForciblyEnable=false\nmessageDelayLevel={}s\n\
-         transactionTimeOut=1000\ntransactionCheckInterval=2000\ntransactionCheckMax=100000\n\
+         transactionTimeOut=1000\ntransactionCheckInterval=2000\n\
          defaultInvisibleTimeMills={INVISIBLE_MS}\nminInvisibleTimeMillsForRecv={INVISIBLE_MS}\n\
          asyncFlushRingBytes={SEGMENT_BYTES}\ntieredStoreGroupCommitTimeout=1000\n\
          serverChannelMaxIdleTimeSeconds=86400\nchannelExpiredTimeout=86400000\n",
@@ -149,8 +149,12 @@ impl Standalone {
 
     /// The sequence's settings come first, so that `--set` overrides them.
     fn conf_for(&self, shards: u32, storage: Storage) -> String {
-        let mut conf = format!("shards={shards}\n{}\n", storage.ack_mode.setting());
+        let mut conf = format!("shards={shards}\n{}\n", storage.ack_mode.setting().unwrap_or_default());
         conf += &format!("enableLmq={0}\nenableMultiDispatch={0}\n", storage.has_light_queues);
+        if storage.ack_mode != AckMode::Sync {
+            // Like the weaker acknowledgements, a limit on checks is what an operator has written.
+            conf += "transactionCheckMax=100000\n";
+        }
         if storage.is_aged {
             conf += &format!("mappedFileSizeConsumeQueue={AGED_QUEUE_FILE_BYTES}\ndeleteCommitLogFilesInterval=0\n");
         } else {

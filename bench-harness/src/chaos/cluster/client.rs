@@ -17,6 +17,7 @@ use std::time::Duration;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, EpochCache};
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::route::GetRouteInfo;
 use uringmq_proto::message::{parse_offset_id, prop, push_property};
 use uringmq_runtime::{Timer, spawn_local};
@@ -115,6 +116,11 @@ struct Link {
     caller: Caller,
     broker: usize,
     epoch: i32,
+}
+
+/// The code of a response, or the status for which the error of an unconfirmed send stands.
+pub(super) fn status(answer: &OwnedCommand) -> i32 {
+    answer.remark.as_deref().and_then(response::unconfirmed_status).unwrap_or(answer.code)
 }
 
 impl Clients {
@@ -271,7 +277,7 @@ impl Clients {
             return (Outcome::Unknown { code: None }, link.broker);
         };
         let place = answer.get("msgId").and_then(parse_offset_id);
-        let outcome = match answer.code {
+        let outcome = match status(&answer) {
             response::SUCCESS => match (number("a send", &answer, "queueOffset"), place) {
                 (Ok(offset), Some((_, phy))) => Outcome::Acknowledged { offset, phy },
                 _ => Outcome::Unknown { code: Some(answer.code) },

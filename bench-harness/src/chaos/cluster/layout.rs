@@ -45,6 +45,8 @@ pub(super) struct Choices<'a> {
     pub(super) shards: &'a [u32],
     pub(super) tier_dir: &'a Path,
     pub(super) needs_sync_flush: bool,
+    /// Whether a broker's defaults may be weaker than this binary's, as those of an older release are.
+    pub(super) writes_defaults: bool,
     pub(super) variations: &'a [Variation],
     /// The user's lines, which replace drawn lines with the same key.
     pub(super) set: &'a [String],
@@ -64,7 +66,10 @@ impl Layout {
         let drawn = rng.pick(AckMode::ALL);
         let ack_mode = if choices.needs_sync_flush { AckMode::Sync } else { drawn };
         let has_tier = rng.pick(&[false, true]);
-        let mut shared = vec![ack_mode.setting().to_owned()];
+        let mut shared = Vec::from_iter(ack_mode.setting().map(str::to_owned));
+        if ack_mode == AckMode::Sync && choices.writes_defaults {
+            shared.push("flushDiskType=SYNC_FLUSH".to_owned());
+        }
         if has_tier {
             shared.push(format!("{TIER_URL}={}", file_url(choices.tier_dir)));
             shared.push("tieredStoreGroupCommitTimeout=1000".to_owned());
@@ -119,9 +124,15 @@ mod tests {
 
     #[test]
     fn seeds_draw_every_choice_and_repeat_their_draw() {
-        let choices =
-            Choices { shards: &[1, 16], tier_dir: Path::new("/t"), needs_sync_flush: false, variations: &[], set: &[] };
-        let expected = "asyncFlushAck=MEMORY asyncFlushAck=WRITE flushDiskType=SYNC_FLUSH shards=1 shards=16 \
+        let choices = Choices {
+            shards: &[1, 16],
+            tier_dir: Path::new("/t"),
+            needs_sync_flush: false,
+            writes_defaults: false,
+            variations: &[],
+            set: &[],
+        };
+        let expected = "asyncFlushAck=MEMORY flushDiskType=ASYNC_FLUSH shards=1 shards=16 \
                         tieredStoreGroupCommitTimeout=1000 tieredStoreUrl=file:///t";
         assert_eq!(lines_of_all_seeds(&choices).join(" "), expected);
         let draw = |seed| Layout::draw(SeededRng(seed), &choices);
@@ -131,8 +142,14 @@ mod tests {
 
     #[test]
     fn variations_come_in_every_combination_beside_the_other_draws() {
-        let plain =
-            Choices { shards: &[1, 16], tier_dir: Path::new("/t"), needs_sync_flush: false, variations: &[], set: &[] };
+        let plain = Choices {
+            shards: &[1, 16],
+            tier_dir: Path::new("/t"),
+            needs_sync_flush: false,
+            writes_defaults: false,
+            variations: &[],
+            set: &[],
+        };
         let mut drawn = BTreeSet::new();
         for seed in 0..500 {
             let layout = Layout::draw(SeededRng(seed), &Choices { variations: Variation::ALL, ..plain });
@@ -148,6 +165,7 @@ mod tests {
             shards: &[8],
             tier_dir: Path::new("/t"),
             needs_sync_flush: true,
+            writes_defaults: true,
             variations: &[],
             set: &["shards = 3".to_owned(), "tieredStoreUrl=".to_owned()],
         };

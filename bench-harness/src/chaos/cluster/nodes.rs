@@ -21,6 +21,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
+/// Lets other hosts reach a server without users.
+pub(super) const OPEN: &str = "bindAddress=0.0.0.0\n";
 pub(super) const GROUP_NAME: &str = "chaos";
 pub(super) const CONTROLLERS: usize = 3;
 /// Number of addresses reserved for controllers. Replacements rotate through them, so that at times no address in the
@@ -300,13 +302,13 @@ impl Nodes {
         let dir = self.dir(id);
         let Setting { of_controllers, .. } = self.setting;
         match id.role {
-            Role::Namesrv => format!("listenPort={NAMESRV_PORT}\n"),
+            Role::Namesrv => format!("{OPEN}listenPort={NAMESRV_PORT}\n"),
             Role::Controller => {
                 let peers: Vec<String> = self.members.clone().map(|number| self.peer(number)).collect();
                 let own = self.members.clone().find(|number| NodeId::controller(*number) == id);
                 format!(
                     "controllerDLegerGroup=chaos\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{}\ncontrollerStorePath={}\n\
-                     {of_controllers}",
+                     {OPEN}{of_controllers}",
                     peers.join(";"),
                     own.expect("only members are configured"),
                     dir.join("store").display()
@@ -315,10 +317,11 @@ impl Nodes {
             Role::Broker if self.setting.site.is_some() => self.broker_tuning(id),
             Role::Broker => format!(
                 "enableControllerMode=true\ncontrollerAddr={}\nnamesrvAddr={}\nbrokerName={GROUP_NAME}\nbrokerIP1={address}\n\
-                 brokerIP2={address}\nlistenPort={BROKER_PORT}\nstorePathRootDir={}\n{}",
+                 brokerIP2={address}\nlistenPort={BROKER_PORT}\nstorePathRootDir={}\n{}{}",
                 self.list(Role::Controller, ";"),
                 self.list(Role::Namesrv, ";"),
                 dir.join("store").display(),
+                if self.setting.common.is_empty() { OPEN } else { "" },
                 self.broker_tuning(id)
             ),
         }

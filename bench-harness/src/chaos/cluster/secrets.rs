@@ -15,6 +15,10 @@ pub(super) fn password(suffix: impl Display) -> String {
     format!("{PASSWORD_PREFIX}{suffix}")
 }
 
+pub(super) fn metrics_token() -> String {
+    password("metrics")
+}
+
 /// The super user that signs the clients' requests.
 pub(super) fn operator() -> Credentials {
     Credentials::new(OPERATOR, &password(OPERATOR))

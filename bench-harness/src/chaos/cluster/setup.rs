@@ -44,10 +44,12 @@ pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError
 
     let tier_dir = dir.join(TIER_DIR);
     fs::create_dir(&tier_dir).map_err(BenchError::io(tier_dir.display().to_string()))?;
+    let writes_defaults = old.is_some() && !args.nodes;
     let choices = Choices {
         shards: &args.shards,
         tier_dir: &tier_dir,
         needs_sync_flush: args.has(Kind::PowerCutAll) || args.nodes,
+        writes_defaults,
         variations: variations(args, seed),
         set: &args.set,
     };
@@ -56,14 +58,17 @@ pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError
         println!("drawn for {}: {}", NodeId::broker(index), lines.join(" "));
     }
 
-    let mut more = format!("allAckInSyncStateSet={}\n", !args.asynchronous);
+    let mut more = String::new();
+    if args.asynchronous || writes_defaults {
+        more += &format!("allAckInSyncStateSet={}\n", !args.asynchronous);
+    }
     let mut common = String::new();
     let mut site = None;
     if args.nodes {
         let oldest_bin = old.as_ref().map_or(&bin, |old| &old.bin);
         site = Some(Site::make(dir.join(SITE_DIR), oldest_bin, &net, &broker_hosts())?);
         login::sign_over_tls_as(secrets::operator())?;
-        more += &workloads::settings();
+        more.extend([format!("metricsToken={}\n", secrets::metrics_token()), workloads::settings()]);
     } else if !args.workloads().is_empty() {
         common = secrets::node_setting();
         login::sign_as(secrets::operator())?;

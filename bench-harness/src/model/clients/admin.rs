@@ -69,11 +69,15 @@ impl Admin {
         self.0.succeed(request::DELETE_TOPIC_IN_BROKER, &[("topic", topic.name().into())], b"").map(drop)
     }
 
-    pub(crate) fn put_group(&mut self, group: Group, mode: Mode) -> Result<(), BenchError> {
+    /// Only a group that `may_disagree` serves members with different subscriptions.
+    pub(crate) fn put_group(&mut self, group: Group, mode: Mode, may_disagree: bool) -> Result<(), BenchError> {
         let mut config = json!({"groupName": group.name(), "retryMaxTimes": RETRIES_MAX});
         config["consumeMessageOrderly"] = mode.is_ordered().into();
         if mode == Mode::Lite {
-            config["attributes"] = json!({"+lite.bind.topic": Topic::Chat.name()});
+            config["attributes"]["+lite.bind.topic"] = Topic::Chat.name().into();
+        }
+        if may_disagree {
+            config["attributes"]["+subscription.strict"] = "false".into();
         }
         self.0.succeed(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], config.to_string().as_bytes()).map(drop)
     }

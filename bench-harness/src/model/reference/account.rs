@@ -311,12 +311,11 @@ impl GroupState {
     }
 
     /// Members share their offsets, so a receive may skip for the whole group what its own filter rejects. The filter
-    /// of a member that does not receive has no effect. A pull does not filter retries.
+    /// of a member that does not receive has no effect. Retries are not filtered.
     fn apply_filter(&mut self, received: &Received<'_>) -> Result<(), Fault> {
         let &Received { topic, filter, batch, responded_ms, .. } = received;
-        let filters_retries = self.mode != Some(Mode::Pull);
         let is_rejected = |delivery: &Delivery| {
-            let is_filtered = delivery.topic == topic && (filters_retries || delivery.source != Source::Retry);
+            let is_filtered = delivery.topic == topic && delivery.source != Source::Retry;
             is_filtered && !filter.accepts(tag_of(delivery.id))
         };
         if let Some(delivery) = batch.iter().find(|delivery| is_rejected(delivery)) {

@@ -298,11 +298,11 @@ fn members_must_be_named_if_they_disagree() {
 }
 
 #[test]
-fn another_members_filter_may_skip_a_retry_only_in_a_pop_and_when_it_is_due() {
-    for (mode, when_due) in [(Mode::Pop, None), (Mode::Pull, Some(NotDelivered))] {
+fn another_members_filter_must_not_skip_a_retry() {
+    for mode in [Mode::Pop, Mode::Pull] {
         let mut h = History { filter: Filter::B, ..History::after(mode, Verdict::Fail) };
         assert_eq!([h.receive(&[]), h.missing()], [None, Some(NotDelivered)], "{mode}");
-        assert_eq!([h.later().receive(&[]), h.missing()], [None, when_due], "{mode}");
+        assert_eq!([h.later().receive(&[]), h.missing()], [None, Some(NotDelivered)], "{mode}");
     }
 }
 

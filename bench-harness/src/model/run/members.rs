@@ -80,7 +80,7 @@ impl Run<'_> {
     pub(super) fn put_group(&mut self, group: Group, mode: Mode, filter: Filter) -> Result<(), Stop> {
         self.settle_all(group, Verdict::Fail)?;
         self.dismiss_all(group)?;
-        self.admin.put_group(group, mode)?;
+        self.admin.put_group(group, mode, self.joined.contains(&group))?;
         self.model.update(group, |account, _| account.set_mode(mode));
         Ok(self.connect(MemberId::first(group), mode, filter)?)
     }

@@ -85,6 +85,8 @@ struct Run<'a> {
     admin: Admin,
     producer: Producer,
     members: BTreeMap<MemberId, Member>,
+    /// The groups that get a second member at some time, which may subscribe to other topics or tags.
+    joined: Vec<Group>,
     /// How far the dead-letter queue of each group has been read.
     dead_letters: BTreeMap<Group, u64>,
     /// The new segment's start offset and the time of the last `Op::Roll`. Cleared by `Op::Expire`.
@@ -126,6 +128,10 @@ pub(super) fn run(
         admin: Admin::connect(addresses)?,
         producer: Producer::connect(addresses)?,
         members: BTreeMap::new(),
+        joined: Vec::from_iter(sequence.ops.iter().filter_map(|op| match op {
+            Op::Join(member, _) => Some(member.group),
+            _ => None,
+        })),
         dead_letters: BTreeMap::new(),
         rolled: None,
         horizon_ms: 0,

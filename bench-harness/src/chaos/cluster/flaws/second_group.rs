@@ -1,6 +1,6 @@
 //! For the flaw `swap-address` of `bench cluster`, a second group: one broker with a controller of its own, and the
 //! same users as the first.
-use crate::chaos::cluster::nodes::{BROKER_PORT, CONTROLLER_PORT, Nodes, Role, SECOND_DIR, SPARE_HOSTS, remove};
+use crate::chaos::cluster::nodes::{BROKER_PORT, CONTROLLER_PORT, Nodes, OPEN, Role, SECOND_DIR, SPARE_HOSTS, remove};
 use crate::chaos::cluster::{ageing, secrets, wait};
 use crate::support::error::BenchError;
 use crate::support::process::Server;
@@ -57,6 +57,6 @@ impl SecondGroup {
 fn start(nodes: &Nodes, role: Role, host: u8, lines: &str) -> Result<Server, BenchError> {
     let setting = nodes.setting();
     let conf = setting.dir.join(SECOND_DIR).join(role.word()).with_extension("conf");
-    fs::write(&conf, format!("{}{lines}", setting.common)).map_err(BenchError::io(conf.display().to_string()))?;
+    fs::write(&conf, format!("{OPEN}{}{lines}", setting.common)).map_err(BenchError::io(conf.display().to_string()))?;
     nodes.launch(host, "", &setting.bin, role, &conf)
 }

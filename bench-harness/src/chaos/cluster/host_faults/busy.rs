@@ -2,7 +2,7 @@
 //! elected.
 use crate::chaos::cluster::history::History;
 use crate::chaos::cluster::nodes::{CONTROLLERS, NodeId, Nodes};
-use crate::chaos::cluster::wait;
+use crate::chaos::cluster::{secrets, wait};
 use crate::support::error::BenchError;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,10 +55,11 @@ fn elections(nodes: &Nodes, history: &History) -> Result<Elections, BenchError> 
     Ok(Elections { master_epoch: history.live().epoch, raft_terms })
 }
 
-/// Even a secured node serves its metrics over plain HTTP. No proxy of the environment could reach the rig's network.
+/// The token is accepted over plain HTTP too. No proxy of the environment could reach the rig's network.
 fn scrape(address: SocketAddr) -> Result<String, ureq::Error> {
     let agent = Agent::config_builder().proxy(None).timeout_global(Some(CALL_MAX)).build().new_agent();
-    agent.get(format!("http://{address}/metrics")).call()?.body_mut().read_to_string()
+    let request = agent.get(format!("http://{address}/metrics"));
+    request.header("Authorization", format!("Bearer {}", secrets::metrics_token())).call()?.body_mut().read_to_string()
 }
 
 fn term_in(line: &str) -> Option<u64> {

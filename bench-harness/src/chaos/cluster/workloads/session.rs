@@ -4,6 +4,7 @@
 //! must have all of the session's acknowledged changes. A session also waits for a response as long as the epoch lasts,
 //! so an abandoned request cannot take effect after a later one.
 use super::Shared;
+use crate::chaos::cluster::client::status;
 use crate::chaos::cluster::history::Event;
 use crate::chaos::cluster::operation::{Action, Call, Operation, Workload, time_of_day};
 use crate::chaos::cluster::secrets;
@@ -107,7 +108,7 @@ impl Session {
     pub(super) fn call(&mut self, code: i32, ext: &Fields<'_>, body: &[u8], expected: &[i32]) -> Option<OwnedCommand> {
         self.last.begun_ms = now_ms();
         let outcome = self.exchange(code, ext, body).and_then(|response| match refusal(&response) {
-            Some(why) if !expected.contains(&response.code) => Err(why),
+            Some(why) if !expected.contains(&status(&response)) => Err(why),
             None if response.get("replicated") == Some("false") => {
                 // The broker has become a slave and changed only its own copy. A read there would mix that copy with
                 // the answers that it gets from the master.
