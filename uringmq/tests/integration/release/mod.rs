@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use uringmq_bench::Clock;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
-const NEWEST_FORMAT: u32 = 10;
+const NEWEST_FORMAT: u32 = 11;
 /// The fixture's file of client-side state: the time of writing, and the handles of open transactions and pops.
 const NOTES: &str = "notes.json";
 
