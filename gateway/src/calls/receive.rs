@@ -232,6 +232,9 @@ async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> 
     let is_concurrent_push = kind == ClientType::PushConsumer && !is_ordered;
     let admitted = if is_concurrent_push {
         prefetch::admit(&client, &receive, queue.id, request.batch_size, poll).await
+    } else if kind == ClientType::PushConsumer && !is_lite && !group.is_ordered(false) {
+        // A client decides at its start whether it works in order, and may have subscribed to this topic since.
+        Some(1)
     } else {
         Some(request.batch_size)
     };

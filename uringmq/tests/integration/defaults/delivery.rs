@@ -1,5 +1,5 @@
 //! No message is skipped, reordered or stored twice by accident.
-use crate::common::grpc::{ask, body, message, serve};
+use crate::common::grpc::{Grpc, ask, ask_renewed, body, message, serve};
 use crate::common::routes::{master, name_server, route};
 use crate::common::tool::{admin, run_admin};
 use crate::common::{Client, Server, eventually, free_port, props, test_dir, texts, tiering};
@@ -60,6 +60,18 @@ fn a_fifo_topic_keeps_its_order_unless_the_group_has_declined() {
         }
         assert_eq!(body(&grpc.receive_all(&one, 1)[0]), "paid");
     }
+}
+
+#[test]
+fn a_push_consumer_that_may_work_in_parallel_gets_one_ordered_message_at_a_time() {
+    let (server, grpc) = serve("defaults-fifo-push", "", &["t:FIFO"]);
+    admin(server.namesrv, "updateSubGroup -g orderly -o true");
+    for text in ["placed", "paid"] {
+        grpc.send(&in_order(text));
+    }
+    assert!(eventually(|| (0..2).any(|queue| server.client().bounds("t", queue).1 == 2)));
+    let first_batch = |group| Grpc::connect(&server).receive(&ask_renewed(group, "t")).len();
+    assert_eq!(["late", "orderly"].map(first_batch), [1, 2]);
 }
 
 #[test]

@@ -32,10 +32,11 @@ fn outlast_invisible_time(grpc: &Grpc) {
 #[test]
 fn a_message_that_is_settled_at_another_gateway_stays_settled() {
     let settings = format!("defaultInvisibleTimeMills={INVISIBLE_MS}");
-    // Ordered messages need a topic of the type FIFO. The group `g` pops them concurrently, and `o` in order, so that
+    // Ordered messages need a topic of the type FIFO. The group `c` pops them concurrently, and `o` in order, so that
     // both kinds of pop are tested. Each group gets all four messages.
     let (server, first) = serve("grpc-two-gateways", &settings, &["t:FIFO", "witness"]);
     server.client().update_group(json!({"groupName": "o", "consumeMessageOrderly": true}));
+    server.client().update_group(json!({"groupName": "c", "ignoresOrder": true}));
     // A gateway runs inside a broker, so a second gateway needs a second broker. That one does not have `t`. Its
     // gateway finds the first broker through the common NameServer.
     let other = master(&server.dir, "other", &[server.namesrv.to_string()], ON).started();
@@ -46,7 +47,7 @@ fn a_message_that_is_settled_at_another_gateway_stays_settled() {
     // - 1 is acknowledged there after renewals, by a handle whose own invisible time is over.
     // - 2 is acknowledged at the first gateway, which knows its current handle.
     // - 3 gets a new invisible time at the second gateway. That must end its renewal, so it alone comes again.
-    let held = ["g", "o"].map(|group| (group, first.receive_all(&ask_renewed(group, "t"), 4)));
+    let held = ["c", "o"].map(|group| (group, first.receive_all(&ask_renewed(group, "t"), 4)));
     for (group, got) in &held {
         assert_eq!(second.ack(group, &got[0]), Code::Ok);
     }
