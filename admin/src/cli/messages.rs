@@ -460,5 +460,7 @@ fn send(cluster: &Cluster, args: &SendMessageArgs) -> Result<SendResult> {
     }
     let properties = encode_properties(&[(prop::KEYS, args.key.as_deref()), (prop::TAGS, args.tags.as_deref())])?;
     let mut sender = Sender::new(cluster, &args.topic, args.broker.as_deref(), args.qid.get()?)?;
-    Ok(sender.send(&properties, args.body.as_bytes())?)
+    let result = sender.send(&properties, args.body.as_bytes())?;
+    result.confirmed()?;
+    Ok(result)
 }

@@ -94,7 +94,8 @@ fn produce(cluster: &Cluster, args: &ProduceArgs, out: &Output<'_>) -> Result<()
     let mut sender = Sender::new(cluster, &args.topic, None, args.queue.get()?)?;
     let mut count = 0;
     let mut send = |body: &[u8]| {
-        let result = sender.send(&properties, body).map_err(|cause| match count {
+        let confirmed = sender.send(&properties, body).and_then(|result| result.confirmed().map(|()| result));
+        let result = confirmed.map_err(|cause| match count {
             0 => Error::Request(cause),
             sent => Error::PartlySent { cause, sent },
         })?;

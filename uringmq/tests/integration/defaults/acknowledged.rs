@@ -1,5 +1,6 @@
 //! `SEND_OK` means that the message survives.
 use crate::common::group::{Group, NEVER_SHRINKS};
+use crate::common::tool::run_admin;
 use crate::common::{Pair, Server, WAITING, eventually};
 use uringmq_proto::codes::{request, response};
 
@@ -27,6 +28,16 @@ fn either_key_alone_waits_for_a_slave() {
         let code = client.send("T", 0, "", b"alone").code;
         let is_unconfirmed = [response::FLUSH_SLAVE_TIMEOUT, response::SLAVE_NOT_AVAILABLE].contains(&code);
         assert!(if waits { is_unconfirmed } else { code == response::SUCCESS }, "{settings}: {code}");
+    }
+}
+
+#[test]
+fn a_command_fails_if_its_send_is_not_confirmed() {
+    let server = Server::start("defaults-produce", "brokerRole=SYNC_MASTER\nslaveTimeout=100");
+    server.client().try_create_topic("T", 1);
+    server.namesrv_client().await_route("T");
+    for line in ["produce -t T x", "sendMessage -t T -p x"] {
+        run_admin(server.namesrv, line).fails_with("could not confirm it");
     }
 }
 
