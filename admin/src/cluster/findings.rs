@@ -4,8 +4,8 @@
 //! that the group consumes, with the lag in each queue. `rows::group_details` joins the findings of all brokers.
 use crate::time::show_span;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
-use uringmq_monitor::conflicts::{self, Kind, list};
+use std::collections::BTreeMap;
+use uringmq_monitor::conflicts::{Kind, list};
 use uringmq_monitor::report::{Group, Queue, Report, Subscription};
 use uringmq_proto::names::perm;
 
@@ -77,12 +77,6 @@ fn of_group(report: &Report, group: &Group) -> Vec<Finding> {
             ),
             "Unless it broadcasts, its consumers stopped before their first commit, and will start again where they began.",
         );
-    }
-    // A member that has named no topic yet disagrees with nobody, and broadcasting members share no queues.
-    let kinds = BTreeSet::from_iter(group.members.iter().map(|it| &it.subscribes).filter(|text| !text.is_empty()));
-    if kinds.len() > 1 && group.mode != "broadcast" {
-        let members = group.members.iter().map(|member| (&*member.id, &*member.subscribes));
-        add(conflicts::differing(members), remedy(Kind::Subscriptions));
     }
     found
 }
@@ -236,12 +230,8 @@ mod tests {
             ["Queue 3 of T on b: locked by a, and the next message has waited 60 s."]
         );
         assert_eq!(
-            causes(Queue { lock: lock("z"), ..pulled.clone() }, &one),
+            causes(Queue { lock: lock("z"), ..pulled }, &one),
             ["Queue 3 of T on b: locked by z, which is not a member of the group."]
-        );
-        assert_eq!(
-            causes(Queue { committed: 9, ..pulled }, &[("a", "T (x)"), ("b", "T (y)")]),
-            ["The members' subscriptions differ: a subscribes to T (x); b subscribes to T (y)."]
         );
     }
 }

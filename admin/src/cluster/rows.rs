@@ -305,16 +305,13 @@ pub(crate) fn group_details(reports: &[Report], conflicts: Vec<Conflict>, name: 
         subscribes: member.subscribes.clone(),
     });
     let mut seen = BTreeSet::new();
-    // Members that a strict group refuses differ too, but they skip nothing.
-    let is_strict = conflicts.iter().any(|conflict| conflict.kind == Kind::Refused);
-    let applies = |finding: &findings::Finding| !is_strict || finding.remedy != findings::remedy(Kind::Subscriptions);
     let of_members =
         conflicts.iter().map(|it| findings::Finding { remedy: findings::remedy(it.kind), cause: it.text.clone() });
     let of_report = |report: &Report| {
         let limits = |it: &Conflict| it.kind == Kind::RateLimit && it.broker.as_ref() == Some(&report.node.name);
         findings::of(report, conflicts.iter().any(limits))
     };
-    let all = of_members.chain(reports.iter().flat_map(of_report).filter(applies));
+    let all = of_members.chain(reports.iter().flat_map(of_report));
     let findings = all.filter(|finding| seen.insert(finding.cause.clone())).collect();
     Some(GroupDetails {
         topics: lags(reports, &Scope::Group(name.to_owned())),

@@ -124,7 +124,7 @@ pub(super) fn review(shard: &Shard, name: &Arc<str>) -> Option<Arc<Roster>> {
     }
     let required = grace.required();
     let roster = Roster::of(group, required.clone());
-    let disagrees = roster.as_ref().is_some_and(Roster::disagrees);
+    let disagrees = roster.as_ref().is_some_and(Roster::disagrees) && group.is_some_and(|group| group.disagrees());
     let found = group.map(|group| conflicts::find(name, group, disagrees, required.as_deref()));
     members.conflicts.set(name, found.unwrap_or_default());
     members.file.set(file::Row { group: name.clone(), ids: grace.ids_to_await(group), required });

@@ -5,7 +5,7 @@ use crate::cluster::settings::{Config, is_on};
 use uringmq_proto::codes::request;
 use uringmq_proto::settings::ConfigValue;
 use uringmq_security::acl::wire::INEFFECTIVE_FIELD;
-use uringmq_security::binding::BindAddress;
+use uringmq_security::binding::{BindAddress, is_for_others};
 
 const REMEDY: &str = "Secure the cluster with uringmq admin secure, or keep other hosts out with a firewall.";
 
@@ -50,14 +50,35 @@ fn lists_nodes(config: &Config) -> bool {
     config.get("nodeAddresses").is_some_and(|list| !list.is_empty())
 }
 
-fn judge(subject: &str, config: &Config, risk: Option<&str>) -> Check {
+fn is_on_loopback(config: &Config) -> bool {
     let has_users = is_on(config, "authenticationEnabled") || is_on(config, "aclEnable");
-    let bound = config.get("bindAddress").and_then(|text| BindAddress::read(text).ok()).map(|it| it.ip(has_users, ""));
+    let bound = config.get("bindAddress").and_then(|text| BindAddress::read(text).ok());
+    bound.is_some_and(|bound| bound.ip(has_users, "").to_canonical().is_loopback())
+}
+
+/// Whether the HTTP port has an address of its own that other hosts can reach.
+fn has_open_http(config: &Config) -> bool {
+    let host = config.get("metricsPromExporterHost").filter(|host| is_for_others(host));
+    host.is_some() && config.get("metricsExporterType").is_some_and(|exporter| exporter.eq_ignore_ascii_case("PROM"))
+}
+
+/// Names a broker that listens on loopback by default, although its NameServer serves other hosts.
+pub(super) fn of_reach(name_server: &Config, subject: &str, broker: &Config) -> Option<Check> {
+    let is_unset = broker.get("bindAddress").is_some_and(String::is_empty);
+    (is_unset && is_on_loopback(broker) && !is_on_loopback(name_server)).then(|| {
+        let text = "listens only on loopback, but its NameServer serves other hosts".to_owned();
+        Check::warn(subject, text, "If they are to reach it, secure it or set its bindAddress.").about(Area::Access)
+    })
+}
+
+fn judge(subject: &str, config: &Config, risk: Option<&str>) -> Check {
     match risk {
         None => Check::ok(subject, "access is restricted".to_owned()),
-        Some(_) if bound.is_some_and(|ip| ip.to_canonical().is_loopback()) => {
-            Check::ok(subject, "access is open, but only on loopback".to_owned())
+        Some(_) if is_on_loopback(config) && has_open_http(config) => {
+            let text = "metricsPromExporterHost lets any host read the names of topics and groups".to_owned();
+            Check::warn(subject, text, REMEDY).about(Area::Access)
         }
+        Some(_) if is_on_loopback(config) => Check::ok(subject, "access is open, but only on loopback".to_owned()),
         Some(risk) => Check::warn(subject, format!("access is open: {risk}"), REMEDY).about(Area::Access),
     }
 }
@@ -82,5 +103,10 @@ mod tests {
         assert_eq!(of_server("n", Some(&config)).finding, "access is restricted");
         let by_default = Config::from([("bindAddress".to_owned(), String::new())]);
         assert_eq!(of_broker("b", &by_default).finding, "access is open, but only on loopback");
+        assert!(of_reach(&config, "b", &by_default).is_some());
+        assert!(of_reach(&config, "b", &config).is_none() && of_reach(&by_default, "b", &by_default).is_none());
+        let http = [("metricsExporterType", "PROM"), ("metricsPromExporterHost", "0.0.0.0"), ("bindAddress", "")];
+        let scraped = Config::from(http.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        assert!(of_broker("b", &scraped).finding.starts_with("metricsPromExporterHost lets any host"));
     }
 }

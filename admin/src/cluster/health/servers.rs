@@ -42,6 +42,10 @@ pub(super) fn check(cluster: &Cluster, prober: &Broker, brokers: &[Configured<'_
             checks.push(Check::fail(&subject, text, LIST_ALL).about(Area::NameServers).hearsay_of(&server.address));
         }
     }
+    for own in brokers.iter().filter(|it| it.broker.name == *name) {
+        let mut name_servers = probed.name_servers.iter().filter_map(|server| server.access.as_ref());
+        checks.extend(name_servers.find_map(|server| access::of_reach(server, name, &own.config)));
+    }
     for server in &probed.controllers {
         let remedy = "Start it, and a majority of its peers. If it is retired, run uringmq admin removeController.";
         let subject = format!("controller {}", server.address);

@@ -1,5 +1,5 @@
 //! A strict group refuses members that differ from its first.
-use super::{GRACE_S, Member, PATIENT, assert_named, fill};
+use super::{GRACE_S, Member, PATIENT, assert_named, assert_no_conflict, fill};
 use crate::common::grpc::{self, Grpc};
 use crate::common::{Pop, Pull, Server, clock, eventually};
 use serde_json::json;
@@ -78,6 +78,7 @@ fn by_default_grpc_members_may_differ_in_their_topics_but_not_in_a_filter() {
         member.try_receive(&ReceiveMessageRequest { filter_expression, ..grpc::ask("g", topic) }).0.code()
     };
     assert_eq!(code(&two, "U", "*"), Code::MessageNotFound);
+    assert_no_conflict(&server);
     assert_eq!(code(&two, "U", "shipped"), Code::Forbidden);
     assert_eq!(code(&one, "U", "*"), Code::MessageNotFound);
     assert_eq!(code(&two, "U", "*"), Code::MessageNotFound, "the conflict is over");
