@@ -79,9 +79,12 @@ export const CHECKS = {
   "it does not look for entries that can never match": "它不检查永远无法匹配的条目",
   "it does not show its configuration": "它不提供自己的配置",
   "any host can act as a broker and reconfigure it": "任何主机都能冒充 Broker 并修改其配置",
-  "listens only on loopback, but its NameServer serves other hosts": "只监听回环地址，但其 NameServer 对其他主机提供服务",
-  "If they are to reach it, secure it or set its bindAddress.": "如果这些主机需要访问它，请为它启用安全设置或设置 bindAddress。",
-  "metricsPromExporterHost lets any host read the names of topics and groups": "metricsPromExporterHost 使任何主机都能读取主题和消费组的名称",
+  "listens only on loopback, but its NameServer serves other hosts":
+    "只监听回环地址，但其 NameServer 对其他主机提供服务",
+  "If they are to reach it, secure it or set its bindAddress.":
+    "如果这些主机需要访问它，请为它启用安全设置或设置 bindAddress。",
+  "metricsPromExporterHost lets any host read the names of topics and groups":
+    "metricsPromExporterHost 使任何主机都能读取主题和消费组的名称",
   "access is open: {}": "访问不受限：{}",
   "not checked: {}: {}": "未检查（{}）：{}",
   "differences between groups": "各组之间的差异",
