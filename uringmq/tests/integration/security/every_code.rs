@@ -151,7 +151,7 @@ fn every_broker_request_is_served_only_to_authorized_users() {
 #[test]
 fn the_name_server_serves_routes_to_all_and_takes_changes_from_nodes() {
     let server = Server::start("security-codes-namesrv", ACL);
-    add_user(&mut login(server.broker, "root"), "app", &["Topic:* All"]);
+    add_user(&mut login(server.broker, "root"), "app", &["Topic:* Pub,Sub"]);
     let mut changes = Vec::new();
     for request in NAMESRV {
         for mut client in
