@@ -42,7 +42,7 @@ tree() {
     && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/manual.py && python3 -B scripts/excerpts.py && python3 -B scripts/tree.py
 }
 
-format() { cargo fmt --all --check && rustfmt --edition 2024 --check fuzz/targets/*.rs bench-harness/interop/grpc/rust/src/*.rs; }
+format() { cargo fmt --all --check && rustfmt --edition 2024 --check testing/fuzz/targets/*.rs bench-harness/interop/grpc/rust/src/*.rs; }
 
 # One build for the Rust tests and for the servers that other stages start. `cargo build` would compile the store again, without its test features.
 build() { cargo test --no-run --quiet; }
@@ -68,8 +68,8 @@ lint() {
   shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,mqadmin,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,create-user,tls.sh} bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* scripts/debian-kernel/{run,fetch,build-root,guest/main,guest/*.sh} \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,mqadmin,manifests,availability,grpc/python,tiering} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/{tiering,availability} \
-    && (cd console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
-    && (cd console && "$node/node_modules/.bin/prettier" --log-level warn --check assets/*.js assets/*.css types.d.ts && "$node/node_modules/.bin/tsc" -p jsconfig.json) \
+    && (cd tools/console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
+    && (cd tools/console && "$node/node_modules/.bin/prettier" --log-level warn --check assets/*.js assets/*.css types.d.ts && "$node/node_modules/.bin/tsc" -p jsconfig.json) \
     && (cd bench-harness/interop/grpc/node && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" .)
 }
 
@@ -238,7 +238,7 @@ changes_after_last_release() {
 fuzz() (
   rustup run nightly cargo --version || rustup toolchain install nightly --profile minimal || return
   command -v cargo-fuzz >/dev/null || cargo install --locked --debug cargo-fuzz || return
-  cp Cargo.lock fuzz/
+  cp Cargo.lock testing/fuzz/ && cd testing || return
   for target in $(cargo fuzz list); do
     # The parsers have no unsafe code, so a sanitizer would only slow them down.
     cargo +nightly fuzz run --sanitizer none --debug-assertions --codegen-units 16 "$target" -- -max_total_time="$1" -timeout=20 -verbosity=0 -print_final_stats=1 || return

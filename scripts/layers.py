@@ -154,7 +154,7 @@ def main() -> int:
         for path in map(Path, MUST_BE_LAYERED)
         if not path.exists() or LAYERED not in path.read_text(encoding="utf-8")
     ]
-    for src in sorted(Path().glob("*/src")):
+    for src in sorted(manifest.parent / "src" for pattern in ("*/Cargo.toml", "*/*/Cargo.toml") for manifest in Path().glob(pattern)):
         sources = {str(path.relative_to(src)): path.read_text(encoding="utf-8") for path in sorted(src.rglob("*.rs"))}
         faults += [f"{src}/{fault}" for fault in check(sources)]
     print(*faults, f"{len(faults)} faults in imports", sep="\n")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 FENCED = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\]\((?!\w+:)([^)#]*)(?:#([^)]*))?\)")
-SOURCE_PATH = re.compile(r"`([\w-]+/(?:src|tests|interop)/[\w./-]*)`")
+SOURCE_PATH = re.compile(r"`((?:[\w-]+/){1,2}(?:src|tests|interop)/[\w./-]*)`")
 MANUAL_PATH = re.compile(r"\b(docs/[\w./-]+\.md)(?:#([\w-]+))?")
 # The tests of these scripts name pages that do not exist.
 SCRIPT_TESTS = "scripts/test_*.py"

@@ -19,7 +19,7 @@ fn check() {
 class Translations(unittest.TestCase):
     def faults_with(self, table: str) -> list[str]:
         with tempfile.TemporaryDirectory() as directory:
-            for name, text in [("broker/src/disk.rs", SOURCE), ("console/assets/zh-broker.js", table)]:
+            for name, text in [("broker/src/disk.rs", SOURCE), ("tools/console/assets/zh-broker.js", table)]:
                 Path(directory, name).parent.mkdir(parents=True)
                 Path(directory, name).write_text(text)
             return faults(Path(directory))
@@ -29,7 +29,7 @@ class Translations(unittest.TestCase):
         self.assertFalse(found, "\n" + "\n".join(found))
 
     def test_a_new_finding_needs_a_translation(self) -> None:
-        self.assertEqual(self.faults_with(""), ['broker/src/disk.rs: "the disk {} is slow" has no Chinese text in console/assets/zh-broker.js'])
+        self.assertEqual(self.faults_with(""), ['broker/src/disk.rs: "the disk {} is slow" has no Chinese text in tools/console/assets/zh-broker.js'])
 
     def test_a_lost_value_and_a_leftover_are_reported(self) -> None:
         found = self.faults_with('  "the disk {} is slow": "磁盘很慢",\n  gone: "没了",\n')

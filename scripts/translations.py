@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 REPO = Path(__file__).resolve().parent.parent
-# The sources of each table in console/assets. Any file of the broker that raises a finding is a source too.
+# The sources of each table in tools/console/assets. Any file of the broker that raises a finding is a source too.
 SOURCES = {
-    "zh-checks.js": ["admin/src/cluster/health.rs", "admin/src/cluster/health/*.rs", "admin/src/cluster/findings.rs", "admin/src/cluster/failures.rs"],
-    "zh-server.js": ["admin/src/cluster.rs", "admin/src/cluster/**/*.rs", "admin/src/calls.rs", "admin/src/calls/*.rs", "admin/src/time.rs", "console/src/api.rs", "console/src/health.rs", "proto/src/typed.rs"],
+    "zh-checks.js": ["tools/admin/src/cluster/health.rs", "tools/admin/src/cluster/health/*.rs", "tools/admin/src/cluster/findings.rs", "tools/admin/src/cluster/failures.rs"],
+    "zh-server.js": ["tools/admin/src/cluster.rs", "tools/admin/src/cluster/**/*.rs", "tools/admin/src/calls.rs", "tools/admin/src/calls/*.rs", "tools/admin/src/time.rs", "tools/console/src/api.rs", "tools/console/src/health.rs", "proto/src/typed.rs"],
     "zh-broker.js": [
         "broker/src/access/judge.rs",
         "broker/src/config/group/*.rs",
@@ -42,32 +42,32 @@ SOURCES = {
         "broker/src/tiering/read_only.rs",
         "broker/src/tiering/retention.rs",
         "controller/src/identity/*.rs",
-        "monitor/src/conflicts.rs",
+        "lib/monitor/src/conflicts.rs",
         "proto/src/settings.rs",
         "proto/src/settings/ignored.rs",
         "proto/src/settings/key.rs",
         "proto/src/settings/listed.rs",
         "proto/src/settings/update.rs",
         "proto/src/settings/reader.rs",
-        "runtime/src/selection.rs",
-        "security/src/acl/admin.rs",
-        "security/src/acl/error.rs",
-        "security/src/acl/ineffective.rs",
-        "security/src/acl/policy.rs",
-        "security/src/acl/surprises.rs",
-        "security/src/tls/expiry.rs",
-        "security/src/tls/review.rs",
-        "tier/src/error.rs",
-        "tier/src/lost.rs",
-        "tier/src/write/rewrite.rs",
-        "tier/src/write/undo.rs",
-        "tier/src/write/upkeep.rs",
+        "lib/runtime/src/selection.rs",
+        "lib/security/src/acl/admin.rs",
+        "lib/security/src/acl/error.rs",
+        "lib/security/src/acl/ineffective.rs",
+        "lib/security/src/acl/policy.rs",
+        "lib/security/src/acl/surprises.rs",
+        "lib/security/src/tls/expiry.rs",
+        "lib/security/src/tls/review.rs",
+        "lib/tier/src/error.rs",
+        "lib/tier/src/lost.rs",
+        "lib/tier/src/write/rewrite.rs",
+        "lib/tier/src/write/undo.rs",
+        "lib/tier/src/write/upkeep.rs",
         "uringmq/src/node/links.rs",
         "uringmq/src/node/roster.rs",
     ],
 }
 # Only the command line reaches these.
-NOT_SHOWN = {f"admin/src/cluster/holdings/{name}.rs" for name in ("compacted", "copy", "retire")}
+NOT_SHOWN = {f"tools/admin/src/cluster/holdings/{name}.rs" for name in ("compacted", "copy", "retire")}
 SILENT_CALLS = {"debug!", "info!", "warn!", "error!", "expect", "panic!", "assert!", "unreachable!", "deprecated", "Check::ok", "contains", "starts_with"}
 RAISES_FINDING = re.compile(r"findings\s*\.set\(")
 STRING = r'"(?:\\.|[^"\\])*"'
@@ -115,14 +115,14 @@ def server_texts(repo: Path) -> dict[str, tuple[str, str]]:
 
 
 def translations(repo: Path) -> dict[str, str]:
-    tables = "".join(path.read_text() for table in SOURCES for path in repo.glob(f"console/assets/{table}"))
+    tables = "".join(path.read_text() for table in SOURCES for path in repo.glob(f"tools/console/assets/{table}"))
     return {json.loads(key) if key.startswith('"') else key: json.loads(text) for key, text in ENTRY.findall(tables)}
 
 
 def faults(repo: Path) -> list[str]:
     texts = server_texts(repo)
     chinese = translations(repo)
-    found = [f'{source}: "{key}" has no Chinese text in console/assets/{table}' for key, (table, source) in texts.items() if is_prose(key) and key not in chinese]
+    found = [f'{source}: "{key}" has no Chinese text in tools/console/assets/{table}' for key, (table, source) in texts.items() if is_prose(key) and key not in chinese]
     for key, text in chinese.items():
         indexes = [int(index or position) for position, index in enumerate(re.findall(r"\{=?(\d?)\}", text))]
         # A value that directly follows a word may be a plural ending.

@@ -15,9 +15,9 @@ Files = Mapping[str, str]
 """The text of each file, by its path from the repository's root."""
 
 SUFFIXES = (".rs", ".java", ".go", ".sh", ".toml", ".md", ".xml", ".conf", ".py", ".js", ".yaml", ".yml")
-SOURCE = re.compile(r"[^/]+/src/.+\.rs")
-MODULE = re.compile(r"(?P<root>[^/]+/(?:src|tests/integration))/(?P<module>.+?)(?:/mod)?\.rs")
-TEST_BINARY = re.compile(r"(?P<crate>[^/]+)/tests/[^/]+(?:/main)?\.rs")
+SOURCE = re.compile(r"(?:[^/]+/){1,2}src/.+\.rs")
+MODULE = re.compile(r"(?P<root>(?:[^/]+/){1,2}(?:src|tests/integration))/(?P<module>.+?)(?:/mod)?\.rs")
+TEST_BINARY = re.compile(r"(?P<crate>[^/]+(?:/[^/]+)?)/tests/[^/]+(?:/main)?\.rs")
 SOURCE_LINES_MAX = 1000
 DOC_FENCE = re.compile(r"^ *//[/!] *```(.*)", re.MULTILINE)
 GLIBC_TYPE = re.compile(r"\blibc::__\w+_t\b")

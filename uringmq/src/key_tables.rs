@@ -54,9 +54,9 @@ fn unread<C: Settings>(directory: &str) -> Vec<&'static str> {
         "uringmq/src/watching.rs",
         "uringmq/src/gateway.rs",
         "uringmq/src/drill.rs",
-        "security/src",
-        "monitor/src",
-        "console/src",
+        "lib/security/src",
+        "lib/monitor/src",
+        "tools/console/src",
     ];
     let code = String::from_iter(places.map(|place| code_of(&Path::new(ROOT).join(place))));
     let is_read = |field: &str| {

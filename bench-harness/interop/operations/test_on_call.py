@@ -258,6 +258,6 @@ def test_the_console_speaks_chinese(page):
     expect(page.locator("html")).to_have_attribute("lang", "zh-CN")
     expect(page.locator("#findings")).to_contain_text(re.compile("[一-龥]"))
     picture(page, "chinese")
-    sources = "".join(path.read_text() for path in (REPO / "console/assets").glob("*.js"))
+    sources = "".join(path.read_text() for path in (REPO / "tools/console/assets").glob("*.js"))
     used = {json.loads(literal) for literal in re.findall(r'\bt\(\s*("(?:\\.|[^"\\])*")', sources)}
     assert used == set(page.evaluate("import('./zh.js').then((zh) => [...zh.TEXTS.keys()])"))

@@ -1,6 +1,6 @@
 //! Test support: a NameServer on its own thread, and its requests.
 #![allow(dead_code)] // Each test file uses only some of these helpers.
-#[path = "../../../remoting/tests/integration/common/client.rs"]
+#[path = "../../../lib/remoting/tests/integration/common/client.rs"]
 mod client;
 
 pub(crate) use client::Client;

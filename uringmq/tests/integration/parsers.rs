@@ -1,7 +1,7 @@
 //! Runs the fuzz targets' checks on deterministic mutations of their seed inputs. `FUZZ_ROUNDS` sets the number of
 //! inputs.
 #[allow(dead_code, unreachable_pub)] // it is the library of the cargo-fuzz targets, which use more of it
-#[path = "../../../fuzz/src/lib.rs"]
+#[path = "../../../testing/fuzz/src/lib.rs"]
 mod fuzz;
 
 use fastrand::Rng;

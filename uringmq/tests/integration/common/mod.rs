@@ -6,7 +6,7 @@
 //! through a blocking, frame-level [`Client`], and do not depend on the server's internals.
 //!
 //! Other crates include `generated.rs` and `skip.rs` by their paths, so those two import nothing from here.
-#[path = "../../../../remoting/tests/integration/common/client.rs"]
+#[path = "../../../../lib/remoting/tests/integration/common/client.rs"]
 mod client;
 pub(crate) mod clock;
 pub(crate) mod compaction;

@@ -1,4 +1,4 @@
-//! Tiered storage as clients and operators see it. `tier/src/tests` injects faults into the bucket, and
+//! Tiered storage as clients and operators see it. `lib/tier/src/tests` injects faults into the bucket, and
 //! `bench-harness/interop/tiering` runs Apache's client against a group with failovers.
 //!
 //! `common/tiering.rs` starts the brokers and defines the terms. The submodules get the imports below by `use

@@ -47,7 +47,7 @@ pub fn seeds() -> Seeds {
         texts(&[r#"{"names":["T"],"table":{"dataVersion":{"counter":1},"topicConfigTable":{"T":{"topicName":"T"}}}}"#]),
         texts(&["2\n0\n1-0\n3-4096\n", "cluster#broker-a#2", "+queue.type=BatchCQ,-message.type"]),
         vec![vec![0; 96], vec![1; 96]],
-        texts(&[include_str!("../../uringmq/tests/fixtures/access-control-format-1.json"), PLAIN_ACL]),
+        texts(&[include_str!("../../../uringmq/tests/fixtures/access-control-format-1.json"), PLAIN_ACL]),
     ];
     let marked = |(kind, seeds): (u8, Seeds)| seeds.into_iter().map(move |seed| [vec![kind], seed].concat());
     (0..).zip(by_kind).flat_map(marked).collect()

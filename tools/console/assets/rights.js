@@ -3,7 +3,7 @@ import { t } from "./i18n.js";
 import { request } from "./login.js";
 
 /**
- * The user's rights on the current page, by their names in console/src/rights.rs. One that is missing is granted.
+ * The user's rights on the current page, by their names in tools/console/src/rights.rs. One that is missing is granted.
  * @type {Record<string, boolean>}
  */
 let granted = {};

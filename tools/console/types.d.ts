@@ -1,6 +1,6 @@
 // The types that the modules of assets/ share. Only the type checker reads this file.
 
-/** An object of a response. admin/src/calls.rs defines the members. */
+/** An object of a response. tools/admin/src/calls.rs defines the members. */
 type Row = Record<string, any>;
 type Fields = Record<string, string>;
 type Child = Node | string | number | false | null | undefined;
