@@ -13,7 +13,7 @@ REPO = Path(__file__).resolve().parent.parent
 # The sources of each table in tools/console/assets. Any file of the broker that raises a finding is a source too.
 SOURCES = {
     "zh-checks.js": ["tools/admin/src/cluster/health.rs", "tools/admin/src/cluster/health/*.rs", "tools/admin/src/cluster/findings.rs", "tools/admin/src/cluster/failures.rs"],
-    "zh-server.js": ["tools/admin/src/cluster.rs", "tools/admin/src/cluster/**/*.rs", "tools/admin/src/calls.rs", "tools/admin/src/calls/*.rs", "tools/admin/src/time.rs", "tools/console/src/api.rs", "tools/console/src/health.rs", "proto/src/typed.rs"],
+    "zh-server.js": ["tools/admin/src/cluster.rs", "tools/admin/src/cluster/**/*.rs", "tools/admin/src/calls.rs", "tools/admin/src/calls/*.rs", "tools/admin/src/time.rs", "tools/console/src/api.rs", "tools/console/src/health.rs", "lib/config/src/typed.rs"],
     "zh-broker.js": [
         "broker/src/access/judge.rs",
         "broker/src/config/group/*.rs",
@@ -43,12 +43,12 @@ SOURCES = {
         "broker/src/tiering/retention.rs",
         "controller/src/identity/*.rs",
         "lib/monitor/src/conflicts.rs",
-        "proto/src/settings.rs",
-        "proto/src/settings/ignored.rs",
-        "proto/src/settings/key.rs",
-        "proto/src/settings/listed.rs",
-        "proto/src/settings/update.rs",
-        "proto/src/settings/reader.rs",
+        "lib/config/src/settings.rs",
+        "lib/config/src/settings/ignored.rs",
+        "lib/config/src/settings/key.rs",
+        "lib/config/src/settings/listed.rs",
+        "lib/config/src/settings/update.rs",
+        "lib/config/src/settings/reader.rs",
         "lib/runtime/src/selection.rs",
         "lib/security/src/acl/admin.rs",
         "lib/security/src/acl/error.rs",

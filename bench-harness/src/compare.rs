@@ -50,7 +50,7 @@ use starts::Store;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use table::Measured;
-use uringmq_proto::typed::{InputError, Unit};
+use uringmq_config::typed::{InputError, Unit};
 
 const QUEUES: u32 = 8;
 /// Duration of the `first` load, which runs right after startup without a warm-up.

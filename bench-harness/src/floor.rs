@@ -13,7 +13,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 
 const BLOCK_BYTES: usize = 4096;
 const FILE_BYTES: usize = 64 << 20;

@@ -23,7 +23,7 @@ use security::Security;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 
 #[derive(Args, Debug)]
 pub(crate) struct GroupArgs {

@@ -16,7 +16,7 @@ use clap::Args;
 use session::Role;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct GrpcArgs {

@@ -51,7 +51,7 @@ use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
-use uringmq_proto::typed::{InputError, Unit};
+use uringmq_config::typed::{InputError, Unit};
 use uringmq_runtime::Executor;
 
 pub use crate::support::clock::Clock;

@@ -11,7 +11,7 @@ use crate::support::error::BenchError;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 use tables::Table;
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LimitsArgs {

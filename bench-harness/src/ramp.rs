@@ -20,8 +20,8 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
+use uringmq_config::typed::{InputError, Unit};
 use uringmq_proto::codes::response;
-use uringmq_proto::typed::{InputError, Unit};
 
 /// With fewer messages in a round, its p99 is hardly more than its slowest message.
 const MESSAGES_MIN: f64 = 100.0;

@@ -4,10 +4,10 @@ use crate::peers::Peers;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use uringmq_config::listed_config;
+use uringmq_config::settings::listed::{Settings, home_for};
+use uringmq_config::settings::{ConfigError, ValueSource};
 use uringmq_monitor::MonitorConfig;
-use uringmq_proto::listed_config;
-use uringmq_proto::settings::listed::{Settings, home_for};
-use uringmq_proto::settings::{ConfigError, ValueSource};
 use uringmq_security::binding::{self, BindAddress};
 use uringmq_security::{SecurityConfig, Transport};
 
@@ -228,7 +228,7 @@ impl ControllerConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uringmq_proto::settings::listed::UpdateError;
+    use uringmq_config::settings::listed::UpdateError;
 
     fn load(text: &str) -> Result<(ControllerConfig, Vec<String>), ConfigError> {
         ControllerConfig::from_text(Path::new("c.conf"), text)

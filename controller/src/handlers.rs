@@ -6,6 +6,8 @@ use crate::state::{ChangeRequest, Group, Outcome, Refusal};
 use crate::{Controller, ControllerError};
 use std::collections::BTreeSet;
 use tracing::{info, warn};
+use uringmq_config::settings::listed::UpdateError;
+use uringmq_config::settings::update::{self, Update};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, Elected, Replica, ReplicasInfo, SyncStateSet};
 use uringmq_proto::body::on_call::ALL_OF_CLUSTER;
 use uringmq_proto::body::{self, BodyError, route::BrokerMemberGroup};
@@ -15,8 +17,6 @@ use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::*;
 use uringmq_proto::headers::route::BrokerHeartbeat;
 use uringmq_proto::headers::{Header, NoHeader};
-use uringmq_proto::settings::listed::UpdateError;
-use uringmq_proto::settings::update::{self, Update};
 use uringmq_proto::standing::{self, Standing};
 
 type Handled = Result<Response, ControllerError>;

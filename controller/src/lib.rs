@@ -46,12 +46,12 @@ use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
+use uringmq_config::settings::listed::UpdateError;
+use uringmq_config::settings::update::Pending;
 use uringmq_proto::body::BodyError;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::HeaderError;
-use uringmq_proto::settings::listed::UpdateError;
-use uringmq_proto::settings::update::Pending;
 use uringmq_proto::standing::Standing;
 use uringmq_security::Transport;
 

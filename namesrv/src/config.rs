@@ -4,9 +4,9 @@ use crate::route_table::Rules;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use uringmq_config::listed_config;
+use uringmq_config::settings::listed::{Settings, home_for};
 use uringmq_monitor::MonitorConfig;
-use uringmq_proto::listed_config;
-use uringmq_proto::settings::listed::{Settings, home_for};
 use uringmq_runtime::IoBackend;
 use uringmq_security::binding::BindAddress;
 use uringmq_security::{SecurityConfig, Transport};
@@ -170,8 +170,8 @@ impl NamesrvConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uringmq_proto::settings::ConfigError;
-    use uringmq_proto::settings::listed::UpdateError;
+    use uringmq_config::settings::ConfigError;
+    use uringmq_config::settings::listed::UpdateError;
 
     fn load(text: &str) -> Result<(NamesrvConfig, Vec<String>), ConfigError> {
         NamesrvConfig::from_text(Path::new("n.conf"), text)

@@ -3,6 +3,8 @@ use crate::kv::ORDER_TOPIC_CONFIG;
 use crate::route_table::{HasAddresses, Registration, UnitTopics, keep_zone};
 use crate::{Answer, Namesrv, NamesrvError, Request};
 use tracing::{debug, info};
+use uringmq_config::settings::listed::{Settings, UpdateError};
+use uringmq_config::settings::update::{self, Update};
 use uringmq_proto::body;
 use uringmq_proto::body::register::{Coverage, Part, RegisterBrokerBody};
 use uringmq_proto::body::route::{BrokerMemberGroupBody, TopicRouteData};
@@ -14,8 +16,6 @@ use uringmq_proto::fastjson;
 use uringmq_proto::headers::NoHeader;
 use uringmq_proto::headers::route::*;
 use uringmq_proto::record::body_crc;
-use uringmq_proto::settings::listed::{Settings, UpdateError};
-use uringmq_proto::settings::update::{self, Update};
 
 type Handled = Result<Answer, NamesrvError>;
 

@@ -1,5 +1,5 @@
 //! Encoding and decoding of the RocketMQ remoting protocol and of stored records. This crate uses no async code,
-//! sockets or clocks. Its only file access is to configuration files, in `settings`.
+//! sockets, files or clocks.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod body;
 pub mod codes;
@@ -19,15 +19,12 @@ pub mod in_sync;
 mod json_string;
 pub mod message;
 pub mod names;
-pub mod properties;
 pub mod recall;
 pub mod receipt;
 pub mod record;
 pub mod refusal_log;
 mod relaxed_json;
-pub mod settings;
 pub mod sharding;
 pub mod small_file;
 pub mod standing;
-pub mod typed;
 pub mod types;

@@ -1,10 +1,10 @@
 //! Checks the three tables of configuration keys against the manual and the source code.
 use std::path::Path;
 use uringmq_broker::config::{BrokerConfig, Effect};
+use uringmq_config::settings::listed::Settings;
+use uringmq_config::settings::manual::chapter;
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
-use uringmq_proto::settings::listed::Settings;
-use uringmq_proto::settings::manual::chapter;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const MARK: &str = "<!-- The rest is generated from the tables of keys: UPDATE=1 cargo test --bins key_tables -->\n";
@@ -77,7 +77,7 @@ fn every_honoured_key_is_read() {
 
 #[test]
 fn every_key_has_a_description() {
-    use uringmq_proto::settings::listed::Listed;
+    use uringmq_config::settings::listed::Listed;
     for key in [BrokerConfig::keys(), NamesrvConfig::keys(), ControllerConfig::keys()].concat() {
         assert!(key.description.ends_with('.'), "{}", key.name);
     }

@@ -4,9 +4,9 @@ use crate::cli::Cli;
 use clap::{Command, CommandFactory};
 use std::collections::BTreeSet;
 use uringmq_broker::config::BrokerConfig;
+use uringmq_config::settings::listed::Settings;
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
-use uringmq_proto::settings::listed::Settings;
 
 const SNAPSHOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/interface.txt");
 /// Separates a subcommand from a required argument in a snapshot line.

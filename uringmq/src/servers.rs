@@ -18,12 +18,12 @@ use uringmq_broker::config::{BrokerConfig, HostPort, Machine};
 use uringmq_broker::server::startup::EmbeddedServer;
 use uringmq_broker::server::{kept_config, start_checks};
 use uringmq_broker::{BrokerRun, Ended};
+use uringmq_config::settings::listed::Settings;
+use uringmq_config::settings::reader::{self, Loaded, Reader};
+use uringmq_config::settings::{ConfigError, ValueSource, file};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_net::resolve;
-use uringmq_proto::settings::listed::Settings;
-use uringmq_proto::settings::reader::{self, Loaded, Reader};
-use uringmq_proto::settings::{ConfigError, ValueSource, file};
 use uringmq_security::config::LocalBroker;
 use uringmq_store::store_files;
 

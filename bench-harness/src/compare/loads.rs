@@ -8,7 +8,7 @@ pub(super) use protocols::{PROTOCOLS, Protocol};
 
 use super::outcome::Outcome;
 use super::sides::Flush;
-use uringmq_proto::typed;
+use uringmq_config::typed;
 
 /// The name of the column that holds fio's measurements of the disk.
 pub(super) const FIO: &str = "fio";

@@ -27,7 +27,7 @@ use serde::Serialize;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 
 const COMBINATIONS_MAX: usize = 256;
 const READY_MAX: Duration = Duration::from_secs(60);

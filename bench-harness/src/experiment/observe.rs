@@ -9,9 +9,9 @@ use crate::support::usage::cpu_time;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
+use uringmq_config::settings::security;
 use uringmq_monitor::host::{self, Verdict};
 use uringmq_proto::body::on_call::{BUILD, PROCESS_CPU_US};
-use uringmq_proto::settings::security;
 
 /// The length of each of the floor's measurements.
 const FLOOR_EACH: Duration = Duration::from_millis(500);

@@ -16,7 +16,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
-use uringmq_proto::typed::{InputError, Unit};
+use uringmq_config::typed::{InputError, Unit};
 
 const NODES: usize = 3;
 const NAMESRV_PORT: u16 = 9876;

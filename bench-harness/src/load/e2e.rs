@@ -16,7 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 use uringmq_runtime::{Timer, spawn_local};
 
 /// How long the last messages may take to arrive.

@@ -6,7 +6,7 @@ use crate::support::report::Report;
 use crate::{Target, Timing};
 use clap::Args;
 use std::time::Duration;
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SendArgs {

@@ -14,7 +14,7 @@ use clap::Args;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 
 /// A sequence is rerun after a timeout, and counts as a failure after this many runs.
 const ATTEMPTS: usize = 3;

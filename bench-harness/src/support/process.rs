@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use uringmq_proto::settings::reader::UNKNOWN;
+use uringmq_config::settings::reader::UNKNOWN;
 use uringmq_runtime::timeout;
 
 /// Lines of output kept to explain a failure.

@@ -267,7 +267,7 @@ pub(crate) const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(
 /// them.
 pub(crate) const CONFIGURE: Rule = rule("Update on the cluster; a super user to change an address", |j, cmd| {
     j.cluster(A::UPDATE)?;
-    let pairs = uringmq_proto::properties::parse(&String::from_utf8_lossy(cmd.body)).unwrap_or_default();
+    let pairs = uringmq_config::properties::parse(&String::from_utf8_lossy(cmd.body)).unwrap_or_default();
     let is_address = |key: &str| {
         key.ends_with("Addr") || key.ends_with("Address") || key.starts_with("brokerIP") || key == "listenPort"
     };

@@ -1,8 +1,8 @@
 //! The Apache keys that this broker ignores, with their defaults, and the values that it rejects. They come from the
 //! configuration classes of Apache RocketMQ 5.5.0 (broker, store, server, client, authentication). When a key is
 //! implemented, it moves to `keys.rs`.
-use uringmq_proto::settings::listed::ByCores;
-use uringmq_proto::settings::refused::Refused;
+use uringmq_config::settings::listed::ByCores;
+use uringmq_config::settings::refused::Refused;
 
 /// Unsupported settings that stop startup, because ignoring them would lose replicas or hide stored data.
 pub(crate) const REFUSED: &[Refused] = &[
@@ -371,7 +371,7 @@ pub(crate) const MISSPELT: &[(&str, &str)] = &[
 mod tests {
     use super::*;
     use crate::config::BrokerConfig;
-    use uringmq_proto::settings::listed::{Listed, Settings};
+    use uringmq_config::settings::listed::{Listed, Settings};
 
     #[test]
     fn the_table_is_sorted_and_names_no_key_twice() {

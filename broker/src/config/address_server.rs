@@ -1,6 +1,6 @@
 //! Builds the address server's URL from `rmqAddressServerDomain` and `rmqAddressServerSubGroup`.
 use super::{BrokerConfig, HostPort};
-use uringmq_proto::settings::listed::Fault;
+use uringmq_config::settings::listed::Fault;
 
 const ADDRESS_SERVER_PORT: u16 = 8080;
 

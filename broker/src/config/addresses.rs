@@ -1,7 +1,7 @@
 //! The hosts that a broker advertises. A name is passed on as written, and whoever connects resolves it.
 use super::{BrokerConfig, HostPort, Machine};
 use std::net::{IpAddr, Ipv4Addr};
-use uringmq_proto::settings::listed::Fault;
+use uringmq_config::settings::listed::Fault;
 use uringmq_security::binding::is_for_others;
 
 const NAME_BYTES_MAX: usize = 253;

@@ -12,8 +12,8 @@ use arc_swap::ArcSwap;
 use std::io;
 use std::sync::{Arc, LazyLock};
 use tracing::warn;
+use uringmq_config::settings::listed::{Listed, Settings};
 use uringmq_proto::body::identity::RandomId;
-use uringmq_proto::settings::listed::{Listed, Settings};
 
 pub(crate) static GROUP_KEYS: LazyLock<Keys> =
     LazyLock::new(|| BrokerConfig::keys().iter().filter_map(|key| Some((key.name, key.keeps?))).collect());

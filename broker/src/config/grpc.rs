@@ -1,5 +1,5 @@
 //! The keys of the gRPC gateway. Those that do not begin with `grpc` have the names and defaults of Apache's proxy.
-use uringmq_proto::listed_config;
+use uringmq_config::listed_config;
 
 listed_config! {
     GrpcConfig own {}

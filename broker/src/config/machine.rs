@@ -27,7 +27,7 @@ impl Machine {
     pub fn this() -> Self {
         Machine {
             host_name: host_name(),
-            home: uringmq_proto::settings::listed::home_for("store"),
+            home: uringmq_config::settings::listed::home_for("store"),
             addresses: routed_first(addresses()),
             namesrv_addr: std::env::var("NAMESRV_ADDR").ok(),
             cpus: std::thread::available_parallelism().map_or(1, usize::from),

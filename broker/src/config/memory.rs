@@ -1,6 +1,6 @@
 //! Divides `memoryLimitBytes` among its uses.
 use super::BrokerConfig;
-use uringmq_proto::settings::listed::Fault;
+use uringmq_config::settings::listed::Fault;
 
 pub(super) const CACHE_BYTES_DEFAULT: usize = 64 << 20;
 const LIMIT_BYTES_MIN: usize = 32 << 20;

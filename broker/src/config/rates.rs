@@ -3,8 +3,8 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::{AddrParseError, IpAddr};
+use uringmq_config::settings::ConfigValue;
 use uringmq_proto::names::{self, NameError};
-use uringmq_proto::settings::ConfigValue;
 
 /// An invalid list of rates. The error text is worded to follow the name of the configuration key.
 #[derive(Debug, thiserror::Error)]

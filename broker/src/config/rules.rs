@@ -1,8 +1,8 @@
 //! Checks constraints between configuration values, and derives the values that depend on other keys or on the machine.
 use super::{AsyncFlushAck, BrokerConfig, BrokerRole, FlushDiskType, HostPort, Machine};
 use std::path::Path;
+use uringmq_config::settings::listed::Fault;
 use uringmq_filter::bloom::Bloom;
-use uringmq_proto::settings::listed::Fault;
 use uringmq_store::derived::consume_queue::extension;
 use uringmq_store::store_files;
 

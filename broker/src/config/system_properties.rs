@@ -1,9 +1,9 @@
 //! Applies those of Apache's system properties that stand for a key. The key takes precedence, so that a run-time update
 //! of it survives a restart.
 use super::BrokerConfig;
-use uringmq_proto::settings::listed::{Fault, Settings};
-use uringmq_proto::settings::reader::Reader;
-use uringmq_proto::settings::{ConfigError, ValueSource};
+use uringmq_config::settings::listed::{Fault, Settings};
+use uringmq_config::settings::reader::Reader;
+use uringmq_config::settings::{ConfigError, ValueSource};
 
 /// A property, its key, and its value in the form of that key.
 type Alias = (&'static str, &'static str, Result<String, String>);

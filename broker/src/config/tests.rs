@@ -429,8 +429,8 @@ fn the_replication_address_is_written_like_any_other() {
 /// Warnings, errors and reports know a secret only by its key's name.
 #[test]
 fn every_key_whose_value_is_masked_is_a_secret_by_name() {
-    use uringmq_proto::settings::listed::Listed;
-    use uringmq_proto::settings::security::{HIDDEN, is_secret};
+    use uringmq_config::settings::listed::Listed;
+    use uringmq_config::settings::security::{HIDDEN, is_secret};
     let mut config = BrokerConfig::default();
     for (key, _) in config.rows() {
         let _ = config.assign(key, "text"); // most keys refuse it

@@ -2,8 +2,8 @@
 //! where messages are uploaded.
 use super::{BrokerConfig, NamesrvAddrs};
 use std::time::Duration;
-use uringmq_proto::listed_config;
-use uringmq_proto::settings::listed::Fault;
+use uringmq_config::listed_config;
+use uringmq_config::settings::listed::Fault;
 use uringmq_security::config::Secret;
 use uringmq_tier::{Access, Location, Settings, check_endpoint};
 

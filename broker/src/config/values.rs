@@ -1,7 +1,7 @@
 //! Parses and formats the broker-specific configuration value types. This module does not refer to individual keys.
 use std::fmt;
 use std::str::FromStr;
-use uringmq_proto::settings::ConfigValue;
+use uringmq_config::settings::ConfigValue;
 
 /// Defines a configuration enum whose variants are parsed and printed with Apache's spelling.
 macro_rules! names {

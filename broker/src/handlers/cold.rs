@@ -10,9 +10,10 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use tracing::info;
+use uringmq_config::properties;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
-use uringmq_proto::{fastjson, properties};
+use uringmq_proto::fastjson;
 
 /// The maximum number of groups with their own cold read threshold.
 const GROUPS_MAX: usize = 100_000;

@@ -15,14 +15,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_config::properties;
+use uringmq_config::settings::key::{Keeps, Key};
+use uringmq_config::settings::listed::{Listed, Settings};
+use uringmq_config::settings::update::{self, Pending, Update};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
+use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, perm};
-use uringmq_proto::settings::key::{Keeps, Key};
-use uringmq_proto::settings::listed::{Listed, Settings};
-use uringmq_proto::settings::update::{self, Pending, Update};
-use uringmq_proto::{fastjson, properties};
 use uringmq_runtime::{blocking, timeout};
 
 /// How long [`Replicas::Wanted`] waits.

@@ -2,11 +2,11 @@
 //! may be changed. The functions are pure. The prefixes of the error messages are part of the compatibility contract.
 
 use std::collections::BTreeMap;
+use uringmq_config::typed::{InputError, Unit};
 use uringmq_proto::body::topic::{
     DEDUP_BY, DEDUP_BY_KEY, DEDUP_WINDOW, DEDUP_WINDOW_S_MAX, QUEUE_TYPE, QUEUE_TYPE_BATCH, ROUTE_ALIASES, TopicConfig,
 };
 use uringmq_proto::names::{self, perm};
-use uringmq_proto::typed::{InputError, Unit};
 use uringmq_store::derived::consume_queue::QueueType;
 
 /// Topic or group attributes. Keys have a `+` or `-` prefix in a change request, and none when stored.

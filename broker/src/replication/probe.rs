@@ -9,13 +9,14 @@ use futures_util::future::{join, join_all};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_config::properties;
 use uringmq_proto::body::controller::BrokerReplicasInfo;
 use uringmq_proto::body::on_call::{ALL_OF_CLUSTER, ProbedServer, ProbedServers};
 use uringmq_proto::body::route::ClusterInfo;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
-use uringmq_proto::{fastjson, properties};
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{Conn, Conns};
 

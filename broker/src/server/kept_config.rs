@@ -11,8 +11,8 @@ use std::io::{self, BufReader, Seek, Write};
 use std::os::fd::RawFd;
 use tracing::warn;
 use uringmq_base::kept_files;
-use uringmq_proto::settings::reader::Loaded;
-use uringmq_proto::settings::update::{Pending, Update};
+use uringmq_config::settings::reader::Loaded;
+use uringmq_config::settings::update::{Pending, Update};
 
 /// The prefix of the entry in [`HeartbeatSockets::VARIABLE`] that names the memfd.
 const ENTRY: &str = "configuration=";

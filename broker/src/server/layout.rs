@@ -3,7 +3,7 @@
 use crate::config::{CpuSet, DEFAULT_SHARDS_MAX};
 use std::collections::BTreeSet;
 use std::path::Path;
-use uringmq_proto::settings::ConfigValue;
+use uringmq_config::settings::ConfigValue;
 
 /// A large host gets at least this many shards, from other NUMA nodes if the disk's node has fewer cores.
 const LARGE_HOST_SHARDS_MIN: usize = 8;

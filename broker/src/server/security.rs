@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use uringmq_base::kept_files;
 use uringmq_base::store_reads;
-use uringmq_proto::settings::listed::Settings;
+use uringmq_config::settings::listed::Settings;
 use uringmq_security::Transport;
 use uringmq_security::acl::AclStore;
 

@@ -1,8 +1,8 @@
 //! Reads the tier's access key from the configuration file again, after a rotation.
 use crate::config::BrokerConfig;
 use std::path::Path;
-use uringmq_proto::settings::file;
-use uringmq_proto::settings::reader::Reader;
+use uringmq_config::settings::file;
+use uringmq_config::settings::reader::Reader;
 use uringmq_tier::{Settings, Tier};
 
 pub(super) fn follow_file(tier: &Tier, settings: &Settings, config: &BrokerConfig) {

@@ -2,8 +2,8 @@
 //! only".
 use crate::watch::Watch;
 use tracing_subscriber::filter::{LevelFilter, Targets};
-use uringmq_proto::listed_config;
-use uringmq_proto::settings::ConfigValue;
+use uringmq_config::listed_config;
+use uringmq_config::settings::ConfigValue;
 use uringmq_security::config::Secret;
 
 listed_config! {

@@ -3,7 +3,7 @@ use crate::{Backend, Unavailable, check_io_uring, locked_memory};
 use std::io;
 use std::sync::OnceLock;
 use tracing::warn;
-use uringmq_proto::settings::{ConfigValue, environment};
+use uringmq_config::settings::{ConfigValue, environment};
 
 /// The value of the key `ioBackend`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

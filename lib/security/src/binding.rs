@@ -1,8 +1,8 @@
 //! Decides where a server listens. Unless `bindAddress` says otherwise, one without users serves only its own host.
 use crate::SecurityConfig;
 use std::net::{IpAddr, Ipv4Addr};
-use uringmq_proto::settings::ConfigValue;
-use uringmq_proto::settings::listed::Fault;
+use uringmq_config::settings::ConfigValue;
+use uringmq_config::settings::listed::Fault;
 
 const NEEDS_DECISION: &str = "shows that other hosts are meant to reach this server, but without users it listens only \
     on loopback. Add the line bindAddress=0.0.0.0 to let anyone who reaches it do anything, or secure it with \

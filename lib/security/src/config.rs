@@ -9,10 +9,11 @@ use std::sync::{Arc, OnceLock};
 use thiserror::Error;
 use tracing::warn;
 use uringmq_base::kept_files;
-use uringmq_proto::settings::listed::{Fault, Listed};
-use uringmq_proto::settings::security::{self, HIDDEN};
-use uringmq_proto::settings::{ConfigError, ConfigValue, file, readable, unmet};
-use uringmq_proto::{fastjson, listed_config, properties};
+use uringmq_config::settings::listed::{Fault, Listed};
+use uringmq_config::settings::security::{self, HIDDEN};
+use uringmq_config::settings::{ConfigError, ConfigValue, file, readable, unmet};
+use uringmq_config::{listed_config, properties};
+use uringmq_proto::fastjson;
 
 const TLS_FILE_DEFAULT: &str = "/etc/rocketmq/tls.properties";
 
@@ -232,7 +233,7 @@ pub(crate) fn is_set(path: &Path) -> bool {
 }
 
 impl SecurityConfig {
-    /// For [`Settings::record_given_keys`](uringmq_proto::settings::listed::Settings::record_given_keys).
+    /// For [`Settings::record_given_keys`](uringmq_config::settings::listed::Settings::record_given_keys).
     pub fn record_given_keys(&mut self, is_given: impl Fn(&str) -> bool) {
         self.given.extend(Self::keys().iter().map(|key| key.name).filter(|key| is_given(key)));
     }

@@ -1,7 +1,7 @@
 //! The host names that the certificates of a cluster's servers are issued for.
 use rustls::pki_types::{DnsName, ServerName};
-use uringmq_proto::settings::ConfigValue;
-use uringmq_proto::typed;
+use uringmq_config::settings::ConfigValue;
+use uringmq_config::typed;
 
 /// Host names, IP addresses and patterns such as `*.mq.example.com`.
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,8 @@
 //! Lists of IP addresses and CIDR ranges.
 use ipnet::IpNet;
 use std::net::IpAddr;
-use uringmq_proto::settings::ConfigValue;
-use uringmq_proto::typed;
+use uringmq_config::settings::ConfigValue;
+use uringmq_config::typed;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Networks(Vec<IpNet>);

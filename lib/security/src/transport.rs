@@ -295,7 +295,7 @@ mod tests {
     use super::*;
     use std::error::Error;
     use std::io::{self, ErrorKind};
-    use uringmq_proto::settings::listed::Listed;
+    use uringmq_config::settings::listed::Listed;
 
     #[test]
     fn a_missing_certificate_is_reported_with_its_key_and_cause() {

@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use tempfile::TempDir;
+use uringmq_config::settings::listed::Settings;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::{FLAG_ONEWAY, OwnedCommand};
-use uringmq_proto::settings::listed::Settings;
 
 pub(crate) struct Server {
     pub addr: SocketAddr,

@@ -7,7 +7,7 @@ use uringmq_proto::body::{self, heartbeat, offset, register, route, stats};
 use uringmq_proto::command::Command;
 use uringmq_proto::frame::{Split, split};
 use uringmq_proto::headers::{Header, pull::PullMessage, send::SendMessage};
-use uringmq_proto::{message, properties, record};
+use uringmq_proto::{message, record};
 
 thread_local! {
     static LARGEST: Cell<usize> = const { Cell::new(0) };
@@ -96,7 +96,6 @@ fn read_everything(bytes: &[u8]) {
     let _ = body::parse::<stats::ConsumeStats>(bytes);
     let _ = register::RegisterBrokerBody::decode_plain(bytes);
     let text = String::from_utf8_lossy(bytes);
-    let _ = properties::parse(&text);
     let _ = message::parse_offset_id(&text);
     message::properties(&text).for_each(drop);
 }

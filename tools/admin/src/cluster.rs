@@ -55,6 +55,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_config::typed;
 use uringmq_net::blocking::{self, Client, Timeouts};
 use uringmq_net::client::{CallError, Framing, InvalidFrame, Request};
 use uringmq_proto::body::route::{BrokerData, ClusterInfo, TopicRouteData};
@@ -64,7 +65,6 @@ use uringmq_proto::fastjson;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_proto::headers::route::NO_ALIASES;
-use uringmq_proto::typed;
 use uringmq_security::signature::Credentials;
 use uringmq_security::{Transport, tls};
 

@@ -10,9 +10,9 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
-use uringmq_proto::properties;
-use uringmq_proto::settings::ConfigValue;
-use uringmq_proto::typed::Unit;
+use uringmq_config::properties;
+use uringmq_config::settings::ConfigValue;
+use uringmq_config::typed::Unit;
 use uringmq_security::hosts::Hosts;
 use uringmq_security::networks::Networks;
 use uringmq_security::signature::Credentials;
@@ -116,7 +116,7 @@ pub(crate) fn main(args: AdminArgs) -> i32 {
 fn secure(args: &SecureArgs) -> Result<String, SecureError> {
     let failed = |path: &Path, cause| SecureError::File { path: path.to_owned(), cause };
     let dir = std::path::absolute(&args.dir).map_err(|error| failed(&args.dir, error))?;
-    if uringmq_proto::settings::file::has_entries(&dir) {
+    if uringmq_config::settings::file::has_entries(&dir) {
         return Err(SecureError::NotEmpty(dir));
     }
     let made = generate_cluster(&args.hosts, args.days)?;

@@ -4,7 +4,7 @@ mod zone;
 pub(crate) use zone::Zone;
 
 use chrono::{DateTime, Datelike, FixedOffset, Local, NaiveDateTime, TimeZone};
-use uringmq_proto::typed::{InputError, Unit};
+use uringmq_config::typed::{InputError, Unit};
 
 pub(crate) fn now_ms() -> i64 {
     Local::now().timestamp_millis()

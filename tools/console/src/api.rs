@@ -15,9 +15,9 @@ use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_admin::calls::{Access, Call};
 use uringmq_admin::cluster::Cluster;
+use uringmq_config::settings::security::shown;
 use uringmq_monitor::watch::ServerStatus;
 use uringmq_proto::codes::response::NO_PERMISSION;
-use uringmq_proto::settings::security::shown;
 use uringmq_security::acl::AclStore;
 use uringmq_security::signature::Credentials;
 

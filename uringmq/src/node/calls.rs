@@ -7,6 +7,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{io, thread};
+use uringmq_config::properties;
 use uringmq_net::blocking::{self, Client, Timeouts};
 use uringmq_net::client::{Framing, Request};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
@@ -14,8 +15,8 @@ use uringmq_proto::body::on_call::MissingBroker;
 use uringmq_proto::body::route::ClusterInfo;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
+use uringmq_proto::fastjson;
 use uringmq_proto::headers::route::PutKvConfig;
-use uringmq_proto::{fastjson, properties};
 use uringmq_security::Transport;
 
 const TIMEOUTS: Timeouts =

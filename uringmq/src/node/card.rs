@@ -16,8 +16,8 @@ use tracing::warn;
 use uringmq_broker::base::sealed_file;
 use uringmq_broker::config::{BrokerConfig, Machine};
 use uringmq_broker::replication::controller::identity::{Files, Identity};
+use uringmq_config::settings::listed::Settings;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
-use uringmq_proto::settings::listed::Settings;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::store_files;
 

@@ -9,7 +9,7 @@ use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 use std::sync::LazyLock;
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ClusterArgs {

@@ -7,7 +7,7 @@
 use super::table::{Keys, Source, Table, Values};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use uringmq_proto::settings::key::Keeps;
+use uringmq_config::settings::key::Keeps;
 
 /// The most members that a broker remembers.
 const MEMBERS_MAX: usize = 64;

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use uringmq_proto::settings::key::Keeps;
+use uringmq_config::settings::key::Keeps;
 
 const HOUR_MS: i64 = 3_600_000;
 

@@ -1,6 +1,6 @@
 use super::members::{Member, Own, settle};
 use super::table::{Keys, Source, Table, Values};
-use uringmq_proto::settings::key::Keeps;
+use uringmq_config::settings::key::Keeps;
 
 fn values(value: &str) -> Values {
     [("key".to_owned(), value.to_owned())].into()

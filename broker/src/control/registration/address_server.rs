@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 use thiserror::Error;
 use ureq::Agent;
-use uringmq_proto::settings::ConfigValue;
+use uringmq_config::settings::ConfigValue;
 use uringmq_runtime::blocking::on_own_thread;
 
 /// The timeout of the whole HTTP request, including redirects. ureq divides it among a host's addresses, so that an

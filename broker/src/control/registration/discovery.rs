@@ -20,7 +20,7 @@ use thiserror::Error;
 use tracing::{debug, info, warn};
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
-use uringmq_proto::settings::ConfigValue;
+use uringmq_config::settings::ConfigValue;
 use uringmq_runtime::{blocking, spawn_local};
 use uringmq_store::store_files;
 

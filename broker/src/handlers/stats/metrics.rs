@@ -16,13 +16,13 @@ use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_config::settings::ConfigValue;
 use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
 use uringmq_monitor::report::Scope;
 use uringmq_monitor::watch::{Broker, Question, ServerStatus};
 use uringmq_proto::body::route::BrokerData;
 use uringmq_proto::codes::{request, request_name, response, response_name};
 use uringmq_proto::command::language_name;
-use uringmq_proto::settings::ConfigValue;
 use uringmq_runtime::{spawn_local, yield_to_io};
 
 /// The divisors that turn microseconds into the unit of an exported histogram.

@@ -20,6 +20,8 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use uringmq_config::settings::ConfigValue;
+use uringmq_config::settings::listed::Settings;
 use uringmq_monitor::metrics::Metrics;
 use uringmq_monitor::report::{Core, Disk, Latency, Node, RESTRICTED, Scope};
 use uringmq_monitor::survey::Survey;
@@ -28,8 +30,6 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::GetBrokerReport;
 use uringmq_proto::record;
-use uringmq_proto::settings::ConfigValue;
-use uringmq_proto::settings::listed::Settings;
 use uringmq_store::commit_log::places;
 use uringmq_store::io::Io as _;
 

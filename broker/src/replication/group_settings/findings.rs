@@ -6,7 +6,7 @@ use crate::control::settings;
 use crate::shard::Shard;
 use std::sync::atomic::Ordering;
 use tracing::{info, warn};
-use uringmq_proto::settings::listed::Settings;
+use uringmq_config::settings::listed::Settings;
 
 const SETTINGS: &str = "groupSettings";
 const ACKNOWLEDGEMENTS: &str = "acknowledgements";

@@ -8,10 +8,10 @@ use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use uringmq_config::properties;
+use uringmq_config::settings::listed::Settings;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Response;
-use uringmq_proto::properties;
-use uringmq_proto::settings::listed::Settings;
 
 /// In a request, asks for a [`Report`]. In a response, says that the body is one. A broker without group settings,
 /// such as Apache's, ignores it and responds with its configuration.

@@ -8,10 +8,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::HashSet;
 use tracing::warn;
+use uringmq_config::typed;
 use uringmq_proto::body::parse_request;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
-use uringmq_proto::typed;
 
 /// The requester's privileges, and the broker settings that affect a management request.
 pub(super) struct RequestContext<'a> {

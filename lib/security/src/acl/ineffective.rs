@@ -4,8 +4,8 @@ use super::policy::{Actions, Entry, Kind, Resource};
 use super::table::{Table, User, policy_index};
 use super::wire::AclInfo;
 use tracing::warn;
+use uringmq_config::typed;
 use uringmq_proto::names::{self, NameError};
-use uringmq_proto::typed;
 
 /// The most entries that one warning or report names.
 pub(super) const LISTED_MAX: usize = 20;

@@ -25,10 +25,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::{info, warn};
+use uringmq_config::settings::security::world_readable_warning;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_proto::fastjson;
-use uringmq_proto::settings::security::world_readable_warning;
 
 /// The header field that carries the user table's version. An `AUTH_LIST_USER` request with the current version gets a
 /// response without a body.

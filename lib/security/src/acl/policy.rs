@@ -6,7 +6,8 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::net::IpAddr;
 use std::ops::{BitAnd, BitOr};
-use uringmq_proto::{names, typed};
+use uringmq_config::typed;
+use uringmq_proto::names;
 
 const RESOURCE_BYTES_MAX: usize = 300;
 const SOURCES_MAX: usize = 100;

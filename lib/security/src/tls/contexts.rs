@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_base::kept_files;
-use uringmq_proto::settings::security::world_readable_warning;
+use uringmq_config::settings::security::world_readable_warning;
 
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
     use crate::hosts::Hosts;
     use rustls::pki_types::pem::PemObject;
-    use uringmq_proto::settings::ConfigValue;
+    use uringmq_config::settings::ConfigValue;
 
     fn files(signer: &Authority, host: &str, trusted: &[&Authority]) -> NodeFiles {
         let der = |pem: String| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();

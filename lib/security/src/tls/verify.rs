@@ -20,7 +20,7 @@ use rustls::{
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
-use uringmq_proto::settings::ConfigValue;
+use uringmq_config::settings::ConfigValue;
 use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
 

@@ -9,11 +9,11 @@ use crate::cluster::{Broker, Cluster, Outcome};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use uringmq_config::typed::Unit;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::headers::admin::ResetConsumerOffset;
 use uringmq_proto::message::prop;
-use uringmq_proto::typed::Unit;
 
 const STEP_TIME: Duration = Duration::from_secs(2);
 

@@ -5,8 +5,8 @@ use crate::cluster::replicas::replica_rows;
 use crate::cluster::{Broker, Cluster, Outcome, changes, none_if_code};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use uringmq_config::settings::security::{is_secret, shown};
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::settings::security::{is_secret, shown};
 
 /// The suffixes of the lines that describe a key in the response to `GET_BROKER_CONFIG`.
 const DETAILS: [&str; 4] = ["source", "change", "values", "description"];

@@ -9,12 +9,12 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+use uringmq_config::typed;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::{CHANGE_WAIT_SECONDS, ChangeControllerMembers, CleanBrokerData, ElectMaster};
-use uringmq_proto::typed;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The time that the leading controller may need for a membership change, in addition to the `--wait` seconds in which

@@ -10,8 +10,8 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::Arc;
+use uringmq_config::typed::{self, Unit};
 use uringmq_proto::names;
-use uringmq_proto::typed::{self, Unit};
 
 /// Applies the conventions of all subcommands: help names a value by its flag's id, and a single value may begin
 /// with a hyphen, as in `--attributes -a`.

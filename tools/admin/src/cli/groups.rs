@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_config::typed::Unit;
 use uringmq_proto::body::group::{GroupForbiddenBody, SubscriptionGroupConfig};
 use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel};
 use uringmq_proto::body::stats::{
@@ -21,7 +22,6 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::admin::GroupForbidden;
 use uringmq_proto::names::is_light_queue;
-use uringmq_proto::typed::Unit;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]

@@ -11,10 +11,10 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
+use uringmq_config::settings::ConfigValue;
 use uringmq_proto::body::links::{CONTROLLER_PORT, NAMESRV_PORT};
 use uringmq_proto::body::nodes::{NodeChange, NodeChangeState, NodeMembers, Progress, endpoint, host_of};
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::settings::ConfigValue;
 use uringmq_security::hosts::Hosts;
 
 const PAUSE: Duration = Duration::from_millis(250);

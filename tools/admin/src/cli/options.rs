@@ -7,7 +7,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use uringmq_proto::settings::ConfigValue;
+use uringmq_config::settings::ConfigValue;
 use uringmq_security::config::TlsMode;
 use uringmq_security::hosts::Hosts;
 use uringmq_security::signature::{Credentials, CredentialsError};

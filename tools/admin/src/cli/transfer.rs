@@ -16,7 +16,7 @@ use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use uringmq_proto::typed;
+use uringmq_config::typed;
 
 const READ_BYTES: usize = 1 << 20;
 /// The note of a dry run. A broker has no request that tests a user's right without using it.

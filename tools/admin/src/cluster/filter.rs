@@ -2,9 +2,10 @@
 use super::Outcome;
 use super::messages::Message;
 use encoding_rs::Encoding;
+use uringmq_config::typed;
 use uringmq_filter::Expression;
 use uringmq_proto::message::{parse_offset_id, prop};
-use uringmq_proto::{names, typed};
+use uringmq_proto::names;
 
 #[derive(Default)]
 pub(crate) struct Filter {

@@ -3,10 +3,10 @@
 use super::attributes::message_type;
 use super::settings::{Edit, new_topic};
 use super::{Broker, Cluster};
+use uringmq_config::typed;
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::request;
 use uringmq_proto::names::perm;
-use uringmq_proto::typed;
 
 const KEYED_TYPES: [&str; 3] = ["FIFO", "LITE", "MIXED"];
 const NAMED_MAX: usize = 10;

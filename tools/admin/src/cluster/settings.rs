@@ -4,13 +4,14 @@ use super::{Cluster, Failure, Fields, Outcome, none_if_code};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use uringmq_config::properties;
+use uringmq_config::settings::reader::UNKNOWN;
+use uringmq_config::typed;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::topic::CreateTopic;
-use uringmq_proto::settings::reader::UNKNOWN;
-use uringmq_proto::typed;
-use uringmq_proto::{fastjson, names, properties};
+use uringmq_proto::{fastjson, names};
 
 const QUEUES_DEFAULT: i32 = 8;
 

@@ -6,7 +6,7 @@ use super::directory::Directory;
 use super::{CA, CA_KEY, CLIENT, CLIENT_KEY, NODE, NODE_KEY, SecureError, host};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
-use uringmq_proto::typed::Unit;
+use uringmq_config::typed::Unit;
 use uringmq_security::tls::certificates::{Authority, Coverage, NODE_DAYS_MAX, Pair};
 
 /// The key of a CA that is already trusted, but does not sign yet.

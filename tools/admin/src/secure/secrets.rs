@@ -2,7 +2,7 @@
 use super::directory::Directory;
 use super::{SETTINGS, SecureError, TOOLS};
 use serde_json::json;
-use uringmq_proto::properties;
+use uringmq_config::properties;
 use uringmq_security::SecurityConfig;
 use uringmq_security::signature::Credentials;
 

@@ -19,7 +19,7 @@ pub(crate) fn root(purpose: &str) -> bool {
 /// Whether the servers that this test starts from now on use io_uring. It may wait for other tests' locked memory.
 #[must_use]
 pub(crate) fn io_uring() -> bool {
-    let backend = uringmq_proto::settings::environment::value::<IoBackend>("ioBackend").unwrap().unwrap_or_default();
+    let backend = uringmq_config::settings::environment::value::<IoBackend>("ioBackend").unwrap().unwrap_or_default();
     rings::await_permit();
     let is_used = backend.select(1).is_ok_and(|selection| selection.backend == Backend::IoUring);
     if !is_used {

@@ -74,7 +74,7 @@ impl SecuritySetup {
     /// A TLS transport that signs as the administrator and verifies servers. `shows` is the path, without extension, of
     /// a client certificate and key to present.
     pub(crate) fn client(&self, shows: Option<PathBuf>) -> Arc<Transport> {
-        use uringmq_proto::settings::listed::Listed;
+        use uringmq_config::settings::listed::Listed;
         let admin = Credentials::from_file(&self.dir.join("tools.yml")).unwrap();
         let mut config = SecurityConfig::default();
         let credentials = json!({"accessKey": admin.name(), "secretKey": admin.secret()}).to_string();

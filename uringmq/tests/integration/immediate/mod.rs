@@ -4,9 +4,9 @@ use crate::common::disk::Disk;
 use crate::common::{Client, Process, test_dir};
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use uringmq_config::settings::key::Effect;
+use uringmq_config::settings::listed::Listed;
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::settings::key::Effect;
-use uringmq_proto::settings::listed::Listed;
 
 /// The code of the request that updates the configuration, for each kind of server.
 const BROKER: i32 = request::UPDATE_BROKER_CONFIG;

@@ -11,9 +11,9 @@ use crate::common::tiering::{self, fill};
 use crate::common::tool::{admin, run_admin};
 use crate::common::{Client, Node, Pair, Server, eventually, props, stays, test_dir, until, wait_for};
 use std::fs;
+use uringmq_config::properties;
 use uringmq_proto::codes::request::{GET_BROKER_CONFIG, UPDATE_BROKER_CONFIG};
 use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SUCCESS};
-use uringmq_proto::properties;
 
 const HOURS: &str = "fileReservedTime";
 const CAP: &str = "commitLogBytesMax";

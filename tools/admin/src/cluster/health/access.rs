@@ -2,8 +2,8 @@
 use super::check::{Area, Check};
 use crate::cluster::Cluster;
 use crate::cluster::settings::{Config, is_on};
+use uringmq_config::settings::ConfigValue;
 use uringmq_proto::codes::request;
-use uringmq_proto::settings::ConfigValue;
 use uringmq_security::acl::wire::INEFFECTIVE_FIELD;
 use uringmq_security::binding::{BindAddress, is_for_others};
 

@@ -2,10 +2,10 @@
 //! [`listed_config!`](crate::listed_config) and [`Settings`].
 pub use super::Settings;
 use super::key::{Effect, Key};
-use crate::codes::response;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use thiserror::Error;
+use uringmq_proto::codes::response;
 
 /// A key and what is wrong with its value.
 pub type Fault = (&'static str, String);

@@ -3,10 +3,10 @@ use super::key::{Effect, Key, names_path};
 use super::listed::{IS_GUARDED, NAMES_A_PATH, Settings, UpdateError};
 use super::reader::{not_honoured, with_cause};
 use super::{doubt, environment, file, readable, security, unmet};
-use crate::command::Response;
 use crate::properties;
 use std::collections::BTreeMap;
 use std::path::Path;
+use uringmq_proto::command::Response;
 
 /// Values that were set at run time and that the next start will read.
 pub type Pending = BTreeMap<String, String>;
