@@ -49,6 +49,13 @@ build() { cargo test --no-run --quiet; }
 
 server_binary() { echo "${URINGMQ_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/debug/uringmq}"; }
 
+# The rigs of the same build as the server. An installed server has none beside it, and gets those of the `build` stage.
+rigs_binary() {
+  local beside
+  beside=$(dirname "$(server_binary)")/uringmq-rigs
+  if [ -x "$beside" ]; then echo "$beside"; else echo "${CARGO_TARGET_DIR:-$PWD/target}/debug/uringmq-rigs"; fi
+}
+
 # with_interop COMMAND...: runs a function of target.sh.
 with_interop() (
   HERE=$PWD/bench-harness/interop
@@ -98,7 +105,7 @@ campaign() { nice -n 5 "${CARGO_TEST[@]}" --test integration -- --nocapture "cam
 model() {
   local limits=(--jobs "$1")
   if rings_are_limited; then limits=(--jobs 1 --shards "1,2,4"); fi
-  "$(server_binary)" bench model "${limits[@]}" "${@:2}"
+  "$(rigs_binary)" model --binary "$(server_binary)" "${limits[@]}" "${@:2}"
 }
 
 interop() { bench-harness/interop/run --target ours "$@"; }
@@ -175,8 +182,8 @@ cluster() (
   bin=$(server_binary)
   dir=${TMPDIR:-/tmp}/uringmq-cluster-$1
   report=$LOGS/cluster-$1.report
-  if as_root env URINGMQ_IO_BACKEND="${URINGMQ_IO_BACKEND:-}" timeout $(($2 + 900)) "$bin" bench cluster --dir "$dir" --prefix "uq$1" --subnet "$(printf '10.231.%d' "'$1")" \
-    --seconds "$2" --nemesis "$3" ${SEED:+--seed "$SEED"} "${@:4}" | tee "$report" && grep -qx '0 violations' "$report"; then
+  if as_root env URINGMQ_IO_BACKEND="${URINGMQ_IO_BACKEND:-}" timeout $(($2 + 900)) "$(rigs_binary)" cluster --bin "$bin" --dir "$dir" --prefix "uq$1" \
+    --subnet "$(printf '10.231.%d' "'$1")" --seconds "$2" --nemesis "$3" ${SEED:+--seed "$SEED"} "${@:4}" | tee "$report" && grep -qx '0 violations' "$report"; then
     as_root rm -rf "$dir"
     echo "1 passed, 0 failed"
   else

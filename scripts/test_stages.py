@@ -114,7 +114,7 @@ class Stages(unittest.TestCase):
             ("no closing line", "the stage ran no test"),
             ("3 passed, 1 failed", "the stage counted a failure, but its exit code hid it"),
         ):
-            runner = self.program("runner", f"echo {output}")
+            runner = self.program("uringmq-rigs", f"echo {output}")
             self.assert_fails(self.run_script("./test.sh", "model", URINGMQ_BIN=runner), f"FAILED: {reason}")
 
     def test_the_summary_has_the_times_of_stages_and_tests(self):

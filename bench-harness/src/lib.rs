@@ -10,24 +10,24 @@
 /// Replaces the standard macro, which panics if the reader has gone, as with `| head`. A panic aborts the process, and
 /// would leave its servers running. Tests keep the standard macro, whose output is captured.
 #[cfg(not(test))]
+#[macro_export]
 macro_rules! println {
-    ($($words:tt)*) => { crate::write_line(std::io::stdout(), format_args!($($words)*)) };
+    ($($words:tt)*) => { $crate::write_line(std::io::stdout(), format_args!($($words)*)) };
 }
 
 #[cfg(not(test))]
+#[macro_export]
 macro_rules! eprintln {
-    ($($words:tt)*) => { crate::write_line(std::io::stderr(), format_args!($($words)*)) };
+    ($($words:tt)*) => { $crate::write_line(std::io::stderr(), format_args!($($words)*)) };
 }
 
-mod support;
+pub mod support;
 
 mod load;
 
 mod floor;
 
 mod experiment;
-
-mod model;
 
 mod chaos;
 
@@ -41,7 +41,7 @@ mod ramp;
 
 mod limits;
 
-use crate::chaos::{cluster, kill};
+use crate::chaos::kill;
 use crate::compare::sweep;
 use crate::load::{e2e, mixed, null, pop, pull, send};
 use crate::support::error::BenchError;
@@ -76,8 +76,6 @@ Examples:
   uringmq bench group --delay 2 --binary OLD --binary NEW  three nodes, 2 ms apart (round trip): all loads, and ratios
   uringmq bench kill --start 'uringmq broker -c b.conf'    kill -9 under load; everything acknowledged must be there
   uringmq bench chaos --start 'uringmq broker -c b.conf' --store DIR --kills 200   also damages the log tail after each kill
-  uringmq bench cluster --dir DIR --nemesis kill,partition   three brokers in network namespaces, and a checker
-  uringmq bench model --seconds 600                        random sequences of operations, checked against a model
   uringmq bench null --listen 127.0.0.1:10911              stores nothing: measures the generator's own limit
   uringmq bench send --topics 5000 --queues 4 --rate 10000 many topics, each message to one at random
   uringmq bench send --transactional --hlog run.hlog       half messages and commits; latencies as an HdrHistogram log
@@ -124,11 +122,6 @@ enum What {
     Kill(kill::KillArgs),
     /// Like kill, but also damage the log after the last acknowledged record before each restart
     Chaos(kill::ChaosArgs),
-    /// Three brokers, three controllers and two NameServers in network namespaces: kills, pauses, partitions, slow
-    /// links and disks. With --nodes, three secured nodes: closed ports, faulty resolvers and silent hosts
-    Cluster(cluster::ClusterArgs),
-    /// Random sends, receives, resets, deletions, expiry and kills, checked against a model of what each group must get
-    Model(model::ModelArgs),
     /// Run a server that responds immediately and stores nothing, as a baseline for the generator and the machine
     Null(null::NullArgs),
     /// Measure the disk's write and sync times and the machine's pauses, and say what latency and rate they allow
@@ -227,8 +220,6 @@ pub fn main(args: BenchArgs) -> i32 {
         What::Group(args) => group::main(args),
         What::Kill(args) => kill::main(args),
         What::Chaos(args) => kill::chaos(args),
-        What::Cluster(args) => cluster::main(args),
-        What::Model(args) => model::main(args),
         What::Null(args) => null::main(args),
         What::Floor(args) => floor::main(args),
         What::Ramp(load) => load.login.apply().and_then(|()| ramp::main(load.args)),
@@ -246,15 +237,15 @@ pub fn main(args: BenchArgs) -> i32 {
     }
 }
 
-#[cfg(not(test))]
-fn write_line(mut output: impl std::io::Write, line: std::fmt::Arguments<'_>) {
+/// Prints a line for the macros above.
+pub fn write_line(mut output: impl std::io::Write, line: std::fmt::Arguments<'_>) {
     if let Err(error) = writeln!(output, "{line}") {
         assert!(error.kind() == std::io::ErrorKind::BrokenPipe, "failed to print: {error}");
     }
 }
 
 /// Runs `work` on an executor of its own, pinned to `cpu`, the value of `--cpu`, when given.
-fn on_executor<T, F>(cpu: Option<usize>, work: impl FnOnce() -> F + Send + 'static) -> Result<T, BenchError>
+pub fn on_executor<T, F>(cpu: Option<usize>, work: impl FnOnce() -> F + Send + 'static) -> Result<T, BenchError>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, BenchError>> + 'static,

@@ -1,4 +1,4 @@
-"""A node's disk: an ext4 image beside its mount point. A power cut works as in `uringmq bench cluster` (chaos/cluster/disk.rs).
+"""A node's disk: an ext4 image beside its mount point. A power cut works as in `uringmq-rigs cluster` (testing/rigs/src/cluster/disk.rs).
 
 usage: disk.py replace|power-off|power-on MOUNT_POINT...
 """

@@ -7,8 +7,8 @@
 mod commits;
 mod damage;
 
-use super::body::{id_of, is_intact, write_body};
 use crate::load::Slots;
+use crate::support::body::{id_of, is_intact, write_body};
 use crate::support::error::BenchError;
 use crate::support::ledger::{Ledger, Queue};
 use crate::support::peer::{Caller, Outgoing, dial, mix, write_send};

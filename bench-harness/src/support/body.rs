@@ -7,7 +7,7 @@ const HEAD_BYTES: usize = 12;
 
 /// Writes the body of message `id`, at most `size_max` bytes long: the id, the size, and pseudo-random bytes derived
 /// from the id.
-pub(super) fn write_body(out: &mut Vec<u8>, id: u64, size_max: usize) {
+pub fn write_body(out: &mut Vec<u8>, id: u64, size_max: usize) {
     let size = HEAD_BYTES + mix(id) as usize % (size_max - HEAD_BYTES + 1);
     out.clear();
     out.extend_from_slice(&id.to_be_bytes());
@@ -21,11 +21,11 @@ pub(super) fn write_body(out: &mut Vec<u8>, id: u64, size_max: usize) {
 }
 
 /// Returns the message id at the start of `body`. A body that is too short yields 0, which no message uses.
-pub(super) fn id_of(body: &[u8]) -> u64 {
+pub fn id_of(body: &[u8]) -> u64 {
     body.first_chunk::<8>().map_or(0, |id| u64::from_be_bytes(*id))
 }
 
-pub(super) fn is_intact(body: &[u8], size_max: usize) -> bool {
+pub fn is_intact(body: &[u8], size_max: usize) -> bool {
     let mut expected = Vec::new();
     write_body(&mut expected, id_of(body), size_max);
     body == expected

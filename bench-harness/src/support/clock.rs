@@ -72,7 +72,7 @@ impl Clock {
 
     /// Returns the last time that the process read, in Unix seconds, or 0 if it has not read the clock since it was
     /// set.
-    pub(crate) fn read_last(&self) -> io::Result<i64> {
+    pub fn read_last(&self) -> io::Result<i64> {
         let mut given = [0; 8];
         self.file.read_exact_at(&mut given, 8)?;
         Ok(i64::from_ne_bytes(given))

@@ -5,7 +5,7 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_remoting::connection::CallError;
 
 #[derive(Debug, Error)]
-pub(crate) enum BenchError {
+pub enum BenchError {
     #[error("{name}: {why}")]
     Address { name: String, why: String },
     #[error(transparent)]
@@ -32,12 +32,12 @@ pub(crate) enum BenchError {
 }
 
 impl BenchError {
-    pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> BenchError {
+    pub fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> BenchError {
         let what = what.into();
         move |source| BenchError::Io { what, source }
     }
 
-    pub(crate) fn refused(what: &'static str, answer: &OwnedCommand) -> BenchError {
+    pub fn refused(what: &'static str, answer: &OwnedCommand) -> BenchError {
         BenchError::Refused { what, code: answer.code, remark: answer.remark.clone().unwrap_or_default() }
     }
 }

@@ -22,56 +22,56 @@ const UNREADABLE: u64 = u64::MAX;
 
 /// The message ids in a queue, in offset order from queue offset `start`.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Queue {
-    pub(crate) number: u32,
-    pub(crate) start: i64,
-    pub(crate) ids: Vec<u64>,
+pub struct Queue {
+    pub number: u32,
+    pub start: i64,
+    pub ids: Vec<u64>,
 }
 
 impl Queue {
-    pub(crate) fn new(number: u32, start: i64) -> Queue {
+    pub fn new(number: u32, start: i64) -> Queue {
         Queue { number, start, ids: Vec::new() }
     }
 
-    pub(crate) fn end(&self) -> i64 {
+    pub fn end(&self) -> i64 {
         self.start + self.ids.len() as i64
     }
 
-    pub(crate) fn has(&self, offset: i64, id: u64) -> bool {
+    pub fn has(&self, offset: i64, id: u64) -> bool {
         usize::try_from(offset - self.start).is_ok_and(|at| self.ids.get(at) == Some(&id))
     }
 }
 
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Counts {
+pub struct Counts {
     /// Intact records, acknowledged or not.
-    pub(crate) stored: u64,
-    pub(crate) acknowledged: u64,
+    pub stored: u64,
+    pub acknowledged: u64,
     /// Acknowledged messages at their acknowledged offsets. The others are either `misplaced` or `lost`.
-    pub(crate) found: u64,
-    pub(crate) misplaced: u64,
-    pub(crate) lost: u64,
+    pub found: u64,
+    pub misplaced: u64,
+    pub lost: u64,
     /// Extra copies of messages.
-    pub(crate) duplicated: u64,
-    pub(crate) damaged: u64,
-    pub(crate) gaps: u64,
+    pub duplicated: u64,
+    pub damaged: u64,
+    pub gaps: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     /// Whether a lost message is only counted, as asynchronous replication allows.
-    pub(crate) tolerates_loss: bool,
+    pub tolerates_loss: bool,
     /// How many empty pulls before a queue's end are repeated, for a broker that may still be dispatching.
-    pub(crate) retries: u32,
+    pub retries: u32,
     /// A sparse bitmap of the stored ids, 64 to an entry.
-    pub(crate) seen: BTreeMap<u64, u64>,
-    pub(crate) counts: Counts,
-    pub(crate) violations: u64,
-    pub(crate) reports: Vec<String>,
+    pub seen: BTreeMap<u64, u64>,
+    pub counts: Counts,
+    pub violations: u64,
+    pub reports: Vec<String>,
 }
 
 impl Ledger {
-    pub(crate) fn violation(&mut self, text: String) {
+    pub fn violation(&mut self, text: String) {
         self.violations += 1;
         if self.reports.len() < DESCRIPTIONS_MAX {
             self.reports.push(text);
@@ -79,7 +79,7 @@ impl Ledger {
     }
 
     /// Fails if there was a violation. `context` follows their number in the error.
-    pub(crate) fn conclude(&self, context: &str) -> Result<(), BenchError> {
+    pub fn conclude(&self, context: &str) -> Result<(), BenchError> {
         match self.violations {
             0 => Ok(()),
             count => Err(BenchError::Wrong(format!("{count} faults {context}\n{}", self.reports.join("\n")))),
@@ -87,7 +87,7 @@ impl Ledger {
     }
 
     /// Reads `queue` to its end. `identify` returns a record's id, or says how it differs from what was sent.
-    pub(crate) async fn read(
+    pub async fn read(
         &mut self,
         caller: &Caller,
         topic: &str,
@@ -167,7 +167,7 @@ impl Ledger {
     }
 
     /// Records the messages of a queue, and reports those that were stored before.
-    pub(crate) fn stored(&mut self, queue: &Queue) {
+    pub fn stored(&mut self, queue: &Queue) {
         for (offset, &id) in (queue.start..).zip(&queue.ids).filter(|(_, id)| **id != UNREADABLE) {
             self.counts.stored += 1;
             if self.is_stored(id) {
@@ -178,12 +178,12 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn is_stored(&self, id: u64) -> bool {
+    pub fn is_stored(&self, id: u64) -> bool {
         self.seen.get(&(id / 64)).is_some_and(|bits| bits & (1 << (id % 64)) != 0)
     }
 
     /// Judges an acknowledgement, after [`Ledger::stored`] has seen its queue. `by` names the broker that gave it.
-    pub(crate) fn acknowledged(&mut self, queue: &Queue, offset: i64, id: u64, by: impl Display) {
+    pub fn acknowledged(&mut self, queue: &Queue, offset: i64, id: u64, by: impl Display) {
         self.counts.acknowledged += 1;
         let message = || format!("message {id}, acknowledged by {by} at offset {offset} of queue {}", queue.number);
         if queue.has(offset, id) {

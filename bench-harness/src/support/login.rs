@@ -47,21 +47,21 @@ impl Login {
 }
 
 /// Signs all requests as `user`. Replaces [`Login::apply`] in tests that configure their own brokers.
-pub(crate) fn sign_as(user: Credentials) -> Result<(), BenchError> {
+pub fn sign_as(user: Credentials) -> Result<(), BenchError> {
     let transport = Transport::for_client(Some(user), false).map_err(|error| BenchError::Process(error.to_string()))?;
     TRANSPORT.get_or_init(|| transport);
     Ok(())
 }
 
 /// Like [`sign_as`], but also connects by TLS, and accepts any certificate.
-pub(crate) fn sign_over_tls_as(user: Credentials) -> Result<(), BenchError> {
+pub fn sign_over_tls_as(user: Credentials) -> Result<(), BenchError> {
     let transport = Transport::for_client(Some(user), true).map_err(|error| BenchError::Process(error.to_string()))?;
     TRANSPORT.get_or_init(|| transport);
     Ok(())
 }
 
 /// Completes the TLS handshake on a blocking socket, if this process connects by TLS.
-pub(crate) fn secure(socket: TcpStream) -> io::Result<Stream> {
+pub fn secure(socket: TcpStream) -> io::Result<Stream> {
     Stream::handshake(socket, TRANSPORT.get().and_then(|transport| transport.client_tls(Purpose::Remoting)))
 }
 
@@ -69,6 +69,6 @@ pub(crate) fn uses_tls() -> bool {
     transport().client_tls(Purpose::Remoting).is_some()
 }
 
-pub(crate) fn transport() -> &'static Arc<Transport> {
+pub fn transport() -> &'static Arc<Transport> {
     TRANSPORT.get_or_init(Arc::default)
 }

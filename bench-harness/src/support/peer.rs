@@ -29,9 +29,9 @@ const CALL_MAX: Duration = Duration::from_secs(20);
 const SUSPEND: Duration = Duration::from_secs(15);
 const PULL_MAX: Duration = Duration::from_secs(30);
 const QUERYING_CONFIG: &str = "querying the broker's configuration";
-pub(crate) const GROUP: &str = "uringmq_bench";
+pub const GROUP: &str = "uringmq_bench";
 
-pub(crate) fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
@@ -39,17 +39,13 @@ fn limits() -> Limits {
     Limits { out_bytes_high: 64 << 20, ..Limits::default() }
 }
 
-pub(crate) async fn dial<S: Service>(
-    broker: SocketAddr,
-    conns: &Rc<Conns>,
-    service: Rc<S>,
-) -> Result<Rc<Conn>, BenchError> {
+pub async fn dial<S: Service>(broker: SocketAddr, conns: &Rc<Conns>, service: Rc<S>) -> Result<Rc<Conn>, BenchError> {
     conns.secure(login::transport());
     Ok(connect(broker, conns, service, limits(), CONNECT_MAX).await?)
 }
 
 /// A client connection with a method for each request that the benchmarks need.
-pub(crate) struct Caller {
+pub struct Caller {
     conns: Rc<Conns>,
     conn: Rc<Conn>,
     /// The response timeout for all requests except pulls.
@@ -60,30 +56,30 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) async fn dial(broker: SocketAddr) -> Result<Caller, BenchError> {
+    pub async fn dial(broker: SocketAddr) -> Result<Caller, BenchError> {
         let conns = Rc::new(Conns::default());
         let conn = dial(broker, &conns, Rc::new(NoService)).await?;
         Ok(Caller { conns, conn, call_max: CALL_MAX, pull_max: PULL_MAX, group: GROUP.to_owned() })
     }
 
     /// Connects with `max` as the timeout for connecting and for each response. Long polls must not outlast it.
-    pub(crate) async fn dial_within(broker: SocketAddr, max: Duration) -> Result<Caller, BenchError> {
+    pub async fn dial_within(broker: SocketAddr, max: Duration) -> Result<Caller, BenchError> {
         let conns = Rc::new(Conns::default());
         conns.secure(login::transport());
         let conn = connect(broker, &conns, Rc::new(NoService), limits(), max).await?;
         Ok(Caller { conns, conn, call_max: max, pull_max: max, group: GROUP.to_owned() })
     }
 
-    pub(crate) fn of_group(self, group: &str) -> Caller {
+    pub fn of_group(self, group: &str) -> Caller {
         Caller { group: group.to_owned(), ..self }
     }
 
-    pub(crate) fn peer(&self) -> SocketAddr {
+    pub fn peer(&self) -> SocketAddr {
         self.conn.peer()
     }
 
     /// Sends any request and returns the response, whatever its code.
-    pub(crate) async fn ask(
+    pub async fn ask(
         &self,
         code: i32,
         ext: &[(&'static str, Value<'_>)],
@@ -93,44 +89,44 @@ impl Caller {
     }
 
     /// Sends one message and returns the response, whatever its code.
-    pub(crate) async fn send(&self, message: &Outgoing<'_>) -> Result<OwnedCommand, BenchError> {
+    pub async fn send(&self, message: &Outgoing<'_>) -> Result<OwnedCommand, BenchError> {
         let code = message.code();
         self.ask(code, &message.header().ext(code), message.body).await
     }
 
     /// Creates the consumer group that this client uses for pulls and offset commits.
-    pub(crate) async fn create_group(&self) -> Result<(), BenchError> {
+    pub async fn create_group(&self) -> Result<(), BenchError> {
         let what = "creating the consumer group";
         let body = serde_json::to_vec(&SubscriptionGroupConfig::new(&self.group)).expect("plain fields");
         let answer = self.conn.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body, self.call_max).await?;
         if answer.code == response::SUCCESS { Ok(()) } else { Err(BenchError::refused(what, &answer)) }
     }
 
-    pub(crate) async fn delete_group(&self) -> Result<(), BenchError> {
+    pub async fn delete_group(&self) -> Result<(), BenchError> {
         let ext = [("groupName", self.group.as_str().into()), ("cleanOffset", "true".into())];
         self.succeed("deleting the consumer group", request::DELETE_SUBSCRIPTIONGROUP, &ext).await.map(drop)
     }
 
     /// The broker's running configuration.
-    pub(crate) async fn config(&self) -> Result<BTreeMap<String, String>, BenchError> {
+    pub async fn config(&self) -> Result<BTreeMap<String, String>, BenchError> {
         let answer = self.succeed(QUERYING_CONFIG, request::GET_BROKER_CONFIG, &[]).await?;
         let pair = |line: &str| line.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
         Ok(String::from_utf8_lossy(&answer.body).lines().filter_map(pair).collect())
     }
 
-    pub(crate) async fn broker_name(&self) -> Result<String, BenchError> {
+    pub async fn broker_name(&self) -> Result<String, BenchError> {
         let name = self.config().await?.remove("brokerName");
         name.ok_or_else(|| BenchError::Answer { what: QUERYING_CONFIG, why: "brokerName is missing".to_owned() })
     }
 
-    pub(crate) async fn commit_offset(&self, topic: &str, queue: u32, offset: i64) -> Result<(), BenchError> {
+    pub async fn commit_offset(&self, topic: &str, queue: u32, offset: i64) -> Result<(), BenchError> {
         let header =
             UpdateConsumerOffset { consumer_group: &self.group, topic, queue_id: queue as i32, commit_offset: offset };
         self.succeed("committing an offset", request::UPDATE_CONSUMER_OFFSET, &header.ext()).await.map(drop)
     }
 
     /// Returns the group's committed offset, or `None` if it has none.
-    pub(crate) async fn consumer_offset(&self, topic: &str, queue: u32) -> Result<Option<i64>, BenchError> {
+    pub async fn consumer_offset(&self, topic: &str, queue: u32) -> Result<Option<i64>, BenchError> {
         let what = "querying a committed offset";
         let header = QueryConsumerOffset {
             consumer_group: &self.group,
@@ -146,7 +142,7 @@ impl Caller {
         }
     }
 
-    pub(crate) async fn succeed(
+    pub async fn succeed(
         &self,
         what: &'static str,
         code: i32,
@@ -157,14 +153,14 @@ impl Caller {
     }
 
     /// Creates the topic, or updates its queue count.
-    pub(crate) async fn create_topic(&self, topic: &str, queues: u32) -> Result<(), BenchError> {
+    pub async fn create_topic(&self, topic: &str, queues: u32) -> Result<(), BenchError> {
         let header = topic_header(topic, queues);
         self.succeed("creating the topic", request::UPDATE_AND_CREATE_TOPIC, &header.ext()).await.map(drop)
     }
 
     /// Makes sure that a topic which the user has named has this many queues. It may be in use, so it keeps any further
     /// queues, and its other settings.
-    pub(crate) async fn provide_topic(&self, topic: &str, queues: u32) -> Result<(), BenchError> {
+    pub async fn provide_topic(&self, topic: &str, queues: u32) -> Result<(), BenchError> {
         let answer = self.ask(request::GET_TOPIC_CONFIG, &[("topic", topic.into())], b"").await?;
         let Ok(mut config) = serde_json::from_slice::<TopicConfig>(&answer.body) else {
             return self.create_topic(topic, queues).await;
@@ -177,24 +173,24 @@ impl Caller {
     }
 
     /// Sends one message. Returns its queue offset, or `None` if the response code is not `SUCCESS`.
-    pub(crate) async fn send_for_offset(&self, message: &Outgoing<'_>) -> Result<Option<i64>, BenchError> {
+    pub async fn send_for_offset(&self, message: &Outgoing<'_>) -> Result<Option<i64>, BenchError> {
         let answer = self.send(message).await?;
         if answer.code == response::SUCCESS { number("sending", &answer, "queueOffset").map(Some) } else { Ok(None) }
     }
 
-    pub(crate) async fn min_offset(&self, topic: &str, queue: u32) -> Result<i64, BenchError> {
+    pub async fn min_offset(&self, topic: &str, queue: u32) -> Result<i64, BenchError> {
         let what = "querying the minimum offset";
         let header = GetMinOffset { topic, queue_id: queue as i32 };
         number(what, &self.succeed(what, request::GET_MIN_OFFSET, &header.ext()).await?, "offset")
     }
 
-    pub(crate) async fn max_offset(&self, topic: &str, queue: u32) -> Result<i64, BenchError> {
+    pub async fn max_offset(&self, topic: &str, queue: u32) -> Result<i64, BenchError> {
         let what = "querying the maximum offset";
         let header = GetMaxOffset { topic, queue_id: queue as i32, committed: true };
         number(what, &self.succeed(what, request::GET_MAX_OFFSET, &header.ext()).await?, "offset")
     }
 
-    pub(crate) async fn max_offsets(&self, topic: &str, queues: u32) -> Result<Vec<i64>, BenchError> {
+    pub async fn max_offsets(&self, topic: &str, queues: u32) -> Result<Vec<i64>, BenchError> {
         let mut ends = Vec::new();
         for queue in 0..queues {
             ends.push(self.max_offset(topic, queue).await?);
@@ -203,7 +199,7 @@ impl Caller {
     }
 
     /// Pulls once. With `ask.hold`, the pull is a long poll.
-    pub(crate) async fn pull(&self, topic: &str, ask: &PullRequest) -> Result<Pulled, BenchError> {
+    pub async fn pull(&self, topic: &str, ask: &PullRequest) -> Result<Pulled, BenchError> {
         let header = PullMessage { consumer_group: &self.group, ..ask.header(topic) };
         let answer = self.conn.call(request::PULL_MESSAGE, &header.ext(), b"", self.pull_max).await?;
         let what = "a pull";
@@ -221,7 +217,7 @@ impl Caller {
     }
 
     /// Whether a query by `UNIQ_KEY` finds the message.
-    pub(crate) async fn knows_key(&self, topic: &str, key: &str) -> Result<bool, BenchError> {
+    pub async fn knows_key(&self, topic: &str, key: &str) -> Result<bool, BenchError> {
         let header = QueryMessage {
             topic,
             key,
@@ -242,7 +238,7 @@ impl Caller {
 
     /// Fetches and resets the broker's latency statistics, as (pipeline stage, statistics text) pairs. Empty if the
     /// broker does not report them.
-    pub(crate) async fn stages(&self) -> Result<Vec<(String, String)>, BenchError> {
+    pub async fn stages(&self) -> Result<Vec<(String, String)>, BenchError> {
         let ask = [("resetStages", Value::Str("true".into()))];
         let table = self.runtime("querying stage latencies", &ask).await?;
         let stage = |(key, value): (String, String)| Some((key.strip_prefix("stageUs.")?.to_owned(), value));
@@ -250,7 +246,7 @@ impl Caller {
     }
 
     /// Returns the broker's max commit log offset.
-    pub(crate) async fn log_end(&self) -> Result<u64, BenchError> {
+    pub async fn log_end(&self) -> Result<u64, BenchError> {
         let what = "querying the commit log end offset";
         let table = self.runtime(what, &[]).await?;
         let end = table.table.iter().find(|(key, _)| key.as_str() == "commitLogMaxOffset");
@@ -259,7 +255,7 @@ impl Caller {
     }
 
     /// Returns the number of the master's slaves that are in sync.
-    pub(crate) async fn slaves_in_sync(&self) -> Result<usize, BenchError> {
+    pub async fn slaves_in_sync(&self) -> Result<usize, BenchError> {
         let what = "querying slave status";
         let answer = self.succeed(what, request::GET_BROKER_HA_STATUS, &[]).await?;
         let info: HaRuntimeInfo =
@@ -267,7 +263,7 @@ impl Caller {
         Ok(info.ha_connection_info.iter().filter(|slave| slave.in_sync).count())
     }
 
-    pub(crate) async fn runtime_info(&self) -> Result<BTreeMap<String, String>, BenchError> {
+    pub async fn runtime_info(&self) -> Result<BTreeMap<String, String>, BenchError> {
         Ok(self.runtime("querying the runtime info", &[]).await?.table)
     }
 
@@ -276,19 +272,19 @@ impl Caller {
         body::parse(&answer.body).map_err(|e| BenchError::Answer { what, why: e.to_string() })
     }
 
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         self.conn.close("measured");
         self.conns.emptied().await;
     }
 }
 
 /// Extracts a statistic from a text of [`Caller::stages`] by its `prefix`, such as `count=` or `p99=` (in microseconds).
-pub(crate) fn stage_statistic(text: &str, prefix: &str) -> Option<f64> {
+pub fn stage_statistic(text: &str, prefix: &str) -> Option<f64> {
     text.split(' ').find_map(|word| word.strip_prefix(prefix)?.parse().ok())
 }
 
 /// Runs `ask` on a new connection to the broker, and blocks until it completes.
-pub(crate) fn query<T: Send + 'static>(
+pub fn query<T: Send + 'static>(
     broker: SocketAddr,
     ask: impl AsyncFnOnce(&Caller) -> Result<T, BenchError> + Send + 'static,
 ) -> Result<T, BenchError> {
@@ -301,7 +297,7 @@ pub(crate) fn query<T: Send + 'static>(
 }
 
 /// Builds the request header that creates a readable and writable topic.
-pub(crate) fn topic_header(topic: &str, queues: u32) -> CreateTopic<'_> {
+pub fn topic_header(topic: &str, queues: u32) -> CreateTopic<'_> {
     CreateTopic {
         topic,
         default_topic: Some("TBW102"),
@@ -316,15 +312,15 @@ pub(crate) fn topic_header(topic: &str, queues: u32) -> CreateTopic<'_> {
     }
 }
 
-pub(crate) struct PullRequest {
-    pub(crate) queue: u32,
-    pub(crate) offset: i64,
-    pub(crate) max_msgs: u32,
-    pub(crate) hold: bool,
+pub struct PullRequest {
+    pub queue: u32,
+    pub offset: i64,
+    pub max_msgs: u32,
+    pub hold: bool,
 }
 
 impl PullRequest {
-    pub(crate) fn header<'a>(&self, topic: &'a str) -> PullMessage<'a> {
+    pub fn header<'a>(&self, topic: &'a str) -> PullMessage<'a> {
         PullMessage {
             consumer_group: GROUP,
             topic,
@@ -347,15 +343,15 @@ impl PullRequest {
 
 /// A pull response. `body` holds the concatenated records, `next` is the next offset to pull, and `end` means that the
 /// pull found no new message.
-pub(crate) struct Pulled {
-    pub(crate) next: i64,
-    pub(crate) body: Vec<u8>,
-    pub(crate) end: bool,
+pub struct Pulled {
+    pub next: i64,
+    pub body: Vec<u8>,
+    pub end: bool,
 }
 
 impl Pulled {
     /// Iterates over the records, verifying their CRCs if `check` is set. Stops after the first error.
-    pub(crate) fn records(&self, check: bool) -> impl Iterator<Item = Result<Record<'_>, String>> {
+    pub fn records(&self, check: bool) -> impl Iterator<Item = Result<Record<'_>, String>> {
         let mut rest = &self.body[..];
         std::iter::from_fn(move || {
             if rest.is_empty() {
@@ -372,20 +368,20 @@ impl Pulled {
     }
 }
 
-pub(crate) fn number(what: &'static str, answer: &OwnedCommand, key: &str) -> Result<i64, BenchError> {
+pub fn number(what: &'static str, answer: &OwnedCommand, key: &str) -> Result<i64, BenchError> {
     let value = answer.get(key).and_then(|value| value.parse().ok());
     value.ok_or_else(|| BenchError::Answer { what, why: format!("{key} is missing or not a number") })
 }
 
 /// One request to send; `body` is a client batch when `batch`.
-pub(crate) struct Outgoing<'a> {
-    pub(crate) topic: &'a str,
+pub struct Outgoing<'a> {
+    pub topic: &'a str,
     /// Whether this is the half message of a transaction.
-    pub(crate) half: bool,
-    pub(crate) queue: u32,
-    pub(crate) properties: &'a str,
-    pub(crate) body: &'a [u8],
-    pub(crate) batch: bool,
+    pub half: bool,
+    pub queue: u32,
+    pub properties: &'a str,
+    pub body: &'a [u8],
+    pub batch: bool,
 }
 
 impl<'a> Outgoing<'a> {
@@ -394,7 +390,7 @@ impl<'a> Outgoing<'a> {
     }
 
     /// Builds the send request's header as the Java producer does.
-    pub(crate) fn header(&self) -> SendMessage<'a> {
+    pub fn header(&self) -> SendMessage<'a> {
         SendMessage {
             producer_group: GROUP,
             topic: self.topic,
@@ -415,13 +411,13 @@ impl<'a> Outgoing<'a> {
 }
 
 /// Appends the frame of a send.
-pub(crate) fn write_send(out: &mut Vec<u8>, opaque: i32, message: &Outgoing<'_>) {
+pub fn write_send(out: &mut Vec<u8>, opaque: i32, message: &Outgoing<'_>) {
     let code = message.code();
     login::transport().write_request(out, (code, opaque, false), &message.header().ext(code), message.body);
 }
 
 /// The identifiers of an acknowledged half message, which its commit must carry.
-pub(crate) struct Half {
+pub struct Half {
     queue_offset: i64,
     phy: i64,
     transaction_id: String,
@@ -429,13 +425,13 @@ pub(crate) struct Half {
 
 impl Half {
     /// Appends the properties that mark a half message of the benchmark's producer group.
-    pub(crate) fn mark(properties: &mut String) {
+    pub fn mark(properties: &mut String) {
         push_property(properties, prop::TRAN_MSG, "true");
         push_property(properties, prop::PGROUP, GROUP);
     }
 
     /// Parses a send response. Returns `None` if the send failed or the response lacks the offsets.
-    pub(crate) fn of(answer: &Command<'_>) -> Option<Half> {
+    pub fn of(answer: &Command<'_>) -> Option<Half> {
         if answer.code != response::SUCCESS {
             return None;
         }
@@ -447,7 +443,7 @@ impl Half {
 }
 
 /// Appends an `END_TRANSACTION` frame that commits a half message. The request is not one-way, so it gets a response.
-pub(crate) fn write_commit(out: &mut Vec<u8>, opaque: i32, half: &Half) {
+pub fn write_commit(out: &mut Vec<u8>, opaque: i32, half: &Half) {
     let header = EndTransaction {
         producer_group: GROUP,
         tran_state_table_offset: half.queue_offset,
@@ -462,7 +458,7 @@ pub(crate) fn write_commit(out: &mut Vec<u8>, opaque: i32, half: &Half) {
 }
 
 /// Hashes `seed` to a pseudo-random number with one SplitMix64 step.
-pub(crate) fn mix(seed: u64) -> u64 {
+pub fn mix(seed: u64) -> u64 {
     let mut z = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

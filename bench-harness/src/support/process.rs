@@ -30,9 +30,9 @@ struct Line {
     read_ms: i64,
 }
 
-pub(crate) struct Server {
+pub struct Server {
     child: Child,
-    pub(crate) started: Instant,
+    pub started: Instant,
     lines: flume::Receiver<Line>,
     /// Disconnects when the process exits. The process is not reaped until drop, so its pid cannot be reused.
     ended: flume::Receiver<()>,
@@ -42,7 +42,7 @@ pub(crate) struct Server {
 impl Server {
     /// Starts `command` by `sh -c "exec ..."`, so that the pid is the server's own. Its output is read and its last
     /// lines are kept.
-    pub(crate) fn start(command: &str) -> Result<Server, BenchError> {
+    pub fn start(command: &str) -> Result<Server, BenchError> {
         let started = Instant::now();
         let spawned = Command::new("sh")
             .arg("-c")
@@ -65,12 +65,12 @@ impl Server {
         Ok(Server { child, started, lines, ended, tail })
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Waits for an output line that contains `text`, and returns the time since the server was started.
-    pub(crate) async fn ready(&self, text: &str, most: Duration) -> Result<Duration, BenchError> {
+    pub async fn ready(&self, text: &str, most: Duration) -> Result<Duration, BenchError> {
         let seen = async {
             while let Ok(line) = self.lines.recv_async().await {
                 if line.text.contains(text) {
@@ -85,18 +85,18 @@ impl Server {
     }
 
     /// The first line that contains `text`, among those read so far. It and the lines before it are consumed.
-    pub(crate) fn printed(&self, text: &str) -> Option<String> {
+    pub fn printed(&self, text: &str) -> Option<String> {
         self.new_lines().find(|line| line.contains(text))
     }
 
     /// Consumes the lines that have been read so far.
-    pub(crate) fn new_lines(&self) -> impl Iterator<Item = String> {
+    pub fn new_lines(&self) -> impl Iterator<Item = String> {
         self.lines.try_iter().map(|line| line.text)
     }
 
     /// Returns the times of an exited server's output lines that contain `text`, in ascending Unix milliseconds. A line
     /// without a timestamp gets the time at which it was read. Lines consumed by [`Server::ready`] are not included.
-    pub(crate) async fn times_of(&self, text: &str) -> Result<Vec<i64>, BenchError> {
+    pub async fn times_of(&self, text: &str) -> Result<Vec<i64>, BenchError> {
         let read = async {
             let mut times = Vec::new();
             while let Ok(line) = self.lines.recv_async().await {
@@ -112,26 +112,26 @@ impl Server {
     }
 
     /// Returns a receiver that disconnects when the process exits.
-    pub(crate) fn end(&self) -> flume::Receiver<()> {
+    pub fn end(&self) -> flume::Receiver<()> {
         self.ended.clone()
     }
 
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.ended.is_disconnected()
     }
 
     /// Resolves when the process has ended.
-    pub(crate) async fn ended(&self) {
+    pub async fn ended(&self) {
         let _ = self.ended.recv_async().await;
     }
 
     /// Blocks until the process exits. Returns false if that takes longer than `most`.
-    pub(crate) fn wait(&self, most: Duration) -> bool {
+    pub fn wait(&self, most: Duration) -> bool {
         matches!(self.ended.recv_timeout(most), Err(flume::RecvTimeoutError::Disconnected))
     }
 
     /// Waits for the exit that follows a SIGTERM. Fails if that takes longer than `most`, or if the server crashes.
-    pub(crate) fn await_shutdown(&self, most: Duration) -> Result<(), BenchError> {
+    pub fn await_shutdown(&self, most: Duration) -> Result<(), BenchError> {
         if !self.wait(most) {
             return Err(self.failure(&format!("did not stop within {most:?} of SIGTERM")));
         }
@@ -145,7 +145,7 @@ impl Server {
     }
 
     /// Blocks until an output line contains `text`, and returns the lines before it.
-    pub(crate) fn lines_until(&self, text: &str, most: Duration) -> Result<Vec<String>, BenchError> {
+    pub fn lines_until(&self, text: &str, most: Duration) -> Result<Vec<String>, BenchError> {
         let mut before = Vec::new();
         loop {
             match self.lines.recv_deadline(self.started + most) {
@@ -157,16 +157,16 @@ impl Server {
     }
 
     /// Like [`Server::ready`], but blocks the calling thread.
-    pub(crate) fn await_line(self, text: &'static str, most: Duration) -> Result<Server, BenchError> {
+    pub fn await_line(self, text: &'static str, most: Duration) -> Result<Server, BenchError> {
         crate::on_executor(None, move || async move { self.ready(text, most).await.map(|_| self) })
     }
 
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let _ = kill(Pid::from_raw(self.child.id() as libc::pid_t), signal); // The process may have exited already.
     }
 
     /// Builds an error from `what` and the server's last lines of output.
-    pub(crate) fn failure(&self, what: &str) -> BenchError {
+    pub fn failure(&self, what: &str) -> BenchError {
         let tail = self.tail.lock().expect("nobody panics holding it");
         let tail: Vec<&str> = tail.iter().map(String::as_str).collect();
         BenchError::Process(format!(
@@ -188,7 +188,7 @@ static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// Makes SIGINT and SIGTERM fail [`check_interrupt`] instead of ending this process, so that it can stop its servers
 /// and remove their files.
-pub(crate) fn catch_interrupts() {
+pub fn catch_interrupts() {
     extern "C" fn record(_: libc::c_int) {
         IS_INTERRUPTED.store(true, Ordering::Relaxed);
     }
@@ -198,25 +198,25 @@ pub(crate) fn catch_interrupts() {
     }
 }
 
-pub(crate) fn check_interrupt() -> Result<(), BenchError> {
+pub fn check_interrupt() -> Result<(), BenchError> {
     if IS_INTERRUPTED.load(Ordering::Relaxed) {
         return Err(BenchError::Process("stopped by a signal".to_owned()));
     }
     Ok(())
 }
 
-pub(crate) fn this_binary() -> Result<PathBuf, BenchError> {
+pub fn this_binary() -> Result<PathBuf, BenchError> {
     std::env::current_exe().map_err(BenchError::io("finding this binary"))
 }
 
 /// If a server's log line says that it does not know a key, returns that part of the line.
-pub(crate) fn unknown_key_warning(line: &str) -> Option<String> {
+pub fn unknown_key_warning(line: &str) -> Option<String> {
     let (before, _) = line.split_once(&format!(" {UNKNOWN}"))?;
     Some(line[before.rfind(": ").map_or(0, |at| at + 2)..].to_owned())
 }
 
 /// Runs a command to its end, and returns its standard output. Fails unless it succeeds.
-pub(crate) fn output(command: &mut Command) -> Result<String, BenchError> {
+pub fn output(command: &mut Command) -> Result<String, BenchError> {
     let output = command.output().map_err(BenchError::io(format!("running {command:?}")))?;
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if !output.status.success() {
@@ -226,7 +226,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String, BenchError> {
 }
 
 /// Quotes a path for the shell.
-pub(crate) fn shown(path: &Path) -> String {
+pub fn shown(path: &Path) -> String {
     format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
 }
 

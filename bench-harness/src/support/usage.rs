@@ -46,7 +46,7 @@ pub(crate) fn cpu_time(pid: u32) -> Result<Duration, BenchError> {
 }
 
 /// The pids of a process's children. Not every kernel has `/proc/PID/task/TID/children`, so this reads all parents.
-pub(crate) fn children(parent: u32) -> Vec<u32> {
+pub fn children(parent: u32) -> Vec<u32> {
     let stats = all_processes().into_iter().flatten().flatten().filter_map(|process| process.stat().ok());
     stats.filter(|stat| stat.ppid as u32 == parent).map(|stat| stat.pid as u32).collect()
 }

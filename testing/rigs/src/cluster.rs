@@ -1,4 +1,4 @@
-//! `bench cluster`: injects faults into a group of three brokers, three controllers and two NameServers. Each node runs
+//! The cluster rig: injects faults into a group of three brokers, three controllers and two NameServers. Each node runs
 //! in its own network namespace on this machine. Nodes are killed, paused, partitioned, slowed down and replaced, their
 //! power is cut and their clocks are stepped. Producers and consumers record a history, which [`check`] verifies.
 //! [`workloads`] exercise all other state, which [`judge`] verifies. Requires root and iproute2; some faults also need
@@ -46,12 +46,8 @@ mod wait;
 mod workloads;
 
 use crate::model::ops::WIDE_SEEDS_FROM;
-use crate::on_executor;
-use crate::support::error::BenchError;
-use crate::support::peer::{mix, now_ms, query};
-use crate::support::process::catch_interrupts;
-use crate::support::starts::TIMER_WHEEL_BYTES;
-use crate::support::unlisted;
+use crate::starts::TIMER_WHEEL_BYTES;
+use crate::unlisted;
 pub(crate) use args::ClusterArgs;
 use args::Nemesis;
 use check::{Replica, Rules, check};
@@ -72,6 +68,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+use uringmq_bench::on_executor;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::{mix, now_ms, query};
+use uringmq_bench::support::process::catch_interrupts;
 use wait::RECOVERY_TIMEOUT;
 use workloads::Workloads;
 

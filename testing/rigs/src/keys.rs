@@ -1,8 +1,8 @@
 //! Asks a binary whether its broker knows the configuration keys of `--set`.
-use crate::support::error::BenchError;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
+use uringmq_bench::support::error::BenchError;
 
 /// Runs `broker -p` on a configuration of one line.
 fn print_config(bin: &Path, line: &str) -> Result<Output, BenchError> {

@@ -1,4 +1,4 @@
-//! Measures the bytes that each start of a broker reads, and judges them, for `bench model` and `bench cluster`.
+//! Measures the bytes that each start of a broker reads, and judges them, for both rigs.
 //!
 //! A start ends when the broker accepts requests. A change of role is a start too, in the same process. The broker logs
 //! how much it has read.

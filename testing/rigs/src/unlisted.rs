@@ -1,6 +1,6 @@
-//! Checks that every file of a store has a row in the store's table of files, for `bench model` and `bench cluster`.
-use crate::support::error::BenchError;
+//! Checks that every file of a store has a row in the store's table of files, for both rigs.
 use std::path::Path;
+use uringmq_bench::support::error::BenchError;
 use uringmq_store::store_files;
 
 /// Returns a violation if the store has other files.

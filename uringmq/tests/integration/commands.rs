@@ -395,9 +395,3 @@ fn doctor_reports_what_costs_latency_and_does_not_fail_for_it() {
         "{ran:?}"
     );
 }
-
-#[test]
-fn a_fault_test_refuses_a_misspelled_setting() {
-    let output = command("bench model --sequences 1 --set shards=1 --set flushDiskTyp=SYNC_FLUSH").run();
-    assert!(output.code == Some(2) && output.stderr.contains("flushDiskTyp is not a known key"), "{output:?}");
-}

@@ -1,17 +1,17 @@
-//! Before the load of `bench cluster` begins, gives the new group the store of an older one: its log no longer begins
+//! Before the load of the cluster rig begins, gives the new group the store of an older one: its log no longer begins
 //! at 0, and it has compacted files. If the seed has drawn an aged store, it also gets the idle queues and the settled
 //! log of [`crate::model::ageing`].
 use super::history::History;
 use super::layout::{AGED_QUEUE_FILE_BYTES, BROKERS};
 use super::nodes::{NodeId, Nodes, Role};
 use super::{payload, secrets, starts, wait};
-use crate::chaos::body::write_body;
 use crate::model::ageing::{Filler, has_expired_queue_file};
 use crate::model::subject::every_hour;
-use crate::support::error::BenchError;
-use crate::support::peer::topic_header;
 use std::net::SocketAddr;
 use std::ops::Range;
+use uringmq_bench::support::body::write_body;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::topic_header;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::topic::CreateTopic;
 

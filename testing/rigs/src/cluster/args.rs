@@ -1,4 +1,4 @@
-//! The flags of `bench cluster`.
+//! The flags of the cluster rig.
 use super::flaws::Flaw;
 use super::host_faults::{HostKind, PORTS, Victim};
 use super::nemesis::Kind;
@@ -13,7 +13,7 @@ use uringmq_config::typed::Unit;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ClusterArgs {
-    /// Binary that the nodes run; defaults to this one
+    /// Binary that the nodes run; defaults to the uringmq beside this program
     #[arg(long, value_name = "PATH")]
     pub(super) bin: Option<PathBuf>,
     /// Run three secured `uringmq node` processes that find each other by DNS, instead of separate servers; 15 s
@@ -90,7 +90,8 @@ pub(crate) struct ClusterArgs {
     /// Subnet of the nodes: the first three octets of a /24
     #[arg(long, default_value = "10.231.77", value_parser = subnet)]
     pub(super) subnet: Subnet,
-    /// Size of each node's disk in MiB, if disk faults or power cuts are selected; an aged store gets room for its past too
+    /// Size of each node's disk in MiB, if disk faults or power cuts are selected; an aged store gets room for its past
+    /// too
     #[arg(long, default_value_t = 1024, value_parser = Unit::MIB.within(256..=u32::MAX))]
     pub(super) disk_mib: u32,
     /// Whether the brokers have `replicateState=false`.

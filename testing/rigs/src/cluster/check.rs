@@ -1,4 +1,4 @@
-//! Checks the sends and pulls in the history of `bench cluster` against the final state of the replicas. The checker
+//! Checks the sends and pulls in the history of the cluster rig against the final state of the replicas. The checker
 //! sends no requests and reads no files. Its invariants:
 //!
 //! - The final master satisfies the rules of a [`Ledger`], and no consumer received an altered message.
@@ -10,8 +10,8 @@
 //!   in which it could not commit, because no broker was serving, counts as at most one second: slaves copy offsets
 //!   only from a master.
 use super::history::{Event, NO_EPOCH, Outcome};
-use crate::support::ledger::{Ledger, Queue};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use uringmq_bench::support::ledger::{Ledger, Queue};
 
 /// A gap between two offset commits counts as at most this long, so that an outage does not use up `window_ms`.
 const GAP_MAX_MS: i64 = 1000;

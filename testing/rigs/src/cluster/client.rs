@@ -1,12 +1,9 @@
-//! The producers and consumers of `bench cluster`. They behave like real clients: they find the master in the
+//! The producers and consumers of the cluster rig. They behave like real clients: they find the master in the
 //! NameServers' routes, and switch brokers when the master changes or rejects a request. Also contains the task that
 //! monitors the controllers. All run on one executor, outside the nodes' namespaces.
 use super::history::{Event, History, NO_EPOCH, Outcome};
 use super::nodes::GROUP_NAME;
 use super::payload;
-use crate::chaos::body::{id_of, write_body};
-use crate::support::error::BenchError;
-use crate::support::peer::{Caller, Outgoing, PullRequest, now_ms, number};
 use futures_lite::future::or;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -14,6 +11,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use uringmq_bench::support::body::{id_of, write_body};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::{Caller, Outgoing, PullRequest, now_ms, number};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, EpochCache};
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};

@@ -1,10 +1,10 @@
-//! A fault of `bench cluster`: steps the nodes' clocks, and verifies that each node has read the new time.
+//! A fault of the cluster rig: steps the nodes' clocks, and verifies that each node has read the new time.
 use super::nodes::{NodeId, Nodes, Role};
-use crate::on_executor;
-use crate::support::error::BenchError;
-use crate::support::peer::{Caller, now_ms};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use uringmq_bench::on_executor;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::{Caller, now_ms};
 use uringmq_proto::codes::request;
 
 /// Longest wait for a node to read its clock.

@@ -1,4 +1,4 @@
-//! For the faults of `bench cluster`: removes acknowledged records from the store of a killed broker, to simulate a
+//! For the faults of the cluster rig: removes acknowledged records from the store of a killed broker, to simulate a
 //! power failure or a lost disk.
 use std::fs::{self, File};
 use std::io;

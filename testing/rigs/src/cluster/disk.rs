@@ -1,14 +1,14 @@
-//! A small dedicated disk for one node of `bench cluster`: an ext4 image on a loop device, which can be filled up,
+//! A small dedicated disk for one node of the cluster rig: an ext4 image on a loop device, which can be filled up,
 //! throttled or powered off.
 use super::net::succeed;
 use super::wait;
-use crate::support::error::BenchError;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use uringmq_bench::support::error::BenchError;
 
 /// Name of the file that takes up all free space during a disk-full fault.
 const FILLER: &str = "filler";
@@ -34,8 +34,8 @@ struct Group {
 }
 
 impl Disk {
-    /// Creates an image of `mib` MiB next to `mount` and mounts it there, replacing any earlier mount. `mount` must be a
-    /// canonical path.
+    /// Creates an image of `mib` MiB next to `mount` and mounts it there, replacing any earlier mount. `mount` must be
+    /// a canonical path.
     pub(super) fn make(mount: &Path, mib: u32) -> Result<Disk, BenchError> {
         let disk = Disk::format(mount, mib)?;
         disk.attach()?;
@@ -210,7 +210,7 @@ pub(super) fn unmount(mount: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::skip::{Lack, skip};
+    use uringmq_bench::support::skip::{Lack, skip};
 
     /// Returns `None`, and reports the test as skipped, where no image can be mounted.
     fn disk_in(dir: &Path) -> Option<Disk> {

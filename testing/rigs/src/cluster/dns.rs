@@ -1,5 +1,5 @@
-//! The DNS server of `bench cluster --nodes`. It knows only the nodes' names, forwards nothing, and can be slow or
-//! silent for chosen hosts.
+//! The DNS server of `uringmq-rigs cluster --nodes`. It knows only the nodes' names, forwards nothing, and can be slow
+//! or silent for chosen hosts.
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};

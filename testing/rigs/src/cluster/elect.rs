@@ -1,12 +1,12 @@
-//! Operator-requested master elections in `bench cluster`. These call the controllers directly, because starting
+//! Operator-requested master elections in the cluster rig. These call the controllers directly, because starting
 //! `uringmq admin` would give a joining replica time to catch up.
 use super::history::History;
 use super::layout::BROKERS;
 use super::nodes::{GROUP_NAME, NodeId, Nodes};
 use super::{replace, secrets, wait};
 use crate::model::clients::{Fields, Link};
-use crate::support::error::BenchError;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember, ReplicasInfo};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;

@@ -1,4 +1,4 @@
-//! The *flaws* of `bench cluster`: faults that leave one node with a wrong file, setting, address or disk. The node is
+//! The *flaws* of the cluster rig: faults that leave one node with a wrong file, setting, address or disk. The node is
 //! then elected and read back. It must heal or say why it cannot, before the next fault begins.
 //!
 //! The rig ends other faults itself, whereas a flaw stays with the node. [`inject`] applies one, and [`trial`] judges

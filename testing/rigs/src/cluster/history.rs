@@ -1,16 +1,16 @@
-//! The history of a run of `bench cluster`: every send and its outcome, every pull, every consumer offset commit, every
+//! The history of a run of the cluster rig: every send and its outcome, every pull, every consumer offset commit, every
 //! fault and every observed master. Events are kept in memory for the checker, and written as JSON lines to a file that
 //! remains after the run.
 use super::operation::{Action, Operation, Workload};
 use super::payload::Originals;
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::sync::Mutex;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
 use uringmq_proto::record::Record;
 
 /// An entry in the history. Times are Unix milliseconds, and brokers are numbered from 0. In client events, `epoch` is

@@ -1,4 +1,4 @@
-//! The faults of `bench cluster` that need `--nodes`: what a firewall, a resolver or a dead machine does to one host.
+//! The faults of the cluster rig that need `--nodes`: what a firewall, a resolver or a dead machine does to one host.
 //! This module chooses them, and [`trial`] injects and judges them.
 //!
 //! A fault names its victim by what that host does, so a seed repeats its faults wherever the elections have ended.
@@ -189,8 +189,8 @@ impl Harm {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::peer::mix;
     use std::collections::BTreeSet;
+    use uringmq_bench::support::peer::mix;
 
     const ALL: Choices<'_> = Choices { ports: &PORTS, victims: &[] };
 

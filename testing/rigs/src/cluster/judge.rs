@@ -1,4 +1,4 @@
-//! Checks the operations that the workloads of `bench cluster` recorded. The checker sends no requests and reads no
+//! Checks the operations that the workloads of the cluster rig recorded. The checker sends no requests and reads no
 //! clock.
 //!
 //! A *workload* is a client that changes and reads one kind of state, such as topics or timers. Its operations are

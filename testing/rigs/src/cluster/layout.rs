@@ -1,4 +1,4 @@
-//! The brokers' settings that the seed of `bench cluster` draws: the number of shards, tiered storage, the
+//! The brokers' settings that the seed of the cluster rig draws: the number of shards, tiered storage, the
 //! acknowledgement mode and each [`Variation`].
 use super::rng::SeededRng;
 use crate::model::ops::AckMode;

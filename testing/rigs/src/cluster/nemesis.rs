@@ -1,4 +1,4 @@
-//! Chooses the faults of `bench cluster` from the seed: the kind, the target node and the duration.
+//! Chooses the faults of the cluster rig from the seed: the kind, the target node and the duration.
 use super::disk::Disk;
 use super::history::{History, Impact};
 use super::layout::BROKERS;
@@ -7,11 +7,11 @@ use super::nodes::{CLIENT_PORTS, CONTROLLERS, NodeId, Nodes, Role};
 use super::restart::{self, Loss};
 use super::rng::SeededRng;
 use super::{clocks, elect, power, replace, upgrade, wait};
-use crate::support::error::BenchError;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use std::fmt;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {

@@ -1,4 +1,4 @@
-//! Network namespaces for the nodes of `bench cluster`: a bridge on the host, where the clients run, and a link to each
+//! Network namespaces for the nodes of the cluster rig: a bridge on the host, where the clients run, and a link to each
 //! node's namespace.
 //!
 //! All neighbour entries are permanent. To block one direction, the entry is pointed at an unused MAC address. Packets
@@ -6,13 +6,13 @@
 //! needs neither netfilter nor netem.
 pub(super) mod firewall;
 
-use crate::support::error::BenchError;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
+use uringmq_bench::support::error::BenchError;
 
 /// Last byte of the host's address.
 pub(super) const HOST: u8 = 1;

@@ -1,4 +1,4 @@
-//! The nodes of `bench cluster`: three brokers of one group, three controllers and two NameServers. Each is a process
+//! The nodes of the cluster rig: three brokers of one group, three controllers and two NameServers. Each is a process
 //! in its own namespace.
 //!
 //! With `--nodes`, each broker's process is `uringmq node`. It also has the controller and the NameServer of its index,
@@ -8,10 +8,6 @@ use super::layout::{BROKERS, Layout};
 use super::net::Net;
 use super::site::{self, Site};
 use super::starts::{Launch, Starts};
-use crate::Clock;
-use crate::support::error::BenchError;
-use crate::support::process::{Server, shown};
-use crate::support::usage::children;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
@@ -20,6 +16,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
+use uringmq_bench::support::clock::Clock;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::process::{Server, shown};
+use uringmq_bench::support::usage::children;
 
 /// Lets other hosts reach a server without users.
 pub(super) const OPEN: &str = "bindAddress=0.0.0.0\n";

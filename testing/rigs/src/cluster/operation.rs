@@ -1,4 +1,4 @@
-//! What the workloads of `bench cluster` record in the history about each request that changes or reads state. The
+//! What the workloads of the cluster rig record in the history about each request that changes or reads state. The
 //! checkers in `judge` read these records after the run.
 use serde::Serialize;
 use std::fmt;

@@ -1,9 +1,9 @@
-//! The content of the messages that the producers of `bench cluster` send, and the check that a broker returns it
+//! The content of the messages that the producers of the cluster rig send, and the check that a broker returns it
 //! unaltered.
-use crate::chaos::body::{id_of, is_intact};
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Mutex;
+use uringmq_bench::support::body::{id_of, is_intact};
 use uringmq_proto::message::{self, push_property};
 use uringmq_proto::record::Record;
 
@@ -71,7 +71,7 @@ fn hash_without_body(record: &Record<'_>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::body::write_body;
+    use uringmq_bench::support::body::write_body;
 
     #[test]
     fn a_changed_body_property_or_field_is_an_alteration() {

@@ -1,7 +1,7 @@
-//! A fault of `bench cluster`: power cuts under whole nodes. A node loses its process, its shared memory and all that
+//! A fault of the cluster rig: power cuts under whole nodes. A node loses its process, its shared memory and all that
 //! its filesystem has not written to the disk.
 use super::nodes::{NodeId, Nodes};
-use crate::support::error::BenchError;
+use uringmq_bench::support::error::BenchError;
 
 /// Cuts the power of all `ids` at once. Their disks are mounted again, and the nodes are left stopped.
 pub(super) fn cut(nodes: &mut Nodes, ids: &[NodeId]) -> Result<(), BenchError> {

@@ -1,14 +1,10 @@
-//! Reads each replica's final state after all faults of `bench cluster` are healed: its messages (by pulls), its epochs
+//! Reads each replica's final state after all faults of the cluster rig are healed: its messages (by pulls), its epochs
 //! and its commit log bytes.
 use super::check::Replica;
 use super::client::{LIGHT_QUEUE, TOPIC};
 use super::history::History;
 use super::layout::BROKERS;
 use super::nodes::{NodeId, Nodes};
-use crate::on_executor;
-use crate::support::error::BenchError;
-use crate::support::ledger::{Ledger, Queue};
-use crate::support::peer::Caller;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -16,6 +12,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uringmq_bench::on_executor;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::ledger::{Ledger, Queue};
+use uringmq_bench::support::peer::Caller;
 use uringmq_proto::body::controller::EpochCache;
 use uringmq_proto::codes::request;
 use uringmq_runtime::Timer;

@@ -1,11 +1,11 @@
-//! Replaces controllers and brokers of `bench cluster` by the steps of docs/reference/controller.md, with
+//! Replaces controllers and brokers of the cluster rig by the steps of docs/reference/controller.md, with
 //! `uringmq admin`.
 use super::nodes::{GROUP_NAME, NodeId, Nodes, remove};
-use crate::support::error::BenchError;
 use serde_json::Value;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+use uringmq_bench::support::error::BenchError;
 
 /// How long a failing admin command is retried. A killed broker counts as alive until the leading controller has seen
 /// its connection close.

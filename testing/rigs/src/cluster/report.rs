@@ -1,4 +1,4 @@
-//! Prints the statistics of a run of `bench cluster`, from its history and the checkers' results.
+//! Prints the statistics of a run of the cluster rig, from its history and the checkers' results.
 use super::check::Verdict;
 use super::history::{Event, Outcome};
 use super::judge::Findings;
@@ -164,7 +164,7 @@ fn losses(verdict: &Verdict, changes: &[Change]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::cluster::history::Impact;
+    use crate::cluster::history::Impact;
 
     #[test]
     fn the_time_to_a_new_master_ends_with_another_brokers_acknowledgement() {

@@ -1,10 +1,10 @@
-//! The restarts among the faults of `bench cluster` that involve more than one node or more than one step.
+//! The restarts among the faults of the cluster rig that involve more than one node or more than one step.
 use super::history::History;
 use super::layout::BROKERS;
 use super::nodes::{NodeId, Nodes, Role};
 use super::{damage, wait};
-use crate::support::error::BenchError;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
 
 /// The data that a killed broker loses before it restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

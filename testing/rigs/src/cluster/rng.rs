@@ -1,6 +1,6 @@
-//! The pseudo-random numbers of `bench cluster`. A printed seed repeats its faults only as long as the same draws are
+//! The pseudo-random numbers of the cluster rig. A printed seed repeats its faults only as long as the same draws are
 //! made in the same order.
-use crate::support::peer::mix;
+use uringmq_bench::support::peer::mix;
 
 pub(super) struct SeededRng(pub(super) u64);
 

@@ -1,9 +1,9 @@
-//! The passwords of a run of `bench cluster`, and a check that they do not leak into the brokers' commit logs.
-use crate::support::error::BenchError;
+//! The passwords of a run of the cluster rig, and a check that they do not leak into the brokers' commit logs.
 use serde_json::json;
 use std::fmt::Display;
 use std::path::Path;
 use std::{fs, io};
+use uringmq_bench::support::error::BenchError;
 use uringmq_security::signature::Credentials;
 
 /// Every password begins with this, and no message contains it.

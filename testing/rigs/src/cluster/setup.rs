@@ -1,4 +1,4 @@
-//! Prepares the machine for a run of `bench cluster`: its directory, its network, and the nodes' disks and
+//! Prepares the machine for a run of the cluster rig: its directory, its network, and the nodes' disks and
 //! configuration files.
 use super::args::ClusterArgs;
 use super::disk::{self, Disk};
@@ -9,13 +9,13 @@ use super::nodes::{NodeId, Nodes, OldRelease, Role, SECOND_DIR, SPARE_HOSTS, Set
 use super::rng::SeededRng;
 use super::site::{SITE_DIR, Site};
 use super::{ageing, flaws, secrets, workloads};
+use crate::keys::check_known;
 use crate::model::ops::WIDE_SEEDS_FROM;
-use crate::support::error::BenchError;
-use crate::support::keys::check_known;
-use crate::support::login;
-use crate::support::peer::mix;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::login;
+use uringmq_bench::support::peer::mix;
 
 pub(super) const HISTORY: &str = "history.jsonl";
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -30,10 +30,7 @@ pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError
         return Err(BenchError::Process("--async allows losses, but a fault in --nemesis allows none".to_owned()));
     }
     let dir = absolute(&args.dir)?;
-    let bin = match &args.bin {
-        Some(bin) => absolute(bin)?,
-        None => std::env::current_exe().map_err(BenchError::io("finding this binary"))?,
-    };
+    let bin = crate::binary::under_test("--bin", args.bin.as_deref())?;
     check_known(&bin, &args.set)?;
     let old = args.upgrade_from.as_deref().map(old_release).transpose()?;
     let net = make_net(args)?;

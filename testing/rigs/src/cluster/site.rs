@@ -1,15 +1,15 @@
-//! What `--nodes` adds to a run of `bench cluster`: the hosts' names, their DNS server, and the files of
+//! What `--nodes` adds to a run of the cluster rig: the hosts' names, their DNS server, and the files of
 //! `uringmq admin secure`.
 use super::dns::Dns;
 use super::layout::BROKERS;
 use super::net::{HOST, Net};
 use super::secrets;
-use crate::support::error::BenchError;
-use crate::support::process::{output, shown};
 use std::fs;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::process::{output, shown};
 
 pub(super) const SITE_DIR: &str = "nodes-site";
 const DNS_PORT: u16 = 53;
@@ -52,7 +52,8 @@ impl Site {
         write("nsswitch.conf", "hosts: files dns\n")
     }
 
-    /// A shell command's prefix, after which it resolves names at this site's server. Only that command sees the mounts.
+    /// A shell command's prefix, after which it resolves names at this site's server. Only that command sees the
+    /// mounts.
     pub(super) fn with_resolver(&self) -> String {
         let script = r#"for f in resolv.conf nsswitch.conf; do mount --bind "$0/$f" /etc/$f || exit; done; exec "$@""#;
         format!("unshare --mount sh -c '{script}' {}", shown(&self.dir))

@@ -1,11 +1,8 @@
-//! Checks for `bench cluster` that a broker's start does not read more as its store grows. A thread follows the log
+//! Checks for the cluster rig that a broker's start does not read more as its store grows. A thread follows the log
 //! output of each broker process, and compares what each start and each change of role has read with a [`Bound`]. A
 //! broker that the current fault has damaged is exempt.
 use super::operation::time_of_day;
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
-use crate::support::process::Server;
-use crate::support::starts::{Bound, Meter, Start, Tally};
+use crate::starts::{Bound, Meter, Start, Tally};
 use flume::RecvTimeoutError;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
@@ -13,6 +10,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
+use uringmq_bench::support::process::Server;
 
 /// The workloads' open pops, transactions and changes of state lie among the messages of the last seconds.
 pub(super) const ALLOWANCE_BYTES: u64 = 16 << 20;

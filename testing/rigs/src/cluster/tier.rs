@@ -1,8 +1,8 @@
-//! Checks the group's tier after the last fault of `bench cluster`, if the run has tiered storage.
+//! Checks the group's tier after the last fault of the cluster rig, if the run has tiered storage.
 use super::{secrets, wait};
 use crate::model::clients::Link;
-use crate::support::error::BenchError;
 use std::net::SocketAddr;
+use uringmq_bench::support::error::BenchError;
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::codes::request;
 

@@ -1,9 +1,9 @@
-//! `bench cluster --upgrade-from`: upgrades a cluster under load, by the steps of docs/operate/upgrade.md.
+//! `uringmq-rigs cluster --upgrade-from`: upgrades a cluster under load, by the steps of docs/operate/upgrade.md.
 use super::history::History;
 use super::nodes::{NodeId, Nodes};
 use super::{elect, wait};
-use crate::support::error::BenchError;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
 
 /// How long the group serves after each step.
 const PAUSE: Duration = Duration::from_secs(4);

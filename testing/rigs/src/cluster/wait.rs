@@ -1,12 +1,12 @@
-//! Polling helpers for the main thread of `bench cluster`, which injects the faults. Each wait has a timeout, and fails
+//! Polling helpers for the main thread of the cluster rig, which injects the faults. Each wait has a timeout, and fails
 //! on SIGINT or SIGTERM.
 use super::history::{ClusterState, History};
 use super::layout::BROKERS;
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
-use crate::support::process::check_interrupt;
 use std::thread;
 use std::time::{Duration, Instant};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
+use uringmq_bench::support::process::check_interrupt;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest wait for all brokers to be in sync and serving, apart from the time for copying the log.

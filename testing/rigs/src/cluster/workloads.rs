@@ -1,4 +1,4 @@
-//! The *workloads* of `bench cluster`: clients that change and read every kind of broker state, each on its own thread.
+//! The *workloads* of the cluster rig: clients that change and read every kind of broker state, each on its own thread.
 //! They only record their observations, which `judge` checks afterwards.
 mod groups;
 mod inbox;
@@ -18,7 +18,6 @@ use super::history::History;
 use super::operation::Workload;
 use super::wait;
 use crate::model::subject::DELAY_LEVEL_MS;
-use crate::support::error::BenchError;
 use keys::Keys;
 use session::Session;
 use std::net::SocketAddr;
@@ -26,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+use uringmq_bench::support::error::BenchError;
 
 /// Minimum duration of the final drain: long enough to see a wrong delivery of the last recalled timer or acknowledged
 /// pop.

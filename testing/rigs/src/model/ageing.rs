@@ -1,16 +1,16 @@
-//! Gives a new store the past of an old one, for `bench model` and `bench cluster`.
+//! Gives a new store the past of an old one, for both rigs.
 //!
 //! Two queues are busy for more than one queue file. The rig then lets those segments expire. A long stretch of log
 //! follows in which nothing waits. One of the queues stays idle, and the other gets a message at the very end.
 //!
 //! That stretch is the *settled log*. A start has no reason to read it, so one that does exceeds the bound in
-//! [`crate::support::starts`].
+//! [`crate::starts`].
 use super::clients::{Fields, Link};
-use crate::support::error::BenchError;
-use crate::support::peer::{Outgoing, topic_header};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::{Outgoing, topic_header};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::{parse_offset_id, prop, push_property};

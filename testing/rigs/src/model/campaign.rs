@@ -1,4 +1,4 @@
-//! The main loop of `bench model`: runs many operation sequences in parallel, shrinks those that fail, and prints the
+//! The main loop of the model rig: runs many operation sequences in parallel, shrinks those that fail, and prints the
 //! results.
 //!
 //! A *job* is a thread that runs one sequence after another, each on a new broker. A run of a sequence has two layers
@@ -8,12 +8,12 @@ use super::reference::Symptom;
 use super::run::{self, Failure, Options, Outcome};
 use super::subject::Subject;
 use super::{generate, shrink};
-use crate::support::error::BenchError;
-use crate::support::starts::Tally;
+use crate::starts::Tally;
 use clap::Args;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use uringmq_bench::support::error::BenchError;
 use uringmq_config::typed::Unit;
 
 /// A sequence is rerun after a timeout, and counts as a failure after this many runs.
@@ -127,7 +127,7 @@ impl<'a> Campaign<'a> {
         for (seed, failure) in failures.iter().take(to_shorten) {
             let shortened = self.shorten(failure)?;
             let Failure { fault, sequence } = shortened.as_ref().unwrap_or(failure);
-            println!("FAILED seed {seed}: {fault}\n  uringmq bench model --replay '{sequence}'");
+            println!("FAILED seed {seed}: {fault}\n  uringmq-rigs model --replay '{sequence}'");
         }
         println!("timeouts retried: {}", self.retries.load(Relaxed));
         println!("{} passed, {} failed", count - failures.len(), failures.len());

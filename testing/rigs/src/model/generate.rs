@@ -1,4 +1,4 @@
-//! Generates an operation sequence of `bench model` from a seed. Each seed enables a random subset of the topics,
+//! Generates an operation sequence of the model rig from a seed. Each seed enables a random subset of the topics,
 //! consumer modes, filters, send kinds and disruptions. The enabled features then interact often, and a bug in one
 //! feature does not hide bugs in the others.
 //!

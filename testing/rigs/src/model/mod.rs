@@ -1,10 +1,10 @@
-//! `uringmq bench model`: drives real brokers with random sequences of operations, and compares what each group
+//! `uringmq-rigs model`: drives real brokers with random sequences of operations, and compares what each group
 //! receives with a reference model.
 //!
 //! A seed becomes a *sequence* of operations ([`generate`], [`ops`]). [`run`] performs them one at a time, with
 //! [`clients`], on a new broker ([`subject`]). It reports all that the clients see to the `reference` model, which
 //! fails on what a correct broker could not have done. [`campaign`] runs many sequences at once, and [`shrink`]
-//! shortens one that fails. `bench cluster` borrows parts of the clients, the reference model and [`ageing`].
+//! shortens one that fails. The cluster rig borrows parts of the clients, the reference model and [`ageing`].
 //!
 //! The modules are layers, listed from the lowest.
 mod time;
@@ -30,14 +30,14 @@ pub(crate) mod campaign;
 #[cfg(test)]
 mod tests;
 
-use crate::support::error::BenchError;
-use crate::support::keys;
-use crate::support::process::catch_interrupts;
+use crate::keys;
 use campaign::{Campaign, Plan, SubjectFactory};
 use clap::Args;
 use procfs::{Current, Meminfo};
 use std::path::PathBuf;
 use subject::{Ports, Standalone};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::process::catch_interrupts;
 use uringmq_runtime::{Backend, locked_memory};
 
 /// A sequence mostly waits for timers and invisible times.
@@ -50,7 +50,7 @@ const JOB_EXECUTORS: usize = 18;
 
 #[derive(Args, Debug)]
 pub(crate) struct ModelArgs {
-    /// The uringmq binary to test [default: this one]
+    /// The uringmq binary to test [default: the one beside this program]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Where the stores are created, and removed afterwards [default: the temporary directory]
@@ -75,7 +75,7 @@ fn default_jobs() -> usize {
     let available_bytes = Meminfo::current().ok().and_then(|memory| memory.mem_available).unwrap_or(0);
     let by_memory = (available_bytes / 1024) as usize / JOB_MEMORY_KIB;
     let most = by_cores.min(by_memory).clamp(1, DEFAULT_JOBS_MAX);
-    let backend = crate::on_executor(None, || async { Ok(Backend::current()) });
+    let backend = uringmq_bench::on_executor(None, || async { Ok(Backend::current()) });
     if matches!(backend, Ok(Backend::Epoll)) {
         return most;
     }
@@ -85,8 +85,7 @@ fn default_jobs() -> usize {
 }
 
 pub(crate) fn main(args: ModelArgs) -> Result<(), BenchError> {
-    let binary = args.binary.map_or_else(std::env::current_exe, std::fs::canonicalize);
-    let binary = &binary.map_err(BenchError::io("--binary"))?;
+    let binary = &crate::binary::under_test("--binary", args.binary.as_deref())?;
     let set = &args.set;
     keys::check_known(binary, set)?;
     let dir = &args.dir.unwrap_or_else(std::env::temp_dir);

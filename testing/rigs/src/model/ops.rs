@@ -1,4 +1,4 @@
-//! The operations of a sequence of `bench model`, and their text form, which a failure prints and `--replay` reads. An
+//! The operations of a sequence of the model rig, and their text form, which a failure prints and `--replay` reads. An
 //! operation on something that does not exist is skipped, so every subsequence is valid too.
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;

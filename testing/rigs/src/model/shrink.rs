@@ -1,4 +1,4 @@
-//! Shrinks a failing sequence of `bench model` by leaving out operations. A trial spends seconds waiting, so trials are
+//! Shrinks a failing sequence of the model rig by leaving out operations. A trial spends seconds waiting, so trials are
 //! batched to run in parallel.
 use super::ops::{Op, Sequence};
 use std::collections::HashSet;

@@ -1,11 +1,7 @@
-//! The broker that `bench model` tests. Clients and sequences know only the trait, so a replicated group can take the
+//! The broker that the model rig tests. Clients and sequences know only the trait, so a replicated group can take the
 //! place of the single broker: its `stop` ends the master, and its `start` returns the addresses of the next one.
 use super::ops::{AckMode, Storage};
-use crate::support::clock::Clock;
-use crate::support::error::BenchError;
-use crate::support::ports::free_port;
-use crate::support::process::{Server, check_interrupt, shown};
-use crate::support::starts::{Meter, Start};
+use crate::starts::{Meter, Start};
 use nix::sys::signal::Signal;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -13,6 +9,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::{Duration, SystemTime};
+use uringmq_bench::support::clock::Clock;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::ports::free_port;
+use uringmq_bench::support::process::{Server, check_interrupt, shown};
 
 pub(crate) const BROKER_NAME: &str = "broker-a";
 pub(crate) const SEGMENT_BYTES: u64 = 256 << 10;
@@ -233,7 +233,7 @@ impl Subject for Standalone {
     }
 
     fn unlisted_files(&self) -> Result<Option<String>, BenchError> {
-        crate::support::unlisted::files(&self.dir.join("store"))
+        crate::unlisted::files(&self.dir.join("store"))
     }
 
     fn install_clock(&mut self) {

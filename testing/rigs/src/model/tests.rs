@@ -1,4 +1,4 @@
-//! Tests which failures a campaign of `bench model` retries, against a mock broker.
+//! Tests which failures a campaign of the model rig retries, against a mock broker.
 //!
 //! A *campaign* runs many sequences of operations, each on a new broker, its *subject*. An overloaded machine can cause
 //! a timeout, so a sequence that timed out gets further attempts. Any other failure counts at once.
@@ -6,7 +6,7 @@ use super::ops::Storage;
 use super::reference::Symptom;
 use super::subject::{Addresses, Subject};
 use super::*;
-use crate::support::starts::Start;
+use crate::starts::Start;
 use clap::{Command, FromArgMatches};
 use std::io::{self, Write};
 use std::net::TcpListener;

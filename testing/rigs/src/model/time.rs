@@ -1,4 +1,4 @@
-//! The clock by which a run of `bench model` is judged. No step of a wall clock moves it.
+//! The clock by which a run of the model rig is judged. No step of a wall clock moves it.
 use std::sync::LazyLock;
 use std::time::Instant;
 

@@ -168,7 +168,9 @@ fn assert_served(file: &str, observe: fn(&Site) -> Names) {
 #[test]
 fn released_flags_remain() {
     record("flags.txt", |binary| flags(binary, "uringmq"));
-    assert_eq!(missing("flags.txt", &flags(binary().as_ref(), "uringmq")), [""; 0]);
+    let missing = BTreeSet::from_iter(missing("flags.txt", &flags(binary().as_ref(), "uringmq")));
+    // These two test only UringMQ itself, and are subcommands of `uringmq-rigs`.
+    assert_eq!(Vec::from_iter(missing), ["uringmq bench cluster", "uringmq bench model"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests the message checker of `bench cluster` on constructed histories, each with one kind of violation.
+//! Tests the message checker of the cluster rig on constructed histories, each with one kind of violation.
 use super::*;
 
 const ALL_ACK: Rules = Rules { nothing_lost: true, window_ms: 15_000 };

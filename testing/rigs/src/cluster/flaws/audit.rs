@@ -1,17 +1,17 @@
-//! After `bench cluster` has given a node a flaw, such as a damaged file, reads every acknowledged message back from
+//! After the cluster rig has given a node a flaw, such as a damaged file, reads every acknowledged message back from
 //! one broker, as a new consumer with a tag filter would.
 //!
 //! An [`Audit`] forgets each message that it has read, so a repeated [`Audit::read`] resumes where the last one failed.
-use crate::chaos::cluster::ageing::{COMPACTED_IDS, COMPACTED_TOPIC};
-use crate::chaos::cluster::client::TOPIC;
-use crate::chaos::cluster::history::History;
-use crate::chaos::cluster::{payload, secrets};
+use crate::cluster::ageing::{COMPACTED_IDS, COMPACTED_TOPIC};
+use crate::cluster::client::TOPIC;
+use crate::cluster::history::History;
+use crate::cluster::{payload, secrets};
 use crate::model::clients::{Link, field, records, refusal};
-use crate::support::error::BenchError;
-use crate::support::peer::PullRequest;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::PullRequest;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::pull::PullMessage;
 

@@ -1,6 +1,6 @@
-//! The flaws of `bench cluster` that concern files. Draws one file from a listing of a store, and harms it. No file is
+//! The flaws of the cluster rig that concern files. Draws one file from a listing of a store, and harms it. No file is
 //! known by name, so new ones are covered too.
-use crate::chaos::cluster::rng::SeededRng;
+use crate::cluster::rng::SeededRng;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Gives one node of `bench cluster` its flaw: a wrong file, setting, address or disk. The node runs afterwards, unless
+//! Gives one node of the cluster rig its flaw: a wrong file, setting, address or disk. The node runs afterwards, unless
 //! it has exited by itself.
 //!
 //! [`super::trial`] calls this, and then judges the node. If the node exits, its error must contain one of the *clues*
@@ -6,18 +6,18 @@
 use super::Flaw;
 use super::files::{self, Harm};
 use super::second_group::{BROKER_HOST, SecondGroup};
-use crate::chaos::cluster::history::{Event, History};
-use crate::chaos::cluster::layout::BROKERS;
-use crate::chaos::cluster::net::{HOST, succeed};
-use crate::chaos::cluster::nodes::{CONTROLLERS, GROUP_NAME, NodeId, Nodes, Role, remove};
-use crate::chaos::cluster::rng::SeededRng;
-use crate::chaos::cluster::{elect, wait};
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
+use crate::cluster::history::{Event, History};
+use crate::cluster::layout::BROKERS;
+use crate::cluster::net::{HOST, succeed};
+use crate::cluster::nodes::{CONTROLLERS, GROUP_NAME, NodeId, Nodes, Role, remove};
+use crate::cluster::rng::SeededRng;
+use crate::cluster::{elect, wait};
 use nix::sys::signal::Signal;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
 
 /// Time for several rounds of retention.
 pub(super) const RETENTION_ACTS: Duration = Duration::from_millis(1500);

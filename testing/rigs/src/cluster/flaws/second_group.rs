@@ -1,12 +1,12 @@
-//! For the flaw `swap-address` of `bench cluster`, a second group: one broker with a controller of its own, and the
+//! For the flaw `swap-address` of the cluster rig, a second group: one broker with a controller of its own, and the
 //! same users as the first.
-use crate::chaos::cluster::nodes::{BROKER_PORT, CONTROLLER_PORT, Nodes, OPEN, Role, SECOND_DIR, SPARE_HOSTS, remove};
-use crate::chaos::cluster::{ageing, secrets, wait};
-use crate::support::error::BenchError;
-use crate::support::process::Server;
+use crate::cluster::nodes::{BROKER_PORT, CONTROLLER_PORT, Nodes, OPEN, Role, SECOND_DIR, SPARE_HOSTS, remove};
+use crate::cluster::{ageing, secrets, wait};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::process::Server;
 
 pub(super) const BROKER_HOST: u8 = SPARE_HOSTS[0];
 const CONTROLLER_HOST: u8 = SPARE_HOSTS[1];

@@ -1,7 +1,7 @@
-//! What a node of `bench cluster` says about itself: its findings, and the error with which it exits. A node that
+//! What a node of the cluster rig says about itself: its findings, and the error with which it exits. A node that
 //! cannot heal from a flaw, such as a damaged file, passes its trial only if it says why in one of these ways.
-use crate::chaos::cluster::nodes::{NodeId, Nodes};
-use crate::chaos::cluster::secrets;
+use crate::cluster::nodes::{NodeId, Nodes};
+use crate::cluster::secrets;
 use crate::model::clients::Link;
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom};

@@ -1,4 +1,4 @@
-//! Follows a node to which `bench cluster` has given a flaw, such as a damaged file, and counts the outcomes.
+//! Follows a node to which the cluster rig has given a flaw, such as a damaged file, and counts the outcomes.
 //!
 //! Such a *trial* has four outcomes. The node has *healed* by itself, has *reported* a problem, or has *exited* with an
 //! error that names the cause. Anything else is a violation, and so is a long outage of the group. Unless the node has
@@ -8,16 +8,16 @@ use super::Flaw;
 use super::audit::Audit;
 use super::inject::{Injection, RETENTION_ACTS, copy_store};
 use super::symptoms::{self, LogTail};
-use crate::chaos::cluster::history::{Event, History, Impact};
-use crate::chaos::cluster::layout::BROKERS;
-use crate::chaos::cluster::nodes::{NodeId, Nodes, Role};
-use crate::chaos::cluster::operation::time_of_day;
-use crate::chaos::cluster::rng::SeededRng;
-use crate::chaos::cluster::{elect, readback, replace, wait};
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
+use crate::cluster::history::{Event, History, Impact};
+use crate::cluster::layout::BROKERS;
+use crate::cluster::nodes::{NodeId, Nodes, Role};
+use crate::cluster::operation::time_of_day;
+use crate::cluster::rng::SeededRng;
+use crate::cluster::{elect, readback, replace, wait};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A node that still reports a problem after this long is replaced.
@@ -44,15 +44,15 @@ impl From<BenchError> for Unhealed {
 }
 
 #[derive(Default)]
-pub(in crate::chaos::cluster) struct Trials {
+pub(in crate::cluster) struct Trials {
     /// How often each flaw had each outcome.
     counts: BTreeMap<&'static str, BTreeMap<&'static str, u32>>,
-    pub(in crate::chaos::cluster) violations: Vec<String>,
+    pub(in crate::cluster) violations: Vec<String>,
 }
 
 impl Trials {
     /// Injects one flaw. Fails if the group is not whole afterwards, even with the node replaced.
-    pub(in crate::chaos::cluster) fn run(
+    pub(in crate::cluster) fn run(
         &mut self,
         flaw: Flaw,
         nodes: &mut Nodes,
@@ -105,7 +105,7 @@ impl Trials {
         })
     }
 
-    pub(in crate::chaos::cluster) fn print(&self) {
+    pub(in crate::cluster) fn print(&self) {
         for (flaw, outcomes) in &self.counts {
             let counts = Vec::from_iter(outcomes.iter().map(|(outcome, count)| format!("{count} {outcome}")));
             println!("{flaw}: {}", counts.join(", "));

@@ -1,14 +1,14 @@
-//! `bench cluster --nodes --nemesis busy`: lets a sound group serve beside two busy loops, and checks that nobody is
-//! elected.
-use crate::chaos::cluster::history::History;
-use crate::chaos::cluster::nodes::{CONTROLLERS, NodeId, Nodes};
-use crate::chaos::cluster::{secrets, wait};
-use crate::support::error::BenchError;
+//! `uringmq-rigs cluster --nodes --nemesis busy`: lets a sound group serve beside two busy loops, and checks that
+//! nobody is elected.
+use crate::cluster::history::History;
+use crate::cluster::nodes::{CONTROLLERS, NodeId, Nodes};
+use crate::cluster::{secrets, wait};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 use ureq::Agent;
+use uringmq_bench::support::error::BenchError;
 
 const LOOPS: usize = 2;
 const CONTROLLER_METRICS_PORT: u16 = 5558;

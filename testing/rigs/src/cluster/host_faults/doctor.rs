@@ -1,11 +1,11 @@
-//! For `bench cluster --nodes`: runs the `doctor` of the nodes' binary where the clients are, and judges what it
+//! For `uringmq-rigs cluster --nodes`: runs the `doctor` of the nodes' binary where the clients are, and judges what it
 //! prints.
-use crate::chaos::cluster::nodes::{NAMESRV_PORT, Nodes};
-use crate::chaos::cluster::{site, wait};
-use crate::support::error::BenchError;
-use crate::support::process::shown;
+use crate::cluster::nodes::{NAMESRV_PORT, Nodes};
+use crate::cluster::{site, wait};
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::process::shown;
 
 /// The ports that nodes use among themselves, or that `doctor` calls. It need not notice that another is closed.
 pub(super) const WATCHED_PORTS: [u16; 4] = [9876, 9877, 10911, 10912];

@@ -1,15 +1,15 @@
-//! Finds the host that a fault of `bench cluster --nodes` is meant for, and moves the master if no host has those
-//! roles.
+//! Finds the host that a fault of `uringmq-rigs cluster --nodes` is meant for, and moves the master if no host has
+//! those roles.
 //!
 //! A [`Victim`] names a host by two roles: whether its broker is the master, and whether its controller is the leader.
 //! Only the master can be moved by a request.
 use super::Victim;
-use crate::chaos::cluster::history::{Event, History, Impact};
-use crate::chaos::cluster::layout::BROKERS;
-use crate::chaos::cluster::nodes::{NodeId, Nodes};
-use crate::chaos::cluster::{elect, wait};
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
+use crate::cluster::history::{Event, History, Impact};
+use crate::cluster::layout::BROKERS;
+use crate::cluster::nodes::{NodeId, Nodes};
+use crate::cluster::{elect, wait};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
 
 /// One election is enough, unless the controllers elect another leader meanwhile.
 const ATTEMPTS_MAX: usize = 4;

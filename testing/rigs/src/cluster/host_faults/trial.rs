@@ -1,19 +1,19 @@
-//! Injects the faults of one host in `bench cluster --nodes`, and judges each: the group serves, `doctor` names a
-//! closed port, and the node returns by itself. Lost messages are found by the checks at the end of the run.
+//! Injects the faults of one host in `uringmq-rigs cluster --nodes`, and judges each: the group serves, `doctor` names
+//! a closed port, and the node returns by itself. Lost messages are found by the checks at the end of the run.
 use super::{Choices, Harm, HostKind, Victim, busy, choose, doctor, roles};
-use crate::chaos::cluster::dns::Trouble;
-use crate::chaos::cluster::history::{Event, History, Impact};
-use crate::chaos::cluster::layout::BROKERS;
-use crate::chaos::cluster::net::{Cut, HOST};
-use crate::chaos::cluster::nodes::{NodeId, Nodes};
-use crate::chaos::cluster::operation::time_of_day;
-use crate::chaos::cluster::report::quantile;
-use crate::chaos::cluster::rng::SeededRng;
-use crate::chaos::cluster::{elect, site, wait};
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
+use crate::cluster::dns::Trouble;
+use crate::cluster::history::{Event, History, Impact};
+use crate::cluster::layout::BROKERS;
+use crate::cluster::net::{Cut, HOST};
+use crate::cluster::nodes::{NodeId, Nodes};
+use crate::cluster::operation::time_of_day;
+use crate::cluster::report::quantile;
+use crate::cluster::rng::SeededRng;
+use crate::cluster::{elect, site, wait};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
 
 /// With two sound nodes, a pause of sends this long is a violation.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -26,21 +26,21 @@ const DOCTOR_WITHIN: Duration = Duration::from_secs(20);
 const CALM: Duration = Duration::from_secs(2);
 
 /// Returns a violation if sends have paused for too long.
-pub(in crate::chaos::cluster) fn judge_pause(pause_ms: i64) -> Option<String> {
+pub(in crate::cluster) fn judge_pause(pause_ms: i64) -> Option<String> {
     (pause_ms >= PAUSE_MAX.as_millis() as i64)
         .then(|| format!("no send was acknowledged for {pause_ms} ms, though two nodes were sound"))
 }
 
 #[derive(Default)]
-pub(in crate::chaos::cluster) struct HostTrials {
+pub(in crate::cluster) struct HostTrials {
     /// The longest pause of sends during each fault, by its kind and victim.
     pauses_ms: BTreeMap<(&'static str, Victim), Vec<i64>>,
-    pub(in crate::chaos::cluster) violations: Vec<String>,
+    pub(in crate::cluster) violations: Vec<String>,
 }
 
 impl HostTrials {
     /// Runs one turn of `kind`. Fails if the group is not whole after a fault.
-    pub(in crate::chaos::cluster) fn run(
+    pub(in crate::cluster) fn run(
         &mut self,
         kind: HostKind,
         choices: &Choices<'_>,
@@ -60,7 +60,7 @@ impl HostTrials {
         Ok(())
     }
 
-    pub(in crate::chaos::cluster) fn run_busy(
+    pub(in crate::cluster) fn run_busy(
         &mut self,
         nodes: &Nodes,
         history: &History,
@@ -117,7 +117,7 @@ impl HostTrials {
         self.pauses_ms.iter().filter(|((of, _), _)| *of == kind).flat_map(|(_, pauses)| pauses).copied().collect()
     }
 
-    pub(in crate::chaos::cluster) fn print(&self) {
+    pub(in crate::cluster) fn print(&self) {
         let print = |what: &str, mut pauses_ms: Vec<i64>| {
             pauses_ms.sort_unstable();
             let [median, max] = [0.5, 1.0].map(|share| quantile(&pauses_ms, share));

@@ -1,8 +1,8 @@
-//! Checks for `bench cluster` that each timer, delayed or transactional message reaches its topic exactly once or
+//! Checks for the cluster rig that each timer, delayed or transactional message reaches its topic exactly once or
 //! never, as the reference model requires.
 use super::timeline::Timeline;
 use super::{Judge, ToleratedAnomaly};
-use crate::chaos::cluster::operation::{Action, Operation, Workload};
+use crate::cluster::operation::{Action, Operation, Workload};
 use crate::model::ops::Topic;
 use crate::model::reference::{Entry, Fault, Model, Promise, Symptom};
 

@@ -1,4 +1,4 @@
-//! Checks for `bench cluster` that each read of a key returns its last acknowledged value, or that of a later
+//! Checks for the cluster rig that each read of a key returns its last acknowledged value, or that of a later
 //! indeterminate change. A read does not prove a value durable, because a master shows changes before its slaves have
 //! them.
 //!
@@ -6,7 +6,7 @@
 //! acknowledged, and so may or may not have taken effect.
 use super::timeline::Timeline;
 use super::{Judge, ToleratedAnomaly};
-use crate::chaos::cluster::operation::{ABSENT, Action, Operation, RESET_PENDING, Workload};
+use crate::cluster::operation::{ABSENT, Action, Operation, RESET_PENDING, Workload};
 
 pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {
     let mut possible = vec![ABSENT];
@@ -54,8 +54,8 @@ fn is_unpolled(timeline: &Timeline<'_>, earlier: &[&Operation], read: &Operation
     false
 }
 
-/// A user's value without the result of its trial send. During a failover, another broker than the one that was read may
-/// judge that send, and polling lets their users differ.
+/// A user's value without the result of its trial send. During a failover, another broker than the one that was read
+/// may judge that send, and polling lets their users differ.
 fn stored(value: &str) -> &str {
     value.strip_suffix(", can send").or_else(|| value.strip_suffix(", cannot send")).unwrap_or(value)
 }

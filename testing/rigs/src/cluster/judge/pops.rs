@@ -1,7 +1,7 @@
-//! Checks for `bench cluster` that a popped message is redelivered until it is acknowledged, but never while invisible
+//! Checks for the cluster rig that a popped message is redelivered until it is acknowledged, but never while invisible
 //! or after the acknowledgement. The reference model cannot check this, because it needs the response to every pop.
 use super::{Judge, ToleratedAnomaly};
-use crate::chaos::cluster::operation::{Action, Operation, RETRY, Workload};
+use crate::cluster::operation::{Action, Operation, RETRY, Workload};
 use crate::model::reference::CLOCK_SLACK_MS;
 use std::collections::BTreeMap;
 

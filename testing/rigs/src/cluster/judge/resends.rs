@@ -1,7 +1,7 @@
-//! Checks for `bench cluster` that a resent message is stored once, where every response says it is. No fault excuses a
+//! Checks for the cluster rig that a resent message is stored once, where every response says it is. No fault excuses a
 //! violation.
 use super::Judge;
-use crate::chaos::cluster::operation::{Action, Operation};
+use crate::cluster::operation::{Action, Operation};
 
 /// Checks the history of one message.
 pub(super) fn check(judge: &mut Judge<'_>, history: &[&Operation]) {

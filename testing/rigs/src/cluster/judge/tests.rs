@@ -1,10 +1,10 @@
-//! Tests the workload checkers of `bench cluster` on constructed histories. In each, a fault from second 100 to 103
+//! Tests the workload checkers of the cluster rig on constructed histories. In each, a fault from second 100 to 103
 //! ends epoch 1.
 use super::*;
-use crate::chaos::cluster::history::Impact::{self, Crash, Planned};
-use crate::chaos::cluster::operation::Action::*;
-use crate::chaos::cluster::operation::Workload::*;
-use crate::chaos::cluster::operation::{ABSENT, Call, RETRY};
+use crate::cluster::history::Impact::{self, Crash, Planned};
+use crate::cluster::operation::Action::*;
+use crate::cluster::operation::Workload::*;
+use crate::cluster::operation::{ABSENT, Call, RETRY};
 
 fn at(second: i64, action: Action) -> Operation {
     let (at_ms, epoch) = (second * 1000, if second > 100 { 2 } else { 1 });

@@ -1,10 +1,10 @@
-//! The times and causes of master changes in a run of `bench cluster`, which determine the duplicates and losses that
+//! The times and causes of master changes in a run of the cluster rig, which determine the duplicates and losses that
 //! are tolerated.
 //!
 //! Two things can excuse an anomaly. A crash may repeat what was in flight. And in a group without a state log, slaves
 //! *poll* their master's tables, so a new master may lack the latest changes, which are then called *unpolled*.
-use crate::chaos::cluster::history::{Event, Impact};
-use crate::chaos::cluster::operation::{Operation, Workload, time_of_day};
+use crate::cluster::history::{Event, Impact};
+use crate::cluster::operation::{Operation, Workload, time_of_day};
 use std::ops::Range;
 
 /// An operation that completed at most this long before a crash counts as in flight. Brokers log their delivery

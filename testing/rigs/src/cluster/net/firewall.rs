@@ -1,42 +1,43 @@
-//! For `bench cluster --nodes`: closes one TCP port between hosts, as a firewall would, with routing rules alone.
+//! For `uringmq-rigs cluster --nodes`: closes one TCP port between hosts, as a firewall would, with routing rules
+//! alone.
 //!
 //! Each caller routes its packets for that port to a gateway. To drop them, the gateway has an unused MAC address. To
 //! refuse them, it is a namespace that also has the callees' addresses, but listens on no port. Its kernel then resets
 //! new and open connections. A `blackhole` rule would do neither, because it makes `connect` fail at once.
 use super::{HOST, Net, UNUSED_MAC, batch};
-use crate::support::error::BenchError;
 use nix::sched::{CloneFlags, setns};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
 
 /// The last address byte of the namespace that refuses.
-pub(in crate::chaos::cluster) const REFUSER: u8 = 253;
+pub(in crate::cluster) const REFUSER: u8 = 253;
 /// The last address byte of the gateway that does not exist.
 const NOWHERE: u8 = 254;
 const TABLE: u8 = 100;
 const PROBE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::chaos::cluster) enum Verdict {
+pub(in crate::cluster) enum Verdict {
     Dropped,
     Refused,
 }
 
 /// No host may be both a caller and a callee.
 #[derive(Debug, PartialEq)]
-pub(in crate::chaos::cluster) struct ClosedPort {
-    pub(in crate::chaos::cluster) callers: Vec<u8>,
-    pub(in crate::chaos::cluster) callees: Vec<u8>,
-    pub(in crate::chaos::cluster) port: u16,
-    pub(in crate::chaos::cluster) verdict: Verdict,
+pub(in crate::cluster) struct ClosedPort {
+    pub(in crate::cluster) callers: Vec<u8>,
+    pub(in crate::cluster) callees: Vec<u8>,
+    pub(in crate::cluster) port: u16,
+    pub(in crate::cluster) verdict: Verdict,
 }
 
 impl ClosedPort {
     /// Fails unless a connection then meets the verdict, so that a kernel that ignores the rules cannot pass a run.
-    pub(in crate::chaos::cluster) fn close(&self, net: &Net) -> Result<(), BenchError> {
+    pub(in crate::cluster) fn close(&self, net: &Net) -> Result<(), BenchError> {
         self.change_refuser(net, "add")?;
         self.change_callers(net, "add")?;
         let expected = match self.verdict {
@@ -49,7 +50,7 @@ impl ClosedPort {
         }
     }
 
-    pub(in crate::chaos::cluster) fn open(&self, net: &Net) -> Result<(), BenchError> {
+    pub(in crate::cluster) fn open(&self, net: &Net) -> Result<(), BenchError> {
         self.change_callers(net, "del")?;
         self.change_refuser(net, "del")
     }

@@ -1,8 +1,8 @@
-//! Two workloads of `bench cluster`, which change subscription groups and their request modes.
+//! Two workloads of the cluster rig, which change subscription groups and their request modes.
 use super::keys::{Change, KEYS, Table};
 use super::requests::{RETRIES, SCRATCH};
 use super::session::Session;
-use crate::chaos::cluster::operation::Action;
+use crate::cluster::operation::Action;
 use serde_json::json;
 use uringmq_proto::codes::{request, response};
 

@@ -1,9 +1,9 @@
-//! For the workloads of `bench cluster`: reads a queue to which the broker delivers timer, delayed or transactional
+//! For the workloads of the cluster rig: reads a queue to which the broker delivers timer, delayed or transactional
 //! messages. Each offset is read once, so a message received twice was stored twice.
 use super::session::Session;
-use crate::chaos::cluster::operation::Action;
-use crate::support::peer::GROUP;
+use crate::cluster::operation::Action;
 use std::collections::BTreeSet;
+use uringmq_bench::support::peer::GROUP;
 
 #[derive(Default)]
 pub(super) struct Inbox {

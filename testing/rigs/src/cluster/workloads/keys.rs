@@ -1,8 +1,8 @@
-//! A generic workload of `bench cluster` for a key-value table. Each change follows a read of its key, so no change can
+//! A generic workload of the cluster rig for a key-value table. Each change follows a read of its key, so no change can
 //! hide the loss of an earlier one.
 use super::Client;
 use super::session::Session;
-use crate::chaos::cluster::operation::{ABSENT, Action};
+use crate::cluster::operation::{ABSENT, Action};
 use std::fmt::Display;
 
 /// The average number of reads per change, for each key. The rarely changed keys must survive several faults, and reach

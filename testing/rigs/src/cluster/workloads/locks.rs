@@ -1,10 +1,10 @@
-//! The workload of `bench cluster` that locks and unlocks queues. No request reads a lock, so a new client tries to
+//! The workload of the cluster rig that locks and unlocks queues. No request reads a lock, so a new client tries to
 //! take it: a grant shows that it was free.
 use super::Client;
 use super::requests::RETRIES;
 use super::session::Session;
-use crate::chaos::cluster::nodes::GROUP_NAME;
-use crate::chaos::cluster::operation::{ABSENT, Action};
+use crate::cluster::nodes::GROUP_NAME;
+use crate::cluster::operation::{ABSENT, Action};
 use serde_json::json;
 use uringmq_proto::body::lock::LockBatchResponse;
 use uringmq_proto::codes::request;

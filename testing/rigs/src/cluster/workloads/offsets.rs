@@ -1,8 +1,8 @@
-//! The workload of `bench cluster` that commits, resets and deletes the offsets of groups on one queue.
+//! The workload of the cluster rig that commits, resets and deletes the offsets of groups on one queue.
 use super::keys::{Change, Table};
 use super::requests::RETRIES;
 use super::session::Session;
-use crate::chaos::cluster::operation::{Action, RESET_PENDING};
+use crate::cluster::operation::{Action, RESET_PENDING};
 use crate::model::clients::field;
 use std::fmt;
 use uringmq_proto::codes::{request, response};

@@ -1,13 +1,13 @@
-//! The workload of `bench cluster` that sends, pops and acknowledges the messages of one queue. The client pops again
+//! The workload of the cluster rig that sends, pops and acknowledges the messages of one queue. The client pops again
 //! before it acknowledges, as a competing consumer would, so that receipt handles are outstanding at every fault.
 use super::Client;
 use super::requests::RETRIES;
 use super::session::Session;
-use crate::chaos::cluster::nodes::GROUP_NAME;
-use crate::chaos::cluster::operation::{Action, RETRY};
+use crate::cluster::nodes::GROUP_NAME;
+use crate::cluster::operation::{Action, RETRY};
 use crate::model::clients::{id_in, receipt_of, records};
-use crate::support::peer::now_ms;
 use std::collections::{BTreeSet, VecDeque};
+use uringmq_bench::support::peer::now_ms;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::pop::{AckMessage, PopMessage};
 use uringmq_proto::names;

@@ -1,9 +1,9 @@
-//! The requests that several workloads of `bench cluster` send. All messages go to queue 0, and their body is their
+//! The requests that several workloads of the cluster rig send. All messages go to queue 0, and their body is their
 //! number.
 use super::session::Session;
 use crate::model::clients::{id_in, records, unique_key};
-use crate::support::peer::{Outgoing, PullRequest, topic_header};
 use serde_json::json;
+use uringmq_bench::support::peer::{Outgoing, PullRequest, topic_header};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::admin::DeleteSubscriptionGroup;

@@ -1,11 +1,11 @@
-//! The workload of `bench cluster` that sends to a topic with `dedup.window`. Each message is resent until it is
+//! The workload of the cluster rig that sends to a topic with `dedup.window`. Each message is resent until it is
 //! acknowledged, and recent ones are resent after that too, as if their responses had been lost.
 use super::Client;
 use super::inbox::{Inbox, place};
 use super::session::Session;
-use crate::chaos::cluster::operation::Action;
+use crate::cluster::operation::Action;
 use crate::model::clients::{DEDUP_ATTRIBUTE, field, unique_key};
-use crate::support::peer::topic_header;
+use uringmq_bench::support::peer::topic_header;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::topic::CreateTopic;
 use uringmq_proto::message::prop;

@@ -1,20 +1,20 @@
-//! The connection of a workload of `bench cluster` to the master.
+//! The connection of a workload of the cluster rig to the master.
 //!
 //! The checkers rely on two properties. A session never returns to an older epoch, so every read goes to a master that
 //! must have all of the session's acknowledged changes. A session also waits for a response as long as the epoch lasts,
 //! so an abandoned request cannot take effect after a later one.
 use super::Shared;
-use crate::chaos::cluster::client::status;
-use crate::chaos::cluster::history::Event;
-use crate::chaos::cluster::operation::{Action, Call, Operation, Workload, time_of_day};
-use crate::chaos::cluster::secrets;
+use crate::cluster::client::status;
+use crate::cluster::history::Event;
+use crate::cluster::operation::{Action, Call, Operation, Workload, time_of_day};
+use crate::cluster::secrets;
 use crate::model::clients::{Fields, Link, refusal};
-use crate::support::peer::now_ms;
 use serde_json::Value as Json;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use uringmq_bench::support::peer::now_ms;
 use uringmq_proto::body::controller::EpochCache;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;

@@ -1,13 +1,13 @@
-//! The workloads of `bench cluster` that send messages that wait in the broker until they are due: timers, delay levels
+//! The workloads of the cluster rig that send messages that wait in the broker until they are due: timers, delay levels
 //! and a consumer's retries.
 use super::Client;
 use super::inbox::Inbox;
 use super::requests::{SCRATCH, log_offset};
 use super::session::Session;
-use crate::chaos::cluster::operation::Action;
+use crate::cluster::operation::Action;
 use crate::model::subject::DELAY_LEVEL_MS;
-use crate::support::peer::{GROUP, now_ms};
 use std::collections::VecDeque;
+use uringmq_bench::support::peer::{GROUP, now_ms};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::pop::RecallMessage;

@@ -1,10 +1,10 @@
-//! The workload of `bench cluster` that creates, resizes, deletes and recreates topics, and sends to them. The value
+//! The workload of the cluster rig that creates, resizes, deletes and recreates topics, and sends to them. The value
 //! tracked for each topic is its queue count and its messages.
 use super::keys::{Change, Table};
 use super::session::Session;
-use crate::chaos::cluster::operation::Action;
-use crate::support::peer::GROUP;
+use crate::cluster::operation::Action;
 use std::fmt;
+use uringmq_bench::support::peer::GROUP;
 use uringmq_proto::codes::{request, response};
 
 const MESSAGES_MAX: usize = 3;

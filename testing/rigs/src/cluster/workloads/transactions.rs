@@ -1,13 +1,13 @@
-//! The workload of `bench cluster` that sends half messages, ends their transactions in the next step or when the
+//! The workload of the cluster rig that sends half messages, ends their transactions in the next step or when the
 //! broker checks them, and reads the topic.
 use super::Client;
 use super::inbox::Inbox;
 use super::requests::log_offset;
 use super::session::Session;
-use crate::chaos::cluster::operation::Action;
+use crate::cluster::operation::Action;
 use crate::model::clients::{field, id_in, records, unique_key};
-use crate::support::peer::GROUP;
 use serde_json::json;
+use uringmq_bench::support::peer::GROUP;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::transaction::EndTransaction;
 use uringmq_proto::message::{prop, sys_flag};

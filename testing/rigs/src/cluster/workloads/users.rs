@@ -1,10 +1,10 @@
-//! The workload of `bench cluster` that changes users and their policies. Each read also tries to send as the user,
+//! The workload of the cluster rig that changes users and their policies. Each read also tries to send as the user,
 //! even if it is deleted.
 use super::keys::{Change, KEYS, Table};
 use super::requests::SCRATCH;
 use super::session::Session;
-use crate::chaos::cluster::operation::Action;
-use crate::chaos::cluster::secrets;
+use crate::cluster::operation::Action;
+use crate::cluster::secrets;
 use serde_json::json;
 use std::{fmt, mem};
 use uringmq_proto::codes::{request, response};

@@ -1,13 +1,13 @@
-//! The admin client of `bench model`: changes topics, groups and offsets, and reads queues without acting as a
+//! The admin client of the model rig: changes topics, groups and offsets, and reads queues without acting as a
 //! consumer.
 use super::link::{Link, field, records};
 use super::{id_in, invalid, lite_topic};
 use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Storage, Topic};
 use crate::model::reference::{Entry, RETRIES_MAX};
 use crate::model::subject::Addresses;
-use crate::support::error::BenchError;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
+use uringmq_bench::support::error::BenchError;
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;

@@ -1,4 +1,4 @@
-//! The trait and helpers shared by all kinds of consumers of `bench model`.
+//! The trait and helpers shared by all kinds of consumers of the model rig.
 //!
 //! A consumer does nothing by itself. The run tells it when to receive, keeps the [`Handle`] of each message, and later
 //! has it *settle* the message: apply a [`Verdict`], such as an acknowledgement or a retry.
@@ -7,9 +7,9 @@ use crate::model::ops::{Filter, Group, Mode, Topic, Verdict};
 use crate::model::reference::{Delivery, Position, Settlement, Source};
 use crate::model::subject::{Addresses, INVISIBLE_MS};
 use crate::model::time::steady_ms;
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
 use serde_json::json;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
 use uringmq_proto::codes::request;
 use uringmq_proto::names;
 use uringmq_proto::receipt::{self, Receipt};

@@ -1,12 +1,12 @@
-//! The gRPC consumers of `bench model`: simple, push, FIFO and lite.
+//! The gRPC consumers of the model rig: simple, push, FIFO and lite.
 use super::consumer::*;
 use super::session::{Session, await_cache, check};
 use super::{id_in, lite_topic};
 use crate::model::ops::{Filter, Mode, QUEUES_MAX, Topic, Verdict};
 use crate::model::reference::{Delivery, Settlement, Source};
 use crate::model::subject::Addresses;
-use crate::support::error::BenchError;
 use std::time::Instant;
+use uringmq_bench::support::error::BenchError;
 use uringmq_gateway::api::*;
 
 /// Settings of this age are sent again, because the gateway forgets those of a client that sends no heartbeats.

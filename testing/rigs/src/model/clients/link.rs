@@ -1,18 +1,18 @@
-//! A blocking remoting connection, for the clients of `bench model` and the workloads of `bench cluster`. It awaits one
+//! A blocking remoting connection, for the clients of the model rig and the workloads of the cluster rig. It awaits one
 //! response at a time, and collects the broker's transaction check requests that arrive meanwhile.
 use super::{invalid, timed_out};
-use crate::support::error::BenchError;
-use crate::support::login;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::login;
 use uringmq_net::client::{Decoded, Framing};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value, write_request};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_security::tls::blocking::Stream;
 
-/// How long a client of `bench model` waits for a response, in either protocol.
+/// How long a client of the model rig waits for a response, in either protocol.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(90);
 
 pub(crate) type Fields<'a> = [(&'a str, Value<'a>)];
@@ -117,7 +117,7 @@ pub(crate) fn refusal(response: &OwnedCommand) -> Option<String> {
 }
 
 pub(crate) fn field(response: &OwnedCommand, name: &str) -> Result<i64, BenchError> {
-    crate::support::peer::number("reading a header", response, name)
+    uringmq_bench::support::peer::number("reading a header", response, name)
 }
 
 pub(crate) fn records(mut body: &[u8]) -> Result<Vec<Record<'_>>, BenchError> {

@@ -1,4 +1,4 @@
-//! The blocking clients of `bench model`, which send the same requests as Apache's Java clients and mqadmin. They only
+//! The blocking clients of the model rig, which send the same requests as Apache's Java clients and mqadmin. They only
 //! report their observations, which the reference model checks.
 //!
 //! Every message of a run has a number, its [`Id`]. The producer sends that number in decimal as the whole body, so a
@@ -28,8 +28,8 @@ pub(super) use producer::{Outgoing, Producer};
 use super::ops::Mode;
 use super::reference::Id;
 use super::subject::Addresses;
-use crate::support::error::BenchError;
 use std::io::{self, ErrorKind};
+use uringmq_bench::support::error::BenchError;
 
 /// Creates the kind of consumer that the profile's mode needs.
 pub(super) fn consumer(addresses: Addresses, profile: Profile) -> Result<Box<dyn Consumer>, BenchError> {

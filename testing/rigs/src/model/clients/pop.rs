@@ -1,11 +1,11 @@
-//! The remoting POP consumer of `bench model`, ordered or unordered.
+//! The remoting POP consumer of the model rig, ordered or unordered.
 use super::consumer::*;
 use super::link::{Link, field, records, refusal};
 use super::{id_in, invalid};
 use crate::model::ops::{Topic, Verdict};
 use crate::model::reference::{Delivery, Settlement};
 use crate::model::subject::{Addresses, BROKER_NAME};
-use crate::support::error::BenchError;
+use uringmq_bench::support::error::BenchError;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::pop::{AckMessage, PopMessage};

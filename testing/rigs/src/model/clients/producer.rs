@@ -1,4 +1,4 @@
-//! The producer of `bench model`. It sends messages of every kind, over remoting and gRPC.
+//! The producer of the model rig. It sends messages of every kind, over remoting and gRPC.
 use super::link::{Link, field};
 use super::session::{Session, check};
 use super::transactions::{Transaction, Transactions};
@@ -6,8 +6,8 @@ use super::{invalid, lite_topic, unique_key};
 use crate::model::ops::{Decision, QUEUES_MAX, SendKind, Topic};
 use crate::model::reference::{Id, tag_of};
 use crate::model::subject::{Addresses, SEGMENT_BYTES};
-use crate::support::error::BenchError;
-use crate::support::peer::{GROUP, Half, now_ms};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::{GROUP, Half, now_ms};
 use uringmq_gateway::api;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
@@ -62,7 +62,7 @@ pub(crate) struct Producer {
 }
 
 pub(super) fn send_header<'a>(topic: &'a str, queue: u32, properties: &'a str) -> SendMessage<'a> {
-    crate::support::peer::Outgoing { topic, half: false, queue, properties, body: b"", batch: false }.header()
+    uringmq_bench::support::peer::Outgoing { topic, half: false, queue, properties, body: b"", batch: false }.header()
 }
 
 fn log_offset_of(sent: &OwnedCommand) -> Result<u64, BenchError> {

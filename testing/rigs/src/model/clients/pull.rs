@@ -1,4 +1,4 @@
-//! The pull consumer of `bench model`. It imitates a Java push consumer in pull mode with `CONSUME_FROM_LAST_OFFSET`,
+//! The pull consumer of the model rig. It imitates a Java push consumer in pull mode with `CONSUME_FROM_LAST_OFFSET`,
 //! but commits at once instead of every 5 s. Whenever it holds no message of a queue, it resumes from the broker's
 //! offset, as the queue's next owner would after a rebalance.
 use super::consumer::{Consumer, Handle, Profile, Receive, timed};
@@ -8,9 +8,9 @@ use super::{id_in, invalid};
 use crate::model::ops::{Topic, Verdict};
 use crate::model::reference::{Delivery, Position, RETRIES_MAX, Settlement, Source};
 use crate::model::subject::{Addresses, DELAY_LEVEL_MS};
-use crate::support::error::BenchError;
-use crate::support::peer::PullRequest;
 use std::collections::{BTreeMap, BTreeSet};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::PullRequest;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::offset::{GetMaxOffset, QueryConsumerOffset, UpdateConsumerOffset};
 use uringmq_proto::headers::pull::PullMessage;

@@ -1,4 +1,4 @@
-//! The gRPC connection of a producer or consumer of `bench model`.
+//! The gRPC connection of a producer or consumer of the model rig.
 //!
 //! The rig performs one operation at a time, so each method blocks until the gateway has responded, for at most
 //! [`CALL_MAX`]. Like a real client, a session also has a telemetry stream. The gateway sends its transaction checks
@@ -6,13 +6,13 @@
 use super::link::CALL_MAX;
 use super::{invalid, timed_out};
 use crate::model::ops::Topic;
-use crate::support::error::BenchError;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
+use uringmq_bench::support::error::BenchError;
 use uringmq_gateway::api::*;
 use uringmq_gateway::client::{Client, Stream};
 use uringmq_security::Transport;

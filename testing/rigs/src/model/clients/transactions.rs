@@ -1,4 +1,4 @@
-//! The transactions of the producer of `bench model`, in both protocols: their outcomes, and the responses to the
+//! The transactions of the producer of the model rig, in both protocols: their outcomes, and the responses to the
 //! broker's checks.
 //!
 //! The broker checks an open transaction by a request to the producer. Those requests wait in the connections until the
@@ -8,10 +8,10 @@ use super::session::Session;
 use super::{id_in, unique_key};
 use crate::model::ops::{Decision, Topic};
 use crate::model::reference::Id;
-use crate::support::error::BenchError;
-use crate::support::peer::GROUP;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::GROUP;
 use uringmq_gateway::api::*;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::transaction::EndTransaction;

@@ -1,4 +1,4 @@
-//! The consumer side of the reference model of `bench model`: the deliveries that one group still expects.
+//! The consumer side of the reference model of the model rig: the deliveries that one group still expects.
 //!
 //! A [`GroupState`] is also called the group's *account*. It lists the deliveries that the broker must or may still
 //! make, and a received message must match one of them. The consumer then holds a [`Lease`] on it, which it *settles*

@@ -1,4 +1,4 @@
-//! Part of the reference model of `bench model`: the deliveries to one group, and which of them justify a dead letter.
+//! Part of the reference model of the model rig: the deliveries to one group, and which of them justify a dead letter.
 //!
 //! An *attempt* is one delivery of a message to the group. The broker may give a message up, as a *dead letter*, only
 //! after its first attempt and [`RETRIES_MAX`] retries. The application must also have had a chance to process it.

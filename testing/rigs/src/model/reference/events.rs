@@ -1,4 +1,4 @@
-//! The types for client observations and for the violations that the reference model of `bench model` finds. Times are
+//! The types for client observations and for the violations that the reference model of the model rig finds. Times are
 //! milliseconds on the observer's clock, not the broker's.
 use crate::model::ops::{Filter, Topic, Verdict};
 use std::fmt::{self, Display, Formatter};

@@ -1,4 +1,4 @@
-//! Part of the reference model of `bench model`: finds queues that starve while a group's pops serve others. It counts
+//! Part of the reference model of the model rig: finds queues that starve while a group's pops serve others. It counts
 //! responses, so a slow machine does not matter.
 //!
 //! A broker's pops go round the queues. So a queue *starves* if it has a message to deliver, and is passed over more

@@ -1,4 +1,4 @@
-//! The producers' side of the reference model of `bench model`: which messages must appear in which topic, and where
+//! The producers' side of the reference model of the model rig: which messages must appear in which topic, and where
 //! they have appeared.
 //!
 //! Each sent message gets a [`Promise`]. The run reads every new queue entry from the broker, and reports it here,

@@ -1,7 +1,7 @@
-//! The reference model of `bench model`. It does no I/O and reads no clock: it is given what clients did and saw, and
+//! The reference model of the model rig. It does no I/O and reads no clock: it is given what clients did and saw, and
 //! fails on the first observation that a correct broker could not have caused.
 //!
-//! [`log`] has the sent messages and the queues, and [`account`] what each group must still receive. `bench cluster`
+//! [`log`] has the sent messages and the queues, and [`account`] what each group must still receive. The cluster rig
 //! uses the model too, to judge timers, delays and transactions.
 mod account;
 mod attempts;

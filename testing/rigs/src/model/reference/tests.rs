@@ -1,4 +1,4 @@
-//! Tests the reference model of `bench model` with invalid histories and their valid counterparts.
+//! Tests the reference model of the model rig with invalid histories and their valid counterparts.
 use super::Symptom::*;
 use super::*;
 use crate::model::ops::{Filter, Mode, Offsets, Verdict};

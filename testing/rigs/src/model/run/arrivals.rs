@@ -1,4 +1,4 @@
-//! The operations of `bench model` for sends that arrive in an unusual way: on a connection that has closed, or with
+//! The operations of the model rig for sends that arrive in an unusual way: on a connection that has closed, or with
 //! the properties of a received message.
 //!
 //! `model.log` is the model's record of the topics and their messages. `compose` creates the messages of a send, and

@@ -1,4 +1,4 @@
-//! The operations of `bench model` that receive and settle messages, and those on a group's offsets.
+//! The operations of the model rig that receive and settle messages, and those on a group's offsets.
 //!
 //! A member of a group keeps what it has received until an operation *settles* it by a [`Verdict`], such as an
 //! acknowledgement or a retry. So other operations, such as a kill, can come between the two.

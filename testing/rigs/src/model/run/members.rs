@@ -1,4 +1,4 @@
-//! The operations of `bench model` that create and delete groups, and let members join and leave them. A *member* is
+//! The operations of the model rig that create and delete groups, and let members join and leave them. A *member* is
 //! one consumer, with the messages that it has received and not yet settled.
 //!
 //! To *settle* a message is to apply a [`Verdict`] to it, such as an acknowledgement. Each operation acts on the
@@ -10,7 +10,7 @@ use crate::model::clients::{self, Consumer, Handle, Profile};
 use crate::model::ops::{Exit, Filter, Group, MemberId, Mode, Offsets, Topic, Verdict};
 use crate::model::reference::{Fault, Lease, Source};
 use crate::model::subject::Addresses;
-use crate::support::error::BenchError;
+use uringmq_bench::support::error::BenchError;
 
 pub(super) struct Member {
     pub(super) consumer: Box<dyn Consumer>,

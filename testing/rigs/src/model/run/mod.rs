@@ -1,4 +1,4 @@
-//! Runs one sequence of `bench model`: performs each operation with the clients, and reports to the model what they
+//! Runs one sequence of the model rig: performs each operation with the clients, and reports to the model what they
 //! saw.
 //!
 //! The child modules add the operations to [`Run`], by subject. A check that may come true later, such as the delivery
@@ -20,15 +20,15 @@ use super::ops::{Decision, Group, MemberId, Op, QUEUES_MAX, Sequence, Storage, T
 use super::reference::{Fault, Model, Symptom};
 use super::subject::{Addresses, Subject};
 use super::time::steady_ms;
-use crate::support::error::BenchError;
-use crate::support::process::check_interrupt;
-use crate::support::starts::Tally;
+use crate::starts::Tally;
 use members::Member;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::process::check_interrupt;
 
 /// The polling interval when waiting for a condition.
 const ROUND: Duration = Duration::from_millis(500);

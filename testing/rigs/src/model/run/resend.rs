@@ -1,6 +1,6 @@
-//! The operations of `bench model --resends`, which test `dedup.window`. `Resend` repeats the last send, and the broker
-//! must not store it again. `Reuse` sends new messages under the same ids, and the broker must store them. The audit of
-//! the queues finds a message that is stored twice, and one that is acknowledged but missing.
+//! The operations of `uringmq-rigs model --resends`, which test `dedup.window`. `Resend` repeats the last send, and the
+//! broker must not store it again. `Reuse` sends new messages under the same ids, and the broker must store them. The
+//! audit of the queues finds a message that is stored twice, and one that is acknowledged but missing.
 //!
 //! A message's `id` is the model's number for it, and its body. Its `key` gives the message id that the broker sees.
 //! `last_sent` has the messages of the last send, which share a topic and a kind. `Run::applies` ensures that it is not

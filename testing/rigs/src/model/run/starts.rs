@@ -1,4 +1,4 @@
-//! Checks for `bench model` that a broker's start does not read more as its store grows. An *aged* store gets a long
+//! Checks for the model rig that a broker's start does not read more as its store grows. An *aged* store gets a long
 //! past before the first operation ([`crate::model::ageing`]). What each later start has read is compared with a
 //! [`Bound`] that is far below that past.
 //!
@@ -7,8 +7,8 @@ use super::{Run, Stop};
 use crate::model::ageing::{Filler, has_expired_queue_file};
 use crate::model::reference::{Fault, Symptom};
 use crate::model::subject::{AGED_QUEUE_FILE_BYTES, SEGMENT_BYTES};
-use crate::support::error::BenchError;
-use crate::support::starts::{Bound, Objection};
+use crate::starts::{Bound, Objection};
+use uringmq_bench::support::error::BenchError;
 
 /// What any start may read, besides the log after the checkpoint.
 ///

@@ -1,4 +1,4 @@
-//! The operations of `bench model` that fill and expire the log, and the audit that finds where messages were stored.
+//! The operations of the model rig that fill and expire the log, and the audit that finds where messages were stored.
 //!
 //! An *audit* reads the queue entries that the model has not seen yet, and reports them to it. The model learns of
 //! stored messages in no other way, so an audit must precede each check that needs them.
@@ -8,8 +8,8 @@ use crate::model::ops::{Decision, Group, QUEUES_MAX, SendKind, Topic, Verdict};
 use crate::model::reference::{Fault, Promise, Symptom};
 use crate::model::subject::{DELAY_LEVEL_MS, SEGMENT_BYTES};
 use crate::model::time::steady_ms;
-use crate::support::error::BenchError;
-use crate::support::peer::now_ms;
+use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::now_ms;
 
 /// The delays of the timer messages of one send. The one with delay 0 is already due when it arrives.
 const TIMERS_MS: [i64; 4] = [3000, 1500, 0, 300];
