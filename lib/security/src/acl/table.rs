@@ -109,7 +109,7 @@ impl User {
             password: with_password.then(|| self.credentials.secret().to_owned()),
             user_type: Some(if self.is_super { "Super" } else { "Normal" }.to_owned()),
             user_status: Some(if self.is_enabled { "enable" } else { "disable" }.to_owned()),
-            login_id: self.login_id.filter(|_| with_password),
+            login_id: if with_password { self.login_id } else { None },
         }
     }
 

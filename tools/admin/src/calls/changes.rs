@@ -3,7 +3,7 @@ use super::form::Form;
 use crate::cluster::redrive::{BATCH, Plan, Redrive};
 use crate::cluster::resets::{self, ALL_QUEUES, OFFSET_BY_TIME};
 use crate::cluster::sending::{self, Sender};
-use crate::cluster::settings::{Edit, check_all_are_read, new_topic, set};
+use crate::cluster::settings::{Edit, QueueCounts, set};
 use crate::cluster::transfer::{Checker, Importer, Stopped, parse_line};
 use crate::cluster::{Broker, Cluster, Outcome};
 use serde_json::{Value, json};
@@ -95,12 +95,9 @@ pub(super) fn save_topic(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     };
     let edit = Edit { name, apply, attributes: form.get("attributes"), merges: true };
     let masters = masters(cluster, form, |address| Ok(cluster.topic_config(address, name)?.is_some()))?;
-    for master in &masters {
-        check_all_are_read(
-            read,
-            write,
-            &cluster.topic_config(&master.address, name)?.unwrap_or_else(|| new_topic(name)),
-        )?;
+    let current = cluster.check_topic_edit(&masters, &edit, QueueCounts { read, write })?;
+    if let Some(failure) = current.first_failure {
+        return Err(failure);
     }
     cluster.warn_if_edit_moves_keys(&masters, &edit);
     let done = on_each(masters, |address| cluster.edit_topic(address, &edit))?;

@@ -97,8 +97,12 @@ impl Connection {
     pub(crate) fn to_profile(&self, saved: &Self) -> Self {
         let mut all = self.or(saved);
         all.tls = all.uses_tls();
-        // A new CA must not end the check of the hosts.
-        all.tls_hosts = all.tls_hosts.or_else(|| saved.tls_hosts.clone()).filter(|_| !all.tls_insecure);
+        if all.tls_insecure {
+            all.tls_hosts = None;
+        } else if all.tls_hosts.is_none() {
+            // A new CA must not end the check of the hosts.
+            all.tls_hosts = saved.tls_hosts.clone();
+        }
         let Connection { credentials, user_password_file, tls_ca, tls_cert, tls_key, tls_key_password_file, .. } =
             &mut all;
         for path in

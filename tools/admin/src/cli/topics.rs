@@ -4,7 +4,7 @@ use super::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
 use super::output::{Output, warn_unless};
 use super::targets::{Changed, Targets, brokers_with, change_each, cluster_or_only, masters_of};
 use crate::cluster::rows::{merged_subscriptions, merged_topics};
-use crate::cluster::settings::{Edit, check_all_are_read, new_topic, set};
+use crate::cluster::settings::{Edit, QueueCounts, set};
 use crate::cluster::{Cluster, parse};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -289,15 +289,12 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     };
     let edit = Edit { name: &args.topic, apply, attributes: args.attributes.as_deref(), merges: !args.replace };
     let masters = args.targets.masters(cluster)?;
-    let current = Vec::from_iter(masters.iter().filter_map(|it| cluster.topic_config(&it.address, edit.name).ok()));
-    for config in current.iter().filter(|_| edit.merges) {
-        let kept = config.clone().unwrap_or_else(|| new_topic(edit.name));
-        check_all_are_read(read, write, &kept)?;
-    }
+    // A master that does not show its settings fails later, when it is changed.
+    let current = cluster.check_topic_edit(&masters, &edit, QueueCounts { read, write })?;
     let ordered = RefCell::new(BTreeMap::new());
     cluster.warn_if_edit_moves_keys(&masters, &edit);
     out.print_warnings();
-    if !order.unwrap_or(edit.merges) && current.iter().flatten().any(|config| config.order) {
+    if !order.unwrap_or(edit.merges) && current.configs.iter().any(|config| config.order) {
         cluster.withdraw_order(edit.name)?;
     }
     let done = change_each(&masters, |address| {

@@ -1,6 +1,6 @@
 //! Changes the settings of topics and groups. The protocol always replaces all of them, so a change of one setting
 //! reads the others first.
-use super::{Cluster, Failure, Fields, Outcome, none_if_code};
+use super::{Broker, Cluster, Failure, Fields, Outcome, none_if_code};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -32,6 +32,22 @@ pub(crate) struct Edit<'a, T> {
     pub merges: bool,
 }
 
+/// The numbers of queues that an edit of a topic gives.
+#[derive(Clone, Copy)]
+pub(crate) struct QueueCounts {
+    pub read: Option<i32>,
+    pub write: Option<i32>,
+}
+
+/// A topic's settings before an edit.
+#[derive(Default)]
+pub(crate) struct CurrentTopic {
+    /// The settings on each master that has the topic.
+    pub configs: Vec<TopicConfig>,
+    /// Why a master did not show its settings. The edit is not checked against such a master.
+    pub first_failure: Option<Failure>,
+}
+
 /// Changes a setting if a value is given.
 pub(crate) fn set<T>(setting: &mut T, given: Option<T>) {
     if let Some(value) = given {
@@ -54,7 +70,7 @@ pub(crate) fn new_group(name: &str) -> SubscriptionGroupConfig {
 }
 
 /// Refuses a change of one number of queues that would let producers write where no consumer reads.
-pub(crate) fn check_all_are_read(read: Option<i32>, write: Option<i32>, kept: &TopicConfig) -> Outcome<()> {
+fn check_all_are_read(QueueCounts { read, write }: QueueCounts, kept: &TopicConfig) -> Outcome<()> {
     let is_one_given = read.is_some() != write.is_some();
     if is_one_given && write.unwrap_or(kept.write_queue_nums) > read.unwrap_or(kept.read_queue_nums) {
         return Err("consumers would not read all queues that producers write to; change the read and the write queues together".into());
@@ -91,6 +107,31 @@ impl Cluster {
     pub(crate) fn group_config(&self, address: &str, name: &str) -> Outcome<Option<Value>> {
         let mut table: Value = self.get(address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])?;
         Ok(table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(name)).map(Value::take))
+    }
+
+    /// Reads a topic's settings from all `masters`, and refuses an edit that would leave one of them with queues that no
+    /// consumer reads. Call it before any master is changed.
+    pub(crate) fn check_topic_edit(
+        &self,
+        masters: &[Broker],
+        edit: &Edit<'_, TopicConfig>,
+        counts: QueueCounts,
+    ) -> Outcome<CurrentTopic> {
+        let mut current = CurrentTopic::default();
+        for master in masters {
+            match self.topic_config(&master.address, edit.name) {
+                Ok(config) => {
+                    if edit.merges {
+                        check_all_are_read(counts, config.as_ref().unwrap_or(&new_topic(edit.name)))?;
+                    }
+                    current.configs.extend(config);
+                }
+                Err(failure) => {
+                    current.first_failure.get_or_insert(failure);
+                }
+            }
+        }
+        Ok(current)
     }
 
     /// Creates or updates a topic on one broker. Returns the broker's remark and the new settings.
