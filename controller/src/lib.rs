@@ -38,6 +38,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -268,10 +269,9 @@ fn listen_on(addr: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
 /// Runs the controller. Returns `None` once `stop` resolves, or the reason if Raft fails.
 async fn serve(
     mut config: ControllerConfig,
-    stop: impl Future<Output = ()>,
-    ready: impl FnOnce(SocketAddr),
+    mut stop: Pin<Box<dyn Future<Output = ()>>>,
+    ready: Box<dyn FnOnce(SocketAddr)>,
 ) -> Result<Option<String>, StartError> {
-    let mut stop = std::pin::pin!(stop);
     let addr = config.listen_addrs()[0];
     let opened =
         Transport::load_for("controller", &config.security, addr.ip(), "elect masters and change its configuration");
@@ -345,7 +345,13 @@ async fn serve(
 
 /// Runs a controller on its own threads until `stop` resolves, and returns the process exit code. Calls `ready` with
 /// the listening address once it accepts requests.
-pub fn run(config: ControllerConfig, stop: impl Future<Output = ()>, ready: impl FnOnce(SocketAddr)) -> i32 {
+///
+/// The arguments are boxed, because a generic function would compile the controller and openraft in the caller's crate.
+pub fn run(
+    config: ControllerConfig,
+    stop: Pin<Box<dyn Future<Output = ()>>>,
+    ready: Box<dyn FnOnce(SocketAddr)>,
+) -> i32 {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("controller")

@@ -22,6 +22,7 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -320,7 +321,12 @@ impl Service for Namesrv {
 ///
 /// # Errors
 /// Fails if the TLS settings are invalid, the address cannot be bound, or the key-value file is unreadable or damaged.
-pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
+pub fn start(config: NamesrvConfig, gate: Rc<Gate>) -> Pin<Box<dyn Future<Output = Result<SocketAddr, StartError>>>> {
+    // An `async fn` would be compiled in the crate that polls it.
+    Box::pin(load_and_listen(config, gate))
+}
+
+async fn load_and_listen(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAddr, StartError> {
     let addr = config.listen_addr();
     let security = config.security.clone();
     let risk = "register brokers and change its configuration";
@@ -345,7 +351,7 @@ pub async fn start(mut config: NamesrvConfig, gate: Rc<Gate>) -> Result<SocketAd
     let server = Namesrv::new(config, kv.unwrap_or_default(), conns.clone());
     server.known.replace(known);
     let balancer = ConnectionBalancer::new(1);
-    let spawn = |task: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
+    let spawn = |task: Pin<Box<dyn Future<Output = ()>>>| {
         if let Some(pass) = gate.enter() {
             spawn_local(async move {
                 task.await;
@@ -398,8 +404,8 @@ async fn close_connections(server: Rc<Namesrv>, gate: Rc<Gate>) {
 /// with the listening address once the server is serving.
 pub fn run(
     config: NamesrvConfig,
-    stop: impl Future<Output = ()> + Send + 'static,
-    ready: impl FnOnce(SocketAddr) + Send + 'static,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ready: Box<dyn FnOnce(SocketAddr) + Send>,
 ) -> i32 {
     let selection = match config.io_backend.select(1) {
         Ok(selection) => selection,

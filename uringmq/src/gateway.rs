@@ -100,7 +100,7 @@ impl Gateway {
             };
             // A stopping gateway still needs the broker. `on_gateway_stopped` lifts this.
             host.delay_shutdown(true);
-            uringmq_gateway::start(settings_of(host), socket, self.watch, async move { stop.wait().await })
+            uringmq_gateway::start(settings_of(host), socket, self.watch, Box::pin(async move { stop.wait().await }))
                 .map_err(|error| format!("failed to start the gRPC gateway: {error}"))
         })
     }

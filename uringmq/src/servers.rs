@@ -192,11 +192,12 @@ pub(crate) fn namesrv(args: NamesrvArgs) -> Exit {
     let ready = |addr| say(&format!("The Controller Server boot success. serializeType=JSON, address {addr}\n"));
     let inside = inside.map(|(config, _)| controller_inside(config, stop.clone(), ready));
     let ends = stop.clone();
-    let status = uringmq_namesrv::run(config, async move { ends.wait().await }, |addr| {
+    let ready = |addr| {
         announce(&format!(
             "The Name Server boot success. serializeType=JSON, address {addr}\nuringmq ready: name server at {addr}\n"
         ));
-    });
+    };
+    let status = uringmq_namesrv::run(config, Box::pin(async move { ends.wait().await }), Box::new(ready));
     stop.request();
     Ok(inside.map_or(status, |controller| status.max(controller.join().expect("a panic ends the process"))))
 }
@@ -215,7 +216,7 @@ fn merge_warnings(of_namesrv: &mut Vec<String>, of_controller: &[String]) {
 pub(crate) fn controller_inside(config: ControllerConfig, stop: StopHandle, ready: fn(SocketAddr)) -> JoinHandle<i32> {
     let run = move || {
         let ends = stop.clone();
-        let status = uringmq_controller::run(config, async move { ends.wait().await }, ready);
+        let status = uringmq_controller::run(config, Box::pin(async move { ends.wait().await }), Box::new(ready));
         stop.request();
         status
     };
@@ -232,11 +233,12 @@ pub(crate) fn controller(args: ControllerArgs) -> Exit {
     let config = loaded.config;
     let (stop, _) = watching::start(watching::http(&config.monitor, &config.security, config.bind_ip(), None))?;
     warn_of(&Vec::from_iter(start_checks::open_files()));
-    Ok(uringmq_controller::run(config, async move { stop.wait().await }, |addr| {
+    let ready = |addr| {
         announce(&format!(
             "The Controller Server boot success. serializeType=JSON, address {addr}\nuringmq ready: controller at {addr}\n"
         ));
-    }))
+    };
+    Ok(uringmq_controller::run(config, Box::pin(async move { stop.wait().await }), Box::new(ready)))
 }
 
 /// Loads the broker's configuration and applies the command-line overrides. By default, the console is served on

@@ -12,6 +12,7 @@ use crate::calls::session;
 use crate::clients::client::renewal;
 use crate::clients::{Clients, holders_file};
 use crate::cluster::Cluster;
+use futures_util::future::BoxFuture;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use std::io;
@@ -40,7 +41,7 @@ pub fn start(
     settings: Settings,
     socket: Option<TcpListener>,
     watch: Watch,
-    stop: impl Future<Output = ()> + Send + 'static,
+    stop: BoxFuture<'static, ()>,
 ) -> io::Result<()> {
     let mut cpus = CpuSet::new();
     settings.cpus.iter().try_for_each(|cpu| cpus.set(*cpu))?;
@@ -71,7 +72,7 @@ pub fn start(
     runtime.spawn(run_periodic_tasks(gateway.clone()));
     runtime.spawn(gateway.cluster.clone().watch_replicas());
     runtime.spawn(async move {
-        listener::accept(socket, threads, gateway.clone(), Box::pin(stop)).await;
+        listener::accept(socket, threads, gateway.clone(), stop).await;
         stopping::stop(&gateway).await;
     });
     Ok(())

@@ -13,6 +13,7 @@ use crate::replica::Replica;
 use crate::tier::Tier;
 use crate::verify::walk;
 use crate::write::rewrite::contents::each_block;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -53,23 +54,33 @@ impl Tier {
 
     /// Reads the snapshot's file that covers `offset` of a queue, if the bucket has an intact one for this store.
     /// `last_deletion` is the commit log offset at which the topic's name was last deleted, or 0.
-    pub async fn read_compacted(&self, id: QueueId, offset: u64, last_deletion: u64) -> Result<Option<CompactedPiece>> {
-        let replica = self.replica.clone();
-        let is_wanted = move |file: &&CompactedFile| {
-            file.is_live(last_deletion)
-                && file.identity.topic() == &*id.topic
-                && file.identity.place().is_some_and(|(queue, offsets)| queue == id.queue && offsets.contains(&offset))
-        };
-        let read = async move {
-            let snapshot = replica.shown_state().snapshot.clone();
-            if replica.membership.check().is_err() {
-                return Ok(None);
-            }
-            let file = snapshot.and_then(|snapshot| snapshot.compacted.iter().find(is_wanted).cloned());
-            let Some(file) = file else { return Ok(None) };
-            unless_lost(read_file(&replica, &file).await).map(Option::flatten)
-        };
-        self.threads.spawn(read).await.map_err(|_| TierError::Stopping)?
+    pub fn read_compacted(
+        &self,
+        id: QueueId,
+        offset: u64,
+        last_deletion: u64,
+    ) -> BoxFuture<'_, Result<Option<CompactedPiece>>> {
+        Box::pin(async move {
+            let replica = self.replica.clone();
+            let is_wanted = move |file: &&CompactedFile| {
+                file.is_live(last_deletion)
+                    && file.identity.topic() == &*id.topic
+                    && file
+                        .identity
+                        .place()
+                        .is_some_and(|(queue, offsets)| queue == id.queue && offsets.contains(&offset))
+            };
+            let read = async move {
+                let snapshot = replica.shown_state().snapshot.clone();
+                if replica.membership.check().is_err() {
+                    return Ok(None);
+                }
+                let file = snapshot.and_then(|snapshot| snapshot.compacted.iter().find(is_wanted).cloned());
+                let Some(file) = file else { return Ok(None) };
+                unless_lost(read_file(&replica, &file).await).map(Option::flatten)
+            };
+            self.threads.spawn(read).await.map_err(|_| TierError::Stopping)?
+        })
     }
 }
 

@@ -4,6 +4,7 @@ use crate::host::Progress;
 use crate::tier::Tier;
 use crate::write::writer::{RETRY, Writer};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -23,13 +24,15 @@ impl Tier {
     ///
     /// # Errors
     /// Fails on a slave, or if the tier still lacks something.
-    pub async fn finish(&self) -> Result<()> {
-        if self.replica.membership.is_frozen() {
-            return Ok(());
-        }
-        self.replica.is_finishing.store(true, Ordering::Release);
-        let _clear = ClearOnDrop(&self.replica.is_finishing);
-        self.on_writer(|writer| writer.finish().boxed()).await
+    pub fn finish(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if self.replica.membership.is_frozen() {
+                return Ok(());
+            }
+            self.replica.is_finishing.store(true, Ordering::Release);
+            let _clear = ClearOnDrop(&self.replica.is_finishing);
+            self.on_writer(|writer| writer.finish().boxed()).await
+        })
     }
 
     /// Whether [`Tier::finish`] is being awaited. The host must then respond although it is stopping.

@@ -10,6 +10,7 @@ use crate::tier::Tier;
 use crate::write::undo::removals;
 use crate::write::writer::LastRun;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,24 +44,26 @@ impl Tier {
     }
 
     /// Waits until the deletion at the commit log offset `at` is committed.
-    pub async fn commit_deletion(&self, at: u64) -> Result<()> {
-        if self.has_deletion(at) {
-            return Ok(());
-        }
-        let snapshot_now = self.on_writer(|writer| {
-            writer.last_snapshot = LastRun::default();
-            std::future::ready(writer.check_uploads_work()).boxed()
-        });
-        snapshot_now.await?;
-        let replica = self.replica.clone();
-        let committed = async move {
-            while replica.state().undo.last_deletion < at {
-                tokio::time::sleep(POLL).await;
+    pub fn commit_deletion(&self, at: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if self.has_deletion(at) {
+                return Ok(());
             }
-        };
-        let waited = self.threads.spawn(async move { tokio::time::timeout(UPLOAD_TIME, committed).await });
-        let late = |_| TierError::Refused("the uploads have not reached the deletion yet; try again later".into());
-        waited.await.map_err(|_| TierError::Stopping)?.map_err(late)
+            let snapshot_now = self.on_writer(|writer| {
+                writer.last_snapshot = LastRun::default();
+                std::future::ready(writer.check_uploads_work()).boxed()
+            });
+            snapshot_now.await?;
+            let replica = self.replica.clone();
+            let committed = async move {
+                while replica.state().undo.last_deletion < at {
+                    tokio::time::sleep(POLL).await;
+                }
+            };
+            let waited = self.threads.spawn(async move { tokio::time::timeout(UPLOAD_TIME, committed).await });
+            let late = |_| TierError::Refused("the uploads have not reached the deletion yet; try again later".into());
+            waited.await.map_err(|_| TierError::Stopping)?.map_err(late)
+        })
     }
 
     /// Whether the topic's deletion at the commit log offset `at` can no longer be undone.
@@ -89,24 +92,28 @@ impl Tier {
     }
 
     /// Reads the manifest, unless this broker has the commit `number`.
-    pub async fn read_up_to(&self, number: u64) -> Result<()> {
-        let replica = self.replica.clone();
-        if replica.with_state(|state| state.number >= number) {
-            return Ok(());
-        }
-        self.threads.spawn(async move { replica.refresh().await }).await.unwrap_or(Ok(()))
+    pub fn read_up_to(&self, number: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let replica = self.replica.clone();
+            if replica.with_state(|state| state.number >= number) {
+                return Ok(());
+            }
+            self.threads.spawn(async move { replica.refresh().await }).await.unwrap_or(Ok(()))
+        })
     }
 
     /// Makes the messages of deleted topics readable again, and returns the number of that commit. Can be repeated.
-    pub async fn undelete(&self, topics: Vec<Undeletion>) -> Result<u64> {
-        self.commit_deletion(topics.iter().map(|of| of.last_deletion).max().unwrap_or(0)).await?;
-        let topics =
-            topics.into_iter().map(|of| (of.topic, Undeleted { log: of.log, from: of.last_deletion })).collect();
-        self.on_writer(move |writer| writer.undelete(topics).boxed()).await
+    pub fn undelete(&self, topics: Vec<Undeletion>) -> BoxFuture<'_, Result<u64>> {
+        Box::pin(async move {
+            self.commit_deletion(topics.iter().map(|of| of.last_deletion).max().unwrap_or(0)).await?;
+            let topics =
+                topics.into_iter().map(|of| (of.topic, Undeleted { log: of.log, from: of.last_deletion })).collect();
+            self.on_writer(move |writer| writer.undelete(topics).boxed()).await
+        })
     }
 
     /// Returns the removals of one topic or of all. If `is_confirmed`, makes them final and begins to erase them.
-    pub async fn purge(&self, topic: Option<Arc<str>>, is_confirmed: bool) -> Result<Vec<TierRemoval>> {
-        self.on_writer(move |writer| writer.purge(topic, is_confirmed).boxed()).await
+    pub fn purge(&self, topic: Option<Arc<str>>, is_confirmed: bool) -> BoxFuture<'_, Result<Vec<TierRemoval>>> {
+        self.on_writer(move |writer| writer.purge(topic, is_confirmed).boxed())
     }
 }

@@ -8,6 +8,7 @@ use crate::replica::{SAVED, decode_saved_state};
 use crate::tier::Tier;
 use crate::write::claim::Consent;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -59,15 +60,15 @@ impl Tier {
     ///
     /// # Errors
     /// Fails if the rewind would.
-    pub async fn preview_rewind(&self) -> Result<Loss> {
-        self.on_writer(|writer| writer.rewind(Consent::DryRun).boxed()).await
+    pub fn preview_rewind(&self) -> BoxFuture<'_, Result<Loss>> {
+        self.on_writer(|writer| writer.rewind(Consent::DryRun).boxed())
     }
 
     /// Makes this master's store the tier's owner, and returns what that drops.
     ///
     /// # Errors
     /// Fails on a slave, or if the logs differ too far back.
-    pub async fn take_over(&self, consent: Consent) -> Result<Loss> {
-        self.on_writer(move |writer| writer.take_over(consent).boxed()).await
+    pub fn take_over(&self, consent: Consent) -> BoxFuture<'_, Result<Loss>> {
+        self.on_writer(move |writer| writer.take_over(consent).boxed())
     }
 }

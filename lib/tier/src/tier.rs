@@ -1,5 +1,8 @@
 //! The broker's handle on the tier. All work runs on the tier's own threads, so a shard may call the methods that are
 //! not marked as blocking.
+//!
+//! The methods return boxed futures, because an `async fn` is compiled in the crate that polls it, with all the tasks
+//! that it spawns.
 use crate::bucket::close_to_others;
 use crate::error::{Result, TierError};
 use crate::format::row::{QueueId, Row, Target};
@@ -21,6 +24,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinHandle;
 use uringmq_proto::body::tier::{TierStatus, TierVerification};
 
 /// The timeout of a read from the tier. It is below the clients' timeout of 3 s for most requests.
@@ -107,9 +111,11 @@ impl Tier {
     }
 
     /// As [`Tier::read_manifest`], but a shard may call it.
-    pub async fn refresh(&self) -> Result<()> {
-        let replica = self.replica.clone();
-        self.threads.spawn(async move { replica.refresh().await }).await.map_err(|_| TierError::Stopping)?
+    pub fn refresh(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let replica = self.replica.clone();
+            self.threads.spawn(async move { replica.refresh().await }).await.map_err(|_| TierError::Stopping)?
+        })
     }
 
     /// Starts to upload on a master, and to follow the manifest on a slave.
@@ -173,12 +179,20 @@ impl Tier {
         self.replica.status(log_min, log_end, now_ms)
     }
 
-    /// Runs `read` with a deadline. If an object is lost, it may have been dropped, so `read` runs once more with the
-    /// newest manifest.
-    async fn call<T: Send + 'static>(
+    /// Runs `read` on the tier's threads, and waits for its result.
+    fn call<T: Send + 'static>(
         &self,
         read: impl Fn(Lookup) -> BoxFuture<'static, Result<T>> + Send + Sync + 'static,
-    ) -> Result<T> {
+    ) -> BoxFuture<'_, Result<T>> {
+        Box::pin(async move { self.spawn_lookup(read)?.await.map_err(|_| TierError::Stopping)? })
+    }
+
+    /// Starts `read` with a deadline. If an object is lost, it may have been dropped, so `read` runs once more with the
+    /// newest manifest.
+    fn spawn_lookup<T: Send + 'static>(
+        &self,
+        read: impl Fn(Lookup) -> BoxFuture<'static, Result<T>> + Send + Sync + 'static,
+    ) -> Result<JoinHandle<Result<T>>> {
         self.replica.membership.check()?;
         let busy = |_| TierError::Unavailable(format!("{READS_MAX} reads are waiting for it").into());
         let permit = self.reads.clone().try_acquire_owned().map_err(busy)?;
@@ -196,9 +210,7 @@ impl Tier {
             read(view()).await
         };
         let late = |_| Err(TierError::Unavailable(format!("no response within {READ_TIME:?}").into()));
-        let task =
-            self.threads.spawn(async move { tokio::time::timeout(READ_TIME, attempts).await.unwrap_or_else(late) });
-        task.await.map_err(|_| TierError::Stopping)?
+        Ok(self.threads.spawn(async move { tokio::time::timeout(READ_TIME, attempts).await.unwrap_or_else(late) }))
     }
 
     /// Reads up to `count` records of a queue, beginning with the first that ends after `offset`. `last` is the
@@ -207,19 +219,29 @@ impl Tier {
     /// # Errors
     /// Fails within 2 s if the bucket cannot be read, as do the other reads.
     pub async fn read(&self, queue: QueueId, offset: u64, count: usize, last: Option<Cursor>) -> Result<Option<Batch>> {
+        self.spawn_read(queue, offset, count, last)?.await.map_err(|_| TierError::Stopping)?
+    }
+
+    /// Keeps the read's code in this crate, without a boxed future for each batch.
+    fn spawn_read(
+        &self,
+        queue: QueueId,
+        offset: u64,
+        count: usize,
+        last: Option<Cursor>,
+    ) -> Result<JoinHandle<Result<Option<Batch>>>> {
         let admission = self.admission.clone();
-        self.call(move |Lookup { cache, state }| match History::of(cache, state, queue.clone()) {
+        self.spawn_lookup(move |Lookup { cache, state }| match History::of(cache, state, queue.clone()) {
             Some(history) => history.read(admission.clone(), offset, count, last.clone()).boxed(),
             None => std::future::ready(Ok(None)).boxed(),
         })
-        .await
     }
 
     /// The offset of the queue's first message in the tier that was stored at or after `store_ms`.
     ///
     /// # Errors
     /// As for [`Tier::read`].
-    pub async fn offset_at(&self, queue: QueueId, store_ms: i64) -> Result<Option<u64>> {
+    pub fn offset_at(&self, queue: QueueId, store_ms: i64) -> BoxFuture<'_, Result<Option<u64>>> {
         self.call(move |Lookup { cache, state }| {
             let history = History::of(cache, state, queue.clone());
             async move {
@@ -229,32 +251,34 @@ impl Tier {
             }
             .boxed()
         })
-        .await
     }
 
     /// The message whose record began at the commit log offset `phy`.
     ///
     /// # Errors
     /// As for [`Tier::read`].
-    pub async fn record_at(&self, phy: u64) -> Result<Option<Vec<u8>>> {
-        self.call(move |lookup| async move { lookup.record_at(phy).await }.boxed()).await
+    pub fn record_at(&self, phy: u64) -> BoxFuture<'_, Result<Option<Vec<u8>>>> {
+        self.call(move |lookup| async move { lookup.record_at(phy).await }.boxed())
     }
 
     /// Searches for a key for at most 2 s.
-    pub async fn find_key(&self, query: KeyQuery) -> KeyMatches {
-        let end_ms = *query.store_ms.end();
-        let query = Arc::new(query);
-        let found = self.call(move |lookup| {
-            let query = query.clone();
-            async move { Ok(lookup.find_key(&query, READ_TIME * 9 / 10).await) }.boxed()
-        });
-        let found =
-            found.await.unwrap_or_else(|error| KeyMatches { records: Vec::new(), unfinished: Some((end_ms, error)) });
-        if let Some((_, error)) = found.unfinished.clone().filter(|(_, error)| error.is_loss()) {
-            let replica = self.replica.clone();
-            self.threads.spawn(async move { replica.report_loss(&error).await });
-        }
-        found
+    pub fn find_key(&self, query: KeyQuery) -> BoxFuture<'_, KeyMatches> {
+        Box::pin(async move {
+            let end_ms = *query.store_ms.end();
+            let query = Arc::new(query);
+            let found = self.call(move |lookup| {
+                let query = query.clone();
+                async move { Ok(lookup.find_key(&query, READ_TIME * 9 / 10).await) }.boxed()
+            });
+            let found = found
+                .await
+                .unwrap_or_else(|error| KeyMatches { records: Vec::new(), unfinished: Some((end_ms, error)) });
+            if let Some((_, error)) = found.unfinished.clone().filter(|(_, error)| error.is_loss()) {
+                let replica = self.replica.clone();
+                self.threads.spawn(async move { replica.report_loss(&error).await });
+            }
+            found
+        })
     }
 
     /// Starts a verification, unless one is running. [`Tier::status`] shows its progress.
@@ -271,24 +295,31 @@ impl Tier {
     ///
     /// # Errors
     /// Fails on a slave, or if the logs differ too far back.
-    pub async fn rewind(&self) -> Result<u64> {
-        self.on_writer(|writer| writer.rewind(Consent::IfStopped).boxed()).await.map(|loss| loss.dropped_bytes)
+    pub fn rewind(&self) -> BoxFuture<'_, Result<u64>> {
+        Box::pin(async move {
+            self.on_writer(|writer| writer.rewind(Consent::IfStopped).boxed()).await.map(|loss| loss.dropped_bytes)
+        })
     }
 
     /// Runs an operator's command in the writer's task.
-    pub(crate) async fn on_writer<T: Send + 'static>(
+    pub(crate) fn on_writer<T: Send + 'static>(
         &self,
         command: impl for<'w> FnOnce(&'w mut Writer) -> BoxFuture<'w, Result<T>> + Send + 'static,
-    ) -> Result<T> {
-        if self.replica.membership.is_frozen() {
-            return Err(TierError::Refused("this store is read-only, and never changes the tier".into()));
-        }
-        let commands = self.commands.get().ok_or_else(|| TierError::Refused("this broker is not the master".into()))?;
-        let (answer, answered) = oneshot::channel();
-        // The answer has no receiver if the operator's request has timed out.
-        let command: Command = Box::new(|writer| command(writer).map(|outcome| _ = answer.send(outcome)).boxed());
-        commands.try_send(command).map_err(|_| TierError::Refused("another command is waiting for the tier".into()))?;
-        answered.await.map_err(|_| TierError::Stopping)?
+    ) -> BoxFuture<'_, Result<T>> {
+        Box::pin(async move {
+            if self.replica.membership.is_frozen() {
+                return Err(TierError::Refused("this store is read-only, and never changes the tier".into()));
+            }
+            let commands =
+                self.commands.get().ok_or_else(|| TierError::Refused("this broker is not the master".into()))?;
+            let (answer, answered) = oneshot::channel();
+            // The answer has no receiver if the operator's request has timed out.
+            let command: Command = Box::new(|writer| command(writer).map(|outcome| _ = answer.send(outcome)).boxed());
+            commands
+                .try_send(command)
+                .map_err(|_| TierError::Refused("another command is waiting for the tier".into()))?;
+            answered.await.map_err(|_| TierError::Stopping)?
+        })
     }
 }
 

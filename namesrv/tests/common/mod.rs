@@ -41,7 +41,7 @@ impl Server {
             let stop = async move {
                 let _ = stopped.recv_async().await; // Dropping the sender also stops the server.
             };
-            uringmq_namesrv::run(config, stop, move |addr| ready.send(addr).unwrap())
+            uringmq_namesrv::run(config, Box::pin(stop), Box::new(move |addr| ready.send(addr).unwrap()))
         });
         Server { addr: served.recv().expect("it serves"), dir, temp, stop, thread: Some(thread) }
     }

@@ -213,7 +213,8 @@ fn start_namesrv(config: NamesrvConfig, stop: StopHandle) -> Step<JoinHandle<i32
     warn_of(&Vec::from_iter(start_checks::open_files()));
     descriptors::share_out(0);
     let (listens, listening) = mpsc::channel();
-    let run = move || uringmq_namesrv::run(config, async move { stop.wait().await }, move |at| _ = listens.send(at));
+    let stopped = Box::pin(async move { stop.wait().await });
+    let run = move || uringmq_namesrv::run(config, stopped, Box::new(move |at| _ = listens.send(at)));
     let thread = thread::Builder::new().name("namesrv".to_owned()).spawn(run).map_err(fail)?;
     if listening.recv().is_err() {
         let _ = thread.join(); // It prints the reason.
