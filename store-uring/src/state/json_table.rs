@@ -23,6 +23,7 @@ use crate::state::table_mark::{Content, TableChecksums, Verdict};
 use crate::{StoreError, file_failed as failed};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::fastjson;
@@ -131,13 +132,38 @@ async fn write_synced<I: Io>(io: &I, path: &Path, text: &[u8], sync: bool) -> Re
     Ok(io.metadata(path).await.map_err(|e| failed("stat", path, e))?.modified_ms)
 }
 
-/// The result of loading one table file; `None` if the file does not exist.
-type Found<T> = Option<Result<T, Fault<T>>>;
+/// The tables that one load has parsed. The rules of a load choose among their ids, so they are compiled once, and not
+/// for each type of table.
+struct Parsed<T>(RefCell<Vec<T>>);
 
-struct Fault<T> {
+/// A table's position in [`Parsed`].
+struct ParsedId(usize);
+
+impl<T> Parsed<T> {
+    fn new() -> Self {
+        Parsed(RefCell::default())
+    }
+
+    fn add(&self, table: T) -> ParsedId {
+        let mut tables = self.0.borrow_mut();
+        tables.push(table);
+        ParsedId(tables.len() - 1)
+    }
+
+    fn into_table(self, id: ParsedId) -> T {
+        self.0.into_inner().swap_remove(id.0)
+    }
+}
+
+type Parse<'a> = &'a dyn Fn(&[u8]) -> Result<ParsedId, String>;
+
+/// The result of loading one table file; `None` if the file does not exist.
+type Found = Option<Result<ParsedId, Fault>>;
+
+struct Fault {
     what: String,
     /// The table, if the file parses despite its checksum mismatch.
-    parsed: Option<T>,
+    parsed: Option<ParsedId>,
     /// Whether the file's size and modification time match its `.sum` file, so UringMQ wrote it. Otherwise another
     /// program may have replaced the backup too, so the backup's checksum is not verified.
     is_own: bool,
@@ -160,8 +186,14 @@ pub async fn load_or<I: Io, T>(
     broken: Broken,
     parse: impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Option<T>, StoreError> {
+    let parsed = Parsed::new();
+    let chosen = choose(io, path, broken, &|text| Ok(parsed.add(parse(text)?))).await?;
+    Ok(chosen.map(|id| parsed.into_table(id)))
+}
+
+async fn choose<I: Io>(io: &I, path: &Path, broken: Broken, parse: Parse<'_>) -> Result<Option<ParsedId>, StoreError> {
     let sums = TableChecksums::read(io, path).await?;
-    let main = main_file(io, path, sums, &parse).await?;
+    let main = main_file(io, path, sums, parse).await?;
     let fault = match main {
         Some(Ok(table)) => return Ok(Some(table)),
         Some(Err(fault)) => Some(fault),
@@ -169,7 +201,7 @@ pub async fn load_or<I: Io, T>(
     };
     let is_own = fault.as_ref().is_some_and(|fault| fault.is_own);
     let backup_sums = if is_own { sums } else { None };
-    let backup = backup_file(io, path, backup_sums, &parse).await?;
+    let backup = backup_file(io, path, backup_sums, parse).await?;
     match (backup, fault) {
         (Some(Ok(table)), None) => {
             tracing::warn!(path = %path.display(), "table is missing, its backup is used");
@@ -193,6 +225,17 @@ pub async fn load_private<I: Io, T>(
     broken: Broken,
     parse: impl Fn(&[u8]) -> Result<T, String>,
 ) -> Result<Option<T>, StoreError> {
+    let parsed = Parsed::new();
+    let chosen = choose_private(io, path, broken, &|text| Ok(parsed.add(parse(text)?))).await?;
+    Ok(chosen.map(|id| parsed.into_table(id)))
+}
+
+async fn choose_private<I: Io>(
+    io: &I,
+    path: &Path,
+    broken: Broken,
+    parse: Parse<'_>,
+) -> Result<Option<ParsedId>, StoreError> {
     let backup = read_or_fault(io, &beside(path, ".bak")).await?;
     // A program that saves without checksums replaces the backup too. So the checksums count only if the backup is the
     // one that they describe.
@@ -204,7 +247,7 @@ pub async fn load_private<I: Io, T>(
         Some(sums) if !sums.knows(text) => Err("checksum mismatch".to_owned()),
         _ => parse(text),
     };
-    load_or(io, path, broken, verified).await
+    choose(io, path, broken, &verified).await
 }
 
 /// Identifies one version of a table file.
@@ -267,12 +310,12 @@ pub async fn inspect<I: Io>(io: &I, path: &Path) -> Result<Condition, StoreError
     Ok(if sums.is_some() { Condition::Replaced(stamp) } else { Condition::Unchecked(stamp) })
 }
 
-async fn main_file<I: Io, T>(
+async fn main_file<I: Io>(
     io: &I,
     path: &Path,
     sums: Option<TableChecksums>,
-    parse: &impl Fn(&[u8]) -> Result<T, String>,
-) -> Result<Found<T>, StoreError> {
+    parse: Parse<'_>,
+) -> Result<Found, StoreError> {
     let Some(text) = read_or_fault(io, path).await? else { return Ok(None) };
     let meta = io.metadata(path).await.map_err(|e| failed("stat", path, e))?;
     let is_own = sums.is_some_and(|sums| sums.is_of(&meta));
@@ -295,12 +338,12 @@ async fn main_file<I: Io, T>(
 }
 
 /// Loads the table's `.bak` file. If `sums` is given, the contents must match one of its checksums.
-async fn backup_file<I: Io, T>(
+async fn backup_file<I: Io>(
     io: &I,
     path: &Path,
     sums: Option<TableChecksums>,
-    parse: &impl Fn(&[u8]) -> Result<T, String>,
-) -> Result<Found<T>, StoreError> {
+    parse: Parse<'_>,
+) -> Result<Found, StoreError> {
     let Some(text) = read_or_fault(io, &beside(path, ".bak")).await? else { return Ok(None) };
     let parsed = text.and_then(|text| parse(&text).map(|table| (table, text)));
     let unknown = "checksum does not match the saved one";
@@ -311,14 +354,14 @@ async fn backup_file<I: Io, T>(
     }))
 }
 
-async fn both_bad<I: Io, T>(
+async fn both_bad<I: Io>(
     io: &I,
     path: &Path,
     broken: Broken,
-    main: Option<Fault<T>>,
-    backup: Option<Fault<T>>,
-) -> Result<Option<T>, StoreError> {
-    let text = |fault: &Option<Fault<T>>| fault.as_ref().map(|fault| fault.what.clone());
+    main: Option<Fault>,
+    backup: Option<Fault>,
+) -> Result<Option<ParsedId>, StoreError> {
+    let text = |fault: &Option<Fault>| fault.as_ref().map(|fault| fault.what.clone());
     let what = match (text(&main), text(&backup)) {
         (Some(main), Some(backup)) => format!("unreadable: {main}; and so is its backup: {backup}"),
         (Some(main), None) => format!("unreadable, and there is no backup: {main}"),
