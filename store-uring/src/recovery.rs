@@ -17,6 +17,7 @@ mod kept_ends;
 pub(crate) mod log_scan;
 mod long_scan;
 mod lost_queues;
+pub mod on_disk;
 pub mod open;
 pub(crate) mod queue_scan;
 mod rebuild;

@@ -15,10 +15,9 @@ use std::sync::Arc;
 use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_security::acl::AclStore;
-use uringmq_store::commit_log::replay::replay;
 use uringmq_store::io::Io as _;
-use uringmq_store::recovery::cut;
-use uringmq_store::recovery::open::{self, Opened, Progress};
+use uringmq_store::recovery::open::{Opened, Progress};
+use uringmq_store::recovery::{cut, on_disk};
 use uringmq_store::state::checkpoint;
 use uringmq_store::timer::TimerFiles;
 use uringmq_store::{StoreConfig, StoreError, store_files};
@@ -52,7 +51,7 @@ pub(super) fn open_store(
         .spawn(move || async move {
             let io = Io::starting();
             let started = Instant::now();
-            let show = |p: Progress| {
+            let mut show = |p: Progress| {
                 let _ = long_scan_tx.try_send(()); // only the first report is awaited
                 let (done, of) = ((p.at.0 - p.from.0) >> 20, (p.to.0 - p.from.0) >> 20);
                 info!(at = %p.at, done_mib = done, of_mib = of, mib_per_s = p.bytes_per_s >> 20, "recovering");
@@ -65,8 +64,8 @@ pub(super) fn open_store(
                 io.metadata(&store_files::CHECKPOINT.path(&store.root)).await.map_or(0, |found| found.modified_ms);
             let synced = last_synced_record(&io, &store).await?;
             let opening = Opening::begin(&io, &config, &users, &findings, synced).await?;
-            let replayed = replay(&io, &store).await?;
-            let opened = open::open_after(io.clone(), &store, &replayed, show).await?;
+            let replayed = on_disk::replay_ring(&io, &store).await?;
+            let opened = on_disk::open(&io, &store, &replayed, &mut show).await?;
             if let Some(opening) = opening {
                 opening.finish(&opened).await;
             }

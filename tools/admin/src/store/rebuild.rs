@@ -15,10 +15,11 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::known_dirs;
+use uringmq_store::commit_log::replay::Replay;
 use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::glommio::GlommioIo;
-use uringmq_store::recovery::open;
-use uringmq_store::recovery::open::Opened;
+use uringmq_store::recovery::on_disk;
+use uringmq_store::recovery::open::{Opened, Progress};
 use uringmq_store::state::checkpoint::{self, Checkpoint};
 use uringmq_store::state::deleted_topics;
 use uringmq_store::store_files::{self, Follows};
@@ -135,9 +136,8 @@ async fn rebuild(store: &LockedStore, config: StoreConfig, last: Option<u64>) ->
     let mark = Checkpoint { logics_phy: PhyOffset(last.unwrap_or(0)), ..Checkpoint::default() };
     checkpoint::write(&io, &staging, &mark).await?;
     let mut bar: Option<Bar> = None;
-    let opened =
-        open::open(io.clone(), &config, |p| bar.get_or_insert_with(|| Bar::new("log", p.from.0, p.to.0)).at(p.at.0))
-            .await?;
+    let mut show = |p: Progress| bar.get_or_insert_with(|| Bar::new("log", p.from.0, p.to.0)).at(p.at.0);
+    let opened = on_disk::open(&io, &config, &Replay::NoRing, &mut show).await?;
     drop(bar);
     let clean = !checkpoint::is_marked_running(&io, root).await?;
     // After an unclean shutdown, restore the old checkpoint, so that the next startup still verifies everything after

@@ -6,8 +6,9 @@ use clap::Args;
 use std::path::Path;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
-use uringmq_store::commit_log::replay::{Replay, replay};
+use uringmq_store::commit_log::replay::Replay;
 use uringmq_store::io::glommio::GlommioIo;
+use uringmq_store::recovery::on_disk;
 use uringmq_store::state::journal::{self, Journaled, Replayed};
 
 #[derive(Args, Debug)]
@@ -21,7 +22,8 @@ pub(crate) fn main(args: ReplayArgs, read_config: ReadConfig) -> Result<i32, Too
     let mut config = read_config(None).map_err(ToolError::Unusable)?;
     config.root = store.root.clone();
     config.log_dirs = store.log_dirs();
-    let replayed = on_executor(move || async move { Ok(replay(&GlommioIo::starting(), &config).await?) })?;
+    let replayed =
+        on_executor(move || async move { Ok(on_disk::replay_ring(&GlommioIo::starting(), &config).await?) })?;
     match replayed.note() {
         Some(note) => println!("{note}"),
         None if replayed == Replay::NoRing => println!("the store has no ring"),
