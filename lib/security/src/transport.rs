@@ -120,6 +120,17 @@ impl Transport {
         }))
     }
 
+    /// Creates a client-only transport with the same TLS settings, which signs with `credentials`.
+    pub fn signing_as(&self, credentials: Option<Credentials>) -> Arc<Self> {
+        Arc::new(Transport {
+            config: self.config.clone(),
+            contexts: self.contexts.clone(),
+            users: Vec::from_iter(credentials),
+            signs: true,
+            broker_users: FollowedUsers::default(),
+        })
+    }
+
     /// Returns the credentials that sign outgoing requests, if any.
     pub fn credentials(&self) -> Option<&Credentials> {
         if self.signs { self.users.first() } else { None }

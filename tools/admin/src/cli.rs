@@ -36,14 +36,14 @@ mod waiting;
 pub use crate::cluster::health::Check;
 pub(crate) use doctor::CheckFile;
 pub use nodes::node_host;
-pub use options::NAMESRV_DEFAULT;
+pub use options::{ClusterOptions, Connection, NAMESRV_DEFAULT, Server};
 
 use crate::cluster::{Cluster, Failure};
 use crate::secure;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
-use error::{Error, Result};
+pub use error::Error;
+use error::Result;
 use flags::{OptionalFlag, Parsed, seconds};
-use options::Connection;
 use output::Output;
 use std::ffi::OsString;
 use std::time::Duration;
@@ -77,10 +77,7 @@ const NEED_NOT_SEE_ALL: &[&str] = &[
 #[command(next_help_heading = "Common options")]
 struct CommonOptions {
     #[command(flatten)]
-    connection: Connection,
-    /// Use these saved options; see profile [default: $URINGMQ_PROFILE]
-    #[arg(global = true, long, value_name = "NAME")]
-    profile: Option<String>,
+    cluster: ClusterOptions,
     /// Print JSON; a stream has one object per line
     #[arg(global = true, long)]
     json: bool,
@@ -91,15 +88,7 @@ struct CommonOptions {
 
 impl CommonOptions {
     fn client(&self) -> Result<Cluster> {
-        let variable = |name| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
-        let namesrv = variable("NAMESRV_ADDR");
-        let saved = match self.profile.clone().or_else(|| variable("URINGMQ_PROFILE")) {
-            Some(name) => Some(profiles::load()?.remove(&name).ok_or(Error::UnknownProfile(name))?),
-            // The default profile's credentials are never sent to another cluster.
-            None if self.connection.namesrv_addr.is_some() || namesrv.is_some() => None,
-            None => profiles::load()?.remove(profiles::DEFAULT),
-        };
-        let cluster = self.connection.or(&saved.unwrap_or_default()).client(namesrv.as_deref())?;
+        let cluster = self.cluster.completed(Server::NotNamed)?.client(None)?;
         if let Some(seconds) = self.timeout.get()? {
             cluster.timeout.set(Duration::from_secs(seconds));
         }
@@ -210,7 +199,7 @@ fn run(name: &str, family: &Family, options: &CommonOptions, check_file: CheckFi
         Family::DeadLetters(command) => command.run(cluster, out),
         Family::Waiting(command) => command.run(cluster, out),
         Family::Transfer(command) => command.run(cluster, out),
-        Family::Profiles(command) => command.run(&options.connection, out),
+        Family::Profiles(command) => command.run(&options.cluster.connection, out),
         Family::Topics(command) => command.run(cluster, out),
         Family::Groups(command) => command.run(cluster, out),
         Family::Offsets(command) => command.run(cluster, out),

@@ -140,7 +140,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    pub(crate) fn is_master(&self) -> bool {
+    pub fn is_master(&self) -> bool {
         self.id == MASTER_ID
     }
 
@@ -211,6 +211,11 @@ impl Cluster {
             silent: RefCell::default(),
             problems: RefCell::default(),
         }
+    }
+
+    /// The TLS settings and the credentials of this client, for another client of the same cluster.
+    pub fn signing_transport(&self) -> Arc<Transport> {
+        self.transport.signing_as(self.credentials.clone())
     }
 
     /// Makes the brokers authorize requests as if they came from `address`. The transport must hold a super user's

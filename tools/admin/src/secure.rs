@@ -67,7 +67,7 @@ struct SecureArgs {
 }
 
 #[derive(Debug, Error)]
-pub(crate) enum SecureError {
+pub enum SecureError {
     #[error("not a host name or an IP address; leave out the port")]
     InvalidHost,
     #[error("the path of --dir is not UTF-8")]

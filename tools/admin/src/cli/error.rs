@@ -13,14 +13,14 @@ pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
 /// A flag's value has the wrong form or is out of range.
 #[derive(Clone, Debug, Error)]
 #[error("--{flag} is '{text}'; {why}")]
-pub(super) struct InvalidValue {
+pub struct InvalidValue {
     pub flag: String,
     pub text: String,
     pub why: String,
 }
 
 #[derive(Debug, Error)]
-pub(super) enum Error {
+pub enum Error {
     // Command-line errors
     #[error(transparent)]
     InvalidValue(#[from] InvalidValue),

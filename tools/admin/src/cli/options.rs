@@ -1,7 +1,7 @@
 //! The options that say how to reach a cluster, and the client that they configure.
 use super::error::{Error, Result};
-use super::passwords;
 use super::render::visible;
+use super::{passwords, profiles};
 use crate::cluster::{self, Cluster};
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -16,11 +16,47 @@ use uringmq_security::{SecurityConfig, Transport};
 /// The NameServer that the commands use without `-n`. `standalone` listens there by default.
 pub const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
 
+/// The options that say how to reach a cluster. `uringmq bench ramp` takes them too.
+#[derive(Args, Debug)]
+#[group(skip)]
+pub struct ClusterOptions {
+    #[command(flatten)]
+    pub(super) connection: Connection,
+    /// Use these saved options; see profile [default: $URINGMQ_PROFILE]
+    #[arg(global = true, long, value_name = "NAME")]
+    profile: Option<String>,
+}
+
+/// Whether a command's own flags name the server, so that it needs no NameServer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Server {
+    Named,
+    NotNamed,
+}
+
+impl ClusterOptions {
+    /// Returns the given options, completed from the profile and the environment.
+    pub fn completed(&self, server: Server) -> Result<Connection> {
+        let variable = |name| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
+        let namesrv = variable("NAMESRV_ADDR");
+        let names_cluster = self.connection.namesrv_addr.is_some() || namesrv.is_some() || server == Server::Named;
+        let saved = match self.profile.clone().or_else(|| variable("URINGMQ_PROFILE")) {
+            Some(name) => Some(profiles::load()?.remove(&name).ok_or(Error::UnknownProfile(name))?),
+            // The default profile's credentials are never sent to another cluster.
+            None if names_cluster => None,
+            None => profiles::load()?.remove(profiles::DEFAULT),
+        };
+        let mut connection = self.connection.or(&saved.unwrap_or_default());
+        connection.namesrv_addr = connection.namesrv_addr.or(namesrv);
+        Ok(connection)
+    }
+}
+
 /// The options that a profile saves.
-#[derive(Args, Clone, Default, Serialize, Deserialize)]
+#[derive(Args, Clone, Debug, Default, Serialize, Deserialize)]
 #[group(skip)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Connection {
+pub struct Connection {
     /// The NameServers [default: $NAMESRV_ADDR, or 127.0.0.1:9876]
     #[arg(global = true, short = 'n', long = "namesrvAddr", value_name = "HOST[:PORT];…")]
     pub namesrv_addr: Option<String>,
@@ -92,6 +128,12 @@ impl Connection {
         self.tls || self.tls_insecure || self.tls_ca.is_some() || self.tls_hosts.is_some() || self.tls_cert.is_some()
     }
 
+    /// Whether these options ask for TLS, and name neither a user nor anything to verify or to present.
+    pub fn is_anonymous_tls(&self) -> bool {
+        let others = [&self.credentials, &self.user, &self.tls_ca, &self.tls_hosts, &self.tls_cert];
+        self.tls && others.iter().all(|option| option.is_none())
+    }
+
     /// Returns the profile `saved` with these options, with absolute paths, and with `tls` set if another option
     /// implies it.
     pub(crate) fn to_profile(&self, saved: &Self) -> Self {
@@ -114,7 +156,7 @@ impl Connection {
     }
 
     /// Creates the cluster client. `namesrv` is used only if these options name no NameServer.
-    pub(crate) fn client(&self, namesrv: Option<&str>) -> Result<Cluster> {
+    pub fn client(&self, namesrv: Option<&str>) -> Result<Cluster> {
         let credentials = self.credentials()?;
         let namesrv = self.namesrv_addr.as_deref().or(namesrv).unwrap_or(NAMESRV_DEFAULT);
         Ok(Cluster::new(namesrv, self.transport(namesrv)?, credentials))
