@@ -241,14 +241,15 @@ changes_after_last_release() {
   old=$(release_binary "$RELEASE") && bench-harness/interop/run-nodes --changes --founded-by "$old"
 }
 
-# fuzz SECONDS: each target of fuzz/ for so long, under libFuzzer. It needs a nightly compiler, and a C++ one.
+# fuzz SECONDS: each target of testing/fuzz/targets for so long, under libFuzzer. It needs a nightly compiler, and a C++ one.
 fuzz() (
   rustup run nightly cargo --version || rustup toolchain install nightly --profile minimal || return
   command -v cargo-fuzz >/dev/null || cargo install --locked --debug cargo-fuzz || return
-  cp Cargo.lock testing/fuzz/ && cd testing || return
-  for target in $(cargo fuzz list); do
+  cp Cargo.lock testing/fuzz/targets/ && cd testing/fuzz || return
+  for target in $(cargo fuzz list --fuzz-dir targets); do
     # The parsers have no unsafe code, so a sanitizer would only slow them down.
-    cargo +nightly fuzz run --sanitizer none --debug-assertions --codegen-units 16 "$target" -- -max_total_time="$1" -timeout=20 -verbosity=0 -print_final_stats=1 || return
+    cargo +nightly fuzz run --fuzz-dir targets --sanitizer none --debug-assertions --codegen-units 16 "$target" \
+      -- -max_total_time="$1" -timeout=20 -verbosity=0 -print_final_stats=1 || return
     echo "1 passed, 0 failed"
   done
 )

@@ -55,7 +55,7 @@ count() {
   FAILED=$((FAILED + failed))
 }
 
-# The "skip" lines come from can_run, from common/skip.rs of the integration tests, and from the interop runners.
+# The "skip" lines come from can_run, from testing/kit/src/skip.rs, and from the interop runners.
 summary() {
   local skips
   if [ -f "$LOGS/times" ]; then printf '=== stages, %d s in all\n%s\n' "$SECONDS" "$(<"$LOGS/times")"; fi

@@ -8,16 +8,16 @@ import unittest
 from pathlib import Path
 
 REPO = Path(__file__).resolve().parent.parent
-RUST_TESTS = f"""
-#[path = "{REPO}/uringmq/tests/integration/common/skip.rs"] mod skip;
-use skip::{{Lack, skip}};
-#[test] fn runs() {{ print!("part of a line") }}
-#[test] #[ignore] fn ignored() {{}}
-#[test] fn rights() {{ skip(Lack::Rights, "no\\nroot") }}
-#[test] fn tool() {{ skip(Lack::Tool, "no hammer"); skip(Lack::Tool, "no saw") }}
-#[test] fn machine() {{ skip(Lack::Machine, "one core") }}
-#[test] fn fails() {{ assert!(std::env::var("FAULT").as_deref() != Ok("panic"), "the reason") }}
-#[test] fn exits() {{ if std::env::var("FAULT").as_deref() == Ok("exit") {{ std::process::exit(0) }} }}
+RUST_TESTS = """
+mod skip;
+use skip::{Lack, skip};
+#[test] fn runs() { print!("part of a line") }
+#[test] #[ignore] fn ignored() {}
+#[test] fn rights() { skip(Lack::Rights, "no\\nroot") }
+#[test] fn tool() { skip(Lack::Tool, "no hammer"); skip(Lack::Tool, "no saw") }
+#[test] fn machine() { skip(Lack::Machine, "one core") }
+#[test] fn fails() { assert!(std::env::var("FAULT").as_deref() != Ok("panic"), "the reason") }
+#[test] fn exits() { if std::env::var("FAULT").as_deref() == Ok("exit") { std::process::exit(0) } }
 """
 
 
@@ -30,8 +30,10 @@ class Stages(unittest.TestCase):
         cls.addClassCleanup(directory.cleanup)
         cls.crate = Path(directory.name)
         (cls.crate / "Cargo.toml").write_text('[package]\nname = "stages"\nedition = "2024"\n')
-        (cls.crate / "tests").mkdir()
-        (cls.crate / "tests/integration.rs").write_text(RUST_TESTS)
+        tests = cls.crate / "tests/integration"
+        tests.mkdir(parents=True)
+        (tests / "main.rs").write_text(RUST_TESTS)
+        shutil.copy(REPO / "testing/kit/src/skip.rs", tests)
         cls.program("cargo", f'[ "$1" = test ] && cd "{cls.crate}" && exec "{shutil.which("cargo")}" "$@" $ONLY')
 
     @classmethod

@@ -5,12 +5,11 @@ import unittest
 from tree import faults_of
 
 CLEAN = {
-    "a/src/lib.rs": 'pub mod flat;\nmod nested;\n#[path = "moved.rs"]\nmod renamed;',
+    "a/src/lib.rs": "pub mod flat;\nmod nested;",
     "a/src/flat.rs": "mod child;",
     "a/src/flat/child.rs": "\n" * 1000,
     "a/src/nested/mod.rs": "mod child;",
     "a/src/nested/child.rs": "",
-    "a/src/moved.rs": "",
     "a/src/bin/tool.rs": "",
     "a/tests/integration/main.rs": "mod long;",
     "a/tests/integration/long.rs": "\n" * 1001,
@@ -49,12 +48,12 @@ class Tree(unittest.TestCase):
 
     def test_a_type_of_glibc_needs_its_condition(self) -> None:
         alias = "pub type Resource = libc::__rlimit_resource_t;"
-        self.assertEqual(faulty_places("a/src/moved.rs", alias), ["a/src/moved.rs:1"])
-        self.assertEqual(faulty_places("a/src/moved.rs", f'#[cfg(target_env = "gnu")]\n{alias}'), [])
+        self.assertEqual(faulty_places("a/src/nested/child.rs", alias), ["a/src/nested/child.rs:1"])
+        self.assertEqual(faulty_places("a/src/nested/child.rs", f'#[cfg(target_env = "gnu")]\n{alias}'), [])
 
     def test_a_source_has_at_most_1000_lines(self) -> None:
-        self.assertEqual(faulty_places("a/src/moved.rs", "\n" * 1001), ["a/src/moved.rs"])
+        self.assertEqual(faulty_places("a/src/nested/child.rs", "\n" * 1001), ["a/src/nested/child.rs"])
 
     def test_a_doc_comment_has_no_example_that_would_need_a_doc_test(self) -> None:
-        for language, places in (("", ["a/src/moved.rs"]), ("rust", ["a/src/moved.rs"]), ("text", [])):
-            self.assertEqual(faulty_places("a/src/moved.rs", f"/// ```{language}\n/// f();\n/// ```\n"), places)
+        for language, places in (("", ["a/src/nested/child.rs"]), ("rust", ["a/src/nested/child.rs"]), ("text", [])):
+            self.assertEqual(faulty_places("a/src/nested/child.rs", f"/// ```{language}\n/// f();\n/// ```\n"), places)

@@ -42,7 +42,7 @@ def undeclared_modules(files: Files) -> Iterator[str]:
         parent, _, name = match["module"].rpartition("/")
         parent_files = (f"{parent}/mod.rs", f"{parent}.rs") if parent else ("lib.rs", "main.rs")
         places = [f"{match['root']}/{file}" for file in parent_files]
-        declaration = re.compile(rf'\bmod\s+{name}\s*;|#\[path\s*=\s*"[^"]*{name}\.rs"\]')
+        declaration = re.compile(rf"\bmod\s+{name}\s*;")
         if not any(declaration.search(files.get(place, "")) for place in places):
             yield f"{path}: no mod line in {' or '.join(places)}"
 

@@ -54,9 +54,6 @@ use std::time::Duration;
 use uringmq_config::typed::{InputError, Unit};
 use uringmq_runtime::Executor;
 
-pub use crate::support::clock::Clock;
-pub use crate::support::ports::free_port;
-
 /// Measure a broker: load, drain, end-to-end latency, kill -9, comparison with the Apache broker
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

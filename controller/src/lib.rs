@@ -11,7 +11,7 @@ mod group;
 mod hand_over;
 mod handlers;
 mod identity;
-mod lead;
+pub mod lead;
 mod live;
 mod members;
 mod node;

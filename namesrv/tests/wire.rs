@@ -1,9 +1,11 @@
 //! Tests the NameServer over its port: registration, routes, configuration, and input that must not disrupt it.
 mod common;
 use common::*;
+use uringmq_kit::Client;
 use uringmq_namesrv::requests::ROWS;
 use uringmq_proto::codes::request::*;
 use uringmq_proto::codes::response;
+use uringmq_proto::command::FLAG_ONEWAY;
 
 const STRICT: &str = r#"{"brokerDatas":[{"brokerAddrs":{"0":"m:1"},"brokerName":"b","cluster":"c","enableActingMaster":false}],"filterServerTable":{},"queueDatas":[{"brokerName":"b","perm":6,"readQueueNums":8,"topicSysFlag":0,"writeQueueNums":8}]}"#;
 
@@ -12,7 +14,7 @@ fn routes_in_both_styles_of_json() {
     let server = Server::start("");
     let mut client = server.client();
     let mut broker_conn = server.client();
-    broker_conn.register("0", "m:1", &body(1, &["T", "T2"]));
+    register(&mut broker_conn, "0", "m:1", &body(1, &["T", "T2"]));
     let bare = STRICT.replace(r#"{"0":"m:1"}"#, r#"{0:"m:1"}"#);
     for (version, accept, want) in [
         (401, "", STRICT),
@@ -86,9 +88,9 @@ fn the_end_of_an_old_connection_does_not_wipe_a_newer_registration() {
     let mut client = server.client();
     for newer in [("0", "m:1"), ("1", "m:1"), ("1", "m:2")] {
         let (mut first, mut second) = (server.client(), server.client());
-        first.register("0", "m:1", &body(1, &["T", "U"]));
-        second.register(newer.0, newer.1, &body(1, &["T", "U"]));
-        first.oneway(UNREGISTER_BROKER, &broker("0", "m:1"));
+        register(&mut first, "0", "m:1", &body(1, &["T", "U"]));
+        register(&mut second, newer.0, newer.1, &body(1, &["T", "U"]));
+        first.ask(UNREGISTER_BROKER, FLAG_ONEWAY, &broker("0", "m:1"), b"");
         drop(first);
         // Several round trips give the server time to process the close of the first connection.
         for _ in 0..20 {
@@ -109,11 +111,11 @@ fn the_end_of_an_old_connection_does_not_wipe_a_newer_registration() {
 fn one_topic_first_is_taken_and_the_whole_table_too() {
     let server = Server::start("");
     let mut client = server.client();
-    client.register("0", "m:1", &body(5, &["T2"]));
+    register(&mut client, "0", "m:1", &body(5, &["T2"]));
     assert!(client.route("T2").is_some(), "a broker that has one topic");
     let version = client.ok(QUERY_DATA_VERSION, &broker("0", "m:1"), br#"{"counter":5,"timestamp":7}"#);
     assert_eq!(version.get("changed"), Some("true"), "so that the whole table is sent");
-    client.register("0", "m:1", &body(5, &["T1", "T2", "T3"]));
+    register(&mut client, "0", "m:1", &body(5, &["T1", "T2", "T3"]));
     for topic in ["T1", "T2", "T3"] {
         assert!(client.route(topic).is_some(), "{topic}");
     }
@@ -194,7 +196,7 @@ fn key_value_table_is_on_disk_before_the_answer() {
     assert_eq!(String::from_utf8(list.body).unwrap(), "{\"table\":{\"k\":\"v;:\u{e9}\"}}");
     assert_eq!(client.call(GET_KVLIST_BY_NAMESPACE, &[("namespace", "none")], b"").code, response::QUERY_NOT_FOUND);
     // The response to a registration carries the configuration of ordered topics.
-    let answer = client.register("0", "m:1", &body(1, &["T", "U"]));
+    let answer = register(&mut client, "0", "m:1", &body(1, &["T", "U"]));
     assert_eq!(answer.body, br#"{"table":{"T":"broker-a:x;;:"}}"#);
     drop(client);
     assert_eq!(server.stop(), 0);
@@ -225,7 +227,7 @@ fn a_repeated_deletion_succeeds_only_once_it_is_saved() {
 fn configuration_at_run_time() {
     let server = Server::start("myKey=1\norderMessageEnable=false\n");
     let mut client = server.client();
-    client.register("0", "m:1", &body(1, &["T", "U"]));
+    register(&mut client, "0", "m:1", &body(1, &["T", "U"]));
     client.ok(PUT_KV_CONFIG, &[("namespace", "ORDER_TOPIC_CONFIG"), ("key", "T"), ("value", "b:4")], b"");
     assert!(!client.route("T").unwrap().contains("orderTopicConf"));
     let text = |client: &mut Client| String::from_utf8(client.ok(GET_NAMESRV_CONFIG, &[], b"").body).unwrap();
@@ -272,9 +274,9 @@ fn configuration_at_run_time() {
 fn permissions_topics_and_lists() {
     let server = Server::start("");
     let mut client = server.client();
-    client.register("0", "m:1", &body(1, &["T", "U"]));
+    register(&mut client, "0", "m:1", &body(1, &["T", "U"]));
     assert_eq!(client.ok(WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", "b")], b"").get("wipeTopicCount"), Some("2"));
-    client.register("0", "m:1", &body(1, &["T", "U"]));
+    register(&mut client, "0", "m:1", &body(1, &["T", "U"]));
     assert!(client.route("T").unwrap().contains("\"perm\":4"), "survives a registration");
     assert_eq!(client.ok(ADD_WRITE_PERM_OF_BROKER, &[("brokerName", "b")], b"").get("addTopicCount"), Some("2"));
     assert!(client.route("T").unwrap().contains("\"perm\":6"));
@@ -306,7 +308,7 @@ fn permissions_topics_and_lists() {
 fn a_missing_or_malformed_body_gets_an_error_response() {
     let server = Server::start("");
     let mut client = server.client();
-    client.register("0", "m:1", &body(1, &["T", "U"]));
+    register(&mut client, "0", "m:1", &body(1, &["T", "U"]));
     let ext = broker("0", "m:1");
     let topic = [("topic", "T")];
     let cases = [(REGISTER_TOPIC_IN_NAMESRV, &topic[..]), (QUERY_DATA_VERSION, &ext[..]), (REGISTER_BROKER, &ext[..])];
@@ -411,7 +413,7 @@ fn plain(field: &str) -> &'static str {
 fn garbage_ends_its_connection_only() {
     let server = Server::start("");
     let mut client = server.client();
-    client.register("0", "m:1", &body(1, &["T", "U"]));
+    register(&mut client, "0", "m:1", &body(1, &["T", "U"]));
     let header = |kind: u8, text: &str, claimed: usize| {
         let mut frame = ((4 + text.len()) as u32).to_be_bytes().to_vec();
         frame.push(kind);
@@ -443,7 +445,7 @@ fn garbage_ends_its_connection_only() {
     );
     // One-way requests never get a response, so the next frame must be the response to the following call.
     for code in [GET_ROUTEINFO_BY_TOPIC, PUT_KV_CONFIG, 424242, GET_NAMESRV_CONFIG] {
-        client.oneway(code, &[("topic", "none"), ("namespace", "n"), ("key", "k"), ("value", "v")]);
+        client.ask(code, FLAG_ONEWAY, &[("topic", "none"), ("namespace", "n"), ("key", "k"), ("value", "v")], b"");
     }
     assert_eq!(client.ok(GET_KV_CONFIG, &[("namespace", "n"), ("key", "k")], b"").get("value"), Some("v"));
     assert_eq!(server.stop(), 0);

@@ -28,7 +28,7 @@ fn the_manual_is_generated_from_the_tables() {
     let namesrv = without_repeats(&chapter::<NamesrvConfig>("NameServer"), &broker);
     let controller = without_repeats(&chapter::<ControllerConfig>("Controller"), &broker);
     let wanted = format!("\n{broker}\n{namesrv}\n{controller}");
-    crate::generated::check_part("docs/reference/configuration.md", MARK, &wanted);
+    uringmq_kit::generated::check_part("docs/reference/configuration.md", MARK, &wanted);
 }
 
 /// Returns the code of a source file or directory, without tests, comments and `config/rules.rs`, which only completes

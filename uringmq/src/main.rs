@@ -6,9 +6,6 @@ mod doctor;
 mod drill;
 mod gateway;
 #[cfg(test)]
-#[path = "../tests/integration/common/generated.rs"]
-mod generated;
-#[cfg(test)]
 mod key_tables;
 mod node;
 mod reference;

@@ -80,7 +80,10 @@ fn subcommands_flags_keys_and_metrics_only_grow() {
     let released = released();
     let now = interface(Cli::command());
     assert_eq!(breaks(&released, &now), [""; 0], "scripts that were written against a release would fail");
-    crate::generated::check_file(SNAPSHOT, &released.union(&now).fold(String::new(), |text, line| text + line + "\n"));
+    uringmq_kit::generated::check_file(
+        SNAPSHOT,
+        &released.union(&now).fold(String::new(), |text, line| text + line + "\n"),
+    );
 }
 
 #[test]

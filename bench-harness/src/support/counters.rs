@@ -64,7 +64,7 @@ fn sum(counters: &mut [Counter]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::skip::{Lack, skip};
+    use uringmq_kit::{Lack, skip};
 
     #[test]
     fn system_calls_of_this_process_are_counted() {

@@ -2,13 +2,11 @@
 use crate::support::error::BenchError;
 use clap::Args;
 use std::io;
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 use uringmq_security::tls::Purpose;
-use uringmq_security::tls::blocking::Stream;
 
 static TRANSPORT: OnceLock<Arc<Transport>> = OnceLock::new();
 
@@ -58,11 +56,6 @@ pub fn sign_over_tls_as(user: Credentials) -> Result<(), BenchError> {
     let transport = Transport::for_client(Some(user), true).map_err(|error| BenchError::Process(error.to_string()))?;
     TRANSPORT.get_or_init(|| transport);
     Ok(())
-}
-
-/// Completes the TLS handshake on a blocking socket, if this process connects by TLS.
-pub fn secure(socket: TcpStream) -> io::Result<Stream> {
-    Stream::handshake(socket, TRANSPORT.get().and_then(|transport| transport.client_tls(Purpose::Remoting)))
 }
 
 pub(crate) fn uses_tls() -> bool {

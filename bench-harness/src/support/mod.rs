@@ -1,6 +1,6 @@
-//! Code shared by all benchmarks: a client, child processes, ports, clocks and reports.
+//! Code shared by all benchmarks: a client, child processes, ports and reports. The public modules also serve
+//! the tests and rigs in `testing/`.
 pub mod body;
-pub mod clock;
 pub(crate) mod counters;
 pub mod error;
 pub(crate) mod hlog;
@@ -15,5 +15,4 @@ pub mod ports;
 pub mod process;
 pub(crate) mod report;
 pub(crate) mod scratch;
-pub mod skip;
 pub mod usage;

@@ -43,19 +43,21 @@ impl Server {
     /// Starts `command` by `sh -c "exec ..."`, so that the pid is the server's own. Its output is read and its last
     /// lines are kept.
     pub fn start(command: &str) -> Result<Server, BenchError> {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(format!("exec {command}")).stderr(Stdio::piped());
+        Server::spawn(&mut shell).map_err(BenchError::io(format!("starting '{command}'")))
+    }
+
+    /// Starts `command` and reads its standard output. Its standard error is read too if the caller has made it a pipe.
+    pub fn spawn(command: &mut Command) -> std::io::Result<Server> {
         let started = Instant::now();
-        let spawned = Command::new("sh")
-            .arg("-c")
-            .arg(format!("exec {command}"))
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn();
-        let mut child = spawned.map_err(BenchError::io(format!("starting '{command}'")))?;
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
         let (line, lines) = flume::unbounded();
         let tail = Arc::new(Mutex::new(VecDeque::new()));
         watch(child.stdout.take().expect("piped"), line.clone(), tail.clone());
-        watch(child.stderr.take().expect("piped"), line, tail.clone());
+        if let Some(errors) = child.stderr.take() {
+            watch(errors, line, tail.clone());
+        }
         let (end, ended) = flume::bounded(0);
         let pid = child.id();
         thread::spawn(move || {
@@ -87,6 +89,11 @@ impl Server {
     /// The first line that contains `text`, among those read so far. It and the lines before it are consumed.
     pub fn printed(&self, text: &str) -> Option<String> {
         self.new_lines().find(|line| line.contains(text))
+    }
+
+    /// Blocks for the next line. Returns `None` at the deadline, or at the end of the output.
+    pub fn next_line(&self, deadline: Instant) -> Option<String> {
+        self.lines.recv_deadline(deadline).ok().map(|line| line.text)
     }
 
     /// Consumes the lines that have been read so far.
@@ -130,12 +137,17 @@ impl Server {
         matches!(self.ended.recv_timeout(most), Err(flume::RecvTimeoutError::Disconnected))
     }
 
+    /// Blocks until the process exits, and returns its status.
+    pub fn exit_status(&self) -> Result<ExitStatus, BenchError> {
+        wait_without_reaping(self.pid()).map_err(BenchError::io("reading the server's exit status"))
+    }
+
     /// Waits for the exit that follows a SIGTERM. Fails if that takes longer than `most`, or if the server crashes.
     pub fn await_shutdown(&self, most: Duration) -> Result<(), BenchError> {
         if !self.wait(most) {
             return Err(self.failure(&format!("did not stop within {most:?} of SIGTERM")));
         }
-        let status = wait_without_reaping(self.pid()).map_err(BenchError::io("reading the server's exit status"))?;
+        let status = self.exit_status()?;
         // A server that is still starting has no signal handler yet, and a JVM exits with 128 plus the signal.
         if status.success() || status.signal() == Some(libc::SIGTERM) || status.code() == Some(128 + libc::SIGTERM) {
             Ok(())
@@ -147,13 +159,13 @@ impl Server {
     /// Blocks until an output line contains `text`, and returns the lines before it.
     pub fn lines_until(&self, text: &str, most: Duration) -> Result<Vec<String>, BenchError> {
         let mut before = Vec::new();
-        loop {
-            match self.lines.recv_deadline(self.started + most) {
-                Ok(line) if line.text.contains(text) => return Ok(before),
-                Ok(line) => before.push(line.text),
-                Err(_) => return Err(self.failure(&format!("did not print '{text}'"))),
+        while let Some(line) = self.next_line(self.started + most) {
+            if line.contains(text) {
+                return Ok(before);
             }
+            before.push(line);
         }
+        Err(self.failure(&format!("did not print '{text}'")))
     }
 
     /// Like [`Server::ready`], but blocks the calling thread.

@@ -5,7 +5,7 @@
 //! how many brokers it hears, and whether it has a leader. A leader is *outdone* while a peer that could lead hears
 //! more brokers, and *gives way* if that lasts.
 mod reports;
-mod rules;
+pub mod rules;
 
 use crate::Controller;
 use crate::node::{ELECTION_MS_MAX, ELECTION_MS_MIN, NodeError};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a controller reports to its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Outlook {
+pub struct Outlook {
     /// It leads with a quorum, or has just heard a leader or a candidate. It would vote for nobody else.
     pub has_leader: bool,
     /// It is a voter, and its requests reach a majority of the voters.
@@ -17,7 +17,7 @@ pub(crate) struct Outlook {
 }
 
 /// What one controller knows of itself and of the peers that respond to it.
-pub(crate) struct Survey {
+pub struct Survey {
     pub number: u64,
     pub own: Outlook,
     pub peers: BTreeMap<u64, Outlook>,
@@ -26,24 +26,24 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    pub(crate) fn reaches_majority(&self) -> bool {
+    pub fn reaches_majority(&self) -> bool {
         self.is_majority(|_| true)
     }
 
     /// Whether a campaign would succeed. One that fails raises the term, and so deposes a sound leader.
-    pub(crate) fn would_win(&self) -> bool {
+    pub fn would_win(&self) -> bool {
         let agrees = |peer: &Outlook| !peer.has_leader && peer.last_log <= self.own.last_log;
         !self.own.has_leader && self.is_majority(agrees)
     }
 
     /// A peer that should campaign before this controller does.
-    pub(crate) fn better_candidate(&self) -> Option<u64> {
+    pub fn better_candidate(&self) -> Option<u64> {
         let rank = |number: u64, of: &Outlook| (of.brokers, of.last_log, number);
         self.rival(|number, peer| rank(number, peer) > rank(self.number, &self.own))
     }
 
     /// A peer that could lead, and hears more brokers. A broker that seems dead here may then be sound.
-    pub(crate) fn better_leader(&self) -> Option<u64> {
+    pub fn better_leader(&self) -> Option<u64> {
         self.rival(|_, peer| peer.brokers > self.own.brokers)
     }
 
@@ -61,7 +61,7 @@ impl Survey {
 }
 
 /// What a controller has heard of one group while its master's heartbeats were missing.
-pub(crate) struct Hearing {
+pub struct Hearing {
     pub replicas: usize,
     /// The replicas whose heartbeats go on.
     pub heard: usize,
@@ -72,7 +72,7 @@ pub(crate) struct Hearing {
 impl Hearing {
     /// Whether the silence more likely lies with the controller. Its peers cannot show that if they have lost their
     /// heartbeat connections in the same moment.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    pub fn is_in_doubt(&self) -> bool {
         self.fallen_silent > 0 && 2 * self.heard <= self.replicas
     }
 }

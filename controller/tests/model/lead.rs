@@ -2,12 +2,9 @@
 //! node to another's controller, and carries both Raft's requests and the broker's heartbeats. Decisions are made by
 //! production code. Reports are current, and timeouts may end in any order. Besides, all heartbeats between hosts may be
 //! late for a moment, as when a firewall forgets their connections. Waits of 10 s are taken to outlast that.
-#[path = "../../src/lead/rules.rs"]
-mod rules;
-
-use rules::{Hearing, Outlook, Survey};
 use stateright::{Checker, Model, Property};
 use std::collections::BTreeSet;
+use uringmq_controller::lead::rules::{Hearing, Outlook, Survey};
 
 const NODES: [u64; 3] = [0, 1, 2];
 

@@ -1,19 +1,15 @@
 //! Test support: a NameServer on its own thread, and its requests.
-#![allow(dead_code)] // Each test file uses only some of these helpers.
-#[path = "../../../lib/remoting/tests/integration/common/client.rs"]
-mod client;
-
-pub(crate) use client::Client;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use tempfile::TempDir;
 use uringmq_config::settings::listed::Settings;
+use uringmq_kit::Client;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::request;
-use uringmq_proto::command::{FLAG_ONEWAY, OwnedCommand};
+use uringmq_proto::command::OwnedCommand;
 
 pub(crate) struct Server {
     pub addr: SocketAddr,
@@ -71,24 +67,9 @@ impl Drop for Server {
     }
 }
 
-impl Client {
-    pub(crate) fn oneway(&mut self, code: i32, ext: &[(&str, &str)]) {
-        self.ask(code, FLAG_ONEWAY, ext, b"");
-    }
-
-    pub(crate) fn register(&mut self, id: &str, addr: &str, body: &RegisterBrokerBody) -> OwnedCommand {
-        self.ok(request::REGISTER_BROKER, &broker(id, addr), &body.encode_plain())
-    }
-
-    /// Returns a topic's route as JSON, or `None` for `TOPIC_NOT_EXIST`.
-    pub(crate) fn route(&mut self, topic: &str) -> Option<String> {
-        let answer = self.call(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)], b"");
-        match answer.code {
-            0 => Some(String::from_utf8(answer.body).unwrap()),
-            17 => None,
-            other => panic!("code {other}: {:?}", answer.remark),
-        }
-    }
+/// Registers broker `b`, which must succeed.
+pub(crate) fn register(client: &mut Client, id: &str, addr: &str, body: &RegisterBrokerBody) -> OwnedCommand {
+    client.ok(request::REGISTER_BROKER, &broker(id, addr), &body.encode_plain())
 }
 
 /// Header fields of a registration of broker `b` in cluster `c`.

@@ -6,7 +6,7 @@ pub type Seeds = Vec<Vec<u8>>;
 
 /// Returns the decoded contents of the golden files whose names begin with one of `prefixes`, sorted by name.
 pub fn goldens(prefixes: &[&str]) -> Seeds {
-    let dir = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/tests/golden/hex")).expect("the goldens");
+    let dir = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../proto/tests/golden/hex")).expect("the goldens");
     let mut paths: Vec<_> = dir.map(|entry| entry.expect("a golden").path()).collect();
     paths.retain(|path| {
         prefixes.iter().any(|prefix| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix)))
@@ -27,7 +27,7 @@ pub fn texts(texts: &[&str]) -> Seeds {
 
 /// Adds the seeds to a target's corpus, before libFuzzer reads it.
 pub fn write(target: &str, seeds: Seeds) {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target);
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("targets/corpus").join(target);
     fs::create_dir_all(&dir).expect("the corpus directory");
     for (nth, seed) in seeds.iter().enumerate() {
         fs::write(dir.join(format!("seed-{nth}")), seed).expect("a seed");

@@ -13,7 +13,7 @@ pub fn check(input: &[u8]) {
 /// Returns each section of the objects in `tier-format-1.tar.gz`, the concatenation of its manifest commits, and some
 /// locations and names.
 pub fn seeds() -> Seeds {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../uringmq/tests/fixtures/tier-format-1.tar.gz");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../uringmq/tests/fixtures/tier-format-1.tar.gz");
     let objects = |pattern| {
         let output = Command::new("tar").args(["-xzOf"]).arg(&fixture).args(["--wildcards", pattern]).output();
         fuzzing::payloads(&output.expect("tar").stdout)

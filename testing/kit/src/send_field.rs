@@ -1,13 +1,13 @@
 //! The header fields of `SEND_MESSAGE_V2` and `SEND_BATCH_MESSAGE`, which have one letter on the wire.
-pub(crate) const PRODUCER_GROUP: &str = "a";
-pub(crate) const TOPIC: &str = "b";
-pub(crate) const DEFAULT_TOPIC: &str = "c";
-pub(crate) const DEFAULT_TOPIC_QUEUE_NUMS: &str = "d";
-pub(crate) const QUEUE_ID: &str = "e";
-pub(crate) const SYS_FLAG: &str = "f";
-pub(crate) const BORN_TIMESTAMP: &str = "g";
-pub(crate) const FLAG: &str = "h";
-pub(crate) const PROPERTIES: &str = "i";
-pub(crate) const RECONSUME_TIMES: &str = "j";
-pub(crate) const UNIT_MODE: &str = "k";
-pub(crate) const BATCH: &str = "m";
+pub const PRODUCER_GROUP: &str = "a";
+pub const TOPIC: &str = "b";
+pub const DEFAULT_TOPIC: &str = "c";
+pub const DEFAULT_TOPIC_QUEUE_NUMS: &str = "d";
+pub const QUEUE_ID: &str = "e";
+pub const SYS_FLAG: &str = "f";
+pub const BORN_TIMESTAMP: &str = "g";
+pub const FLAG: &str = "h";
+pub const PROPERTIES: &str = "i";
+pub const RECONSUME_TIMES: &str = "j";
+pub const UNIT_MODE: &str = "k";
+pub const BATCH: &str = "m";

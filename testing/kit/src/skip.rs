@@ -1,10 +1,10 @@
 //! Reports that a test cannot run here. Rust's test harness counts a test that returns early as passed, so `test.sh`
-//! reads these reports, corrects the count and lists them. This file uses only `std`, so that any crate can include it.
+//! reads these reports, corrects the count and lists them. `scripts/test_stages.py` compiles this file alone.
 use std::io::Write;
 
 /// What a skipped test lacks. Under `.ci/run`, a lack of rights or tools is a failure.
 #[derive(Clone, Copy)]
-pub(crate) enum Lack {
+pub enum Lack {
     Rights,
     Tool,
     /// A property of the kernel or the hardware, which neither root nor a package provides.
@@ -12,7 +12,7 @@ pub(crate) enum Lack {
 }
 
 /// Marks the current test as skipped; the caller then returns. Call it on the test's thread, which has the test's name.
-pub(crate) fn skip(lack: Lack, reason: &str) {
+pub fn skip(lack: Lack, reason: &str) {
     let lack = match lack {
         Lack::Rights => "rights",
         Lack::Tool => "tool",

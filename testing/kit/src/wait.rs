@@ -1,12 +1,12 @@
 //! Polls for a condition until a deadline.
 use std::time::{Duration, Instant};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Sleeps between two polls. Busy polling would take CPU time from the server that the test is waiting for.
-pub(crate) fn pause() {
+pub fn pause() {
     std::thread::sleep(POLL_INTERVAL);
 }
 
@@ -18,11 +18,13 @@ fn back_off(begun: Instant, least: Duration) {
 
 /// Polls until `holds` returns true. Returns false if the deadline passes first.
 #[must_use]
-pub(crate) fn eventually(holds: impl FnMut() -> bool) -> bool {
+pub fn eventually(holds: impl FnMut() -> bool) -> bool {
     within(TIMEOUT, holds)
 }
 
-pub(super) fn within(timeout: Duration, mut holds: impl FnMut() -> bool) -> bool {
+/// Like [`eventually`], with another timeout.
+#[must_use]
+pub fn within(timeout: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
     while !holds() {
         if begun.elapsed() >= timeout {
@@ -34,11 +36,11 @@ pub(super) fn within(timeout: Duration, mut holds: impl FnMut() -> bool) -> bool
 }
 
 /// The timeout for conditions that involve several servers, such as an election.
-pub(super) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(90);
+pub const CLUSTER_TIMEOUT: Duration = Duration::from_secs(90);
 const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until `find` returns something. Panics with `what` if the deadline passes first.
-pub(crate) fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
         if let Some(found) = find() {
@@ -50,7 +52,7 @@ pub(crate) fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Like [`until`], for a condition.
-pub(crate) fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
+pub fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
     until(what, || holds().then_some(()));
 }
 
@@ -63,7 +65,7 @@ const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Use it only if what could break the condition reacts to an event, or has a period well below `WATCH` under the
 /// test's settings. Otherwise shorten that period, or wait for the task's next run with [`stays_until`].
 #[must_use]
-pub(crate) fn stays(mut holds: impl FnMut() -> bool) -> bool {
+pub fn stays(mut holds: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < WATCH {
         if !holds() {
@@ -77,7 +79,7 @@ pub(crate) fn stays(mut holds: impl FnMut() -> bool) -> bool {
 /// Whether `holds` is true at every poll until `has_run` is, and once after that. `has_run` shows that the task which
 /// could break the condition has had its chance. Panics with `what` if the deadline passes first.
 #[must_use]
-pub(crate) fn stays_until(what: &str, mut has_run: impl FnMut() -> bool, mut holds: impl FnMut() -> bool) -> bool {
+pub fn stays_until(what: &str, mut has_run: impl FnMut() -> bool, mut holds: impl FnMut() -> bool) -> bool {
     until(what, || {
         let is_last_poll = has_run();
         if !holds() {

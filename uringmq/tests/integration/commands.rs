@@ -1,11 +1,11 @@
 //! Black-box tests of the command line: flags, missing files, output, startup and shutdown.
 use crate::common::tool::{Ran, Run, command};
-use crate::common::{Running, binary, eventually, uringmq, wrapped};
+use crate::common::{binary, uringmq, wrapped};
 use nix::sys::signal::Signal;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
-use uringmq_bench::free_port;
+use uringmq_kit::{Running, eventually, free_port};
 
 fn run(words: &[&str]) -> Ran {
     uringmq().args(words).run()
@@ -123,7 +123,7 @@ fn a_configuration_with_obsolete_and_misspelt_keys_starts_with_warnings() {
          namesrvAddr=127.0.0.1:{};\r\nstorePathRootDir={}\r\nmapedFileSizeCommitLog=1048576\r\nmapedFileSizeConsumeQueue=300000\r\n\
          storePathConsumeQueue={}\r\nsendMessageThreadPoolNums=128\r\nfileReservedTime=48\r\nbrokerName=broker-b\r\nnoSuchKey=1\r\n\
          metricsPromExporterPort=0\r\ngrpcPort=0\r\n",
-        free_port().unwrap(),
+        free_port(),
         dir.0.join("store").display(),
         dir.0.join("elsewhere").display()
     );
@@ -189,7 +189,7 @@ fn run_bench(words: &str) -> Vec<serde_json::Value> {
 #[test]
 fn every_load_of_the_bench_runs() {
     let dir = Dir::new("bench-loads");
-    let (port, store) = (free_port().unwrap(), dir.0.join("store"));
+    let (port, store) = (free_port(), dir.0.join("store"));
     let conf = format!(
         "brokerIP1=127.0.0.1\nlistenPort={port}\nstorePathRootDir={}\nmappedFileSizeCommitLog=8388608\nshards=2\n",
         store.display()
@@ -240,7 +240,7 @@ fn every_load_of_the_bench_runs() {
 fn the_writing_null_server_has_the_bytes_in_its_file() {
     for (sync, size) in [(&[][..], 100_000), (&["--sync"][..], 100)] {
         let dir = Dir::new("bench-writing");
-        let (at, file) = (format!("127.0.0.1:{}", free_port().unwrap()), dir.0.join("log"));
+        let (at, file) = (format!("127.0.0.1:{}", free_port()), dir.0.join("log"));
         let _server = dir.start(
             uringmq().args(["bench", "null", "--listen", &at, "--write-mib", "32", "--write"]).arg(&file).args(sync),
         );
@@ -259,7 +259,7 @@ fn the_writing_null_server_has_the_bytes_in_its_file() {
 fn the_bench_marks_a_round_in_which_it_was_stopped() {
     const STOP_MS: u64 = 400;
     let dir = Dir::new("bench-pauses");
-    let at = format!("127.0.0.1:{}", free_port().unwrap());
+    let at = format!("127.0.0.1:{}", free_port());
     let _server = dir.start(uringmq().args(["bench", "null", "--listen", &at]));
     let printed = || std::fs::read_to_string(dir.0.join("rounds")).unwrap();
     for (load, label) in [
@@ -357,7 +357,7 @@ fn the_floor_is_measured_and_leaves_nothing_behind() {
 /// or with `--receipt` until a consumer has the message.
 #[test]
 fn a_ramp_climbs_by_both_protocols_up_to_the_response_and_the_receipt() {
-    let grpc_port = crate::common::free_port();
+    let grpc_port = free_port();
     let server = crate::common::Server::start("bench-ramp", &format!("grpcPort={grpc_port}"));
     let saved = server.dir.join("result.json");
     let ramp = |flags: &str| {

@@ -14,11 +14,12 @@ use crate::common::compaction::{
 };
 use crate::common::files::{files_in, flip, unpack};
 use crate::common::tool::{Run, command, run_admin};
-use crate::common::{Client, Message, Pair, Pop, Pull, Server, eventually, props};
+use crate::common::{Pair, Server};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, Message, Pop, Pull, eventually, props};
 use uringmq_proto::codes::{request, response};
 
 fn started(name: &str, queues: &str) -> Server {

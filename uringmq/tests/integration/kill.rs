@@ -2,7 +2,7 @@
 //! `uringmq bench kill` does the checking, and is itself tested here against a broker that loses data.
 use crate::common::{binary, test_dir, uringmq};
 use std::process::Output;
-use uringmq_bench::free_port;
+use uringmq_kit::free_port;
 
 const NOTHING_ACKNOWLEDGED: &str = "no send was acknowledged";
 
@@ -32,7 +32,7 @@ fn bench(what: &[&str], name: &str, flush: &str, rounds: u32, before: &str) -> O
 
 fn bench_for(load_ms: u32, what: &[&str], name: &str, flush: &str, rounds: u32, before: &str) -> Output {
     let dir = test_dir(&format!("kill-{name}"));
-    let (port, store) = (free_port().unwrap(), dir.join("store"));
+    let (port, store) = (free_port(), dir.join("store"));
     let conf = format!(
         "brokerIP1=127.0.0.1\nlistenPort={port}\nstorePathRootDir={}\nflushDiskType={flush}\nmappedFileSizeCommitLog=8388608\nshards=2\n\
          flushConsumerOffsetInterval=10\n",

@@ -1,10 +1,11 @@
 //! Tests disk reads for lagging consumers: read amplification and damaged records.
+use crate::common::Server;
 use crate::common::files::open;
 use crate::common::tool::run;
-use crate::common::{Lack, Pop, Pull, Server, skip};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
+use uringmq_kit::{Lack, Pop, Pull, skip};
 
 const SETTINGS: &str = "tailCacheBytes=1048576\nmessageIndexEnable=false\nenablePropertyFilter=true";
 

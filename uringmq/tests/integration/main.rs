@@ -22,6 +22,7 @@ mod operating;
 mod parsers;
 mod release;
 mod replication;
+mod request_table;
 mod ring;
 mod security;
 mod several;

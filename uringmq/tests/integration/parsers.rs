@@ -1,9 +1,5 @@
 //! Runs the fuzz targets' checks on deterministic mutations of their seed inputs. `FUZZ_ROUNDS` sets the number of
 //! inputs.
-#[allow(dead_code, unreachable_pub)] // it is the library of the cargo-fuzz targets, which use more of it
-#[path = "../../../testing/fuzz/src/lib.rs"]
-mod fuzz;
-
 use fastrand::Rng;
 
 /// Delimiters and boundary values that mutations insert.
@@ -64,25 +60,25 @@ fn holds(seeds: Vec<Vec<u8>>, check: fn(&[u8])) {
 
 #[test]
 fn frames() {
-    holds(fuzz::frames::seeds(), fuzz::frames::check);
+    holds(uringmq_fuzz::frames::seeds(), uringmq_fuzz::frames::check);
 }
 
 #[test]
 fn bodies() {
-    holds(fuzz::bodies::seeds(), fuzz::bodies::check);
+    holds(uringmq_fuzz::bodies::seeds(), uringmq_fuzz::bodies::check);
 }
 
 #[test]
 fn messages() {
-    holds(fuzz::messages::seeds(), fuzz::messages::check);
+    holds(uringmq_fuzz::messages::seeds(), uringmq_fuzz::messages::check);
 }
 
 #[test]
 fn files() {
-    holds(fuzz::files::seeds(), fuzz::files::check);
+    holds(uringmq_fuzz::files::seeds(), uringmq_fuzz::files::check);
 }
 
 #[test]
 fn tier() {
-    holds(fuzz::tier::seeds(), fuzz::tier::check);
+    holds(uringmq_fuzz::tier::seeds(), uringmq_fuzz::tier::check);
 }

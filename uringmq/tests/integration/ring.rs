@@ -9,11 +9,12 @@ use crate::common::files::{self, open, ring_dir};
 use crate::common::http::{Http, PROM};
 use crate::common::state::count_in_log;
 use crate::common::tool::{Run, command};
-use crate::common::{Client, Message, Pair, Process, Pull, Server, copy_dir, eventually, halves, stays, test_dir};
+use crate::common::{Pair, Process, Server, copy_dir, halves, test_dir};
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
+use uringmq_kit::{Client, Message, Pull, eventually, stays};
 use uringmq_proto::codes::{request, response};
 
 pub(crate) const TOPIC: &str = "Ring";

@@ -1,6 +1,7 @@
 //! A write batch does not wake shards that own none of its queues, yet those shards can still serve its records.
+use crate::common::Server;
 use crate::common::halves::{end, send_half};
-use crate::common::{Message, Pop, Pull, Server, eventually, props, stays};
+use uringmq_kit::{Message, Pop, Pull, eventually, props, stays};
 use uringmq_proto::codes::request;
 
 const SHARDS: usize = 8;

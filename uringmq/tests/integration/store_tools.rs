@@ -6,12 +6,13 @@
 
 use crate::common::files::{files_in, flip, open};
 use crate::common::tool::{Ran, Run, command};
-use crate::common::{Pull, Server, copy_dir, props, test_dir};
+use crate::common::{Server, copy_dir, test_dir};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use uringmq_kit::{Pull, props};
 use uringmq_proto::codes::response;
 
 const TOPIC: &str = "Tools";

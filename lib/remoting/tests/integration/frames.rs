@@ -1,5 +1,5 @@
 //! Sends frames of all shapes over real sockets.
-use crate::common::{ECHO, Event, Server, request};
+use crate::common::{ECHO, Echo, Event, Server, request};
 use std::io::Write;
 use uringmq_remoting::Limits;
 

@@ -4,6 +4,7 @@ use crate::common::*;
 use socket2::SockRef;
 use std::io::Write;
 use std::time::Duration;
+use uringmq_kit::Client;
 use uringmq_remoting::Limits;
 
 /// Sends requests with `body` until the server stops reading. Returns the number of complete requests, and the unsent

@@ -1,15 +1,19 @@
 //! Client requests for topics, messages and offsets.
-use super::{Client, eventually, now_ms, number_field, send_field, topic_ext, until, with_fields};
+use super::Client;
+use crate::fields::{number_field, topic_ext, with_fields};
+use crate::send_field;
+use crate::wait::{eventually, until, wait_for};
 use std::sync::atomic::{AtomicU64, Ordering};
+use uringmq_bench::support::peer::now_ms;
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::command::OwnedCommand;
+use uringmq_proto::command::{FLAG_ONEWAY, OwnedCommand};
 use uringmq_proto::headers::pull::pull_flag;
 use uringmq_proto::message::{self, BatchItem};
 use uringmq_proto::record::{self, Found};
 
 /// A stored message, as returned by a pull, a key query or a lookup by id.
 #[derive(Clone, Debug)]
-pub(crate) struct Message {
+pub struct Message {
     pub topic: String,
     pub queue_id: i32,
     pub queue_offset: i64,
@@ -28,17 +32,17 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    pub(crate) fn prop(&self, name: &str) -> Option<&str> {
+    pub fn prop(&self, name: &str) -> Option<&str> {
         message::property(&self.properties, name)
     }
 
     /// The body as text.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
     /// Decodes all records in a response body and verifies their CRCs.
-    pub(crate) fn all(mut bytes: &[u8]) -> Vec<Message> {
+    pub fn all(mut bytes: &[u8]) -> Vec<Message> {
         let mut all = Vec::new();
         while !bytes.is_empty() {
             let Ok(Found::Record(r)) = record::parse(bytes, true) else { panic!("no record: {bytes:?}") };
@@ -65,12 +69,12 @@ impl Message {
 }
 
 /// The bodies of these messages as text.
-pub(crate) fn texts(messages: &[Message]) -> Vec<String> {
+pub fn texts(messages: &[Message]) -> Vec<String> {
     messages.iter().map(Message::text).collect()
 }
 
 /// Encodes message properties in wire format, with a separator after the last property.
-pub(crate) fn props(pairs: &[(&str, &str)]) -> String {
+pub fn props(pairs: &[(&str, &str)]) -> String {
     let mut text = String::new();
     for (name, value) in pairs {
         message::push_property(&mut text, name, value);
@@ -79,7 +83,7 @@ pub(crate) fn props(pairs: &[(&str, &str)]) -> String {
 }
 
 /// Encodes the body of a batch send from `(body, properties)` pairs.
-pub(crate) fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
+pub fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (body, properties) in items {
         message::push_batch_item(&mut out, &BatchItem { flag: 0, body, properties });
@@ -88,7 +92,7 @@ pub(crate) fn batch_of(items: &[(&[u8], &str)]) -> Vec<u8> {
 }
 
 /// The header fields of `SEND_MESSAGE_V2` and `SEND_BATCH_MESSAGE`. `reconsumed` is the value of `reconsumeTimes`.
-pub(crate) fn send_ext<'a>(
+pub fn send_ext<'a>(
     topic: &'a str,
     queue: &'a str,
     properties: &'a str,
@@ -112,7 +116,7 @@ pub(crate) fn send_ext<'a>(
 
 /// The response to a send. A number that it lacks is -1.
 #[derive(Debug)]
-pub(crate) struct Sent {
+pub struct Sent {
     pub code: i32,
     pub remark: String,
     pub queue_offset: i64,
@@ -122,7 +126,7 @@ pub(crate) struct Sent {
 
 impl Sent {
     /// Whether a master in controller mode has stored the message, but its slaves have not confirmed it in time.
-    pub(crate) fn is_unconfirmed(&self) -> bool {
+    pub fn is_unconfirmed(&self) -> bool {
         self.code == response::SYSTEM_ERROR
             && response::unconfirmed_status(&self.remark) == Some(response::FLUSH_SLAVE_TIMEOUT)
     }
@@ -140,7 +144,7 @@ impl Sent {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pull<'a> {
+pub struct Pull<'a> {
     pub group: &'a str,
     pub topic: &'a str,
     pub queue: i32,
@@ -156,21 +160,21 @@ pub(crate) struct Pull<'a> {
 
 impl<'a> Pull<'a> {
     /// A pull of up to 32 messages that waits for up to 15 s if there are none.
-    pub(crate) fn at(topic: &'a str, queue: i32, offset: i64) -> Self {
+    pub fn at(topic: &'a str, queue: i32, offset: i64) -> Self {
         Pull { group: "test-group", topic, queue, offset, count: 32, expression: "*", kind: "TAG", suspend_ms: 15_000 }
     }
 
     /// The same pull without long polling.
-    pub(crate) fn now(self) -> Self {
+    pub fn now(self) -> Self {
         Pull { suspend_ms: 0, ..self }
     }
 
     /// The same pull with this tag expression.
-    pub(crate) fn of(self, expression: &'a str) -> Self {
+    pub fn of(self, expression: &'a str) -> Self {
         Pull { expression, ..self }
     }
 
-    pub(crate) fn sql(self, expression: &'a str) -> Self {
+    pub fn sql(self, expression: &'a str) -> Self {
         Pull { expression, kind: "SQL92", ..self }
     }
 }
@@ -178,7 +182,7 @@ impl<'a> Pull<'a> {
 /// The response to a pull: the offset to pull next, the queue's bounds and the messages. An offset that it lacks is
 /// `i64::MIN`.
 #[derive(Debug)]
-pub(crate) struct Pulled {
+pub struct Pulled {
     pub code: i32,
     pub remark: String,
     pub next: i64,
@@ -189,28 +193,28 @@ pub(crate) struct Pulled {
 
 impl Client {
     /// Creates or updates a topic, and asserts success.
-    pub(crate) fn create_topic(&mut self, topic: &str, queues: i32) {
+    pub fn create_topic(&mut self, topic: &str, queues: i32) {
         let answer = self.try_create_topic(topic, queues);
         assert_eq!(answer.code, response::SUCCESS, "{topic}: {:?}", answer.remark);
     }
 
-    pub(crate) fn try_create_topic(&mut self, topic: &str, queues: i32) -> OwnedCommand {
+    pub fn try_create_topic(&mut self, topic: &str, queues: i32) -> OwnedCommand {
         self.call(request::UPDATE_AND_CREATE_TOPIC, &topic_ext(topic, &queues.to_string(), &[]), b"")
     }
 
     /// Creates a topic with `queue.type=BatchCQ`.
-    pub(crate) fn create_batch_topic(&mut self, topic: &str, queues: &str) {
+    pub fn create_batch_topic(&mut self, topic: &str, queues: &str) {
         self.create_topic_with(topic, queues, "+queue.type=BatchCQ");
     }
 
     /// Creates or updates a topic with these attributes, and asserts success.
-    pub(crate) fn create_topic_with(&mut self, topic: &str, queues: &str, attributes: &str) {
+    pub fn create_topic_with(&mut self, topic: &str, queues: &str, attributes: &str) {
         self.ok(request::UPDATE_AND_CREATE_TOPIC, &topic_ext(topic, queues, &[("attributes", attributes)]), b"");
     }
 
     /// Sends a batch that has its own unique key, which a `BatchCQ` topic stores as one record. Returns the queue
     /// offset of the first message.
-    pub(crate) fn send_inner_batch(&mut self, topic: &str, queue: i32, key: &str, count: usize) -> i64 {
+    pub fn send_inner_batch(&mut self, topic: &str, queue: i32, key: &str, count: usize) -> i64 {
         let (queue, properties) = (queue.to_string(), props(&[("UNIQ_KEY", key), ("TAGS", "T")]));
         let ext = with_fields(send_ext(topic, &queue, &properties, "0"), &[(send_field::BATCH, "true")]);
         let bodies: Vec<String> = (0..count).map(|n| format!("{key}/{n}")).collect();
@@ -221,12 +225,12 @@ impl Client {
     }
 
     /// Sends `DELETE_TOPIC_IN_BROKER` and asserts success.
-    pub(crate) fn delete_topic(&mut self, topic: &str) {
+    pub fn delete_topic(&mut self, topic: &str) {
         self.ok(request::DELETE_TOPIC_IN_BROKER, &[("topic", topic)], b"");
     }
 
     /// Sends one message with `SEND_MESSAGE_V2`. Asserts success only if `must_succeed` is set.
-    pub(crate) fn send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
+    pub fn send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
         let sent =
             Sent::of(self.call(request::SEND_MESSAGE_V2, &send_ext(topic, &queue.to_string(), properties, "0"), body));
         assert!(!self.must_succeed || sent.code == response::SUCCESS, "{sent:?}");
@@ -234,41 +238,40 @@ impl Client {
     }
 
     /// Sends one message. Returns `None` if the connection closes before the response arrives.
-    pub(crate) fn try_send(&mut self, topic: &str, queue: i32, body: &[u8]) -> Option<Sent> {
+    pub fn try_send(&mut self, topic: &str, queue: i32, body: &[u8]) -> Option<Sent> {
         self.try_call(request::SEND_MESSAGE_V2, &send_ext(topic, &queue.to_string(), "", "0"), body).map(Sent::of)
     }
 
     /// Sends one message without waiting for the response.
-    pub(crate) fn ask_send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) {
+    pub fn ask_send(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) {
         self.ask(request::SEND_MESSAGE_V2, 0, &send_ext(topic, &queue.to_string(), properties, "0"), body);
     }
 
     /// Sends one-way, to each given queue its body, and waits until the broker shows them all. A master without a
     /// controller does that before a slave has them.
-    pub(crate) fn send_unconfirmed(
-        &mut self,
-        topic: &str,
-        properties: &str,
-        sends: impl Iterator<Item = (i32, Vec<u8>)>,
-    ) {
-        const ONE_WAY: i32 = 2;
+    pub fn send_unconfirmed(&mut self, topic: &str, properties: &str, sends: impl Iterator<Item = (i32, Vec<u8>)>) {
         let mut ends = std::collections::BTreeMap::new();
         for (queue, body) in sends {
             *ends.entry(queue).or_insert_with(|| self.bounds(topic, queue).1) += 1;
-            self.ask(request::SEND_MESSAGE_V2, ONE_WAY, &send_ext(topic, &queue.to_string(), properties, "0"), &body);
+            self.ask(
+                request::SEND_MESSAGE_V2,
+                FLAG_ONEWAY,
+                &send_ext(topic, &queue.to_string(), properties, "0"),
+                &body,
+            );
         }
-        super::wait_for("the one-way sends", || ends.iter().all(|(queue, end)| self.bounds(topic, *queue).1 == *end));
+        wait_for("the one-way sends", || ends.iter().all(|(queue, end)| self.bounds(topic, *queue).1 == *end));
     }
 
     /// A send that must succeed.
-    pub(crate) fn sent(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
+    pub fn sent(&mut self, topic: &str, queue: i32, properties: &str, body: &[u8]) -> Sent {
         let sent = self.send(topic, queue, properties, body);
         assert_eq!(sent.code, response::SUCCESS, "{topic} {properties:?}: {}", sent.remark);
         sent
     }
 
     /// Sends `count` messages, many in flight at once; their bodies are their numbers.
-    pub(crate) fn send_many(&mut self, topic: &str, queue: i32, properties: &str, count: usize) {
+    pub fn send_many(&mut self, topic: &str, queue: i32, properties: &str, count: usize) {
         let queue = queue.to_string();
         let ext = send_ext(topic, &queue, properties, "0");
         let mut open = std::collections::VecDeque::new();
@@ -291,14 +294,14 @@ impl Client {
     }
 
     /// Sends `(body, properties)` pairs in one `SEND_BATCH_MESSAGE` request.
-    pub(crate) fn send_batch(&mut self, topic: &str, queue: i32, items: &[(&[u8], &str)]) -> Sent {
+    pub fn send_batch(&mut self, topic: &str, queue: i32, items: &[(&[u8], &str)]) -> Sent {
         let queue = queue.to_string();
         let ext = with_fields(send_ext(topic, &queue, "", "0"), &[(send_field::BATCH, "true")]);
         Sent::of(self.call(request::SEND_BATCH_MESSAGE, &ext, &batch_of(items)))
     }
 
     /// Sends `PULL_MESSAGE` and waits for the response. Asserts success only if `must_succeed` is set.
-    pub(crate) fn pull(&mut self, pull: &Pull<'_>) -> Pulled {
+    pub fn pull(&mut self, pull: &Pull<'_>) -> Pulled {
         // A read from the tier has 1.8 s, which a busy host can exceed. Consumers then repeat the pull.
         let pulled = until("a timely read from the tier", || {
             let opaque = self.ask_pull(pull);
@@ -309,7 +312,7 @@ impl Client {
     }
 
     /// Sends `PULL_MESSAGE` without waiting, and returns the request's opaque number.
-    pub(crate) fn ask_pull(&mut self, pull: &Pull<'_>) -> i32 {
+    pub fn ask_pull(&mut self, pull: &Pull<'_>) -> i32 {
         let mut flag = 0;
         if pull.suspend_ms > 0 {
             flag |= pull_flag::SUSPEND;
@@ -335,7 +338,7 @@ impl Client {
     }
 
     /// Waits for the response to the pull that `ask_pull` sent with this opaque number.
-    pub(crate) fn pulled(&mut self, opaque: i32) -> Pulled {
+    pub fn pulled(&mut self, opaque: i32) -> Pulled {
         let answer = self.answer_to(opaque);
         let number = |key| answer.get(key).and_then(|text| text.parse().ok()).unwrap_or(i64::MIN);
         Pulled {
@@ -349,7 +352,7 @@ impl Client {
     }
 
     /// Pulls from `offset` until `count` messages have arrived, following `nextBeginOffset` as a consumer does.
-    pub(crate) fn pull_all(&mut self, topic: &str, queue: i32, offset: i64, count: usize) -> Vec<Message> {
+    pub fn pull_all(&mut self, topic: &str, queue: i32, offset: i64, count: usize) -> Vec<Message> {
         let all = self.pull_at_least(topic, queue, offset, count);
         assert_eq!(all.len(), count);
         all
@@ -377,13 +380,13 @@ impl Client {
     }
 
     /// All messages that a queue has now, and any that arrive during the read. None may have expired.
-    pub(crate) fn stored_messages(&mut self, topic: &str, queue: i32) -> Vec<Message> {
+    pub fn stored_messages(&mut self, topic: &str, queue: i32) -> Vec<Message> {
         let (_, end) = self.bounds(topic, queue);
         self.pull_at_least(topic, queue, 0, end as usize)
     }
 
     /// Waits for a message with this body at or after `offset`, and returns its queue offset.
-    pub(crate) fn await_body(&mut self, topic: &str, queue: i32, mut offset: i64, body: &[u8]) -> i64 {
+    pub fn await_body(&mut self, topic: &str, queue: i32, mut offset: i64, body: &[u8]) -> i64 {
         until(&format!("{:.60} in {topic}", String::from_utf8_lossy(body)), || {
             let messages = self.pull(&Pull { suspend_ms: 1000, ..Pull::at(topic, queue, offset) }).messages;
             offset += messages.len() as i64;
@@ -393,26 +396,26 @@ impl Client {
 
     /// Waits until the queue's maximum offset is at least `end`.
     #[track_caller]
-    pub(crate) fn await_end(&mut self, topic: &str, queue: i32, end: i64) {
+    pub fn await_end(&mut self, topic: &str, queue: i32, end: i64) {
         let has_all = eventually(|| self.bounds(topic, queue).1 >= end);
         assert!(has_all, "queue {queue} of {topic} ends at {:?}, not at {end}", self.bounds(topic, queue));
     }
 
     /// Returns the queue's minimum and maximum offsets.
-    pub(crate) fn bounds(&mut self, topic: &str, queue: i32) -> (i64, i64) {
+    pub fn bounds(&mut self, topic: &str, queue: i32) -> (i64, i64) {
         let ext: [(&str, &str); 2] = [("topic", topic), ("queueId", &queue.to_string())];
         let mut ask = |code| number_field(&self.ok(code, &ext, b""), "offset");
         (ask(request::GET_MIN_OFFSET), ask(request::GET_MAX_OFFSET))
     }
 
     /// Moves a message to the dead-letter topic of `group`, as a send-back with a negative delay level does.
-    pub(crate) fn dead_letter(&mut self, message: &Message, group: &str) {
+    pub fn dead_letter(&mut self, message: &Message, group: &str) {
         let (delay_level, max_retries) = ("-1", "16");
         self.send_back(message, group, delay_level, max_retries);
     }
 
     /// Sends `CONSUMER_SEND_MSG_BACK` with this delay level and limit of retries, and asserts success.
-    pub(crate) fn send_back(&mut self, message: &Message, group: &str, level: &str, limit: &str) {
+    pub fn send_back(&mut self, message: &Message, group: &str, level: &str, limit: &str) {
         let ext: [(&str, &str); 7] = [
             ("offset", &message.phy_offset.to_string()),
             ("group", group),
@@ -426,7 +429,7 @@ impl Client {
     }
 
     /// Commits a consumer offset with `UPDATE_CONSUMER_OFFSET`.
-    pub(crate) fn commit(&mut self, group: &str, topic: &str, queue: i32, offset: i64) -> OwnedCommand {
+    pub fn commit(&mut self, group: &str, topic: &str, queue: i32, offset: i64) -> OwnedCommand {
         let (queue, offset) = (queue.to_string(), offset.to_string());
         let ext: [(&str, &str); 4] =
             [("consumerGroup", group), ("topic", topic), ("queueId", &queue), ("commitOffset", &offset)];
@@ -434,12 +437,12 @@ impl Client {
     }
 
     /// The group's offset according to `QUERY_CONSUMER_OFFSET`, or `None` for `QUERY_NOT_FOUND`.
-    pub(crate) fn committed(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
+    pub fn committed(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
         self.query_offset(group, topic, queue, &[])
     }
 
     /// Like `committed`, but returns `None` where the broker would default to offset 0 for a new group.
-    pub(crate) fn stored_offset(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
+    pub fn stored_offset(&mut self, group: &str, topic: &str, queue: i32) -> Option<i64> {
         self.query_offset(group, topic, queue, &[("setZeroIfNotFound", "false")])
     }
 
@@ -458,7 +461,7 @@ impl Client {
     }
 
     /// Returns the result of `SEARCH_OFFSET_BY_TIMESTAMP`. An empty `boundary` omits the `boundaryType` field.
-    pub(crate) fn search(&mut self, topic: &str, queue: i32, time_ms: i64, boundary: &str) -> i64 {
+    pub fn search(&mut self, topic: &str, queue: i32, time_ms: i64, boundary: &str) -> i64 {
         let (queue, time_ms) = (queue.to_string(), time_ms.to_string());
         let mut ext: Vec<(&str, &str)> =
             vec![("topic", topic), ("queueId", &queue), ("timestamp", &time_ms), ("boundaryType", boundary)];
@@ -467,7 +470,7 @@ impl Client {
     }
 
     /// Sends `QUERY_MESSAGE`, and returns the response code and the messages. `more` adds or overrides header fields.
-    pub(crate) fn query(&mut self, topic: &str, key: &str, more: &[(&str, &str)]) -> (i32, Vec<Message>) {
+    pub fn query(&mut self, topic: &str, key: &str, more: &[(&str, &str)]) -> (i32, Vec<Message>) {
         let end = i64::MAX.to_string();
         let mut ext: Vec<(&str, &str)> = vec![("topic", topic), ("key", key), ("maxNum", "32")];
         ext.extend([("beginTimestamp", "0"), ("endTimestamp", end.as_str())]);
@@ -477,7 +480,7 @@ impl Client {
     }
 
     /// Has the broker validate a subscription expression with `CHECK_CLIENT_CONFIG`.
-    pub(crate) fn check_subscription(&mut self, topic: &str, (kind, text): (&str, &str)) -> OwnedCommand {
+    pub fn check_subscription(&mut self, topic: &str, (kind, text): (&str, &str)) -> OwnedCommand {
         let body = format!(
             "{{\"clientId\":\"c\",\"group\":\"g\",\"subscriptionData\":{{\"topic\":\"{topic}\",\"subString\":\"{text}\",\"tagsSet\":[],\
              \"codeSet\":[],\"subVersion\":1,\"expressionType\":\"{kind}\",\"classFilterMode\":false}}}}"
@@ -487,7 +490,7 @@ impl Client {
 
     /// Sends the `HEART_BEAT` of a push consumer of one topic. `from_where` is, for example,
     /// `CONSUME_FROM_LAST_OFFSET`.
-    pub(crate) fn heartbeat(&mut self, group: &str, topic: &str, expression: (&str, &str), from_where: &str) {
+    pub fn heartbeat(&mut self, group: &str, topic: &str, expression: (&str, &str), from_where: &str) {
         let (kind, text) = expression;
         let version = next_version();
         let lists_tags = kind == "TAG" && text != "*";
@@ -521,7 +524,7 @@ fn next_version() -> u64 {
 
 /// Calls `send` with ever shorter property values until the broker accepts one, and returns that value. `send` returns
 /// the response code.
-pub(crate) fn longest_accepted(mut send: impl FnMut(&str) -> i32) -> String {
+pub fn longest_accepted(mut send: impl FnMut(&str) -> i32) -> String {
     // A record holds 32,767 bytes of properties, and the broker needs some of them for its own.
     let mut values = (32_400..32_767).rev().map(|bytes| "x".repeat(bytes));
     values.find(|value| send(value) == response::SUCCESS).expect("a value that fits")

@@ -2,19 +2,17 @@
 //!
 //! A *receipt handle* has eight fields, separated by spaces: the first offset of its pop in that queue, the pop time,
 //! the invisible time, the revive queue, the retry flag, the broker name, the queue id and the message's offset.
-use super::{Client, Message, eventually, number_field};
+use super::Client;
+use super::messages::Message;
+use crate::fields::number_field;
+use crate::wait::eventually;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use std::time::{SystemTime, UNIX_EPOCH};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 
-pub(crate) fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64
-}
-
 /// The parameters of a `POP_MESSAGE` request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pop<'a> {
+pub struct Pop<'a> {
     pub topic: &'a str,
     pub group: &'a str,
     /// The queue id, or -1 for any queue.
@@ -33,7 +31,7 @@ pub(crate) struct Pop<'a> {
 
 impl<'a> Pop<'a> {
     /// A pop from any queue, without long polling.
-    pub(crate) fn of(topic: &'a str, group: &'a str) -> Self {
+    pub fn of(topic: &'a str, group: &'a str) -> Self {
         Pop {
             topic,
             group,
@@ -48,14 +46,14 @@ impl<'a> Pop<'a> {
         }
     }
     /// The same pop, waiting for up to 30 s for messages.
-    pub(crate) fn held(self) -> Self {
+    pub fn held(self) -> Self {
         Pop { poll_ms: 30_000, ..self }
     }
 }
 
 /// A message that was popped, and the handle by which it is acknowledged.
 #[derive(Clone, Debug)]
-pub(crate) struct Popped {
+pub struct Popped {
     pub message: Message,
     pub handle: String,
     pub offset: i64,
@@ -65,13 +63,13 @@ pub(crate) struct Popped {
 }
 
 impl Popped {
-    pub(crate) fn body(&self) -> String {
+    pub fn body(&self) -> String {
         self.message.text()
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct PopResponse {
+pub struct PopResponse {
     pub code: i32,
     pub remark: String,
     /// `restNum`: how many more messages are waiting.
@@ -83,7 +81,7 @@ pub(crate) struct PopResponse {
 
 impl PopResponse {
     /// The message bodies, sorted.
-    pub(crate) fn bodies(&self) -> Vec<String> {
+    pub fn bodies(&self) -> Vec<String> {
         let mut bodies: Vec<String> = self.messages.iter().map(Popped::body).collect();
         bodies.sort();
         bodies
@@ -103,7 +101,7 @@ impl PopResponse {
 }
 
 /// The entries of a response's `msgOffsetInfo`: retry flag, queue id and queue offsets.
-pub(crate) fn popped_offsets(answer: &OwnedCommand) -> Vec<(String, i32, Vec<i64>)> {
+pub fn popped_offsets(answer: &OwnedCommand) -> Vec<(String, i32, Vec<i64>)> {
     let parse = |entry: &str| {
         let [mark, queue, offsets] = entry.split(' ').collect::<Vec<_>>()[..] else { panic!("{entry}") };
         let offsets = offsets.split(',').map(|offset| offset.parse().expect("an offset")).collect();
@@ -115,7 +113,7 @@ pub(crate) fn popped_offsets(answer: &OwnedCommand) -> Vec<(String, i32, Vec<i64
 
 /// The topic that stores a popped message. `mark` is the retry flag: 0 for the topic itself, 1 or 2 for its retry topic
 /// in the V1 or V2 naming.
-pub(crate) fn stored_topic(mark: &str, group: &str, topic: &str) -> String {
+pub fn stored_topic(mark: &str, group: &str, topic: &str) -> String {
     match mark {
         "0" => topic.to_owned(),
         "1" => format!("%RETRY%{group}_{topic}"),
@@ -156,7 +154,7 @@ fn handles(answer: &OwnedCommand, group: &str) -> Vec<Popped> {
 }
 
 impl Client {
-    pub(crate) fn ask_pop(&mut self, pop: &Pop<'_>) -> i32 {
+    pub fn ask_pop(&mut self, pop: &Pop<'_>) -> i32 {
         let text = |number: i64| number.to_string();
         let (queue, count, init) = (pop.queue.to_string(), pop.count.to_string(), pop.init_mode.to_string());
         let (invisible, poll, born) = (text(pop.invisible_ms), text(pop.poll_ms), text(pop.born_ms));
@@ -180,17 +178,17 @@ impl Client {
     }
 
     /// Waits for the response to the pop that `ask_pop` sent with this opaque number.
-    pub(crate) fn popped(&mut self, opaque: i32, group: &str) -> PopResponse {
+    pub fn popped(&mut self, opaque: i32, group: &str) -> PopResponse {
         PopResponse::of(self.answer_to(opaque), group)
     }
 
-    pub(crate) fn pop(&mut self, pop: &Pop<'_>) -> PopResponse {
+    pub fn pop(&mut self, pop: &Pop<'_>) -> PopResponse {
         let opaque = self.ask_pop(pop);
         self.popped(opaque, pop.group)
     }
 
     /// Pops until `count` messages have come.
-    pub(crate) fn pop_all(&mut self, pop: &Pop<'_>, count: usize) -> Vec<Popped> {
+    pub fn pop_all(&mut self, pop: &Pop<'_>, count: usize) -> Vec<Popped> {
         let mut all: Vec<Popped> = Vec::new();
         while all.len() < count {
             let answer = self.pop(&pop.held());
@@ -207,7 +205,7 @@ impl Client {
     }
 
     /// Like `call_about`, but returns the opaque number without waiting.
-    pub(crate) fn ask_about(&mut self, code: i32, group: &str, popped: &Popped, more: &[(&str, &str)]) -> i32 {
+    pub fn ask_about(&mut self, code: i32, group: &str, popped: &Popped, more: &[(&str, &str)]) -> i32 {
         let (queue, offset) = (popped.queue.to_string(), popped.offset.to_string());
         let ext = [
             ("consumerGroup", group),
@@ -220,25 +218,25 @@ impl Client {
     }
 
     /// Acknowledges a popped message with `ACK_MESSAGE`.
-    pub(crate) fn ack(&mut self, group: &str, popped: &Popped) -> OwnedCommand {
+    pub fn ack(&mut self, group: &str, popped: &Popped) -> OwnedCommand {
         self.call_about(request::ACK_MESSAGE, group, popped, &[])
     }
 
     /// Like `ack`, but asserts success.
-    pub(crate) fn acked(&mut self, group: &str, popped: &Popped) {
+    pub fn acked(&mut self, group: &str, popped: &Popped) {
         let answer = self.ack(group, popped);
         assert_eq!(answer.code, response::SUCCESS, "{popped:?}: {:?}", answer.remark);
     }
 
     /// Acknowledges each message with a request of its own, and asserts success.
-    pub(crate) fn ack_each<'a>(&mut self, group: &str, all: impl IntoIterator<Item = &'a Popped>) {
+    pub fn ack_each<'a>(&mut self, group: &str, all: impl IntoIterator<Item = &'a Popped>) {
         for popped in all {
             self.acked(group, popped);
         }
     }
 
     /// Sends `CHANGE_MESSAGE_INVISIBLETIME` for `ms`. `more` holds additional header fields.
-    pub(crate) fn try_change(&mut self, group: &str, popped: &Popped, ms: i64, more: &[(&str, &str)]) -> OwnedCommand {
+    pub fn try_change(&mut self, group: &str, popped: &Popped, ms: i64, more: &[(&str, &str)]) -> OwnedCommand {
         let time = ms.to_string();
         self.call_about(
             request::CHANGE_MESSAGE_INVISIBLETIME,
@@ -249,7 +247,7 @@ impl Client {
     }
 
     /// Sends `CHANGE_MESSAGE_INVISIBLETIME`, and returns the message with its new receipt handle.
-    pub(crate) fn change_invisible(&mut self, group: &str, popped: &Popped, invisible_ms: i64) -> Popped {
+    pub fn change_invisible(&mut self, group: &str, popped: &Popped, invisible_ms: i64) -> Popped {
         let answer = self.try_change(group, popped, invisible_ms, &[]);
         assert_eq!(answer.code, response::SUCCESS, "{popped:?}: {:?}", answer.remark);
         let Popped { queue, offset, .. } = popped;
@@ -266,7 +264,7 @@ impl Client {
     }
 
     /// Acknowledges all these messages with one `BATCH_ACK_MESSAGE` request.
-    pub(crate) fn batch_ack(&mut self, group: &str, all: &[Popped]) {
+    pub fn batch_ack(&mut self, group: &str, all: &[Popped]) {
         let acks: Vec<String> = all
             .iter()
             .map(|popped| {
@@ -290,7 +288,7 @@ impl Client {
     }
 
     /// The number of waiting long polls, according to `POLLING_INFO`.
-    pub(crate) fn polling(&mut self, topic: &str, group: &str, queue: i32) -> i64 {
+    pub fn polling(&mut self, topic: &str, group: &str, queue: i32) -> i64 {
         let queue = queue.to_string();
         let answer =
             self.ok(request::POLLING_INFO, &[("topic", topic), ("consumerGroup", group), ("queueId", &queue)], b"");
@@ -299,7 +297,7 @@ impl Client {
 
     /// Waits until exactly `count` long polls are waiting.
     #[track_caller]
-    pub(crate) fn await_polling(&mut self, topic: &str, group: &str, queue: i32, count: i64) {
+    pub fn await_polling(&mut self, topic: &str, group: &str, queue: i32, count: i64) {
         let is_reached = eventually(|| self.polling(topic, group, queue) == count);
         assert!(is_reached, "{} polls wait, not {count}", self.polling(topic, group, queue));
     }

@@ -210,7 +210,7 @@ pub(super) fn unmount(mount: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uringmq_bench::support::skip::{Lack, skip};
+    use uringmq_kit::{Lack, skip};
 
     /// Returns `None`, and reports the test as skipped, where no image can be mounted.
     fn disk_in(dir: &Path) -> Option<Disk> {

@@ -117,6 +117,18 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
+    /// The choices of a run that fixes nothing and draws no variation.
+    fn plain_choices() -> Choices<'static> {
+        Choices {
+            shards: &[1, 16],
+            tier_dir: Path::new("/t"),
+            needs_sync_flush: false,
+            writes_defaults: false,
+            variations: &[],
+            set: &[],
+        }
+    }
+
     fn lines_of_all_seeds(choices: &Choices<'_>) -> Vec<String> {
         let lines = (0..20).flat_map(|seed| Layout::draw(SeededRng(seed), choices).0.concat());
         BTreeSet::from_iter(lines).into_iter().collect()
@@ -124,14 +136,7 @@ mod tests {
 
     #[test]
     fn seeds_draw_every_choice_and_repeat_their_draw() {
-        let choices = Choices {
-            shards: &[1, 16],
-            tier_dir: Path::new("/t"),
-            needs_sync_flush: false,
-            writes_defaults: false,
-            variations: &[],
-            set: &[],
-        };
+        let choices = plain_choices();
         let expected = "asyncFlushAck=MEMORY flushDiskType=ASYNC_FLUSH shards=1 shards=16 \
                         tieredStoreGroupCommitTimeout=1000 tieredStoreUrl=file:///t";
         assert_eq!(lines_of_all_seeds(&choices).join(" "), expected);
@@ -142,14 +147,7 @@ mod tests {
 
     #[test]
     fn variations_come_in_every_combination_beside_the_other_draws() {
-        let plain = Choices {
-            shards: &[1, 16],
-            tier_dir: Path::new("/t"),
-            needs_sync_flush: false,
-            writes_defaults: false,
-            variations: &[],
-            set: &[],
-        };
+        let plain = plain_choices();
         let mut drawn = BTreeSet::new();
         for seed in 0..500 {
             let layout = Layout::draw(SeededRng(seed), &Choices { variations: Variation::ALL, ..plain });
@@ -163,11 +161,10 @@ mod tests {
     fn what_a_run_fixes_is_not_drawn() {
         let choices = Choices {
             shards: &[8],
-            tier_dir: Path::new("/t"),
             needs_sync_flush: true,
             writes_defaults: true,
-            variations: &[],
             set: &["shards = 3".to_owned(), "tieredStoreUrl=".to_owned()],
+            ..plain_choices()
         };
         assert_eq!(lines_of_all_seeds(&choices), ["flushDiskType=SYNC_FLUSH", "tieredStoreGroupCommitTimeout=1000"]);
     }

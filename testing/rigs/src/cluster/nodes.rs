@@ -16,10 +16,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
-use uringmq_bench::support::clock::Clock;
 use uringmq_bench::support::error::BenchError;
 use uringmq_bench::support::process::{Server, shown};
 use uringmq_bench::support::usage::children;
+use uringmq_kit::Clock;
 
 /// Lets other hosts reach a server without users.
 pub(super) const OPEN: &str = "bindAddress=0.0.0.0\n";

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::{Duration, SystemTime};
-use uringmq_bench::support::clock::Clock;
 use uringmq_bench::support::error::BenchError;
 use uringmq_bench::support::ports::free_port;
 use uringmq_bench::support::process::{Server, check_interrupt, shown};
+use uringmq_kit::Clock;
 
 pub(crate) const BROKER_NAME: &str = "broker-a";
 pub(crate) const SEGMENT_BYTES: u64 = 256 << 10;

@@ -1,8 +1,9 @@
 //! Deleted topics and groups leave no rows in files, metrics or memory.
 use crate::common::files::{edit_json, read_json};
 use crate::common::http::{Http, PROM};
-use crate::common::{Client, Pair, Process, Pull, Server, props, texts, wait_for};
+use crate::common::{Pair, Process, Server};
 use serde_json::{Value, json};
+use uringmq_kit::{Client, Pull, props, texts, wait_for};
 use uringmq_proto::codes::request;
 
 fn rows(broker: &Process, table: &str) -> usize {

@@ -4,12 +4,13 @@
 //! large table gets its latest changes in a *journal* beside it. The *heirs* of a deleted topic are the groups that
 //! consumed it.
 use crate::common::files::read_json;
-use crate::common::{Client, Pair, Process, Server, now_ms, props, wait_for};
+use crate::common::{Pair, Process, Server};
 use serde_json::{Map, json};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, now_ms, props, wait_for};
 use uringmq_proto::codes::request::DELETE_TOPIC_IN_BROKER;
 use uringmq_proto::codes::response;
 use uringmq_proto::names::lite_queue;

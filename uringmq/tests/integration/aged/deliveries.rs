@@ -5,8 +5,9 @@
 use crate::common::halves::{COMMIT, HALF, ROLLBACK, end, send_half};
 use crate::common::state::bodies;
 use crate::common::timers::{TIMER, await_pending_timers};
-use crate::common::{Client, Pair, Pop, Process, Server, now_ms, props, stays, wait_for};
-use uringmq_bench::Clock;
+use crate::common::{Pair, Process, Server};
+use uringmq_kit::Clock;
+use uringmq_kit::{Client, Pop, now_ms, props, stays, wait_for};
 use uringmq_proto::codes::request;
 use uringmq_proto::names;
 use uringmq_store::timer::timer_check::TimerCheck;

@@ -1,7 +1,8 @@
 //! Without the state log, a start after a kill searches for pops only back to the last save of the consumer offsets.
+use crate::common::Server;
 use crate::common::files::open;
-use crate::common::{Client, Pop, Server, props, wait_for};
 use std::time::{Duration, SystemTime};
+use uringmq_kit::{Client, Pop, props, wait_for};
 use uringmq_proto::codes::response::SUCCESS;
 
 const SETTINGS: &str = "replicateState=false\nscrubBytesPerSecond=0\nwarmAheadBytes=0\n\

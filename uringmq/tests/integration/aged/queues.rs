@@ -10,9 +10,10 @@ use crate::common::layout::ENTRY_BYTES;
 use crate::common::state::bodies;
 use crate::common::tiering::{self, fill};
 use crate::common::tool::{Run, command};
-use crate::common::{Process, Server, wait_for};
+use crate::common::{Process, Server};
 use std::fs;
 use std::path::PathBuf;
+use uringmq_kit::wait_for;
 use uringmq_proto::codes::request::CLEAN_EXPIRED_CONSUMEQUEUE;
 
 const MIB: u64 = 1 << 20;

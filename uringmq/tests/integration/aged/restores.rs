@@ -2,17 +2,18 @@
 //!
 //! A *round* is one upload, and stores one object, a *pack*. The tier is a directory here, so inotify shows which packs
 //! a restore opens.
+use crate::common::Server;
 use crate::common::state::bodies;
 use crate::common::tiering::{await_snapshot, await_upload, start_with_clock};
 use crate::common::timers::await_pending_timers;
 use crate::common::tool::{self, Run};
-use crate::common::{Pop, Server, props, stays, until};
 use std::ffi::CString;
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::FromRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use uringmq_kit::{Pop, props, stays, until};
 
 /// The names of the files in `dir` that are opened during `run`, each once.
 fn opened_in(dir: &Path, run: impl FnOnce()) -> std::collections::BTreeSet<Vec<u8>> {

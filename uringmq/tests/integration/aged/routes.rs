@@ -1,9 +1,9 @@
 //! A NameServer routes exactly the topics that a broker has.
 use crate::common::findings::await_finding;
 use crate::common::routes::{brokers_of, master, name_servers, routed};
-use crate::common::tap::Tap;
-use crate::common::{Node, Pair, Pop, eventually, test_dir, wait_for};
+use crate::common::{Node, Pair, test_dir};
 use serde_json::json;
+use uringmq_kit::{Pop, Tap, eventually, wait_for};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::codes::request;
 use uringmq_proto::names::AUTO_CREATE_TOPIC;
@@ -89,7 +89,7 @@ fn tapped(test: &str) -> (Node, Tap, Node) {
     let dir = test_dir(test);
     let names = Node::on_free_port("namesrv", dir.join("names"), "").started();
     let tap = Tap::to(names.addr);
-    (master(&dir, "a", &[tap.addr.to_string()], ONLY_CHANGES).started(), tap, names)
+    (master(&dir, "a", &[tap.address().to_string()], ONLY_CHANGES).started(), tap, names)
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_restart_that_the_name_server_has_not_noticed_replaces_the_routes() {
         half_open.ok(request::REGISTER_BROKER, &fields.map(|field| (field, sent.get(field).unwrap())), &sent.body);
     }
     assert_eq!(brokers_of(&names, AUTO_CREATE_TOPIC), ["a"]);
-    broker.set(&tap.addr.to_string(), &format!("{}\nautoCreateTopicEnable=false", names.addr));
+    broker.set(&tap.address().to_string(), &format!("{}\nautoCreateTopicEnable=false", names.addr));
     broker.start();
     routed(&names, AUTO_CREATE_TOPIC, &[]);
 }

@@ -1,5 +1,6 @@
 //! The members of a group share their subscriptions, which count against `memoryLimitBytes`.
-use crate::common::{Client, Server, wait_for};
+use crate::common::Server;
+use uringmq_kit::{Client, wait_for};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 

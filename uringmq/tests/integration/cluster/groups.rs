@@ -4,9 +4,10 @@ mod retiring;
 
 use crate::common::security::{ACL, login};
 use crate::common::tool::{Ran, run_admin};
-use crate::common::{Client, Node, Pair, eventually};
+use crate::common::{Node, Pair};
 use serde_json::Value;
 use std::net::SocketAddr;
+use uringmq_kit::{Client, eventually};
 
 /// `uringmq admin` for one cluster and user.
 struct Admin {

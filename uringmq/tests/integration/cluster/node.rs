@@ -15,10 +15,7 @@ mod secrets;
 use crate::common::findings::await_finding;
 use crate::common::http::Http;
 use crate::common::tool::Run;
-use crate::common::{
-    Client, Running, Server, binary, controllers, copy_dir, eventually, needs, send_ext, stays, test_dir, until,
-    wrapped,
-};
+use crate::common::{Server, binary, controllers, copy_dir, needs, test_dir, wrapped};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid};
 use serde_json::Value;
@@ -27,6 +24,7 @@ use std::fs;
 use std::net::{TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
+use uringmq_kit::{Client, Running, eventually, send_ext, stays, until};
 use uringmq_proto::codes::request::SEND_MESSAGE_V2;
 use uringmq_proto::codes::response;
 

@@ -5,7 +5,7 @@
 //! minute is `elapse(160)`.
 use super::Server;
 use super::files::edit_json;
-use uringmq_bench::Clock;
+use uringmq_kit::Clock;
 
 /// Starts a server whose wall clock the test can set. A long delay then elapses exactly when the test wants it to.
 pub(crate) fn start(name: &str, settings: &str) -> (Server, Clock) {

@@ -1,8 +1,8 @@
 //! A compaction topic, which keeps the newest message of each key after retention has deleted its segments. Messages
 //! to the topic `Filler` only make the log grow, so that there is something to delete.
 use super::files::files_in;
-use super::{Client, Message, Pull, eventually, props};
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, Message, Pull, eventually, props};
 use uringmq_proto::codes::response;
 pub(crate) const TOPIC: &str = "State";
 pub(crate) const SEGMENT_BYTES: usize = 1 << 20;

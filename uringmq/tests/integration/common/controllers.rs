@@ -1,8 +1,9 @@
 //! Starts controllers, and sends them the requests of simulated brokers. Those brokers belong to the cluster `c`.
-use super::{Client, Node, binary, free_port, test_dir, tool, until};
+use super::{Node, binary, test_dir, tool};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, free_port, until};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ReplicasInfo};
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{CONTROLLER_NOT_LEADER, SUCCESS};

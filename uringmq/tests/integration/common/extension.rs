@@ -1,5 +1,5 @@
 //! SQL92 subscriptions, whose results a broker can store as bitmaps in its consume queue extensions.
-use super::{Client, now_ms, wait_for};
+use uringmq_kit::{Client, now_ms, wait_for};
 use uringmq_proto::codes::request;
 
 pub(crate) const TOPIC: &str = "Numbers";

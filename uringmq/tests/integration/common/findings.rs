@@ -2,9 +2,9 @@
 //!
 //! A *finding* has a kind, such as `tables`, a level, such as `Fine`, `Warning` or `Fault`, and a text. The broker
 //! lists its findings in its runtime info, and `doctor` shows them.
-use super::{Client, until};
 use serde_json::Value;
 use std::net::SocketAddr;
+use uringmq_kit::{Client, until};
 use uringmq_proto::codes::request::GET_BROKER_RUNTIME_INFO;
 
 /// The broker's finding of this kind as `LEVEL: TEXT`; empty if it has none. Waits for a broker that is restarting.

@@ -4,10 +4,11 @@
 //! order, so the first is the first master, and the id is normally the index plus 1. [`Group::in_sync`] takes ids, and
 //! [`Group::elect`] an index.
 use super::controllers::{await_leader, ok_at_leader};
-use super::{Client, Node, free_port, test_dir, until, wait_for};
+use super::{Node, test_dir};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use uringmq_kit::{Client, free_port, until, wait_for};
 use uringmq_proto::body::controller::{BrokerReplicasInfo, EpochCache, ReplicasInfo};
 use uringmq_proto::codes::request::{
     CONTROLLER_ELECT_MASTER, CONTROLLER_GET_SYNC_STATE_DATA, GET_BROKER_EPOCH_CACHE, GET_BROKER_HA_STATUS,

@@ -1,12 +1,13 @@
 //! A blocking client for the gRPC gateway, and the messages and requests that it sends.
 use super::http::Http;
-use super::{Process, Server, eventually};
+use super::{Process, Server};
 use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::runtime::Runtime;
 use uringmq_gateway::api::*;
 use uringmq_gateway::client::{Client, Stream};
+use uringmq_kit::eventually;
 use uringmq_security::Transport;
 /// Settings that open the gRPC port on a free port, and allow any invisible time.
 pub(crate) const ON: &str = "grpcPort=0\nshards=2\nminInvisibleTimeMillsForRecv=0\n";

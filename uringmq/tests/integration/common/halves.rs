@@ -1,5 +1,5 @@
 //! The requests of a transactional producer.
-use super::{Client, Message, now_ms, number_field, props, send_ext, send_field, with_fields};
+use uringmq_kit::{Client, Message, now_ms, number_field, props, send_ext, send_field, with_fields};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 

@@ -1,11 +1,12 @@
 //! A client for a server's HTTP port: metrics, health checks and the console's API.
-use super::{Process, eventually};
+use super::Process;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_kit::eventually;
 use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 use uringmq_security::tls::blocking::Stream;
@@ -78,7 +79,7 @@ impl Http {
     /// The sum of the samples of a metric that have all these labels; `None` if there is none. It logs in as
     /// this thread's clients do.
     pub(crate) fn metric(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
-        let login = super::Client::login().credentials().map(|user| basic(user.name(), user.secret()));
+        let login = uringmq_kit::Client::login().credentials().map(|user| basic(user.name(), user.secret()));
         let (status, text) = self.call("GET /metrics", login.as_deref().as_slice(), "");
         assert_eq!(status, 200, "{text}");
         let has_labels =

@@ -1,7 +1,5 @@
 //! The requests that a proxy sends for a lite topic consumer.
-use super::Client;
 use serde_json::json;
-use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 
 /// Identifies a lite topic consumer: parent topic, consumer group and client id.
@@ -46,16 +44,4 @@ pub(crate) fn ack_ext<'a>(
 ) -> Fields<'a> {
     let queue = [("topic", topic), ("liteTopic", lite), ("queueId", "0")];
     [queue, [("consumerGroup", group), ("offset", offset), ("extraInfo", handle)]].concat()
-}
-
-impl Client {
-    /// Creates a consumer group that is bound to the parent topic `topic`. `more` holds additional group attributes.
-    pub(crate) fn bind_group(&mut self, group: &str, topic: &str, more: &[(&str, &str)]) {
-        let mut attributes = json!({"+lite.bind.topic": topic});
-        for (key, value) in more {
-            attributes[format!("+{key}")] = json!(value);
-        }
-        let config = json!({"groupName": group, "consumeEnable": true, "attributes": attributes});
-        self.ok(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], config.to_string().as_bytes());
-    }
 }

@@ -1,8 +1,9 @@
 //! Sends to lite topics of the parent topic `P`, and consumes them in the group `g`. [`super::lite`] builds the
 //! requests.
+use super::Server;
 use super::lite::{self, Who};
-use super::{Client, Message, Server, props};
 use serde_json::Value;
+use uringmq_kit::{Client, Message, props};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::names::lite_queue;

@@ -1,9 +1,9 @@
 //! Checks for what a test needs beyond the build's requirements. A check that returns false has reported the test as
 //! skipped, and the test must return.
 use super::rings;
-use super::skip::{Lack, skip};
 use nix::unistd::geteuid;
 use std::process::Command;
+use uringmq_kit::{Lack, skip};
 use uringmq_runtime::{Backend, IoBackend};
 
 /// Whether this user is root. If not, the skip reason is "only root may" followed by `purpose`.

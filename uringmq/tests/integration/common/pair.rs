@@ -1,11 +1,10 @@
 //! A master, its slave and a NameServer, each in its own process. Ports stay the same across restarts, as in a real
 //! cluster.
-use super::client::Client;
-use super::server::{Process, free_port, test_dir};
-use super::until;
+use super::server::{Process, test_dir};
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
+use uringmq_kit::{Client, free_port, until};
 
 /// A server process that keeps its address across restarts.
 pub(crate) struct Node {

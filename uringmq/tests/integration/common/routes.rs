@@ -1,7 +1,8 @@
 //! NameServers and masters as separate processes, and the routes that the NameServers report.
-use super::{Node, free_port, wait_for};
+use super::Node;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
+use uringmq_kit::{free_port, wait_for};
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{SUCCESS, TOPIC_NOT_EXIST};

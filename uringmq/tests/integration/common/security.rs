@@ -2,12 +2,13 @@
 //!
 //! The users `root` and `inner` come from the settings in [`ACL`]. `root` is the broker's super user, and has nothing
 //! to do with the Unix user. Servers sign their requests to each other as `inner`.
+use super::Server;
 use super::tool::{self, Run};
-use super::{Client, Server};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use uringmq_kit::Client;
 use uringmq_proto::codes::request;
 use uringmq_security::signature::Credentials;
 use uringmq_security::{SecurityConfig, Transport};

@@ -1,8 +1,5 @@
 //! The process under test.
-use super::client::Client;
-use super::launch::{Running, binary, read_log, wrapped};
-use super::messages::Pull;
-use super::wait::{CLUSTER_TIMEOUT, until, wait_for, within};
+use super::launch::{binary, wrapped};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,16 +9,12 @@ use std::process::ExitStatus;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::ThreadId;
-use uringmq_bench::Clock;
+use uringmq_kit::Clock;
+use uringmq_kit::{CLUSTER_TIMEOUT, Client, Pull, Running, free_port, read_log, until, wait_for, within};
 use uringmq_proto::codes::request;
 
 /// The topic that `Server::check_healthy` sends to and pulls from.
 const HEALTH_TOPIC: &str = "healthy-client";
-
-/// A free port that a server can bind again after it has been killed.
-pub(crate) fn free_port() -> u16 {
-    uringmq_bench::free_port().expect("a free port")
-}
 
 /// A memory size from `/proc/PID/status`, such as `VmRSS`.
 pub(crate) fn memory_kib(pid: u32, field: &str) -> u64 {

@@ -1,6 +1,7 @@
 //! Client requests for queue locks and other state that replicas share, and checks of a broker's log.
-use super::{Client, Process, Pull, Sent, rings};
+use super::{Process, rings};
 use serde_json::{Value, json};
+use uringmq_kit::{Client, Pull, Sent};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::record::{self, Found};

@@ -1,7 +1,7 @@
 //! Creates static topics at the broker `broker-a`.
-use super::{Client, topic_ext};
 use serde_json::json;
 use std::collections::BTreeMap;
+use uringmq_kit::{Client, topic_ext};
 use uringmq_proto::codes::request;
 
 /// Sends `UPDATE_AND_CREATE_STATIC_TOPIC` and returns the response code. Each logical queue is a list of mapping items:

@@ -7,12 +7,12 @@
 //! test raises it to keep messages in one round.
 use super::files::files_in;
 use super::tool::{self, Ran, Run, run_admin};
-use super::{Client, Message, Process, Server, props, wait_for};
+use super::{Process, Server};
 use serde_json::Value;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use uringmq_bench::Clock;
+use uringmq_kit::{Client, Clock, Message, props, wait_for};
 use uringmq_proto::codes::request;
 pub(crate) const SEGMENT_BYTES: u64 = 1 << 20;
 /// Retention runs often, but deletes nothing until a test sets a limit. The client timeout exceeds any clock step.

@@ -1,5 +1,5 @@
 //! Observes the timer messages that wait in a broker.
-use super::{Client, eventually};
+use uringmq_kit::{Client, eventually};
 use uringmq_proto::codes::request;
 
 /// The system topic in which timer messages wait.

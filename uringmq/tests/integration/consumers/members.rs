@@ -9,11 +9,12 @@ mod returning;
 mod strict;
 mod times;
 
+use crate::common::Server;
 use crate::common::http::Http;
 use crate::common::state::json_of;
 use crate::common::tool::{admin, run_admin};
-use crate::common::{Client, Pull, Server, props, texts, until};
 use serde_json::{Value, json};
+use uringmq_kit::{Client, Pull, props, texts, until};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 

@@ -9,7 +9,8 @@ mod attempts;
 mod progress;
 mod time;
 
-use crate::common::{Client, Pop, lite_consumer};
+use crate::common::lite_consumer;
+use uringmq_kit::{Client, Pop};
 
 /// One revive queue is processed in order, so a revived message proves that all earlier ones were revived.
 const SETTINGS: &str = "brokerName=broker-a\nreviveQueueNum=1\ntimerPrecisionMs=100\nenablePropertyFilter=true";

@@ -5,9 +5,10 @@
 mod load;
 
 use crate::common::tool::admin;
-use crate::common::{Client, Pop, Pull, Server, eventually, lite_consumer, props, wait_for};
+use crate::common::{Server, lite_consumer};
 use serde_json::json;
 use std::time::Instant;
+use uringmq_kit::{Client, Pop, Pull, eventually, props, wait_for};
 use uringmq_proto::codes::{request, response};
 
 fn set_rate(client: &mut Client, group: &str, rate: usize) {

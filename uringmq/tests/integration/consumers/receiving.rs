@@ -5,12 +5,12 @@ mod routes;
 use crate::common::grpc::{
     Grpc, ON, ask, ask_renewed, body, message, port_of, read_delivery, renewed, subscribing, system, wait,
 };
-use crate::common::relay::Relay;
-use crate::common::{Server, clock, eventually};
+use crate::common::{Server, clock};
 use serde_json::json;
 use uringmq_gateway::api::{
     ClientType, Code, Duration, Message, ReceiveMessageRequest, Resource, Status, SyncLiteSubscriptionRequest,
 };
+use uringmq_kit::{Relay, eventually};
 
 /// Each names a topic of that type, and its group.
 const KINDS: [&str; 3] = ["NORMAL", "FIFO", "LITE"];

@@ -3,8 +3,9 @@ use crate::common::disk::Disk;
 use crate::common::grpc::{Grpc, ON, ask, body, message};
 use crate::common::halves::{self, COMMIT, send_half};
 use crate::common::state::bodies;
-use crate::common::{Pull, clock, eventually, props, test_dir};
+use crate::common::{clock, test_dir};
 use uringmq_gateway::api::Code;
+use uringmq_kit::{Pull, eventually, props};
 use uringmq_proto::codes::response;
 
 #[test]

@@ -4,9 +4,10 @@ use crate::common::halves::{self, COMMIT, HALF};
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, bodies, log_records, queue_count, shards};
 use crate::common::workloads::deliveries::{self, Deliveries};
 use crate::common::workloads::holders::Holders;
-use crate::common::{Client, Pop, Popped, Server, copy_dir, eventually, test_dir};
+use crate::common::{Server, copy_dir, test_dir};
 use std::io::Write;
 use std::path::PathBuf;
+use uringmq_kit::{Client, Pop, Popped, eventually};
 use uringmq_proto::codes::response::SERVICE_NOT_AVAILABLE;
 use uringmq_proto::names::{TRANS_CHECK_MAX_TIME_TOPIC, TRANS_CONSUMER};
 

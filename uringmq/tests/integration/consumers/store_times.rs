@@ -1,5 +1,6 @@
 //! Store times and retention through clock steps.
-use crate::common::{Client, Pull, clock, eventually, now_ms, props, stays};
+use crate::common::clock;
+use uringmq_kit::{Client, Pull, eventually, now_ms, props, stays};
 
 const YEAR_S: i64 = 365 * 24 * 3600;
 

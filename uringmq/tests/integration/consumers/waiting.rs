@@ -1,8 +1,9 @@
 //! Messages that the broker stores again: at the limits of a record and of a segment, and without their topic.
+use crate::common::clock;
 use crate::common::halves::{COMMIT, end, send_half, try_end};
 use crate::common::state::bodies;
 use crate::common::timers::await_pending_timers;
-use crate::common::{Client, Message, Pop, clock, eventually, longest_accepted, now_ms, props, stays};
+use uringmq_kit::{Client, Message, Pop, eventually, longest_accepted, now_ms, props, stays};
 use uringmq_proto::codes::response;
 
 const SETTINGS: &str =
@@ -17,7 +18,7 @@ fn await_all(client: &mut Client, topic: &str, count: usize) -> Vec<Message> {
 
 /// Takes the two messages that wait for `topic` through their delivery, a send-back, the dead-letter topic, a POP
 /// retry, and the move of the send-backs when their group begins to pop. Returns the copies of each stage.
-fn copies(client: &mut Client, clock: &uringmq_bench::Clock, topic: &str) -> [Vec<Message>; 5] {
+fn copies(client: &mut Client, clock: &uringmq_kit::Clock, topic: &str) -> [Vec<Message>; 5] {
     clock.elapse(601).unwrap();
     let due = await_all(client, topic, 2);
     for message in &due {

@@ -3,11 +3,12 @@
 //!
 //! The requests are in `steps.txt`, whose head explains its lines.
 use super::alone::NO_SCAN;
-use crate::common::{Client, Node, controllers, eventually, free_port, test_dir};
+use crate::common::{Node, controllers, test_dir};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, eventually, free_port};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 

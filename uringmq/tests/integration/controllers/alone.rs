@@ -10,14 +10,14 @@
 //!   the versions of that set.
 //! - `view` returns `(master id, master epoch, SyncStateSet, set epoch)`.
 use crate::common::controllers::{alter, apply_id, await_leader, beat, elect, state, view};
-use crate::common::{Client, Node, Process, assert_remark, stays, test_dir, wait_for};
+use crate::common::{Node, Process, test_dir};
 use std::io::Read;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 use uringmq_controller::raft;
+use uringmq_kit::{Client, assert_remark, frames, stays, wait_for};
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::command::{Command, OwnedCommand};
-use uringmq_proto::frame::{self, Split};
+use uringmq_proto::command::OwnedCommand;
 
 const GROUP: &str = "broker-a";
 /// A heartbeat timeout that never expires during a test.
@@ -54,9 +54,7 @@ impl NotificationListener {
         let mut bytes = Vec::new();
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
         stream.read_to_end(&mut bytes).expect("a notice");
-        let Split::Whole { frame, bytes: whole } = frame::split(&bytes, true).expect("a frame") else { panic!("cut") };
-        assert_eq!(whole, bytes.len(), "one notice a connection");
-        OwnedCommand::from(&Command::decode(frame).expect("a header"))
+        frames::decode(&bytes)
     }
 }
 

@@ -3,8 +3,9 @@
 //! The keys that name a controller's Raft group begin with `controllerDLeger`. That is Apache's spelling, after its
 //! Raft library DLedger.
 use crate::common::controllers::{apply_id, await_leader};
-use crate::common::{Client, Process, free_port, test_dir};
+use crate::common::{Process, test_dir};
 use std::net::SocketAddr;
+use uringmq_kit::{Client, free_port};
 use uringmq_proto::codes::{request, response};
 
 /// The cluster in which [`apply_id`] registers its simulated brokers.

@@ -9,11 +9,12 @@
 //! - `members(n)` lists the members through controller `n`.
 //! - `knows(among, group)` tells whether the leader of `among` has the broker group that `apply_id` created. The tests
 //!   use such groups as markers of committed state.
+use crate::common::Node;
 use crate::common::controllers::{Controllers, apply_id, beat};
-use crate::common::{Client, Node, eventually, wait_for};
 use serde_json::json;
 use std::collections::BTreeMap;
 use uringmq_controller::raft::journal::{Journal, Record};
+use uringmq_kit::{Client, eventually, wait_for};
 use uringmq_proto::codes::request;
 
 #[test]

@@ -1,7 +1,8 @@
 //! A controller blames nobody for a time in which it was paused itself.
 use crate::common::controllers::{apply_id, await_leader, beat, elect, start_all, state, view};
-use crate::common::{Client, test_dir};
+use crate::common::test_dir;
 use std::time::Duration;
+use uringmq_kit::Client;
 use uringmq_proto::codes::response;
 
 #[test]

@@ -1,33 +1,18 @@
 //! Tests controllers whose connections to each other take longer to open than Raft's request timeout.
-use crate::common::{Client, Node, free_port, test_dir, wait_for};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use crate::common::{Node, test_dir};
 use std::time::Duration;
-use std::{io, thread};
+use uringmq_kit::Relay;
+use uringmq_kit::{Client, free_port, wait_for};
 use uringmq_proto::codes::request::{CONTROLLER_APPLY_BROKER_ID, CONTROLLER_GET_NEXT_BROKER_ID};
 
 const DELAY: Duration = Duration::from_millis(350);
 
 /// Forwards to a port, and delays the start of each connection.
-fn slow_relay(port: u16) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let addr = listener.local_addr().expect("an address");
-    let relay = move |client: TcpStream| {
-        thread::sleep(DELAY);
-        let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { return };
-        let copy = |mut from: &TcpStream, mut to: &TcpStream| {
-            let _ = (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)); // either side may be closed
-        };
-        thread::scope(|scope| {
-            scope.spawn(|| copy(&client, &server));
-            copy(&server, &client);
-        });
-    };
-    thread::spawn(move || {
-        for client in listener.incoming().take(10_000).flatten() {
-            thread::spawn(move || relay(client));
-        }
-    });
-    addr
+fn slow_relay(port: u16) -> Relay {
+    Relay::with(([127, 0, 0, 1], port).into(), |passage| {
+        std::thread::sleep(DELAY);
+        passage.forward()
+    })
 }
 
 #[test]
@@ -36,7 +21,7 @@ fn controllers_that_connect_slowly_write_and_read() {
     let relays = ports.map(slow_relay);
     let all = [0, 1, 2].map(|own| {
         // A controller listens on the port of its own entry, and reaches the others through their relays.
-        let mut peers = relays.map(|relay| relay.port());
+        let mut peers = relays.each_ref().map(|relay| relay.address.port());
         peers[own] = ports[own];
         let mut node = Node::controller(test_dir(&format!("controllers-slow-n{own}")), own, &peers, "");
         node.launch();

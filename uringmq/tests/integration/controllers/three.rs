@@ -13,10 +13,11 @@
 use crate::common::controllers::{
     self, alter, apply_id, await_leader, beat, elect, has_one_id, ok_at_leader, state, view,
 };
-use crate::common::{Client, Node, Process, assert_remark, eventually, free_port, test_dir, wait_for};
+use crate::common::{Node, Process, test_dir};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, assert_remark, eventually, free_port, wait_for};
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{CONTROLLER_ELECT_MASTER_FAILED, CONTROLLER_NOT_LEADER, SUCCESS, SYSTEM_ERROR};
 

@@ -1,6 +1,7 @@
 //! A batch is judged by item, unless it is stored as one record. [`super`] defines the terms.
 use super::*;
-use crate::common::{batch_of, json_frame, send_field};
+use uringmq_kit::frames::json_frame;
+use uringmq_kit::{batch_of, send_field};
 use uringmq_proto::codes::response;
 
 /// Sends a batch of `(name, body)` items, whose property `by` has the name. Returns the offset id of each.

@@ -4,8 +4,8 @@ use super::recovery::{LAMP, cause_lists};
 use super::*;
 use crate::common::grpc::{Grpc, ON, message, port_of};
 use crate::common::security::{add_user, login, secured};
-use crate::common::{send_field, topic_ext};
 use serde_json::json;
+use uringmq_kit::{send_field, topic_ext};
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 

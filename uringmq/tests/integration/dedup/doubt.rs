@@ -4,7 +4,8 @@ use super::*;
 use crate::common::findings::await_finding;
 use crate::common::halves::{COMMIT, end, send_half};
 use crate::common::state::log_records;
-use crate::common::{clock, now_ms, tiering};
+use crate::common::{clock, tiering};
+use uringmq_kit::now_ms;
 use uringmq_proto::names::WHEEL_TIMER_TOPIC;
 use uringmq_proto::record::{self, NewRecord};
 

@@ -3,8 +3,9 @@ use super::*;
 use crate::common::grpc::{Grpc, ON, ask, message, system, unique};
 use crate::common::routes::master;
 use crate::common::tool::run_admin;
-use crate::common::{Node, static_topic, until};
+use crate::common::{Node, static_topic};
 use uringmq_gateway::api::{Message, Timestamp};
+use uringmq_kit::until;
 use uringmq_proto::codes::response;
 
 fn keyed(key: &str) -> Message {

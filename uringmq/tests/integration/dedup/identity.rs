@@ -1,8 +1,9 @@
 //! Which sends count as resends: by id, by key, and never in doubt.
 use super::*;
+use crate::common::clock;
 use crate::common::http::{Http, PROM};
-use crate::common::{clock, send_field};
 use std::net::SocketAddr;
+use uringmq_kit::send_field;
 use uringmq_proto::codes::response;
 
 const ID: (&str, &str) = (UNIQ_KEY, "A");

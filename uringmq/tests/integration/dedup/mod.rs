@@ -19,8 +19,9 @@ pub(crate) mod recovery;
 mod responses;
 mod waiting;
 
+use crate::common::Server;
 use crate::common::state::{bodies, shards};
-use crate::common::{Client, Server, eventually, props, send_ext, send_field, with_fields};
+use uringmq_kit::{Client, eventually, props, send_ext, send_field, with_fields};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::prop::{self, DEDUP_KEY, DEDUP_STAMP, UNIQ_KEY};

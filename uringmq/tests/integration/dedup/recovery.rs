@@ -5,9 +5,10 @@ use crate::common::files::{open, ring_dir};
 use crate::common::group::{ALL_ACK, Group};
 use crate::common::layout::RECORD_BODY_AT;
 use crate::common::state::{LogRecord, log_records};
-use crate::common::{Process, clock, wait_for};
+use crate::common::{Process, clock};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use uringmq_kit::wait_for;
 use uringmq_proto::codes::response;
 use uringmq_proto::names::STATE_LOG_TOPIC;
 

@@ -2,7 +2,8 @@
 use super::*;
 use crate::common::disk::{Disk, Frozen};
 use crate::common::group::{ALL_ACK, Group};
-use crate::common::{Pair, stays, test_dir, wait_for};
+use crate::common::{Pair, test_dir};
+use uringmq_kit::{stays, wait_for};
 use uringmq_proto::codes::response;
 
 const ID: (&str, &str) = (UNIQ_KEY, "A");

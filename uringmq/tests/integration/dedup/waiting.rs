@@ -1,7 +1,8 @@
 //! Timers and delay levels are judged at the send, and transactions at the commit. [`super`] defines the terms.
 use super::*;
+use crate::common::clock;
 use crate::common::halves::{COMMIT, ROLLBACK, end, join, next_check, send_half};
-use crate::common::{clock, now_ms, send_field, stays};
+use uringmq_kit::{now_ms, send_field, stays};
 
 const RECALLS: &str = "recallMessageEnable=true";
 const TEN_MINUTES: (&str, &str) = (prop::TIMER_DELAY_SEC, "600");

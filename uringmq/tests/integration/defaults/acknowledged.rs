@@ -1,7 +1,8 @@
 //! `SEND_OK` means that the message survives.
 use crate::common::group::{Group, NEVER_SHRINKS};
 use crate::common::tool::run_admin;
-use crate::common::{Pair, Server, WAITING, eventually};
+use crate::common::{Pair, Server, WAITING};
+use uringmq_kit::eventually;
 use uringmq_proto::codes::{request, response};
 
 #[test]

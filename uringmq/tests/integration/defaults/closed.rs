@@ -3,11 +3,12 @@ use crate::common::http::{self, Http, PROM, log_in};
 use crate::common::isolated::{OTHER_ADDRESS, is_isolated};
 use crate::common::security::{ACL, SECRET, SecuritySetup, add_user, as_acl_super_user, login, secured};
 use crate::common::tool::run_admin;
-use crate::common::{Client, Node, Pair, Process, Server, eventually, free_port, test_dir, until};
+use crate::common::{Node, Pair, Process, Server, test_dir};
 use crate::security::internal_ports::serves_log;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
+use uringmq_kit::{Client, eventually, free_port, until};
 use uringmq_proto::codes::{request, response};
 use uringmq_security::Transport;
 

@@ -2,10 +2,11 @@
 use crate::common::grpc::{Grpc, ask, ask_renewed, body, message, serve};
 use crate::common::routes::{master, name_server, route};
 use crate::common::tool::{admin, run_admin};
-use crate::common::{Client, Server, eventually, free_port, props, test_dir, texts, tiering};
+use crate::common::{Server, test_dir, tiering};
 use crate::grpc::in_order;
 use serde_json::json;
 use uringmq_gateway::api::ReceiveMessageRequest;
+use uringmq_kit::{Client, eventually, free_port, props, texts};
 use uringmq_proto::codes::{request, response};
 
 const EXPIRING: &str = "mappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0";
@@ -19,7 +20,7 @@ fn a_group_gets_all_that_was_sent_since_its_creation() {
     assert!(eventually(|| client.bounds("t", 0) == (1, 1)));
     client.sent("t", 0, "", b"before");
     let stored_ms = client.pull_all("t", 0, 1, 1)[0].store_timestamp_ms;
-    assert!(eventually(|| crate::common::now_ms() > stored_ms + 1));
+    assert!(eventually(|| uringmq_kit::now_ms() > stored_ms + 1));
     for group in ["pops", "pulls"] {
         admin(server.namesrv, &format!("updateSubGroup -g {group}"));
     }

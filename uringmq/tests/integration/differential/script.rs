@@ -27,13 +27,13 @@
 //!
 //! `@name` is a name private to the case. `\s` in a value is a space. A line that starts with `#` is a comment.
 use super::shown::{self, Names};
-use crate::common::{
-    Client, Pull, eventually, lite, now_ms, popped_offsets, props, send_ext, send_field, stored_topic, topic_ext,
-    with_fields,
-};
+use crate::common::lite;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use uringmq_kit::{
+    Client, Pull, eventually, now_ms, popped_offsets, props, send_ext, send_field, stored_topic, topic_ext, with_fields,
+};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::message::{BatchItem, parse_offset_id, push_batch_item};

@@ -1,7 +1,7 @@
 //! Renders responses as text that is the same in every run: timestamps, addresses and ids are masked, and object
 //! members are sorted.
-use crate::common::Message;
 use serde_json::Value;
+use uringmq_kit::Message;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;

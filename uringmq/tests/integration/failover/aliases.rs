@@ -4,15 +4,17 @@
 //! another broker name, and so reaches a slave, which forwards the send to the new master. The route always has the
 //! same aliases, so one slave may fill several.
 use super::{TOPIC, old_routes};
+use crate::common::Server;
 use crate::common::findings::{await_finding, finding};
 use crate::common::group::{CONTROLLER, Group, NAME, NAME_SERVER};
 use crate::common::state::{bodies, json_of};
 use crate::common::tool::{admin, run_admin};
-use crate::common::{Client, Server, free_port, json_frame, props, send_ext, stays, topic_ext, until, wait_for};
 use serde_json::json;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+use uringmq_kit::frames::json_frame;
+use uringmq_kit::{Client, free_port, props, send_ext, stays, topic_ext, until, wait_for};
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::request::*;
 use uringmq_proto::codes::response::{QUERY_NOT_FOUND, SERVICE_NOT_AVAILABLE, SUCCESS};

@@ -1,8 +1,9 @@
 //! A slave that could not save a new epoch ends up with its master's epochs, in memory and on disk.
 use super::{TOPIC, served};
+use crate::common::Node;
 use crate::common::group::Group;
-use crate::common::{Node, wait_for};
 use std::fs;
+use uringmq_kit::wait_for;
 use uringmq_proto::codes::request::UPDATE_CONTROLLER_CONFIG;
 
 /// Makes both copies of the epoch file unwritable, as on a full disk, or writable again. A save begins with a temporary

@@ -7,7 +7,8 @@ use crate::common::files::{flip, open};
 use crate::common::group::{Group, SEGMENT_BYTES};
 use crate::common::http::Http;
 use crate::common::state::{GroupQueue, assert_success};
-use crate::common::{Message, Pair, Process, Pull, props, wait_for};
+use crate::common::{Pair, Process};
+use uringmq_kit::{Message, Pull, props, wait_for};
 
 const COUNT: usize = 300;
 /// Byte offsets that fall inside a record's size field, magic code and body.

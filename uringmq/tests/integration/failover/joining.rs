@@ -1,10 +1,11 @@
 //! A replica is in the SyncStateSet only when it is able to lead.
 use super::{TOPIC, served};
+use crate::common::compaction;
 use crate::common::group::{self, ALL_ACK, CONTROLLER, Group};
 use crate::common::http::{Http, PROM};
 use crate::common::isolated::{is_isolated, run};
-use crate::common::{Client, Pull, compaction, props, stays, wait_for};
 use serde_json::{Value, json};
+use uringmq_kit::{Client, Pull, props, stays, wait_for};
 use uringmq_proto::codes::{request, response};
 
 fn alone(name: &str, more: &str) -> (Group, Client) {

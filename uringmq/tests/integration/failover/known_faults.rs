@@ -5,10 +5,10 @@
 //! misbehave: they connect to the master's HA port, and *report* offsets, by which a slave says where its log ends.
 use super::{QUEUES, TOPIC};
 use crate::common::group::Group;
-use crate::common::{Client, until, wait_for};
 use crate::replication::known_faults::is_closed;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use uringmq_kit::{Client, until, wait_for};
 use uringmq_proto::body::stats::HaRuntimeInfo;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;

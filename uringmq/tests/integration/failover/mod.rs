@@ -23,14 +23,15 @@ pub(crate) mod state;
 mod unclean;
 mod unnoticed;
 
+use crate::common::Node;
 use crate::common::files::files_in;
 use crate::common::group::{ALL_ACK, CONTROLLER, Group, NEVER_SHRINKS};
 use crate::common::state::{assert_success, count_in_log, log_offset, log_records, records_in};
-use crate::common::{Client, Node, Pull, props, stays, until, wait_for};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, Pull, props, stays, until, wait_for};
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{SUCCESS, SYSTEM_ERROR};
 

@@ -7,9 +7,10 @@ use crate::common::http::{Http, PROM};
 use crate::common::isolated::{OTHER_ADDRESS, is_isolated};
 use crate::common::security::{ACL, add_user, as_acl_super_user, login};
 use crate::common::state::{GroupQueue, ONE_WAY, assert_success, bodies};
-use crate::common::{Client, Pop, Pull, json_frame, send_ext, until, wait_for};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use uringmq_kit::frames::json_frame;
+use uringmq_kit::{Client, Pop, Pull, send_ext, until, wait_for};
 use uringmq_proto::codes::request::*;
 use uringmq_proto::codes::response::{
     GO_AWAY, NO_PERMISSION, SERVICE_NOT_AVAILABLE, SUCCESS, SYSTEM_BUSY, SYSTEM_ERROR,

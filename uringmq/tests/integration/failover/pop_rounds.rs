@@ -5,7 +5,7 @@
 //! checkpoint. So a test stops the slave with SIGSTOP, pops, and counts the checkpoints that reach the master's log.
 use crate::common::group::{ALL_ACK, Group, NEVER_SHRINKS};
 use crate::common::state::{GroupQueue, LOG_ONLY, count_in_log, shards};
-use crate::common::{Client, Pop, wait_for};
+use uringmq_kit::{Client, Pop, wait_for};
 use uringmq_proto::codes::response;
 
 /// The end of a checkpoint's unique key, which its record has once.

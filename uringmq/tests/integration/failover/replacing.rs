@@ -3,9 +3,10 @@ use super::{QUEUES, TOPIC, served};
 use crate::common::controllers::{Controllers, admin, state};
 use crate::common::group::{ALL_ACK, CONTROLLER, Group, NAME};
 use crate::common::isolated::{is_isolated, run};
-use crate::common::{Client, test_dir, until, wait_for};
+use crate::common::test_dir;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use uringmq_kit::{Client, until, wait_for};
 use uringmq_proto::codes::response;
 
 const SCANS: &str = "scanNotActiveBrokerInterval=500\nscanInactiveMasterInterval=500";

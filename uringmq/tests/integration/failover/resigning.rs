@@ -4,8 +4,9 @@ use crate::common::disk::{Disk, Frozen};
 use crate::common::group::{ALL_ACK, Group};
 use crate::common::http::{Http, PROM};
 use crate::common::isolated::{OTHER_ADDRESS, is_isolated, run};
-use crate::common::{send_ext, test_dir, until, wait_for};
+use crate::common::test_dir;
 use std::time::Instant;
+use uringmq_kit::{send_ext, until, wait_for};
 use uringmq_proto::codes::request::SEND_MESSAGE_V2;
 use uringmq_proto::codes::response;
 

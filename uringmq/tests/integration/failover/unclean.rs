@@ -2,8 +2,8 @@
 use super::{TOPIC, served};
 use crate::common::group::{ALL_ACK, CONTROLLER, Group};
 use crate::common::state::{count_in_log, log_offset};
-use crate::common::{stays, until};
 use serde_json::Value;
+use uringmq_kit::{stays, until};
 use uringmq_proto::codes::request;
 
 /// Kills the controller and all brokers, and erases an acknowledged message from the second broker's log. Then restarts

@@ -4,7 +4,6 @@
 //! independently of the brokers. On a host that does not stall, no send may fail.
 use super::{TOPIC, served};
 use crate::common::group::Group;
-use crate::common::{Client, send_ext, wait_for};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -12,6 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, send_ext, wait_for};
 use uringmq_proto::codes::request::SEND_MESSAGE_V2;
 use uringmq_proto::codes::response::{SUCCESS, SYSTEM_BUSY};
 use uringmq_proto::command::OwnedCommand;

@@ -1,7 +1,8 @@
 //! Tests topic name validation, command-line flags and the latency statistics of the send path.
 use crate::common::tool::{Ran, Run};
-use crate::common::{Client, Pull, Server, Shared, eventually, test_dir, uringmq};
+use crate::common::{Server, Shared, test_dir, uringmq};
 use std::path::Path;
+use uringmq_kit::{Client, Pull, eventually};
 use uringmq_proto::body::{self, stats::KvTable};
 use uringmq_proto::codes::{request, response};
 

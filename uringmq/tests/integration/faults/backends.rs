@@ -1,8 +1,9 @@
 //! The key `ioBackend`: falling back to epoll and to buffered writes, and stores that move between the back ends.
 use crate::common::http::{Http, PROM};
 use crate::common::tool::Run;
-use crate::common::{Process, Server, binary, eventually, free_port, needs, test_dir, wrapped};
+use crate::common::{Process, Server, binary, needs, test_dir, wrapped};
 use std::fs;
+use uringmq_kit::{eventually, free_port};
 
 /// A command prefix that sets `ioBackend`, overriding the back end that this test run selects.
 fn with_backend(choice: &str) -> Vec<String> {

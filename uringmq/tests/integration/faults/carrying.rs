@@ -17,11 +17,11 @@ use crate::common::disk::Disk;
 use crate::common::halves::{COMMIT, ROLLBACK, end, join, next_check, send_half, try_end};
 use crate::common::http::{Http, PROM};
 use crate::common::timers::{TIMER, await_pending_timers};
-use crate::common::{
-    Client, End, Message, Pair, Pop, Pull, Server, clock, eventually, longest_accepted, now_ms, props, send_ext, stays,
-    test_dir, until, wait_for,
+use crate::common::{End, Pair, Server, clock, test_dir};
+use uringmq_kit::Clock;
+use uringmq_kit::{
+    Client, Message, Pop, Pull, eventually, longest_accepted, now_ms, props, send_ext, stays, until, wait_for,
 };
-use uringmq_bench::Clock;
 use uringmq_proto::codes::{request, response};
 
 const TOPIC: &str = "Waits";

@@ -1,6 +1,7 @@
 //! A transaction's check goes to a producer that can answer it, and a transaction that has none is reported.
+use crate::common::Server;
 use crate::common::halves::{COMMIT, end, next_check, producer, send_half};
-use crate::common::{Server, wait_for};
+use uringmq_kit::wait_for;
 use uringmq_proto::codes::request::GET_BROKER_RUNTIME_INFO;
 
 const OFTEN: &str = "shards=2\ntransactionTimeOut=100\ntransactionCheckInterval=100\ntransactionCheckMax=100000";

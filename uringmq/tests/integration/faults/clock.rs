@@ -5,11 +5,12 @@
 //! - `clock.elapse(s)` lets time pass until the broker is `s` seconds ahead of the machine. It takes a total, not an
 //!   increment.
 //! - A *duration* is a delay level (`DELAY`) or a `TIMER_DELAY_*`. A *date* is a `TIMER_DELIVER_MS`.
+use crate::common::Pair;
 use crate::common::clock::{reboot, start};
 use crate::common::halves::{COMMIT, HALF, end, join, next_check, send_half};
 use crate::common::state::bodies;
 use crate::common::timers::await_pending_timers;
-use crate::common::{Client, Pair, eventually, now_ms, props, send_ext, stays};
+use uringmq_kit::{Client, eventually, now_ms, props, send_ext, stays};
 use uringmq_proto::codes::request;
 use uringmq_store::timer::timer_check::TimerCheck;
 

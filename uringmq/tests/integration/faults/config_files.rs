@@ -2,10 +2,11 @@
 //! time.
 use crate::common::files::{marked, utf16};
 use crate::common::tool::Run;
-use crate::common::{Client, Node, Pop, Server, needs, test_dir, uringmq};
+use crate::common::{Node, Server, needs, test_dir, uringmq};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
+use uringmq_kit::{Client, Pop};
 use uringmq_proto::codes::{request, response};
 
 /// Runs `uringmq SERVER -p` on a configuration file with these bytes. Returns whether it succeeded, its standard output

@@ -2,9 +2,10 @@
 //! its write or, under SYNC_FLUSH, its sync. The tests inspect the real process under load: its open files and what its
 //! writer recorded.
 use crate::common::state::log_offset;
-use crate::common::{Client, Pair, Server, props, test_dir, wait_for};
+use crate::common::{Pair, Server, test_dir};
 use std::collections::HashMap;
 use std::path::Path;
+use uringmq_kit::{Client, props, wait_for};
 
 const TOPIC: &str = "Durable";
 const QUEUES: i32 = 4;

@@ -1,9 +1,10 @@
 //! Consume queue extensions (`enableConsumeQueueExt`) and filter bitmaps (`enableCalcFilterBitMap`) must not change
 //! what consumers read.
+use crate::common::Server;
 use crate::common::extension::{FROM_FIRST, TOPIC, query_queue, subscribe};
 use crate::common::tool::{Run, command};
-use crate::common::{Client, Pull, Server, props, texts};
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, Pull, props, texts};
 use uringmq_proto::codes::response;
 
 const ON: &str = "enablePropertyFilter=true\nenableConsumeQueueExt=true\nenableCalcFilterBitMap=true\n\

@@ -2,7 +2,8 @@
 //!
 //! A pull with `.of("")` carries no expression, so the broker uses the one from the group's heartbeat. The labels of
 //! `check_healthy`, such as `L01`, only tell the tests apart in failure messages.
-use crate::common::{Client, Pull, Server, Shared, assert_remark, props, texts};
+use crate::common::{Server, Shared};
+use uringmq_kit::{Client, Pull, assert_remark, props, texts};
 use uringmq_proto::codes::response;
 
 static SERVER: Shared = Shared::new("faults-filter", "shards=2\nenablePropertyFilter=true\nfilterSupportRetry=true");

@@ -6,9 +6,10 @@
 //! it is in use.
 use crate::common::disk::Disk;
 use crate::common::files::ring_dir;
-use crate::common::{Client, End, Pull, Server, eventually, props, test_dir, until};
+use crate::common::{End, Server, test_dir};
 use std::path::PathBuf;
 use std::process::Command;
+use uringmq_kit::{Client, Pull, eventually, props, until};
 use uringmq_proto::codes::response;
 
 const BALLAST_BYTES: usize = 24 << 20;

@@ -4,7 +4,8 @@
 //! `initPopOffsetByCheckMsgInMem=false`, that is at its last message, however recent the older ones are.
 use super::lifecycle::SETTINGS;
 use crate::common::state::queue_count;
-use crate::common::{Client, Pop, Pull, Server, eventually, static_topic, topic_ext};
+use crate::common::{Server, static_topic};
+use uringmq_kit::{Client, Pop, Pull, eventually, topic_ext};
 use uringmq_proto::codes::{request, response};
 
 #[test]

@@ -5,11 +5,10 @@
 //! bytes. `INNER_NUM` is the number of messages, and `INNER_BASE` the offset of the first. The queues are in
 //! `batchconsumequeue/`.
 use crate::common::files::{files_in, open};
-use crate::common::{
-    Client, End, Message, Pop, Pull, Server, assert_remark, batch_of, props, send_ext, send_field, with_fields,
-};
+use crate::common::{End, Server};
 use std::fs;
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, Message, Pop, Pull, assert_remark, batch_of, props, send_ext, send_field, with_fields};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::message::sys_flag::{INNER_BATCH, NEED_UNWRAP};
 

@@ -1,10 +1,11 @@
 //! Kills a broker on a slow disk, so that its last writes are still in flight when the next broker process starts. They
 //! must not overwrite what the new process writes.
-use crate::common::{Client, Lack, Server, skip};
+use crate::common::Server;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use uringmq_kit::{Client, Lack, skip};
 
 const TOPIC: &str = "Late";
 /// The write bandwidth of the broker that will be killed. It keeps that broker's writes in flight for seconds.

@@ -2,7 +2,8 @@
 //!
 //! The last two arguments of `send_back` are the delay level and the limit of retries. `reset_offsets` takes a time: 0
 //! is the start of each queue, and -1 its end.
-use crate::common::{Client, Message, Pair, Pull, Server, eventually, props, send_ext};
+use crate::common::{Pair, Server};
+use uringmq_kit::{Client, Message, Pull, eventually, props, send_ext};
 use uringmq_proto::codes::{request, response};
 
 /// No periodic save runs in the first 10 s, so only state that a request persisted before its response survives a kill.

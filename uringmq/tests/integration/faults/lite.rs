@@ -14,9 +14,10 @@ use crate::common::lite::{self, Who};
 use crate::common::lite_consumer::{
     AN_HOUR, HELD, ME, NOTHING, SETTINGS, ack, broker_info, change, consume, of_lite, pop, prepare, send, subscribe,
 };
-use crate::common::{Client, Message, Server, assert_remark, clock, eventually, props, send_ext};
+use crate::common::{Server, clock};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, Message, assert_remark, eventually, props, send_ext};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::names::lite_queue;
 

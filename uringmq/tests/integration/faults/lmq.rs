@@ -6,7 +6,8 @@
 //! has 20 entries, so that the tests cross file boundaries.
 use crate::common::halves::{COMMIT, ROLLBACK, end, send_half};
 use crate::common::tool::Run;
-use crate::common::{Client, End, Pop, Pull, Server, clock, longest_accepted, props, texts, uringmq, wait_for};
+use crate::common::{End, Server, clock, uringmq};
+use uringmq_kit::{Client, Pop, Pull, longest_accepted, props, texts, wait_for};
 use uringmq_proto::codes::{request, response};
 
 const SETTINGS: &str =

@@ -4,10 +4,11 @@
 use crate::common::disk::Disk;
 use crate::common::files::files_in;
 use crate::common::tool::Run;
-use crate::common::{Server, eventually, test_dir, uringmq};
+use crate::common::{Server, test_dir, uringmq};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
+use uringmq_kit::eventually;
 use uringmq_proto::codes::{request, response};
 use uringmq_store::state::lock::GUARD;
 

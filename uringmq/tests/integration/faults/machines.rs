@@ -3,15 +3,13 @@
 //!
 //! Each `needs` function reports the test as skipped if the machine lacks something, and the test then returns.
 use crate::common::disk::Disk;
-use crate::common::{
-    Client, Lack, Node, Process, Pull, Server, controllers, eventually, free_port, needs, skip, test_dir, tiering,
-    uringmq,
-};
+use crate::common::{Node, Process, Server, controllers, needs, test_dir, tiering, uringmq};
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
+use uringmq_kit::{Client, Lack, Pull, eventually, free_port, skip};
 use uringmq_proto::codes::{request, response};
 
 /// Even root cannot exceed the hard limit on a machine that withholds `CAP_SYS_RESOURCE`.

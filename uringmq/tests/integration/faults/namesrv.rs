@@ -3,7 +3,8 @@
 //!
 //! The labels of `check_healthy`, such as `N01`, only tell the tests apart in failure messages. Some brokers and groups
 //! are named after them.
-use crate::common::{Client, Server, Shared, topic_ext, wait_for};
+use crate::common::{Server, Shared};
+use uringmq_kit::{Client, topic_ext, wait_for};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::topic::{DataVersion, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::{request, response};

@@ -3,7 +3,8 @@
 //!
 //! The labels of `check_healthy`, such as `F01`, only tell the tests apart in failure messages. Groups such as `f05`
 //! are named after them.
-use crate::common::{Client, Message, Pop, Pull, Server, Shared, props, wait_for};
+use crate::common::{Server, Shared};
+use uringmq_kit::{Client, Message, Pop, Pull, props, wait_for};
 use uringmq_proto::body;
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::{request, response};

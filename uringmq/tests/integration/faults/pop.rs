@@ -7,9 +7,9 @@
 //! messages first. A queue id of -1 means any queue. A pop with an `attempt` id is *ordered*.
 //!
 //! `clock.elapse(s)` puts the broker's clock `s` seconds ahead of the machine's. It takes a total, not an increment.
-use crate::common::{Client, End, Pop, Popped, Server, clock, now_ms, props};
+use crate::common::{End, Server, clock};
 use std::collections::{BTreeMap, BTreeSet};
-use uringmq_bench::Clock;
+use uringmq_kit::{Client, Clock, Pop, Popped, now_ms, props};
 use uringmq_proto::codes::{request, response};
 
 /// The receipt handles that the tests' client builds contain this name.

@@ -6,9 +6,11 @@
 //!
 //! The labels of `check_healthy`, such as `P01`, only tell the tests apart in failure messages.
 use super::fields::{BROKER, BodyFormat, Kind, NAMESRV, Request};
-use crate::common::requests::BROKER_CODES;
-use crate::common::{Client, Lease, Pull, Server, Shared, binary_frame, frame_of_parts, json_frame, props, send_ext};
+use crate::common::served::broker_codes;
+use crate::common::{Lease, Server, Shared};
 use std::net::SocketAddr;
+use uringmq_kit::frames::{binary_frame, frame_of_parts, json_frame};
+use uringmq_kit::{Client, Pull, props, send_ext};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 
@@ -205,7 +207,7 @@ fn the_field_tables_list_every_served_request_code() {
         codes.sort_unstable();
         codes
     };
-    let mut served = BROKER_CODES.to_vec();
+    let mut served = broker_codes();
     served.sort_unstable();
     assert_eq!(codes(BROKER), served);
     let mut served: Vec<i32> = uringmq_namesrv::requests::ROWS.iter().map(|row| row.code).collect();

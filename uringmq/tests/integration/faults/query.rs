@@ -1,7 +1,8 @@
 //! Tests message queries by key: hash collisions, extreme parameters, multiple keys and duplicate unique keys.
 //!
 //! The labels of `check_healthy`, such as `S01`, only tell the tests apart in failure messages.
-use crate::common::{Client, Message, Shared, props, texts, until};
+use crate::common::Shared;
+use uringmq_kit::{Client, Message, props, texts, until};
 use uringmq_proto::codes::response;
 
 static SERVER: Shared = Shared::new("faults-query", "shards=2");

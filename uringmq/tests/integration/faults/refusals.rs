@@ -1,6 +1,7 @@
 //! Requests with bad values are refused before anything is saved, and refusals are logged.
+use crate::common::Server;
 use crate::common::state::ONE_WAY;
-use crate::common::{Pull, Server, props, send_ext, send_field, with_fields};
+use uringmq_kit::{Pull, props, send_ext, send_field, with_fields};
 use uringmq_proto::codes::{request, response};
 
 #[test]

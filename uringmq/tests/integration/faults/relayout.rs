@@ -2,9 +2,10 @@
 use crate::common::disk::Disk;
 use crate::common::halves::{COMMIT, end, send_half};
 use crate::common::tool::{Run, command};
-use crate::common::{Client, Pop, Pull, Server, clock, props, test_dir};
+use crate::common::{Server, clock, test_dir};
 use std::fs;
 use std::process::Command;
+use uringmq_kit::{Client, Pop, Pull, props};
 use uringmq_proto::codes::{request, response};
 
 /// The bodies of everything that a consumer gets from the start of a queue.

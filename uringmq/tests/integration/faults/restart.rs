@@ -1,7 +1,8 @@
 //! Topics, groups, committed offsets and pending delayed messages survive both a clean shutdown and kill -9.
 use crate::common::files::edit_json;
-use crate::common::{End, Server, clock, props, texts};
+use crate::common::{End, Server, clock};
 use serde_json::json;
+use uringmq_kit::{props, texts};
 use uringmq_proto::body;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::codes::{request, response};

@@ -2,7 +2,8 @@
 //!
 //! The last two arguments of `send_back` are the delay level and the limit of retries. The labels of `check_healthy`,
 //! such as `R01`, only tell the tests apart in failure messages. Some groups are named after them.
-use crate::common::{Client, Message, Pull, Server, Shared, clock, number_field, props, send_ext};
+use crate::common::{Server, Shared, clock};
+use uringmq_kit::{Client, Message, Pull, number_field, props, send_ext};
 use uringmq_proto::codes::{request, response};
 
 static SERVER: Shared = Shared::new("faults-retry", "shards=2\nenablePropertyFilter=true");

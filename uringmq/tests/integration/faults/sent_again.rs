@@ -1,8 +1,7 @@
 //! A send does what its client asked for, or is refused: also after its connection has closed, in a batch, and with the
 //! properties of a message that was received.
-use crate::common::{
-    Client, Server, assert_remark, batch_of, now_ms, props, send_ext, send_field, texts, timers, wait_for, with_fields,
-};
+use crate::common::{Server, timers};
+use uringmq_kit::{Client, assert_remark, batch_of, now_ms, props, send_ext, send_field, texts, wait_for, with_fields};
 use uringmq_proto::codes::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE_V2};
 use uringmq_proto::codes::response::{MESSAGE_ILLEGAL, SUCCESS};
 use uringmq_proto::message::prop::{self, Owner};

@@ -6,8 +6,9 @@ use crate::common::findings::finding;
 use crate::common::http::Http;
 use crate::common::isolated::{is_isolated, run};
 use crate::common::tool::Run;
-use crate::common::{Client, Node, Server, eventually, free_port, needs, test_dir, uringmq};
+use crate::common::{Node, Server, needs, test_dir, uringmq};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream};
+use uringmq_kit::{Client, eventually, free_port};
 
 const HTTP: &str = "metricsExporterType=PROM";
 

@@ -1,7 +1,8 @@
 //! A setting is either honoured or rejected, and changing one never hides stored data.
 use crate::common::halves::{self, COMMIT, Half};
 use crate::common::tool::{Run, command};
-use crate::common::{Pop, Process, Server, clock, free_port, props, test_dir};
+use crate::common::{Process, Server, clock, test_dir};
+use uringmq_kit::{Pop, free_port, props};
 use uringmq_proto::codes::{request, response};
 
 /// Configuration lines that ask for security but would not provide it, each with the text that the startup error must

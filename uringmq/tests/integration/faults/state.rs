@@ -1,7 +1,8 @@
 //! Tests metadata files in `config/` that were corrupted or edited while the broker was stopped.
 use crate::common::files::{flip, open};
-use crate::common::{Client, Pull, Server, copy_dir, now_ms, props};
+use crate::common::{Server, copy_dir};
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, Pull, now_ms, props};
 use uringmq_proto::codes::{request, response};
 
 const SETTINGS: &str =

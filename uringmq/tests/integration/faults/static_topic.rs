@@ -5,7 +5,8 @@
 //! queue. An item is `(broker, physical queue, first logical offset, physical end offset)`. An end of -1 marks the item
 //! that is still written to.
 use crate::common::static_topic::create;
-use crate::common::{Client, Pair, Pull, Server, eventually, now_ms, number_field, pause, texts};
+use crate::common::{Pair, Server};
+use uringmq_kit::{Client, Pull, eventually, now_ms, number_field, pause, texts};
 use uringmq_proto::codes::{request, response};
 
 /// The group that `Pull::at` uses. Its first pull creates it.

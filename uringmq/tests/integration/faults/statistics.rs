@@ -1,5 +1,6 @@
 //! The broker's statistics match the load, however connections and queues are spread over three shards.
-use crate::common::{Client, Message, Pop, Pull, Server};
+use crate::common::Server;
+use uringmq_kit::{Client, Message, Pop, Pull};
 use uringmq_proto::body;
 use uringmq_proto::body::stats::{BrokerStatsData, ConsumeStats, TopicStatsTable};
 use uringmq_proto::codes::{request, response};

@@ -3,8 +3,9 @@
 //! The labels of `check_healthy`, such as `S07`, only tell the tests apart in failure messages. Properties are text in
 //! which byte 1 ends a name, and byte 2 ends a value.
 use crate::common::files::{files_in, flip, open, zero};
-use crate::common::{Client, Pull, Server, Shared, props};
+use crate::common::{Server, Shared};
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, Pull, props};
 use uringmq_proto::codes::{request, response};
 
 static SERVER: Shared = Shared::new("faults-store", "shards=2");

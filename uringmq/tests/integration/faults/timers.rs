@@ -12,12 +12,12 @@
 //! - A *recall* cancels a timer. It names the timer by the *handle* from the response to the send.
 //! - `timerStopDequeue=true` pauses deliveries.
 use crate::common::timers::{TIMER, await_pending_timers, waiting};
-use crate::common::{
-    Client, Message, Pull, Server, clock, eventually, longest_accepted, now_ms, props, send_ext, send_field, stays,
-    texts, with_fields,
-};
+use crate::common::{Server, clock};
 use nix::fcntl::{RenameFlags, renameat2};
 use std::io::Read;
+use uringmq_kit::{
+    Client, Message, Pull, eventually, longest_accepted, now_ms, props, send_ext, send_field, stays, texts, with_fields,
+};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::recall;

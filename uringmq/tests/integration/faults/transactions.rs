@@ -9,10 +9,11 @@
 //! A *marker* is a half message that stays open. Its checks show that the broker has gone through all the others.
 //!
 //! The labels of `check_healthy`, such as `T01`, only tell the tests apart in failure messages.
+use crate::common::Server;
 use crate::common::halves::{
     COMMIT, HALF, Half, ROLLBACK, end, end_ext, join, next_check, send_half, try_end, try_send_half,
 };
-use crate::common::{Client, Message, Pull, Server, assert_remark, longest_accepted, props, stays, texts, wait_for};
+use uringmq_kit::{Client, Message, Pull, assert_remark, longest_accepted, props, stays, texts, wait_for};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::message::sys_flag::{TRANSACTION_COMMIT, TRANSACTION_MASK, TRANSACTION_NONE};
 

@@ -1,6 +1,7 @@
 //! A request that could not save its change does not succeed when it is repeated, until the change is saved.
-use crate::common::{Client, Server, topic_ext};
+use crate::common::Server;
 use std::fs;
+use uringmq_kit::{Client, topic_ext};
 use uringmq_proto::codes::request::*;
 use uringmq_proto::codes::response::{SUCCESS, SYSTEM_ERROR};
 

@@ -1,6 +1,7 @@
 //! Every read sees the messages that were acknowledged before it began.
-use crate::common::{Client, Message, Pop, Pull, Sent, Server, lite, props};
+use crate::common::{Server, lite};
 use std::collections::BTreeMap;
+use uringmq_kit::{Client, Message, Pop, Pull, Sent, props};
 use uringmq_proto::body::stats::{ConsumeStats, TopicStatsTable};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::fastjson;

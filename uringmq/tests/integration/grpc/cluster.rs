@@ -4,14 +4,13 @@
 //! receive request. A [`Group`] addresses its brokers by index, so `1 - master` is the other of two.
 use super::*;
 use crate::common::group::{CONTROLLER, Group, NAME_SERVER};
-use crate::common::relay::Relay;
 use crate::common::routes::{master, name_servers};
 use crate::common::{self, test_dir};
 use crate::several::discovery::AddressServer;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
-use uringmq_bench::Clock;
+use uringmq_kit::{Clock, Relay};
 
 #[test]
 fn a_queue_of_another_broker_is_served_and_a_dead_broker_is_avoided() {

@@ -4,8 +4,8 @@
 //! already fixed its start. `ask` is a simple consumer's receive request, and `system` gives a message's system
 //! properties. The closure of `message` changes the system properties.
 use super::*;
-use crate::common::{Pull, props, send_ext, send_field, with_fields};
 use std::io::Write;
+use uringmq_kit::{Pull, props, send_ext, send_field, with_fields};
 use uringmq_proto::codes::{request, response};
 
 #[test]

@@ -25,11 +25,12 @@ use crate::common::grpc::{
     unique, wait,
 };
 use crate::common::http::Http;
-use crate::common::{Process, Server, eventually};
+use crate::common::{Process, Server};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use uringmq_gateway::api::*;
 use uringmq_gateway::client::Client;
+use uringmq_kit::eventually;
 use uringmq_security::Transport;
 
 /// A transaction's message for the topic `t`.

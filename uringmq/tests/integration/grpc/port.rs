@@ -3,8 +3,9 @@
 //! `mod.rs` describes the helpers from `use super::*`, such as `serve`, `ask` and `ON`.
 use super::*;
 use crate::common::routes::master;
+use crate::common::test_dir;
 use crate::common::tool::{Run, command, run};
-use crate::common::{free_port, test_dir};
+use uringmq_kit::free_port;
 
 #[test]
 fn a_port_in_use_stops_a_broker_and_only_warns_in_standalone() {

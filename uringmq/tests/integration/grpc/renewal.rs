@@ -12,9 +12,9 @@
 //! - `again_at` opens another connection with the same client id.
 //! - `in_order` is a FIFO message for the topic `t`. All have the same message group, so they go to one queue.
 use super::*;
-use crate::common::relay::Relay;
 use crate::common::routes::master;
 use serde_json::json;
+use uringmq_kit::Relay;
 
 /// The gateway renews a message when two thirds of this time are left. So the message stays invisible even if a slow
 /// machine makes its renewal 8 s late.

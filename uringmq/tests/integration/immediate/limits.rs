@@ -2,8 +2,9 @@
 //! to a message.
 use super::Key;
 use crate::common::disk::Frozen;
-use crate::common::{Client, Pair, Pop, Pull, Server, eventually, free_port, send_ext, stays, until};
+use crate::common::{Pair, Server};
 use serde_json::json;
+use uringmq_kit::{Client, Pop, Pull, eventually, free_port, send_ext, stays, until};
 use uringmq_proto::codes::{request, response};
 
 probes! { BROKER:

@@ -1,11 +1,12 @@
 //! Verifies every configuration key that is declared to take effect immediately. Each probe observes a running server,
 //! changes one key by request, and observes the difference without a restart.
 use crate::common::disk::Disk;
-use crate::common::{Client, Process, test_dir};
+use crate::common::{Process, test_dir};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use uringmq_config::settings::key::Effect;
 use uringmq_config::settings::listed::Listed;
+use uringmq_kit::Client;
 use uringmq_proto::codes::{request, response};
 
 /// The code of the request that updates the configuration, for each kind of server.

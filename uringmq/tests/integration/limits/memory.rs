@@ -5,10 +5,10 @@
 //! Each of those shares is a *pool*. The broker reports their use as `requestBytes`, `responseBytes`, `sendBytes`,
 //! `workBytes` and `heldBytes`. A client's `ask` methods send a request without reading the response.
 use crate::common::state::GroupQueue;
-use crate::common::{
-    Client, Message, Pair, Pop, Pull, Server, binary_frame, eventually, json_frame, props, send_ext, stays,
-};
+use crate::common::{Pair, Server};
 use std::io::Write;
+use uringmq_kit::frames::{binary_frame, json_frame};
+use uringmq_kit::{Client, Message, Pop, Pull, eventually, props, send_ext, stays};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 

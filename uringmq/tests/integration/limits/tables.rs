@@ -1,10 +1,11 @@
 //! Tests large topic and group tables: their journals, split registration with the NameServer, list responses, and
 //! copying to a slave.
 use crate::common::tool::{Run, command};
-use crate::common::{Client, Pair, Server, eventually, files};
+use crate::common::{Pair, Server, files};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
+use uringmq_kit::{Client, eventually};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::parse;

@@ -6,9 +6,10 @@ mod compacted;
 mod queues;
 mod timers;
 
+use crate::common::Server;
 use crate::common::files::files_in;
-use crate::common::{Client, Message, Pull, Server, texts, until};
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, Message, Pull, texts, until};
 use uringmq_proto::codes::response;
 
 /// Settings for a scrub every second, at full speed.

@@ -2,8 +2,9 @@
 use crate::common::findings::{await_finding, finding};
 use crate::common::group::{CONTROLLER, Group};
 use crate::common::security::{ACL, add_user, as_acl_super_user, login};
-use crate::common::{Pair, Server, WAITING, copy_dir, eventually, start_slave};
+use crate::common::{Pair, Server, WAITING, copy_dir, start_slave};
 use crate::replication::truncation::ahead;
+use uringmq_kit::eventually;
 use uringmq_proto::codes::request::{AUTH_DELETE_USER, GET_BROKER_CONFIG, GET_SUBSCRIPTIONGROUP_CONFIG};
 use uringmq_proto::codes::response::{NO_PERMISSION, SUCCESS};
 

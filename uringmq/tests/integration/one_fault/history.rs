@@ -7,10 +7,11 @@ use crate::common::files::open;
 use crate::common::findings::{await_finding, finding};
 use crate::common::group::{Group, SEGMENT_BYTES};
 use crate::common::state::count_in_log;
-use crate::common::{Client, Node, Pair, Pull, WAITING, props, stays, stays_until, test_dir, until, wait_for};
+use crate::common::{Node, Pair, WAITING, test_dir};
 use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
+use uringmq_kit::{Client, Pull, props, stays, stays_until, until, wait_for};
 use uringmq_proto::codes::response;
 
 const TOPIC: &str = "History";

@@ -6,14 +6,15 @@ mod controllers;
 mod copies;
 mod groups;
 
+use crate::common::Node;
 use crate::common::copy_dir;
 use crate::common::files::flip;
 use crate::common::findings::await_finding;
 use crate::common::group::Group;
 use crate::common::state::bodies;
-use crate::common::{Node, eventually, until};
 use std::net::SocketAddr;
 use std::path::Path;
+use uringmq_kit::{eventually, until};
 
 const TOPIC: &str = "T";
 

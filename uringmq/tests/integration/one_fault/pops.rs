@@ -1,6 +1,6 @@
 //! A master that is cut off from its members delivers no pop that a successor would repeat.
 use crate::common::group::{ALL_ACK, Group};
-use crate::common::{Pop, wait_for};
+use uringmq_kit::{Pop, wait_for};
 use uringmq_proto::codes::response::{POLLING_TIMEOUT, SUCCESS};
 
 #[test]

@@ -9,9 +9,10 @@ use crate::common::security::SecuritySetup;
 use crate::common::state::bodies;
 use crate::common::tiering::{self, fill};
 use crate::common::tool::{admin, run_admin};
-use crate::common::{Client, Node, Pair, Server, eventually, props, stays, test_dir, until, wait_for};
+use crate::common::{Node, Pair, Server, test_dir};
 use std::fs;
 use uringmq_config::properties;
+use uringmq_kit::{Client, eventually, props, stays, until, wait_for};
 use uringmq_proto::codes::request::{GET_BROKER_CONFIG, UPDATE_BROKER_CONFIG};
 use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SUCCESS};
 

@@ -1,7 +1,8 @@
 //! A planned stop loses nothing in any mode, and is never ignored.
 use crate::common::group::{ALL_ACK, Group};
-use crate::common::{Client, Node, Pair, eventually, stays, wait_for};
+use crate::common::{Node, Pair};
 use std::time::Duration;
+use uringmq_kit::{Client, eventually, stays, wait_for};
 
 const TOPIC: &str = "stops";
 const MESSAGES: i64 = 100;

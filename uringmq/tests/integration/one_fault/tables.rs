@@ -9,11 +9,12 @@ use crate::common::security::{ACL, as_acl_super_user, login, signing};
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, json_of, queue_count};
 use crate::common::workloads::holders::Holders;
 use crate::common::workloads::tables::{self, READERS, Stage};
-use crate::common::{Client, End, Node, Pair, Server, WAITING, start_slave, wait_for};
+use crate::common::{End, Node, Pair, Server, WAITING, start_slave};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, wait_for};
 use uringmq_proto::codes::request::*;
 use uringmq_proto::codes::response;
 

@@ -2,7 +2,8 @@
 //! is the master; that one must refuse to start, or both must report it.
 use crate::common::findings::await_finding;
 use crate::common::group::{ALL_ACK, CONTROLLER, Group};
-use crate::common::{Node, Pair, copy_dir, eventually};
+use crate::common::{Node, Pair, copy_dir};
+use uringmq_kit::eventually;
 use uringmq_proto::codes::response;
 
 fn assert_refuses(broker: &mut Node, why: &str) {

@@ -1,8 +1,9 @@
 //! A change of users that is sent to a slave takes effect in the whole group, or is refused.
+use crate::common::Pair;
 use crate::common::group::{ALL_ACK, Group};
 use crate::common::security::{ACL, add_user, login};
-use crate::common::{Client, Pair, wait_for};
 use std::net::SocketAddr;
+use uringmq_kit::{Client, wait_for};
 use uringmq_proto::codes::request::{AUTH_CREATE_USER, AUTH_DELETE_USER};
 use uringmq_proto::codes::response::{NO_PERMISSION, SLAVE_NOT_AVAILABLE, SUCCESS};
 

@@ -1,10 +1,11 @@
 //! Tests `uringmq admin` against running servers, and other commands and flags that operators use.
 use crate::common::group::{CONTROLLER, Group, NAME, NAME_SERVER};
 use crate::common::tool::{self, Run, admin, run_admin};
-use crate::common::{Pull, Running, Server, eventually, free_port, test_dir, until, uringmq};
+use crate::common::{Server, test_dir, uringmq};
 use std::io::{ErrorKind, Write};
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
+use uringmq_kit::{Pull, Running, eventually, free_port, until};
 
 #[test]
 fn replicas_are_shown_and_a_master_is_elected() {

@@ -1,10 +1,11 @@
 //! Tests access control for the web console's API, and its diagnosis of consumer groups.
+use crate::common::Server;
 use crate::common::http::{CSRF_HEADER, Http, log_in};
 use crate::common::security::{SecuritySetup, add_user, secured};
 use crate::common::tool::{admin, run_admin};
-use crate::common::{Client, Pull, Server, eventually};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
+use uringmq_kit::{Client, Pull, eventually};
 use uringmq_proto::codes::{request, response};
 use uringmq_security::Transport;
 

@@ -1,10 +1,11 @@
 //! Tests `uringmq admin drain`, which stops sends to a broker and reports when it is safe to shut down.
+use crate::common::Server;
 use crate::common::group::{ALL_ACK, Group, NAME, NAME_SERVER};
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::json_of;
 use crate::common::tool::{admin, run_admin};
-use crate::common::{Pop, Pull, Server, props, until, wait_for};
 use serde_json::{Value, json};
+use uringmq_kit::{Pop, Pull, props, until, wait_for};
 use uringmq_proto::codes::request::{CONSUMER_SEND_MSG_BACK, GET_ROUTEINFO_BY_TOPIC, HEART_BEAT};
 use uringmq_proto::codes::response::{SERVICE_NOT_AVAILABLE, SUCCESS};
 

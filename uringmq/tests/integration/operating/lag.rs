@@ -3,8 +3,9 @@
 use crate::common::http::Http;
 use crate::common::lite::pop_ext;
 use crate::common::tool::admin;
-use crate::common::{Client, Pop, Pull, Server, eventually, lite_consumer, now_ms, props};
+use crate::common::{Server, lite_consumer};
 use serde_json::Value;
+use uringmq_kit::{Client, Pop, Pull, eventually, now_ms, props};
 use uringmq_proto::body::stats::{BrokerConsumeStats, ConsumeStats};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::fastjson;

@@ -1,6 +1,7 @@
 //! Tests the JSON log format and the summarizing of repeated warnings.
-use crate::common::{Pair, Server, eventually};
+use crate::common::{Pair, Server};
 use serde_json::Value;
+use uringmq_kit::eventually;
 use uringmq_proto::codes::response;
 
 #[test]

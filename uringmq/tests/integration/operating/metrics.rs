@@ -2,7 +2,8 @@
 use crate::common::group::Group;
 use crate::common::halves::{COMMIT, ROLLBACK, end, send_half};
 use crate::common::http::{Http, PROM};
-use crate::common::{Node, Pair, Pop, Pull, Server, eventually, free_port, now_ms, test_dir};
+use crate::common::{Node, Pair, Server, test_dir};
+use uringmq_kit::{Pop, Pull, eventually, free_port, now_ms};
 use uringmq_monitor::metrics::names;
 use uringmq_proto::codes::response;
 
@@ -175,7 +176,7 @@ fn the_manual_lists_the_metrics() {
     });
     let wanted =
         format!("\n| Name | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n{}", String::from_iter(rows));
-    crate::common::generated::check_part("docs/reference/monitoring.md", MARK, &wanted);
+    uringmq_kit::generated::check_part("docs/reference/monitoring.md", MARK, &wanted);
 }
 
 #[test]
@@ -184,7 +185,7 @@ fn apaches_alerts_find_their_series_and_labels() {
     let (server, mut client) = Server::start("metrics-alerts", "shards=2").with_topic("T", 1);
     let halves = ["a", "b", "c"].map(|key| send_half(&mut client, "T", 0, "p", key, &[]));
     end(&mut client, "p", &halves[0], COMMIT);
-    client.sent("T", 0, &crate::common::props(&[("TIMER_DELAY_SEC", "3600")]), b"x");
+    client.sent("T", 0, &uringmq_kit::props(&[("TIMER_DELAY_SEC", "3600")]), b"x");
     client.sent("T", 0, "", b"x");
     assert_ne!(client.send("T", 7, "", b"x").code, response::SUCCESS);
     let first = client.pull_all("T", 0, 0, 2).remove(0);

@@ -4,8 +4,9 @@
 use super::{check_store, fixtures, note_time, rewind_clock, write_store};
 use crate::common::files::unpack;
 use crate::common::state::bodies;
-use crate::common::{End, Server, props};
+use crate::common::{End, Server};
 use std::fs;
+use uringmq_kit::props;
 
 const NAME: &str = "store-aged";
 /// A table with this many deletions has a journal.

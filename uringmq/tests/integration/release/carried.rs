@@ -6,8 +6,9 @@ use super::store::{HOUR_S, expect, send_named};
 use super::{check_store, fixtures, read_notes, rewind_clock, write_notes, write_store};
 use crate::common::files::unpack;
 use crate::common::halves::{self, COMMIT, Half};
-use crate::common::{End, Pop, Pull, Server, compaction};
+use crate::common::{End, Server, compaction};
 use serde_json::json;
+use uringmq_kit::{Pop, Pull};
 use uringmq_proto::codes::response;
 
 const NAME: &str = "store-carried";

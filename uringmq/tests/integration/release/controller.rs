@@ -2,9 +2,10 @@
 use super::{FIXTURES, export, fixture_binary, fixtures};
 use crate::common::controllers::{Controllers, alter, apply_id, await_leader, beat, elect, state, view};
 use crate::common::files::unpack;
-use crate::common::{Client, End, Process, free_port, test_dir, wait_for};
+use crate::common::{End, Process, test_dir};
 use std::net::SocketAddr;
 use std::path::Path;
+use uringmq_kit::{Client, free_port, wait_for};
 use uringmq_proto::codes::{request, response};
 
 const ALIVE_MS: u64 = 600_000;

@@ -3,8 +3,9 @@
 //! `write` produces the fixture, and `verify` must also pass on the archives of old releases: see [`super`].
 use super::{check_store, fixtures, note_time, rewind_clock, write_store};
 use crate::common::files::unpack;
-use crate::common::{End, Server, props};
+use crate::common::{End, Server};
 use crate::dedup::recovery::send_keys;
+use uringmq_kit::props;
 
 const NAME: &str = "store-dedup";
 const KEYS: usize = 5000;

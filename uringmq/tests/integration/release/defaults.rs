@@ -6,8 +6,9 @@ use super::{check_store, fixtures, note_time, rewind_clock, write_store};
 use crate::common::files::unpack;
 use crate::common::halves::{next_check, producer, send_half};
 use crate::common::security::{ACL, add_user, as_acl_super_user, login};
-use crate::common::{End, Pop, Server, now_ms, props, wait_for};
+use crate::common::{End, Server};
 use serde_json::json;
+use uringmq_kit::{Pop, now_ms, props, wait_for};
 use uringmq_proto::codes::request;
 
 const NAME: &str = "store-defaults";

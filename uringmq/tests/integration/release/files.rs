@@ -4,11 +4,11 @@
 //! *envelope* is the way in which the checksum is stored.
 use super::FIXTURES;
 use crate::common::files::unpack;
-use crate::common::generated;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use uringmq_kit::generated;
 use uringmq_proto::small_file::Envelope;
 use uringmq_store::store_files::{self, Backup, Follows, Format, StoreFile};
 

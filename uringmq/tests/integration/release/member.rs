@@ -3,11 +3,12 @@
 //!
 //! `write` produces the fixture, and `verify` must also pass on the archives of old releases: see [`super`].
 use super::{NOTES, export, fixture_binary, fixtures, read_notes, rewind_clock, write_notes};
+use crate::common::binary;
 use crate::common::files::unpack;
 use crate::common::findings::await_finding;
 use crate::common::group::{ALL_ACK, CONTROLLER, Group};
-use crate::common::{Pull, binary, props};
 use serde_json::{Value, json};
+use uringmq_kit::{Pull, props};
 use uringmq_proto::codes::request::{GET_BROKER_CONFIG, GET_GROUP_IDENTITY};
 
 const NAME: &str = "store-member";

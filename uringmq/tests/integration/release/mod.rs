@@ -24,10 +24,10 @@ mod tiered;
 
 use crate::common::files::{read_json, tar};
 use crate::common::tool::Run;
-use crate::common::{End, Process, Server, binary, now_ms, tool};
+use crate::common::{End, Process, Server, binary, tool};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use uringmq_bench::Clock;
+use uringmq_kit::{Clock, now_ms};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 const NEWEST_FORMAT: u32 = 11;

@@ -3,13 +3,14 @@
 use super::{FIXTURES, fixture_binary, fixtures, output_dir};
 use crate::common::http::{CSRF_HEADER, Http, log_in};
 use crate::common::tool::Run;
-use crate::common::{Server, binary, eventually};
+use crate::common::{Server, binary};
 use crate::operating::console::create_dead_letter;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use uringmq_kit::eventually;
 use uringmq_proto::codes::response;
 
 /// The releases whose names are in a directory of their own, because they added names after their format's fixtures.

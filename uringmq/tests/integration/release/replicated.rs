@@ -8,8 +8,9 @@ use crate::common::files::{edit_json, unpack};
 use crate::common::security::{ACL, as_acl_super_user};
 use crate::common::state::{LOG_ONLY, assert_success};
 use crate::common::workloads::tables::{self, READERS, Stage};
-use crate::common::{Node, Pair, Pop, WAITING, binary, start_slave};
+use crate::common::{Node, Pair, WAITING, binary, start_slave};
 use serde_json::json;
+use uringmq_kit::Pop;
 
 const NAME: &str = "store-replicated";
 

@@ -6,8 +6,9 @@ use super::store::{HOUR_S, expect, send_named};
 use super::{check_store, fixtures, note_time, rewind_clock, write_store};
 use crate::common::clock::reboot;
 use crate::common::files::unpack;
-use crate::common::{End, Pop, Server, eventually, now_ms, stays};
+use crate::common::{End, Server};
 use serde_json::{Value, json};
+use uringmq_kit::{Pop, eventually, now_ms, stays};
 
 const NAME: &str = "store-stepped";
 const WAITING: [&str; 4] = ["Delayed", "Timed", "Dated", "%RETRY%g_Popped"];

@@ -2,8 +2,9 @@
 use super::{check_store, fixtures, read_notes, rewind_clock, write_notes, write_store};
 use crate::common::files::unpack;
 use crate::common::halves::{self, COMMIT, Half, ROLLBACK};
-use crate::common::{Client, End, Pop, Popped, Server, props, texts};
+use crate::common::{End, Server};
 use serde_json::{Value, json};
+use uringmq_kit::{Client, Pop, Popped, props, texts};
 use uringmq_proto::codes::{request, response};
 
 /// Files are small, so that the commit log and the queues span several. All pending messages are due in one hour.

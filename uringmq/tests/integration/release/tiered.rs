@@ -7,7 +7,8 @@ use crate::common::files::{tar, unpack};
 use crate::common::state::bodies;
 use crate::common::tiering::{SETTINGS, admin, await_snapshot, expire_log, objects, send, status, succeeds};
 use crate::common::tool::Run;
-use crate::common::{Server, eventually, tool, wait_for};
+use crate::common::{Server, tool};
+use uringmq_kit::{eventually, wait_for};
 
 const NAME: &str = "store-tiered";
 const KEPT: [&str; 3] = ["Deleted", "Undeleted", "Shortened"];

@@ -1,6 +1,7 @@
 //! A slave deletes what its master has deleted, and nothing else.
 use super::{POLLING, TOPIC, pulled};
-use crate::common::{Client, Pair, until, wait_for};
+use crate::common::Pair;
+use uringmq_kit::{Client, until, wait_for};
 use uringmq_proto::codes::request::{
     DELETE_SUBSCRIPTION_GROUP_LIST, DELETE_TOPIC_IN_BROKER_LIST, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_TOPIC_CONFIG,
 };

@@ -5,10 +5,11 @@
 //! misbehave: they connect to the master's HA port, and *report* offsets, by which a slave says where its log ends. A
 //! report is 8 bytes. A frame of the master has a log offset (8 bytes), a length (4) and that much of the log.
 use super::{FLUSH_SLAVE_TIMEOUT, TOPIC, master_log_end, number, until};
-use crate::common::{Client, Pair, WAITING, send_ext, wait_for};
+use crate::common::{Pair, WAITING};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
+use uringmq_kit::{Client, send_ext, wait_for};
 use uringmq_proto::codes::{request, response};
 
 const FRAME_HEAD_BYTES: usize = 12;

@@ -14,14 +14,13 @@ mod state;
 pub(crate) mod truncation;
 
 use crate::common::state::{json_of, queue_count};
-use crate::common::{
-    Client, Message, Node, Pair, Pull, WAITING, eventually, now_ms, props, start_slave, topic_ext, until, wait_for,
-};
+use crate::common::{Node, Pair, WAITING, start_slave};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use uringmq_kit::{Client, Message, Pull, eventually, now_ms, props, topic_ext, until, wait_for};
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{
     FLUSH_SLAVE_TIMEOUT, PULL_NOT_FOUND, PULL_OFFSET_MOVED, PULL_RETRY_IMMEDIATELY, SUBSCRIPTION_GROUP_NOT_EXIST,
@@ -460,7 +459,7 @@ fn write(addr: std::net::SocketAddr, queue: i32, stop: &AtomicBool, count: &Atom
             client = Client::try_connect(addr);
         }
         let Some(open) = &mut client else {
-            crate::common::pause();
+            uringmq_kit::pause();
             continue;
         };
         let body = format!("{queue}/{n} {}", "y".repeat(n % 900));

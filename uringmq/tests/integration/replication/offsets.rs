@@ -2,7 +2,8 @@
 //! deletions.
 use super::truncation::ahead;
 use super::{TOPIC, until};
-use crate::common::{Client, Node, Pair, Pull, eventually, stays_until, wait_for};
+use crate::common::{Node, Pair};
+use uringmq_kit::{Client, Pull, eventually, stays_until, wait_for};
 use uringmq_proto::codes::{request, response};
 
 const GROUP: &str = "readers";

@@ -1,6 +1,7 @@
 //! A slave that an operator promotes to master continues with its former master's queue offsets and timers.
 use super::TOPIC;
-use crate::common::{Client, Pair, Pull, now_ms, props, send_ext, until, wait_for};
+use crate::common::Pair;
+use uringmq_kit::{Client, Pull, now_ms, props, send_ext, until, wait_for};
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SUCCESS};
 

@@ -1,15 +1,14 @@
 //! A slave follows a master that is slow, or that listens on only one address of its name.
 use super::{TOPIC, pulled};
+use crate::common::Pair;
 use crate::common::hosts::Hosts;
-use crate::common::{Pair, wait_for};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
-use std::{io, thread};
+use uringmq_kit::{Relay, wait_for};
 use uringmq_proto::codes::request;
 
 /// Longer than Apache's slave waits for a response.
 const DELAY: Duration = Duration::from_secs(4);
-const CONNECTIONS_MAX: usize = 100;
 
 /// A pair whose slave learns the master's addresses only from [`start_slave`].
 fn unregistered(name: &str, of_master: &str) -> Pair {
@@ -47,25 +46,15 @@ fn follows_twice(pair: &mut Pair, host: &str, broker_port: u16) {
     wait_for("the new topic", || slave.has_topic("later"));
 }
 
-/// The port of a proxy that delays the first response on each connection.
-fn delaying_proxy(server: SocketAddr) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    let relay = |mut from: TcpStream, mut to: TcpStream, delay: Duration| {
-        thread::spawn(move || {
-            thread::sleep(delay);
-            let _ = io::copy(&mut from, &mut to); // until either side closes
-            let _ = to.shutdown(Shutdown::Both);
-        });
-    };
-    thread::spawn(move || {
-        for near in listener.incoming().take(CONNECTIONS_MAX).flatten() {
-            let Ok(far) = TcpStream::connect(server) else { return };
-            relay(near.try_clone().unwrap(), far.try_clone().unwrap(), Duration::ZERO);
-            relay(far, near, DELAY);
-        }
-    });
-    port
+/// A relay that delays the first response on each connection.
+fn delaying_relay(server: SocketAddr) -> Relay {
+    Relay::with(server, |passage| {
+        let responses = || {
+            std::thread::sleep(DELAY);
+            passage.forward_responses()
+        };
+        passage.both_ways(|| passage.forward_requests(), responses)
+    })
 }
 
 /// The response delay exceeds `haHousekeepingInterval`, so the master also closes the waiting slave's idle HA
@@ -73,8 +62,8 @@ fn delaying_proxy(server: SocketAddr) -> u16 {
 #[test]
 fn a_slow_master_is_followed() {
     let mut pair = unregistered("replication-slow", "haHousekeepingInterval=3000");
-    let proxy = delaying_proxy(pair.master.addr);
-    follows_twice(&mut pair, "127.0.0.1", proxy);
+    let relay = delaying_relay(pair.master.addr);
+    follows_twice(&mut pair, "127.0.0.1", relay.address.port());
 }
 
 /// The resolver sorts 127.0.0.1 first, so that is the dead address.

@@ -3,9 +3,10 @@
 use super::{POLLING, PULL_OFFSET_MOVED, TOPIC, master_log_end, pulled, same_logs, until};
 use crate::common::files::read_json;
 use crate::common::state::{log_offset, log_records, records_in, shards};
-use crate::common::{Client, Node, Pair, Pull, WAITING, copy_dir, now_ms, props, start_slave, wait_for};
+use crate::common::{Node, Pair, WAITING, copy_dir, start_slave};
 use serde_json::json;
 use std::time::Duration;
+use uringmq_kit::{Client, Pull, now_ms, props, wait_for};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::names::STATE_LOG_TOPIC;
 

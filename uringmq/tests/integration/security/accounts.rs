@@ -1,8 +1,9 @@
 //! ACL 1.0: `plain_acl.yml`, its reload, and the requests that edit it.
 use super::{ACCOUNT_NOT_DELETED, ACCOUNT_NOT_UPDATED, NO_PERMISSION, WHITE_ADDRESSES_NOT_UPDATED};
+use crate::common::Server;
 use crate::common::security::{ACL, SECRET, login, signing};
-use crate::common::{Pull, Server, eventually};
 use std::path::PathBuf;
+use uringmq_kit::{Pull, eventually};
 use uringmq_proto::codes::{request, response};
 
 pub(super) const ACCOUNTS: &str = "\

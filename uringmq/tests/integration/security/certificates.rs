@@ -4,13 +4,14 @@ use super::tls::answers;
 use crate::common::http::{Http, PROM};
 use crate::common::security::{SECRET, SecuritySetup};
 use crate::common::tool::{Run, admin_command};
-use crate::common::{Node, Process, Server, eventually, free_port, needs, test_dir, tool};
+use crate::common::{Node, Process, Server, needs, test_dir, tool};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 use uringmq_gateway::api::{QueryRouteRequest, QueryRouteResponse};
+use uringmq_kit::{eventually, free_port};
 use uringmq_security::Transport;
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";

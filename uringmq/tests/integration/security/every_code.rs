@@ -1,10 +1,11 @@
 //! Sends every request code as an authorized client and as three unauthorized ones.
 use super::assert_refused;
+use crate::common::Server;
 use crate::common::halves::send_half;
-use crate::common::requests::BROKER_CODES;
 use crate::common::security::{self, ACL, add_user, login, secured, signing};
-use crate::common::{Client, Message, Server};
+use crate::common::served::{SERVED, broker_codes};
 use crate::faults::fields::{BROKER, NAMESRV, Request};
+use uringmq_kit::{Client, Message};
 use uringmq_namesrv::requests::{Who, who};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::names::STATE_LOG_TOPIC;
@@ -99,8 +100,8 @@ fn every_broker_request_is_served_only_to_authorized_users() {
         &[&topics[..], &["Group:g All", "Group:h Update", "Group:P* All", "Cluster:DefaultCluster All"]].concat(),
     );
     let requests = || {
-        BROKER_CODES.iter().map(|code| {
-            BROKER.iter().find(|request| request.code == *code).unwrap_or_else(|| panic!("no request {code}"))
+        broker_codes().into_iter().map(|code| {
+            BROKER.iter().find(|request| request.code == code).unwrap_or_else(|| panic!("no request {code}"))
         })
     };
 
@@ -144,7 +145,7 @@ fn every_broker_request_is_served_only_to_authorized_users() {
         assert!(!answer.remark.unwrap_or_default().contains("has no permission"), "{}", request.code);
         successes += usize::from(answer.code == response::SUCCESS);
     }
-    assert!(successes * 4 > BROKER_CODES.len() * 3, "only {successes} of {} succeed", BROKER_CODES.len());
+    assert!(successes * 4 > SERVED.len() * 3, "only {successes} of {} succeed", SERVED.len());
     assert!(!server.log().contains(security::SECRET));
 }
 

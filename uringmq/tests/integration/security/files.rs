@@ -5,9 +5,10 @@ use crate::common::files::{marked, utf16};
 use crate::common::http::{Http, log_in};
 use crate::common::security::{login, signing};
 use crate::common::tool::{Run, admin_command};
-use crate::common::{Server, eventually, needs};
+use crate::common::{Server, needs};
 use std::fs::{self, File};
 use std::process::Command;
+use uringmq_kit::eventually;
 use uringmq_proto::codes::{request, response};
 
 const NEWCOMER: [(&str, &str); 3] = [("accessKey", "newcomer"), ("secretKey", "newcomer-s3cret"), ("admin", "true")];

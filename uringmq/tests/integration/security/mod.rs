@@ -12,7 +12,7 @@ mod slave_rights;
 mod tls;
 mod users;
 
-use crate::common::Client;
+use uringmq_kit::Client;
 use uringmq_proto::codes::response::NO_PERMISSION;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_security::Transport;

@@ -2,10 +2,11 @@
 use crate::common::files::files_in;
 use crate::common::tiering::{await_snapshot, objects, stopped};
 use crate::common::tool::Run;
-use crate::common::{binary, wait_for, wrapped};
+use crate::common::{binary, wrapped};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use uringmq_kit::wait_for;
 
 /// The rights of the group and of others.
 fn shared_bits(path: &Path) -> u32 {

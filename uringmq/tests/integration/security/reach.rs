@@ -3,8 +3,8 @@ use super::{NO_PERMISSION, assert_refused};
 use crate::common::halves::{self, COMMIT, ROLLBACK, send_half};
 use crate::common::security::{add_user, login, secured};
 use crate::common::state::log_offset;
-use crate::common::{Client, Pop, Pull, eventually, now_ms, props, send_ext, until};
 use crate::replication::master_log_end;
+use uringmq_kit::{Client, Pop, Pull, eventually, now_ms, props, send_ext, until};
 use uringmq_proto::codes::{request, response};
 
 const MINE: [&str; 2] = ["Topic:mine Pub,Sub", "Group:team Sub"];

@@ -1,10 +1,12 @@
 //! TLS on the remoting ports, and the PROXY protocol.
 use super::NO_PERMISSION;
+use crate::common::Server;
 use crate::common::security::{SecuritySetup, add_user, login, secured};
-use crate::common::{Client, Server, eventually, json_frame, send_ext};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
+use uringmq_kit::frames::json_frame;
+use uringmq_kit::{Client, eventually, send_ext};
 use uringmq_proto::codes::{request, response};
 use uringmq_security::Transport;
 

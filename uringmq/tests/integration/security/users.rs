@@ -7,9 +7,10 @@ use super::{NO_PERMISSION, assert_refused};
 use crate::common::files::edit_json;
 use crate::common::security::{ACL, SECRET, SecuritySetup, acl, add_user, login, secured, signing};
 use crate::common::tool::Run;
-use crate::common::{Pair, Pull, Server, eventually, tool};
+use crate::common::{Pair, Server, tool};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
+use uringmq_kit::{Pull, eventually};
 use uringmq_proto::codes::request::{
     AUTH_CREATE_ACL, AUTH_CREATE_USER, AUTH_DELETE_ACL, AUTH_DELETE_USER, AUTH_GET_ACL, AUTH_GET_USER, AUTH_LIST_USER,
     AUTH_UPDATE_ACL, AUTH_UPDATE_USER, GET_BROKER_CONFIG, GET_BROKER_RUNTIME_INFO, GET_SUBSCRIPTIONGROUP_CONFIG,

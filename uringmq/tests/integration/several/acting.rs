@@ -8,9 +8,10 @@ use super::{ACTING, ALIVE, SYSTEM_BUSY, master_and_slave, texts, until, wait_for
 use crate::common::halves::{COMMIT, HALF, ROLLBACK, end, join, next_check, send_half};
 use crate::common::routes::master;
 use crate::common::state::queue_count;
-use crate::common::{Client, Message, Node, Pop, Pull, now_ms, props, test_dir, wait_for};
+use crate::common::{Node, test_dir};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use uringmq_kit::{Client, Message, Pop, Pull, now_ms, props, wait_for};
 use uringmq_proto::codes::{request, response};
 use uringmq_store::timer::timer_check::TimerCheck;
 

@@ -3,11 +3,12 @@ use super::TOPIC;
 use crate::common::hosts::Hosts;
 use crate::common::http::{self, Http};
 use crate::common::routes::{brokers_of, master, name_server, name_servers, routed};
-use crate::common::{Node, Server, eventually, free_port, test_dir};
+use crate::common::{Node, Server, test_dir};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use uringmq_kit::{eventually, free_port};
 
 /// A mock address server that returns a configurable raw HTTP response to each request for `/rocketmq/tests`.
 pub(crate) struct AddressServer {

@@ -8,10 +8,11 @@ pub(crate) mod silent;
 
 use crate::common::hosts::Hosts;
 use crate::common::routes::{brokers_of, master, name_server, name_servers, route, routed};
-use crate::common::{Client, Node, Pull, WAITING, free_port, test_dir, until, wait_for};
+use crate::common::{Node, WAITING, test_dir};
 use silent::{accepting, dropping};
 use std::net::SocketAddr;
 use std::path::Path;
+use uringmq_kit::{Client, Pull, free_port, until, wait_for};
 use uringmq_proto::body::pop::QueryAssignmentResponse;
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{SUCCESS, SYSTEM_BUSY};

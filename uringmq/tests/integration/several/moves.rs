@@ -2,8 +2,9 @@
 use crate::common::findings::{await_finding, finding};
 use crate::common::halves::{COMMIT, end, send_half};
 use crate::common::routes::{master, name_servers, routed};
-use crate::common::{Client, Node, Pull, now_ms, props, test_dir, texts, topic_ext, wait_for};
+use crate::common::{Node, test_dir};
 use serde_json::json;
+use uringmq_kit::{Client, Pull, now_ms, props, texts, topic_ext, wait_for};
 use uringmq_proto::codes::request::{QUERY_CONSUMER_OFFSET, UPDATE_AND_CREATE_STATIC_TOPIC};
 use uringmq_proto::codes::response::{NOT_LEADER_FOR_QUEUE, PULL_NOT_FOUND, PULL_RETRY_IMMEDIATELY, SUCCESS};
 

@@ -1,7 +1,8 @@
 //! A reply reaches its requester through any broker of the reply topic.
 use crate::common::halves::join;
 use crate::common::routes::{master, name_servers, routed};
-use crate::common::{props, send_ext, test_dir};
+use crate::common::test_dir;
+use uringmq_kit::{props, send_ext};
 use uringmq_proto::codes::request::{PUSH_REPLY_MESSAGE_TO_CLIENT, SEND_REPLY_MESSAGE_V2};
 use uringmq_proto::codes::response::{SUCCESS, SYSTEM_ERROR};
 use uringmq_proto::command::{Response, write_response};

@@ -22,11 +22,11 @@ use crate::common::tiering::{
     succeeds, try_restore,
 };
 use crate::common::tool::{Ran, Run, run_admin};
-use crate::common::{Client, Message, Process, Server, props, tool, until, wait_for};
+use crate::common::{Process, Server, tool};
 use serde_json::Value;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use uringmq_bench::Clock;
+use uringmq_kit::{Client, Clock, Message, props, until, wait_for};
 
 /// Replaces the stopped server's store with a restored one, and starts it. Returns all that the tool printed.
 fn restore_with(server: &mut Server, flags: &str) -> String {

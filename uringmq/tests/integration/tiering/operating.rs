@@ -1,7 +1,7 @@
 //! Settings, `admin tier`, `doctor` and metrics.
 use super::*;
-use crate::common::eventually;
 use crate::common::http::Http;
+use uringmq_kit::eventually;
 use uringmq_proto::codes::{request, response};
 
 #[test]

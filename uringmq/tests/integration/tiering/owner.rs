@@ -10,9 +10,10 @@ mod upgrade;
 mod volumes;
 
 use super::*;
+use crate::common::copy_dir;
 use crate::common::group::{ALL_ACK, Group};
-use crate::common::{copy_dir, eventually};
 use std::fs;
+use uringmq_kit::eventually;
 use uringmq_proto::codes::request;
 
 /// A heartbeat every 3 s, so that a stalled process does not count as stopped.

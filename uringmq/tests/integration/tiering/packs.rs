@@ -7,10 +7,10 @@
 use super::backup::contents::{PUBLIC, SECRET, objects_with, send_back};
 use super::backup::losses::{damage, delete, stored, verify};
 use super::*;
-use crate::common::eventually;
 use crate::common::files::flip;
 use crate::common::halves::send_half;
 use crate::common::state::bodies;
+use uringmq_kit::eventually;
 use uringmq_proto::codes::{request, response};
 
 const HOUR: i64 = 3600;

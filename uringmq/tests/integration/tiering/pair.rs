@@ -1,8 +1,9 @@
 //! A master and its slave share one tier.
 use super::*;
+use crate::common::Pair;
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::queue_count;
-use crate::common::{Pair, eventually, stays};
+use uringmq_kit::{eventually, stays};
 use uringmq_proto::codes::request;
 
 pub(super) fn pair(name: &str) -> Pair {

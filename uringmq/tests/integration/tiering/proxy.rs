@@ -1,10 +1,11 @@
 //! An HTTP proxy before MinIO, which records requests, and can refuse them or make the link slow.
 use super::s3::Minio;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
-use std::thread::{sleep, spawn};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
+use uringmq_kit::Relay;
 
 const DENIED: &str = "<Error><Code>AccessDenied</Code></Error>";
 
@@ -18,13 +19,12 @@ struct Rules {
 }
 
 pub(super) struct Proxy {
-    port: u16,
+    relay: Relay,
     rules: Arc<Mutex<Rules>>,
 }
 
 impl Proxy {
     pub(crate) fn before(minio: &Minio) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let rules = Arc::new(Mutex::new(Rules {
             refuses: |_| false,
             delay: Duration::ZERO,
@@ -32,20 +32,16 @@ impl Proxy {
             busy_until: Instant::now(),
             requests: Vec::new(),
         }));
-        let proxy = Proxy { port: listener.local_addr().unwrap().port(), rules: rules.clone() };
-        let server_port = minio.port;
-        spawn(move || {
-            for client in listener.incoming().map_while(Result::ok) {
-                let rules = rules.clone();
-                spawn(move || serve(&client, server_port, &rules));
-            }
+        let obeyed = rules.clone();
+        let relay = Relay::with(([127, 0, 0, 1], minio.port).into(), move |passage| {
+            passage.both_ways(|| forward(&passage.client, &passage.server, &obeyed), || passage.forward_responses())
         });
-        proxy
+        Proxy { relay, rules }
     }
 
     /// Overrides the endpoint in [`Minio::settings`].
     pub(crate) fn settings(&self) -> String {
-        format!("objectStoreEndpoint=http://127.0.0.1:{}\n", self.port)
+        format!("objectStoreEndpoint=http://{}\n", self.relay.address)
     }
 
     /// Answers AccessDenied to the requests whose first line matches.
@@ -66,15 +62,6 @@ impl Proxy {
     pub(crate) fn requests(&self) -> Vec<String> {
         self.rules.lock().unwrap().requests.clone()
     }
-}
-
-fn serve(client: &TcpStream, server_port: u16, rules: &Mutex<Rules>) -> io::Result<()> {
-    let server = &TcpStream::connect(("127.0.0.1", server_port))?;
-    client.set_nodelay(true).and(server.set_nodelay(true))?;
-    std::thread::scope(|scope| {
-        scope.spawn(|| io::copy(&mut { server }, &mut { client }).and(client.shutdown(Shutdown::Both)));
-        forward(client, server, rules).and(server.shutdown(Shutdown::Both))
-    })
 }
 
 fn forward(mut client: &TcpStream, mut server: &TcpStream, rules: &Mutex<Rules>) -> io::Result<()> {

@@ -11,7 +11,7 @@
 //!   clock wrong.
 use super::*;
 use crate::common::http::Http;
-use crate::common::{Pop, Pull, eventually, stays};
+use uringmq_kit::{Pop, Pull, eventually, stays};
 use uringmq_proto::codes::{request, response};
 
 fn numbers(messages: &[Message]) -> Vec<i64> {

@@ -1,9 +1,9 @@
 //! What the replay of many or quiet queues fetches from a bucket that is 30 ms away.
 use super::*;
-use crate::common::{Pull, send_ext};
 use crate::tiering::s3::start_behind_proxy;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
+use uringmq_kit::{Pull, send_ext};
 use uringmq_proto::codes::{request, response};
 
 const MEMORY: &str = "memoryLimitBytes=268435456";

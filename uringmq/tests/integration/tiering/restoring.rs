@@ -3,7 +3,7 @@ use super::*;
 use crate::common::files::tar;
 use crate::common::halves::{COMMIT, end, join, next_check, send_half};
 use crate::common::state::bodies;
-use crate::common::{Pop, eventually, now_ms, send_ext, stays};
+use uringmq_kit::{Pop, eventually, now_ms, send_ext, stays};
 use uringmq_proto::codes::{request, response};
 
 fn send_timer(client: &mut Client, topic: &str, key: &str, due_ms: i64) -> String {
@@ -124,7 +124,7 @@ fn a_compaction_topic_comes_back_compacted_although_the_master_lost_its_file() {
     client.create_topic_with("C", "1", "+cleanup.policy=COMPACTION");
     send(&mut client, "C", 0..30);
     expire_log(&server);
-    assert!(eventually(|| client.pull(&crate::common::Pull::at("C", 0, 0)).messages.len() == 10));
+    assert!(eventually(|| client.pull(&uringmq_kit::Pull::at("C", 0, 0)).messages.len() == 10));
     send(&mut client, "C", 30..32);
     await_snapshot(&mut client);
     let file = server.store().join(format!("compacted/C/0/{:020}-{:020}", 0, 30));

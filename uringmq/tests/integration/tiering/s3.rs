@@ -7,9 +7,9 @@
 use super::proxy::Proxy;
 use super::*;
 use crate::common::http::Http;
-use crate::common::{Pop, Running, eventually, free_port, stays};
 use nix::sys::signal::Signal;
 use std::process::Command;
+use uringmq_kit::{Pop, Running, eventually, free_port, stays};
 use uringmq_proto::codes::{request, response};
 
 pub(super) const SECRET: &str = "testsecret";

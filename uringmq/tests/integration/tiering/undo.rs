@@ -8,12 +8,13 @@ mod kills;
 
 use super::pair::pair;
 use super::*;
+use crate::common::clock;
 use crate::common::findings::await_finding;
 use crate::common::halves::{self, COMMIT};
 use crate::common::state::{json_of, queue_count, shards};
-use crate::common::{Pop, Pull, clock, eventually, longest_accepted, now_ms, send_ext};
 use crate::tiering::s3::start_behind_proxy;
 use std::cell::Cell;
+use uringmq_kit::{Pop, Pull, eventually, longest_accepted, now_ms, send_ext};
 use uringmq_proto::codes::{request, response};
 
 const HOUR: i64 = 3600;

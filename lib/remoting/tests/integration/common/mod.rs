@@ -1,13 +1,11 @@
 //! Test support: an echo server on one or more executors.
-mod client;
-
-pub(crate) use client::Client;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_kit::Client;
 use uringmq_proto::command::{Command, Head, Response, write_request};
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, ConnectionBalancer};
@@ -246,15 +244,21 @@ pub(crate) fn request(code: i32, opaque: i32, body: &[u8]) -> Vec<u8> {
     out
 }
 
-impl Client {
-    pub(crate) fn expect_echo(&mut self, opaque: i32, body: &[u8]) {
+/// The requests of a client to the [`Tester`].
+pub(crate) trait Echo {
+    fn expect_echo(&mut self, opaque: i32, body: &[u8]);
+    fn echo(&mut self, opaque: i32, body: &[u8]);
+}
+
+impl Echo for Client {
+    fn expect_echo(&mut self, opaque: i32, body: &[u8]) {
         let answer = self.receive().expect("closed instead of an answer");
         assert_eq!((answer.code, answer.opaque, answer.flag), (0, opaque, 1));
         assert_eq!(answer.get("n"), Some(opaque.to_string().as_str()));
         assert!(answer.body == body, "another body");
     }
 
-    pub(crate) fn echo(&mut self, opaque: i32, body: &[u8]) {
+    fn echo(&mut self, opaque: i32, body: &[u8]) {
         self.write(&request(ECHO, opaque, body));
         self.expect_echo(opaque, body);
     }

@@ -1,31 +1,25 @@
-//! A blocking remoting connection, for the clients of the model rig and the workloads of the cluster rig. It awaits one
-//! response at a time, and collects the broker's transaction check requests that arrive meanwhile.
+//! The kit's client as both rigs use it: a failure is an error, and not a panic. A link awaits one response at a time,
+//! and collects the broker's transaction check requests that arrive meanwhile.
 use super::{invalid, timed_out};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 use uringmq_bench::support::error::BenchError;
 use uringmq_bench::support::login;
-use uringmq_net::client::{Decoded, Framing};
+use uringmq_kit::{Client, Reply};
+use uringmq_net::client::Framing;
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::command::{OwnedCommand, Value, write_request};
+use uringmq_proto::command::{FLAG_RESPONSE, OwnedCommand, Value};
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_security::tls::blocking::Stream;
 
 /// How long a client of the model rig waits for a response, in either protocol.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(90);
 
 pub(crate) type Fields<'a> = [(&'a str, Value<'a>)];
 
-#[derive(PartialEq, Eq)]
-enum Reply {
-    Wanted,
-    Unwanted,
-}
-
 pub(crate) struct Link {
-    stream: Stream,
-    input: Vec<u8>,
+    client: Client,
+    /// That of the latest request.
     opaque: i32,
     /// The `CHECK_TRANSACTION_STATE` requests that arrived while a response was awaited. The owner takes them.
     pub(crate) checks: Vec<OwnedCommand>,
@@ -40,10 +34,10 @@ impl Link {
     pub(crate) fn connect_within(broker: SocketAddr, timeout: Duration) -> Result<Self, BenchError> {
         let connect = || {
             let socket = TcpStream::connect_timeout(&broker, timeout)?;
-            socket.set_nodelay(true)?;
             socket.set_read_timeout(Some(timeout))?;
             socket.set_write_timeout(Some(timeout))?;
-            Ok(Link { stream: login::secure(socket)?, input: Vec::new(), opaque: 0, checks: Vec::new() })
+            let client = Client::over(socket, login::transport(), Framing::default())?;
+            Ok(Link { client, opaque: 0, checks: Vec::new() })
         };
         connect().map_err(BenchError::io(format!("connecting to {broker}")))
     }
@@ -51,7 +45,7 @@ impl Link {
     /// Makes dropping the link reset the TCP connection. Otherwise the kernel keeps retransmitting an abandoned
     /// request, which could take effect once a partition heals, after the client's later requests.
     pub(crate) fn reset_on_drop(self) -> std::io::Result<Self> {
-        socket2::SockRef::from(self.stream.socket()).set_linger(Some(Duration::ZERO)).map(|()| self)
+        socket2::SockRef::from(&self.client.stream).set_linger(Some(Duration::ZERO)).map(|()| self)
     }
 
     /// Sends a request, whose response [`Link::read_response`] returns.
@@ -64,32 +58,21 @@ impl Link {
     }
 
     fn write_frame(&mut self, code: i32, reply: Reply, ext: &Fields<'_>, body: &[u8]) -> Result<(), BenchError> {
-        let is_oneway = reply == Reply::Unwanted;
-        let mut frame = Vec::new();
-        self.opaque += 1;
-        write_request(&mut frame, code, self.opaque, is_oneway, ext, body);
-        self.stream.write_all(&frame).map_err(BenchError::io(format!("request {code}")))
+        let written = self.client.write_request(code, reply, ext, body);
+        self.opaque = written.map_err(BenchError::io(format!("request {code}")))?;
+        Ok(())
     }
 
     /// Reads until the response to the latest request arrives. May be called again after a timeout.
     pub(crate) fn read_response(&mut self) -> io::Result<OwnedCommand> {
         loop {
-            let decoded = Framing::default()
-                .decode(&self.input, |command, _| (command.is_response(), OwnedCommand::from(command)));
-            if let Decoded::Complete { value: (is_response, command), bytes } = decoded.map_err(io::Error::other)? {
-                self.input.drain(..bytes);
-                match is_response {
-                    true if command.opaque == self.opaque => return Ok(command),
-                    false if command.code == request::CHECK_TRANSACTION_STATE => self.checks.push(command),
-                    _ => {}
-                }
-                continue;
+            let command = self.client.read_command()?;
+            let is_response = command.flag & FLAG_RESPONSE != 0;
+            if is_response && command.opaque == self.opaque {
+                return Ok(command);
             }
-            let mut buffer = [0; 4096];
-            match self.stream.read(&mut buffer) {
-                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                bytes => self.input.extend_from_slice(&buffer[..bytes?]),
+            if !is_response && command.code == request::CHECK_TRANSACTION_STATE {
+                self.checks.push(command);
             }
         }
     }

@@ -3,7 +3,8 @@ use super::{Admin, TwoGroups};
 use crate::common::group::{ALL_ACK, Group, NAME, NAME_SERVER};
 use crate::common::http::{Http, PROM};
 use crate::common::security::{add_user, as_acl_super_user};
-use crate::common::{Node, Pair, Server, eventually, free_port, tool};
+use crate::common::{Node, Pair, Server, tool};
+use uringmq_kit::{eventually, free_port};
 
 #[track_caller]
 fn await_problem(broker: &Node, area: &str) {

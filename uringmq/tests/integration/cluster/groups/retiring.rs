@@ -6,9 +6,10 @@ use super::TwoGroups;
 use crate::common::routes::name_server;
 use crate::common::security::{add_user, login};
 use crate::common::state::json_of;
-use crate::common::{Client, eventually, free_port, props, tool};
+use crate::common::tool;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use uringmq_kit::{Client, eventually, free_port, props};
 use uringmq_proto::codes::request::*;
 use uringmq_proto::codes::response;
 

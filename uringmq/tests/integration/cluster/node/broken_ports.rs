@@ -4,11 +4,11 @@ use super::{BROKER_PORT, CONTROLLER_PORT, FIRST, Hosts, REPLICATION_PORT, next_h
 use crate::common::http::Http;
 use crate::common::isolated::{is_isolated, run};
 use crate::common::tool::Run;
-use crate::common::{Client, send_ext, stays, until, wait_for};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
 use std::process::Command;
+use uringmq_kit::{Client, send_ext, stays, until, wait_for};
 use uringmq_proto::codes::request::{CONTROLLER_GET_METADATA_INFO, SEND_MESSAGE_V2};
 use uringmq_proto::codes::response;
 

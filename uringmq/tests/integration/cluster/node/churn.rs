@@ -4,12 +4,13 @@
 use super::{BROKER_HTTP_PORT, BROKER_PORT, FIRST, Hosts, NAME_SERVER_PORT, NODE_HTTP_PORT, SMALL};
 use crate::common::files::files_in;
 use crate::common::http::Http;
-use crate::common::{Client, Pop, Pull, memory_kib, props, wait_for};
+use crate::common::memory_kib;
 use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Instant;
+use uringmq_kit::{Client, Pop, Pull, props, wait_for};
 use uringmq_proto::codes::{request, response};
 
 /// The first half must fill the caches and the bounded lists of deletions. On a master that takes up to 4,000 names.

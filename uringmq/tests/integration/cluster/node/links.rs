@@ -2,8 +2,9 @@
 //! explains the hosts and the notation `@1`.
 use super::{BROKER_PORT, FIRST, Hosts, NAME_SERVER_PORT, REPLICATION_PORT};
 use crate::common::tool::Run;
-use crate::common::{Running, needs, until, wrapped};
+use crate::common::{needs, wrapped};
 use std::fs;
+use uringmq_kit::{Running, until};
 
 impl Hosts {
     /// Runs `ip` in the network namespace of the nodes.

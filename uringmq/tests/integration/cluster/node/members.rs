@@ -1,10 +1,11 @@
 //! Hosts join and leave a group of nodes while it serves. Every node keeps the `--peers` of the first start. [`super`]
 //! explains the hosts and the notation `@1`.
 use super::{BROKER_PORT, FIRST, Hosts, NAME_SERVER_PORT, SECOND, SMALL};
+use crate::common::copy_dir;
 use crate::common::tool::Run;
-use crate::common::{Client, copy_dir, until, wait_for};
 use std::collections::BTreeSet;
 use std::fs;
+use uringmq_kit::{Client, until, wait_for};
 use uringmq_proto::codes::request::{GET_KV_CONFIG, PUT_KV_CONFIG};
 use uringmq_proto::codes::response;
 

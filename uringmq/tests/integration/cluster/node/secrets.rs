@@ -1,9 +1,10 @@
 //! Passwords and certificates change while a group of nodes serves. The operator works in `made`, and copies files from
 //! there to `security`, which all nodes read. [`super`] explains the hosts and the notation `@1`.
 use super::{FIRST, Hosts, next_host};
+use crate::common::copy_dir;
 use crate::common::tool::Run;
-use crate::common::{copy_dir, until};
 use std::fs;
+use uringmq_kit::until;
 
 const SECURED: &str = "--security security";
 const ADMINISTRATOR: &str = "--tls-ca made/ca.pem --credentials made/tools.yml";

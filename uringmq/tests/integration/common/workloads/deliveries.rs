@@ -1,8 +1,8 @@
 //! A workload of timers, delayed messages, transactions and pops, and the check that each is delivered once.
 use crate::common::halves::{self, COMMIT, Half, ROLLBACK};
 use crate::common::state::bodies;
-use crate::common::{Client, Message, Pop, eventually, now_ms, props, stored_topic, wait_for};
 use std::collections::BTreeMap;
+use uringmq_kit::{Client, Message, Pop, eventually, now_ms, props, stored_topic, wait_for};
 
 /// With one revive queue, POP checkpoints are revived in order. No transaction is checked until the test lowers
 /// `transactionTimeOut`.

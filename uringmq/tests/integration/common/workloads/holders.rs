@@ -1,6 +1,6 @@
 //! A workload of queue locks and ordered pops, and the check that no queue gets a second holder.
 use crate::common::state::GroupQueue;
-use crate::common::{Client, Pop, Popped};
+use uringmq_kit::{Client, Pop, Popped};
 use uringmq_proto::codes::request::UNLOCK_BATCH_MQ;
 
 const GROUP: &str = "orderly";

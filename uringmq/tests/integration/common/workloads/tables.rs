@@ -1,9 +1,10 @@
 //! A workload that creates, changes and deletes rows of every replicated table, and the checks of its outcome.
+use crate::common::Node;
 use crate::common::security::{add_user, login, signing};
 use crate::common::state::{GroupQueue, assert_success, bodies, count_in_log, json_of, queue_count};
-use crate::common::{Client, Node, eventually, topic_ext};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
+use uringmq_kit::{Client, eventually, topic_ext};
 use uringmq_proto::codes::request::*;
 use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SUCCESS};
 use uringmq_proto::command::OwnedCommand;

@@ -1,11 +1,12 @@
 //! Each member has its own subscriptions. In a group that is not strict, members that disagree are named, and what they skip is counted.
 use super::strict::set_strict;
 use super::{Member, PATIENT, assert_named, assert_no_conflict, conflicts, fill, findings, skipped};
+use crate::common::Server;
 use crate::common::grpc::{self, Grpc};
 use crate::common::state::shards;
 use crate::common::tool::admin;
-use crate::common::{Pop, Server};
 use uringmq_gateway::api::{Code, FilterExpression, FilterType, ReceiveMessageRequest};
+use uringmq_kit::Pop;
 use uringmq_proto::codes::response;
 
 #[test]

@@ -2,7 +2,8 @@
 use super::{GRACE_S, Member, PATIENT, fill};
 use crate::common::group::Group;
 use crate::common::state::{json_of, shards};
-use crate::common::{Client, Pull, Server, clock, eventually, stays};
+use crate::common::{Server, clock};
+use uringmq_kit::{Client, Pull, eventually, stays};
 use uringmq_proto::codes::request;
 
 #[test]

@@ -1,9 +1,10 @@
 //! A strict group refuses members that differ from its first.
 use super::{GRACE_S, Member, PATIENT, assert_named, assert_no_conflict, fill};
 use crate::common::grpc::{self, Grpc};
-use crate::common::{Pop, Pull, Server, clock, eventually};
+use crate::common::{Server, clock};
 use serde_json::json;
 use uringmq_gateway::api::{Code, FilterExpression, FilterType, ReceiveMessageRequest};
+use uringmq_kit::{Pop, Pull, eventually};
 use uringmq_proto::codes::request::NOTIFY_CONSUMER_IDS_CHANGED;
 use uringmq_proto::codes::response::NO_PERMISSION;
 

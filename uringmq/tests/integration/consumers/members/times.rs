@@ -2,7 +2,8 @@
 use super::{Member, PATIENT, fill};
 use crate::common::state::GroupQueue;
 use crate::common::tool::admin;
-use crate::common::{Pull, Server, clock, eventually};
+use crate::common::{Server, clock};
+use uringmq_kit::{Pull, eventually};
 use uringmq_proto::codes::{request, response};
 
 #[test]

@@ -1,7 +1,8 @@
 //! Acknowledgements of one pop share their records.
 use super::{fill, pop, settings};
+use crate::common::Server;
 use crate::common::state::count_in_log;
-use crate::common::{Pop, Server};
+use uringmq_kit::Pop;
 use uringmq_proto::codes::request::ACK_MESSAGE;
 use uringmq_proto::codes::response;
 

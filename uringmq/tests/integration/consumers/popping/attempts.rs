@@ -6,9 +6,10 @@
 //! charge.
 use super::{fill, pop, settings};
 use crate::common::lite::{ack_ext, handle, pop_ext};
-use crate::common::{Client, Message, Pop, Popped, Server, eventually, lite_consumer};
+use crate::common::{Server, lite_consumer};
 use serde_json::json;
 use std::collections::BTreeSet;
+use uringmq_kit::{Client, Message, Pop, Popped, eventually};
 use uringmq_proto::codes::{request, response};
 
 /// The number of failures of a response's last message, from `orderCountInfo`.

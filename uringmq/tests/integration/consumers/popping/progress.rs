@@ -1,7 +1,8 @@
 //! No queue starves, and a filter passes over a backlog without pauses.
 use super::{fill, pop, settings};
-use crate::common::{Pop, Server, props};
+use crate::common::Server;
 use std::collections::{BTreeMap, BTreeSet};
+use uringmq_kit::{Pop, props};
 use uringmq_proto::codes::{request, response};
 
 #[test]

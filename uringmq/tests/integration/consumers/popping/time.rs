@@ -1,6 +1,7 @@
 //! A step of the broker's clock, or a wrong clock at a client, changes no duration.
 use super::{HOUR_S, NOTHING, fill, pop, settings};
-use crate::common::{Client, Pop, Server, clock, eventually, lite_consumer, now_ms, stays};
+use crate::common::{Server, clock, lite_consumer};
+use uringmq_kit::{Client, Pop, eventually, now_ms, stays};
 use uringmq_proto::codes::response;
 
 const DAY_S: i64 = 24 * HOUR_S;

@@ -1,11 +1,12 @@
 //! Four members consume a backlog from four shards.
 use super::{assert_within, set_rate};
+use crate::common::Server;
 use crate::common::grpc::{self, Grpc};
-use crate::common::{Pop, Pull, Server};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use uringmq_gateway::api;
+use uringmq_kit::{Pop, Pull};
 use uringmq_proto::codes::response;
 
 const MEMBERS: i32 = 4;

@@ -2,7 +2,7 @@
 use crate::common::group::Group;
 use crate::common::grpc::{Grpc, ask, ask_renewed, body, port_of, unique, wait};
 use crate::common::routes::{master, name_server};
-use crate::common::{Client, Message, Node, eventually, free_port, pause, test_dir, until};
+use crate::common::{Node, test_dir};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use uringmq_gateway::api::{Content, ReceiveMessageRequest, ReceiveMessageResponse};
+use uringmq_kit::{Client, Message, eventually, free_port, pause, until};
 use uringmq_proto::codes::request::POP_MESSAGE;
 use uringmq_proto::codes::response;
 use uringmq_security::Transport;

@@ -2,9 +2,10 @@
 use crate::common::grpc::{Grpc, ON, ask, message, system};
 use crate::common::routes::{master, name_server, route};
 use crate::common::tool::run_admin;
-use crate::common::{Node, eventually, free_port, test_dir};
+use crate::common::{Node, test_dir};
 use std::collections::BTreeSet;
 use uringmq_gateway::api::{Code, ReceiveMessageRequest};
+use uringmq_kit::{eventually, free_port};
 use uringmq_proto::codes::request;
 
 /// Starts a NameServer and the masters `a` and `b`, with two queues each of the topic `t`. `a` has a gateway.

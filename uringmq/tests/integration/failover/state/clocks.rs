@@ -2,7 +2,7 @@
 use super::{await_running_in_sync, elect_another, kill_master, settings};
 use crate::common::group::Group;
 use crate::common::state::bodies;
-use crate::common::{Pop, eventually, props, stays};
+use uringmq_kit::{Pop, eventually, props, stays};
 
 #[test]
 fn waits_keep_their_length_between_masters_whose_clocks_differ() {

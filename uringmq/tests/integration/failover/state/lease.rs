@@ -5,11 +5,10 @@ use crate::common::group::{CONTROLLER, Group};
 use crate::common::http::{Http, PROM};
 use crate::common::state::{GroupQueue, LOG_ONLY, assert_not_replicated, assert_success, queue_count};
 use crate::common::workloads::tables::READERS;
-use crate::common::{Client, free_port, wait_for};
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::io::Write;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, Relay, frames, wait_for};
 use uringmq_proto::codes::response;
 
 const LEASE: Duration = Duration::from_secs(5);
@@ -22,66 +21,16 @@ fn settings() -> String {
     )
 }
 
-/// A TCP proxy that is a broker's only path to the controller, so that a test can partition them.
-struct Relay {
-    addr: SocketAddr,
-    /// The connections to the controller, or `None` during a partition.
-    open: Arc<Mutex<Option<Vec<TcpStream>>>>,
-}
-
-impl Relay {
-    fn to(controller: SocketAddr) -> Self {
-        let addr = SocketAddr::new(controller.ip(), free_port());
-        let listener = TcpListener::bind(addr).expect("a free port");
-        let relay = Relay { addr, open: Arc::new(Mutex::new(Some(Vec::new()))) };
-        let open = Arc::downgrade(&relay.open);
-        std::thread::spawn(move || {
-            while let (Ok((broker, _)), Some(open)) = (listener.accept(), open.upgrade()) {
-                if let (Some(open), Ok(upstream)) = (&mut *open.lock().unwrap(), TcpStream::connect(controller)) {
-                    let copy = |stream: &TcpStream| stream.try_clone().expect("a descriptor");
-                    for (from, to) in [(copy(&broker), copy(&upstream)), (copy(&upstream), broker)] {
-                        std::thread::spawn(move || {
-                            while forward_frame(&from, &to, controller, addr).is_ok() {}
-                            let _ = to.shutdown(Shutdown::Both); // the socket may be closed already
-                        });
-                    }
-                    open.push(upstream);
-                }
-            }
-        });
-        relay
-    }
-
-    fn cut(&self) {
-        for stream in self.open.lock().unwrap().take().expect("not cut yet") {
-            let _ = stream.shutdown(Shutdown::Both); // the socket may be closed already
-        }
-    }
-
-    fn restore(&self) {
-        *self.open.lock().unwrap() = Some(Vec::new());
-    }
-}
-
-impl Drop for Relay {
-    fn drop(&mut self) {
-        self.open = Arc::default();
-        let _ = TcpStream::connect(self.addr); // wakes the accepting thread, which then ends
-    }
-}
-
-/// Forwards one frame, replacing the controller's address `hidden` with the relay's address `shown`. Otherwise the
-/// broker would connect to the controller directly.
-fn forward_frame(mut from: &TcpStream, mut to: &TcpStream, hidden: SocketAddr, shown: SocketAddr) -> io::Result<()> {
-    let mut length = [0; 4];
-    from.read_exact(&mut length)?;
-    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-    from.read_exact(&mut frame)?;
-    let (hidden, shown) = (hidden.to_string(), shown.to_string());
-    while let Some(at) = frame.windows(hidden.len()).position(|window| window == hidden.as_bytes()) {
-        frame[at..at + hidden.len()].copy_from_slice(shown.as_bytes());
-    }
-    to.write_all(&[&length[..], &frame].concat())
+/// A broker's only path to the controller, so that a test can partition them.
+fn relay_to(controller: SocketAddr) -> Relay {
+    Relay::with(controller, move |passage| {
+        let shown = passage.client.local_addr()?;
+        let responses = || loop {
+            let frame = frames::read(&passage.server)?;
+            (&passage.client).write_all(&frames::with_address(&frame, controller, shown))?;
+        };
+        passage.both_ways(|| passage.forward_requests(), responses)
+    })
 }
 
 fn prepare(group: &Group) -> Client {
@@ -111,8 +60,8 @@ fn assert_acknowledges_nothing(client: &mut Client) {
 #[test]
 fn a_master_that_is_cut_off_from_the_controller_and_replaced_stops_acknowledging() {
     let mut group = Group::start("state-lease-deposed", 0, "");
-    let relay = Relay::to(group.servers[CONTROLLER].addr);
-    for more in [format!("{}\ncontrollerAddr={}", settings(), relay.addr), settings()] {
+    let relay = relay_to(group.servers[CONTROLLER].addr);
+    for more in [format!("{}\ncontrollerAddr={}", settings(), relay.address), settings()] {
         group.set_more(&more);
         group.add();
     }

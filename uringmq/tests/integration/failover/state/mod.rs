@@ -9,7 +9,7 @@ use crate::common::state::{GroupQueue, LOG_ONLY, assert_success, bodies, shards}
 use crate::common::workloads::deliveries::{self, Deliveries};
 use crate::common::workloads::holders::Holders;
 use crate::common::workloads::tables::{self, READERS, Stage};
-use crate::common::{Client, Pull, props, until, wait_for};
+use uringmq_kit::{Client, Pull, props, until, wait_for};
 use uringmq_proto::codes::request::{LOCK_BATCH_MQ, UNLOCK_BATCH_MQ};
 use uringmq_proto::codes::response::{PULL_OFFSET_MOVED, SLAVE_NOT_AVAILABLE, SUCCESS};
 

@@ -7,7 +7,8 @@ use crate::common::security::{as_acl_super_user, login};
 use crate::common::state::{GroupQueue, assert_not_replicated, bodies, count_in_log, queue_count, shards};
 use crate::common::workloads::deliveries::miscounted;
 use crate::common::workloads::tables::{self, READERS, Stage, is_admitted};
-use crate::common::{Client, End, Node, Pop, props, send_ext, wait_for};
+use crate::common::{End, Node};
+use uringmq_kit::{Client, Pop, props, send_ext, wait_for};
 use uringmq_proto::codes::request::*;
 use uringmq_proto::command::OwnedCommand;
 

@@ -3,8 +3,9 @@
 //! `fill` creates a topic with these bodies. `take` pops an exact number of messages. `drain` waits for due revivals,
 //! and returns the sorted bodies that the group then gets. Moving the clock to `LATER_S` ends every invisible time.
 use super::{LATER_S, LONG_MS, SETTINGS, drain, fill, take};
+use crate::common::clock;
 use crate::common::compaction::{self, expire};
-use crate::common::{Pop, clock};
+use uringmq_kit::Pop;
 use uringmq_proto::names::WHEEL_TIMER_TOPIC;
 
 /// The longest invisible time that bypasses the wheel: the broker's `DIRECT_MS_MAX`.

@@ -5,7 +5,8 @@
 //! `expire` has all current segments deleted. A `send_back` with the delay level -1 makes a dead letter.
 use super::{LATER_S, LONG_MS, SETTINGS, drain, fail, fill, ordered, pop, take};
 use crate::common::compaction::{self, expire};
-use crate::common::{Pop, Server, clock};
+use crate::common::{Server, clock};
+use uringmq_kit::Pop;
 use uringmq_proto::codes::{request, response};
 
 #[test]

@@ -7,7 +7,8 @@
 //! The `counts` of an ordered pop has entries with a retry flag, a key and the number of earlier deliveries. The key is
 //! a queue id, or `qoQUEUE%OFFSET` for one message.
 use super::{LATER_S, LONG_MS, SETTINGS, drain, fill, ordered, pop, start, take};
-use crate::common::{Client, Pop, Server, clock, longest_accepted, now_ms, props};
+use crate::common::{Server, clock};
+use uringmq_kit::{Client, Pop, longest_accepted, now_ms, props};
 use uringmq_proto::codes::response;
 
 /// A message stays acknowledged, even if the acknowledgement used a handle from before its renewals. `between` runs

@@ -5,7 +5,8 @@
 //! `ordered(id)` is an ordered pop with a new attempt id. `reset_offsets` takes a time: 0 is the start of each queue,
 //! and -1 its end.
 use super::{LATER_S, LONG_MS, NOTHING, SETTINGS, drain, fail, fill, ordered, pop, start, take};
-use crate::common::{Client, Pop, Pull, clock};
+use crate::common::clock;
+use uringmq_kit::{Client, Pop, Pull};
 use uringmq_proto::codes::response;
 
 fn recreate_group(client: &mut Client) {

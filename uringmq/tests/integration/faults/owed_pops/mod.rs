@@ -8,7 +8,8 @@ mod handles;
 mod lifecycle;
 mod retries;
 
-use crate::common::{Client, Pop, Popped, Server, eventually};
+use crate::common::Server;
+use uringmq_kit::{Client, Pop, Popped, eventually};
 
 /// One revive queue is processed in order, which [`drain`] relies on.
 const SETTINGS: &str = "brokerName=broker-a\nshards=2\nreviveQueueNum=1\ntimerPrecisionMs=100";

@@ -7,10 +7,11 @@
 //! A POP retry topic is named `%RETRY%GROUP_TOPIC`, and that of a pulling group `%RETRY%GROUP`. Names may contain `_`,
 //! so several groups can share one retry topic.
 use super::{NOTHING, SETTINGS, fail, fill, ordered, pop, start, take};
+use crate::common::Server;
 use crate::common::http::{CSRF_HEADER, Http, log_in};
 use crate::common::tool::run_admin;
-use crate::common::{Client, Message, Pull, Server, eventually, stays};
 use serde_json::json;
+use uringmq_kit::{Client, Message, Pull, eventually, stays};
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;

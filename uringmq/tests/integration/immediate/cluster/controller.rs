@@ -2,14 +2,14 @@
 //! socket that receives notifications.
 use super::{goes_idle, stays};
 use crate::common::controllers::{apply_id, beat, elect, state};
-use crate::common::tap::commands;
-use crate::common::{Client, Node, eventually, test_dir, until};
+use crate::common::{Node, test_dir};
 use crate::controllers::alone;
 use crate::immediate::Key;
 use crate::several::silent::accepting;
 use std::io::Read;
 use std::net::TcpListener;
 use std::time::Duration;
+use uringmq_kit::{Client, eventually, frames, until};
 use uringmq_proto::codes::request::NOTIFY_BROKER_ROLE_CHANGED;
 use uringmq_proto::codes::response;
 
@@ -84,7 +84,7 @@ fn notify_role_changed(key: &Key) {
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).expect("a notification");
-    assert_eq!(commands(&bytes)[0].code, NOTIFY_BROKER_ROLE_CHANGED);
+    assert_eq!(frames::decode(&bytes).code, NOTIFY_BROKER_ROLE_CHANGED);
 }
 
 fn broker_scan_interval(key: &Key) {

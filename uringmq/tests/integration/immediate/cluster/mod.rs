@@ -5,7 +5,7 @@ mod reads;
 mod registration;
 mod replication;
 
-use crate::common::{pause, stays};
+use uringmq_kit::{pause, stays};
 
 pub(crate) const KEYS: &[&[&str]] = &[reads::KEYS, registration::KEYS, replication::KEYS];
 pub(crate) const NAMESRV_KEYS: &[&str] = namesrv::KEYS;

@@ -2,8 +2,9 @@
 use super::{goes_idle, stays};
 use crate::common::http::{Http, PROM};
 use crate::common::routes::{brokers_of, name_server, route};
-use crate::common::{Client, Node, eventually, free_port, test_dir};
+use crate::common::{Node, test_dir};
 use crate::immediate::Key;
+use uringmq_kit::{Client, eventually, free_port};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::TopicConfig;

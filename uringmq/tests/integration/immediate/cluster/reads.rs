@@ -1,8 +1,9 @@
 //! Tests runtime changes of the keys for reads and queue locks that involve another broker.
-use crate::common::{Client, Pair, Pull, eventually, static_topic};
+use crate::common::{Pair, static_topic};
 use crate::immediate::Key;
 use crate::replication::{TOPIC, lock, pulled};
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, Pull, eventually};
 use uringmq_proto::codes::request::LOCK_BATCH_MQ;
 use uringmq_proto::codes::response::{PULL_OFFSET_MOVED, SYSTEM_BUSY};
 

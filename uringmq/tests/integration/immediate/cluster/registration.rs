@@ -1,10 +1,10 @@
 //! Tests runtime changes of the keys for a broker's requests to its NameServers.
 use super::{goes_idle, stays};
 use crate::common::routes::{brokers_of, master, name_server, name_servers, routed};
-use crate::common::tap::Tap;
-use crate::common::{Node, eventually, free_port, test_dir};
+use crate::common::{Node, test_dir};
 use crate::immediate::Key;
 use std::path::Path;
+use uringmq_kit::{Tap, eventually, free_port};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::codes::request::{GET_BROKER_MEMBER_GROUP, QUERY_DATA_VERSION, REGISTER_BROKER};
 
@@ -28,7 +28,7 @@ fn tapped(key: &Key, settings: &str) -> (Node, Tap, Node) {
     let dir = test_dir(&key.dir());
     let names = running_namesrv(&dir);
     let tap = Tap::to(names.addr);
-    let broker = master(&dir, NAME, &[tap.addr.to_string()], settings).started();
+    let broker = master(&dir, NAME, &[tap.address().to_string()], settings).started();
     (broker, tap, names)
 }
 

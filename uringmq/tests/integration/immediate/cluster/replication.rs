@@ -1,11 +1,12 @@
 //! Tests runtime changes of the keys for replication and for a slave that acts as master.
 use super::{goes_idle, soon, stays};
 use crate::common::group::Group;
-use crate::common::{Client, Pair, Sent, WAITING, eventually, props, test_dir, until};
+use crate::common::{Pair, WAITING, test_dir};
 use crate::immediate::Key;
 use crate::replication::{TOPIC, number, truncation};
 use crate::several::acting;
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, Sent, eventually, props, until};
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{FLUSH_SLAVE_TIMEOUT, SUCCESS, SYSTEM_ERROR};
 

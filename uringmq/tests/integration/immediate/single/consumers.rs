@@ -1,6 +1,6 @@
 //! Tests runtime changes of the keys for consumer registration and consumer offsets.
 use super::{Key, TOPIC, fill, start};
-use crate::common::{Client, eventually};
+use uringmq_kit::{Client, eventually};
 use uringmq_proto::body::{self, offset::ConsumerOffsetTable};
 use uringmq_proto::codes::{request, response};
 

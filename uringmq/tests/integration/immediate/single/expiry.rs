@@ -1,10 +1,11 @@
 //! The warning and the metrics about unconsumed messages that are about to expire.
 use super::{TOPIC, start};
+use crate::common::Server;
 use crate::common::http::Http;
 use crate::common::tool::run_admin;
-use crate::common::{Client, Server, eventually, stays};
 use crate::immediate::Key;
 use std::time::{Duration, SystemTime};
+use uringmq_kit::{Client, eventually, stays};
 use uringmq_proto::codes::{request, response};
 
 probes! { BROKER:

@@ -1,7 +1,8 @@
 //! Tests runtime changes of the keys for SQL92 filters.
 use super::{Key, TOPIC, fill, start};
+use crate::common::extension;
 use crate::common::http::Http;
-use crate::common::{Client, Pull, extension, props};
+use uringmq_kit::{Client, Pull, props};
 use uringmq_proto::codes::request;
 
 probes! { BROKER:

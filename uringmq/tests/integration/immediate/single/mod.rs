@@ -1,7 +1,8 @@
 //! Probes of keys whose effect is visible on a single broker.
 use super::Key;
-use crate::common::{Client, Server};
+use crate::common::Server;
 use std::time::Duration;
+use uringmq_kit::Client;
 use uringmq_proto::codes::{request, response};
 
 mod consumers;

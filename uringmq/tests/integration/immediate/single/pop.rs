@@ -1,7 +1,8 @@
 //! Tests runtime changes of the keys for POP consumption.
 use super::{HOUR_MS, Key, SETTINGS, TOPIC, end_of, fill, start, topic_exists};
-use crate::common::{Client, Pop, clock, eventually, props};
+use crate::common::clock;
 use serde_json::json;
+use uringmq_kit::{Client, Pop, eventually, props};
 use uringmq_proto::body::pop::{MessageRequestMode, QueryAssignmentResponse};
 use uringmq_proto::codes::request::QUERY_ASSIGNMENT;
 use uringmq_proto::codes::response;

@@ -1,7 +1,7 @@
 //! Tests runtime changes of the keys for pulls and message queries.
 use super::{HOUR_MS, Key, TOPIC, fill, start};
-use crate::common::{Client, Pull, eventually, props};
 use std::time::{Duration, Instant};
+use uringmq_kit::{Client, Pull, eventually, props};
 use uringmq_proto::codes::{request, response};
 
 probes! { BROKER:

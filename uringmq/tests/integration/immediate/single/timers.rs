@@ -1,7 +1,8 @@
 //! Tests runtime changes of the keys for timer messages, recalls and delay levels.
 use super::{HOUR_MS, Key, SETTINGS, TOPIC, allow_time, end_of, start};
+use crate::common::clock;
 use crate::common::timers::{TIMER, await_pending_timers};
-use crate::common::{Client, Pull, clock, eventually, now_ms, props};
+use uringmq_kit::{Client, Pull, eventually, now_ms, props};
 use uringmq_proto::body::{self, offset::DelayOffsetTable};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::recall;

@@ -1,6 +1,6 @@
 //! Tests runtime changes of the keys for topics, groups and the admission of sends.
 use super::{HOUR_MS, Key, TOPIC, fill, start, topic_exists};
-use crate::common::{Client, Pull, now_ms, send_ext};
+use uringmq_kit::{Client, Pull, now_ms, send_ext};
 use uringmq_proto::codes::{request, response};
 
 probes! { BROKER:

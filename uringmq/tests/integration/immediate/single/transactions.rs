@@ -1,8 +1,8 @@
 //! Tests runtime changes of the keys for half messages, their checks and op messages.
 use super::{HOUR_MS, Key, TOPIC, allow_time, end_of, start};
 use crate::common::halves::{HALF, Half, ROLLBACK, end, join, next_check, send_half, try_send_half};
-use crate::common::{Client, Pull, eventually};
 use crate::faults::transactions::{DISCARD_TOPIC, OP};
+use uringmq_kit::{Client, Pull, eventually};
 use uringmq_proto::codes::response;
 
 probes! { BROKER:

@@ -1,9 +1,9 @@
 //! Quotas, expiry and lag reports of light queues and lite topics.
 use crate::common::lite_consumer::{ME, SETTINGS, broker_info, change, consume, of_lite, prepare, send, subscribe};
-use crate::common::{Client, Server, clock, eventually, stays};
+use crate::common::{Server, clock};
 use crate::immediate::Key;
 use crate::immediate::cluster::goes_idle;
-use uringmq_bench::Clock;
+use uringmq_kit::{Client, Clock, eventually, stays};
 use uringmq_proto::codes::{request, response};
 
 /// Longer than the 10 minutes after which the lite topics of these probes expire.

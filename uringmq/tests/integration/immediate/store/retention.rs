@@ -1,10 +1,11 @@
 //! Tests runtime changes of the keys that decide when segments are deleted and when sends are rejected for lack of disk
 //! space.
+use crate::common::Server;
 use crate::common::disk::Disk;
-use crate::common::{Client, Server, eventually, stays};
 use crate::immediate::Key;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
+use uringmq_kit::{Client, eventually, stays};
 use uringmq_proto::codes::request;
 use uringmq_proto::codes::response::{SERVICE_NOT_AVAILABLE, SUCCESS};
 

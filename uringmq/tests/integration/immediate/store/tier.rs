@@ -2,8 +2,8 @@
 use crate::common::tiering::{
     self, SEGMENT_BYTES, assert_replays, await_upload, expire_log, fill, send, start, start_with_clock, status,
 };
-use crate::common::{eventually, stays};
 use crate::immediate::Key;
+use uringmq_kit::{eventually, stays};
 use uringmq_proto::codes::response;
 
 probes! { BROKER:

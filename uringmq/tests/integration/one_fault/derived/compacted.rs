@@ -1,13 +1,14 @@
 //! A damaged file of a compaction topic is corrected, fetched from a replica, or reported. Its records have left the
 //! commit log, so the file is a broker's only copy of them.
 use super::{SCRUB, bodies, first_file, numbers, restart};
+use crate::common::Server;
 use crate::common::compaction::{self, SETTINGS};
 use crate::common::files::{flip, open, zero};
 use crate::common::findings::{await_finding, finding};
 use crate::common::group::Group;
-use crate::common::{Client, Server, eventually, props};
 use std::fs;
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, eventually, props};
 
 /// Leaves 50 keys in one compacted file.
 fn fill(client: &mut Client, store: &Path) {

@@ -6,9 +6,10 @@ use crate::common::files::{flip, open, zero};
 use crate::common::findings::{await_finding, finding};
 use crate::common::group::Group;
 use crate::common::layout::{BATCH_ENTRY_BYTES, ENTRY_BYTES, ENTRY_TAG_CODE_AT, RECORD_BODY_AT};
-use crate::common::{Client, Pull, Server, clock, compaction, eventually, extension, props};
+use crate::common::{Server, clock, compaction, extension};
 use std::fs;
 use std::path::{Path, PathBuf};
+use uringmq_kit::{Client, Pull, eventually, props};
 
 fn queue_file(store: &Path, topic: &str) -> PathBuf {
     first_file(store, &format!("consumequeue/{topic}/0"))

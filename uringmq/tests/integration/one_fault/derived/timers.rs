@@ -5,9 +5,10 @@ use super::{SCRUB, bodies, restart};
 use crate::common::files::{flip, open, zero};
 use crate::common::findings::{await_finding, finding};
 use crate::common::timers::await_pending_timers;
-use crate::common::{Client, Server, clock, eventually, props};
+use crate::common::{Server, clock};
 use std::fs;
 use std::path::Path;
+use uringmq_kit::{Client, eventually, props};
 
 const LOG: &str = "timerlog/00000000000000000000";
 const WHEEL: &str = "timerwheel";

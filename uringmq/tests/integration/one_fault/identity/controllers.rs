@@ -3,8 +3,9 @@ use super::*;
 use crate::common::controllers::{self, apply_id, await_leader, state};
 use crate::common::findings::finding;
 use crate::common::group::{ALL_ACK, CONTROLLER};
-use crate::common::{Client, test_dir, wait_for};
+use crate::common::test_dir;
 use std::fs;
+use uringmq_kit::{Client, wait_for};
 
 fn wipe_controller(group: &mut Group) {
     fs::remove_dir_all(group.servers[CONTROLLER].store()).unwrap();

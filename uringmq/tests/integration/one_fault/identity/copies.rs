@@ -1,7 +1,8 @@
 //! A broker id belongs to one store.
 use super::*;
+use crate::common::controllers;
 use crate::common::group::{ALL_ACK, CONTROLLER};
-use crate::common::{controllers, free_port, stays, wait_for};
+use uringmq_kit::{free_port, stays, wait_for};
 
 #[test]
 fn a_copy_joins_as_a_new_replica_and_a_moved_store_keeps_its_id() {

@@ -2,9 +2,10 @@
 use super::*;
 use crate::common::findings::finding;
 use crate::common::group::{ALL_ACK, CONTROLLER};
-use crate::common::{Pair, WAITING, stays_until, tiering, wait_for};
+use crate::common::{Pair, WAITING, tiering};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use uringmq_kit::{stays_until, wait_for};
 use uringmq_proto::codes::response;
 use uringmq_proto::ha_switch::{self, Handshake};
 

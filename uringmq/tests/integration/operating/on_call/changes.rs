@@ -1,7 +1,8 @@
 //! Tests offset resets, updates of topics and groups, and the connection profiles of `uringmq admin`.
 use super::*;
+use crate::common::tool;
 use crate::common::tool::run_admin;
-use crate::common::{now_ms, tool};
+use uringmq_kit::now_ms;
 use uringmq_proto::codes::{request, response};
 
 #[test]
@@ -117,5 +118,5 @@ fn a_clone_replaces_a_pending_reset_and_a_merge_reports_a_new_group() {
     admin(server.namesrv, "skipAccumulatedMessage -g g -t T");
     assert_eq!(client.committed("g", "T", 0), Some(10));
     admin(server.namesrv, "cloneGroupOffset -s saved -d g -t T");
-    assert_eq!(client.pop(&crate::common::Pop::of("T", "g")).messages.len(), 7);
+    assert_eq!(client.pop(&uringmq_kit::Pop::of("T", "g")).messages.len(), 7);
 }

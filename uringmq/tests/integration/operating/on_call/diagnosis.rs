@@ -2,7 +2,8 @@
 use super::*;
 use crate::common::http::PROM;
 use crate::common::tool::run_admin;
-use crate::common::{Node, Pair, Pop, Pull};
+use crate::common::{Node, Pair};
+use uringmq_kit::{Pop, Pull};
 
 #[test]
 fn a_missing_slave_and_a_dead_master_fail_doctor_and_make_results_partial() {

@@ -1,6 +1,7 @@
 //! What a newcomer types works, and a healthy server raises no alarm.
 use super::*;
-use crate::common::{Pop, tool};
+use crate::common::tool;
+use uringmq_kit::Pop;
 
 #[test]
 fn a_group_that_has_left_holds_nothing_and_has_no_dead_letters() {

@@ -1,8 +1,9 @@
 //! Finding, exporting and importing messages.
 use super::*;
 use crate::common::files::{marked, utf16};
-use crate::common::{Message, send_ext, send_field, tool, with_fields};
+use crate::common::tool;
 use std::process::Stdio;
+use uringmq_kit::{Message, send_ext, send_field, with_fields};
 use uringmq_proto::codes::request;
 
 /// Runs `admin find` on the topic `Many` until no cursor is returned, and returns the bodies of each page.

@@ -19,11 +19,12 @@ mod tool_reads;
 mod typed_input;
 mod waiting;
 
+use crate::common::Server;
 use crate::common::http::Http;
 use crate::common::tool::{Ran, Run, admin, admin_command};
-use crate::common::{Client, Server, eventually, props, until};
 use serde_json::{Value, json};
 use std::process::Command;
+use uringmq_kit::{Client, eventually, props, until};
 
 fn start(name: &str, settings: &str) -> (Server, Client) {
     let server = Server::start(&format!("on-call-{name}"), &format!("brokerName=broker-a\nshards=2\n{settings}"));
@@ -96,7 +97,7 @@ fn with_peak(mut command: Command) -> (u64, Value) {
         let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
         let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
         peak = kib.unwrap_or(peak);
-        crate::common::pause();
+        uringmq_kit::pause();
     }
     child.wait().unwrap();
     (peak, serde_json::from_str(&printed.join().unwrap()).unwrap())

@@ -1,8 +1,8 @@
 //! Each flag is obeyed or refused, and whatever a command leaves out is counted.
 use super::dead_letters::{add_letters, retries};
 use super::*;
-use crate::common::Pop;
 use crate::common::halves::send_half;
+use uringmq_kit::Pop;
 use uringmq_proto::codes::request;
 
 fn send_tagged(client: &mut Client) {

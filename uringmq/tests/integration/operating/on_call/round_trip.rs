@@ -1,8 +1,9 @@
 //! An export and its import keep a message's meaning: its delay, message group, tombstone and destination.
 use super::dead_letters::{add_letters, retries};
 use super::*;
+use crate::common::clock;
 use crate::common::halves::{COMMIT, end, send_half};
-use crate::common::{Message, clock, stays};
+use uringmq_kit::{Message, stays};
 use uringmq_proto::codes::response;
 use uringmq_proto::sharding;
 

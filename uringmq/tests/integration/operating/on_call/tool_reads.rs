@@ -1,7 +1,7 @@
 //! What tools read is not consumption.
 use super::{Http, admin, run, start};
-use crate::common::Pull;
 use crate::common::http::PROM;
+use uringmq_kit::Pull;
 use uringmq_proto::codes::request;
 
 #[test]

@@ -3,8 +3,9 @@ use super::*;
 use crate::common::group::{Group, NAME_SERVER};
 use crate::common::security::{acl, add_user, login, secured, signing};
 use crate::common::tool::run_admin;
-use crate::common::{Pop, assert_remark, free_port, http, tiering, tool, wait_for};
+use crate::common::{http, tiering, tool};
 use std::io::Write;
+use uringmq_kit::{Pop, assert_remark, free_port, wait_for};
 use uringmq_proto::codes::{request, response};
 
 /// Stores 10 messages in `T`, of which the group `g` has consumed 4.

@@ -1,7 +1,8 @@
 //! Tests `uringmq admin waiting`, which lists, recalls and rechecks pending timer, delayed and half messages.
 use super::*;
+use crate::common::clock;
 use crate::common::halves::{COMMIT, end, join, next_check, send_half};
-use crate::common::{clock, stays};
+use uringmq_kit::stays;
 
 fn counts(server: &Server) -> [u64; 4] {
     let found = admin(server.namesrv, "waiting list -t T");

@@ -1,7 +1,8 @@
 //! A slave adopts its master's steady time, whether it follows the state log or polls.
+use crate::common::Pair;
 use crate::common::state::{GroupQueue, assert_success, bodies};
-use crate::common::{Pair, eventually, props};
 use crate::replication::promotion::promote;
+use uringmq_kit::{eventually, props};
 
 const HOUR_S: i64 = 3600;
 const READER: GroupQueue<'_> = GroupQueue { group: "TOOLS_CONSUMER", topic: "T", queue: 0 };

@@ -1,12 +1,13 @@
 //! The log volume and network traffic of state replication depend on the amount of change, not on the size of the
 //! state.
 use crate::common::state::{GroupQueue, is_granted, queue_count};
-use crate::common::{Client, Node, Pair, WAITING, needs, start_slave, stays, until, wait_for};
+use crate::common::{Node, Pair, WAITING, needs, start_slave};
 use crate::replication::{PULL_NOT_FOUND, TOPIC, master_log_end};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::Instant;
+use uringmq_kit::{Client, stays, until, wait_for};
 use uringmq_proto::codes::request::*;
 use uringmq_proto::command::OwnedCommand;
 

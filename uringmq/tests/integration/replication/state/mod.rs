@@ -9,9 +9,10 @@ use crate::common::state::{LOG_ONLY, assert_not_replicated, assert_success, coun
 use crate::common::workloads::deliveries::{self, Deliveries};
 use crate::common::workloads::holders::Holders;
 use crate::common::workloads::tables::{self, READERS, Stage};
-use crate::common::{Client, Pair, Pop, Pull, WAITING, start_slave, test_dir, until, wait_for};
+use crate::common::{Pair, WAITING, start_slave, test_dir};
 use crate::failover::state::unconfirmed::{is_revoked, revoke};
 use std::io::Write;
+use uringmq_kit::{Client, Pop, Pull, until, wait_for};
 use uringmq_proto::codes::request::{CLEAN_UNUSED_TOPIC, GET_ALL_TOPIC_CONFIG};
 use uringmq_proto::codes::response::{SERVICE_NOT_AVAILABLE, SUCCESS};
 use uringmq_proto::names::STATE_LOG_TOPIC;

@@ -4,9 +4,10 @@
 //! [`SECRET`] and [`PUBLIC`].
 use crate::common::findings::finding;
 use crate::common::halves::{COMMIT, end, join, next_check, send_half};
+use crate::common::lite_consumer;
 use crate::common::state::bodies;
-use crate::common::{Pop, eventually, lite_consumer};
 use crate::tiering::*;
+use uringmq_kit::{Pop, eventually};
 use uringmq_proto::codes::request;
 
 #[test]

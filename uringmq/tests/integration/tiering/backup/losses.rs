@@ -7,12 +7,13 @@ use crate::common::files::flip;
 use crate::common::findings::{await_finding, finding};
 use crate::common::state::bodies;
 use crate::common::tool::admin_command;
-use crate::common::{Node, copy_dir, eventually, now_ms};
+use crate::common::{Node, copy_dir};
 use crate::tiering::pair::pair;
 use crate::tiering::s3::start_behind_proxy;
 use crate::tiering::*;
 use std::collections::BTreeSet;
 use std::fs;
+use uringmq_kit::{eventually, now_ms};
 
 const FOLDERS: [&str; 7] = ["commit", "compacted", "keys", "pack", "snapshot", "state", "summary"];
 

@@ -3,12 +3,13 @@
 //! A *drill* restores a store with `--read-only` while *production*, the broker that owns the tier, goes on. It must
 //! neither write to the tier nor displace production.
 use super::*;
+use crate::common::Node;
 use crate::common::findings::await_finding;
 use crate::common::group::NAME_SERVER;
-use crate::common::{Node, free_port, now_ms, stays};
 use crate::tiering::s3::{Minio, SECRET, stopped_on_s3};
 use std::net::TcpStream;
 use std::process::Command;
+use uringmq_kit::{free_port, now_ms, stays};
 use uringmq_proto::codes::request;
 
 /// Restores into the store of `target` with the configuration file of `source`. Returns the error, if any.

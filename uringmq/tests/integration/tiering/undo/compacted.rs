@@ -1,7 +1,7 @@
 //! A compaction topic comes back from its compacted files and from the records that the commit log still had.
 use super::*;
 use crate::common::compaction::{NEWEST, create, put_some, read};
-use crate::common::with_fields;
+use uringmq_kit::with_fields;
 use uringmq_proto::codes::{request, response};
 
 const BEFORE_DELETION: [&str; 3] = ["3 c=4", "4 a=5", "5 b=6"];

@@ -90,7 +90,7 @@ fn an_import_adapts_to_the_size_limit_and_the_rate_limit() {
 #[test]
 fn a_broker_that_reorders_requests_keeps_the_order_of_each_queue() {
     let (server, mut client) = start_with_topic("import-reordered", "");
-    admin(relay::start(&server, Fault::LikeApache), &write(&server.dir, &lines()));
+    admin(relay::start(&server, Fault::LikeApache).namesrv(), &write(&server.dir, &lines()));
     assert_eq!(imported(&mut client), expected());
 }
 
@@ -98,7 +98,7 @@ fn a_broker_that_reorders_requests_keeps_the_order_of_each_queue() {
 fn an_import_resumes_after_a_lost_response() {
     let (server, mut client) = start_with_topic("import-broken", "");
     let import = write(&server.dir, &lines());
-    let said = run_admin(relay::start(&server, Fault::LosesResponse), &import).stderr;
+    let said = run_admin(relay::start(&server, Fault::LosesResponse).namesrv(), &import).stderr;
     assert!(said.contains("unconfirmed lines may have been stored"), "{said}");
     admin(server.namesrv, &format!("{import} {}", resume_flags(&said)));
     assert_eq!(imported(&mut client).map(without_repeats), expected());

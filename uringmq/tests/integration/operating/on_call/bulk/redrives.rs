@@ -40,7 +40,7 @@ fn a_second_redrive_waits_for_the_first_and_no_letter_is_sent_twice() {
 fn a_lost_response_repeats_one_batch_in_order() {
     let (server, mut client) = start("redrive-broken", "");
     add_letters(&server, &mut client, 0..250);
-    let broken = run_admin(relay::start(&server, Fault::LosesResponse), "dlq redrive -g g");
+    let broken = run_admin(relay::start(&server, Fault::LosesResponse).namesrv(), "dlq redrive -g g");
     assert!(broken.stderr.contains("redriven so far"), "{broken:?}");
     admin(server.namesrv, "dlq redrive -g g");
     let all = retries(&mut client);
@@ -74,7 +74,7 @@ fn to_topic_returns_each_letter_to_the_queue_of_its_original() {
     await_route(&server, "%DLQ%g");
     assert!(eventually(|| client.bounds("%DLQ%g", 0).1 == 12));
     admin(server.namesrv, "dlq redrive -g g --to-topic");
-    admin(relay::start(&server, Fault::LikeApache), "dlq redrive -g g --to-topic --again");
+    admin(relay::start(&server, Fault::LikeApache).namesrv(), "dlq redrive -g g --to-topic --again");
     for queue in 0..4 {
         assert_eq!(numbers(&mut client, "Wide", queue as i32), [queue, queue + 4, queue + 8].repeat(3));
     }

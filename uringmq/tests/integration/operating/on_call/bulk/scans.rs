@@ -1,8 +1,9 @@
 //! Exports read every queue, and a search by key finds with the index what it finds without.
 use super::relay::Fault;
 use super::*;
+use crate::common::tiering;
 use crate::common::tool::run_admin;
-use crate::common::{Pull, batch_of, send_ext, send_field, tiering, with_fields};
+use uringmq_kit::{Pull, batch_of, send_ext, send_field, with_fields};
 use uringmq_proto::codes::{request, response};
 
 /// Returns the number of matches and the number of messages that were read for them.
@@ -31,7 +32,7 @@ fn an_export_includes_the_queues_beyond_read_queue_nums() {
     let lines = run(&server, "export -t Shrunk").succeeds();
     let queues = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["queue"].clone());
     assert_eq!(Vec::from_iter(queues), [0, 2, 5]);
-    let partial = run_admin(relay::start(&server, Fault::LikeApache), "export -t Shrunk");
+    let partial = run_admin(relay::start(&server, Fault::LikeApache).namesrv(), "export -t Shrunk");
     assert!(partial.stderr.contains("queue 5 of broker-a has messages, but is left out"), "{partial:?}");
 }
 
@@ -47,7 +48,7 @@ fn a_search_by_key_reads_only_its_matches_and_survives_a_time_without_the_index(
     assert_eq!(column(&rest["messages"], "body"), ["13", "3"]);
     let later = admin(server.namesrv, &format!("find -t T -k k3 --from now --cursor {}", cursor.as_str().unwrap()));
     assert_eq!(column(&later["messages"], "body"), ["3", "13"], "a cursor replaces the start time");
-    assert_eq!(admin(relay::start(&server, Fault::LikeApache), "find -t T -k k3")["scanned"], 30);
+    assert_eq!(admin(relay::start(&server, Fault::LikeApache).namesrv(), "find -t T -k k3")["scanned"], 30);
     let settings = server.settings.clone();
     for (is_on, numbers, expected) in [(false, 30..40, (4, 40)), (true, 40..50, (5, 5))] {
         server.settings = format!("{settings}\nmessageIndexEnable={is_on}");
