@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # All tests of the repository; docs/internals/development.md describes the tiers and the stages.
-#   ./test.sh                    nearly all Rust tests. It needs only the build's tools and Python, and installs nothing.
-#   ./test.sh clients-and-tools  the linters, and a short run of each outside client and tool. `.ci/run` calls both.
+#   ./test.sh                    most Rust tests. It needs only the build's tools and Python, and installs nothing.
+#   ./test.sh clients-and-tools  the linters, the Rust tests of clusters, and a short run of each outside client and tool. `.ci/run` calls both.
 #   ./test.sh long [PART...]     nearly everything, or these of LONG_PARTS, after the checks and builds that all need.
 #   ./test.sh STAGE...           these stages, one by one; none may be skipped. `epoll:STAGE` runs one on epoll.
 # The second and the third install missing tools if this user may. What still lacks a tool or a right is skipped, or fails with FORBID_SKIPS=1.
 # No stage starts after one has failed, except that KEEP_GOING=1 goes on after a failure among stages that run side by side.
-# Ends with the time of each stage, the skips and "N passed, M failed".
+# Ends with the time and the CPU time of each stage, the skips and "N passed, M failed".
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 . scripts/needs.sh
@@ -86,12 +86,16 @@ workflow() {
   actionlint=$(command -v actionlint || with_interop conda_program actionlint actionlint=1.7.12) && "$actionlint" .github/workflows/*.yml
 }
 
+# A few rounds of the benches that have a short mode, to show that they still work.
+benches() { cargo test --quiet --bench filter --bench frame --bench lookup; }
+
+# unit [MODULE_FLAG...] -- [FILTER...]: see scripts/rust_tests.py.
 # Each of these tests also waits for its servers, so eight keep two cores busy.
 # Limited locked memory holds the rings of two tests (common/rings.rs), and only if no server starts a shard on each of many cores.
 unit() {
   local pinned=()
   if rings_are_limited; then pinned=(taskset -c "$(two_cpus)"); fi
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-8} "${pinned[@]}" "${CARGO_TEST[@]}" --tests -- --skip=campaign:: "$@"
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-8} "${pinned[@]}" "${CARGO_TEST[@]}" --tests "$@" --skip=campaign::
 }
 
 # ignored [FLAG...] FILTER: the integration tests that `unit` leaves out because of their cost.
@@ -290,7 +294,10 @@ SHORT='SendTest,PushTest,OrderlyTest,RetryTest,PullTest'
 # The Rust tests that lean most on sockets, files and task order: for the short run on epoll.
 BACKEND_TESTS=(differential:: log_on_real_disk:: kill::async_flush kill::sync_flush failover::kills_of_masters)
 
-# `unit` has all Rust tests, and `unit-quick` all but these two lists. SLOW_TESTS, which is `unit-slow`, led its list of the slowest.
+# `unit` has all Rust tests, and `unit-quick` all but these three lists.
+# The top-level modules of the integration tests that test several servers together. `unit-cluster` runs them, without the other two lists.
+CLUSTER_MODULES=(cluster controllers failover one_fault replication several)
+# These, which are `unit-slow`, led the list of the slowest.
 SLOW_TESTS=(
   parsers::files differential::responses_match_apaches_with_four_shards differential::ours_answers_as_apaches
   carrying::eight_thousand_timers reading::a_consumer_misses_and_repeats_nothing cost::changing_one_of_50_000_topics
@@ -306,6 +313,7 @@ LONG_TESTS=(
   internal_ports::a_secured_group_fails_over lagging::a_drain_reads lagging::a_few_queues limits::the_benchmark_runs_every_case
   inner_batch::lost_and_damaged_queue_files history::a_master_that_has_lost_a_segment
 )
+WITHOUT_COSTLY=("${SLOW_TESTS[@]/#/--skip=}" "${LONG_TESTS[@]/#/--skip=}")
 
 run_stage() {
   local number=
@@ -322,10 +330,11 @@ run_stage() {
     lint) stage lint lint ;;
     workflow) stage workflow workflow ;;
     tree) stage tree tree ;;
-    unit) stage unit unit ;;
-    unit-quick) stage unit-quick unit "${SLOW_TESTS[@]/#/--skip=}" "${LONG_TESTS[@]/#/--skip=}" ;;
-    unit-slow) stage unit-slow unit "${SLOW_TESTS[@]}" ;;
-    unit-short) stage unit-short unit "${BACKEND_TESTS[@]}" ;;
+    unit) stage unit unit -- ;;
+    unit-quick) stage unit-quick unit "${CLUSTER_MODULES[@]/#/--skip-module=}" -- "${WITHOUT_COSTLY[@]}" ;;
+    unit-cluster) stage unit-cluster unit "${CLUSTER_MODULES[@]/#/--module=}" -- "${WITHOUT_COSTLY[@]}" ;;
+    unit-slow) stage unit-slow unit -- "${SLOW_TESTS[@]}" ;;
+    unit-short) stage unit-short unit -- "${BACKEND_TESTS[@]}" ;;
     campaign-short) SEEDS=${SEEDS:-2} stage campaign-short campaign no_crash ;;
     campaign) stage campaign campaign ;;
     "campaign$numbered") MINUTES=$number stage "$1" campaign no_crash ;;
@@ -335,6 +344,7 @@ run_stage() {
     model-short) stage model-short model 6 --seed 2000000000 --sequences 6 ;;
     "model$numbered") stage "$1" model 32 --seconds $((number * 60)) ${SEED:+--seed "$SEED"} ;;
     build) stage build build ;;
+    benches) stage benches benches ;;
     release) stage release cargo build --release --quiet ;;
     clients) stage clients clients ;;
     install) stage install scripts/check-install ;;
@@ -404,7 +414,7 @@ run_stage() {
     small-files) stage small-files ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release availability stored-once nodes node-changes node-changes-kills tiering debian-kernel experiments model-30 cluster-30 consume-rate differential grpc-apache fuzz cluster-upgrade "${DEFAULT[@]}" "${FIRST[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" "${HOSTS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release unit-cluster availability stored-once nodes node-changes node-changes-kills tiering debian-kernel experiments model-30 cluster-30 consume-rate differential grpc-apache fuzz cluster-upgrade "${DEFAULT[@]}" "${FIRST[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" "${HOSTS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;
@@ -412,12 +422,12 @@ run_stage() {
 }
 
 # The stages that check or prepare something without counting tests. Any other stage fails if it has counted none.
-UNCOUNTED=(tools clients format tree lint workflow clippy build release)
+UNCOUNTED=(tools clients format tree lint workflow clippy build benches release)
 
 # One by one, because each keeps two cores busy.
 DEFAULT=(format tree build unit-quick model-short campaign-short)
 # One by one too: the others need the first of them, and the README's Java example has the default of 3 s for its first send.
-FIRST=(tools clients lint workflow build readme readme-confined)
+FIRST=(tools clients lint workflow build benches readme readme-confined)
 # The other lists run side by side, and have their longest stages first. Beside the Rust tests, a JVM can miss its deadlines.
 SHORT_RUST=(unit-slow model epoll:unit-short s3-short epoll:model-short)
 # clippy uses the time in which the clients wait.
@@ -485,7 +495,7 @@ case ${1---default} in
       echo "clients-and-tools takes no arguments"
       fail
     fi
-    one_by_one "${FIRST[@]}"
+    one_by_one "${FIRST[@]}" unit-cluster
     side_by_side 2 "${SHORT_RUST[@]}"
     side_by_side 3 "${SHORT_CLIENTS[@]}"
     ;;

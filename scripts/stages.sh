@@ -5,10 +5,14 @@ PASSED=0
 FAILED=0
 HAS_FAILED=
 
+# children_cpu_seconds PID: the CPU time of the processes that it has waited for, with their descendants.
+children_cpu_seconds() { awk -v ticks="$(getconf CLK_TCK)" '{ print int(($16 + $17) / ticks) }' "/proc/$1/stat"; }
+
 # stage NAME COMMAND...: prints what it is and how long it took; ends the whole run if it fails.
 stage() {
   local name=${STAGE_PREFIX:-}$1 begun=$SECONDS passed_before=$PASSED code=0
-  local log=$LOGS/$name.log
+  local log=$LOGS/$name.log shell=$BASHPID cpu_before cpu_seconds
+  cpu_before=$(children_cpu_seconds "$shell")
   shift
   echo "=== $name"
   if can_run "${name#epoll:}"; then "$@"; fi > >(tee "$log") 2>&1 || code=$?
@@ -17,14 +21,15 @@ stage() {
   if [ "$code" -eq 0 ]; then check_outcome "${name#epoll:}" "$log" $((PASSED - passed_before)) || code=1; fi
   # Rust's test harness has counted the skipped tests as passed.
   PASSED=$((PASSED - $(grep -ao '^skip  test [^ ]*' "$log" | sort -u | wc -l)))
-  printf '%5d s  %s\n' $((SECONDS - begun)) "$name" >>"$LOGS/times"
+  cpu_seconds=$(($(children_cpu_seconds "$shell") - cpu_before))
+  printf '%5d s  %5d s CPU  %s\n' $((SECONDS - begun)) "$cpu_seconds" "$name" >>"$LOGS/times"
   if [ "$code" -ne 0 ]; then
     echo "=== what failed, once more" # who is shown only the end of a long output finds it here
     failures "$log"
     echo "=== $name FAILED after $((SECONDS - begun)) s (exit code $code)"
     fail
   fi
-  echo "=== $name done in $((SECONDS - begun)) s"
+  echo "=== $name done in $((SECONDS - begun)) s, with $cpu_seconds s of CPU time"
 }
 
 # check_outcome STAGE LOG PASSED: fails, with the reason in LOG, if a stage whose command succeeded must not pass.
@@ -58,7 +63,10 @@ count() {
 # The "skip" lines come from can_run, from testing/kit/src/skip.rs, and from the interop runners.
 summary() {
   local skips
-  if [ -f "$LOGS/times" ]; then printf '=== stages, %d s in all\n%s\n' "$SECONDS" "$(<"$LOGS/times")"; fi
+  if [ -f "$LOGS/times" ]; then
+    echo "=== stages, $SECONDS s in all, with $(awk '{ sum += $3 } END { print sum }' "$LOGS/times") s of CPU time"
+    cat "$LOGS/times"
+  fi
   skips=$(find "$LOGS" -maxdepth 1 -name '*.log' -exec sed -n 's/^skip  //p' {} + | sort -u)
   if [ -n "$skips" ]; then printf '=== skipped, and not counted as passed\n%s\n' "$skips"; fi
   echo "$PASSED passed, $FAILED failed"

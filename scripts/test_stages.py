@@ -6,6 +6,7 @@ import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from typing import ClassVar
 
 REPO = Path(__file__).resolve().parent.parent
 RUST_TESTS = """
@@ -19,10 +20,22 @@ use skip::{Lack, skip};
 #[test] fn fails() { assert!(std::env::var("FAULT").as_deref() != Ok("panic"), "the reason") }
 #[test] fn exits() { if std::env::var("FAULT").as_deref() == Ok("exit") { std::process::exit(0) } }
 """
+MODULES = """
+mod cluster { #[test] fn elects() {} #[test] fn slow() {} }
+mod grpc { mod cluster { #[test] fn routes() {} } }
+mod busy {
+    #[test] fn child() {
+        let burn = "import time\\nwhile time.process_time() < 1.2: pass";
+        assert!(std::process::Command::new("python3").args(["-c", burn]).status().unwrap().success());
+    }
+}
+"""
 
 
-class Stages(unittest.TestCase):
-    """`cargo test` runs the tests above in place of the workspace's, and cargo has no other subcommand."""
+class WithCrate(unittest.TestCase):
+    """`cargo test` runs the tests of FILES in place of the workspace's, and cargo has no other subcommand."""
+
+    FILES: ClassVar[dict[str, str]]
 
     @classmethod
     def setUpClass(cls):
@@ -30,10 +43,9 @@ class Stages(unittest.TestCase):
         cls.addClassCleanup(directory.cleanup)
         cls.crate = Path(directory.name)
         (cls.crate / "Cargo.toml").write_text('[package]\nname = "stages"\nedition = "2024"\n')
-        tests = cls.crate / "tests/integration"
-        tests.mkdir(parents=True)
-        (tests / "main.rs").write_text(RUST_TESTS)
-        shutil.copy(REPO / "testing/kit/src/skip.rs", tests)
+        for name, text in cls.FILES.items():
+            (cls.crate / name).parent.mkdir(parents=True, exist_ok=True)
+            (cls.crate / name).write_text(text)
         cls.program("cargo", f'[ "$1" = test ] && cd "{cls.crate}" && exec "{shutil.which("cargo")}" "$@" $ONLY')
 
     @classmethod
@@ -53,6 +65,13 @@ class Stages(unittest.TestCase):
     def assert_fails(self, outcome, reason):
         code, lines = outcome
         self.assertTrue(code != 0 and reason in lines and not lines[-1].endswith(" 0 failed"), (code, lines))
+
+
+class Stages(WithCrate):
+    FILES: ClassVar[dict[str, str]] = {
+        "tests/integration/main.rs": RUST_TESTS,
+        "tests/integration/skip.rs": (REPO / "testing/kit/src/skip.rs").read_text(),
+    }
 
     def test_skipped_tests_are_listed_and_not_counted(self):
         listed = [
@@ -121,4 +140,33 @@ class Stages(unittest.TestCase):
 
     def test_the_summary_has_the_times_of_stages_and_tests(self):
         _, lines = self.run_script("./test.sh", "unit", ONLY="runs")
-        self.assertRegex("\n".join(lines), r"(?s)\d\.\d s  runs\n.*=== stages, \d+ s in all\n +\d+ s  unit\n1 passed, 0 failed$")
+        self.assertRegex("\n".join(lines), r"(?s)\d\.\d s  runs\n.*=== stages, \d+ s in all, with \d+ s of CPU time\n +\d+ s +\d+ s CPU  unit\n1 passed, 0 failed$")
+
+
+class Suites(WithCrate):
+    FILES: ClassVar[dict[str, str]] = {"tests/integration.rs": MODULES, "src/lib.rs": "mod cluster { #[test] fn unit() {} }"}
+
+    def names_run_by(self, *arguments: str) -> set[str]:
+        code, lines = self.run_script("python3", "-B", "scripts/rust_tests.py", "--tests", *arguments)
+        self.assertEqual(code, 0, lines)
+        return {line.split()[-1] for line in lines if "::" in line}
+
+    def test_a_module_is_a_top_level_one_of_the_integration_tests(self) -> None:
+        self.assertEqual(self.names_run_by("--module=cluster"), {"cluster::elects", "cluster::slow"})
+        others = self.names_run_by("--skip-module=cluster", "--skip-module=busy")
+        self.assertEqual(others, {"grpc::cluster::routes", "cluster::unit"})
+
+    def test_filters_apply_within_a_module(self) -> None:
+        self.assertEqual(self.names_run_by("--module=cluster", "--", "--skip=slo"), {"cluster::elects"})
+        self.assertEqual(self.names_run_by("--module=cluster", "--", "slo"), {"cluster::slow"})
+
+    def test_a_stage_whose_module_was_renamed_fails(self) -> None:
+        self.assert_fails(self.run_script("./test.sh", "unit-cluster"), "FAILED: the module failover has no test")
+
+    def test_cpu_times_include_the_processes_of_a_test(self) -> None:
+        _, lines = self.run_script("./test.sh", "unit", BY_MODULE="1")
+        output = "\n".join(lines)
+        self.assertRegex(output, r" [1-9]\.\d s  stages, integration, busy\n")
+        self.assertRegex(output, r" 0\.\d s  stages, integration, cluster\n")
+        self.assertRegex(output, r" 0\.\d s  stages, unit tests\n")
+        self.assertRegex(output, r" [1-9]\d* s CPU  unit\n5 passed, 0 failed$")
