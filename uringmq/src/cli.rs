@@ -3,7 +3,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
-use uringmq_admin::cli::node_host;
+use uringmq_cli::node_host;
 
 /// The commit comes from `build.rs`.
 pub(crate) const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("URINGMQ_COMMIT"), ")");
@@ -55,7 +55,7 @@ pub(crate) enum Command {
     Broker(BrokerArgs),
     Bench(Box<uringmq_bench::BenchArgs>),
     Store(Box<uringmq_admin::store::StoreArgs>),
-    Admin(uringmq_admin::cli::AdminLine),
+    Admin(uringmq_cli::AdminLine),
     /// Print the completion script for a shell
     Completions {
         shell: clap_complete::Shell,

@@ -1,7 +1,7 @@
 //! `uringmq admin doctor -c`: runs the broker's startup checks that do not modify the store, and reports what
 //! costs latency on this host.
 use std::path::Path;
-use uringmq_admin::cli::Check;
+use uringmq_admin::cluster::health::Check;
 use uringmq_broker::config::{BrokerConfig, Machine};
 use uringmq_broker::server::start_checks::{self, StartError};
 use uringmq_broker::server::startup;

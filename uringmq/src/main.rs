@@ -25,7 +25,7 @@ use uringmq_monitor::logs;
 fn main() {
     servers::restore_process_name();
     uringmq_monitor::build::set_version(cli::VERSION);
-    let cli = Cli::parse_as_meant(uringmq_admin::cli::arguments()).unwrap_or_else(|error| {
+    let cli = Cli::parse_as_meant(uringmq_cli::arguments()).unwrap_or_else(|error| {
         // `--help` and `--version` exit with status 0. A bad option exits with status 1, like Apache's commands.
         let status = i32::from(error.use_stderr());
         let _ = error.print(); // If the output is closed, there is nowhere to report the error.
@@ -47,7 +47,7 @@ fn main() {
         Command::Broker(args) => servers::broker(args).unwrap_or_else(|why| refuse("broker", &why)),
         Command::Bench(args) => uringmq_bench::main(*args),
         Command::Store(args) => uringmq_admin::store::main(*args, servers::store_config, restore::run),
-        Command::Admin(args) => uringmq_admin::cli::main(args, doctor::check_file),
+        Command::Admin(args) => uringmq_cli::main(args, doctor::check_file),
         Command::Completions { shell } => reference::completions(shell),
         Command::Man { dir } => reference::man(dir.as_deref()),
     };

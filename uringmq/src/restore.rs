@@ -1,7 +1,7 @@
 //! Connects `uringmq store restore` to the broker, which knows what a store needs.
 use crate::servers::warn_of;
-use uringmq_admin::local_time;
 use uringmq_admin::store::RestoreJob;
+use uringmq_admin::time;
 use uringmq_broker::RestoreOptions;
 use uringmq_broker::config::{BrokerConfig, Machine};
 
@@ -28,7 +28,7 @@ pub(crate) fn run(job: &RestoreJob<'_>) -> Result<String, String> {
         _ => format!("left out, because they came later: {}\n", done.left_out),
     };
     let time =
-        |ms: Option<i64>| ms.map_or_else(|| "none were uploaded".to_owned(), |ms| format!("as of {}", local_time(ms)));
+        |ms: Option<i64>| ms.map_or_else(|| "none were uploaded".to_owned(), |ms| format!("as of {}", time::show(ms)));
     Ok(format!(
         "messages: {} in the tier, {} timers, {} delayed; {}\ntables: {} topics, {} groups and their offsets; {}\n\
          {left_out}With ACL, put back config/accessControl.json or create the users again.\n\

@@ -1,52 +1,52 @@
 //! A blocking admin client for a UringMQ or Apache cluster. It manages connections, looks up routes and discovers
 //! brokers.
 //!
-//! The subcommands (`cli`) and the console (`calls`) share it, and each module below adds the methods of one subject.
+//! The subcommands (`uringmq_cli`) and the console (`calls`) share it, and each module below adds the methods of one subject.
 //! A method that can do only a part of its work records a warning with [`Cluster::warn`], which the caller shows later.
 //! The console shows these texts too, so each needs a Chinese one in `tools/console/assets/` (`scripts/translations.py`).
 //!
 //! A *broker group* is the replicas of one broker name. Its *leader* is its master, or else its first slave. A topic's
 //! *holders* are the leaders of the groups that have it, each with its number of read queues.
-pub(crate) mod agreement;
+pub mod agreement;
 mod apache;
 mod attributes;
-pub(crate) mod changes;
-pub(crate) mod contact;
-pub(crate) mod dead_letters;
-pub(crate) mod deletion;
+pub mod changes;
+pub mod contact;
+pub mod dead_letters;
+pub mod deletion;
 mod export;
 pub(crate) mod failures;
-pub(crate) mod filter;
+pub mod filter;
 pub(crate) mod findings;
-pub(crate) mod health;
+pub mod health;
 mod history;
-pub(crate) mod holdings;
+pub mod holdings;
 mod key_moves;
 mod key_queues;
 mod locating;
-pub(crate) mod losses;
-pub(crate) mod messages;
+pub mod losses;
+pub mod messages;
 mod missing;
 mod outbox;
-pub(crate) mod ranges;
-pub(crate) mod reader;
-pub(crate) mod redrive;
-pub(crate) mod replicas;
+pub mod ranges;
+pub mod reader;
+pub mod redrive;
+pub mod replicas;
 pub(crate) mod reports;
 mod resending;
-pub(crate) mod resets;
-pub(crate) mod rows;
-pub(crate) mod scan;
-pub(crate) mod sending;
-pub(crate) mod settings;
+pub mod resets;
+pub mod rows;
+pub mod scan;
+pub mod sending;
+pub mod settings;
 mod slaves;
 pub(crate) mod states;
 pub(crate) mod topic_facts;
-pub(crate) mod traces;
-pub(crate) mod transfer;
-pub(crate) mod users;
+pub mod traces;
+pub mod transfer;
+pub mod users;
 pub(crate) mod views;
-pub(crate) mod waiting;
+pub mod waiting;
 
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -97,7 +97,7 @@ impl From<&str> for Failure {
 }
 
 /// Turns a failure with the response code `code` into `Ok(None)`.
-pub(crate) fn none_if_code<T>(code: i32, outcome: Outcome<T>) -> Outcome<Option<T>> {
+pub fn none_if_code<T>(code: i32, outcome: Outcome<T>) -> Outcome<Option<T>> {
     match outcome {
         Ok(value) => Ok(Some(value)),
         Err(failure) if failure.code == Some(code) => Ok(None),
@@ -106,7 +106,7 @@ pub(crate) fn none_if_code<T>(code: i32, outcome: Outcome<T>) -> Outcome<Option<
 }
 
 /// Adds the field by which servers know that this client takes no alias for a broker group.
-pub(crate) fn no_aliases<'a>(mut ext: Vec<(&'static str, Value<'a>)>) -> Vec<(&'static str, Value<'a>)> {
+pub fn no_aliases<'a>(mut ext: Vec<(&'static str, Value<'a>)>) -> Vec<(&'static str, Value<'a>)> {
     ext.push((NO_ALIASES, true.into()));
     ext
 }
@@ -128,7 +128,7 @@ fn no_response(address: &str, error: &io::Error) -> Failure {
     })
 }
 
-pub(crate) type Fields<'a> = [(&'a str, Value<'a>)];
+pub type Fields<'a> = [(&'a str, Value<'a>)];
 
 /// One broker replica, master or slave.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -166,12 +166,12 @@ enum Bound {
 }
 
 /// The addresses in a typed list of NameServers, each with its port.
-pub(crate) fn name_servers(list: &str) -> Vec<String> {
+pub fn name_servers(list: &str) -> Vec<String> {
     typed::items(list).map(with_port).collect()
 }
 
 pub struct Cluster {
-    pub(crate) namesrv: Vec<String>,
+    pub namesrv: Vec<String>,
     transport: Arc<Transport>,
     credentials: Option<Credentials>,
     /// The client address that brokers use for ACL decisions instead of this host's; see [`Cluster::act_for`].
@@ -183,7 +183,7 @@ pub struct Cluster {
     /// Where that broker listens. It is used if its advertised address cannot be reached from its own host.
     pub fallback_socket: Option<SocketAddr>,
     /// Whether a broker group was left out, because it is missing, has no master or does not respond.
-    pub(crate) is_partial: Cell<bool>,
+    pub is_partial: Cell<bool>,
     connect_max: Duration,
     clients: RefCell<HashMap<String, Client>>,
     /// The servers that [`Cluster::contact`] has not reached, each with the reason.
@@ -225,7 +225,7 @@ impl Cluster {
     }
 
     /// Records a warning for the operator, such as why a result is incomplete. Duplicates are dropped.
-    pub(crate) fn warn(&self, problem: String) {
+    pub fn warn(&self, problem: String) {
         let mut problems = self.problems.borrow_mut();
         if problems.len() < PROBLEMS_MAX && !problems.contains(&problem) {
             problems.push(problem);
@@ -291,7 +291,7 @@ impl Cluster {
     }
 
     /// Runs `requests` with another timeout for the server at `address`.
-    pub(crate) fn with_timeout<T>(&self, address: &str, timeout: Duration, requests: impl FnOnce() -> T) -> T {
+    pub fn with_timeout<T>(&self, address: &str, timeout: Duration, requests: impl FnOnce() -> T) -> T {
         // Drop the cached connection, because a connection keeps the timeout that it was opened with.
         let set = |timeout| {
             self.clients.borrow_mut().remove(address);
@@ -322,7 +322,7 @@ impl Cluster {
     }
 
     /// As [`Cluster::call`], but any response code other than `SUCCESS` is a failure.
-    pub(crate) fn ok(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {
+    pub fn ok(&self, address: &str, code: i32, ext: &Fields<'_>, body: &[u8]) -> Outcome<OwnedCommand> {
         let answer = self.call(address, code, ext, body)?;
         if answer.code == response::SUCCESS { Ok(answer) } else { Err(self.refusal(address, &answer)) }
     }
@@ -341,18 +341,18 @@ impl Cluster {
     }
 
     /// As [`Cluster::ok`] without a request body, and parses the JSON body of the response.
-    pub(crate) fn get<T: DeserializeOwned>(&self, address: &str, code: i32, ext: &Fields<'_>) -> Outcome<T> {
+    pub fn get<T: DeserializeOwned>(&self, address: &str, code: i32, ext: &Fields<'_>) -> Outcome<T> {
         parse(&self.ok(address, code, ext, b"")?)
     }
 
     /// The brokers that one NameServer lists.
-    pub(crate) fn brokers_at(&self, name_server: &str) -> Outcome<Vec<Broker>> {
+    pub fn brokers_at(&self, name_server: &str) -> Outcome<Vec<Broker>> {
         let info: ClusterInfo = self.get(name_server, request::GET_BROKER_CLUSTER_INFO, &[])?;
         Ok(info.broker_addr_table.values().flat_map(Broker::all_of).collect())
     }
 
     /// The response of the first NameServer that can be reached.
-    pub(crate) fn ask_namesrv(&self, code: i32, ext: &Fields<'_>) -> Outcome<OwnedCommand> {
+    pub fn ask_namesrv(&self, code: i32, ext: &Fields<'_>) -> Outcome<OwnedCommand> {
         let mut failures = Vec::new();
         for address in &self.namesrv {
             match self.ok(address, code, ext, b"") {
@@ -373,7 +373,7 @@ impl Cluster {
     }
 
     /// As [`Cluster::brokers`], for one cluster if it is given.
-    pub(crate) fn brokers_of(&self, cluster: Option<&str>) -> Outcome<Vec<Broker>> {
+    pub fn brokers_of(&self, cluster: Option<&str>) -> Outcome<Vec<Broker>> {
         match (self.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[]), &self.fallback) {
             (Err(failure), Some(own)) => {
                 self.warn(format!("{}; only this broker is shown", failure.text));
@@ -389,7 +389,7 @@ impl Cluster {
     }
 
     /// Returns the masters, and warns of each group that has none.
-    pub(crate) fn masters_of(&self, cluster: Option<&str>) -> Outcome<Vec<Broker>> {
+    pub fn masters_of(&self, cluster: Option<&str>) -> Outcome<Vec<Broker>> {
         let mut brokers = self.brokers_of(cluster)?;
         brokers.dedup_by(|later, first| later.name == first.name);
         for slave in brokers.extract_if(.., |broker| !broker.is_master()) {
@@ -399,14 +399,14 @@ impl Cluster {
     }
 
     /// Returns one replica per broker name: the master, or else the slave with the smallest id.
-    pub(crate) fn leaders(&self) -> Outcome<Vec<Broker>> {
+    pub fn leaders(&self) -> Outcome<Vec<Broker>> {
         let mut brokers = self.brokers()?;
         brokers.dedup_by(|later, first| later.name == first.name);
         Ok(brokers)
     }
 
     /// Returns the name of the only cluster.
-    pub(crate) fn only_cluster(&self) -> Outcome<String> {
+    pub fn only_cluster(&self) -> Outcome<String> {
         let mut names = BTreeSet::from_iter(self.brokers()?.into_iter().map(|broker| broker.cluster));
         match names.len() {
             0 | 1 => Ok(names.pop_first().ok_or("no broker is registered")?),
@@ -424,12 +424,12 @@ impl Cluster {
         number(&self.ok(&broker.address, code, &ext, b"")?, "offset")
     }
 
-    pub(crate) fn route(&self, topic: &str) -> Outcome<TopicRouteData> {
+    pub fn route(&self, topic: &str) -> Outcome<TopicRouteData> {
         self.ask_route(topic, &no_aliases(vec![("topic", topic.into())]))
     }
 
     /// The route as remoting clients get it.
-    pub(crate) fn route_with_aliases(&self, topic: &str) -> Outcome<TopicRouteData> {
+    pub fn route_with_aliases(&self, topic: &str) -> Outcome<TopicRouteData> {
         self.ask_route(topic, &[("topic", topic.into())])
     }
 
@@ -446,7 +446,7 @@ impl Cluster {
     ///
     /// `via` restricts the result to one cluster. For a light queue, which has no route of its own, `via` names the
     /// parent topic instead.
-    pub(crate) fn holders(&self, topic: &str, via: Option<&str>) -> Outcome<Vec<(Broker, i32)>> {
+    pub fn holders(&self, topic: &str, via: Option<&str>) -> Outcome<Vec<(Broker, i32)>> {
         let parent = if uringmq_proto::names::is_light_queue(topic) { via } else { None };
         let route = self.route(parent.unwrap_or(topic))?;
         let queues = |broker: &Broker| match parent {
@@ -477,11 +477,11 @@ fn with_port(address: &str) -> String {
     }
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(answer: &OwnedCommand) -> Outcome<T> {
+pub fn parse<T: DeserializeOwned>(answer: &OwnedCommand) -> Outcome<T> {
     fastjson::from_slice(&answer.body).map_err(|error| format!("a response cannot be read: {error}").into())
 }
 
-pub(crate) fn number(answer: &OwnedCommand, field: &str) -> Outcome<i64> {
+pub fn number(answer: &OwnedCommand, field: &str) -> Outcome<i64> {
     answer
         .get(field)
         .and_then(|text| text.parse().ok())

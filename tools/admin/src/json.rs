@@ -3,7 +3,7 @@ use serde::Serialize;
 use std::fmt::Write;
 
 /// Returns `value` as one line. JSON allows U+007F to U+009F unescaped, but terminals obey them as commands.
-pub(crate) fn line(value: &impl Serialize) -> String {
+pub fn line(value: &impl Serialize) -> String {
     let json = serde_json::to_string(value).expect("the keys of a result are strings");
     // These are the first bytes of all such characters.
     if !json.as_bytes().contains(&0x7f) && !json.as_bytes().contains(&0xc2) {

@@ -1,12 +1,8 @@
-//! Operator commands: `uringmq admin`, which talks to a running cluster, and `uringmq store`, which works on a store
-//! that no broker has open. The web console shows the same views as `uringmq admin`.
+//! What the operator's tools do: `cluster` talks to a running cluster, for `uringmq admin` (`uringmq_cli`) and the web
+//! console. `store` is `uringmq store`, which works on a store that no broker has open.
 pub mod calls;
-pub mod cli;
 pub mod cluster;
-mod json;
+pub mod json;
 mod line;
-mod secure;
 pub mod store;
-mod time;
-
-pub use time::show as local_time;
+pub mod time;

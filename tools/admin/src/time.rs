@@ -1,12 +1,12 @@
 //! Parses and formats times for operators, in the local time zone.
 mod zone;
 
-pub(crate) use zone::Zone;
+pub use zone::Zone;
 
 use chrono::{DateTime, Datelike, FixedOffset, Local, NaiveDateTime, TimeZone};
 use uringmq_config::typed::{InputError, Unit};
 
-pub(crate) fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     Local::now().timestamp_millis()
 }
 
@@ -17,14 +17,14 @@ pub fn show(ms: i64) -> String {
 }
 
 /// Formats a time so that its reader can notice a mistake: with the time zone, and the distance from now.
-pub(crate) fn describe(ms: i64) -> String {
+pub fn describe(ms: i64) -> String {
     let Some(time) = Local.timestamp_millis_opt(ms).single() else { return format!("{ms} ms after 1970") };
     let age_ms = now_ms() - ms;
     let direction = if age_ms < 0 { "from now" } else { "ago" };
     format!("{} ({} {direction})", time.format("%Y-%m-%d %H:%M:%S %:z"), show_span(age_ms.abs()))
 }
 
-pub(crate) fn show_span(ms: i64) -> String {
+pub fn show_span(ms: i64) -> String {
     match ms / 1000 {
         0 => format!("{ms} ms"),
         seconds @ ..120 => format!("{seconds} s"),
@@ -34,14 +34,14 @@ pub(crate) fn show_span(ms: i64) -> String {
     }
 }
 
-pub(crate) const FORMS: &str = "now; a time ago, as 90m or 2d; a local time, as 2026-01-31, '2026-01-31 08:00:00' or \
+pub const FORMS: &str = "now; a time ago, as 90m or 2d; a local time, as 2026-01-31, '2026-01-31 08:00:00' or \
                                 20260131080000; RFC 3339; or seconds or ms since 1970";
 
 const LOCAL_FORMS: [&str; 3] = ["%Y-%m-%d %H:%M:%S:%3f", "%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"];
 
 /// Why text is not a time, and what would be accepted.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub(crate) enum TimeError {
+pub enum TimeError {
     #[error("expected {FORMS}")]
     Malformed,
     #[error(
@@ -61,7 +61,7 @@ pub(crate) enum TimeError {
 }
 
 /// Parses one of [`FORMS`] into ms since the epoch, in this host's time zone.
-pub(crate) fn parse(text: &str) -> Result<i64, TimeError> {
+pub fn parse(text: &str) -> Result<i64, TimeError> {
     parse_in(text, &Zone::Host)
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn parse_in(text: &str, zone: &Zone) -> Result<i64, TimeError> {
 }
 
 /// Reads a number that [`parse`] refuses for lack of a unit as ms since 1970. Scripts bound a search that way.
-pub(crate) fn of_small_number(text: &str) -> Option<i64> {
+pub fn of_small_number(text: &str) -> Option<i64> {
     let Err(TimeError::NoUnit(_)) = parse(text) else { return None };
     text.trim().parse::<u32>().ok().map(i64::from)
 }

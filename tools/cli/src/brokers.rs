@@ -1,21 +1,21 @@
 //! Subcommands for brokers and NameServers.
-use super::copy::{self, CopyArgs};
-use super::drain::{self, DrainArgs};
-use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, boolean, seconds};
-use super::output::Output;
-use super::targets::{ByAddress, Changed, Targets, change_each, name_servers, query_each, replicas_of};
-use crate::cluster::rows::{self, BrokerRow};
-use crate::cluster::{Broker, Cluster, agreement, number};
+use crate::copy::{self, CopyArgs};
+use crate::drain::{self, DrainArgs};
+use crate::error::{Error, Result};
+use crate::flags::{OptionalFlag, Parsed, boolean, seconds};
+use crate::output::Output;
+use crate::targets::{ByAddress, Changed, Targets, change_each, name_servers, query_each, replicas_of};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use uringmq_admin::cluster::rows::{self, BrokerRow};
+use uringmq_admin::cluster::{Broker, Cluster, agreement, number};
 use uringmq_proto::body::stats::HaRuntimeInfo;
 use uringmq_proto::codes::request;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// List the brokers with their load
     ClusterList(ClusterListArgs),
     /// Show a broker's runtime info
@@ -78,7 +78,7 @@ impl Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct BrokerGroup {
+pub(crate) struct BrokerGroup {
     /// The broker group's name
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: String,
@@ -99,7 +99,7 @@ fn forget(cluster: &Cluster, name: &str) -> Result<Vec<Changed>> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ClusterListArgs {
+pub(crate) struct ClusterListArgs {
     /// Only this cluster
     #[arg(id = "clusterName", short = 'c', long)]
     cluster_name: Option<String>,
@@ -165,7 +165,7 @@ fn daily_totals(cluster: &Cluster, args: &ClusterListArgs) -> Result<Vec<DailyTo
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct GetBrokerConfigArgs {
+pub(crate) struct GetBrokerConfigArgs {
     #[command(flatten)]
     targets: Targets,
     /// Also show where each value comes from, as KEY.source
@@ -185,7 +185,7 @@ fn config(
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct Setting {
+pub(crate) struct Setting {
     /// The key
     #[arg(short = 'k', long)]
     key: String,
@@ -196,7 +196,7 @@ pub(super) struct Setting {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct UpdateBrokerConfigArgs {
+pub(crate) struct UpdateBrokerConfigArgs {
     #[command(flatten)]
     targets: Targets,
     #[command(flatten)]
@@ -263,7 +263,7 @@ fn write_perm(
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct HaStatusArgs {
+pub(crate) struct HaStatusArgs {
     #[command(flatten)]
     targets: Targets,
     /// Repeat at this interval, in seconds or as 5m

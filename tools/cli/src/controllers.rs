@@ -1,14 +1,14 @@
 //! Subcommands that manage the controller group's membership and the broker replicas registered with it.
-use super::error::{Error, InvalidValue, Result};
-use super::flags::{OptionalFlag, Parsed, seconds, within};
-use super::output::Output;
-use super::targets::replicas_of;
-use crate::cluster::replicas::{ReplicaRow, replica_rows};
-use crate::cluster::{Cluster, Fields, number, parse};
+use crate::error::{Error, InvalidValue, Result};
+use crate::flags::{OptionalFlag, Parsed, seconds, within};
+use crate::output::Output;
+use crate::targets::replicas_of;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+use uringmq_admin::cluster::replicas::{ReplicaRow, replica_rows};
+use uringmq_admin::cluster::{Cluster, Fields, number, parse};
 use uringmq_config::typed;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember};
 use uringmq_proto::codes::{request, response};
@@ -23,7 +23,7 @@ const CHANGE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Show the controllers and their leader
     GetControllerMetaData(Controller),
     /// Show which controllers are voters, are reachable and have the Raft log
@@ -61,7 +61,7 @@ impl Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct Controller {
+pub(crate) struct Controller {
     /// A controller, as HOST:PORT
     #[arg(id = "controllerAddress", short = 'a', long)]
     controller_address: String,
@@ -133,7 +133,7 @@ fn members(cluster: &Cluster, controller: &Controller) -> Result<Vec<ControllerM
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct NewController {
+pub(crate) struct NewController {
     /// The new controller, as n3-HOST:PORT; it must be running
     #[arg(short = 'p', long)]
     peer: String,
@@ -147,7 +147,7 @@ pub(super) struct NewController {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct AddControllerArgs {
+pub(crate) struct AddControllerArgs {
     #[command(flatten)]
     controller: Controller,
     #[command(flatten)]
@@ -156,7 +156,7 @@ pub(super) struct AddControllerArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ReplaceControllerArgs {
+pub(crate) struct ReplaceControllerArgs {
     #[command(flatten)]
     old: RemoveControllerArgs,
     #[command(flatten)]
@@ -165,7 +165,7 @@ pub(super) struct ReplaceControllerArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct RemoveControllerArgs {
+pub(crate) struct RemoveControllerArgs {
     #[command(flatten)]
     controller: Controller,
     /// The controller to remove, such as n0
@@ -197,7 +197,7 @@ fn change<'a>(
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct GetSyncStateSetArgs {
+pub(crate) struct GetSyncStateSetArgs {
     #[command(flatten)]
     controller: Controller,
     /// The brokers of this cluster
@@ -223,7 +223,7 @@ fn sync_state(cluster: &Cluster, args: &GetSyncStateSetArgs) -> Result<Vec<Repli
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ElectMasterArgs {
+pub(crate) struct ElectMasterArgs {
     #[command(flatten)]
     controller: Controller,
     /// The replica's broker id, as assigned by the controller
@@ -251,7 +251,7 @@ fn elect(cluster: &Cluster, args: &ElectMasterArgs) -> Result<Election> {
         broker_name: &args.broker_name,
         broker_id: args.broker_id.get()?,
         designate_elect: true,
-        invoke_ms: Some(crate::time::now_ms()),
+        invoke_ms: Some(uringmq_admin::time::now_ms()),
     };
     let response =
         args.controller.call_leader(cluster, request::CONTROLLER_ELECT_MASTER, &header.ext(), b"", Duration::ZERO)?;
@@ -264,7 +264,7 @@ fn elect(cluster: &Cluster, args: &ElectMasterArgs) -> Result<Election> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct CleanBrokerMetadataArgs {
+pub(crate) struct CleanBrokerMetadataArgs {
     #[command(flatten)]
     controller: Controller,
     /// The replicas' broker ids, separated by ; [default: all]
@@ -295,7 +295,7 @@ fn clean<'a>(cluster: &Cluster, args: &'a CleanBrokerMetadataArgs) -> Result<Cle
         broker_name: &args.broker_name,
         broker_controller_ids_to_clean: joined.as_deref(),
         clean_living_broker: args.clean_living_broker,
-        invoke_ms: Some(crate::time::now_ms()),
+        invoke_ms: Some(uringmq_admin::time::now_ms()),
     };
     if let Some(ids) = ids {
         check_removal(cluster, args, ids)?;

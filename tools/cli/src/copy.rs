@@ -1,16 +1,16 @@
 //! `copyMetadata`: gives a broker group the users, policies, consumer groups and topics of another.
-use super::error::{Error, Result};
-use super::flags::{Parsed, list};
-use super::output::Output;
-use super::targets::master_named;
-use crate::cluster::holdings::copy::Options;
-use crate::cluster::holdings::table::Holdings;
-use crate::cluster::{Cluster, Failure};
+use crate::error::{Error, Result};
+use crate::flags::{Parsed, list};
+use crate::output::Output;
+use crate::targets::master_named;
 use clap::Args;
+use uringmq_admin::cluster::holdings::copy::Options;
+use uringmq_admin::cluster::holdings::table::Holdings;
+use uringmq_admin::cluster::{Cluster, Failure};
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct CopyArgs {
+pub(crate) struct CopyArgs {
     /// The name of the broker group to copy from
     #[arg(long)]
     from: String,
@@ -40,7 +40,7 @@ pub(super) struct CopyArgs {
     dry_run: bool,
 }
 
-pub(super) fn run(cluster: &Cluster, args: &CopyArgs, out: &Output<'_>) -> Result<()> {
+pub(crate) fn run(cluster: &Cluster, args: &CopyArgs, out: &Output<'_>) -> Result<()> {
     let CopyArgs { ref from, ref to, ref topics, all_topics, with_state, move_keys, overwrite, recreate, dry_run } =
         *args;
     if from == to {

@@ -1,31 +1,31 @@
 //! `dlq`: lists, exports and redrives a group's dead letters.
-use super::error::{Error, Result};
-use super::find::{FilterArgs, PageArgs};
-use super::flags::{OptionalFlag, Parsed, within};
-use super::interrupt::Interrupt;
-use super::output::Output;
-use super::render::visible;
-use super::{progress, transfer};
-use crate::cluster::Cluster;
-use crate::cluster::dead_letters::Marks;
-use crate::cluster::filter::Filter;
-use crate::cluster::messages::Message;
-use crate::cluster::redrive::{Plan, Redrive};
-use crate::cluster::scan::Order;
+use crate::error::{Error, Result};
+use crate::find::{FilterArgs, PageArgs};
+use crate::flags::{OptionalFlag, Parsed, within};
+use crate::interrupt::Interrupt;
+use crate::output::Output;
+use crate::render::visible;
+use crate::{progress, transfer};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Once;
+use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::dead_letters::Marks;
+use uringmq_admin::cluster::filter::Filter;
+use uringmq_admin::cluster::messages::Message;
+use uringmq_admin::cluster::redrive::{Plan, Redrive};
+use uringmq_admin::cluster::scan::Order;
 
 #[derive(Subcommand)]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// List, export or redrive a group's dead letters
     #[command(subcommand)]
     Dlq(Action),
 }
 
 #[derive(Subcommand)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// List dead letters, the newest first, and whether each was redriven
     List(ListArgs),
     /// Write dead letters as JSON lines, in the format of export
@@ -55,7 +55,7 @@ impl Selection {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     selection: Selection,
     /// Leave out the dead letters that were redriven
@@ -67,7 +67,7 @@ pub(super) struct ListArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ExportArgs {
+pub(crate) struct ExportArgs {
     #[command(flatten)]
     selection: Selection,
     /// Leave out the dead letters that were redriven
@@ -80,7 +80,7 @@ pub(super) struct ExportArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct RedriveArgs {
+pub(crate) struct RedriveArgs {
     #[command(flatten)]
     selection: Selection,
     /// The maximum number of messages per second
@@ -132,13 +132,13 @@ fn redrive(cluster: &Cluster, args: &RedriveArgs, out: &Output<'_>) -> Result<()
         rate: args.rate.get()?,
     };
     let notice = Once::new();
-    let mut redrive = Redrive::open(cluster, &args.selection.group, &filter, plan, None, |rival| {
+    let mut redrive = Redrive::open(cluster, &args.selection.group, &filter, plan, None, &|rival| {
         notice.call_once(|| eprintln!("{}; waiting for it to end", visible(rival)));
         true
     })?;
     let bar = progress::bar("redriving", redrive.scan.left());
     let interrupt = Interrupt::catch();
-    redrive.run(|redrive| {
+    redrive.run(&|redrive| {
         bar.set_position(redrive.scan.scanned);
         !interrupt.is_requested()
     })?;

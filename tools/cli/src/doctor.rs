@@ -1,22 +1,22 @@
 //! `doctor`: prints the checks of a cluster or of this machine.
-use super::error::{Error, Result};
-use super::output::{self, Output};
-use super::render::visible;
-use crate::cluster::Cluster;
-use crate::cluster::health::{self, Check, State};
+use crate::error::{Error, Result};
+use crate::output::{self, Output};
+use crate::render::visible;
 use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
+use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::health::{self, Check, State};
 use uringmq_monitor::host;
 
 #[derive(Subcommand)]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Check servers, replicas, disks, clocks, limits, consumers, access and differences between groups; the status is 1 if a check fails
     Doctor(DoctorArgs),
 }
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct DoctorArgs {
+pub(crate) struct DoctorArgs {
     /// Check this machine and this broker configuration file, instead of a running cluster
     #[arg(id = "configFile", short = 'c', long)]
     config_file: Option<String>,

@@ -2,16 +2,16 @@
 //!
 //! A *draining* group refuses new sends, but still delivers. The command counts the messages that are left, and then
 //! compares the group with the others (`holdings/retire.rs`). Each reason not to stop it yet is an [`Obstacle`].
-use super::error::{Error, Result};
-use super::output::Output;
-use super::targets::master_named;
-use crate::cluster::holdings::retire::{self, Obstacle};
-use crate::cluster::{Cluster, Failure, number};
+use crate::error::{Error, Result};
+use crate::output::Output;
+use crate::targets::master_named;
 use clap::Args;
 use serde::Serialize;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_admin::cluster::holdings::retire::{self, Obstacle};
+use uringmq_admin::cluster::{Cluster, Failure, number};
 use uringmq_monitor::report::{Group, Report, Scope};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
@@ -23,7 +23,7 @@ const ROWS_MAX: usize = 20;
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct DrainArgs {
+pub(crate) struct DrainArgs {
     /// The broker group's name
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: String,
@@ -71,7 +71,7 @@ struct Backlog {
     messages: u64,
 }
 
-pub(super) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Result<()> {
+pub(crate) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Result<()> {
     cluster.warn_if_broker_has_keys(&args.broker_name);
     out.print_warnings();
     let draining = if args.status { None } else { Some(!args.undo) };

@@ -1,14 +1,14 @@
 //! The errors of `uringmq admin`, with the texts that operators see.
-use crate::cluster::Failure;
 use crate::secure::SecureError;
 use std::io;
 use std::path::PathBuf;
 use thiserror::Error;
+use uringmq_admin::cluster::Failure;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_security::signature::CredentialsError;
 use uringmq_security::tls::TlsError;
 
-pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A flag's value has the wrong form or is out of range.
 #[derive(Clone, Debug, Error)]

@@ -1,18 +1,18 @@
 //! `find` and `messageState`, and the flags that select messages.
-use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, charset, tags, time_ms, within};
-use super::output::{self, Output};
-use super::render::visible;
-use crate::cluster::Cluster;
-use crate::cluster::filter::{self, Filter};
-use crate::cluster::messages::Message;
-use crate::cluster::scan::{Budget, Order, Scan};
-use crate::time;
+use crate::error::{Error, Result};
+use crate::flags::{OptionalFlag, Parsed, charset, tags, time_ms, within};
+use crate::output::{self, Output};
+use crate::render::visible;
 use clap::{Args, Subcommand, ValueEnum};
 use encoding_rs::{Encoding, UTF_8};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::time::Duration;
+use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::filter::{self, Filter};
+use uringmq_admin::cluster::messages::Message;
+use uringmq_admin::cluster::scan::{Budget, Order, Scan};
+use uringmq_admin::time;
 
 const POLL: Duration = Duration::from_millis(200);
 const INDENTS_MAX: usize = 40;
@@ -20,7 +20,7 @@ const PREVIEW_CHARS: usize = 48;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Search a topic by body, tag, key or SQL92, page by page or live
     Find(Box<FindArgs>),
     /// Show a message's state in each group, such as waiting, committed, retrying or dead
@@ -44,7 +44,7 @@ impl Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct MessageArgs {
+pub(crate) struct MessageArgs {
     /// The topic that the message was sent to
     #[arg(short = 't', long)]
     pub topic: String,
@@ -60,7 +60,7 @@ fn find_message(cluster: &Cluster, topic: &str, id: &str) -> Result<Message> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct FilterArgs {
+pub(crate) struct FilterArgs {
     #[arg(long, value_parser = time_ms(), help = format!("Stored at or after this time: {}", time::FORMS))]
     from: Option<Parsed<i64>>,
     /// Stored at or before this time
@@ -84,7 +84,7 @@ pub(super) struct FilterArgs {
 }
 
 /// Explains why a key with a space matches no key. It is not refused, because `-k` also matches a message's id.
-pub(super) fn hint_for_key(key: &str) -> Option<String> {
+pub(crate) fn hint_for_key(key: &str) -> Option<String> {
     if !key.contains(' ') {
         return None;
     }
@@ -116,7 +116,7 @@ impl FilterArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct PageArgs {
+pub(crate) struct PageArgs {
     /// The maximum number of messages to show [default: 20]
     #[arg(short = 'l', long, value_parser = within(1..=100_000usize))]
     limit: Option<Parsed<usize>>,
@@ -203,7 +203,7 @@ fn hex_dump(bytes: &[u8]) -> String {
 }
 
 /// Says whether a dead letter was redriven; `None` for other messages.
-pub(super) type IsRedriven<'a> = &'a dyn Fn(&Message) -> Option<bool>;
+pub(crate) type IsRedriven<'a> = &'a dyn Fn(&Message) -> Option<bool>;
 
 fn to_json(message: &Message, filter: &Filter, is_redriven: IsRedriven<'_>) -> Value {
     let mut view = json!(message.view_in(filter.charset, usize::MAX));
@@ -295,7 +295,7 @@ impl PageArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct FindArgs {
+pub(crate) struct FindArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -344,7 +344,7 @@ fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
     while left > 0 {
         let budget = Budget { matches: left.min(100), scanned: 1000, deadline: None };
         let before = scan.scanned;
-        let found = scan.page(&budget, |message| filter.matches(message))?;
+        let found = scan.page(&budget, &|message| filter.matches(message))?;
         if !found.is_empty() {
             args.page.show(out, &found, &filter, &|_| None)?;
         }

@@ -1,7 +1,5 @@
 //! Parsers for the values of flags.
-use super::error::{Error, InvalidValue, Result};
-use crate::cluster::filter;
-use crate::time;
+use crate::error::{Error, InvalidValue, Result};
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, Command};
 use encoding_rs::Encoding;
@@ -10,12 +8,14 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::Arc;
+use uringmq_admin::cluster::filter;
+use uringmq_admin::time;
 use uringmq_config::typed::{self, Unit};
 use uringmq_proto::names;
 
 /// Applies the conventions of all subcommands: help names a value by its flag's id, and a single value may begin
 /// with a hyphen, as in `--attributes -a`.
-pub(super) fn with_conventions(arg: Arg) -> Arg {
+pub(crate) fn with_conventions(arg: Arg) -> Arg {
     let is_single = matches!(arg.get_action(), ArgAction::Set) && !arg.is_positional();
     arg.value_name(None).allow_hyphen_values(is_single)
 }
@@ -23,7 +23,7 @@ pub(super) fn with_conventions(arg: Arg) -> Arg {
 /// A parsed value, or the reason why it is invalid. The subcommand reports that reason instead of clap, so that it has
 /// the form of the other errors: `uringmq admin NAME: ...`.
 #[derive(Clone)]
-pub(super) struct Parsed<T>(Result<T, Box<InvalidValue>>);
+pub(crate) struct Parsed<T>(Result<T, Box<InvalidValue>>);
 
 impl<T: Clone> Parsed<T> {
     pub(crate) fn get(&self) -> Result<T> {
@@ -32,7 +32,7 @@ impl<T: Clone> Parsed<T> {
 }
 
 /// Access to the value of an optional flag.
-pub(super) trait OptionalFlag<T> {
+pub(crate) trait OptionalFlag<T> {
     fn get(&self) -> Result<Option<T>>;
 
     fn get_or(&self, default: T) -> Result<T> {
@@ -50,7 +50,7 @@ type ParseFn<T> = dyn Fn(&str) -> Result<T, String> + Send + Sync;
 
 /// The `value_parser` of a [`Parsed`] field.
 #[derive(Clone)]
-pub(super) struct Parser<T> {
+pub(crate) struct Parser<T> {
     parse: Arc<ParseFn<T>>,
 }
 
@@ -78,52 +78,52 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Parser<T> {
     }
 }
 
-pub(super) fn within<T: Display + FromStr + PartialOrd + Send + Sync + 'static>(range: RangeInclusive<T>) -> Parser<T> {
+pub(crate) fn within<T: Display + FromStr + PartialOrd + Send + Sync + 'static>(range: RangeInclusive<T>) -> Parser<T> {
     let expected = format!("a number from {} to {}", range.start(), range.end());
     Parser::new(expected, move |text| text.trim().parse().ok().filter(|number| range.contains(number)))
 }
 
 /// Parses a duration into seconds, which is also the unit of a bare number.
-pub(super) fn seconds<T>(range: RangeInclusive<T>) -> Parser<T>
+pub(crate) fn seconds<T>(range: RangeInclusive<T>) -> Parser<T>
 where
     T: Clone + Display + PartialOrd + TryFrom<i128> + Send + Sync + 'static,
 {
     Parser::explaining(Unit::SECONDS.within(range))
 }
 
-pub(super) fn list() -> Parser<Vec<String>> {
+pub(crate) fn list() -> Parser<Vec<String>> {
     Parser::explaining(|text| typed::list(text).map(|items| items.into_iter().map(str::to_owned).collect()))
 }
 
 /// Refuses a list in place of one name, because brokers confirm the deletion of any name that they do not know.
-pub(super) fn check_single(name: &str) -> Result<()> {
+pub(crate) fn check_single(name: &str) -> Result<()> {
     if typed::items(name).count() > 1 && !names::is_light_queue(name) {
         return Err(Error::Usage("this takes one name, not a list; run it once for each"));
     }
     Ok(())
 }
 
-pub(super) fn boolean() -> Parser<bool> {
+pub(crate) fn boolean() -> Parser<bool> {
     Parser::new("true or false", |text| text.trim().to_ascii_lowercase().parse().ok())
 }
 
 /// Parses a time into milliseconds since the epoch.
-pub(super) fn time_ms() -> Parser<i64> {
+pub(crate) fn time_ms() -> Parser<i64> {
     Parser::explaining(parse_bound)
 }
 
 /// Parses the time at which reading starts or ends.
-pub(super) fn parse_bound(text: &str) -> Result<i64, time::TimeError> {
+pub(crate) fn parse_bound(text: &str) -> Result<i64, time::TimeError> {
     let Some(ms) = time::of_small_number(text) else { return time::parse(text) };
     eprintln!("warning: {0} has no unit, and means {1}; write {0}s for a time ago", text.trim(), time::describe(ms));
     Ok(ms)
 }
 
-pub(super) fn tags() -> Parser<String> {
+pub(crate) fn tags() -> Parser<String> {
     Parser::explaining(|text| filter::tags(text).map_err(|failure| failure.text))
 }
 
-pub(super) fn charset() -> Parser<&'static Encoding> {
+pub(crate) fn charset() -> Parser<&'static Encoding> {
     Parser::new(filter::CHARSETS, filter::charset)
 }
 

@@ -1,17 +1,17 @@
 //! Subcommands for groups, their progress and their clients.
-use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
-use super::output::{Output, warn_unless};
-use super::targets::{Changed, Targets, brokers_with, change_each, replicas_of};
-use crate::cluster::deletion::topics_of_group;
-use crate::cluster::rows::{self, GroupRow};
-use crate::cluster::settings::{Edit, set};
-use crate::cluster::{Cluster, Outcome, none_if_code};
+use crate::error::{Error, Result};
+use crate::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
+use crate::output::{Output, warn_unless};
+use crate::targets::{Changed, Targets, brokers_with, change_each, replicas_of};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_admin::cluster::deletion::topics_of_group;
+use uringmq_admin::cluster::rows::{self, GroupRow};
+use uringmq_admin::cluster::settings::{Edit, set};
+use uringmq_admin::cluster::{Cluster, Outcome, none_if_code};
 use uringmq_config::typed::Unit;
 use uringmq_proto::body::group::{GroupForbiddenBody, SubscriptionGroupConfig};
 use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel};
@@ -25,7 +25,7 @@ use uringmq_proto::names::is_light_queue;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Create a consumer group, or change the given settings of one
     UpdateSubGroup(UpdateSubGroupArgs),
     /// Delete a consumer group; without -b also its retry and dead-letter topics
@@ -67,7 +67,7 @@ impl Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct AllowReadingArgs {
+pub(crate) struct AllowReadingArgs {
     /// The consumer group
     #[arg(id = "groupName", short = 'g', long)]
     group_name: String,
@@ -95,7 +95,7 @@ fn allow_reading(cluster: &Cluster, args: &AllowReadingArgs) -> Result<Vec<Chang
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct UpdateSubGroupArgs {
+pub(crate) struct UpdateSubGroupArgs {
     /// The consumer group
     #[arg(id = "groupName", short = 'g', long)]
     group_name: String,
@@ -180,7 +180,7 @@ fn update(cluster: &Cluster, args: &UpdateSubGroupArgs) -> Result<Vec<Changed>> 
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct DeleteSubGroupArgs {
+pub(crate) struct DeleteSubGroupArgs {
     /// The consumer group
     #[arg(id = "groupName", short = 'g', long)]
     group_name: String,
@@ -220,7 +220,7 @@ fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs, out: &Output<'_>) -> Res
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct GetConsumerConfigArgs {
+pub(crate) struct GetConsumerConfigArgs {
     /// The consumer group
     #[arg(id = "groupName", short = 'g', long)]
     group_name: String,
@@ -244,7 +244,7 @@ fn config(cluster: &Cluster, group: &str) -> Result<Vec<GroupConfig>> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ConsumerProgressArgs {
+pub(crate) struct ConsumerProgressArgs {
     /// The consumer group
     #[arg(id = "groupName", short = 'g', long)]
     group_name: Option<String>,
@@ -319,7 +319,7 @@ fn group_progress(cluster: &Cluster, group: &str, args: &ConsumerProgressArgs) -
         Some(topic) => brokers_with(cluster, topic, via)?,
         None => cluster.leaders()?.into_iter().filter(|broker| via.is_none_or(|name| name == broker.cluster)).collect(),
     };
-    let mut ext = crate::cluster::no_aliases(vec![("consumerGroup", group.into())]);
+    let mut ext = uringmq_admin::cluster::no_aliases(vec![("consumerGroup", group.into())]);
     ext.extend(topic.map(|topic| ("topic", topic.into())));
     let (mut queues, mut out_rate) = (Vec::new(), 0.0);
     for broker in brokers {
@@ -347,7 +347,7 @@ fn group_progress(cluster: &Cluster, group: &str, args: &ConsumerProgressArgs) -
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct BrokerConsumeStatsArgs {
+pub(crate) struct BrokerConsumeStatsArgs {
     /// The broker, as HOST:PORT
     #[arg(id = "brokerAddr", short = 'b', long)]
     broker_addr: String,
@@ -382,7 +382,7 @@ fn broker_progress(cluster: &Cluster, args: &BrokerConsumeStatsArgs) -> Result<B
 
 /// Returns the address of the first broker to which the group has consumers connected, and their connection details.
 /// Returns `None` if the group is offline.
-pub(super) fn online(
+pub(crate) fn online(
     cluster: &Cluster,
     group: &str,
     broker: Option<&str>,
@@ -401,7 +401,7 @@ pub(super) fn online(
 }
 
 /// Like [`online`], but fails if the group is offline.
-pub(super) fn members(cluster: &Cluster, group: &str, broker: Option<&str>) -> Result<(String, ConsumerConnection)> {
+pub(crate) fn members(cluster: &Cluster, group: &str, broker: Option<&str>) -> Result<(String, ConsumerConnection)> {
     online(cluster, group, broker)?.ok_or_else(|| Error::GroupOffline(group.to_owned()))
 }
 
@@ -421,7 +421,7 @@ impl From<Connection> for ClientRow {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ConsumerConnectionArgs {
+pub(crate) struct ConsumerConnectionArgs {
     /// The consumer group
     #[arg(id = "consumerGroup", short = 'g', long)]
     consumer_group: String,
@@ -466,7 +466,7 @@ fn consumers(cluster: &Cluster, args: &ConsumerConnectionArgs) -> Result<Consume
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ConsumerStatusArgs {
+pub(crate) struct ConsumerStatusArgs {
     #[command(flatten)]
     group: ConsumerConnectionArgs,
     /// Only this member
@@ -507,7 +507,7 @@ fn status(cluster: &Cluster, args: &ConsumerStatusArgs) -> Result<Vec<ClientStat
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ProducerConnectionArgs {
+pub(crate) struct ProducerConnectionArgs {
     /// The producer group
     #[arg(id = "producerGroup", short = 'g', long)]
     producer_group: String,

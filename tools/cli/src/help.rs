@@ -2,11 +2,11 @@
 use clap::Command;
 
 /// A section's title, and the functions that add its subcommands.
-pub(super) type Section<'a> = (&'a str, &'a [fn(Command) -> Command]);
+pub(crate) type Section<'a> = (&'a str, &'a [fn(Command) -> Command]);
 
 const TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Common options:\n{options}";
 
-pub(super) fn in_sections(command: Command, sections: &[Section<'_>]) -> Command {
+pub(crate) fn in_sections(command: Command, sections: &[Section<'_>]) -> Command {
     let width = command.get_subcommands().map(|sub| sub.get_name().len()).max().unwrap_or(0);
     let section = |(title, families): &Section<'_>| {
         let members = families.iter().fold(Command::default(), |members, add| add(members));

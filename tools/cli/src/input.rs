@@ -1,12 +1,12 @@
 //! Splits the input of `produce` and `import` into lines.
-use super::error::{Error, Result};
+use crate::error::{Error, Result};
 use encoding_rs::{Encoding, UTF_8};
 use std::io::{BufRead, BufReader, Read, stdin};
 use uringmq_base::text_file::{self, BYTE_ORDER_MARK, NOT_ALL_UTF16, NOT_TEXT};
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 
 /// Reads all of standard input as one body. The input may be binary, so it is never decoded.
-pub(super) fn whole() -> Result<Vec<u8>> {
+pub(crate) fn whole() -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match stdin().lock().take(LARGE_FRAME_BYTES_MAX as u64).read_to_end(&mut bytes).map_err(Error::Input)? {
         0 => return Err(Error::InputEmpty),
@@ -21,12 +21,12 @@ pub(super) fn whole() -> Result<Vec<u8>> {
 
 /// Calls `each` with every non-empty line as soon as the line is complete. UTF-16 with a byte order mark is converted
 /// to UTF-8; other input is passed unchanged.
-pub(super) fn each_line(each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
+pub(crate) fn each_line(each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
     each_numbered_line(stdin().lock(), &mut |_, line| each(line))
 }
 
 /// As [`each_line`], for any input. Lines are numbered from 1, including the empty ones.
-pub(super) fn each_numbered_line(
+pub(crate) fn each_numbered_line(
     mut input: impl BufRead,
     each: &mut dyn FnMut(u64, &[u8]) -> Result<()>,
 ) -> Result<()> {

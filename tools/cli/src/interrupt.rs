@@ -11,7 +11,7 @@ extern "C" fn on_signal(_: libc::c_int) {
 }
 
 /// While this exists, a signal is only recorded, and ends a waiting read. Repeating the signal ends the process.
-pub(super) struct Interrupt([libc::sigaction; 3]);
+pub(crate) struct Interrupt([libc::sigaction; 3]);
 
 impl Interrupt {
     pub(crate) fn catch() -> Self {

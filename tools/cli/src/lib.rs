@@ -1,6 +1,8 @@
 //! `uringmq admin`: mqadmin's most used subcommands, with the same names and flags, and a few more. Each subcommand is
 //! a variant of its module's `Command` enum and returns a serializable result, which is printed as tables unless
 //! `--json` is given.
+//!
+//! A release build optimises this crate for size. Work that is done for each message belongs in `uringmq_admin`.
 mod brokers;
 mod controllers;
 mod copy;
@@ -24,6 +26,7 @@ mod profiles;
 mod progress;
 mod render;
 mod secrets;
+mod secure;
 mod streams;
 mod targets;
 mod tier;
@@ -33,13 +36,10 @@ mod transfer;
 mod users;
 mod waiting;
 
-pub use crate::cluster::health::Check;
-pub(crate) use doctor::CheckFile;
+use doctor::CheckFile;
 pub use nodes::node_host;
 pub use options::{ClusterOptions, Connection, NAMESRV_DEFAULT, Server};
 
-use crate::cluster::{Cluster, Failure};
-use crate::secure;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 pub use error::Error;
 use error::Result;
@@ -47,6 +47,7 @@ use flags::{OptionalFlag, Parsed, seconds};
 use output::Output;
 use std::ffi::OsString;
 use std::time::Duration;
+use uringmq_admin::cluster::{Cluster, Failure};
 
 /// The subcommands that can succeed while a broker group is unseen: they address one group or one message, or their
 /// result is about that absence. Any other subcommand does what it can, and then fails.

@@ -1,26 +1,26 @@
 //! mqadmin's subcommands for messages.
-use super::error::{Error, Result};
-use super::find::hint_for_key;
-use super::flags::{OptionalFlag, Parsed, Parser, boolean, charset, list, tags, time_ms, within};
-use super::groups;
-use super::output::{self, Output};
-use super::targets::brokers_with;
-use crate::cluster::messages::{COPIES_MAX, Index, Message, MessageView, Span};
-use crate::cluster::reader::{Reader, Start};
-use crate::cluster::sending::{SendResult, Sender, encode_properties};
-use crate::cluster::traces::TraceEvent;
-use crate::cluster::{Broker, Cluster};
-use crate::time;
+use crate::error::{Error, Result};
+use crate::find::hint_for_key;
+use crate::flags::{OptionalFlag, Parsed, Parser, boolean, charset, list, tags, time_ms, within};
+use crate::groups;
+use crate::output::{self, Output};
+use crate::targets::brokers_with;
 use clap::{Args, Subcommand};
 use encoding_rs::Encoding;
 use serde::Serialize;
+use uringmq_admin::cluster::messages::{COPIES_MAX, Index, Message, MessageView, Span};
+use uringmq_admin::cluster::reader::{Reader, Start};
+use uringmq_admin::cluster::sending::{SendResult, Sender, encode_properties};
+use uringmq_admin::cluster::traces::TraceEvent;
+use uringmq_admin::cluster::{Broker, Cluster};
+use uringmq_admin::time;
 use uringmq_proto::codes::request;
 use uringmq_proto::message::prop;
 use uringmq_proto::names::{TOOLS_CONSUMER, TRACE_TOPIC, is_light_queue};
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Show messages by their ids, separated by commas
     QueryMsgById(QueryMsgByIdArgs),
     /// Show a message by its producer's id
@@ -72,7 +72,7 @@ fn broker_named(cluster: &Cluster, topic: &str, via: Option<&str>, name: &str) -
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct Recipient {
+pub(crate) struct Recipient {
     /// Have a member of this group consume the message now
     #[arg(id = "consumerGroup", short = 'g', long)]
     consumer_group: Option<String>,
@@ -115,7 +115,7 @@ fn show_or_deliver(
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct QueryMsgByIdArgs {
+pub(crate) struct QueryMsgByIdArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -164,7 +164,7 @@ fn by_id(cluster: &Cluster, args: &QueryMsgByIdArgs) -> Result<Vec<QueryResult>>
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct QueryMsgByUniqueKeyArgs {
+pub(crate) struct QueryMsgByUniqueKeyArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -203,7 +203,7 @@ fn by_unique_key(cluster: &Cluster, args: &QueryMsgByUniqueKeyArgs) -> Result<Ve
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct QueryMsgByKeyArgs {
+pub(crate) struct QueryMsgByKeyArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -266,7 +266,7 @@ fn by_key(cluster: &Cluster, args: &QueryMsgByKeyArgs) -> Result<Vec<KeyMatch>> 
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct QueryMsgByOffsetArgs {
+pub(crate) struct QueryMsgByOffsetArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -302,7 +302,7 @@ fn by_offset(cluster: &Cluster, args: &QueryMsgByOffsetArgs) -> Result<MessageVi
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct QueryMsgTraceByIdArgs {
+pub(crate) struct QueryMsgTraceByIdArgs {
     /// The producer's id of the message
     #[arg(id = "msgId", short = 'i', long)]
     msg_id: String,
@@ -343,7 +343,7 @@ fn print_all(
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct PrintMsgArgs {
+pub(crate) struct PrintMsgArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -378,7 +378,7 @@ fn print(cluster: &Cluster, args: &PrintMsgArgs, out: &Output<'_>) -> Result<()>
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ConsumeMessageArgs {
+pub(crate) struct ConsumeMessageArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -430,7 +430,7 @@ fn consume(cluster: &Cluster, args: &ConsumeMessageArgs, out: &Output<'_>) -> Re
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct SendMessageArgs {
+pub(crate) struct SendMessageArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,

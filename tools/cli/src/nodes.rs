@@ -2,15 +2,15 @@
 //! is safe for the data. This command repeats the request, and checks what a controller cannot see: links and settings.
 mod readiness;
 
-use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, seconds};
-use super::output::Output;
-use crate::cluster::{Cluster, Failure, Outcome, parse};
+use crate::error::{Error, Result};
+use crate::flags::{OptionalFlag, Parsed, seconds};
+use crate::output::Output;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
+use uringmq_admin::cluster::{Cluster, Failure, Outcome, parse};
 use uringmq_config::settings::ConfigValue;
 use uringmq_proto::body::links::{CONTROLLER_PORT, NAMESRV_PORT};
 use uringmq_proto::body::nodes::{NodeChange, NodeChangeState, NodeMembers, Progress, endpoint, host_of};
@@ -29,7 +29,7 @@ const NOTE_EVERY: Duration = Duration::from_secs(3);
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
 #[expect(clippy::enum_variant_names, reason = "these are the names of the subcommands")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Add hosts to a group of nodes; start an empty node on each first
     AddNode(AddArgs),
     /// Add hosts to a group of nodes, and then remove lost or running ones
@@ -40,7 +40,7 @@ pub(super) enum Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct Common {
+pub(crate) struct Common {
     /// The group [default: the only group]
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: Option<String>,
@@ -57,7 +57,7 @@ pub(super) struct Common {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct AddArgs {
+pub(crate) struct AddArgs {
     /// The --address of each new node, separated by commas
     #[arg(id = "NEW_HOST", required = true, value_delimiter = ',', value_parser = node_host)]
     new: Vec<String>,
@@ -67,7 +67,7 @@ pub(super) struct AddArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct RemoveArgs {
+pub(crate) struct RemoveArgs {
     /// The --address of each node to remove, separated by commas
     #[arg(id = "OLD_HOST", required = true, value_delimiter = ',', value_parser = node_host)]
     old: Vec<String>,
@@ -77,7 +77,7 @@ pub(super) struct RemoveArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ReplaceArgs {
+pub(crate) struct ReplaceArgs {
     #[command(flatten)]
     removal: RemoveArgs,
     /// The --address of each new node, separated by commas

@@ -1,19 +1,19 @@
 //! Subcommands that change a group's offsets.
-use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, Parser, boolean, within};
-use super::output::Output;
-use super::targets::server_at;
-use crate::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Effect, OFFSET_BY_TIME, QueueReset, parse_target};
-use crate::cluster::{Broker, Cluster, Failure, none_if_code};
-use crate::time::{self, Zone};
+use crate::error::{Error, Result};
+use crate::flags::{OptionalFlag, Parsed, Parser, boolean, within};
+use crate::output::Output;
+use crate::targets::server_at;
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use uringmq_admin::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Effect, OFFSET_BY_TIME, QueueReset, parse_target};
+use uringmq_admin::cluster::{Broker, Cluster, Failure, none_if_code};
+use uringmq_admin::time::{self, Zone};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::{CloneGroupOffset, ResetConsumerOffset};
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Move a group's offsets to a time, or one of them to an offset
     ResetOffsetByTime(ResetOffsetByTimeArgs),
     /// Move a group's offsets to the end of a topic
@@ -41,7 +41,7 @@ struct NewOffset {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ResetOffsetByTimeArgs {
+pub(crate) struct ResetOffsetByTimeArgs {
     #[command(flatten)]
     common: ResetArgs,
     #[arg(short = 's', long, value_parser = Parser::explaining(|text| parse_target(text, &Zone::Host)), help = time::FORMS)]
@@ -105,7 +105,7 @@ fn apply(
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ResetArgs {
+pub(crate) struct ResetArgs {
     /// The consumer group
     #[arg(short = 'g', long)]
     group: String,
@@ -143,7 +143,7 @@ fn skip(cluster: &Cluster, args: &ResetArgs, out: &Output<'_>) -> Result<Vec<Que
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct CloneGroupOffsetArgs {
+pub(crate) struct CloneGroupOffsetArgs {
     /// From this group
     #[arg(id = "srcGroup", short = 's', long)]
     src_group: String,

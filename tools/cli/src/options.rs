@@ -1,12 +1,12 @@
 //! The options that say how to reach a cluster, and the client that they configure.
-use super::error::{Error, Result};
-use super::render::visible;
-use super::{passwords, profiles};
-use crate::cluster::{self, Cluster};
+use crate::error::{Error, Result};
+use crate::render::visible;
+use crate::{passwords, profiles};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use uringmq_admin::cluster::{self, Cluster};
 use uringmq_config::settings::ConfigValue;
 use uringmq_security::config::TlsMode;
 use uringmq_security::hosts::Hosts;
@@ -21,7 +21,7 @@ pub const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
 #[group(skip)]
 pub struct ClusterOptions {
     #[command(flatten)]
-    pub(super) connection: Connection,
+    pub(crate) connection: Connection,
     /// Use these saved options; see profile [default: $URINGMQ_PROFILE]
     #[arg(global = true, long, value_name = "NAME")]
     profile: Option<String>,

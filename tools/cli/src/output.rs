@@ -1,14 +1,14 @@
 //! Writes results to standard output and warnings to standard error.
-use super::error::{Error, Result};
-use super::render::{text, visible};
-use crate::cluster::Cluster;
-use crate::json;
+use crate::error::{Error, Result};
+use crate::render::{text, visible};
 use serde::Serialize;
 use std::cell::RefCell;
 use std::io::{ErrorKind, IsTerminal, Write, stdout};
 use std::time::Duration;
+use uringmq_admin::cluster::Cluster;
+use uringmq_admin::json;
 
-pub(super) struct Output<'a> {
+pub(crate) struct Output<'a> {
     /// The client whose problems are printed as warnings.
     pub cluster: &'a Cluster,
     pub is_json: bool,
@@ -63,7 +63,7 @@ impl Output<'_> {
     }
 }
 
-pub(super) fn write(bytes: &[u8]) -> Result<()> {
+pub(crate) fn write(bytes: &[u8]) -> Result<()> {
     let mut out = stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
         ErrorKind::BrokenPipe => Error::OutputClosed,
@@ -72,12 +72,12 @@ pub(super) fn write(bytes: &[u8]) -> Result<()> {
 }
 
 /// For output that is followed by more work or by a verdict, which a closed pipe must not turn into a success.
-pub(super) fn ignore_closed(printed: Result<()>) -> Result<()> {
+pub(crate) fn ignore_closed(printed: Result<()>) -> Result<()> {
     if matches!(printed, Err(Error::OutputClosed)) { Ok(()) } else { printed }
 }
 
 /// Prints a body. Control characters are escaped on a terminal; a pipe gets the raw bytes, followed by `end`.
-pub(super) fn write_body(body: &[u8], end: &[u8]) -> Result<()> {
+pub(crate) fn write_body(body: &[u8], end: &[u8]) -> Result<()> {
     if stdout().is_terminal() {
         return write(
             String::from_iter(String::from_utf8_lossy(body).lines().map(|line| visible(line) + "\n")).as_bytes(),
@@ -88,7 +88,7 @@ pub(super) fn write_body(body: &[u8], end: &[u8]) -> Result<()> {
 
 /// Turns a failed lookup before a deletion into a warning. The name may be mistyped, or an earlier attempt may have
 /// left parts on some servers.
-pub(super) fn warn_unless<T>(cluster: &Cluster, found: Result<T>) {
+pub(crate) fn warn_unless<T>(cluster: &Cluster, found: Result<T>) {
     if let Err(error) = found {
         cluster.warn(error.to_string());
     }

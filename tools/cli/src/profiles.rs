@@ -1,7 +1,7 @@
 //! Saved connection options. A profile names the files with credentials, but never holds a password.
-use super::error::{Error, Result};
-use super::options::Connection;
-use super::output::Output;
+use crate::error::{Error, Result};
+use crate::options::Connection;
+use crate::output::Output;
 use clap::Subcommand;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -9,19 +9,19 @@ use std::path::PathBuf;
 use uringmq_base::text_file;
 
 /// The profile that applies if neither a profile nor a NameServer is named.
-pub(super) const DEFAULT: &str = "default";
+pub(crate) const DEFAULT: &str = "default";
 
 type Profiles = BTreeMap<String, Connection>;
 
 #[derive(Subcommand)]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Save, list or delete connection options under a name
     #[command(subcommand)]
     Profile(Action),
 }
 
 #[derive(Subcommand)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// Save -n and the options for TLS and credentials that are given; the name "default" applies without --profile
     Save {
         /// The profile
@@ -46,7 +46,7 @@ fn path() -> Option<PathBuf> {
     Some(variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?.join("uringmq/profiles.json"))
 }
 
-pub(super) fn load() -> Result<Profiles> {
+pub(crate) fn load() -> Result<Profiles> {
     let Some(path) = path() else { return Ok(Profiles::new()) };
     let parse =
         |text: String| serde_json::from_str(&text).map_err(|error| io::Error::new(ErrorKind::InvalidData, error));

@@ -1,12 +1,12 @@
 //! Renders any serialized result as text. A list of objects becomes a table. An object becomes a list of names and
 //! values, followed by its lists. Fields whose names end in `Time` or `Ms` are shown as times or durations.
-use crate::time;
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::Value;
 use std::io::{IsTerminal, stdout};
+use uringmq_admin::time;
 
 /// Escapes control characters, so that text from users cannot control the terminal.
-pub(super) fn visible(text: &str) -> String {
+pub(crate) fn visible(text: &str) -> String {
     text.chars()
         .flat_map(|c| {
             c.is_control().then(|| c.escape_default()).into_iter().flatten().chain((!c.is_control()).then_some(c))
@@ -59,7 +59,7 @@ fn table(rows: &[Value]) -> String {
     table.trim_fmt() + "\n"
 }
 
-pub(super) fn text(value: &Value) -> String {
+pub(crate) fn text(value: &Value) -> String {
     // Objects with a remedy text or a nested object are too wide for a table row.
     let is_wide = |row: &Value| {
         row.as_object().is_some_and(|row| row.contains_key("remedy") || row.values().any(Value::is_object))

@@ -1,16 +1,16 @@
 //! `replacePassword`: changes a user of the security directory, first in the cluster and then in the files. It signs as
 //! the nodes' user of those files, which stays valid, so it can be repeated after an interruption.
-use super::error::{Error, Result};
-use super::output::Output;
-use super::targets::Changed;
-use crate::cluster::Cluster;
-use crate::cluster::users::{Change, UserBody};
+use crate::error::{Error, Result};
+use crate::output::Output;
 use crate::secure::NODE_USER;
 use crate::secure::directory::Directory;
 use crate::secure::secrets::Secrets;
+use crate::targets::Changed;
 use clap::{Args, Subcommand, ValueEnum};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::users::{Change, UserBody};
 use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::codes::request;
 use uringmq_security::signature::Credentials;
@@ -18,14 +18,14 @@ use uringmq_security::tls::certificates::generate_secret;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Give the administrator or the nodes a new random password, in the cluster and in the security directory
     ReplacePassword(ReplaceArgs),
 }
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ReplaceArgs {
+pub(crate) struct ReplaceArgs {
     /// Whose password
     #[arg(id = "USER")]
     user: Holder,

@@ -1,16 +1,16 @@
 //! The subcommands that mqadmin lacks: `produce`, `consume`, `lag` and `top`.
-use super::error::{Error, Result};
-use super::flags::{OptionalFlag, Parsed, Parser, parse_bound, seconds, tags, within};
-use super::output::{self, Output};
-use super::render::visible;
-use super::top::{self, TopArgs};
-use super::{groups, input};
-use crate::cluster::reader::{Reader, Start};
-use crate::cluster::sending::{SendResult, Sender, encode_properties};
-use crate::cluster::{Cluster, none_if_code, rows};
+use crate::error::{Error, Result};
+use crate::flags::{OptionalFlag, Parsed, Parser, parse_bound, seconds, tags, within};
+use crate::output::{self, Output};
+use crate::render::visible;
+use crate::top::{self, TopArgs};
+use crate::{groups, input};
 use clap::{Args, Subcommand};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use uringmq_admin::cluster::reader::{Reader, Start};
+use uringmq_admin::cluster::sending::{SendResult, Sender, encode_properties};
+use uringmq_admin::cluster::{Cluster, none_if_code, rows};
 use uringmq_proto::codes::response;
 use uringmq_proto::message::prop;
 
@@ -20,7 +20,7 @@ const REFRESH: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Send each argument, or each line of standard input, in order to one queue
     Produce(ProduceArgs),
     /// Print the bodies of a topic's messages, the oldest first
@@ -44,7 +44,7 @@ impl Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ProduceArgs {
+pub(crate) struct ProduceArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -127,7 +127,7 @@ fn print_send_result(result: &SendResult, out: &Output<'_>) -> Result<()> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ConsumeArgs {
+pub(crate) struct ConsumeArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -181,7 +181,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
     if args.from.is_some() && reader.has_resumed {
         return Err(Error::GroupHasOffsets { group: reader.group.to_owned(), topic: args.topic.clone() });
     }
-    if matches!(start, Start::Time(ms) if ms > crate::time::now_ms() + 60_000) {
+    if matches!(start, Start::Time(ms) if ms > uringmq_admin::time::now_ms() + 60_000) {
         cluster.warn("the start lies in the future, so it means now".to_owned());
     }
     for (broker, readable) in cluster.holders(&args.topic, None).unwrap_or_default() {
@@ -234,7 +234,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct LagArgs {
+pub(crate) struct LagArgs {
     /// Show this group's queues and members, and the causes of its lag
     #[arg(short = 'g', long)]
     group: Option<String>,

@@ -1,13 +1,13 @@
 //! Selects the servers that a subcommand addresses, and queries or changes each of them.
-use super::error::{Error, Result};
-pub(super) use crate::cluster::changes::Changed;
-use crate::cluster::{Broker, Cluster, Outcome, changes};
+use crate::error::{Error, Result};
 use clap::Args;
 use serde::{Serialize, Serializer};
+pub(crate) use uringmq_admin::cluster::changes::Changed;
+use uringmq_admin::cluster::{Broker, Cluster, Outcome, changes};
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct Targets {
+pub(crate) struct Targets {
     /// One broker, as HOST:PORT
     #[arg(id = "brokerAddr", short = 'b', long)]
     pub broker_addr: Option<String>,
@@ -36,23 +36,23 @@ impl Targets {
     }
 }
 
-pub(super) fn cluster_or_only(cluster: &Cluster, name: &Option<String>) -> Result<String> {
+pub(crate) fn cluster_or_only(cluster: &Cluster, name: &Option<String>) -> Result<String> {
     Ok(name.clone().map_or_else(|| cluster.only_cluster(), Ok)?)
 }
 
-pub(super) fn server_at(address: &str) -> Broker {
+pub(crate) fn server_at(address: &str) -> Broker {
     Broker { address: address.to_owned(), ..Broker::default() }
 }
 
-pub(super) fn name_servers(cluster: &Cluster) -> Vec<Broker> {
+pub(crate) fn name_servers(cluster: &Cluster) -> Vec<Broker> {
     cluster.namesrv.iter().map(|address| server_at(address)).collect()
 }
 
-pub(super) fn masters_of(cluster: &Cluster, name: &str) -> Result<Vec<Broker>> {
+pub(crate) fn masters_of(cluster: &Cluster, name: &str) -> Result<Vec<Broker>> {
     at_least_one(cluster.masters_of(Some(name))?, name)
 }
 
-pub(super) fn replicas_of(cluster: &Cluster, name: &str) -> Result<Vec<Broker>> {
+pub(crate) fn replicas_of(cluster: &Cluster, name: &str) -> Result<Vec<Broker>> {
     at_least_one(cluster.brokers_of(Some(name))?, name)
 }
 
@@ -60,7 +60,7 @@ fn at_least_one(brokers: Vec<Broker>, cluster: &str) -> Result<Vec<Broker>> {
     if brokers.is_empty() { Err(Error::NoMaster(cluster.to_owned())) } else { Ok(brokers) }
 }
 
-pub(super) fn master_named(cluster: &Cluster, name: &str) -> Result<Broker> {
+pub(crate) fn master_named(cluster: &Cluster, name: &str) -> Result<Broker> {
     match cluster.brokers()?.into_iter().filter(|broker| broker.name == name).min_by_key(|broker| broker.id) {
         Some(broker) if broker.is_master() => Ok(broker),
         Some(_) => Err(Error::GroupWithoutMaster(name.to_owned())),
@@ -69,12 +69,12 @@ pub(super) fn master_named(cluster: &Cluster, name: &str) -> Result<Broker> {
 }
 
 /// Returns the brokers that host a topic. See [`Cluster::holders`] for the meaning of `via`.
-pub(super) fn brokers_with(cluster: &Cluster, topic: &str, via: Option<&str>) -> Result<Vec<Broker>> {
+pub(crate) fn brokers_with(cluster: &Cluster, topic: &str, via: Option<&str>) -> Result<Vec<Broker>> {
     Ok(cluster.holders(topic, via)?.into_iter().map(|(broker, _)| broker).collect())
 }
 
 /// A result for each server. It is serialized as an object whose keys are the addresses, in the order of the queries.
-pub(super) struct ByAddress<T>(Vec<(String, T)>);
+pub(crate) struct ByAddress<T>(Vec<(String, T)>);
 
 impl<T: Serialize> Serialize for ByAddress<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -82,13 +82,13 @@ impl<T: Serialize> Serialize for ByAddress<T> {
     }
 }
 
-pub(super) fn query_each<T>(servers: &[Broker], query: impl Fn(&str) -> Outcome<T>) -> Result<ByAddress<T>> {
+pub(crate) fn query_each<T>(servers: &[Broker], query: impl Fn(&str) -> Outcome<T>) -> Result<ByAddress<T>> {
     let results = servers.iter().map(|server| Ok((server.address.clone(), query(&server.address)?)));
     results.collect::<Result<_>>().map(ByAddress)
 }
 
 /// As [`changes::each`], with the errors of subcommands.
-pub(super) fn change_each(
+pub(crate) fn change_each(
     servers: &[Broker],
     change: impl Fn(&str) -> Outcome<Option<String>>,
 ) -> Result<Vec<Changed>> {

@@ -2,13 +2,13 @@
 mod owner;
 mod undo;
 
-use super::error::{Error, Result};
-use super::output::{self, Output};
-use crate::cluster::{Broker, Cluster};
-use crate::store::bar::Bar;
+use crate::error::{Error, Result};
+use crate::output::{self, Output};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::time::Duration;
+use uringmq_admin::cluster::{Broker, Cluster};
+use uringmq_admin::store::bar::Bar;
 use uringmq_proto::body::tier::{TierStatus, TierVerification};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
@@ -17,14 +17,14 @@ use uringmq_proto::headers::admin::ManageTier;
 const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Subcommand)]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Show, verify or change tiered storage
     #[command(subcommand)]
     Tier(Action),
 }
 
 #[derive(Subcommand)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// Show each broker's tier: its size, how far uploads are behind, and any problem
     Status(Selection),
     /// Have the masters download every object and check it; the status is 1 if one is missing or damaged
@@ -41,7 +41,7 @@ pub(super) enum Action {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct Selection {
+pub(crate) struct Selection {
     /// Only this broker group
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: Option<String>,

@@ -1,22 +1,22 @@
 //! `top`: a screen of brokers, topics and lags that is refreshed at an interval.
-use super::error::Result;
-use super::flags::{OptionalFlag, Parsed, seconds, within};
-use super::output::{self, Output};
-use crate::cluster::Cluster;
-use crate::cluster::rows::{self, BrokerRow, LagRow, TopicLoad};
-use crate::time;
+use crate::error::Result;
+use crate::flags::{OptionalFlag, Parsed, seconds, within};
+use crate::output::{self, Output};
 use clap::Args;
 use serde::Serialize;
 use std::collections::HashMap;
 use std::io::{IsTerminal, stdout};
 use std::time::{Duration, Instant};
+use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::rows::{self, BrokerRow, LagRow, TopicLoad};
+use uringmq_admin::time;
 use uringmq_monitor::report::{Node, Report, Scope};
 
 const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct TopArgs {
+pub(crate) struct TopArgs {
     /// Seconds between two screens [default: 2]
     #[arg(short = 'i', long, value_parser = seconds(1..=3600u64))]
     interval: Option<Parsed<u64>>,
@@ -28,7 +28,7 @@ pub(super) struct TopArgs {
     rows: Option<Parsed<i32>>,
 }
 
-pub(super) fn run(cluster: &Cluster, args: &TopArgs, out: &Output<'_>) -> Result<()> {
+pub(crate) fn run(cluster: &Cluster, args: &TopArgs, out: &Output<'_>) -> Result<()> {
     let pause = Duration::from_secs(args.interval.get_or(2)?);
     let rows_max = args.rows.get_or(10)? as usize;
     let mut rates = Rates::default();

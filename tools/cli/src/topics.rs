@@ -1,17 +1,17 @@
 //! Subcommands for topics.
-use super::error::Result;
-use super::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
-use super::output::{Output, warn_unless};
-use super::targets::{Changed, Targets, brokers_with, change_each, cluster_or_only, masters_of};
-use crate::cluster::rows::{merged_subscriptions, merged_topics};
-use crate::cluster::settings::{Edit, QueueCounts, set};
-use crate::cluster::{Cluster, parse};
+use crate::error::Result;
+use crate::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
+use crate::output::{Output, warn_unless};
+use crate::targets::{Changed, Targets, brokers_with, change_each, cluster_or_only, masters_of};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::sync::Arc;
+use uringmq_admin::cluster::rows::{merged_subscriptions, merged_topics};
+use uringmq_admin::cluster::settings::{Edit, QueueCounts, set};
+use uringmq_admin::cluster::{Cluster, parse};
 use uringmq_monitor::report::{Scope, is_system_topic};
 use uringmq_proto::body::stats::{TopicList, TopicStatsTable};
 use uringmq_proto::body::topic::TopicConfig;
@@ -20,7 +20,7 @@ use uringmq_proto::names;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// List the topics
     TopicList(TopicListArgs),
     /// Show the brokers and queues of a topic
@@ -66,7 +66,7 @@ impl Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct TopicListArgs {
+pub(crate) struct TopicListArgs {
     /// Also show their clusters and groups
     #[arg(id = "clusterModel", short = 'c', long)]
     cluster_model: bool,
@@ -131,7 +131,7 @@ fn list_with_groups(cluster: &Cluster, args: &TopicListArgs) -> Result<Vec<Topic
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct TopicArgs {
+pub(crate) struct TopicArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -154,7 +154,7 @@ fn config(cluster: &Cluster, topic: &str) -> Result<Vec<BrokerTopicConfig>> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct TopicRouteArgs {
+pub(crate) struct TopicRouteArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -192,7 +192,7 @@ fn route(cluster: &Cluster, args: &TopicRouteArgs) -> Result<Vec<RouteRow>> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct TopicStatusArgs {
+pub(crate) struct TopicStatusArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -239,7 +239,7 @@ fn permission() -> Parser<i32> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct UpdateTopicArgs {
+pub(crate) struct UpdateTopicArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -325,7 +325,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct UpdateTopicPermArgs {
+pub(crate) struct UpdateTopicPermArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -358,7 +358,7 @@ fn update_perm(cluster: &Cluster, args: &UpdateTopicPermArgs, out: &Output<'_>) 
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct DeleteTopicArgs {
+pub(crate) struct DeleteTopicArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -381,7 +381,7 @@ fn delete(cluster: &Cluster, args: &DeleteTopicArgs, out: &Output<'_>) -> Result
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct StatsAllArgs {
+pub(crate) struct StatsAllArgs {
     /// Only topics with messages in the last day
     #[arg(id = "activeTopic", short = 'a', long)]
     active_topic: bool,

@@ -1,29 +1,29 @@
 //! `export` and `import`: messages as JSON lines, in the format of `uringmq store export`.
-use super::error::{Error, Result};
-use super::find::FilterArgs;
-use super::flags::{OptionalFlag, Parsed, Parser, within};
-use super::interrupt::Interrupt;
-use super::output::{self, Output};
-use super::{input, progress};
-use crate::cluster::messages::Message;
-use crate::cluster::ranges::Ranges;
-use crate::cluster::scan::{Order, Scan};
-use crate::cluster::transfer::{Checker, Importer, Stopped, parse_line};
-use crate::cluster::{Cluster, Outcome};
+use crate::error::{Error, Result};
+use crate::find::FilterArgs;
+use crate::flags::{OptionalFlag, Parsed, Parser, within};
+use crate::interrupt::Interrupt;
+use crate::output::{self, Output};
+use crate::{input, progress};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use uringmq_admin::cluster::messages::Message;
+use uringmq_admin::cluster::ranges::Ranges;
+use uringmq_admin::cluster::scan::{Order, Scan};
+use uringmq_admin::cluster::transfer::{Checker, Importer, Stopped, parse_line};
+use uringmq_admin::cluster::{Cluster, Outcome};
 use uringmq_config::typed;
 
 const READ_BYTES: usize = 1 << 20;
 /// The note of a dry run. A broker has no request that tests a user's right without using it.
-pub(super) const SENDING_NOT_CHECKED: &str = "a dry run sends nothing, so the right to send was not checked";
+pub(crate) const SENDING_NOT_CHECKED: &str = "a dry run sends nothing, so the right to send was not checked";
 
 #[derive(Subcommand)]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Write a topic's messages as JSON lines, the oldest first
     Export(ExportArgs),
     /// Send the messages of an export, with their ids, keys, tags and properties
@@ -32,7 +32,7 @@ pub(super) enum Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ExportArgs {
+pub(crate) struct ExportArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
@@ -48,7 +48,7 @@ pub(super) struct ExportArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// The export. All its lines are checked before the first is sent, unless it is a pipe or - for standard input
     #[arg(id = "FILE")]
     file: PathBuf,
@@ -99,7 +99,7 @@ fn file_error(path: &Path) -> impl Fn(io::Error) -> Error {
 }
 
 /// Writes the messages of a scan, and then `others`. A file has the suffix `.part` until it is complete.
-pub(super) fn export(
+pub(crate) fn export(
     out: &Output<'_>,
     (mut scan, others): (Scan<'_>, &mut dyn Iterator<Item = Outcome<Message>>),
     is_wanted: &dyn Fn(&Message) -> bool,
@@ -108,7 +108,7 @@ pub(super) fn export(
     let mut each_line = |write: &mut dyn FnMut(&[u8]) -> Result<()>, shows_progress: bool| {
         let bar = shows_progress.then(|| progress::bar("exporting", scan.left()));
         let mut count = 0u64;
-        while let Some(message) = scan.next().transpose().or_else(|| others.next()).transpose()? {
+        while let Some(message) = scan.next_message().transpose().or_else(|| others.next()).transpose()? {
             if let Some(bar) = &bar {
                 bar.set_position(scan.scanned);
             }

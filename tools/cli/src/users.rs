@@ -1,16 +1,16 @@
 //! Subcommands for the users and policies of ACL 2.0.
-use super::error::{Error, Result};
-use super::output::{Output, warn_unless};
-use super::passwords;
-use super::targets::{Changed, Targets};
-use crate::cluster::Cluster;
-use crate::cluster::users::{Change, Entries, EntryRow, User, UserBody, entry_rows};
+use crate::error::{Error, Result};
+use crate::output::{Output, warn_unless};
+use crate::passwords;
+use crate::targets::{Changed, Targets};
 use clap::{Args, Subcommand};
+use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::users::{Change, Entries, EntryRow, User, UserBody, entry_rows};
 use uringmq_proto::codes::request;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Create a user
     CreateUser(PutUserArgs),
     /// Change a user
@@ -61,7 +61,7 @@ fn first_master(cluster: &Cluster, targets: &Targets) -> Result<String> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct PutUserArgs {
+pub(crate) struct PutUserArgs {
     #[command(flatten)]
     user: UserArgs,
     /// The user's password; without it and --password-file, createUser asks for it
@@ -97,7 +97,7 @@ impl PutUserArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct UpdateUserArgs {
+pub(crate) struct UpdateUserArgs {
     #[command(flatten)]
     common: PutUserArgs,
     /// Ask for a new password
@@ -114,7 +114,7 @@ fn update_user(cluster: &Cluster, args: &UpdateUserArgs) -> Result<Vec<Changed>>
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct UserArgs {
+pub(crate) struct UserArgs {
     #[command(flatten)]
     targets: Targets,
     /// The user
@@ -135,7 +135,7 @@ fn get_user(cluster: &Cluster, args: &UserArgs) -> Result<User> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ListUserArgs {
+pub(crate) struct ListUserArgs {
     #[command(flatten)]
     targets: Targets,
     /// Only names that contain this
@@ -149,7 +149,7 @@ fn list_users(cluster: &Cluster, args: &ListUserArgs) -> Result<Vec<User>> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct PutAclArgs {
+pub(crate) struct PutAclArgs {
     #[command(flatten)]
     policy: PolicyArgs,
     /// The resources, as Topic:NAME,Group:PREFIX*
@@ -184,7 +184,7 @@ fn put_acl(cluster: &Cluster, args: &PutAclArgs, code: i32) -> Result<Vec<Change
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct DeleteAclArgs {
+pub(crate) struct DeleteAclArgs {
     #[command(flatten)]
     policy: PolicyArgs,
     /// Only these resources, separated by commas
@@ -199,7 +199,7 @@ fn delete_acl(cluster: &Cluster, args: &DeleteAclArgs) -> Result<Vec<Changed>> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct PolicyArgs {
+pub(crate) struct PolicyArgs {
     #[command(flatten)]
     targets: Targets,
     /// The subject, as User:NAME
@@ -215,7 +215,7 @@ fn get_acl(cluster: &Cluster, args: &PolicyArgs) -> Result<Vec<EntryRow>> {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ListAclArgs {
+pub(crate) struct ListAclArgs {
     #[command(flatten)]
     targets: Targets,
     /// Only subjects that contain this

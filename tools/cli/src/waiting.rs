@@ -1,22 +1,22 @@
 //! `waiting`: the timer, delayed and half messages of a topic.
-use super::error::Result;
-use super::find::MessageArgs;
-use super::flags::{OptionalFlag, Parsed, Parser, within};
-use super::output::Output;
-use crate::cluster::Cluster;
-use crate::cluster::waiting::{self, Query};
+use crate::error::Result;
+use crate::find::MessageArgs;
+use crate::flags::{OptionalFlag, Parsed, Parser, within};
+use crate::output::Output;
 use clap::{Args, Subcommand};
+use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::waiting::{self, Query};
 use uringmq_proto::body::on_call::WaitingKind;
 
 #[derive(Subcommand)]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Count and list a topic's timer, delayed and half messages; recall one, or check it again
     #[command(subcommand)]
     Waiting(Action),
 }
 
 #[derive(Subcommand)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// Count the messages that wait for a topic, and list those that are due first
     List(ListArgs),
     /// Cancel a timer message; needs recallMessageEnable on the broker
@@ -27,7 +27,7 @@ pub(super) enum Action {
 
 #[derive(Args)]
 #[group(skip)]
-pub(super) struct ListArgs {
+pub(crate) struct ListArgs {
     /// The topic that the messages were sent to; %RETRY%GROUP for a group's retries
     #[arg(short = 't', long)]
     topic: String,

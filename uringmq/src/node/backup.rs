@@ -2,7 +2,7 @@
 //! that have lost their stores read it there, before they let the group go on from this replica (`loss.rs`).
 use serde::{Deserialize, Serialize};
 use std::fs;
-use uringmq_admin::local_time;
+use uringmq_admin::time;
 use uringmq_broker::config::BrokerConfig;
 use uringmq_store::state::checkpoint::Checkpoint;
 use uringmq_store::store_files;
@@ -29,8 +29,8 @@ fn judge(in_tier_ms: Result<Option<i64>, String>, own_ms: i64) -> TierState {
     match in_tier_ms {
         Ok(Some(ms)) if ms > own_ms => TierState::MayBeAhead(format!(
             "the tier has messages up to {}, but this replica only up to about {}",
-            local_time(ms),
-            local_time(own_ms)
+            time::show(ms),
+            time::show(own_ms)
         )),
         Ok(_) => TierState::NotAhead,
         Err(why) => TierState::MayBeAhead(format!("the tier cannot be read: {why}")),

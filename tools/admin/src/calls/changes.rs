@@ -26,8 +26,8 @@ pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> O
         form.number("most", 1..=i32::MAX)?.map_or(if is_dry_run { u64::MAX } else { 5 * BATCH }, |most| most as u64);
     let plan = Plan { to_topic: form.is_to_topic("target")?, again: false, is_dry_run, limit: most, rate: None };
     let has_time = || begun.elapsed() < STEP_TIME;
-    let mut redrive = Redrive::open(cluster, form.need("group")?, &filter, plan, form.get("cursor"), |_| has_time())?;
-    redrive.run(|_| has_time())?;
+    let mut redrive = Redrive::open(cluster, form.need("group")?, &filter, plan, form.get("cursor"), &|_| has_time())?;
+    redrive.run(&|_| has_time())?;
     let mut result = json!(redrive.tally);
     result["cursor"] = json!(redrive.scan.cursor());
     Ok(result)

@@ -29,7 +29,7 @@ fn browse(cluster: &Cluster, topic: &str, from_ms: Option<i64>, to_ms: Option<i6
     let filter = Filter { from_ms, to_ms, ..Filter::default() };
     let order = if from_ms.or(to_ms).is_none() { Order::NewestFirst } else { Order::OldestFirst };
     let mut scan = Scan::open(cluster, topic, &filter, order, None)?;
-    let found = std::iter::from_fn(|| scan.next().transpose()).take(MESSAGES_MAX);
+    let found = std::iter::from_fn(|| scan.next_message().transpose()).take(MESSAGES_MAX);
     found.map(|message| Ok(message?.to_json(BODY_BYTES_SHOWN))).collect()
 }
 
@@ -70,7 +70,7 @@ fn page<'a>(
     };
     let budget = Budget { matches, scanned: SCANNED_MAX, deadline: Some(Instant::now() + SCAN_TIME) };
     let found =
-        scan.page(&budget, |message| filter.matches(message) && !(is_pending && marks.has(message) == Some(true)))?;
+        scan.page(&budget, &|message| filter.matches(message) && !(is_pending && marks.has(message) == Some(true)))?;
     Ok((found, marks, scan))
 }
 

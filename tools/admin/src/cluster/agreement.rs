@@ -77,18 +77,18 @@ const OF_HOST: &[&str] = &[
     "writerCpu",
 ];
 
-pub(crate) fn is_of_host(key: &str) -> bool {
+pub fn is_of_host(key: &str) -> bool {
     OF_HOST.contains(&key) || key.starts_with("storePath") || key.ends_with("Path")
 }
 
 /// A broker that responds, with its running configuration.
-pub(crate) struct Configured<'a> {
+pub struct Configured<'a> {
     pub broker: &'a Broker,
     pub config: Config,
 }
 
 /// Describes the keys on which the replicas of a group differ.
-pub(crate) fn differences(replicas: &[Configured<'_>], are_nodes: bool) -> Vec<String> {
+pub fn differences(replicas: &[Configured<'_>], are_nodes: bool) -> Vec<String> {
     let should_agree = |key: &str| if are_nodes { !is_of_host(key) } else { KEYS.contains(&key) };
     let mut holders: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for Configured { broker, config } in replicas {

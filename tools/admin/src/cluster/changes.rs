@@ -6,14 +6,14 @@ use uringmq_proto::codes::response;
 
 /// A server's confirmation of a change.
 #[derive(Serialize)]
-pub(crate) struct Changed {
+pub struct Changed {
     address: String,
     result: &'static str,
     remark: Option<String>,
 }
 
 /// Makes a change on each server; `change` returns the server's remark. An error lists the servers already changed.
-pub(crate) fn each(servers: &[Broker], change: impl Fn(&str) -> Outcome<Option<String>>) -> Outcome<Vec<Changed>> {
+pub fn each(servers: &[Broker], change: impl Fn(&str) -> Outcome<Option<String>>) -> Outcome<Vec<Changed>> {
     let mut done: Vec<Changed> = Vec::new();
     for server in servers {
         let remark = change(&server.address).map_err(|failure| failure.after(done.iter().map(|it| &it.address)))?;
@@ -24,7 +24,7 @@ pub(crate) fn each(servers: &[Broker], change: impl Fn(&str) -> Outcome<Option<S
 
 impl Failure {
     /// Adds the servers on which the change was made before it failed.
-    pub(crate) fn after<'a>(mut self, done: impl Iterator<Item = &'a String>) -> Self {
+    pub fn after<'a>(mut self, done: impl Iterator<Item = &'a String>) -> Self {
         self.text.extend(done.flat_map(|server| ["; done on ", server.as_str()]));
         self
     }

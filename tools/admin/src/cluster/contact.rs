@@ -15,7 +15,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const THREADS_MAX: usize = 64;
 
 #[derive(Clone, Copy)]
-pub(crate) enum Server<'a> {
+pub enum Server<'a> {
     /// It is asked for the links of its node.
     NameServer(&'a str),
     /// It is only connected to.
@@ -25,11 +25,11 @@ pub(crate) enum Server<'a> {
 impl Cluster {
     /// Returns an outcome for each server, with links only for the NameServer of a node. Requests to a server that has
     /// not responded fail at once, until [`Cluster::forget_silent`].
-    pub(crate) fn contact(&self, servers: &[Server<'_>]) -> Vec<Outcome<Option<NodeLinks>>> {
+    pub fn contact(&self, servers: &[Server<'_>]) -> Vec<Outcome<Option<NodeLinks>>> {
         servers.chunks(THREADS_MAX).flat_map(|servers| self.contact_at_once(servers)).collect()
     }
 
-    pub(crate) fn forget_silent(&self) {
+    pub fn forget_silent(&self) {
         self.silent.borrow_mut().clear();
     }
 

@@ -15,7 +15,7 @@ use uringmq_proto::names;
 
 /// The queue offsets of redriven dead letters, by broker name and queue id.
 #[derive(Default)]
-pub(crate) struct Marks(pub(super) HashMap<(String, i32), Ranges>);
+pub struct Marks(pub(super) HashMap<(String, i32), Ranges>);
 
 /// Whether a request that marks dead letters also takes or renews the claim of a redrive; see `redrive.rs`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(super) enum Claim {
 
 impl Marks {
     /// Fetches the offsets of the redriven dead letters in the queues of `scan`.
-    pub(crate) fn of(cluster: &Cluster, group: &str, scan: &Scan<'_>) -> Outcome<Self> {
+    pub fn of(cluster: &Cluster, group: &str, scan: &Scan<'_>) -> Outcome<Self> {
         let mut all = HashMap::new();
         for (broker, queue) in scan.queues() {
             all.extend(cluster.redriven(broker, group, queue)?.map(|offsets| ((broker.name.clone(), queue), offsets)));
@@ -35,7 +35,7 @@ impl Marks {
     }
 
     /// Whether the dead letter was redriven, or `None` if its broker does not record that.
-    pub(crate) fn has(&self, letter: &Message) -> Option<bool> {
+    pub fn has(&self, letter: &Message) -> Option<bool> {
         self.0.get(&(letter.broker.clone(), letter.queue)).map(|offsets| offsets.contains(letter.offset as u64))
     }
 }
@@ -83,7 +83,7 @@ impl Cluster {
         Ok(holders.find(|broker| broker.name == name).ok_or(format!("broker {name} is gone"))?)
     }
 
-    pub(crate) fn scan_dead_letters(
+    pub fn scan_dead_letters(
         &self,
         group: &str,
         filter: &Filter,

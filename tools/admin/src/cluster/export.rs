@@ -14,7 +14,7 @@ use uringmq_proto::message::{self, prop};
 const EARLY_MS: i64 = 1000;
 
 /// The waiting messages of a topic, as listed at one moment.
-pub(crate) struct Scheduled<'a> {
+pub struct Scheduled<'a> {
     cluster: &'a Cluster,
     topic: &'a str,
     holders: Vec<(Broker, i32)>,
@@ -25,7 +25,7 @@ pub(crate) struct Scheduled<'a> {
 
 impl Cluster {
     /// Warns of the messages that an export of the topic's queues leaves out.
-    pub(crate) fn warn_of_unexported(&self, topic: &str) {
+    pub fn warn_of_unexported(&self, topic: &str) {
         match self.waiting(Query { listed_max: 0, ..Query::of(topic) }) {
             Ok(waiting) => {
                 let count = waiting.timers + waiting.delayed;
@@ -51,7 +51,7 @@ impl Cluster {
 
     /// Lists the topic's timers and delayed messages. Call this before the scan of its queues is opened, or a message
     /// that is delivered in between would be in neither.
-    pub(crate) fn scheduled<'a>(&'a self, topic: &'a str) -> Outcome<Scheduled<'a>> {
+    pub fn scheduled<'a>(&'a self, topic: &'a str) -> Outcome<Scheduled<'a>> {
         let holders = self.holders(topic, None)?;
         let query = Query { listed_max: usize::MAX, pages_max: usize::MAX, ..Query::of(topic) };
         let mut waiting = Waiting::default();
@@ -74,7 +74,7 @@ impl Cluster {
 
 impl Scheduled<'_> {
     /// Call this for each message that is exported, so that one which has just been delivered is exported only once.
-    pub(crate) fn note_exported(&self, message: &Message) {
+    pub fn note_exported(&self, message: &Message) {
         let mut arrivals_ms = self.arrivals_ms.borrow_mut();
         if let Some(newest_ms) = message.property(prop::UNIQ_KEY).and_then(|id| arrivals_ms.get_mut(id)) {
             *newest_ms = message.stored_ms.max(*newest_ms);
@@ -86,7 +86,7 @@ impl Scheduled<'_> {
     }
 
     /// Reads each message that still waits, as one of its topic that names its time of delivery.
-    pub(crate) fn messages(&self) -> impl Iterator<Item = Outcome<Message>> {
+    pub fn messages(&self) -> impl Iterator<Item = Outcome<Message>> {
         self.rows.iter().filter(|row| !self.has_arrived(row)).map(|row| {
             let (broker, _) =
                 self.holders.iter().find(|(broker, _)| broker.name == row.broker).expect("it listed the row");

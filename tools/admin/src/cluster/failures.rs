@@ -21,7 +21,7 @@ const RETRY_PAGES_MAX: usize = 8;
 
 impl Cluster {
     /// As [`Cluster::group_details`], with the group's failures.
-    pub(crate) fn diagnose(&self, group: &str, topic: Option<&str>) -> Outcome<GroupDetails> {
+    pub fn diagnose(&self, group: &str, topic: Option<&str>) -> Outcome<GroupDetails> {
         let mut details = self.group_details(group, topic)?;
         let brokers = self.leaders()?;
         let mut failures = Failures::default();

@@ -8,7 +8,7 @@ use uringmq_proto::message::{parse_offset_id, prop};
 use uringmq_proto::names;
 
 #[derive(Default)]
-pub(crate) struct Filter {
+pub struct Filter {
     /// With `to_ms`, the inclusive range of store times, in ms since the epoch.
     pub from_ms: Option<i64>,
     pub to_ms: Option<i64>,
@@ -25,26 +25,26 @@ pub(crate) struct Filter {
     pub first_topic: Option<String>,
 }
 
-pub(crate) const CHARSETS: &str = "a character set such as UTF-8, GBK, GB18030 or Big5";
+pub const CHARSETS: &str = "a character set such as UTF-8, GBK, GB18030 or Big5";
 
-pub(crate) fn charset(name: &str) -> Option<&'static Encoding> {
+pub fn charset(name: &str) -> Option<&'static Encoding> {
     Encoding::for_label_no_replacement(name.as_bytes())
 }
 
-pub(crate) fn check_range(from_ms: Option<i64>, to_ms: Option<i64>) -> Outcome<()> {
+pub fn check_range(from_ms: Option<i64>, to_ms: Option<i64>) -> Outcome<()> {
     if from_ms.zip(to_ms).is_some_and(|(from_ms, to_ms)| from_ms > to_ms) {
         return Err("from is later than to, so nothing can match; a duration counts back from now".into());
     }
     Ok(())
 }
 
-pub(crate) fn sql(text: &str) -> Outcome<Expression> {
+pub fn sql(text: &str) -> Outcome<Expression> {
     Ok(Expression::parse(text).map_err(|error| format!("the SQL92 expression is invalid: {error}"))?)
 }
 
 /// Turns typed tags into a tag expression. Lists such as `A,B` and `A|B` work like `A || B`. A tag may itself contain
 /// a separator, so such a text also matches as a whole.
-pub(crate) fn tags(text: &str) -> Outcome<String> {
+pub fn tags(text: &str) -> Outcome<String> {
     let mut all = Vec::new();
     for whole in text.split("||").map(str::trim).filter(|whole| !whole.is_empty()) {
         for tag in [whole].into_iter().chain(whole.split('|').flat_map(typed::items)) {
@@ -72,7 +72,7 @@ impl Message {
 
     /// Returns the original topic of a dead letter. The Apache broker records the POP retry topic of the last attempt
     /// instead, which is mapped back here.
-    pub(crate) fn first_topic(&self) -> Option<&str> {
+    pub fn first_topic(&self) -> Option<&str> {
         let topic = self.property(prop::RETRY_TOPIC)?;
         let group = self.topic.strip_prefix(names::DLQ_PREFIX)?;
         Some(names::retried_topic(group, topic).unwrap_or(topic))
@@ -81,11 +81,11 @@ impl Message {
 
 impl Filter {
     /// A cursor replaces the start time. A relative time would move on with each page, and skip messages.
-    pub(crate) fn resumed_at(self, cursor: Option<&str>) -> Self {
+    pub fn resumed_at(self, cursor: Option<&str>) -> Self {
         if cursor.is_some() { Filter { from_ms: None, ..self } } else { self }
     }
 
-    pub(crate) fn matches(&self, message: &Message) -> bool {
+    pub fn matches(&self, message: &Message) -> bool {
         let contains = |text: &str| match self.charset {
             Some(charset) => charset.decode_without_bom_handling(&message.body()).0.contains(text),
             None => memchr::memmem::find(&message.body(), text.as_bytes()).is_some(),

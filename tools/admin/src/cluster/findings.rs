@@ -17,7 +17,7 @@ const IDLE_MS: i64 = 30_000;
 const KEEPING_UP_RATIO: f64 = 0.9;
 
 #[derive(Serialize)]
-pub(crate) struct Finding {
+pub struct Finding {
     pub(crate) cause: String,
     pub(crate) remedy: &'static str,
 }

@@ -12,7 +12,7 @@ mod remedies;
 mod servers;
 
 pub use check::Check;
-pub(crate) use check::State;
+pub use check::State;
 
 use super::agreement::{self, Configured};
 use super::holdings::compare::summary;
@@ -53,7 +53,7 @@ impl Cluster {
 
 /// Runs all checks. The nodes are asked first, which also finds the servers that do not respond. Requests to those
 /// then fail at once, instead of each waiting for its timeout, until `forget_silent`.
-pub(crate) fn check(cluster: &Cluster) -> Vec<Check> {
+pub fn check(cluster: &Cluster) -> Vec<Check> {
     let mut nodes = Nodes::behind_name_servers(cluster);
     let (mut checks, brokers) = of_name_servers(cluster);
     nodes.ask_peers(cluster, &brokers);

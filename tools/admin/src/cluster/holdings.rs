@@ -4,9 +4,9 @@
 //! one comparison serves `copyMetadata` and `--join` ([`copy`]), `drain` ([`retire`]) and `doctor`.
 mod compacted;
 pub(crate) mod compare;
-pub(crate) mod copy;
+pub mod copy;
 pub(crate) mod dedup;
 mod order;
-pub(crate) mod retire;
+pub mod retire;
 pub(crate) mod sends;
-pub(crate) mod table;
+pub mod table;

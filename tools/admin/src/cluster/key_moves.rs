@@ -25,7 +25,7 @@ pub(super) fn writable_queues(config: &TopicConfig) -> i32 {
 
 impl Cluster {
     /// Call before `edit` is applied to `masters`.
-    pub(crate) fn warn_if_edit_moves_keys(&self, masters: &[Broker], edit: &Edit<'_, TopicConfig>) {
+    pub fn warn_if_edit_moves_keys(&self, masters: &[Broker], edit: &Edit<'_, TopicConfig>) {
         if masters.iter().any(|master| self.moves_keys(&master.address, edit)) {
             self.warn(format!("this moves message groups of topic {} to other queues; {CONSEQUENCE}", edit.name));
         }
@@ -50,7 +50,7 @@ impl Cluster {
     }
 
     /// Call before the broker group `name` stops or resumes taking sends.
-    pub(crate) fn warn_if_broker_has_keys(&self, name: &str) {
+    pub fn warn_if_broker_has_keys(&self, name: &str) {
         let Some(broker) = self.leaders().unwrap_or_default().into_iter().find(|broker| broker.name == name) else {
             return;
         };

@@ -20,7 +20,7 @@ impl KeyQueues {
     pub(crate) fn read(cluster: &Cluster, topic: &str) -> Outcome<Self> {
         let mut keys = KeyQueues::default();
         let mut scan = Scan::open(cluster, topic, &Filter::default(), Order::OldestFirst, None)?;
-        while let Some(message) = scan.next()? {
+        while let Some(message) = scan.next_message()? {
             if let Some(key) = message.property(prop::KEYS) {
                 keys.add(key, &message.broker, message.queue);
             }

@@ -60,7 +60,7 @@ impl Cluster {
     ///
     /// A broker with `LOCATE_MESSAGES` lets a tool pull from hidden queues, so they are included. Any other broker
     /// refuses such a pull. The result is then `readable`, and each hidden queue gets a warning.
-    pub(crate) fn queues_to_scan(&self, broker: &Broker, topic: &str, readable: i32) -> Outcome<i32> {
+    pub fn queues_to_scan(&self, broker: &Broker, topic: &str, readable: i32) -> Outcome<i32> {
         let with_coverage = false;
         if let Some(located) = self.locate(broker, topic, &[], with_coverage)? {
             return Ok(located.queues.max(readable));

@@ -14,7 +14,7 @@ use uringmq_proto::names;
 /// Limits the search for waiting messages, so that millions of timers do not hold up a deletion.
 const WAITING_PAGES_MAX: usize = 64;
 
-pub(crate) fn show_count(count: Option<u64>) -> String {
+pub fn show_count(count: Option<u64>) -> String {
     count.map_or("unknown".to_owned(), |count| count.to_string())
 }
 
@@ -24,7 +24,7 @@ pub(super) fn between(from: i64, to: i64) -> u64 {
 }
 
 #[derive(Serialize)]
-pub(crate) struct TopicLoss {
+pub struct TopicLoss {
     pub messages: Option<u64>,
     /// Timer, delayed and half messages.
     pub waiting: Option<u64>,
@@ -42,7 +42,7 @@ impl fmt::Display for TopicLoss {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct GroupLoss {
+pub struct GroupLoss {
     /// The group's lag. These messages stay in their topics.
     pub unconsumed: Option<u64>,
     /// Retries that are due, or that wait for their delay.
@@ -66,7 +66,7 @@ fn lag(progress: &Progress, counts: impl Fn(&str) -> bool) -> u64 {
 }
 
 impl Cluster {
-    pub(crate) fn topic_loss(&self, masters: &[Broker], topic: &str) -> TopicLoss {
+    pub fn topic_loss(&self, masters: &[Broker], topic: &str) -> TopicLoss {
         TopicLoss {
             messages: self.count_stored(masters, topic),
             waiting: self.count_waiting(masters, topic),
@@ -74,7 +74,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn group_loss(&self, masters: &[Broker], group: &str) -> GroupLoss {
+    pub fn group_loss(&self, masters: &[Broker], group: &str) -> GroupLoss {
         let lags = self.counted(self.lags_of(masters, group));
         let delayed = self.count_waiting(masters, &names::retry_topic(group));
         GroupLoss {

@@ -22,7 +22,7 @@ use uringmq_proto::record::{self, Found};
 const INFLATED_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Clone)]
-pub(crate) struct Message {
+pub struct Message {
     pub broker: String,
     pub topic: String,
     pub queue: i32,
@@ -45,7 +45,7 @@ pub(crate) struct Message {
 /// A message as it is shown to operators.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct MessageView {
+pub struct MessageView {
     pub id: String,
     pub offset_id: String,
     pub topic: String,
@@ -69,7 +69,7 @@ pub(crate) struct MessageView {
 }
 
 #[derive(Serialize)]
-pub(crate) enum Body {
+pub enum Body {
     #[serde(rename = "body")]
     Text(String),
     #[serde(rename = "bodyBase64")]
@@ -78,7 +78,7 @@ pub(crate) enum Body {
 
 /// The message property that a lookup matches: `KEYS`, `UNIQ_KEY` or `TAGS`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Index {
+pub enum Index {
     Keys,
     Id,
     Tags,
@@ -88,10 +88,10 @@ pub(crate) enum Index {
 const QUERY_LIMIT_DEFAULT: i32 = 64;
 
 /// The most messages with one id that a lookup asks a broker for. Retries and resends keep the id.
-pub(crate) const COPIES_MAX: i32 = 32;
+pub const COPIES_MAX: i32 = 32;
 
 /// An inclusive range of store times, in ms since the epoch.
-pub(crate) type Span = (i64, i64);
+pub type Span = (i64, i64);
 pub(crate) const ALWAYS: Span = (0, i64::MAX);
 
 impl Message {
@@ -153,23 +153,23 @@ impl Message {
     }
 
     /// For a timer, delayed or half message, which is stored in a system topic, returns the topic that it was sent to.
-    pub(crate) fn real_topic(&self) -> Option<&str> {
+    pub fn real_topic(&self) -> Option<&str> {
         if names::is_system_topic(&self.topic) { self.property(prop::REAL_TOPIC) } else { None }
     }
 
-    pub(crate) fn offset_id(&self) -> String {
+    pub fn offset_id(&self) -> String {
         let mut id = String::new();
         message::write_offset_id(&mut id, self.store_host, self.position);
         id
     }
 
     /// Returns the producer-assigned id (`UNIQ_KEY`), or the offset id if the message has none.
-    pub(crate) fn id(&self) -> String {
+    pub fn id(&self) -> String {
         self.property(prop::UNIQ_KEY).map_or_else(|| self.offset_id(), str::to_owned)
     }
 
     /// Returns the decompressed body, or the stored bytes if decompression fails.
-    pub(crate) fn body(&self) -> Cow<'_, [u8]> {
+    pub fn body(&self) -> Cow<'_, [u8]> {
         let stored = self.stored_body.as_slice();
         if self.sys_flag & sys_flag::COMPRESSED == 0 {
             return Cow::Borrowed(stored);
@@ -183,12 +183,12 @@ impl Message {
         json!(self.view(body_bytes_max))
     }
 
-    pub(crate) fn view(&self, body_bytes_max: usize) -> MessageView {
+    pub fn view(&self, body_bytes_max: usize) -> MessageView {
         self.view_in(None, body_bytes_max)
     }
 
     /// As [`Message::view`], for a body that may be text in `charset`.
-    pub(crate) fn view_in(&self, charset: Option<&'static Encoding>, body_bytes_max: usize) -> MessageView {
+    pub fn view_in(&self, charset: Option<&'static Encoding>, body_bytes_max: usize) -> MessageView {
         let bytes = self.body();
         let text = charset.and_then(|charset| charset.decode_without_bom_handling_and_without_replacement(&bytes));
         let body = text.as_deref().map_or(&*bytes, str::as_bytes);
@@ -221,7 +221,7 @@ impl Message {
 impl Cluster {
     /// Queries each broker's key index for its newest `most` matches. The result is sorted oldest first.
     /// `brokers` has the form of `Cluster::holders`, but the numbers of queues are not used.
-    pub(crate) fn find_by_key(
+    pub fn find_by_key(
         &self,
         brokers: &[(Broker, i32)],
         topic: &str,
@@ -284,7 +284,7 @@ impl Cluster {
     /// Looks up a message by offset id or producer-assigned id. Only the topic's brokers are queried, never the address
     /// inside an offset id: the id is untrusted input, and after a failover the message is served from another address.
     /// A timer, delayed or half message is found while it waits.
-    pub(crate) fn find_by_id(&self, topic: &str, via: Option<&str>, id: &str) -> Outcome<Vec<Message>> {
+    pub fn find_by_id(&self, topic: &str, via: Option<&str>, id: &str) -> Outcome<Vec<Message>> {
         let holders = self.holders(topic, via)?;
         for (broker, _) in &holders {
             if let Some(found) = self.view_message(broker, topic, id)? {

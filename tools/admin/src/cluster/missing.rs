@@ -17,14 +17,14 @@ impl Cluster {
     }
 
     /// The NameServers that the brokers use, and that this client was not given.
-    pub(crate) fn further_name_servers(&self) -> Outcome<BTreeSet<String>> {
+    pub fn further_name_servers(&self) -> Outcome<BTreeSet<String>> {
         let probed = self.leaders()?.into_iter().filter_map(|leader| self.probe_servers(&leader).ok());
         let addresses = probed.flat_map(|probed| probed.name_servers).map(|server| server.address);
         Ok(addresses.filter(|address| !self.namesrv.contains(address)).collect())
     }
 
     /// Returns the missing brokers. Queries every NameServer, because a new one does not know them.
-    pub(crate) fn missing_brokers(&self) -> Vec<MissingBroker> {
+    pub fn missing_brokers(&self) -> Vec<MissingBroker> {
         let mut all: Vec<MissingBroker> = Vec::new();
         let ask = |address: &String| self.get::<Vec<MissingBroker>>(address, request::GET_MISSING_BROKERS, &[]).ok();
         for broker in self.namesrv.iter().filter_map(ask).flatten() {
@@ -37,7 +37,7 @@ impl Cluster {
 
     /// Records a warning that the result is partial, for each broker group whose replicas are all missing. With
     /// `cluster` or `topic`, only the groups of that cluster or topic count.
-    pub(crate) fn warn_of_missing(&self, cluster: Option<&str>, topic: Option<&str>) {
+    pub fn warn_of_missing(&self, cluster: Option<&str>, topic: Option<&str>) {
         let asked = self.ask_namesrv(request::GET_MISSING_BROKERS, &GetMissingBrokers { topic }.ext());
         let missing: Vec<MissingBroker> = asked.and_then(|response| parse(&response)).unwrap_or_default();
         let counts =

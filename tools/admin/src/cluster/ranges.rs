@@ -3,10 +3,10 @@ use std::collections::BTreeMap;
 
 /// Each map entry is the half-open range `key..value`; the ranges neither overlap nor touch.
 #[derive(Clone, Default)]
-pub(crate) struct Ranges(BTreeMap<u64, u64>);
+pub struct Ranges(BTreeMap<u64, u64>);
 
 impl Ranges {
-    pub(crate) fn add(&mut self, mut from: u64, mut to: u64) {
+    pub fn add(&mut self, mut from: u64, mut to: u64) {
         while let Some((start, end)) =
             self.0.range(..=to).next_back().map(|(start, end)| (*start, *end)).filter(|range| range.1 >= from)
         {
@@ -16,12 +16,12 @@ impl Ranges {
         self.0.insert(from, to);
     }
 
-    pub(crate) fn contains(&self, offset: u64) -> bool {
+    pub fn contains(&self, offset: u64) -> bool {
         self.0.range(..=offset).next_back().is_some_and(|(_, end)| offset < *end)
     }
 
     /// The ranges in ascending order, each with an exclusive end.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
         self.0.iter().map(|(from, to)| (*from, *to))
     }
 

@@ -16,7 +16,7 @@ pub(super) const PULLED_MAX: i32 = 32;
 
 /// The position at which reading a queue starts.
 #[derive(Clone, Copy)]
-pub(crate) enum Start {
+pub enum Start {
     First,
     End,
     Time(i64),
@@ -48,21 +48,21 @@ impl Cursor {
     }
 }
 
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     cluster: &'a Cluster,
     topic: &'a str,
     pub group: &'a str,
     /// Whether queues start at the group's committed offsets, where these exist.
     pub resumes: bool,
     /// Whether some queue did start at such an offset.
-    pub(crate) has_resumed: bool,
+    pub has_resumed: bool,
     /// The tag filter expression, such as `A || B` or `*`.
     pub tags: &'a str,
     cursors: Vec<Cursor>,
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(cluster: &'a Cluster, topic: &'a str) -> Self {
+    pub fn new(cluster: &'a Cluster, topic: &'a str) -> Self {
         Reader {
             cluster,
             topic,
@@ -75,14 +75,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Opens the topic's queues that are not open yet, and points the open queues at their current master.
-    pub(crate) fn open_all(&mut self, via: Option<&str>, start: Start) -> Outcome<()> {
+    pub fn open_all(&mut self, via: Option<&str>, start: Start) -> Outcome<()> {
         for (broker, queues) in self.cluster.holders(self.topic, via)? {
             (0..queues).try_for_each(|queue| self.open(&broker, queue, start))?;
         }
         Ok(())
     }
 
-    pub(crate) fn open(&mut self, broker: &Broker, queue: i32, start: Start) -> Outcome<()> {
+    pub fn open(&mut self, broker: &Broker, queue: i32, start: Start) -> Outcome<()> {
         if let Some(known) =
             self.cursors.iter_mut().find(|known| known.broker.name == broker.name && known.queue == queue)
         {
@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the oldest unread message, or `None` once every queue has been read to its end. The call after that
     /// polls all queues again.
-    pub(crate) fn read(&mut self) -> Outcome<Option<Message>> {
+    pub fn read(&mut self) -> Outcome<Option<Message>> {
         for index in 0..self.cursors.len() {
             // A pull that only confirms an offset reset makes no progress, so treat a queue as drained only after two
             // pulls without progress.
@@ -161,12 +161,12 @@ impl<'a> Reader<'a> {
     }
 
     /// The number of offsets that this reader has passed without returning a message.
-    pub(crate) fn passed_over(&self) -> i64 {
+    pub fn passed_over(&self) -> i64 {
         self.cursors.iter().map(|cursor| (cursor.unread() - cursor.first - cursor.returned).max(0)).sum()
     }
 
     /// Commits the group's offsets past the messages that [`Reader::read`] has returned.
-    pub(crate) fn commit(&mut self) -> Outcome<()> {
+    pub fn commit(&mut self) -> Outcome<()> {
         for cursor in &mut self.cursors {
             let offset = cursor.unread();
             if cursor.committed != Some(offset) {
@@ -190,24 +190,13 @@ pub(super) struct Pulled {
 
 impl Cluster {
     /// Returns `None` if the group has no offset in the queue.
-    pub(crate) fn committed(
-        &self,
-        broker: &Broker,
-        group: &str,
-        (topic, queue_id): (&str, i32),
-    ) -> Outcome<Option<i64>> {
+    pub fn committed(&self, broker: &Broker, group: &str, (topic, queue_id): (&str, i32)) -> Outcome<Option<i64>> {
         let header = QueryConsumerOffset { consumer_group: group, topic, queue_id, set_zero_if_not_found: Some(false) };
         let found = self.ok(&broker.address, request::QUERY_CONSUMER_OFFSET, &header.ext(), b"");
         none_if_code(response::QUERY_NOT_FOUND, found)?.map(|found| number(&found, "offset")).transpose()
     }
 
-    pub(crate) fn commit(
-        &self,
-        broker: &Broker,
-        group: &str,
-        (topic, queue_id): (&str, i32),
-        offset: i64,
-    ) -> Outcome<()> {
+    pub fn commit(&self, broker: &Broker, group: &str, (topic, queue_id): (&str, i32), offset: i64) -> Outcome<()> {
         let header = UpdateConsumerOffset { consumer_group: group, topic, queue_id, commit_offset: offset };
         self.ok(&broker.address, request::UPDATE_CONSUMER_OFFSET, &header.ext(), b"").map(drop)
     }

@@ -28,7 +28,7 @@ const CLAIM_POLL: Duration = Duration::from_millis(500);
 const SENDS_PER_SECOND: u32 = 20;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// Send each dead letter to its original topic, where all groups get it, instead of to the group's retry topic.
     pub to_topic: bool,
     /// Also send the letters that were redriven before.
@@ -42,7 +42,7 @@ pub(crate) struct Plan {
 
 #[derive(Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Tally {
+pub struct Tally {
     /// The dead letters that were sent, or in a dry run, that would be sent.
     pub redriven: u64,
     pub redriven_before: u64,
@@ -52,7 +52,7 @@ pub(crate) struct Tally {
     pub failed: u64,
 }
 
-pub(crate) struct Redrive<'a> {
+pub struct Redrive<'a> {
     cluster: &'a Cluster,
     group: &'a str,
     filter: &'a Filter,
@@ -91,13 +91,13 @@ impl<'a> Redrive<'a> {
     /// Prepares a redrive of the dead letters that exist now. Later ones are not included, so a message that fails
     /// again cannot make the redrive endless. While another redrive runs, `waits` is told so, and decides whether to
     /// wait for it.
-    pub(crate) fn open(
+    pub fn open(
         cluster: &'a Cluster,
         group: &'a str,
         filter: &'a Filter,
         plan: Plan,
         cursor: Option<&str>,
-        mut waits: impl FnMut(&str) -> bool,
+        waits: &dyn Fn(&str) -> bool,
     ) -> Outcome<Self> {
         let scan = cluster.scan_dead_letters(group, filter, Order::OldestFirst, cursor)?;
         // All redrives claim the brokers in the same order, so no two wait for each other.
@@ -135,7 +135,7 @@ impl<'a> Redrive<'a> {
 
     /// Processes dead letters until none is left, the limit is reached, or `proceed`, which is called after each send,
     /// returns false. Saves the marks even after a failure.
-    pub(crate) fn run(&mut self, proceed: impl FnMut(&Self) -> bool) -> Outcome<()> {
+    pub fn run(&mut self, proceed: &dyn Fn(&Self) -> bool) -> Outcome<()> {
         let outcome = self.send_all(proceed);
         let saved = self.save();
         outcome.and(saved).map_err(|failure| Failure {
@@ -144,7 +144,7 @@ impl<'a> Redrive<'a> {
         })
     }
 
-    fn send_all(&mut self, mut proceed: impl FnMut(&Self) -> bool) -> Outcome<()> {
+    fn send_all(&mut self, proceed: &dyn Fn(&Self) -> bool) -> Outcome<()> {
         let rate = if self.plan.is_dry_run { None } else { self.plan.rate };
         let step = rate.map_or(BATCH, |rate| u64::from(rate / SENDS_PER_SECOND).clamp(1, BATCH));
         let mut due = Instant::now();
@@ -175,7 +175,7 @@ impl<'a> Redrive<'a> {
     fn gather(&mut self, most: u64) -> Outcome<Vec<Message>> {
         let mut letters = Vec::new();
         let mut bytes = 0;
-        while let Some(letter) = self.scan.next()? {
+        while let Some(letter) = self.scan.next_message()? {
             if !self.filter.matches(&letter) {
                 self.tally.not_matching += 1;
             } else if !self.plan.again && self.marks.has(&letter) == Some(true) {

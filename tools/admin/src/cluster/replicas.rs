@@ -5,7 +5,7 @@ use uringmq_proto::body::controller::ReplicasInfo;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ReplicaRow {
+pub struct ReplicaRow {
     broker: String,
     id: i64,
     address: String,
@@ -15,7 +15,7 @@ pub(crate) struct ReplicaRow {
     master_epoch: i32,
 }
 
-pub(crate) fn replica_rows(groups: &BTreeMap<String, ReplicasInfo>) -> Vec<ReplicaRow> {
+pub fn replica_rows(groups: &BTreeMap<String, ReplicasInfo>) -> Vec<ReplicaRow> {
     let rows = groups.iter().flat_map(|(name, group)| {
         group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas).map(move |replica| ReplicaRow {
             broker: name.clone(),

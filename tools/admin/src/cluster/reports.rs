@@ -30,7 +30,7 @@ struct Fetched {
 
 impl Cluster {
     /// Fetches a complete report, which needs Get on the cluster.
-    pub(crate) fn report(&self, broker: &Broker, scope: &Scope) -> Outcome<Report> {
+    pub fn report(&self, broker: &Broker, scope: &Scope) -> Outcome<Report> {
         Ok(self.fetch_report(broker, scope, Rows::All)?.report)
     }
 
@@ -82,16 +82,16 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn runtime_info(&self, address: &str) -> Outcome<BTreeMap<String, String>> {
+    pub fn runtime_info(&self, address: &str) -> Outcome<BTreeMap<String, String>> {
         Ok(self.get::<KvTable>(address, request::GET_BROKER_RUNTIME_INFO, &[])?.table)
     }
 
     /// Whether the broker at `address` is that of a `uringmq node`, whose other servers share its users.
-    pub(crate) fn is_node(&self, address: &str) -> Outcome<bool> {
+    pub fn is_node(&self, address: &str) -> Outcome<bool> {
         Ok(self.runtime_info(address)?.contains_key(IS_NODE))
     }
 
-    pub(crate) fn tier_status(&self, address: &str) -> Outcome<TierStatus> {
+    pub fn tier_status(&self, address: &str) -> Outcome<TierStatus> {
         let answer = self.ok(address, request::GET_TIER_STATUS, &[], b"")?;
         serde_json::from_slice(&answer.body)
             .map_err(|error| format!("the tier status of {address} cannot be read: {error}").into())
@@ -99,7 +99,7 @@ impl Cluster {
 
     /// Fetches the reports for one topic, or for all topics if `topic` is `None`. Fails if the topic does not exist.
     /// Warns of members that disagree, because their lag looks healthy.
-    pub(crate) fn reports_of(&self, topic: Option<&str>) -> Outcome<(Scope, Vec<Report>)> {
+    pub fn reports_of(&self, topic: Option<&str>) -> Outcome<(Scope, Vec<Report>)> {
         let scope = topic.map_or(Scope::All, |topic| Scope::Topic(topic.to_owned()));
         let (reports, conflicts) = self.reports_with_conflicts(&scope)?;
         for conflict in &conflicts {
@@ -115,7 +115,7 @@ impl Cluster {
 
     /// Fetches one report per broker group. Failed brokers cause only warnings, unless all brokers fail. A user
     /// without rights on the cluster gets only their own topics and groups, with a warning.
-    pub(crate) fn reports(&self, scope: &Scope) -> Outcome<Vec<Report>> {
+    pub fn reports(&self, scope: &Scope) -> Outcome<Vec<Report>> {
         self.reports_with_conflicts(scope).map(|(reports, _)| reports)
     }
 

@@ -135,7 +135,7 @@ impl<'a> Targets<'a> {
 
 impl Cluster {
     /// Sends a message to its queue again, or a dead letter to its group.
-    pub(crate) fn send_again(&self, message: &Message) -> Outcome<SendResult> {
+    pub fn send_again(&self, message: &Message) -> Outcome<SendResult> {
         match message.topic.strip_prefix(names::DLQ_PREFIX) {
             _ if message.real_topic().is_some() => {
                 Err("the message has yet to reach its topic, so a copy would be a duplicate".into())

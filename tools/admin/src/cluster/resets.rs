@@ -26,9 +26,9 @@ use uringmq_proto::headers::admin::ResetConsumerOffset;
 use uringmq_proto::names;
 
 // Sentinel values for the timestamp, queue id and offset of an offset reset request.
-pub(crate) const END_OF_QUEUE: i64 = -1;
-pub(crate) const ALL_QUEUES: i32 = -1;
-pub(crate) const OFFSET_BY_TIME: i64 = -1;
+pub const END_OF_QUEUE: i64 = -1;
+pub const ALL_QUEUES: i32 = -1;
+pub const OFFSET_BY_TIME: i64 = -1;
 
 /// Late in the year 9999. Later times have no date to show.
 const SHOWN_MS_MAX: i64 = 253_402_214_400_000;
@@ -41,13 +41,13 @@ const TAKE_MAX: Duration = Duration::from_secs(4);
 const TAKE_POLL: Duration = Duration::from_millis(250);
 
 /// Parses the target of a reset. `now` means the end of each queue, whatever the broker's clock says.
-pub(crate) fn parse_target(text: &str, zone: &Zone) -> Result<i64, TimeError> {
+pub fn parse_target(text: &str, zone: &Zone) -> Result<i64, TimeError> {
     if text.trim().eq_ignore_ascii_case("now") { Ok(END_OF_QUEUE) } else { time::parse_in(text, zone) }
 }
 
 /// How many messages a change of offsets affects. A count that could not be read is `None`.
 #[derive(Serialize)]
-pub(crate) struct Effect {
+pub struct Effect {
     /// Includes unacknowledged pops, and the queues that were removed from the topic.
     skipped: Option<u64>,
     repeated: Option<u64>,
@@ -61,10 +61,10 @@ fn add(total: &mut Option<u64>, count: Option<u64>) {
 }
 
 impl Effect {
-    pub(crate) const NONE: Effect = Effect { skipped: Some(0), repeated: Some(0), retries: Some(0) };
+    pub const NONE: Effect = Effect { skipped: Some(0), repeated: Some(0), retries: Some(0) };
 
     /// Counts the move of a group's position in one queue.
-    pub(crate) fn add_move(&mut self, from: Option<i64>, to: Option<i64>) {
+    pub fn add_move(&mut self, from: Option<i64>, to: Option<i64>) {
         add(&mut self.skipped, from.zip(to).map(|(from, to)| between(from, to)));
         add(&mut self.repeated, from.zip(to).map(|(from, to)| between(to, from)));
     }
@@ -78,7 +78,7 @@ impl fmt::Display for Effect {
 }
 
 #[derive(Serialize)]
-pub(crate) struct Reset {
+pub struct Reset {
     pub queues: Vec<QueueReset>,
     #[serde(flatten)]
     pub effect: Effect,
@@ -88,7 +88,7 @@ pub(crate) struct Reset {
 /// for that offset failed, for example for lack of permission.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct QueueReset {
+pub struct QueueReset {
     broker: String,
     queue: i32,
     before: Option<i64>,
@@ -131,7 +131,7 @@ impl Cluster {
 
     /// Resets a group's offsets on `holders`, the topic's brokers with their numbers of queues. A dry run only computes
     /// the new offsets.
-    pub(crate) fn reset(
+    pub fn reset(
         &self,
         holders: &[(Broker, i32)],
         header: &ResetConsumerOffset<'_>,
@@ -221,7 +221,7 @@ impl Cluster {
     }
 
     /// Returns the offset from which the group's lag counts, by queue. It is empty if the broker does not report them.
-    pub(crate) fn positions(&self, broker: &Broker, group: &str, topic: &str) -> HashMap<i32, i64> {
+    pub fn positions(&self, broker: &Broker, group: &str, topic: &str) -> HashMap<i32, i64> {
         let progress = self.counted(self.progress(broker, group, Some(topic))).unwrap_or_default();
         progress.iter().map(|(queue, row)| (queue.queue_id, row.consumer_offset)).collect()
     }

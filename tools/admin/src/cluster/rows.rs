@@ -18,7 +18,7 @@ fn add(sum: &mut Traffic, more: Traffic) {
     };
 }
 
-pub(crate) fn merged_topics(reports: &[Report]) -> BTreeMap<&str, Topic> {
+pub fn merged_topics(reports: &[Report]) -> BTreeMap<&str, Topic> {
     let mut all: BTreeMap<&str, Topic> = BTreeMap::new();
     for topic in reports.iter().flat_map(|report| &report.topics) {
         let sum = all.entry(&topic.name).or_default();
@@ -30,7 +30,7 @@ pub(crate) fn merged_topics(reports: &[Report]) -> BTreeMap<&str, Topic> {
 }
 
 /// Sums the subscriptions of all brokers by group and topic. Per-queue details are dropped.
-pub(crate) fn merged_subscriptions(reports: &[Report]) -> BTreeMap<(&str, &str), Subscription> {
+pub fn merged_subscriptions(reports: &[Report]) -> BTreeMap<(&str, &str), Subscription> {
     let mut all: BTreeMap<_, Subscription> = BTreeMap::new();
     for row in reports.iter().flat_map(|report| &report.subscriptions) {
         absorb(all.entry((&*row.group, &*row.topic)).or_default(), row);
@@ -58,7 +58,7 @@ fn merged_groups(reports: &[Report]) -> BTreeMap<&str, &Group> {
 }
 
 #[derive(Serialize)]
-pub(crate) struct TopicRow {
+pub struct TopicRow {
     #[serde(flatten)]
     pub load: TopicLoad,
     pub system: bool,
@@ -66,7 +66,7 @@ pub(crate) struct TopicRow {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TopicLoad {
+pub struct TopicLoad {
     pub topic: String,
     pub queues: i32,
     pub stored: u64,
@@ -77,7 +77,7 @@ pub(crate) struct TopicLoad {
     pub lag: Option<u64>,
 }
 
-pub(crate) fn topics(reports: &[Report]) -> Vec<TopicRow> {
+pub fn topics(reports: &[Report]) -> Vec<TopicRow> {
     let mut readers: BTreeMap<&str, Subscription> = BTreeMap::new();
     for ((_, topic), row) in &merged_subscriptions(reports) {
         absorb(readers.entry(topic).or_default(), row);
@@ -101,7 +101,7 @@ pub(crate) fn topics(reports: &[Report]) -> Vec<TopicRow> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct GroupRow {
+pub struct GroupRow {
     pub group: String,
     pub members: usize,
     pub mode: String,
@@ -114,7 +114,7 @@ pub(crate) struct GroupRow {
     pub system: bool,
 }
 
-pub(crate) fn groups(reports: &[Report]) -> Vec<GroupRow> {
+pub fn groups(reports: &[Report]) -> Vec<GroupRow> {
     let (mut sums, topics) = (BTreeMap::<&str, Subscription>::new(), merged_topics(reports));
     for ((group, _), row) in &merged_subscriptions(reports) {
         absorb(sums.entry(group).or_default(), row);
@@ -139,7 +139,7 @@ pub(crate) fn groups(reports: &[Report]) -> Vec<GroupRow> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct LagRow {
+pub struct LagRow {
     pub group: String,
     pub topic: String,
     pub lag: Option<u64>,
@@ -152,7 +152,7 @@ pub(crate) struct LagRow {
 }
 
 /// Returns a row for each group and topic, the largest lag first. A system group is left out unless `scope` names it.
-pub(crate) fn lags(reports: &[Report], scope: &Scope) -> Vec<LagRow> {
+pub fn lags(reports: &[Report], scope: &Scope) -> Vec<LagRow> {
     let groups = merged_groups(reports);
     let row = |((name, topic), row): ((&str, &str), Subscription)| {
         let group = groups.get(name).filter(|group| !group.is_system || matches!(scope, Scope::Group(_)))?;
@@ -176,7 +176,7 @@ pub(crate) fn lags(reports: &[Report], scope: &Scope) -> Vec<LagRow> {
 /// A replica. If it has not responded, the optional fields are `None` and `state` gives the reason.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct BrokerRow {
+pub struct BrokerRow {
     pub cluster: String,
     pub broker: String,
     pub id: i64,
@@ -192,11 +192,11 @@ pub(crate) struct BrokerRow {
     pub state: String,
 }
 
-pub(crate) fn has_responded(node: &Node) -> bool {
+pub fn has_responded(node: &Node) -> bool {
     !node.version.is_empty()
 }
 
-pub(crate) fn broker(node: &Node) -> BrokerRow {
+pub fn broker(node: &Node) -> BrokerRow {
     let slaves = &node.replication.ha_connection_info;
     let known = has_responded(node).then_some(node);
     BrokerRow {
@@ -218,7 +218,7 @@ pub(crate) fn broker(node: &Node) -> BrokerRow {
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Failures {
+pub struct Failures {
     /// Failed deliveries per second, over the last minute.
     pub failed_rate: f64,
     /// The failed deliveries as a percentage of all deliveries.
@@ -232,7 +232,7 @@ pub(crate) struct Failures {
 /// The oldest message of a queue that was delivered and is not consumed.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Blocking {
+pub struct Blocking {
     pub topic: String,
     pub broker: String,
     pub queue: u32,
@@ -243,7 +243,7 @@ pub(crate) struct Blocking {
 
 /// The details of one consumer group, including the diagnosed causes of its lag.
 #[derive(Serialize)]
-pub(crate) struct GroupDetails {
+pub struct GroupDetails {
     pub topics: Vec<LagRow>,
     pub queues: Vec<QueueRow>,
     pub members: Vec<MemberRow>,
@@ -254,7 +254,7 @@ pub(crate) struct GroupDetails {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct QueueRow {
+pub struct QueueRow {
     pub topic: Arc<str>,
     pub broker: String,
     pub queue: u32,
@@ -269,7 +269,7 @@ pub(crate) struct QueueRow {
 }
 
 #[derive(Serialize)]
-pub(crate) struct MemberRow {
+pub struct MemberRow {
     pub client: Arc<str>,
     pub address: String,
     pub language: String,

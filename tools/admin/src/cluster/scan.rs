@@ -28,7 +28,7 @@ const NO_END: i64 = i64::MAX;
 const NOT_INDEXED: i64 = i64::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
+pub enum Order {
     /// This order and `NewestFirst` cover only the messages that are already stored when the scan begins.
     OldestFirst,
     NewestFirst,
@@ -81,7 +81,7 @@ impl Source {
     }
 }
 
-pub(crate) struct Scan<'a> {
+pub struct Scan<'a> {
     cluster: &'a Cluster,
     topic: String,
     order: Order,
@@ -93,7 +93,7 @@ pub(crate) struct Scan<'a> {
 }
 
 /// The limits of one page, which ends as soon as one of them is reached.
-pub(crate) struct Budget {
+pub struct Budget {
     pub matches: usize,
     pub scanned: u64,
     pub deadline: Option<Instant>,
@@ -101,7 +101,7 @@ pub(crate) struct Budget {
 
 impl<'a> Scan<'a> {
     /// Starts a scan of the filter's time range or, with `cursor`, continues an earlier scan.
-    pub(crate) fn open(
+    pub fn open(
         cluster: &'a Cluster,
         topic: &str,
         filter: &Filter,
@@ -153,7 +153,7 @@ impl<'a> Scan<'a> {
 
     /// Makes the scan skip the messages that, by their broker's key index, lack the filter's key. It still reads all
     /// that the index does not cover. The scan's range is fixed before this, so the index has seen all of that range.
-    pub(crate) fn use_index(&mut self, filter: &Filter) -> Outcome<()> {
+    pub fn use_index(&mut self, filter: &Filter) -> Outcome<()> {
         let Some(key) = filter.key.as_deref().filter(|key| !key.is_empty() && self.order != Order::Live) else {
             return Ok(());
         };
@@ -187,14 +187,14 @@ impl<'a> Scan<'a> {
     }
 
     /// The number of unread offsets. It has no meaning for a live scan.
-    pub(crate) fn left(&self) -> u64 {
+    pub fn left(&self) -> u64 {
         let lengths =
             self.sources.iter().map(|source| source.unread(self.order)).map(|left| (left.end - left.start).max(0));
         lengths.fold(0, |sum: u64, length| sum.saturating_add(length as u64))
     }
 
     /// Returns the unread ranges as text for [`Scan::open`], or `None` if nothing is left.
-    pub(crate) fn cursor(&self) -> Option<String> {
+    pub fn cursor(&self) -> Option<String> {
         let mut text = String::new();
         let mut last_broker = "";
         for source in &self.sources {
@@ -214,7 +214,7 @@ impl<'a> Scan<'a> {
 
     /// Returns the next message, or `None` at the end. After `None`, the next call of a live scan polls the queues
     /// again.
-    pub(crate) fn next(&mut self) -> Outcome<Option<Message>> {
+    pub fn next_message(&mut self) -> Outcome<Option<Message>> {
         let ahead = PULLED_MAX.max((READ_AHEAD / self.sources.len().max(1)) as i32);
         for source in &mut self.sources {
             let mut step = i64::from(PULLED_MAX);
@@ -244,7 +244,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the next messages that satisfy `is_wanted`.
-    pub(crate) fn page(&mut self, budget: &Budget, is_wanted: impl Fn(&Message) -> bool) -> Outcome<Vec<Message>> {
+    pub fn page(&mut self, budget: &Budget, is_wanted: &dyn Fn(&Message) -> bool) -> Outcome<Vec<Message>> {
         let mut found = Vec::new();
         let mut bytes = 0;
         let end = self.scanned.saturating_add(budget.scanned);
@@ -252,7 +252,7 @@ impl<'a> Scan<'a> {
             && self.scanned < end
             && bytes < PAGE_BYTES_MAX
             && budget.deadline.is_none_or(|deadline| Instant::now() < deadline)
-            && let Some(message) = self.next()?
+            && let Some(message) = self.next_message()?
         {
             if is_wanted(&message) {
                 bytes += message.stored_body.len();
@@ -264,7 +264,7 @@ impl<'a> Scan<'a> {
 }
 
 /// Pulls up to `most` of the first offsets that are left. A pull that makes no progress ends the queue, so that the
-/// loop in [`Scan::next`] ends: for now in a live scan, and otherwise for good.
+/// loop in [`Scan::next_message`] ends: for now in a live scan, and otherwise for good.
 fn pull_forward(cluster: &Cluster, topic: &str, source: &mut Source, order: Order, most: i32) -> Outcome<()> {
     let pulled = cluster.pull_any(&source.broker, (topic, source.queue), source.left.start, most)?;
     source.pulled.extend(pulled.messages.into_iter().filter(|message| source.left.contains(&message.offset)));

@@ -22,7 +22,7 @@ const NEW_QUEUES: i32 = 4;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SendResult {
+pub struct SendResult {
     pub status: &'static str,
     pub broker: String,
     pub queue: i32,
@@ -32,7 +32,7 @@ pub(crate) struct SendResult {
 }
 
 /// Encodes the properties that have a value.
-pub(crate) fn encode_properties(pairs: &[(&str, Option<&str>)]) -> Outcome<String> {
+pub fn encode_properties(pairs: &[(&str, Option<&str>)]) -> Outcome<String> {
     let mut text = String::new();
     for (name, value) in pairs.iter().filter_map(|&(name, value)| Some((name, value?))) {
         if [name, value].iter().any(|part| part.is_empty() || part.contains([message::NAME_END, message::VALUE_END])) {
@@ -67,7 +67,7 @@ impl Envelope {
 impl SendResult {
     /// Fails unless the status is `SEND_OK`. With any other status, the broker has stored the message but could not
     /// confirm its flush or replication.
-    pub(crate) fn confirmed(&self) -> Outcome<()> {
+    pub fn confirmed(&self) -> Outcome<()> {
         match self.status {
             "SEND_OK" => Ok(()),
             status => Err(format!("{} stored the message, but could not confirm it: {status}", self.broker).into()),
@@ -76,7 +76,7 @@ impl SendResult {
 }
 
 /// Sends to one queue, so that its messages stay in order.
-pub(crate) struct Sender<'a> {
+pub struct Sender<'a> {
     cluster: &'a Cluster,
     pub(super) topic: String,
     pub(super) broker: Broker,
@@ -90,7 +90,7 @@ pub(crate) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     /// Picks at random among the writable queues that fit `broker` and `queue`.
-    pub(crate) fn new(cluster: &'a Cluster, topic: &str, broker: Option<&str>, queue: Option<i32>) -> Outcome<Self> {
+    pub fn new(cluster: &'a Cluster, topic: &str, broker: Option<&str>, queue: Option<i32>) -> Outcome<Self> {
         let such = if queue.is_some() || broker.is_some() { "such " } else { "" };
         Self::choose(cluster, topic, such, |mut queues| {
             queues.retain(|(master, id)| {
@@ -149,7 +149,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    pub(crate) fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<SendResult> {
+    pub fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<SendResult> {
         let mut properties = properties.to_owned();
         message::push_property(&mut properties, prop::UNIQ_KEY, &self.ids.next(now_ms()));
         self.send_with(request::SEND_MESSAGE_V2, Envelope::born_at(now_ms()), &properties, body)

@@ -22,7 +22,7 @@ pub(super) fn is_on(config: &Config, key: &str) -> bool {
     config.get(key).is_some_and(|value| value == "true")
 }
 
-pub(crate) struct Edit<'a, T> {
+pub struct Edit<'a, T> {
     pub name: &'a str,
     /// Sets what the user has given.
     pub apply: &'a dyn Fn(&mut T),
@@ -34,14 +34,14 @@ pub(crate) struct Edit<'a, T> {
 
 /// The numbers of queues that an edit of a topic gives.
 #[derive(Clone, Copy)]
-pub(crate) struct QueueCounts {
+pub struct QueueCounts {
     pub read: Option<i32>,
     pub write: Option<i32>,
 }
 
 /// A topic's settings before an edit.
 #[derive(Default)]
-pub(crate) struct CurrentTopic {
+pub struct CurrentTopic {
     /// The settings on each master that has the topic.
     pub configs: Vec<TopicConfig>,
     /// Why a master did not show its settings. The edit is not checked against such a master.
@@ -49,7 +49,7 @@ pub(crate) struct CurrentTopic {
 }
 
 /// Changes a setting if a value is given.
-pub(crate) fn set<T>(setting: &mut T, given: Option<T>) {
+pub fn set<T>(setting: &mut T, given: Option<T>) {
     if let Some(value) = given {
         *setting = value;
     }
@@ -79,12 +79,12 @@ fn check_all_are_read(QueueCounts { read, write }: QueueCounts, kept: &TopicConf
 }
 
 impl Cluster {
-    pub(crate) fn broker_config(&self, address: &str) -> Outcome<Config> {
+    pub fn broker_config(&self, address: &str) -> Outcome<Config> {
         self.server_config(address, request::GET_BROKER_CONFIG, &[])
     }
 
     /// Sets one key of a broker or a NameServer, and returns its remark. An unknown key is an error.
-    pub(crate) fn set_config(&self, address: &str, code: i32, key: &str, value: &str) -> Outcome<Option<String>> {
+    pub fn set_config(&self, address: &str, code: i32, key: &str, value: &str) -> Outcome<Option<String>> {
         let body = properties::write(&mut vec![(key.to_owned(), value.to_owned())]);
         match self.ok(address, code, &[], body.as_bytes())?.remark {
             Some(remark) if remark.contains(UNKNOWN) => Err(format!("{address}: {remark}").into()),
@@ -92,26 +92,26 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn server_config(&self, address: &str, code: i32, fields: &Fields<'_>) -> Outcome<Config> {
+    pub fn server_config(&self, address: &str, code: i32, fields: &Fields<'_>) -> Outcome<Config> {
         let body = self.ok(address, code, fields, b"")?.body;
         let pairs = properties::parse(&String::from_utf8_lossy(&body)).map_err(|why| format!("{address}: {why}"))?;
         Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
     }
 
-    pub(crate) fn topic_config(&self, address: &str, name: &str) -> Outcome<Option<TopicConfig>> {
+    pub fn topic_config(&self, address: &str, name: &str) -> Outcome<Option<TopicConfig>> {
         none_if_code(response::TOPIC_NOT_EXIST, self.get(address, request::GET_TOPIC_CONFIG, &[("topic", name.into())]))
     }
 
     /// Returns a group's settings as the broker sent them. Fetches the whole group table, because a request for a
     /// single group would auto-create that group.
-    pub(crate) fn group_config(&self, address: &str, name: &str) -> Outcome<Option<Value>> {
+    pub fn group_config(&self, address: &str, name: &str) -> Outcome<Option<Value>> {
         let mut table: Value = self.get(address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])?;
         Ok(table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(name)).map(Value::take))
     }
 
     /// Reads a topic's settings from all `masters`, and refuses an edit that would leave one of them with queues that no
     /// consumer reads. Call it before any master is changed.
-    pub(crate) fn check_topic_edit(
+    pub fn check_topic_edit(
         &self,
         masters: &[Broker],
         edit: &Edit<'_, TopicConfig>,
@@ -135,11 +135,7 @@ impl Cluster {
     }
 
     /// Creates or updates a topic on one broker. Returns the broker's remark and the new settings.
-    pub(crate) fn edit_topic(
-        &self,
-        address: &str,
-        edit: &Edit<'_, TopicConfig>,
-    ) -> Outcome<(Option<String>, TopicConfig)> {
+    pub fn edit_topic(&self, address: &str, edit: &Edit<'_, TopicConfig>) -> Outcome<(Option<String>, TopicConfig)> {
         let (config, resets) = combine(edit, self.topic_config(address, edit.name), new_topic(edit.name))?;
         let attributes = edit.attributes.map(|text| Vec::from_iter(attribute_changes(text)).join(","));
         let header = CreateTopic { topic: edit.name, attributes: attributes.as_deref(), ..CreateTopic::of(&config) };
@@ -150,24 +146,20 @@ impl Cluster {
 
     /// Stores an ordered topic's queue count per broker name in the NameServers' `ORDER_TOPIC_CONFIG`, from which
     /// producers get the topic's queues.
-    pub(crate) fn publish_order(&self, topic: &str, queues: &BTreeMap<String, i32>) -> Outcome<()> {
+    pub fn publish_order(&self, topic: &str, queues: &BTreeMap<String, i32>) -> Outcome<()> {
         let value = Vec::from_iter(queues.iter().map(|(broker, count)| format!("{broker}:{count}"))).join(";");
         let ext = [("namespace", names::ORDER_NAMESPACE.into()), ("key", topic.into()), ("value", value.into())];
         self.update_name_servers(request::PUT_KV_CONFIG, &ext)
     }
 
     /// Removes that list. Call it before the topic's own flag is cleared, which brokers set again from the list.
-    pub(crate) fn withdraw_order(&self, topic: &str) -> Outcome<()> {
+    pub fn withdraw_order(&self, topic: &str) -> Outcome<()> {
         let ext = [("namespace", names::ORDER_NAMESPACE.into()), ("key", topic.into())];
         self.update_name_servers(request::DELETE_KV_CONFIG, &ext)
     }
 
     /// Creates or updates a group on one broker. Returns the broker's remark.
-    pub(crate) fn edit_group(
-        &self,
-        address: &str,
-        edit: &Edit<'_, SubscriptionGroupConfig>,
-    ) -> Outcome<Option<String>> {
+    pub fn edit_group(&self, address: &str, edit: &Edit<'_, SubscriptionGroupConfig>) -> Outcome<Option<String>> {
         let current = match self.group_config(address, edit.name) {
             // The user may lack the permission to list all groups, so request only this group. That can auto-create
             // the group, but the update would create it anyway.

@@ -15,7 +15,7 @@ fn ip_of(address: &str) -> Option<IpAddr> {
 
 impl Cluster {
     /// Replaces each source address with the slave's registered address, if its broker id or its host identifies it.
-    pub(crate) fn name_slaves(&self, master: &str, connections: &mut [HaConnectionInfo]) {
+    pub fn name_slaves(&self, master: &str, connections: &mut [HaConnectionInfo]) {
         if connections.is_empty() {
             return;
         }

@@ -30,7 +30,7 @@ enum State {
 }
 
 #[derive(Serialize)]
-pub(crate) struct GroupState {
+pub struct GroupState {
     group: String,
     state: State,
     /// The `reconsumeTimes` of the message's newest retry or dead letter. A redrive restarts this count.
@@ -39,7 +39,7 @@ pub(crate) struct GroupState {
 }
 
 impl Cluster {
-    pub(crate) fn states_of(&self, message: &Message) -> Outcome<Vec<GroupState>> {
+    pub fn states_of(&self, message: &Message) -> Outcome<Vec<GroupState>> {
         let broker = self.leaders()?.into_iter().find(|broker| broker.name == message.broker);
         let broker = broker.ok_or_else(|| format!("broker {} is gone", message.broker))?;
         let report = self.visible_report(&broker, &Scope::Topic(message.topic.clone()))?;

@@ -41,7 +41,7 @@ const EVENT_TYPES: [EventType; 5] = [
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TraceEvent {
+pub struct TraceEvent {
     pub event: &'static str,
     pub event_time: Option<i64>,
     pub group: Option<String>,
@@ -78,7 +78,7 @@ impl Cluster {
         Ok(self.trace_events(trace_topic, id, span, most)?.iter().map(|event| json!(event)).collect())
     }
 
-    pub(crate) fn trace_events(&self, trace_topic: &str, id: &str, span: Span, most: i32) -> Outcome<Vec<TraceEvent>> {
+    pub fn trace_events(&self, trace_topic: &str, id: &str, span: Span, most: i32) -> Outcome<Vec<TraceEvent>> {
         let mut events = Vec::new();
         for message in
             self.find_by_key(&self.holders(trace_topic, None)?, trace_topic, (Index::Keys, id), span, most)?

@@ -1,6 +1,6 @@
 //! Turns messages into the lines of an export, and sends the lines of an import.
 //!
-//! `cli/transfer.rs` and the console call this. An import has two passes over its lines: a [`Checker`] sees all of
+//! `uringmq admin` and the console call this. An import has two passes over its lines: a [`Checker`] sees all of
 //! them, unless they come from a pipe, and then an [`Importer`] sends them. `line.rs` has the format of a line.
 use super::Cluster;
 use super::attributes::{is_compacted, message_type};
@@ -28,7 +28,7 @@ const NO_QUEUE: i32 = -1;
 
 impl Message {
     /// Returns the message as a line of JSON, with its line feed. A compressed body stays compressed.
-    pub(crate) fn to_line(&self) -> String {
+    pub fn to_line(&self) -> String {
         let record = Record {
             bytes: self.record_bytes,
             body_crc: 0,
@@ -55,7 +55,7 @@ impl Message {
 
 /// Parses one line of an export into messages for `topic`, or for the line's own topic if `topic` is `None`. A line
 /// yields several messages if its record is a stored batch.
-pub(crate) fn parse_line(text: &[u8], topic: Option<&str>, ignores_unknown: bool) -> Result<Vec<Message>, String> {
+pub fn parse_line(text: &[u8], topic: Option<&str>, ignores_unknown: bool) -> Result<Vec<Message>, String> {
     let mut line = ReadLine::parse(text, ignores_unknown)?;
     let mut properties = line.encoded_properties()?;
     let stored_body = line.take_body()?;
@@ -101,7 +101,7 @@ pub(crate) fn parse_line(text: &[u8], topic: Option<&str>, ignores_unknown: bool
 }
 
 /// Finds what would stop an import, before anything is sent.
-pub(crate) struct Checker<'a> {
+pub struct Checker<'a> {
     cluster: &'a Cluster,
     /// An import creates a missing topic if the brokers allow that, but a dry run must not call that fine.
     is_dry_run: bool,
@@ -112,11 +112,11 @@ pub(crate) struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    pub(crate) fn new(cluster: &'a Cluster, is_dry_run: bool) -> Self {
+    pub fn new(cluster: &'a Cluster, is_dry_run: bool) -> Self {
         Checker { cluster, is_dry_run, topics: HashMap::new(), limits: HashMap::new() }
     }
 
-    pub(crate) fn check(&mut self, message: &Message) -> Result<(), String> {
+    pub fn check(&mut self, message: &Message) -> Result<(), String> {
         if !self.topics.contains_key(&message.topic) {
             self.check_topic(&message.topic)?;
             self.topics.insert(message.topic.clone(), settings_of(self.cluster, &message.topic));
@@ -193,7 +193,7 @@ fn largest_body(cluster: &Cluster, topic: &str) -> Option<usize> {
 }
 
 /// Why and where an import has stopped.
-pub(crate) struct Stopped {
+pub struct Stopped {
     pub line: u64,
     pub why: String,
     /// The first line that is not confirmed.
@@ -204,12 +204,12 @@ pub(crate) struct Stopped {
 
 impl Stopped {
     /// For a failure when all earlier lines are confirmed, and no later one was sent.
-    pub(crate) fn at(line: u64, why: String) -> Self {
+    pub fn at(line: u64, why: String) -> Self {
         Stopped { line, why, resume_at: line, done: Ranges::default() }
     }
 
     /// Lists the lines from `resume_at` on that need no sending, as in `7,9-12`.
-    pub(crate) fn later_lines(&self) -> Option<String> {
+    pub fn later_lines(&self) -> Option<String> {
         let show =
             |(from, to): (u64, u64)| if to == from + 1 { from.to_string() } else { format!("{from}-{}", to - 1) };
         let later = Vec::from_iter(self.done.iter().filter(|(from, _)| *from >= self.resume_at).map(show));
@@ -226,7 +226,7 @@ fn follows_key(message: &Message, settings: Option<&TopicConfig>) -> bool {
 
 /// Sends all messages of one message group, or else of one source queue, to one queue, so that they stay in order. A
 /// message with neither goes to queue 0, unless it [`follows_key`]. An importer must not be used after it has stopped.
-pub(crate) struct Importer<'a> {
+pub struct Importer<'a> {
     cluster: &'a Cluster,
     /// Each message is labelled with the number of its line.
     outbox: Outbox<'a, u64>,
@@ -244,7 +244,7 @@ pub(crate) struct Importer<'a> {
 }
 
 impl<'a> Importer<'a> {
-    pub(crate) fn new(cluster: &'a Cluster) -> Self {
+    pub fn new(cluster: &'a Cluster) -> Self {
         Importer {
             cluster,
             outbox: Outbox::new(cluster),
@@ -258,7 +258,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Takes the messages of one line. They may wait for [`Importer::flush`].
-    pub(crate) fn push(&mut self, line: u64, messages: Vec<Message>) -> Result<(), Stopped> {
+    pub fn push(&mut self, line: u64, messages: Vec<Message>) -> Result<(), Stopped> {
         let Some(largest) = messages.iter().max_by_key(|message| message.stored_body.len()) else { return Ok(()) };
         // A topic's first line and its largest one so far are the likeliest to be refused. They are sent alone, so that
         // the import then stops exactly there.
@@ -356,7 +356,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Returns once all messages are confirmed.
-    pub(crate) fn flush(&mut self) -> Result<(), Stopped> {
+    pub fn flush(&mut self) -> Result<(), Stopped> {
         let Flushed { stored, failed } = self.outbox.flush();
         self.sent += stored.len() as u64;
         self.waiting = 0;

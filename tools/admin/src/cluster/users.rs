@@ -28,12 +28,12 @@ fn present<'a>(fields: &OptionalFields<'a>) -> Vec<(&'a str, Value<'a>)> {
 }
 
 /// A user as the broker returned it, with the field order preserved.
-pub(crate) type User = serde_json::Map<String, serde_json::Value>;
+pub type User = serde_json::Map<String, serde_json::Value>;
 
 /// A new user, or the changes to one.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct UserBody<'a> {
+pub struct UserBody<'a> {
     pub username: &'a str,
     pub password: Option<&'a str>,
     pub user_type: Option<&'a str>,
@@ -41,7 +41,7 @@ pub(crate) struct UserBody<'a> {
 }
 
 /// One policy entry for each of `resources`. The lists are as the operator typed them.
-pub(crate) struct Entries<'a> {
+pub struct Entries<'a> {
     pub subject: &'a str,
     pub policy_type: Option<&'a str>,
     pub resources: &'a str,
@@ -51,7 +51,7 @@ pub(crate) struct Entries<'a> {
 }
 
 /// A request that changes a user or a policy.
-pub(crate) struct Change<'a> {
+pub struct Change<'a> {
     code: i32,
     fields: Vec<(&'a str, Value<'a>)>,
     body: Body<'a>,
@@ -105,7 +105,7 @@ fn refuse_blank(name: &str, text: Option<&str>) -> Outcome<()> {
 
 impl<'a> Change<'a> {
     /// `code` is `AUTH_CREATE_USER` or `AUTH_UPDATE_USER`.
-    pub(crate) fn put_user(code: i32, user: &UserBody<'a>) -> Outcome<Self> {
+    pub fn put_user(code: i32, user: &UserBody<'a>) -> Outcome<Self> {
         refuse_blank("password", user.password)?;
         let alters = (code == request::AUTH_UPDATE_USER).then_some(user.username);
         Ok(Change {
@@ -118,12 +118,12 @@ impl<'a> Change<'a> {
 
     /// Marks the new password as an applied value of `initAuthenticationUser`. A file with it then changes nothing,
     /// even if a broker first reads it after a later change.
-    pub(crate) fn for_initial_user(mut self) -> Self {
+    pub fn for_initial_user(mut self) -> Self {
         self.fields.push((uringmq_security::acl::wire::AS_INITIAL_FIELD, true.into()));
         self
     }
 
-    pub(crate) fn delete_user(name: &'a str) -> Self {
+    pub fn delete_user(name: &'a str) -> Self {
         Change {
             code: request::AUTH_DELETE_USER,
             fields: vec![("username", name.into())],
@@ -133,23 +133,19 @@ impl<'a> Change<'a> {
     }
 
     /// `code` is `AUTH_CREATE_ACL` or `AUTH_UPDATE_ACL`. Both replace the entries that the resources have.
-    pub(crate) fn put_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
+    pub fn put_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
         let body = Body::Fixed(acl_body(given.subject, given.policy_type, &given.to_wire()?));
         Ok(Change { code, fields: vec![("subject", given.subject.into())], body, alters: None })
     }
 
     /// As [`Change::put_entries`] for the `Custom` policy, but the resources keep the actions that are not given.
-    pub(crate) fn amend_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
+    pub fn amend_entries(code: i32, given: &Entries<'a>) -> Outcome<Self> {
         let body = Body::Amendment { subject: given.subject, entries: given.to_wire()? };
         Ok(Change { code, fields: vec![("subject", given.subject.into())], body, alters: None })
     }
 
     /// Deletes the entries for one resource, or else all of the subject's entries.
-    pub(crate) fn delete_entries(
-        subject: &'a str,
-        policy_type: Option<&'a str>,
-        resource: Option<&'a str>,
-    ) -> Outcome<Self> {
+    pub fn delete_entries(subject: &'a str, policy_type: Option<&'a str>, resource: Option<&'a str>) -> Outcome<Self> {
         refuse_blank("resource", resource)?;
         let fields = present(&[("subject", Some(subject)), ("policyType", policy_type), ("resource", resource)]);
         Ok(Change { code: request::AUTH_DELETE_ACL, fields, body: Body::Fixed(String::new()), alters: None })
@@ -158,7 +154,7 @@ impl<'a> Change<'a> {
 
 impl Cluster {
     /// A client of the same cluster for another user.
-    pub(crate) fn signing_as(&self, user: Credentials) -> Cluster {
+    pub fn signing_as(&self, user: Credentials) -> Cluster {
         let other = Cluster::new(&self.namesrv.join(";"), self.transport.clone(), Some(user));
         other.timeout.set(self.timeout.get());
         other
@@ -166,7 +162,7 @@ impl Cluster {
 
     /// Sends a change to the masters, and also to the Apache slaves among `replicas`, which do not replicate their
     /// master's users.
-    pub(crate) fn change_users(
+    pub fn change_users(
         &self,
         masters: Vec<Broker>,
         replicas: Vec<Broker>,
@@ -243,7 +239,7 @@ impl Cluster {
     }
 
     /// Returns `None` if the broker finds nothing.
-    pub(crate) fn query_users<T: DeserializeOwned>(
+    pub fn query_users<T: DeserializeOwned>(
         &self,
         address: &str,
         code: i32,
@@ -254,7 +250,7 @@ impl Cluster {
     }
 
     /// Lists the users whose names contain `filter`, without their passwords.
-    pub(crate) fn list_users(&self, address: &str, filter: Option<&str>) -> Outcome<Vec<User>> {
+    pub fn list_users(&self, address: &str, filter: Option<&str>) -> Outcome<Vec<User>> {
         let mut users: Vec<User> =
             self.query_users(address, request::AUTH_LIST_USER, &[("filter", filter)])?.unwrap_or_default();
         for user in &mut users {
@@ -264,12 +260,7 @@ impl Cluster {
     }
 
     /// Lists the policy entries whose subject and resource contain the given texts.
-    pub(crate) fn list_entries(
-        &self,
-        address: &str,
-        subject: Option<&str>,
-        resource: Option<&str>,
-    ) -> Outcome<Vec<EntryRow>> {
+    pub fn list_entries(&self, address: &str, subject: Option<&str>, resource: Option<&str>) -> Outcome<Vec<EntryRow>> {
         let fields = [("subjectFilter", subject), ("resourceFilter", resource)];
         let acls: Vec<AclInfo> = self.query_users(address, request::AUTH_LIST_ACL, &fields)?.unwrap_or_default();
         Ok(acls.into_iter().flat_map(entry_rows).collect())
@@ -278,7 +269,7 @@ impl Cluster {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct EntryRow {
+pub struct EntryRow {
     subject: Option<String>,
     policy_type: Option<String>,
     resource: Option<String>,
@@ -287,7 +278,7 @@ pub(crate) struct EntryRow {
     decision: Option<String>,
 }
 
-pub(crate) fn entry_rows(acl: AclInfo) -> Vec<EntryRow> {
+pub fn entry_rows(acl: AclInfo) -> Vec<EntryRow> {
     let mut rows = Vec::new();
     for policy in acl.policies.unwrap_or_default() {
         rows.extend(policy.entries.into_iter().flatten().map(|entry| EntryRow {

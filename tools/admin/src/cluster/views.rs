@@ -19,7 +19,7 @@ pub(crate) fn node(node: &Node) -> Value {
 
 impl Cluster {
     /// Returns the status of every replica. If a replica cannot be queried, its `unready` field holds the error.
-    pub(crate) fn nodes(&self) -> Outcome<Vec<Node>> {
+    pub fn nodes(&self) -> Outcome<Vec<Node>> {
         let node = |broker: super::Broker| match self.report(&broker, &Scope::Node) {
             // The report has the inside address, which a caller from outside cannot use.
             Ok(report) => Node { address: broker.address, ..report.node },
@@ -40,7 +40,7 @@ impl Cluster {
         Ok(json!(self.diagnose(name, topic)?))
     }
 
-    pub(crate) fn group_details(&self, name: &str, topic: Option<&str>) -> Outcome<GroupDetails> {
+    pub fn group_details(&self, name: &str, topic: Option<&str>) -> Outcome<GroupDetails> {
         let (mut reports, conflicts) = self.reports_with_conflicts(&Scope::Group(name.to_owned()))?;
         for report in &mut reports {
             report.subscriptions.retain(|row| topic.is_none_or(|topic| *row.topic == *topic));

@@ -26,14 +26,14 @@ const DISCARDED_CHECKED_MAX: usize = 1000;
 /// A search keeps twice the rows that it may list and this many more, because later recalls may remove some.
 const SPARE_ROWS: usize = 1000;
 
-pub(crate) const KINDS: &str = "timer, delayed, half or discarded";
+pub const KINDS: &str = "timer, delayed, half or discarded";
 
-pub(crate) fn kind(name: &str) -> Option<WaitingKind> {
+pub fn kind(name: &str) -> Option<WaitingKind> {
     serde_json::from_value(name.into()).ok().filter(|kind| *kind != WaitingKind::Recall)
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Query<'a> {
+pub struct Query<'a> {
     pub topic: &'a str,
     pub id: Option<&'a str>,
     /// List only this kind of message. The counts still cover all kinds.
@@ -45,7 +45,7 @@ pub(crate) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    pub(crate) fn of(topic: &'a str) -> Self {
+    pub fn of(topic: &'a str) -> Self {
         Query { topic, id: None, kind: None, listed_max: 100, pages_max: LOOKUP_PAGES_MAX, delay_levels_only: false }
     }
 
@@ -55,14 +55,14 @@ impl<'a> Query<'a> {
 }
 
 #[derive(Serialize)]
-pub(crate) struct Row {
+pub struct Row {
     pub broker: String,
     #[serde(flatten)]
     pub message: WaitingMessage,
 }
 
 #[derive(Default, Serialize)]
-pub(crate) struct Waiting {
+pub struct Waiting {
     pub timers: usize,
     pub delayed: usize,
     pub halves: usize,
@@ -115,7 +115,7 @@ impl Search {
 }
 
 impl Cluster {
-    pub(crate) fn waiting(&self, query: Query<'_>) -> Outcome<Waiting> {
+    pub fn waiting(&self, query: Query<'_>) -> Outcome<Waiting> {
         let mut all = Waiting::default();
         for (broker, _) in self.holders(query.topic, None)? {
             if !self.add_waiting(&broker, query, &mut all)? {
@@ -209,7 +209,7 @@ impl Cluster {
     }
 
     /// Cancels a timer message.
-    pub(crate) fn recall(&self, topic: &str, id: &str) -> Outcome<Row> {
+    pub fn recall(&self, topic: &str, id: &str) -> Outcome<Row> {
         let (broker, message) = self.one_waiting(topic, id)?;
         let handle = message
             .recall_handle
@@ -226,7 +226,7 @@ impl Cluster {
     }
 
     /// Makes the broker ask the producers of a discarded transaction again.
-    pub(crate) fn recheck(&self, topic: &str, id: &str) -> Outcome<Row> {
+    pub fn recheck(&self, topic: &str, id: &str) -> Outcome<Row> {
         let (broker, message) = self.one_waiting(topic, id)?;
         // An offset id finds the discarded copy even if its checks were resumed, so look again by the message's id.
         match self.one_waiting(topic, &message.id)?.1.kind {

@@ -4,7 +4,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 /// The minimum progress between two updates of the bar.
 const STEP_BYTES: u64 = 1 << 20;
 
-pub(crate) struct Bar {
+pub struct Bar {
     bar: ProgressBar,
     from: u64,
     shown: u64,
@@ -12,7 +12,7 @@ pub(crate) struct Bar {
 
 impl Bar {
     /// Creates a bar labelled `what` for a scan from log offset `from` to `to`.
-    pub(crate) fn new(what: &'static str, from: u64, to: u64) -> Bar {
+    pub fn new(what: &'static str, from: u64, to: u64) -> Bar {
         let bar = ProgressBar::new(to.saturating_sub(from)).with_finish(ProgressFinish::AndClear);
         let style = "{msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}";
         bar.set_style(ProgressStyle::with_template(style).expect("the template is a valid constant"));
@@ -20,7 +20,7 @@ impl Bar {
         Bar { bar, from, shown: from }
     }
 
-    pub(crate) fn at(&mut self, at: u64) {
+    pub fn at(&mut self, at: u64) {
         if at >= self.shown.saturating_add(STEP_BYTES) {
             self.shown = at;
             self.bar.set_position(at.saturating_sub(self.from));

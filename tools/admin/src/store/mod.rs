@@ -3,7 +3,7 @@
 //!
 //! The commands use plain blocking reads and hold the store lock, so no broker can use the store meanwhile. Read-only
 //! commands take a shared lock and never write to the store. `rebuild` and `replay` take an exclusive lock.
-pub(crate) mod bar;
+pub mod bar;
 mod check;
 mod compacted;
 mod dledger;

@@ -1,7 +1,7 @@
 //! The time zone in which a typed date is meant.
 use chrono::{Local, NaiveDateTime, TimeZone};
 
-pub(crate) enum Zone {
+pub enum Zone {
     Host,
     /// A browser's zone, as ascending pairs of a time in ms and the minutes east of UTC from then on.
     Offsets(Vec<(i64, i16)>),

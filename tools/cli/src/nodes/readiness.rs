@@ -2,10 +2,10 @@
 //!
 //! `nodes.rs` repeats them before each step. `Ok(Some(why))` means that the command waits and tries again. The *voters*
 //! are the hosts in the controllers' Raft group. A *candidate* is an empty node that waits to be added.
-use crate::cluster::agreement::{self, Configured};
-use crate::cluster::contact::Server;
-use crate::cluster::{Broker, Cluster, Failure, Outcome};
 use std::collections::BTreeSet;
+use uringmq_admin::cluster::agreement::{self, Configured};
+use uringmq_admin::cluster::contact::Server;
+use uringmq_admin::cluster::{Broker, Cluster, Failure, Outcome};
 use uringmq_proto::body::links::{DNS_PORT, NAMESRV_PORT, NodeLinks};
 use uringmq_proto::body::nodes::{NODES_MIN, NodeChange, NodeMembers, endpoint, host_of};
 use uringmq_proto::codes::response;

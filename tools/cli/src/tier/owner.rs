@@ -3,12 +3,12 @@
 //! Only one master, the tier's *owner*, may upload. A *rewind* drops the uploads that the owner's log lacks, as after
 //! an unclean election. A *takeover* makes a master the owner of a tier that refuses its store.
 use super::{manage, masters, per_broker};
-use crate::cli::error::{Error, Result};
-use crate::cli::output::Output;
-use crate::cluster::{Broker, Cluster, number};
+use crate::error::{Error, Result};
+use crate::output::Output;
 use clap::Args;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
+use uringmq_admin::cluster::{Broker, Cluster, number};
 use uringmq_proto::command::OwnedCommand;
 
 /// The master may first watch the bucket for 40 s, and may be doing that already.
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Args)]
 #[group(skip)]
-pub(in crate::cli) struct RewindArgs {
+pub(crate) struct RewindArgs {
     /// The broker group's name
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: String,
@@ -27,7 +27,7 @@ pub(in crate::cli) struct RewindArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(in crate::cli) struct TakeoverArgs {
+pub(crate) struct TakeoverArgs {
     /// The broker group's name
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: String,

@@ -3,14 +3,14 @@
 //! The tier keeps deleted and expired data for a *grace period*, and lists each such part as a *removal*. `undelete`
 //! brings a deleted topic back within that period. `purge` erases the data at once, which cannot be undone.
 use super::{POLL, PerBroker, Selection, masters, per_broker};
-use crate::cli::error::{Error, Result};
-use crate::cli::output::{self, Output};
-use crate::cluster::deletion::TIER_TIMEOUT;
-use crate::cluster::losses::show_count;
-use crate::cluster::{Broker, Cluster, parse};
-use crate::time::show_span;
+use crate::error::{Error, Result};
+use crate::output::{self, Output};
 use clap::Args;
 use serde::Serialize;
+use uringmq_admin::cluster::deletion::TIER_TIMEOUT;
+use uringmq_admin::cluster::losses::show_count;
+use uringmq_admin::cluster::{Broker, Cluster, parse};
+use uringmq_admin::time::show_span;
 use uringmq_proto::body::tier::{TierRemoval, TierStatus};
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::admin::{PurgeTier, UndeleteTopic};
@@ -22,7 +22,7 @@ const ERASED: &str = "Erased from the tier. Copies in dead-letter topics and in 
 
 #[derive(Args)]
 #[group(skip)]
-pub(in crate::cli) struct UndeleteArgs {
+pub(crate) struct UndeleteArgs {
     /// The deleted topic
     #[arg(short = 't', long)]
     topic: String,
@@ -35,7 +35,7 @@ pub(in crate::cli) struct UndeleteArgs {
 
 #[derive(Args)]
 #[group(skip)]
-pub(in crate::cli) struct PurgeArgs {
+pub(crate) struct PurgeArgs {
     /// Only this topic; the others can still be brought back
     #[arg(short = 't', long)]
     topic: Option<String>,

@@ -5,7 +5,7 @@ use uringmq_monitor::host::{self, Verdict};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum State {
+pub enum State {
     Ok,
     Warn,
     Fail,
@@ -37,17 +37,17 @@ pub(super) struct Hearsay {
 
 #[derive(Serialize)]
 pub struct Check {
-    pub(crate) state: State,
-    pub(crate) subject: String,
-    pub(crate) finding: String,
+    pub state: State,
+    pub subject: String,
+    pub finding: String,
     /// `None` if no remedy is needed, or if the finding names it.
-    pub(crate) remedy: Option<&'static str>,
+    pub remedy: Option<&'static str>,
     /// Why a property of the host matters.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) why: Option<String>,
+    pub why: Option<String>,
     /// The shell command that changes it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) command: Option<String>,
+    pub command: Option<String>,
     #[serde(skip)]
     area: Area,
     #[serde(skip)]

@@ -17,9 +17,9 @@ use uringmq_proto::headers::offset::UpdateConsumerOffset;
 use uringmq_proto::names;
 use uringmq_security::acl::wire::COPY_FIELD;
 
-/// The flags of `copyMetadata`; `cli/copy.rs` describes each.
+/// The flags of `copyMetadata`; `tools/cli/src/copy.rs` describes each.
 #[derive(Default)]
-pub(crate) struct Options<'a> {
+pub struct Options<'a> {
     pub topics: &'a [String],
     pub all_topics: bool,
     pub overwrite: bool,
@@ -37,7 +37,7 @@ impl Options<'_> {
 
 /// One row of the result.
 #[derive(Serialize)]
-pub(crate) struct Step {
+pub struct Step {
     difference: String,
     result: &'static str,
     /// What a difference needs that this copy has left as it is.
@@ -93,12 +93,7 @@ impl Cluster {
         self.leaders()?.iter().filter(|it| it.cluster == own.cluster && it.name != own.name).map(read).collect()
     }
 
-    pub(crate) fn copy_holdings(
-        &self,
-        source: &Holdings,
-        target: &Broker,
-        options: &Options<'_>,
-    ) -> Outcome<Vec<Step>> {
+    pub fn copy_holdings(&self, source: &Holdings, target: &Broker, options: &Options<'_>) -> Outcome<Vec<Step>> {
         if let Some(topic) = options.topics.iter().find(|topic| !source.has_topic(topic)) {
             return Err(format!("{} has no topic {topic} that can be copied", source.broker.name).into());
         }

@@ -42,7 +42,7 @@ impl Cluster {
 
     /// Call after a change of the topic on `changed`. It asks the brokers, because the route may not show the change
     /// yet. A lookup that fails gives no warning, since the change itself needs other rights.
-    pub(crate) fn warn_of_ineffective_dedup(&self, changed: &[Broker], topic: &str) {
+    pub fn warn_of_ineffective_dedup(&self, changed: &[Broker], topic: &str) {
         let config_on = |broker: &Broker| self.topic_config(&broker.address, topic).ok().flatten();
         let changed = Vec::from_iter(changed.iter().filter_map(config_on));
         let asks_for_ids = |config: &TopicConfig| config.attributes.get(DEDUP_BY).is_some_and(|by| by != DEDUP_BY_KEY);

@@ -13,26 +13,26 @@ use uringmq_proto::codes::request;
 
 /// A reason why a broker group cannot be stopped yet.
 #[derive(Serialize)]
-pub(crate) struct Obstacle {
+pub struct Obstacle {
     cause: String,
     remedy: String,
 }
 
 impl Obstacle {
-    pub(crate) fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+    pub fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
         Obstacle { cause: cause.into(), remedy: remedy.into() }
     }
 }
 
 /// Compares a group with those that remain. Whatever cannot be compared is an obstacle too.
-pub(crate) fn obstacles(cluster: &Cluster, master: &Broker) -> Vec<Obstacle> {
+pub fn obstacles(cluster: &Cluster, master: &Broker) -> Vec<Obstacle> {
     compare(cluster, master).unwrap_or_else(|failure| {
         vec![Obstacle::new(format!("the groups are not compared: {}", failure.text), "see uringmq admin doctor")]
     })
 }
 
 /// Only a running group replays what its tier keeps, so retiring it ends the history of topics that asked for one.
-pub(crate) fn of_history(cluster: &Cluster, master: &Broker) -> Outcome<Option<Obstacle>> {
+pub fn of_history(cluster: &Cluster, master: &Broker) -> Outcome<Option<Obstacle>> {
     if cluster.broker_config(&master.address)?.get("tieredStoreUrl").is_none_or(String::is_empty) {
         return Ok(None);
     }

@@ -89,7 +89,7 @@ impl fmt::Display for Key {
 }
 
 #[derive(Default)]
-pub(crate) struct Holdings {
+pub struct Holdings {
     pub broker: Broker,
     /// Each row is a JSON object, as in the request that creates it.
     pub(super) rows: BTreeMap<Key, Value>,
@@ -129,7 +129,7 @@ impl Holdings {
         Ok(holdings)
     }
 
-    pub(crate) fn read_with_offsets(cluster: &Cluster, broker: &Broker) -> Outcome<Self> {
+    pub fn read_with_offsets(cluster: &Cluster, broker: &Broker) -> Outcome<Self> {
         let mut holdings = Self::read(cluster, broker)?;
         let offsets: ConsumerOffsetTable = cluster.get(&broker.address, request::GET_ALL_CONSUMER_OFFSET, &[])?;
         for (topic, group) in offsets.offset_table.keys().filter_map(|key| names::split_topic_group(key)) {
