@@ -4,6 +4,7 @@
 //!
 //! A release build optimises this crate for size. Work that is done for each message belongs in `uringmq_admin`.
 mod brokers;
+mod cluster_options;
 mod controllers;
 mod copy;
 mod dead_letters;
@@ -36,9 +37,10 @@ mod transfer;
 mod users;
 mod waiting;
 
+pub use cluster_options::{ClusterOptions, Server};
 use doctor::CheckFile;
 pub use nodes::node_host;
-pub use options::{ClusterOptions, Connection, NAMESRV_DEFAULT, Server};
+pub use options::{Connection, NAMESRV_DEFAULT};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 pub use error::Error;

@@ -1,7 +1,7 @@
 //! The options that say how to reach a cluster, and the client that they configure.
 use crate::error::{Error, Result};
+use crate::passwords;
 use crate::render::visible;
-use crate::{passwords, profiles};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -15,42 +15,6 @@ use uringmq_security::{SecurityConfig, Transport};
 
 /// The NameServer that the commands use without `-n`. `standalone` listens there by default.
 pub const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
-
-/// The options that say how to reach a cluster. `uringmq bench ramp` takes them too.
-#[derive(Args, Debug)]
-#[group(skip)]
-pub struct ClusterOptions {
-    #[command(flatten)]
-    pub(crate) connection: Connection,
-    /// Use these saved options; see profile [default: $URINGMQ_PROFILE]
-    #[arg(global = true, long, value_name = "NAME")]
-    profile: Option<String>,
-}
-
-/// Whether a command's own flags name the server, so that it needs no NameServer.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Server {
-    Named,
-    NotNamed,
-}
-
-impl ClusterOptions {
-    /// Returns the given options, completed from the profile and the environment.
-    pub fn completed(&self, server: Server) -> Result<Connection> {
-        let variable = |name| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
-        let namesrv = variable("NAMESRV_ADDR");
-        let names_cluster = self.connection.namesrv_addr.is_some() || namesrv.is_some() || server == Server::Named;
-        let saved = match self.profile.clone().or_else(|| variable("URINGMQ_PROFILE")) {
-            Some(name) => Some(profiles::load()?.remove(&name).ok_or(Error::UnknownProfile(name))?),
-            // The default profile's credentials are never sent to another cluster.
-            None if names_cluster => None,
-            None => profiles::load()?.remove(profiles::DEFAULT),
-        };
-        let mut connection = self.connection.or(&saved.unwrap_or_default());
-        connection.namesrv_addr = connection.namesrv_addr.or(namesrv);
-        Ok(connection)
-    }
-}
 
 /// The options that a profile saves.
 #[derive(Args, Clone, Debug, Default, Serialize, Deserialize)]
