@@ -7,15 +7,16 @@ pub(crate) mod session;
 
 use crate::support::error::BenchError;
 use crate::support::mistakes;
-use crate::support::pauses::{PauseWatch, Pauses, mark_of_rounds};
+use crate::support::pauses::PauseWatch;
 use crate::support::peer::query;
-use crate::support::report::median;
 use crate::support::usage::{ResourceUsage, resident_kb};
 use crate::{resolve, seconds};
 use clap::Args;
 use session::Role;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use uringmq_bench_report::numbers::median;
+use uringmq_bench_report::pauses::{Pauses, mark_of_rounds};
 use uringmq_config::typed::Unit;
 
 #[derive(Args, Debug, Clone)]
@@ -54,13 +55,13 @@ pub(crate) struct GrpcArgs {
 }
 
 /// A line of `--json`.
-#[derive(serde::Serialize, serde::Deserialize)]
-pub(crate) struct Medians {
+#[derive(serde::Serialize)]
+struct Medians {
     server: SocketAddr,
     load: String,
-    pub msg_per_s: f64,
+    msg_per_s: f64,
     /// The server's CPU time per message; `null` without its PID.
-    pub cpu_us: f64,
+    cpu_us: f64,
     paused_rounds: usize,
 }
 
@@ -143,7 +144,7 @@ async fn rounds(args: &GrpcArgs) -> Result<(), BenchError> {
                     Role::Producer => loads::send(&sessions, args.size as usize, args.inflight, begun + time)
                         .await
                         .inspect(|sent| *backlog += sent)?,
-                    Role::Consumer => loads::receive(&sessions, args, begun + time, backlog).await?,
+                    Role::Consumer => loads::receive(&sessions, args.inflight, begun + time, backlog).await?,
                 } as f64;
                 let found = [count / begun.elapsed().as_secs_f64(), (server.cpu_us() - cpu_us) / count];
                 let pauses = pause_watch.end().await;

@@ -27,11 +27,13 @@ mod load;
 
 mod floor;
 
-mod experiment;
-
 mod chaos;
 
 mod grpc;
+
+mod runner;
+
+mod sweep;
 
 mod group;
 
@@ -42,7 +44,6 @@ mod ramp;
 mod limits;
 
 use crate::chaos::kill;
-use crate::compare::sweep;
 use crate::load::{e2e, mixed, null, pop, pull, send};
 use crate::support::error::BenchError;
 use crate::support::mistakes;
@@ -84,6 +85,7 @@ Examples:
   uringmq bench report before.html after.html              which differences exceed the noise, and what was changed
   uringmq bench sweep --set shards=1,2 --set spinBeforeParkUs=0,50   throughput and latency of each combination
   uringmq bench sweep --nodes 3 --delay 2 --set shards=1,2   the same on three nodes
+  uringmq bench sweep --set shards=1,2 --grpc --receipt --tls --p99 5ms --rate 500,2000   which settings meet a goal
   uringmq bench limits --set memoryLimitBytes=268435456    stalled clients, 50,000 topics, overload; prints memory and growth
   uringmq bench compare --apache-cache jars                compares both brokers on this machine
   uringmq bench compare ... --loads manual --secs 2 --plot latency.svg   the manual's table and latency plot
@@ -124,9 +126,9 @@ enum What {
     /// Measure the disk's write and sync times and the machine's pauses, and say what latency and rate they allow
     Floor(floor::FloorArgs),
     /// Raise the rate until a p99 is missed, and report the highest rate that held
-    Ramp(Load<ramp::RampArgs>),
-    /// Report on a saved result of sweep, ramp or compare, or compare two: before and after
-    Report(experiment::files::ReportArgs),
+    Ramp(Box<ramp::RampArgs>),
+    /// Report on a saved result of sweep, ramp, group or compare, or compare two: before and after
+    Report(runner::files::ReportArgs),
     /// Measure throughput and latency for every combination of the given configuration values
     Sweep(sweep::SweepArgs),
     /// Measure the Apache broker and UringMQ alternately on this machine and print a Markdown table
@@ -219,8 +221,8 @@ pub fn main(args: BenchArgs) -> i32 {
         What::Chaos(args) => kill::chaos(args),
         What::Null(args) => null::main(args),
         What::Floor(args) => floor::main(args),
-        What::Ramp(load) => load.login.apply().and_then(|()| ramp::main(load.args)),
-        What::Report(args) => experiment::files::main(args),
+        What::Ramp(args) => ramp::main(*args),
+        What::Report(args) => runner::files::main(args),
         What::Sweep(args) => sweep::main(args),
         What::Compare(args) => compare::main(*args),
         What::Limits(args) => limits::main(args),

@@ -1,48 +1,57 @@
 //! `bench ramp`: finds the highest rate at which a running broker meets a goal for the p99 of its latency.
-mod loads;
+mod reach;
 mod search;
+mod steps;
 
-use crate::experiment::files::{self, Outputs};
-use crate::experiment::observe::{self, Observer};
-use crate::experiment::result::{CPU, DiskWait, Fact, LATENESS, LoadResult, P50, P99, P999, Run, Side};
 use crate::load::{LEAD_IN, STAMP_BYTES};
 use crate::resolve;
+use crate::runner::files::Outputs;
+use crate::runner::job::{Conditions, Generator, Job, Target};
+use crate::runner::load::{Load, Protocol};
+use crate::runner::measure::{generate, measure, prepare};
+use crate::runner::rounds::Rounds;
+use crate::runner::{OnFailure, Order, Runner, goal, observe, table};
 use crate::support::error::BenchError;
-use crate::support::markdown;
 use crate::support::mistakes;
-use crate::support::pauses::mark_of_rounds;
-use crate::support::process::{catch_interrupts, check_interrupt};
-use crate::support::report::{grouped, print_json, rounded};
+use crate::support::process::catch_interrupts;
+use crate::support::report::print_json;
 use clap::Args;
-use loads::Generator;
 use search::Search;
 use serde::Serialize;
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
-use uringmq_config::typed::{InputError, Unit};
-use uringmq_proto::codes::response;
+use steps::Step;
+use uringmq_bench_report::result::{DiskWait, Fact, Run};
+use uringmq_bench_report::text::verdicts;
+use uringmq_cli::ClusterOptions;
+use uringmq_config::typed::Unit;
 
 /// With fewer messages in a round, its p99 is hardly more than its slowest message.
 const MESSAGES_MIN: f64 = 100.0;
-/// One slow round may be the host's noise, but one whose p99 is this many times the goal is a stall that users would see.
-const WORST_ROUND_FACTOR_MAX: f64 = 10.0;
+/// The index of the only side.
+const SIDE: usize = 0;
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug)]
+#[command(mut_arg("tls", |flag| flag.help(reach::TLS_HELP)))]
+#[command(mut_arg("namesrv_addr", |flag| flag.help(reach::NAMESRV_HELP)))]
 pub(crate) struct RampArgs {
     /// The goal for the p99 of the latency, in ms
-    #[arg(long, value_name = "MS", value_parser = goal)]
+    #[arg(long, value_name = "MS", value_parser = goal::parse)]
     p99: f64,
-    /// Remoting address of the broker; in a group, of its master
-    #[arg(long, default_value = "127.0.0.1:10911")]
-    broker: String,
-    /// Send and receive by gRPC through this address; --broker still creates the topic
+    /// Remoting address of the broker; in a group, of its master [default: the master that the NameServers of -n or of
+    /// the profile list, or else 127.0.0.1:10911]
+    #[arg(long)]
+    broker: Option<String>,
+    /// The load whose rate is raised; it must be one that sends
+    #[arg(long, default_value = "send", value_parser = table::parser())]
+    load: Load,
+    /// Send and receive by gRPC through this address; the broker still creates the topic
     #[arg(long, value_name = "HOST:PORT")]
     grpc: Option<String>,
     /// Measure up to the receipt by a consumer, instead of the response to the send
     #[arg(long)]
     receipt: bool,
-    /// The first rate, in messages per second
+    /// The first rate, in messages per second; if it is missed, lower ones are tried
     #[arg(long, value_name = "RATE", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     from: u32,
     /// The highest rate to try
@@ -51,13 +60,13 @@ pub(crate) struct RampArgs {
     /// Topic; it is created, or raised to --queues queues, and its consumers get the load [default: BenchRamp, or BenchRampGrpc for receipts by gRPC]
     #[arg(long)]
     topic: Option<String>,
-    /// Queues of the topic
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1024))]
-    queues: u32,
-    /// Connections that send
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    conns: u32,
-    /// Message body size in bytes
+    /// Queues of the topic [default: those of --load, mostly 8]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    queues: Option<u32>,
+    /// Connections that send [default: those of --load, mostly 8]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    conns: Option<u32>,
+    /// Message body size in bytes, unless --load has its own
     #[arg(long, default_value_t = 1024, value_parser = Unit::BYTES.within(STAMP_BYTES as u32..=4_194_304))]
     size: u32,
     /// Seconds at the first rate before measuring starts; a JVM needs about a minute
@@ -84,10 +93,8 @@ pub(crate) struct RampArgs {
     /// Print JSON instead of the table: one line per rate, and a line with the result
     #[arg(long)]
     json: bool,
-}
-
-fn goal(text: &str) -> Result<f64, InputError> {
-    Unit::MILLISECONDS.fractional(text, &(0.001..=10_000.0))
+    #[command(flatten)]
+    cluster: ClusterOptions,
 }
 
 impl RampArgs {
@@ -99,6 +106,9 @@ impl RampArgs {
         if f64::from(self.from) * self.secs < MESSAGES_MIN {
             return refuse(format!("a p99 needs {MESSAGES_MIN} messages in a round; raise --from or --secs"));
         }
+        if !self.load.sends() {
+            return refuse(format!("--load {} only consumes, so it has no rate to raise", self.load.name));
+        }
         mistakes::check_cpu(self.cpu)?;
         match &self.dir {
             Some(dir) if !dir.is_dir() => refuse(format!("--dir {} is not a directory", dir.display())),
@@ -106,221 +116,45 @@ impl RampArgs {
         }
     }
 
-    /// A push consumer must first receive all that its topic holds, so it does not share one with the other loads.
-    fn topic(&self) -> String {
-        let default = if self.receipt && self.grpc.is_some() { "BenchRampGrpc" } else { "BenchRamp" };
-        self.topic.as_deref().unwrap_or(default).to_owned()
+    /// The job without its rate.
+    fn job(&self) -> Result<Job, BenchError> {
+        let mut load = self.load.by(Protocol::of_flag(self.grpc.is_some()))?;
+        if self.receipt {
+            load = load.to_receipt()?;
+        }
+        load.queues = self.queues.unwrap_or(load.queues);
+        load.conns = self.conns.unwrap_or(load.conns);
+        // A push consumer must first receive all that its topic holds, so it does not share one with the other loads.
+        let has_push_consumer = load.ends_at_receipt() && load.protocol == Protocol::Grpc;
+        let topic = self.topic.as_deref().unwrap_or(if has_push_consumer { "BenchRampGrpc" } else { "BenchRamp" });
+        let conditions =
+            Conditions { size: self.size, warmup_secs: LEAD_IN.as_secs_f64(), secs: self.secs, backlog: 0 };
+        Ok(Job { topic: topic.to_owned(), ..Job::new(load, conditions) })
     }
 
-    fn method(&self) -> Vec<Fact> {
-        vec![
-            Fact::new("Protocol", if self.grpc.is_some() { "gRPC" } else { "remoting" }),
-            Fact::new("Latency", if self.receipt { "from send to receipt" } else { "from send to response" }),
-            Fact::new("Goal for the p99", format!("{} ms", self.p99)),
-            Fact::new("Body", format!("{} bytes", self.size)),
-            Fact::new("Connections", self.conns),
-            Fact::new("Queues", self.queues),
-            Fact::new("Rounds", format!("{} of {} s at each rate", self.rounds, self.secs)),
+    fn method(&self, job: &Job) -> Vec<Fact> {
+        let cpu = if self.pid.is_empty() { "of the one broker, if it reports it" } else { "of the processes in --pid" };
+        let mut facts = vec![
+            Fact::new("Protocol", if job.load.protocol == Protocol::Grpc { "gRPC" } else { "remoting" }),
             Fact::new(
-                "CPU time",
-                if self.pid.is_empty() { "of the one broker, if it reports it" } else { "of the processes in --pid" },
+                "Latency",
+                if job.load.ends_at_receipt() { "from send to receipt" } else { "from send to response" },
             ),
-        ]
-    }
-}
-
-/// The rounds at one rate.
-struct Step {
-    rate: f64,
-    load: LoadResult,
-    /// The response codes with which sends were refused.
-    codes: BTreeSet<i32>,
-}
-
-impl Step {
-    fn holds(&self, goal_ms: f64) -> bool {
-        let has_stalled = self.worst_p99_ms() > Some(goal_ms * WORST_ROUND_FACTOR_MAX);
-        self.load.failed == 0 && !has_stalled && self.load.median(P99).is_some_and(|ms| ms <= goal_ms)
-    }
-
-    fn worst_p99_ms(&self) -> Option<f64> {
-        self.load.figure(P99)?.rounds.iter().copied().reduce(f64::max)
-    }
-
-    /// Says why the rate did not hold.
-    fn miss(&self, goal_ms: f64) -> String {
-        let rate = &self.load.name;
-        let failed = grouped(self.load.failed as f64);
-        if !self.codes.is_empty() {
-            let hint = if self.load.curves.is_empty() {
-                " Check that --broker is a master, that it accepts --size, and that the user may send."
-            } else {
-                ""
-            };
-            return format!("At {rate}, {failed} messages failed, with the response codes {:?}.{hint}", self.codes);
+            Fact::new("Goal for the p99", format!("{} ms", self.p99)),
+            Fact::new("Body", format!("{} bytes", job.size)),
+            Fact::new("Connections", job.load.conns),
+            Fact::new("Queues", job.load.queues),
+            Fact::new("Rounds", format!("{} of {} s at each rate", self.rounds, self.secs)),
+            Fact::new("CPU time", cpu),
+        ];
+        if self.load.name != table::SEND.name {
+            facts.push(Fact::new("Load", self.load.name));
         }
-        let p99_ms = match self.load.median(P99) {
-            Some(p99_ms) if self.load.failed == 0 => p99_ms,
-            _ => return format!("At {rate}, {failed} messages got no response, or did not arrive, in time."),
-        };
-        let mut text = match self.worst_p99_ms() {
-            Some(worst_ms) if p99_ms <= goal_ms => {
-                format!("At {rate} one round stalled, with a p99 of {} ms.", rounded(worst_ms))
-            }
-            _ => format!("At {rate} the p99 was {} ms.", rounded(p99_ms)),
-        };
-        if let Some(late_ms) = self.load.median(LATENESS).filter(|late_ms| *late_ms > goal_ms / 2.0) {
-            text += &format!(
-                " The generator itself was {} ms late at p99, so it may be the limit: give it a core or a host of its own.",
-                rounded(late_ms)
-            );
-        }
-        text
+        facts
     }
 }
 
-pub(crate) fn main(args: RampArgs) -> Result<(), BenchError> {
-    args.check()?;
-    let gateway = args.grpc.as_deref().map(resolve).transpose()?;
-    let generator = Generator { args: &args, broker: resolve(&args.broker)?, gateway, topic: args.topic() };
-    generator.prepare().map_err(|error| mistakes::explain(error, "--broker", generator.broker))?;
-    let server = observe::server_facts(generator.broker);
-    let run = observe::begin(
-        &format!("The highest rate with a p99 of {} ms", args.p99),
-        args.method(),
-        args.dir.as_deref(),
-        args.size,
-    );
-    generator.run(args.from.into(), Duration::from_secs_f64(args.warmup), Duration::ZERO)?;
-
-    catch_interrupts();
-    let (mut search, mut steps) = (Search::new(args.from.into(), args.to.into()), Vec::new());
-    // A ramp ends in an overload, which a broker may not survive. The rates that it has measured are still reported.
-    let outcome = climb(&generator, &mut search, &mut steps);
-    steps.sort_by(|a, b| a.rate.total_cmp(&b.rate));
-    let mut run = Run { goal_p99_ms: Some(args.p99), ..run };
-    run.remarks.insert(0, conclusion(&args, &search, &steps, outcome.as_ref().err()));
-    let waits_for = DiskWait::of(&server);
-    let loads = steps.iter().map(|step| LoadResult { waits_for, ..step.load.clone() }).collect();
-    run.sides.push(Side { name: args.broker.clone(), server, is_yardstick: false, loads });
-    if args.json {
-        for step in &steps {
-            print_json(&RateLine::of(step, args.p99));
-        }
-        print_json(&ResultLine {
-            goal_p99_ms: args.p99,
-            highest_held_per_s: search.highest_held,
-            lowest_missed_per_s: search.lowest_missed,
-        });
-    } else {
-        println!("{}\n{}", table(&steps, args.p99), files::verdicts(&run));
-    }
-    args.outputs.write(&run)?;
-    outcome
-}
-
-fn climb(generator: &Generator<'_>, search: &mut Search, steps: &mut Vec<Step>) -> Result<(), BenchError> {
-    let args = generator.args;
-    let measured = Duration::from_secs_f64(args.secs);
-    while let Some(rate) = search.next_rate() {
-        let load = LoadResult { ends_at_receipt: args.receipt, ..LoadResult::open(rate) };
-        let mut step = Step { rate, load, codes: BTreeSet::new() };
-        for round in 1..=args.rounds {
-            check_interrupt()?;
-            eprintln!("{}, round {round} of {}", step.load.name, args.rounds);
-            let observer = Observer::start(generator.broker, &args.pid)?;
-            let tally = generator.run(rate, LEAD_IN, measured)?;
-            step.load.add_round(&tally, measured, &observer.end()?);
-            step.codes.extend(tally.codes.keys().filter(|code| **code != response::SUCCESS));
-            if step.load.failed > 0 {
-                break;
-            }
-        }
-        search.record(rate, step.holds(args.p99));
-        steps.push(step);
-    }
-    Ok(())
-}
-
-fn conclusion(args: &RampArgs, search: &Search, steps: &[Step], failure: Option<&BenchError>) -> String {
-    let step_at = |rate: Option<f64>| steps.iter().find(|step| Some(step.rate) == rate);
-    let mut sentences = Vec::from_iter(failure.map(|error| format!("The ramp ended early: {error}.")));
-    match step_at(search.highest_held) {
-        Some(Step { load, .. }) => {
-            sentences.push(format!("The highest rate that held a p99 of {} ms is {}.", args.p99, load.name));
-            let rounds = load.figure(P99).map_or(&[][..], |p99| &p99.rounds);
-            let missed = rounds.iter().filter(|ms| **ms > args.p99).count();
-            if missed > 0 {
-                sentences.push(format!("There, {missed} of {} rounds missed it, so leave a margin.", rounds.len()));
-            }
-        }
-        None if steps.is_empty() => sentences.push("No rate was measured.".to_owned()),
-        None => sentences.push(format!("No rate held a p99 of {} ms.", args.p99)),
-    }
-    match (step_at(search.lowest_missed), search.highest_held, failure) {
-        (Some(step), Some(_), _) => sentences.push(step.miss(args.p99)),
-        (Some(step), None, _) => {
-            sentences.push(step.miss(args.p99));
-            if step.codes.is_empty() {
-                sentences
-                    .push("Try another --from, and see what the host allows with `uringmq bench floor`.".to_owned());
-            }
-        }
-        (None, _, None) => sentences.push("That is --to, so the broker may hold more.".to_owned()),
-        (None, _, Some(_)) => {}
-    }
-    sentences.join(" ")
-}
-
-fn table(steps: &[Step], goal_ms: f64) -> String {
-    let heads = ["msg/s", "p50 ms", "p99 ms", "p99.9 ms", "CPU µs a message", "worst round's p99 ms", "failed", "goal"];
-    let mut rows = Vec::new();
-    for step in steps {
-        let medians = [P50, P99, P999, CPU].map(|figure| step.load.median(figure));
-        let shown = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), rounded);
-        let paused = mark_of_rounds(step.load.paused_rounds, step.load.rounds());
-        let goal = if step.holds(goal_ms) { "held" } else { "missed" };
-        let mut cells = vec![format!("{}{paused}", step.rate)];
-        cells.extend(medians.map(shown));
-        cells.extend([shown(step.worst_p99_ms()), step.load.failed.to_string(), goal.to_owned()]);
-        rows.push(cells);
-    }
-    markdown::table(&heads, rows)
-}
-
-/// The medians of the rounds at one rate.
-#[derive(Serialize)]
-struct RateLine {
-    offered_per_s: f64,
-    p50_ms: Option<f64>,
-    p99_ms: Option<f64>,
-    p999_ms: Option<f64>,
-    cpu_us: Option<f64>,
-    /// The highest of the rounds, not a median.
-    worst_p99_ms: Option<f64>,
-    failed: u64,
-    paused_rounds: usize,
-    held: bool,
-}
-
-impl RateLine {
-    fn of(step: &Step, goal_ms: f64) -> RateLine {
-        let [p50_ms, p99_ms, p999_ms, cpu_us] = [P50, P99, P999, CPU].map(|figure| step.load.median(figure));
-        let LoadResult { failed, paused_rounds, .. } = step.load;
-        RateLine {
-            offered_per_s: step.rate,
-            p50_ms,
-            p99_ms,
-            p999_ms,
-            cpu_us,
-            worst_p99_ms: step.worst_p99_ms(),
-            failed,
-            paused_rounds,
-            held: step.holds(goal_ms),
-        }
-    }
-}
-
+/// The last line of `--json`.
 #[derive(Serialize)]
 struct ResultLine {
     goal_p99_ms: f64,
@@ -328,35 +162,73 @@ struct ResultLine {
     lowest_missed_per_s: Option<f64>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+pub(crate) fn main(args: RampArgs) -> Result<(), BenchError> {
+    args.check()?;
+    let job = args.job()?;
+    let broker = reach::log_in_and_find_broker(&args.cluster, args.broker.as_deref())?;
+    let mut target = Target {
+        gateway: args.grpc.as_deref().map(resolve).transpose()?,
+        pids: args.pid.clone(),
+        generator: Generator { cpu: args.cpu, ..Generator::default() },
+        ..Target::at(resolve(&broker)?)
+    };
+    prepare(&target, &job).map_err(|error| mistakes::explain(error, "--broker", target.broker))?;
+    let mut runner = Runner::new(vec![broker], Rounds::exactly(args.rounds), Order::Fixed, OnFailure::Stop);
+    runner.records[SIDE].server = observe::server_facts(target.broker);
+    target.waits_for = DiskWait::of(&runner.records[SIDE].server);
+    let title = format!("The highest rate with a p99 of {} ms", args.p99);
+    let run = observe::begin(&title, args.method(&job), args.dir.as_deref(), job.size);
+    generate(&target, &job.at_rate(args.from.into()).warming_up(Duration::from_secs_f64(args.warmup)))?;
 
-    fn step(p99_rounds: &[f64], failed: u64) -> Step {
-        let mut load = LoadResult { failed, ..LoadResult::open(4000.0) };
-        for ms in p99_rounds {
-            load.record(P99, "ms", None, *ms);
+    catch_interrupts();
+    let mut search = Search::new(args.from.into(), (MESSAGES_MIN / args.secs).ceil()..=args.to.into());
+    let mut steps = Vec::new();
+    // A ramp ends in an overload, which a broker may not survive. The rates that it has measured are still reported.
+    let ending = search.run(|rate| {
+        let step = run_step(&mut runner, &target, &job.at_rate(rate))?;
+        let outcome = step.outcome(args.p99);
+        steps.push(step);
+        Ok(outcome)
+    });
+    steps.sort_by(|a, b| a.rate().total_cmp(&b.rate()));
+
+    let mut run = runner.finish(Run { goal_p99_ms: Some(args.p99), ..run });
+    // The record has the rates in the order in which they ran, and also one that was cut short.
+    for side in &mut run.sides {
+        side.loads = steps.iter().map(|step| step.load.clone()).collect();
+    }
+    run.remarks.insert(0, steps::conclusion(args.p99, &search, &steps, ending.as_ref().err()));
+    report(&args, &search, &steps, &run)?;
+    ending?;
+    if search.highest_held.is_none() {
+        return Err(BenchError::Wrong(format!("no rate held a p99 of {} ms", args.p99)));
+    }
+    Ok(())
+}
+
+/// Runs the rounds at one rate, up to the first in which a message fails.
+fn run_step(runner: &mut Runner, target: &Target, job: &Job) -> Result<Step, BenchError> {
+    runner.alternate(&[SIDE], &[&job.key], |turn| {
+        let sample = measure(target, job)?;
+        turn.is_last = sample.failed > 0;
+        turn.record().add(job, sample);
+        Ok(())
+    })?;
+    Ok(Step::of(runner.records[SIDE].keyed(&job.key).expect("at least one round has run")))
+}
+
+fn report(args: &RampArgs, search: &Search, steps: &[Step], run: &Run) -> Result<(), BenchError> {
+    if args.json {
+        for step in steps {
+            print_json(&step.line(args.p99));
         }
-        Step { rate: 4000.0, load, codes: BTreeSet::new() }
+        print_json(&ResultLine {
+            goal_p99_ms: args.p99,
+            highest_held_per_s: search.highest_held,
+            lowest_missed_per_s: search.lowest_missed,
+        });
+    } else {
+        println!("{}\n{}", steps::table(steps, args.p99), verdicts(run));
     }
-
-    #[test]
-    fn a_rate_holds_by_its_median_round_unless_a_message_fails() {
-        let steps = [step(&[1.0, 2.0, 9.0], 0), step(&[1.0, 2.1, 9.0], 0), step(&[1.0], 1), step(&[], 0)];
-        assert_eq!(steps.map(|step| step.holds(2.0)), [true, false, false, false]);
-    }
-
-    #[test]
-    fn one_stalled_round_misses_the_goal() {
-        let stalled = step(&[5000.0, 1.0, 1.0], 0);
-        assert!(!stalled.holds(2.0) && stalled.miss(2.0).contains("one round stalled, with a p99 of 5,000 ms"));
-    }
-
-    #[test]
-    fn a_miss_blames_the_generator_only_if_that_was_late() {
-        let mut missed = step(&[5.0], 0);
-        assert_eq!(missed.miss(2.0), "At 4,000 msg/s the p99 was 5.00 ms.");
-        missed.load.record(LATENESS, "ms", None, 1.5);
-        assert!(missed.miss(2.0).contains("The generator itself was 1.50 ms late"));
-    }
+    args.outputs.write(run)
 }

@@ -5,34 +5,32 @@
 //!
 //! Only a start shows whether a broker accepts a combination on this host. So one that fails does not end the sweep:
 //! the others are still measured and reported, and the command fails after that.
-use super::server::stop;
-use crate::experiment::files::{self, Outputs};
-use crate::experiment::observe::{self, Observer};
-use crate::experiment::result::{DiskWait, Fact, LoadResult, P50, P99, P999, RATE, Run, Seen, ServerFacts, Side};
-use crate::group::nodes::{self, Nodes, Setup};
-use crate::load::{LEAD_IN, Load, Pace, Plan};
-use crate::on_executor;
+mod points;
+
+use crate::load::Pace;
+use crate::runner::files::Outputs;
+use crate::runner::job::{Conditions, Job};
+use crate::runner::load::{Load, Protocol};
+use crate::runner::nodes::{self, Gateway};
+use crate::runner::record::Record;
+use crate::runner::rounds::Rounds;
+use crate::runner::security::Access;
+use crate::runner::site::{Layout, Site};
+use crate::runner::table::{self, QUEUES, SEND};
+use crate::runner::{OnFailure, Order, Runner, observe, summary};
 use crate::support::error::BenchError;
-use crate::support::markdown;
-use crate::support::pauses::mark_of_rounds;
-use crate::support::peer::query;
-use crate::support::ports::free_port;
-use crate::support::process::{Server, catch_interrupts, check_interrupt, shown, this_binary, unknown_key_warning};
-use crate::support::report::{Tally, print_json};
+use crate::support::process::{catch_interrupts, this_binary};
+use crate::support::report::print_json;
 use crate::support::scratch::Scratch;
-use crate::support::usage::await_quiet_disk;
 use clap::{Args, ValueEnum};
-use nix::sys::signal::Signal;
-use serde::Serialize;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use points::Point;
+use std::path::PathBuf;
 use std::time::Duration;
+use uringmq_bench_report::result::{Fact, Run};
+use uringmq_bench_report::text::verdicts;
 use uringmq_config::typed::Unit;
 
 const COMBINATIONS_MAX: usize = 256;
-const READY_MAX: Duration = Duration::from_secs(60);
-const TOPIC: &str = "sweep";
-const QUEUES: u32 = 8;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SweepArgs {
@@ -64,6 +62,23 @@ pub(crate) struct SweepArgs {
     /// Messages per second in the open loop; with several, the table shows the first and the report all
     #[arg(long, value_name = "RATE,RATE", value_delimiter = ',', default_value = "10000", value_parser = crate::load::send::rate)]
     rate: Vec<f64>,
+    /// A goal for the p99 of the latency, in ms; the table shows the highest --rate at which each combination meets it
+    #[arg(long, value_name = "MS", value_parser = crate::runner::goal::parse)]
+    p99: Option<f64>,
+    /// Send and receive by gRPC
+    #[arg(long)]
+    grpc: bool,
+    /// Measure the open loops up to the receipt by a consumer, instead of the response to the send
+    #[arg(long)]
+    receipt: bool,
+    #[command(flatten)]
+    access: Access,
+    /// Further loads for each combination, which get a table of their own
+    #[arg(long, value_name = "LOAD,LOAD", value_delimiter = ',', value_parser = table::parser())]
+    loads: Vec<Load>,
+    /// Messages in the backlog of such a load, if it has one
+    #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
+    backlog: u64,
     /// Message body size in bytes
     #[arg(long, default_value_t = 1024, value_parser = Unit::BYTES.within(1u32..=4_194_304))]
     size: u32,
@@ -121,138 +136,153 @@ fn combinations(axes: &[Axis]) -> Vec<Vec<String>> {
     })
 }
 
-/// The results of one combination: those of the open loops in the order of `--rate`, and then the closed loop's.
-struct Outcome {
-    /// The combination, as lines of a configuration.
-    lines: Vec<String>,
-    side: Side,
-    unknown_keys: Vec<String>,
-    finished_rounds: usize,
-    paused_rounds: usize,
-    /// Whether the round after the finished ones has failed. The combination is then not run again.
-    has_failed: bool,
-}
-
-/// One round of all loads on new servers.
-struct Round {
-    server: ServerFacts,
-    /// The server's warnings about keys that it does not know.
-    unknown_keys: Vec<String>,
-    loads: Vec<(Tally, Seen)>,
-}
-
-impl Outcome {
-    fn new(args: &SweepArgs, lines: &[String]) -> Outcome {
-        let name = format!("Closed loop, {} x {}", args.conns, args.inflight);
-        let closed = LoadResult { name, is_on_load_curve: true, ..LoadResult::default() };
-        let loads = args.rate.iter().map(|rate| LoadResult::open(*rate)).chain([closed]).collect();
-        let name = Vec::from_iter(lines.iter().map(|line| observe::masked(line))).join(" ");
-        Outcome {
-            lines: lines.to_vec(),
-            side: Side { name, loads, ..Side::default() },
-            unknown_keys: Vec::new(),
-            finished_rounds: 0,
-            paused_rounds: 0,
-            has_failed: false,
+/// Returns the first item that occurs twice.
+fn repeated<T: PartialEq>(items: impl Iterator<Item = T>) -> Option<T> {
+    let mut seen = Vec::new();
+    for item in items {
+        if seen.contains(&item) {
+            return Some(item);
         }
+        seen.push(item);
     }
+    None
+}
 
-    fn add(&mut self, args: &SweepArgs, round: Round) {
-        self.finished_rounds += 1;
-        self.paused_rounds += usize::from(round.loads.iter().any(|(tally, _)| tally.pauses.any()));
-        for (load, (tally, seen)) in self.side.loads.iter_mut().zip(&round.loads) {
-            load.waits_for = DiskWait::of(&round.server);
-            load.add_round(tally, Duration::from_secs_f64(args.secs), seen);
-        }
-        self.side.server = round.server;
-        self.unknown_keys = round.unknown_keys;
+/// What runs on each combination, in this order. The closed loop follows the open ones, because it leaves the disk busy.
+struct Jobs {
+    open: Vec<Job>,
+    closed: Job,
+    further: Vec<Job>,
+}
+
+impl Jobs {
+    fn all(&self) -> Vec<Job> {
+        self.open.iter().chain([&self.closed]).chain(&self.further).cloned().collect()
     }
 }
 
-/// The median results of one combination over all rounds.
-#[derive(Clone, Debug, Serialize)]
-struct Point {
-    conf: String,
-    /// Throughput in the closed loop.
-    msg_per_s: f64,
-    /// Median latency in the open loop, which also yields the percentiles below.
-    p50_ms: f64,
-    p99_ms: f64,
-    p999_ms: f64,
-    /// Requests of all loads that were refused or never answered, in all rounds.
-    refused: u64,
-    /// Rounds in which the machine paused during any load.
-    paused_rounds: usize,
-    #[serde(skip)]
-    finished_rounds: usize,
-    /// Whether the point is on the Pareto front of throughput and p99.9 latency.
-    front: bool,
+fn keys(jobs: &[Job]) -> Vec<&str> {
+    jobs.iter().map(|job| job.key.as_str()).collect()
 }
 
-impl Point {
-    fn label(&self) -> String {
-        self.conf.clone() + &mark_of_rounds(self.paused_rounds, self.finished_rounds)
+impl SweepArgs {
+    fn check(&self, combinations: &[Vec<String>]) -> Result<(), BenchError> {
+        let refuse = |why: String| Err(BenchError::Process(why));
+        if combinations.len() > COMBINATIONS_MAX {
+            return refuse(format!("--set makes {} combinations; the limit is {COMBINATIONS_MAX}", combinations.len()));
+        }
+        if self.nodes == NodeCount::One && self.delay.is_some() {
+            return refuse("--delay needs --nodes 3".to_owned());
+        }
+        if self.nodes == NodeCount::Three {
+            for line in self.conf.iter().chain(combinations.iter().flatten()) {
+                nodes::setting(line).map_err(|why| BenchError::Process(format!("'{line}' with --nodes 3: {why}")))?;
+            }
+        }
+        if let Some(key) = repeated(self.axes.iter().map(|axis| &axis.key)) {
+            return refuse(format!("--set names {key} twice; list its values as KEY=A,B"));
+        }
+        if let Some(rate) = repeated(self.rate.iter()) {
+            return refuse(format!("--rate names {rate} twice"));
+        }
+        if let Some(name) = repeated(self.loads.iter().map(|load| load.name)) {
+            return refuse(format!("--loads names {name} twice"));
+        }
+        for load in &self.loads {
+            let Some(setting) = load.servers.setting() else { continue };
+            if let Some(axis) = self.axes.iter().find(|axis| setting.starts_with(&format!("{}=", axis.key))) {
+                return refuse(format!("the load {} needs {setting}, so --set cannot vary {}", load.name, axis.key));
+            }
+        }
+        Ok(())
+    }
+
+    fn layout(&self) -> Layout {
+        match self.nodes {
+            NodeCount::One => Layout::Lone,
+            NodeCount::Three => Layout::Nodes { delay: self.delay.unwrap_or_default(), gateway: Gateway::Master },
+        }
+    }
+
+    fn jobs(&self) -> Result<Jobs, BenchError> {
+        let conditions =
+            Conditions { size: self.size, warmup_secs: self.warmup, secs: self.secs, backlog: self.backlog };
+        let protocol = Protocol::of_flag(self.grpc);
+        let sends =
+            Load { name: "sweep", conns: self.conns, pace: Pace::Closed(self.inflight), ..SEND }.by(protocol)?;
+        let open = Job::new(if self.receipt { sends.to_receipt()? } else { sends }, conditions);
+        let title = format!("Closed loop, {} x {}", self.conns, self.inflight);
+        // With --receipt, the closed loop's latency is not that of the open loops, so no chart joins them.
+        let closed = Job { key: title.clone(), title, is_on_load_curve: !self.receipt, ..Job::new(sends, conditions) };
+        let further = self.loads.iter().map(|load| Ok(Job::new(load.by(protocol)?, conditions)));
+        Ok(Jobs {
+            open: self.rate.iter().map(|rate| open.at_rate(*rate)).collect(),
+            closed,
+            further: further.collect::<Result<_, BenchError>>()?,
+        })
+    }
+
+    fn method(&self) -> Vec<Fact> {
+        let rounds =
+            format!("{} of {} s after {} s of warm-up, each on a new store", self.rounds, self.secs, self.warmup);
+        let mut facts = vec![
+            Fact::new("Servers", self.layout().describe()),
+            Fact::new("Protocol", if self.grpc { "gRPC" } else { "remoting" }),
+            Fact::new("Latency", if self.receipt { "from send to receipt" } else { "from send to response" }),
+            Fact::new("Body", format!("{} bytes", self.size)),
+            Fact::new("Connections", self.conns),
+            Fact::new("Queues", QUEUES),
+            Fact::new("Rounds", rounds),
+            Fact::new("CPU time", "of all servers"),
+        ];
+        facts.extend(self.access.fact());
+        facts
     }
 }
 
 pub(crate) fn main(args: SweepArgs) -> Result<(), BenchError> {
     let combinations = combinations(&args.axes);
-    if combinations.len() > COMBINATIONS_MAX {
-        let count = combinations.len();
-        return Err(BenchError::Process(format!("--set makes {count} combinations; the limit is {COMBINATIONS_MAX}")));
-    }
-    match args.nodes {
-        NodeCount::One if args.delay.is_some() => {
-            return Err(BenchError::Process("--delay needs --nodes 3".to_owned()));
-        }
-        NodeCount::One => {}
-        NodeCount::Three => {
-            for line in args.conf.iter().chain(combinations.iter().flatten()) {
-                nodes::setting(line).map_err(|why| BenchError::Process(format!("'{line}' with --nodes 3: {why}")))?;
-            }
-        }
-    }
-    if let Some(axis) = args.axes.iter().find(|axis| args.axes.iter().filter(|other| other.key == axis.key).count() > 1)
-    {
-        return Err(BenchError::Process(format!("--set names {} twice; list its values as KEY=A,B", axis.key)));
-    }
+    args.check(&combinations)?;
+    let jobs = args.jobs()?;
+    let binary = args.binary.clone().map_or_else(this_binary, Ok)?;
     catch_interrupts();
-    if let Some(rate) = args.rate.iter().find(|rate| args.rate.iter().filter(|other| other == rate).count() > 1) {
-        return Err(BenchError::Process(format!("--rate names {rate} twice")));
-    }
     std::fs::create_dir_all(&args.dir).map_err(BenchError::io(format!("creating {}", args.dir.display())))?;
     args.outputs.check()?;
-    let begin = || observe::begin("A sweep over settings", method(&args), Some(&args.dir), args.size);
-    let run = if args.outputs.are_wanted() { begin() } else { Run::default() };
-    sweep(&args, &combinations, run, |lines| match args.nodes {
-        NodeCount::One => on_lone_broker(&args, lines),
-        NodeCount::Three => on_group(&args, lines),
-    })
+    let scratch = Scratch::within(&args.dir)?;
+    let security = args.access.establish(scratch.path())?;
+    let site = Site { layout: args.layout(), dir: scratch.path(), security: security.as_ref() };
+    let run = args.outputs.begin("A sweep over settings", args.method(), &args.dir, args.size);
+    sweep(&args, &jobs, run, |lines, record| site.run(&binary, &[&args.conf, lines].concat(), &jobs.all(), record))
 }
 
 /// Runs all rounds with `measure`, and reports the finished ones even after a failure or a signal.
 fn sweep(
     args: &SweepArgs,
-    combinations: &[Vec<String>],
+    jobs: &Jobs,
     mut run: Run,
-    measure: impl FnMut(&[String]) -> Result<Round, BenchError>,
+    mut measure: impl FnMut(&[String], &mut Record) -> Result<(), BenchError>,
 ) -> Result<(), BenchError> {
-    let mut outcomes = Vec::from_iter(combinations.iter().map(|lines| Outcome::new(args, lines)));
-    let ending = measure_all(args, &mut outcomes, measure);
+    let combinations = combinations(&args.axes);
+    let name = |lines: &Vec<String>| Vec::from_iter(lines.iter().map(|line| observe::masked(line))).join(" ");
+    let names = combinations.iter().map(name).collect();
+    let mut runner = Runner::new(names, Rounds::exactly(args.rounds), Order::Reversing, OnFailure::DropSide);
+    let ending = runner
+        .alternate(&runner.all_sides(), &keys(&jobs.all()), |turn| measure(&combinations[turn.side], turn.record()));
+
     if let Err(signal) = &ending {
         run.remarks.push(format!("The sweep ended early: {signal}."));
     }
     let mut failed = Vec::new();
-    for outcome in outcomes.iter().filter(|outcome| outcome.has_failed) {
-        let name = format!("“{}”", outcome.side.name);
+    for failure in &runner.failures {
+        let record = &runner.records[failure.side];
+        let name = format!("“{}”", record.name);
         // The error stays out of the report, because it can quote the server's log, in which nothing is masked.
-        run.remarks.push(format!("{name} failed in round {}, and was not run again.", outcome.finished_rounds + 1));
+        run.remarks.push(format!("{name} failed in round {}, and was not run again.", points::rounds(record) + 1));
         failed.push(name);
     }
-    outcomes.retain(|outcome| outcome.finished_rounds > 0);
     // An empty report would only displace the file of a useful one.
-    if !outcomes.is_empty() {
-        report(args, run, outcomes)?;
+    if runner.measured().next().is_some() {
+        report(args, jobs, &runner, run)?;
     }
     ending?;
     if failed.is_empty() {
@@ -266,219 +296,44 @@ fn sweep(
     )))
 }
 
-/// Prints the results, and writes the files that the arguments name. `outcomes` must not be empty.
-fn report(args: &SweepArgs, mut run: Run, outcomes: Vec<Outcome>) -> Result<(), BenchError> {
-    let mut points = Vec::from_iter(outcomes.iter().map(point));
-    mark_front(&mut points);
+/// Prints the results, and writes the files that the arguments name.
+fn report(args: &SweepArgs, jobs: &Jobs, runner: &Runner, mut run: Run) -> Result<(), BenchError> {
+    let records = Vec::from_iter(runner.measured());
+    let further = summary::lines(&keys(&jobs.further), &records);
+    let mut points = Vec::from_iter(records.iter().map(|record| Point::of(record, jobs, args.p99, &further)));
+    points::mark_front(&mut points);
     if args.json {
         points.iter().for_each(print_json);
     } else {
-        println!("{}", table(args, &points).trim_end());
-    }
-    // A misspelt key changes nothing, and the verdict would then be that its values make no difference.
-    run.remarks.extend(outcomes[0].unknown_keys.iter().map(|warning| format!("A setting had no effect: {warning}")));
-    run.sides = outcomes.into_iter().map(|outcome| outcome.side).collect();
-    run.sides.iter_mut().for_each(|side| side.server.settings.retain(|key, _| !is_chosen_by_sweep(key)));
-    if !args.json {
+        println!("{}", points::table(args, &points).trim_end());
+        if !further.is_empty() {
+            println!("\n{}", summary::markdown("configuration", &further).trim_end());
+        }
         eprintln!("A * in the column front means that no other combination had both a higher rate and a lower p99.9.");
     }
-    eprintln!("{}", files::verdicts(&run));
+    run.goal_p99_ms = args.p99;
+    run.remarks.extend(args.p99.map(|goal_ms| points::conclusion(&points, goal_ms)));
+    let run = runner.finish(run);
+    eprintln!("{}", verdicts(&run));
     args.outputs.write(&run)
-}
-
-fn method(args: &SweepArgs) -> Vec<Fact> {
-    let servers = match args.nodes {
-        NodeCount::One => "a lone broker".to_owned(),
-        NodeCount::Three => {
-            format!("three nodes on this machine, {:?} apart (round trip)", args.delay.unwrap_or_default())
-        }
-    };
-    vec![
-        Fact::new("Servers", servers),
-        Fact::new("Protocol", "remoting"),
-        Fact::new("Latency", "from send to response"),
-        Fact::new("Body", format!("{} bytes", args.size)),
-        Fact::new("Connections", args.conns),
-        Fact::new("Queues", QUEUES),
-        Fact::new(
-            "Rounds",
-            format!("{} of {} s after {} s of warm-up, each on a new store", args.rounds, args.secs, args.warmup),
-        ),
-        Fact::new("CPU time", "of all servers"),
-    ]
-}
-
-/// Whether the key holds an address or a directory, which differs from round to round.
-fn is_chosen_by_sweep(key: &str) -> bool {
-    nodes::ADDRESS_KEYS.contains(&key)
-        || key.starts_with("storePath")
-        || ["namesrvAddr", "controllerAddr"].contains(&key)
-}
-
-/// Fails only after a signal. The error of a combination is printed, and marked in its outcome.
-fn measure_all(
-    args: &SweepArgs,
-    outcomes: &mut [Outcome],
-    mut measure: impl FnMut(&[String]) -> Result<Round, BenchError>,
-) -> Result<(), BenchError> {
-    let mut order = Vec::from_iter(outcomes);
-    for round in 1..=args.rounds {
-        for outcome in order.iter_mut().filter(|outcome| !outcome.has_failed) {
-            eprintln!("round {round} of {}: {}", args.rounds, outcome.side.name);
-            match measure(&outcome.lines) {
-                Ok(measured) => outcome.add(args, measured),
-                Err(error) => {
-                    // Ctrl-C also stops the servers, so after a signal any error may be its consequence.
-                    check_interrupt()?;
-                    eprintln!("FAILED, {}: {error}", outcome.side.name);
-                    outcome.has_failed = true;
-                }
-            }
-        }
-        // A host that drifts must not favour the combinations that come first.
-        order.reverse();
-    }
-    Ok(())
-}
-
-fn on_lone_broker(args: &SweepArgs, lines: &[String]) -> Result<Round, BenchError> {
-    let port = free_port().map_err(BenchError::io("looking for a free port"))?;
-    let broker = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let files = LoneFiles::create(args, lines, port)?;
-    let server = Server::start(&format!("{} broker -c {}", shown(&binary(args)?), shown(&files.conf)))?;
-    let log = server.lines_until("uringmq ready", READY_MAX)?;
-    let round = run_loads(args, broker, &[server.pid()])?;
-    stop(server, Signal::SIGTERM)?;
-    Ok(Round { unknown_keys: log.iter().filter_map(|line| unknown_key_warning(line)).collect(), ..round })
-}
-
-fn on_group(args: &SweepArgs, lines: &[String]) -> Result<Round, BenchError> {
-    let conf = [&args.conf, lines].concat();
-    let delay = args.delay.unwrap_or_default();
-    let nodes = Nodes::start(&Setup { binary: &binary(args)?, dir: &args.dir, conf: &conf, delay })?;
-    let planned = Duration::from_secs_f64(args.warmup + args.secs) * (args.rate.len() as u32 + 1);
-    let (args, master, pids) = (args.clone(), nodes.master(), nodes.pids().to_vec());
-    let round = nodes.supervise(planned, move || run_loads(&args, master, &pids))?;
-    Ok(Round { unknown_keys: nodes.unknown_keys.take(), ..round })
-}
-
-/// The closed loop comes last, because it leaves the disk busy.
-fn run_loads(args: &SweepArgs, broker: SocketAddr, pids: &[u32]) -> Result<Round, BenchError> {
-    query(broker, async |caller| caller.create_topic(TOPIC, QUEUES).await)?;
-    let server = observe::server_facts(broker);
-    let send = |pace, times| {
-        let (plan, conns) = (Plan::plain(TOPIC, QUEUES, args.size as usize, pace, times), args.conns);
-        on_executor(None, move || async move {
-            let load = Load::new(plan);
-            load.run(broker, conns, |_, _| ()).await.map(|()| load.tally())
-        })
-    };
-    let [warmup, measured] = [args.warmup, args.secs].map(Duration::from_secs_f64);
-    let mut loads = Vec::new();
-    for pace in args.rate.iter().map(|rate| Pace::Open(*rate)).chain([Pace::Closed(args.inflight)]) {
-        check_interrupt()?;
-        await_quiet_disk(pids);
-        // Most of the warm-up is a load of its own, which keeps it out of the CPU time and the stages.
-        if warmup > LEAD_IN {
-            send(pace, [warmup - LEAD_IN, Duration::ZERO])?;
-        }
-        let observer = Observer::start(broker, pids)?;
-        loads.push((send(pace, [warmup.min(LEAD_IN), measured])?, observer.end()?));
-    }
-    Ok(Round { server, unknown_keys: Vec::new(), loads })
-}
-
-fn binary(args: &SweepArgs) -> Result<PathBuf, BenchError> {
-    args.binary.clone().map_or_else(this_binary, Ok)
-}
-
-/// The configuration and the directories of a lone broker, which are removed on drop.
-struct LoneFiles {
-    conf: PathBuf,
-    _dirs: Vec<Scratch>,
-}
-
-impl LoneFiles {
-    fn create(args: &SweepArgs, lines: &[String], port: u16) -> Result<LoneFiles, BenchError> {
-        let mut dirs = vec![Scratch::within(&args.dir)?];
-        let (conf, store) = (dirs[0].path().join("broker.conf"), dirs[0].path().join("store"));
-        let mut text = format!(
-            "bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nlistenPort={port}\nstorePathRootDir={}\n",
-            store.display()
-        );
-        for line in args.conf.iter().chain(lines) {
-            match line.split_once('=') {
-                // Such a directory may hold a real store, so it only selects the disk.
-                Some((key, parents)) if key.trim().starts_with("storePath") => {
-                    let mut paths = Vec::new();
-                    for parent in parents.split(',') {
-                        let dir = Scratch::within(Path::new(parent.trim()))?;
-                        paths.push(dir.path().join("data").display().to_string());
-                        dirs.push(dir);
-                    }
-                    text += &format!("{key}={}\n", paths.join(","));
-                }
-                _ => text += &format!("{line}\n"),
-            }
-        }
-        std::fs::write(&conf, text).map_err(BenchError::io(format!("writing {}", conf.display())))?;
-        Ok(LoneFiles { conf, _dirs: dirs })
-    }
-}
-
-fn point(outcome: &Outcome) -> Point {
-    let loads = &outcome.side.loads;
-    let of_open = |figure| loads[0].median(figure).unwrap_or_default();
-    Point {
-        conf: outcome.lines.join(" "),
-        msg_per_s: loads[loads.len() - 1].median(RATE).unwrap_or_default(),
-        p50_ms: of_open(P50),
-        p99_ms: of_open(P99),
-        p999_ms: of_open(P999),
-        refused: loads.iter().map(|load| load.failed).sum(),
-        paused_rounds: outcome.paused_rounds,
-        finished_rounds: outcome.finished_rounds,
-        front: false,
-    }
-}
-
-fn mark_front(points: &mut [Point]) {
-    let beats = |a: &Point, b: &Point| {
-        let (no_worse, better) =
-            (a.msg_per_s >= b.msg_per_s && a.p999_ms <= b.p999_ms, a.msg_per_s > b.msg_per_s || a.p999_ms < b.p999_ms);
-        a.refused == 0 && no_worse && better
-    };
-    // Refusals are fast, so a combination that has them does not compete.
-    let is_on_front = |point: &Point| point.refused == 0 && !points.iter().any(|other| beats(other, point));
-    let front = Vec::from_iter(points.iter().map(is_on_front));
-    points.iter_mut().zip(front).for_each(|(point, front)| point.front = front);
-}
-
-fn table(args: &SweepArgs, points: &[Point]) -> String {
-    let closed = format!("closed {} x {}, msg/s", args.conns, args.inflight);
-    let open = format!("open {:.0}/s: p50 ms", args.rate[0]);
-    let heads = ["configuration", &closed, &open, "p99 ms", "p99.9 ms", "refused", "front"];
-    let latency = |ms: f64| if ms > 0.0 { format!("{ms:.3}") } else { "-".to_owned() };
-    let mut rows = Vec::new();
-    for point in points {
-        let front = if point.front { "*" } else { "" };
-        let mut cells = vec![point.label(), format!("{:.0}", point.msg_per_s)];
-        cells.extend([point.p50_ms, point.p99_ms, point.p999_ms].map(latency));
-        cells.extend([point.refused.to_string(), front.to_owned()]);
-        rows.push(cells);
-    }
-    markdown::table(&heads, rows)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runner::load::Action;
+    use crate::runner::metric::Metric;
+    use crate::runner::sample::Sample;
     use clap::Parser;
 
     #[derive(Parser)]
     struct Line {
         #[command(flatten)]
         args: SweepArgs,
+    }
+
+    pub(super) fn args(line: &str) -> SweepArgs {
+        Line::parse_from(["sweep"].into_iter().chain(line.split_whitespace())).args
     }
 
     /// The result of a sweep of two rounds over `a=1,2,3`.
@@ -493,16 +348,18 @@ mod tests {
     fn sweep_where(fails: impl Fn(&str, usize) -> bool) -> Swept {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("result.json");
-        let args =
-            Line::parse_from(["sweep", "--set", "a=1,2,3", "--rounds", "2", "--save", path.to_str().unwrap()]).args;
+        let args = args(&format!("--set a=1,2,3 --rounds 2 --save {}", path.display()));
+        let jobs = args.jobs().unwrap();
         let mut tried = Vec::new();
-        let ending = sweep(&args, &combinations(&args.axes), Run::default(), |lines| {
+        let ending = sweep(&args, &jobs, Run::default(), |lines, record| {
             tried.push(lines[0].clone());
             if fails(&lines[0], tried.iter().filter(|line| **line == lines[0]).count()) {
                 return Err(BenchError::Process("the server's log".to_owned()));
             }
-            let loads = vec![(Tally::default(), Seen::default()); 2];
-            Ok(Round { server: ServerFacts::default(), unknown_keys: Vec::new(), loads })
+            for job in jobs.all() {
+                record.add(&job, Sample::of_figure(Metric::MsgPerS, 1.0, None));
+            }
+            Ok(())
         });
         let saved = std::fs::read(path).ok().map(|json| serde_json::from_slice(&json).unwrap());
         Swept { tried, saved, ending: ending.map_err(|error| error.to_string()) }
@@ -543,21 +400,6 @@ mod tests {
         assert!(swept.ending.unwrap_err().starts_with("3 of 3 combinations failed"));
     }
 
-    fn at(msg_per_s: f64, p999_ms: f64) -> Point {
-        let conf = format!("a={msg_per_s}");
-        Point {
-            conf,
-            msg_per_s,
-            p50_ms: 0.1,
-            p99_ms: 0.2,
-            p999_ms,
-            refused: 0,
-            paused_rounds: 0,
-            finished_rounds: 1,
-            front: false,
-        }
-    }
-
     #[test]
     fn every_combination_is_made_once() {
         let axes = [axis("shards=1,2").unwrap(), axis(" spin = 0, 20 ,100").unwrap()];
@@ -580,13 +422,29 @@ mod tests {
     }
 
     #[test]
-    fn the_pareto_front_holds_the_unbeaten_points() {
-        let mut points =
-            [at(100.0, 5.0), at(200.0, 9.0), at(150.0, 9.0), at(90.0, 5.0), at(300.0, 50.0), at(100.0, 5.0)];
-        mark_front(&mut points);
-        assert_eq!(points.each_ref().map(|p| p.front), [true, true, false, false, true, true]);
-        let mut with_refusals = [at(1.0, 1.0), Point { refused: 1, ..at(2.0, 0.0) }];
-        mark_front(&mut with_refusals);
-        assert_eq!(with_refusals.map(|p| p.front), [true, false]);
+    fn grpc_applies_to_all_loads_and_receipt_to_the_open_loops() {
+        let jobs = args("--set a=1 --rate 10,20 --loads one --grpc --receipt").jobs().unwrap().all();
+        assert_eq!(keys(&jobs), ["10 msg/s", "20 msg/s", "Closed loop, 8 x 32", "one"]);
+        assert!(jobs.iter().all(|job| job.load.protocol == Protocol::Grpc));
+        let receipt = Action::Receipt { groups: 1 };
+        assert_eq!(
+            Vec::from_iter(jobs.iter().map(|job| job.load.action)),
+            [receipt, receipt, Action::Send, Action::Send]
+        );
+    }
+
+    #[test]
+    fn flags_that_cannot_work_are_rejected_before_measuring() {
+        for (line, why) in [
+            ("--set a=1 --delay 1", "--delay needs --nodes 3"),
+            ("--set a=1 --rate 5,6,5", "--rate names 5 twice"),
+            ("--set a=1 --loads one,one", "--loads names one twice"),
+            ("--set flushDiskType=ASYNC_FLUSH --loads sync-1x1", "cannot vary flushDiskType"),
+            ("--set a=1 --grpc --loads batch", "--grpc: the load batch"),
+        ] {
+            let args = args(line);
+            let error = args.check(&combinations(&args.axes)).and(args.jobs().map(drop)).unwrap_err().to_string();
+            assert!(error.contains(why), "{line}: {error}");
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! The report's charts. An SVG has no text but the numbers on its axes. Titles and legends are HTML, which wraps, so no
 //! name can be cut off or cover another.
-use super::result::{DiskWait, LoadResult, P50, P99, RATE};
-use super::view::{Panel, Row, View};
-use crate::support::plot::{self, COLOURS, Line, PERCENTILE_LABELS, Scale, percentile_position};
-use crate::support::report::{Curve, latency_at, median_of, rounded};
+use crate::numbers::{Curve, latency_at, rounded};
+use crate::plot::{self, COLOURS, Line, PERCENTILE_LABELS, Scale, percentile_position};
+use crate::result::{DiskWait, LoadResult, P50, P99, RATE};
+use crate::view::{Panel, Row, View};
 use maud::{Markup, PreEscaped, html};
 use plotters::style::RGBColor;
 
@@ -19,19 +19,10 @@ type Named = (String, Vec<(f64, f64)>);
 pub(super) fn by_percentile(panel: &Panel<'_>, repeats_first: bool) -> Vec<Markup> {
     let points =
         |curve: &Curve| Vec::from_iter(curve.iter().map(|(percentile, ms)| (percentile_position(*percentile), *ms)));
-    let lines = panel.rows.iter().map(|row| (row.name.to_owned(), points(&median_curve(row.load))));
+    let lines = panel.rows.iter().map(|row| (row.name.to_owned(), points(&row.load.median_curve())));
     let floors = floors(&panel.rows).into_iter().map(|(name, curve)| (name, points(curve)));
     let x = Scale::labelled(&PERCENTILE_LABELS);
     figures("Latency in ms by percentile", &x, lines.collect(), floors.collect(), repeats_first)
-}
-
-/// The median over the rounds of each percentile.
-fn median_curve(load: &LoadResult) -> Curve {
-    let at = |&(percentile, _): &(f64, f64)| {
-        let rounds = Vec::from_iter(load.curves.iter().filter_map(|curve| latency_at(curve, percentile)));
-        Some((percentile, median_of(&rounds)?))
-    };
-    load.curves.first().into_iter().flatten().filter_map(at).collect()
 }
 
 /// The floors of the rows. With two runs, those of the later one.

@@ -1,7 +1,7 @@
 //! Lists what differed between two runs: their hosts, floors, methods, builds and settings.
-use super::result::{Fact, Run, Side};
-use super::view::View;
-use crate::support::report::{grouped, latency_at, rounded};
+use crate::numbers::{grouped, latency_at, rounded};
+use crate::result::{Fact, Run, Side};
+use crate::view::View;
 use std::collections::BTreeMap;
 
 /// A floor that has moved by less is the same, as far as half a second can tell.

@@ -1,16 +1,26 @@
-//! The report of a latency experiment, shared by `bench sweep`, `compare` and `ramp`. Each of them fills a
-//! [`result::Run`], which can be saved. Everything else is derived from one run, or from two for `bench report`.
+//! The reports of `uringmq bench`. The runner of `bench-harness` yields a [`result::Run`], which can be saved. Verdicts,
+//! tables and charts are derived from one run, or from two for `bench report`.
+//!
+//! Nothing here runs during a measurement or does any I/O, so a release builds this crate for size.
 //!
 //! The modules are layers, listed from the lowest.
-pub(crate) mod result;
+pub mod numbers;
 
-pub(crate) mod stages;
+pub mod markdown;
 
-pub(crate) mod observe;
+pub mod plot;
+
+pub mod pauses;
+
+pub mod floor;
+
+pub mod result;
+
+pub mod stages;
 
 mod noise;
 
-mod view;
+pub mod view;
 
 mod verdict;
 
@@ -20,9 +30,9 @@ mod charts;
 
 mod tables;
 
-mod page;
+pub mod page;
 
-pub(crate) mod files;
+pub mod text;
 
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@ use comfy_table::{Table, presets};
 
 /// Returns the table with aligned columns and a final line break. A `|` in a cell is escaped, because it would end the
 /// cell.
-pub(crate) fn table(heads: &[impl AsRef<str>], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub fn table(heads: &[impl AsRef<str>], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::ASCII_MARKDOWN);
     table.set_header(escaped(heads));
@@ -15,9 +15,8 @@ fn escaped(cells: &[impl AsRef<str>]) -> Vec<String> {
     cells.iter().map(|cell| cell.as_ref().replace('|', "\\|")).collect()
 }
 
-/// Removes the spaces that align the columns, so that a test's expected row does not depend on the other rows.
-#[cfg(test)]
-pub(crate) fn unpadded(table: &str) -> String {
+/// Removes the spaces that align the columns, so that a row can be compared without regard to the other rows.
+pub fn unpadded(table: &str) -> String {
     Vec::from_iter(table.split(' ').filter(|word| !word.is_empty())).join(" ")
 }
 

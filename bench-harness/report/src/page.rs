@@ -1,12 +1,12 @@
 //! Writes the report as one HTML page, which runs no script and fetches nothing.
-use super::charts;
-use super::differences::{self, MISSING};
-use super::noise::FALSE_ALARM_ONE_IN;
-use super::result::{Fact, Run, ServerFacts};
-use super::stages::STAGES;
-use super::tables::{self, TableRow, table};
-use super::verdict::{self, Paragraph};
-use super::view::View;
+use crate::charts;
+use crate::differences::{self, MISSING};
+use crate::noise::FALSE_ALARM_ONE_IN;
+use crate::result::{Fact, Run, ServerFacts};
+use crate::stages::STAGES;
+use crate::tables::{self, TableRow, table};
+use crate::verdict::{self, Paragraph};
+use crate::view::View;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ const MAIN_KEYS: [&str; 9] = [
     "authorizationEnabled",
 ];
 
-pub(super) fn page(view: &View<'_>) -> String {
+pub fn page(view: &View<'_>) -> String {
     let only_run = match view.runs[..] {
         [(_, run)] => Some(run),
         _ => None,
@@ -133,7 +133,7 @@ fn how_to_read(view: &View<'_>) -> Markup {
         @if has_stages {
             p {
                 "The broker times its stages for each batch of messages, so they add up only roughly. "
-                "The rest of the latency is spent in the network, the client and waits for a core."
+                "The rest of the latency is outside the broker: in the network, the gRPC gateway, the client and waits for a core."
             }
             (list(&STAGES.map(|stage| format!("{}: {}", stage.name, stage.meaning))))
         }

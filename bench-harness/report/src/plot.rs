@@ -5,7 +5,7 @@ use std::error::Error;
 use std::ops::Range;
 
 /// The chart palette, with one colour per series.
-pub(crate) const COLOURS: [RGBColor; 6] = [
+pub const COLOURS: [RGBColor; 6] = [
     RGBColor(0xc0, 0x39, 0x2b),
     RGBColor(0x24, 0x71, 0xa3),
     RGBColor(0x7f, 0x8c, 0x8d),
@@ -28,10 +28,10 @@ fn svg(size: (u32, u32), draw: impl FnOnce(&Area<'_>) -> Result<(), Box<dyn Erro
 }
 
 /// The labels of an axis of percentiles, which [`percentile_position`] spaces evenly.
-pub(crate) const PERCENTILE_LABELS: [&str; 5] = ["p50", "p90", "p99", "p99.9", "p99.99"];
+pub const PERCENTILE_LABELS: [&str; 5] = ["p50", "p90", "p99", "p99.9", "p99.99"];
 
 /// Maps a percentile to its axis: p50 is at 0, p90 at 1, and each further nine adds 1.
-pub(crate) fn percentile_position(percentile: f64) -> f64 {
+pub fn percentile_position(percentile: f64) -> f64 {
     let (nines, median) = (-(1.0 - percentile.clamp(50.0, 99.99) / 100.0).log10(), 2f64.log10());
     if nines < 1.0 { (nines - median) / (1.0 - median) } else { nines }
 }
@@ -122,11 +122,11 @@ pub(crate) fn lines(x: &Scale, y: &Scale, all: &[Line]) -> String {
 }
 
 /// A line's colour, its name in the legend, and its (x, latency in ms) points.
-pub(crate) type NamedLine = (RGBColor, String, Vec<(f64, f64)>);
+pub type NamedLine = (RGBColor, String, Vec<(f64, f64)>);
 
 /// Renders latencies on a logarithmic y axis as a standalone file, with a legend, and a white background for dark pages.
 /// `labels` name x = 0, 1 and so on.
-pub(crate) fn named_latencies(title: &str, size: (u32, u32), labels: &[&str], lines: Vec<NamedLine>) -> String {
+pub fn named_latencies(title: &str, size: (u32, u32), labels: &[&str], lines: Vec<NamedLine>) -> String {
     let y = decades(lines.iter().flat_map(|(_, _, points)| points.iter().map(|at| at.1))).log_scale();
     svg(size, |area| {
         area.fill(&WHITE)?;

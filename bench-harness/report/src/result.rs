@@ -4,24 +4,23 @@
 //! *figures*, such as the p99, with a value for each round. The *floor* is what the disk allows without a broker
 //! ([`crate::floor`]).
 use crate::floor::{Floor, Times};
-use crate::support::report::{Curve, Tally, grouped, median_of};
+use crate::numbers::{Curve, grouped, latency_at, median_of};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-pub(crate) const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 1;
 
 /// The names of the figures that the report itself looks for.
-pub(crate) const RATE: &str = "Rate";
-pub(crate) const P50: &str = "p50";
-pub(crate) const P99: &str = "p99";
-pub(crate) const P999: &str = "p99.9";
-pub(crate) const CPU: &str = "CPU time a message";
-pub(crate) const LATENESS: &str = "Generator's own delay, p99";
+pub const RATE: &str = "Rate";
+pub const P50: &str = "p50";
+pub const P99: &str = "p99";
+pub const P999: &str = "p99.9";
+pub const CPU: &str = "CPU time a message";
+pub const LATENESS: &str = "Generator's own delay, p99";
 
 /// One run of a command.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Run {
+pub struct Run {
     pub format: u32,
     pub title: String,
     /// The command line that repeats the run.
@@ -39,7 +38,7 @@ pub(crate) struct Run {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Fact {
+pub struct Fact {
     pub name: String,
     pub value: String,
     /// For a property of the host that costs latency: why, and the command that changes it.
@@ -47,14 +46,14 @@ pub(crate) struct Fact {
 }
 
 impl Fact {
-    pub(crate) fn new(name: &str, value: impl ToString) -> Fact {
+    pub fn new(name: &str, value: impl ToString) -> Fact {
         Fact { name: name.to_owned(), value: value.to_string(), cost: None }
     }
 }
 
 /// A server with its settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Side {
+pub struct Side {
     pub name: String,
     pub server: ServerFacts,
     /// Whether it only shows a limit of the machine, as the null server does. No verdict is given on it.
@@ -63,14 +62,14 @@ pub(crate) struct Side {
 }
 
 impl Side {
-    pub(crate) fn load(&self, name: &str) -> Option<&LoadResult> {
+    pub fn load(&self, name: &str) -> Option<&LoadResult> {
         self.loads.iter().find(|load| load.name == name)
     }
 }
 
 /// What a broker says about itself. Both parts are empty if it does not.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ServerFacts {
+pub struct ServerFacts {
     pub build: String,
     /// Its running configuration, with secrets masked.
     pub settings: BTreeMap<String, String>,
@@ -79,7 +78,7 @@ pub(crate) struct ServerFacts {
 /// What a send waits for on the disk, which selects its floor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum DiskWait {
+pub enum DiskWait {
     /// The server responds from memory, or it is not known what it does.
     #[default]
     Nothing,
@@ -88,7 +87,7 @@ pub(crate) enum DiskWait {
 }
 
 impl DiskWait {
-    pub(crate) fn of(server: &ServerFacts) -> DiskWait {
+    pub fn of(server: &ServerFacts) -> DiskWait {
         let setting = |key: &str| server.settings.get(key).map(String::as_str);
         match (setting("flushDiskType"), setting("asyncFlushAck")) {
             (Some("SYNC_FLUSH"), _) => DiskWait::Sync,
@@ -97,7 +96,7 @@ impl DiskWait {
         }
     }
 
-    pub(crate) fn floor(self, floor: &Floor) -> Option<&Times> {
+    pub fn floor(self, floor: &Floor) -> Option<&Times> {
         match self {
             DiskWait::Nothing => None,
             DiskWait::Write => Some(&floor.write),
@@ -108,7 +107,7 @@ impl DiskWait {
 
 /// All rounds of one load on one side.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct LoadResult {
+pub struct LoadResult {
     /// Loads of one name are compared with each other.
     pub name: String,
     /// The rate of an open loop.
@@ -129,7 +128,7 @@ pub(crate) struct LoadResult {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Figure {
+pub struct Figure {
     pub name: String,
     pub unit: String,
     /// `None` for a figure that gets no verdict.
@@ -139,46 +138,57 @@ pub(crate) struct Figure {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Better {
+pub enum Better {
     Higher,
     Lower,
 }
 
 /// A value for each round in which the stage occurred.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StageTimes {
+pub struct StageTimes {
     pub p50_ms: Vec<f64>,
     pub p99_ms: Vec<f64>,
 }
 
-/// What was seen of the server during one round.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Seen {
-    pub cpu: Option<Duration>,
-    /// Each stage that occurred, with its p50 and p99 in ms.
-    pub stages: Vec<(String, [f64; 2])>,
+/// The time of a stage in one round.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StageTime {
+    pub key: String,
+    /// How often it occurred.
+    pub count: u64,
+    pub p50_ms: f64,
+    pub p99_ms: f64,
 }
 
 impl LoadResult {
-    pub(crate) fn open(rate: f64) -> LoadResult {
+    pub fn open(rate: f64) -> LoadResult {
         let name = format!("{} msg/s", if rate < 10.0 { rate.to_string() } else { grouped(rate) });
         LoadResult { name, offered_per_s: Some(rate), is_on_load_curve: true, ..LoadResult::default() }
     }
 
-    pub(crate) fn figure(&self, name: &str) -> Option<&Figure> {
+    pub fn figure(&self, name: &str) -> Option<&Figure> {
         self.figures.iter().find(|figure| figure.name == name)
     }
 
-    pub(crate) fn median(&self, figure: &str) -> Option<f64> {
+    pub fn median(&self, figure: &str) -> Option<f64> {
         median_of(&self.figure(figure)?.rounds)
     }
 
-    pub(crate) fn rounds(&self) -> usize {
+    /// The median over the rounds of each percentile.
+    pub fn median_curve(&self) -> Curve {
+        let at = |&(percentile, _): &(f64, f64)| {
+            let rounds = Vec::from_iter(self.curves.iter().filter_map(|curve| latency_at(curve, percentile)));
+            Some((percentile, median_of(&rounds)?))
+        };
+        self.curves.first().into_iter().flatten().filter_map(at).collect()
+    }
+
+    pub fn rounds(&self) -> usize {
         self.figures.iter().map(|figure| figure.rounds.len()).max().unwrap_or_default()
     }
 
     /// Adds a round's value to a figure.
-    pub(crate) fn record(&mut self, name: &str, unit: &str, better: Option<Better>, value: f64) {
+    pub fn record(&mut self, name: &str, unit: &str, better: Option<Better>, value: f64) {
         if !value.is_finite() {
             return;
         }
@@ -190,38 +200,11 @@ impl LoadResult {
         }
     }
 
-    pub(crate) fn record_stages(&mut self, stages: &[(String, [f64; 2])]) {
-        for (name, [p50_ms, p99_ms]) in stages {
-            let times = self.stages.entry(name.clone()).or_default();
+    pub fn record_stages(&mut self, stages: &[StageTime]) {
+        for StageTime { key, p50_ms, p99_ms, .. } in stages {
+            let times = self.stages.entry(key.clone()).or_default();
             times.p50_ms.push(*p50_ms);
             times.p99_ms.push(*p99_ms);
         }
-    }
-
-    /// Adds a round whose measured period lasted for `over`. Refusals are fast, so a round without an acknowledged
-    /// message has no latency.
-    pub(crate) fn add_round(&mut self, tally: &Tally, over: Duration, seen: &Seen) {
-        let metrics = tally.metrics(over);
-        self.paused_rounds += usize::from(tally.pauses.any());
-        self.failed += tally.errors();
-        // In a closed loop the latency only mirrors the rate.
-        let of_latency = self.offered_per_s.map(|_| Better::Lower);
-        if self.offered_per_s.is_none() {
-            self.record(RATE, "msg/s", Some(Better::Higher), metrics.msg_per_s);
-        }
-        if tally.msgs == 0 {
-            return;
-        }
-        for (name, ms) in [(P50, metrics.p50_ms), (P99, metrics.p99_ms), (P999, metrics.p999_ms)] {
-            self.record(name, "ms", of_latency, ms);
-        }
-        if let (Some(cpu), Some(totals)) = (seen.cpu, tally.totals) {
-            self.record(CPU, "µs", Some(Better::Lower), cpu.as_secs_f64() * 1e6 / totals.acknowledged as f64);
-        }
-        if !tally.lateness.is_empty() {
-            self.record(LATENESS, "ms", None, tally.lateness.value_at_quantile(0.99) as f64 / 1e6);
-        }
-        self.curves.push(tally.curve());
-        self.record_stages(&seen.stages);
     }
 }

@@ -1,9 +1,9 @@
 //! The report's tables of results. Each cell repeats its column's name, which shows only on a narrow screen, where a
 //! row becomes a block.
-use super::result::{Figure, P50, P99, P999, RATE};
-use super::stages::STAGES;
-use super::view::{Comparison, Judgement, Panel, Row, View};
-use crate::support::report::{latency_at, median_of, rounded};
+use crate::numbers::{latency_at, median_of, rounded};
+use crate::result::{Figure, P50, P99, P999, RATE};
+use crate::stages::{STAGES, split};
+use crate::view::{Comparison, Judgement, Panel, Row, View};
 use maud::{Markup, html};
 
 pub(super) struct TableRow {
@@ -110,31 +110,31 @@ fn beside_floor(row: &Row<'_>, figure: &Figure) -> Option<String> {
     Some(format!("floor {}", rounded(latency_at(&row.floor()?.percentiles_ms, percentile)?)))
 }
 
-/// The broker's time in each stage. Returns `None` if no row has any.
+/// The broker's time in each stage, and the rest of the latency. Returns `None` if no row has any stage.
 pub(super) fn stages(panel: &Panel<'_>) -> Option<Markup> {
     let rows = Vec::from_iter(panel.rows.iter().filter(|row| !row.load.stages.is_empty()));
     let occurs = |key: &str| rows.iter().any(|row| row.load.stages.contains_key(key));
     let first = rows.first()?;
     let shown = Vec::from_iter(STAGES.iter().filter(|stage| occurs(stage.key) && stage.delays(first.load)));
-    let medians_ms = |row: &Row<'_>, key: &str| {
-        let times = row.load.stages.get(key)?;
-        median_of(&times.p50_ms).zip(median_of(&times.p99_ms))
+    let columns_ms = |row: &Row<'_>, figure: &str| {
+        let mut columns = Vec::from_iter(shown.iter().map(|stage| stage.median_ms(row.load, figure)));
+        columns.push(split(row.load, figure).map(|split| split.outside_ms));
+        columns
     };
-    let all = rows.iter().flat_map(|row| shown.iter().filter_map(|stage| medians_ms(row, stage.key)));
-    let (_, longest_ms) = bounds(all.map(|(p50_ms, _)| p50_ms));
+    let (_, longest_ms) = bounds(rows.iter().flat_map(|row| columns_ms(row, P50)).flatten());
+    let cell = |(p50_ms, p99_ms): (Option<f64>, Option<f64>)| {
+        let Some(p50_ms) = p50_ms else { return html! { "-" } };
+        let percent = 100.0 * p50_ms / longest_ms.max(f64::MIN_POSITIVE);
+        html! {
+            b { (rounded(p50_ms * 1e3)) }
+            span.bar style=(format!("width:{percent:.0}%")) {}
+            @if let Some(p99_ms) = p99_ms { small { "p99 " (rounded(p99_ms * 1e3)) } }
+        }
+    };
     let row_of = |row: &&Row<'_>| {
-        let cell = |(p50_ms, p99_ms): (f64, f64)| {
-            let percent = 100.0 * p50_ms / longest_ms.max(f64::MIN_POSITIVE);
-            let [p50, p99] = [p50_ms, p99_ms].map(|ms| rounded(ms * 1e3));
-            html! {
-                b { (p50) }
-                span.bar style=(format!("width:{percent:.0}%")) {}
-                small { "p99 " (p99) }
-            }
-        };
-        let cells = shown.iter().map(|stage| medians_ms(row, stage.key).map_or_else(|| html! { "-" }, cell));
+        let cells = columns_ms(row, P50).into_iter().zip(columns_ms(row, P99)).map(cell);
         TableRow { name: row.name.to_owned(), cells: cells.collect() }
     };
-    let heads = Vec::from_iter(shown.iter().map(|stage| stage.name));
+    let heads = Vec::from_iter(shown.iter().map(|stage| stage.name).chain(["outside the broker"]));
     Some(table(&heads, rows.iter().map(row_of)))
 }

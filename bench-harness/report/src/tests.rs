@@ -1,10 +1,10 @@
 //! The verdicts, the differences and the page, on invented results.
-use super::files::{parse, text_of, verdicts};
-use super::observe::{command_line, stage_times};
-use super::page::page;
-use super::result::*;
-use super::view::View;
 use crate::floor::Floor;
+use crate::page::page;
+use crate::result::*;
+use crate::stages::{Split, split};
+use crate::text::{parse, text_of, verdicts};
+use crate::view::View;
 
 /// A side whose sends take `write_ms` in the stage write, and `outside_ms` outside the broker.
 fn side(name: &str, write_ms: f64, outside_ms: f64) -> Side {
@@ -14,7 +14,7 @@ fn side(name: &str, write_ms: f64, outside_ms: f64) -> Side {
         load.record(P50, "ms", Some(Better::Lower), p50_ms);
         load.record(P99, "ms", Some(Better::Lower), 5.0 * scatter.powi(9));
         load.curves.push(vec![(50.0, p50_ms), (99.0, 5.0)]);
-        let stage = |key: &str, ms: f64| (key.to_owned(), [ms, 2.0 * ms]);
+        let stage = |key: &str, ms: f64| StageTime { key: key.to_owned(), count: 1, p50_ms: ms, p99_ms: 2.0 * ms };
         load.record_stages(&[stage("3-wait", 0.02), stage("4-write", write_ms), stage("8-dispatch", outside_ms)]);
     }
     let server =
@@ -138,16 +138,15 @@ fn other_files_and_later_formats_are_refused() {
 }
 
 #[test]
-fn the_command_line_is_quoted_and_has_no_secret() {
-    let words = ["bench", "--set", "a=it's,b", "--conf", "consolePassword=x", "--conf=consolePassword=x", ""];
-    let wanted =
-        r"uringmq bench --set 'a=it'\''s,b' --conf 'consolePassword=******' '--conf=consolePassword=******' ''";
-    assert_eq!(command_line(words.into_iter().map(str::to_owned)), wanted);
-}
+fn the_time_outside_the_broker_is_the_latency_less_the_stages_that_delay_it() {
+    let mut slow = side("a", 0.48, 8.0);
+    let to_response = split(&slow.loads[0], P50).unwrap();
+    assert_eq!(to_response, Split { stages_ms: 0.5, outside_ms: 7.98 });
+    assert!(page(&View::of(&run(vec![slow.clone()]))).contains("outside the broker</span><b>7,980</b>"));
 
-#[test]
-fn only_stages_that_occurred_have_times() {
-    let stages = [("4-write", "count=2 p50=500.0 p99=2000.0 p99.9=9.0"), ("5-sync", "count=0 p50=0.0 p99=0.0")];
-    let times = stage_times(&stages.map(|(name, text)| (name.to_owned(), text.to_owned())));
-    assert_eq!(times, [("4-write".to_owned(), [0.5, 2.0])]);
+    let load = &mut slow.loads[0];
+    load.ends_at_receipt = true;
+    assert_eq!(split(load, P50), Some(Split { stages_ms: 8.5, outside_ms: 0.0 }));
+    load.stages.clear();
+    assert_eq!(split(load, P50), None, "a broker that reports no stages");
 }

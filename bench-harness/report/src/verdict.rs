@@ -3,10 +3,10 @@
 //!
 //! [`View`] pairs the sides, and decides which figures are better or worse. The terminal and the page show the same
 //! paragraphs.
-use super::result::{LoadResult, P50, P99, StageTimes};
-use super::stages::STAGES;
-use super::view::{Comparison, Entry, View};
-use crate::support::report::{grouped, median_of, rounded};
+use crate::numbers::{grouped, median_of, rounded};
+use crate::result::{LoadResult, P50, P99};
+use crate::stages::STAGES;
+use crate::view::{Comparison, Entry, View};
 
 /// A stage is named if its change is at least this share of the change in latency.
 const STAGE_SHARE_MIN: f64 = 0.25;
@@ -101,17 +101,12 @@ fn difference(comparison: &Comparison<'_>) -> Option<String> {
 
 /// Names the stages whose same percentile has moved with the latency, the one that moved most first.
 fn stage_sentence([base, own]: [&LoadResult; 2], figure: &str, change_ms: f64) -> Option<String> {
-    let percentile: fn(&StageTimes) -> &[f64] = match figure {
-        P50 => |times| &times.p50_ms,
-        P99 => |times| &times.p99_ms,
-        _ => return None,
-    };
-    if base.stages.is_empty() || own.stages.is_empty() {
+    if ![P50, P99].contains(&figure) || base.stages.is_empty() || own.stages.is_empty() {
         return None;
     }
     let mut moved = Vec::new();
     for stage in STAGES.iter().filter(|stage| stage.delays(own)) {
-        let ms = |load: &LoadResult| load.stages.get(stage.key).and_then(|times| median_of(percentile(times)));
+        let ms = |load: &LoadResult| stage.median_ms(load, figure);
         let moved_ms = ms(own).unwrap_or_default() - ms(base).unwrap_or_default();
         if moved_ms / change_ms >= STAGE_SHARE_MIN {
             moved.push((moved_ms, stage));

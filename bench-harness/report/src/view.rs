@@ -3,14 +3,14 @@
 //! A run has sides, each a server with its settings. A side has loads, and a load has figures, such as its p99, with a
 //! value for each round. The view pairs each side with its *baseline*, the side against which it is judged, and
 //! [`Comparison::judgement`] says whether a figure is better or worse than there.
-use super::noise::{RATIO_MIN, RATIO_MIN_BETWEEN_RUNS, Test};
-use super::result::{Better, Figure, LoadResult, Run, Side};
 use crate::floor::Times;
+use crate::noise::{RATIO_MIN, RATIO_MIN_BETWEEN_RUNS, Test};
+use crate::result::{Better, Figure, LoadResult, Run, Side};
 
-pub(super) struct View<'r> {
+pub struct View<'r> {
     /// Each run with its label, which is empty if there is one run.
-    pub runs: Vec<(&'static str, &'r Run)>,
-    pub entries: Vec<Entry<'r>>,
+    pub(crate) runs: Vec<(&'static str, &'r Run)>,
+    pub(crate) entries: Vec<Entry<'r>>,
 }
 
 /// A side of one of the runs.
@@ -77,7 +77,7 @@ impl Judgement {
 
 impl<'r> View<'r> {
     /// Each side is compared with the first.
-    pub(crate) fn of(run: &'r Run) -> View<'r> {
+    pub fn of(run: &'r Run) -> View<'r> {
         let first = run.sides.iter().position(|side| !side.is_yardstick);
         let entry = |(index, side): (usize, &'r Side)| {
             let is_compared = !side.is_yardstick && first != Some(index);
@@ -87,7 +87,7 @@ impl<'r> View<'r> {
     }
 
     /// Each side is compared with the side of its name in the earlier run. Single sides are compared in any case.
-    pub(crate) fn before_and_after(before: &'r Run, after: &'r Run) -> View<'r> {
+    pub fn before_and_after(before: &'r Run, after: &'r Run) -> View<'r> {
         let are_single = before.sides.len() == 1 && after.sides.len() == 1;
         let entry = |label: &str, run, side: &'r Side, baseline| {
             let name = if are_single && before.sides[0].name == after.sides[0].name {

@@ -1,4 +1,4 @@
-//! Names and removes the directories of the servers that `bench compare` measures. A side is one such server.
+//! Removes the directories of the servers that `bench compare` measures. A side is one such server.
 //!
 //! | Directory | Contents |
 //! | --- | --- |
@@ -9,42 +9,13 @@
 //!
 //! `Side::command_with` creates a server's directory when it writes the configuration. The user chooses `--dir`, which
 //! may hold other things, so a directory that no run has written is not removed: see [`remove_earlier_run`].
-use super::{Bench, calm};
 use crate::support::error::BenchError;
 use crate::support::peer::now_ms;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-impl Bench<'_> {
-    pub(super) fn dir(&self) -> PathBuf {
-        self.args.dir.join(self.side.name())
-    }
-
-    pub(super) fn pair_dir(&self) -> PathBuf {
-        self.args.dir.join(format!("{}-pair", self.side.name()))
-    }
-
-    pub(super) fn slave_dir(&self) -> PathBuf {
-        self.args.slave_dir.as_ref().unwrap_or(&self.args.dir).join(format!("{}-slave", self.side.name()))
-    }
-
-    /// Removes `dirs` and leftover ring files, and waits for the machine to settle.
-    pub(super) fn clear(&self, dirs: &[&Path]) -> Result<(), BenchError> {
-        dirs.iter().try_for_each(|dir| remove_earlier_run(dir))?;
-        self.side.clear_rings()?;
-        calm::wait_for_memory();
-        self.await_idle();
-        Ok(())
-    }
-
-    /// Removes the store, since those of one run take tens of GB. The broker's log files lie outside it and are kept.
-    pub(super) fn remove_store(&self) -> Result<(), BenchError> {
-        remove(&self.dir().join("store"))
-    }
-}
-
 /// Removes a directory, if it exists.
-fn remove(dir: &Path) -> Result<(), BenchError> {
+pub(super) fn remove(dir: &Path) -> Result<(), BenchError> {
     if dir.exists() {
         std::fs::remove_dir_all(dir).map_err(BenchError::io(format!("removing {}", dir.display())))
     } else {

@@ -2,28 +2,28 @@
 //!
 //! All servers run at once, each on its own ports, and are loaded in turn. So every broker starts and warms up only
 //! once, and the servers are measured close together in time.
-use super::generator::{Load, Span};
-use super::loads::{self, Metric, Sends};
-use super::outcome::Outcome;
-use super::server::{ResourceUsage, await_startup, stop, writer_core};
-use super::sides::Flush;
+use super::bench::{Bench, Comparison, run as run_job};
+use super::server::{first_answer, stop, writer_core};
+use super::sides::{Flush, Side};
 use super::table::{self, Measured};
-use super::{Bench, CompareArgs, Comparison, ConfiguredSide, QUEUES, verify};
-use crate::experiment::observe;
+use crate::runner::calm;
+use crate::runner::job::{Job, Target};
+use crate::runner::load::{Load, Servers};
+use crate::runner::metric::Metric::{self, BytesRead, Cpu, MsgPerS, P50, P99};
+use crate::runner::table::{QUEUES, named};
 use crate::support::error::BenchError;
-use crate::support::markdown;
 use crate::support::process::Server;
-use Metric::{BytesRead, Cpu, MsgPerS, P50, P99};
 use nix::sys::signal::Signal;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use uringmq_bench_report::markdown;
+use uringmq_bench_report::numbers::{grouped, median_of};
 
 /// The spacing between the servers' main ports. Each server uses ports from 2 below to 20 above its main port.
 pub(super) const PORT_STEP: u16 = 30;
-/// Seconds of load before the measured part of a round.
-const WARM_SECS: f64 = 0.5;
-/// Seconds of extra warm-up for a JVM. One that shares two cores with the generator needs about 40 s of sends to
+/// The extra warm-up for a JVM. One that shares two cores with the generator needs about 40 s of sends to
 /// compile its hot path; `--warm-up` provides the rest.
-const JVM_SECS: f64 = 30.0;
-const BACKLOG: &str = "backlog";
+const JVM_WARM_UP: Duration = Duration::from_secs(30);
 /// The percentage of rejected messages above which the table shows it. Smaller values would round to 0.
 const REFUSED_SHOWN: f64 = 0.5;
 
@@ -54,198 +54,143 @@ const LINES: &[(&str, &str, &[Metric])] = &[
     ("pop", "Pop and acknowledge, CPU time per message in µs", &[Cpu]),
 ];
 
-fn sends() -> impl Iterator<Item = &'static Sends> {
-    loads::SENDS.iter().filter(|sends| loads::MANUAL.contains(&sends.key))
-}
-
-/// Returns the rows of `load` for the given metrics.
-fn rows(load: &str, metrics: &[Metric]) -> Vec<loads::Row> {
-    loads::timed_rows(load).into_iter().filter(|row| metrics.contains(&row.metric)).collect()
-}
-
-struct Running<'a> {
-    target: &'a ConfiguredSide,
+struct Running {
     server: Server,
+    target: Target,
     _name_server: Option<Server>,
 }
 
-pub(super) fn run(suite: &mut Comparison, targets: &[ConfiguredSide]) {
+pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), BenchError> {
     // Remove all old stores before starting any server, because a removal slows the disk for a while.
-    let cleared: Vec<&ConfiguredSide> =
-        targets.iter().filter(|e| suite.with(e, &[], |b| b.remove_store()).is_some()).collect();
-    super::calm::wait_for_memory();
-    let (mut running, mut core) = (Vec::new(), None);
-    for target in cleared {
-        eprintln!("starting and warming up: {}", target.side.name());
-        let started = suite.with(target, &[], |bench| bench.start_beside(&mut core));
-        running.extend(started.map(|(server, _name_server)| Running { target, server, _name_server }));
+    let mut cleared = Vec::new();
+    for side in comparison.sides_where(|_| true) {
+        cleared.extend(comparison.once(side, |bench| bench.remove_store().map(|()| side))?);
     }
-    for sends in sends() {
-        rounds(suite, &running.iter().collect::<Vec<_>>(), sends.key, |bench, pid| bench.send_round(sends, pid));
+    calm::wait_for_memory();
+    let mut running = BTreeMap::new();
+    let mut core = None;
+    for side in cleared {
+        running.extend(comparison.once(side, |bench| Ok((side, bench.start_beside(&mut core)?)))?);
     }
-    // Skip brokers that are too slow to fill with a backlog. The null server can be drained without one.
-    let drains = |one: &&Running<'_>| one.target.side.fills() || !one.target.side.stores();
-    let filled = |one: &&Running<'_>| suite.with(one.target, &[], |bench| bench.fill_backlog()).is_some();
-    let filled: Vec<&Running<'_>> = running.iter().filter(drains).filter(filled).collect();
-    rounds(suite, &filled, "drain", |bench, _| {
-        bench.await_idle();
-        let drained = Load::new(bench.args, BACKLOG, 8).drain()?;
-        bench.record_of(loads::DRAIN, &drained);
-        Ok(())
-    });
-    let mut brokers = filled;
-    let mut backlog = Some(loads::BATCHES);
-    for load in loads::CONSUMING {
-        brokers.retain(|one| {
-            one.target.side.fills() && suite.with(one.target, &[], |bench| bench.prepare(load, backlog)).is_some()
-        });
-        backlog = load.backlog;
-        rounds(suite, &brokers, load.key, |bench, pid| bench.consuming(load, pid));
-    }
-    for Running { target, server, _name_server } in running {
-        suite.with(target, &[], |bench| stop(server, Signal::SIGTERM).and_then(|()| bench.remove_store()));
-    }
-}
-
-/// Runs all rounds of one load, alternating between the servers. `round` gets the server's pid.
-fn rounds(
-    suite: &mut Comparison,
-    running: &[&Running<'_>],
-    load: &'static str,
-    round: impl Fn(&mut Bench<'_>, u32) -> Result<(), BenchError>,
-) {
-    for attempt in 0..suite.measured.rounds.attempts_max() {
-        for Running { target, server, .. } in running {
-            if suite.measured.is_due(&loads::timed_rows(load), target.side.name(), attempt) {
-                eprintln!("{load}, {}: {}", target.args.round_name(attempt), target.side.name());
-                suite.with(target, &[], |bench| {
-                    if server.has_ended() { Err(server.failure("exited")) } else { round(bench, server.pid()) }
-                });
+    for load in comparison.shared.args.loads.names.iter().map(|name| named(name)) {
+        let mut sides = Vec::new();
+        for (&side, Running { target, .. }) in &running {
+            if suits(&comparison.shared.sides[side], &load) {
+                sides.extend(comparison.once(side, |bench| bench.rehearse(target, &bench.job(load)).map(|()| side))?);
             }
         }
+        comparison.alternate(&sides, &[load.name], |bench| {
+            let Running { server, target, .. } = &running[&bench.turn.side];
+            if server.has_ended() { Err(server.failure("exited")) } else { bench.round(target, &bench.job(load)) }
+        })?;
     }
+    for (side, Running { server, _name_server, .. }) in running {
+        comparison.once(side, |bench| stop(server, Signal::SIGTERM).and_then(|()| bench.remove_store()))?;
+    }
+    Ok(())
 }
 
-impl Bench<'_> {
+/// A broker that is too slow to be filled has no backlog to drain. The null server can be drained without one.
+fn suits(side: &Side, load: &Load) -> bool {
+    side.can_run(load) && (load.backlog.is_none() || side.fills() || !side.stores())
+}
+
+impl Bench<'_, '_> {
     /// Starts this side and its NameServer, if it needs one, and warms it up. A UringMQ broker that finds another
     /// running would put its writer on a worse core, so the first one's core is kept in `core` and given to the second.
-    fn start_beside(&self, core: &mut Option<usize>) -> Result<(Server, Option<Server>), BenchError> {
-        let names = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
-        let line = core.map(|core| format!("writerCpu={core}"));
-        let server = Server::start(&self.side.command(&self.dir(), Flush::Async, line.as_deref().as_slice())?)?;
-        await_startup(self.args, &server)?;
+    fn start_beside(&self, core: &mut Option<usize>) -> Result<Running, BenchError> {
+        eprintln!("starting and warming up: {}", self.side.name());
+        let name_server = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
+        let server = Server::start(&self.side.command(&self.dir(), Flush::Async, &pinning(*core))?)?;
+        first_answer(self.side.broker(), &server)?;
         if self.side.is_uringmq() && core.is_none() {
             *core = writer_core(&server);
             if core.is_none() {
                 eprintln!("  the broker did not log its writer_core; a second UringMQ side may write on another core");
             }
         }
+        let target = self.target(&server, Flush::Async);
         if self.side.is_jvm() && self.args.warm_up > 0 {
-            let load = Load::new(self.args, "warm-up", 8);
-            load.create()?;
-            load.send_for(Span::Timed { warm: 0.0, secs: JVM_SECS }, &["--size", "100", "--inflight", "32"])?;
-            // Run each load once, because a request of a new kind makes the JVM discard compiled code.
-            for sends in sends() {
-                load.send_for(Span::Timed { warm: 0.0, secs: 1.0 }, sends.how)?;
-            }
+            self.warm_up_jvm(&target)?;
         }
-        self.warm_up()?;
-        Ok((server, names))
+        self.warm_up(&target)?;
+        Ok(Running { server, target, _name_server: name_server })
     }
 
-    fn send_round(&mut self, sends: &Sends, pid: u32) -> Result<(), BenchError> {
-        let load = Load::new(self.args, sends.key, sends.conns);
-        load.create()?;
-        let earlier = self.side.fills().then(|| verify::queue_ends(self.args, &load)).transpose()?;
-        self.await_idle();
-        self.record_server();
-        self.reset_stages()?;
-        let before = ResourceUsage::of(pid);
-        let sent = load.send_for(Span::Timed { warm: WARM_SECS, secs: self.args.secs }, sends.how)?;
-        let cpu_us = (ResourceUsage::of(pid).cpu_us - before.cpu_us) / sent.acknowledged.max(1) as f64;
-        let sent = Outcome { stages: observe::stage_times(&self.take_stages()?), ..sent };
-        self.side.check_ring()?;
-        for (_, _, metrics) in LINES.iter().filter(|(load, ..)| *load == sends.key) {
-            for row in rows(sends.key, metrics) {
-                self.record(row, if row.metric == Cpu { cpu_us } else { row.metric.of(&sent) }, Some(sent.noise()));
-            }
+    fn warm_up_jvm(&self, target: &Target) -> Result<(), BenchError> {
+        let small = Job { warmup: Duration::ZERO, measured: JVM_WARM_UP, ..self.warm_up_job() };
+        run_job(target, &small)?;
+        // Run each load once, because a request of a new kind makes the JVM discard compiled code.
+        for load in self.args.loads.loads().filter(|load| load.sends() && load.servers == Servers::Plain) {
+            let brief = Job { warmup: Duration::ZERO, measured: Duration::from_secs(1), ..self.job(load) };
+            run_job(target, &Job { topic: small.topic.clone(), ..brief })?;
         }
-        self.measured.keep(sends.key, self.side.name(), &sent);
-        self.record_write_limit(sends)?;
-        earlier.map_or(Ok(()), |earlier| verify::check(self.args, &load, &sent, &earlier))
-    }
-
-    fn fill_backlog(&self) -> Result<(), BenchError> {
-        let load = Load::new(self.args, BACKLOG, 8);
-        load.create()?;
-        if !self.side.fills() {
-            return Ok(());
-        }
-        eprintln!("filling the backlog: {}", self.side.name());
-        self.await_idle();
-        load.fill(self.args.backlog_gb)
+        Ok(())
     }
 }
 
+/// The lines that put UringMQ's writer on `core`, if that is known.
+pub(super) fn pinning(core: Option<usize>) -> Vec<String> {
+    Vec::from_iter(core.map(|core| format!("writerCpu={core}")))
+}
+
 /// Renders the table of medians. UringMQ's throughput is also shown as a multiple of Apache's.
-pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
+pub(super) fn markdown(measured: &Measured<'_>) -> String {
     let mut lines = Vec::new();
     for (load, title, metrics) in LINES {
-        let cells = sides.iter().map(|side| cell(measured, load, metrics, side).unwrap_or_else(|| "-".to_owned()));
+        let cells = measured.sides().map(|side| cell(measured, load, metrics, side).unwrap_or_else(|| "-".to_owned()));
         lines.push(std::iter::once((*title).to_owned()).chain(cells).collect());
     }
-    let secs = args.secs;
-    let rounds = args.rounds;
-    let notes = table::notes(measured, sides);
-    let table = markdown::table(&table::heads(args, sides, "Load", &[]), lines);
+    let (secs, rounds, notes) = (measured.args.secs, measured.args.rounds, measured.notes());
+    let table = markdown::table(&measured.heads("Load", measured.sides()), lines);
     format!(
         "{table}\nMessages have 1 KiB unless stated, and topics have {QUEUES} queues. Each figure is the median of {rounds} alternating rounds of \
          {secs} s; a drain reads its whole backlog.{notes}\n"
     )
 }
 
-fn cell(measured: &Measured, load: &'static str, metrics: &[Metric], side: &'static str) -> Option<String> {
-    let rows = rows(load, metrics);
-    let medians: Vec<f64> = rows.iter().map(|row| measured.median(*row, side)).collect::<Option<_>>()?;
+fn cell(measured: &Measured<'_>, load: &str, metrics: &[Metric], side: &str) -> Option<String> {
+    let title = named(load).title;
+    let series = measured.series(title, side)?;
+    let medians: Vec<f64> = metrics.iter().map(|metric| series.median(*metric)).collect::<Option<_>>()?;
     let mut cell = medians.iter().map(|value| number(*value)).collect::<Vec<_>>().join(" / ");
     if metrics == [MsgPerS]
         && ["uringmq", "memory"].contains(&side)
-        && let Some(apache) = measured.median(rows[0], "apache").filter(|apache| *apache > 0.0)
+        && let Some(apache) = measured.median(title, MsgPerS, "apache").filter(|apache| *apache > 0.0)
     {
         cell += &format!(" ({:.1}x)", medians[0] / apache);
     }
-    if let Some(refused) = measured.refused_percent(load, side).filter(|refused| *refused > REFUSED_SHOWN) {
+    let refused = median_of(&Vec::from_iter(series.counted().iter().map(|sample| sample.refused_percent())))?;
+    if refused > REFUSED_SHOWN {
         cell += &format!("; {refused:.0} % refused");
     }
-    Some(cell + &table::disturbance(measured, rows[0], side))
+    Some(cell + &table::disturbance(series))
 }
 
 pub(super) fn number(value: f64) -> String {
-    if value < 100.0 {
-        return if value < 1.0 { format!("{value:.2}") } else { format!("{value:.1}") };
+    match value {
+        ..1.0 => format!("{value:.2}"),
+        ..100.0 => format!("{value:.1}"),
+        _ => grouped(value),
     }
-    let mut text = format!("{value:.0}");
-    for at in (1..=text.len() - 3).rev().step_by(3) {
-        text.insert(at, ',');
-    }
-    text
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::rounds::Noise;
-    use super::super::tests::args;
+    use super::super::loads;
+    use super::super::tests::{args, records};
     use super::*;
+    use crate::runner::rounds::Noise;
+    use crate::runner::sample::Sample;
 
     #[test]
     fn every_line_has_its_load_and_its_rows() {
         for (load, title, metrics) in LINES {
-            assert_eq!(rows(load, metrics).iter().map(|row| row.metric).collect::<Vec<_>>(), *metrics, "{title}");
+            assert!(metrics.iter().all(|metric| named(load).has_goal_for(*metric)), "{title}");
         }
         let mut shown: Vec<&str> = LINES.iter().map(|(load, ..)| *load).collect();
         shown.dedup();
         assert_eq!(shown, loads::chosen("manual").unwrap().names);
-        assert_eq!(sends().map(|sends| sends.key).chain(["drain"]).collect::<Vec<_>>(), loads::MANUAL);
     }
 
     #[test]
@@ -257,18 +202,15 @@ mod tests {
     #[test]
     fn the_table_shows_both_levels_refusals_and_disturbed_rounds() {
         let args = args("--loads manual --rounds 1 --secs 2");
-        let mut measured = Measured::new(args.rounds());
-        let closed = rows("closed", &[MsgPerS])[0];
-        for (side, value, steal) in
-            [("apache", 40e3, 0.0), ("uringmq", 90e3, 9.0), ("uringmq", 172e3, 1.0), ("memory", 240e3, 5.0)]
-        {
-            measured.record(closed, side, value, Some(Noise::of_steal(steal)));
+        let mut records = records(&args, ["apache", "uringmq", "memory"]);
+        let sample = |metric, value, steal| Sample::of_figure(metric, value, Some(Noise::of_steal(steal)));
+        for (side, value, steal) in [(0, 40e3, 0.0), (1, 90e3, 9.0), (1, 172e3, 1.0), (2, 240e3, 5.0)] {
+            records[side].add(&Job::example("closed"), sample(MsgPerS, value, steal));
         }
-        for (row, ms) in rows("open-30k", &[P50, P99]).into_iter().zip([0.79, 11.3]) {
-            measured.record(row, "apache", ms, Some(Noise::of_steal(0.0)));
-        }
-        measured.keep("open-30k", "apache", &Outcome { acknowledged: 88, refused: 12, ..Outcome::default() });
-        let table = markdown::unpadded(&markdown(&args, &measured, &["apache", "uringmq", "memory"]));
+        let mut overloaded = Sample { messages: 88, refused: 12, ..sample(P50, 0.79, 0.0) };
+        overloaded.set(P99, 11.3);
+        records[0].add(&Job::example("open-30k"), overloaded);
+        let table = markdown::unpadded(&markdown(&Measured { args: &args, records: &records }));
         for wanted in [
             "| Load (generator: uringmq bench) | Apache 5.5.0 | UringMQ, ack after write | UringMQ, ack from memory |\n",
             "| 8 x 32, msg/s | 40,000 | 172,000 (4.3x) | 240,000 (6.0x) [0 of 1 quiet] |\n",

@@ -2,14 +2,19 @@
 //! UringMQ NameServer. Acknowledged messages are read back from the master, and the slave's log must end at the same
 //! offset as the master's. Finally the master is killed under load, and the slave is checked for the messages that the
 //! master acknowledged.
+use super::bench::Bench;
 use super::fio::Log;
-use super::generator::{Load, Span};
-use super::loads::{self, Pairing};
-use super::rounds::Noise;
+use super::rows::{self, CATCH_UP_SHARE, CATCHING_UP, IN_SYNC, Pairing, Row};
 use super::server::{first_answer, stop};
 use super::sides::{self, Flush};
-use super::{Bench, QUEUES, calm};
 use crate::on_executor;
+use crate::runner::calm;
+use crate::runner::job::{Job, Target};
+use crate::runner::load::Load;
+use crate::runner::measure::generate;
+use crate::runner::metric::Metric;
+use crate::runner::rounds::Noise;
+use crate::runner::table::QUEUES;
 use crate::support::error::BenchError;
 use crate::support::peer::{Caller, Outgoing, query};
 use crate::support::process::{Server, shown};
@@ -21,13 +26,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use uringmq_runtime::{Timer, spawn_local};
 
-/// The slave's port minus the master's. Each broker also binds the ports next to its own.
-const SLAVE: u16 = 10;
 /// Timeout for a slave to get in sync or to catch up.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Options of the producer that runs while a slave catches up.
-const PACED: &[&str] = &["--size", "1024", "--rate", "2000"];
 /// The time that fio gets to start its copy before the producer is measured.
 const FIO_STARTS: Duration = Duration::from_millis(500);
 
@@ -45,10 +46,10 @@ const FIRST: Outgoing<'static> =
 /// The offsets that were acknowledged, by queue.
 type Acknowledged = Vec<Vec<i64>>;
 
-impl Bench<'_> {
+impl Bench<'_, '_> {
     /// Returns the addresses of the master and the slave.
     fn addresses(&self) -> [SocketAddr; 2] {
-        [0, SLAVE].map(|more| loopback(self.args.port + more))
+        [self.side.broker(), self.side.second_broker()]
     }
 
     fn slave(&self, flush: Flush) -> Result<Server, BenchError> {
@@ -77,44 +78,51 @@ impl Bench<'_> {
     /// Measures a slave catching up with a backlog that built up while it was down: first with a producer running, then
     /// without.
     pub(super) fn catch_up(&mut self) -> Result<(), BenchError> {
-        let ([alone, beside, quiet, disturbed], [master_at, slave_at]) = (loads::CATCH_UP, self.addresses());
+        let [alone, beside] = rows::CATCH_UP;
+        let [master_at, slave_at] = self.addresses();
         let reaches = |at: u64| {
             until("the slave catches up", slave_at, async move |caller| Ok(caller.log_end().await? >= at))?;
             Ok::<_, BenchError>((query(slave_at, Caller::log_end)?, Instant::now()))
         };
         let mb_per_s =
             |from: (u64, Instant), to: (u64, Instant)| (to.0 - from.0) as f64 / 1e6 / (to.1 - from.1).as_secs_f64();
-        let [names, master, slave] = self.start_pair(Flush::Async, loads::ONE_COPY)?;
-        let load = Load::new(self.args, LOST_TOPIC, 8);
+        let [names, master, slave] = self.start_pair(Flush::Async, rows::ONE_COPY)?;
+        let target = self.target(&master, Flush::Async);
+        let (quiet, disturbed) = (self.paced(IN_SYNC), self.paced(CATCHING_UP));
         reaches(1)?;
         self.await_idle();
-        let span = Span::Timed { warm: 0.0, secs: self.args.secs };
-        self.record_of(quiet, &load.send_for(span, PACED)?);
+        self.turn.record().add(&quiet, generate(&target, &quiet)?);
         let left_at = query(master_at, Caller::log_end)?;
         stop(slave, Signal::SIGTERM)?;
-        load.fill(self.args.cold_gb)?;
+        self.fill(&target, LOST_TOPIC, self.args.cold_gb)?;
         let backlog_end = query(master_at, Caller::log_end)?;
         self.await_idle();
         let slave = self.slave(Flush::Async)?;
         let begun = reaches(left_at + 1)?;
-        let paced = load.send_for(span, PACED)?;
+        let paced = generate(&target, &disturbed)?;
         let halfway = reaches(0)?;
         if halfway.0 >= backlog_end {
             return Err(BenchError::Wrong("the slave caught up within --secs: raise --cold-gb".to_owned()));
         }
         let (ended, noise) = Noise::during(|| reaches(query(master_at, Caller::log_end)?))?;
-        self.record_of(disturbed, &paced);
-        self.record(beside, mb_per_s(begun, halfway), Some(paced.noise()));
-        self.record(alone, mb_per_s(halfway, ended), Some(noise));
+        self.record(IN_SYNC.name, beside, mb_per_s(begun, halfway), paced.noise);
+        self.record(IN_SYNC.name, alone, mb_per_s(halfway, ended), Some(noise));
+        self.turn.record().add(&disturbed, paced);
         stop(slave, Signal::SIGTERM)?;
-        self.catch_up_by_fio(&load)?;
+        self.catch_up_by_fio(&target)?;
         [master, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))
+    }
+
+    /// The job of a producer that runs while a slave is in sync or catches up.
+    fn paced(&self, load: Load) -> Job {
+        Job { topic: LOST_TOPIC.to_owned(), warmup: Duration::ZERO, ..self.job(load) }
     }
 
     /// Records fio's baselines for a catch-up: the rate of copying the master's log, and a producer's latency while fio
     /// copies at the target fraction of that rate.
-    fn catch_up_by_fio(&mut self, load: &Load<'_>) -> Result<(), BenchError> {
-        let ([alone, beside, _, disturbed], secs) = (loads::CATCH_UP, self.args.secs);
+    fn catch_up_by_fio(&mut self, target: &Target) -> Result<(), BenchError> {
+        let [alone, beside] = rows::CATCH_UP;
+        let (producer, secs) = (self.paced(CATCHING_UP), self.args.secs);
         let log = Log { dir: self.pair_dir().join("master"), gb: self.args.cold_gb };
         let to = self.slave_dir();
         let mut bytes_per_s = 0.0;
@@ -124,30 +132,31 @@ impl Bench<'_> {
         })?;
         self.record_fio(beside, |_| Ok(bytes_per_s / 1e6))?;
         calm::wait(&to);
-        self.record_fio(disturbed, |_| {
+        self.record_fio(Row::of(&CATCHING_UP, Metric::P999), |_| {
             std::thread::scope(|scope| {
-                let copying = scope.spawn(|| log.copy_gently(&to, bytes_per_s * loads::CATCH_UP_SHARE, secs + 1.0));
+                let copying = scope.spawn(|| log.copy_gently(&to, bytes_per_s * CATCH_UP_SHARE, secs + 1.0));
                 std::thread::sleep(FIO_STARTS);
-                let paced = load.send_for(Span::Timed { warm: 0.0, secs }, PACED)?;
-                copying.join().expect("the copy does not panic").map(|()| paced.p999_ms)
+                let paced = generate(target, &producer)?;
+                copying.join().expect("the copy does not panic")?;
+                paced.get(Metric::P999).ok_or_else(|| BenchError::Process("no send was acknowledged".to_owned()))
             })
         })
     }
 
     pub(super) fn pair(&mut self, pairing: &'static Pairing) -> Result<(), BenchError> {
-        eprintln!("  {}", pairing.key);
         let [master_at, slave_at] = self.addresses();
         let [names, master, slave] = self.start_pair(pairing.flush, pairing.master)?;
-        self.warm_up()?;
-        for sends in &pairing.sends {
-            self.sends(sends, master.pid())?;
+        let target = self.target(&master, pairing.flush);
+        self.warm_up(&target)?;
+        for load in pairing.loads {
+            self.round(&target, &Job { key: pairing.key.to_owned(), ..self.job(load) })?;
         }
         let end = query(master_at, Caller::log_end)?;
         until("the slave has the master's log", slave_at, async move |caller| Ok(caller.log_end().await? >= end))?;
         // Topic metadata is copied periodically, and a slave reports no offsets for a topic that it does not know.
         until("the slave has the topic", slave_at, async |caller| Ok(caller.max_offset(LOST_TOPIC, 0).await? > 0))?;
         let acknowledged = until_killed(master, master_at)?;
-        self.record(pairing.lost, lost(&acknowledged, &queues_of(slave_at)?) as f64, None);
+        self.record(pairing.key, pairing.lost, lost(&acknowledged, &queues_of(slave_at)?) as f64, None);
         [slave, names].into_iter().try_for_each(|server| stop(server, Signal::SIGTERM))
     }
 
@@ -155,7 +164,7 @@ impl Bench<'_> {
     pub(super) fn name_server(&self, dir: &Path) -> Result<Server, BenchError> {
         std::fs::create_dir_all(dir).map_err(BenchError::io(format!("creating {}", dir.display())))?;
         let file = dir.join("namesrv.conf");
-        let text = format!("listenPort={}\nbindAddress=127.0.0.1\n", sides::name_server_port(self.args));
+        let text = format!("listenPort={}\nbindAddress=127.0.0.1\n", self.side.name_server().port());
         std::fs::write(&file, text).map_err(BenchError::io(format!("writing {}", file.display())))?;
         let server = Server::start(&format!("{} namesrv -c {}", shown(&sides::binary(self.args)?), shown(&file)))?;
         server.await_line("uringmq ready", SYNC_TIMEOUT)
@@ -165,17 +174,13 @@ impl Bench<'_> {
         lines.extend([
             format!("listenPort={}", at.port()),
             format!("haListenPort={}", at.port() + 1),
-            sides::name_server_line(self.args),
+            format!("namesrvAddr={}", self.side.name_server()),
             "brokerIP2=127.0.0.1".to_owned(),
         ]);
         let server = Server::start(&self.side.command_with(dir, flush, &lines)?)?;
         first_answer(at, &server)?;
         Ok(server)
     }
-}
-
-fn loopback(port: u16) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], port))
 }
 
 fn until(

@@ -1,175 +1,167 @@
 //! `--loads protocols`: sends with TLS and with ACL, and gRPC. As in [`super::manual`], the servers run side by side
 //! and take turns under load. Each side has a broker with a gateway, and a second broker with ACL.
+use super::bench::{Bench, Comparison};
 use super::dirs::remove_earlier_run;
-use super::loads::{PROTOCOLS, Protocol, Row};
-use super::manual::number;
-use super::rounds::Noise;
-use super::server::{ResourceUsage, broker, writer_core};
-use super::sides::{self, Flush};
+use super::manual::{number, pinning};
+use super::rows::{ACL, GRPC_RECEIVE, GRPC_SEND, PLAIN, PROTOCOLS, TLS};
+use super::server::writer_core;
+use super::sides::{Flush, Login, Side};
+use super::starts::READY_MAX;
 use super::table::{self, Measured};
-use super::{Bench, CompareArgs, Comparison, ConfiguredSide, generator};
+use crate::runner::job::{Generator, Job, Target};
+use crate::runner::load::Load;
+use crate::runner::measure::{measure, prepare};
+use crate::runner::metric::Metric;
+use crate::runner::sample::Sample;
 use crate::support::error::BenchError;
-use crate::support::markdown;
+use crate::support::login::Identity;
 use crate::support::process::{Server, output, this_binary};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
+use uringmq_bench_report::markdown;
+use uringmq_security::signature::Credentials;
 
-/// The gRPC port's offset from a server's main port. `SECURED_PORT` is the offset for the broker with ACL.
-const GRPC_PORT: u16 = 5;
-const SECURED_PORT: u16 = 10;
-const START_MAX: Duration = Duration::from_secs(300);
-/// Warm-up per load, long enough for a JVM on two cores to compile its hot paths.
-const JVM_WARM_SECS: f64 = 60.0;
+/// Warm-up per load. For a JVM on two cores, it is long enough to compile its hot paths.
+const WARM_UP: Duration = Duration::from_secs(1);
+const JVM_WARM_UP: Duration = Duration::from_secs(60);
 const TOPIC: &str = "protocols";
-const ADMIN: &str = "bench-admin";
 const USER: &str = "bench-user";
 
-struct Servers {
+struct Running {
     open: Server,
     secured: Server,
+    over_tls: Identity,
+    as_user: Identity,
     _name_server: Server,
 }
 
-pub(super) fn run(suite: &mut Comparison, targets: &[ConfiguredSide]) {
-    let (mut running, mut core) = (Vec::new(), None);
-    for target in targets.iter().filter(|target| target.side.fills()) {
-        eprintln!("starting and warming up: {}", target.side.name());
-        running
-            .extend(suite.with(target, &[], |bench| bench.start_servers(&mut core)).map(|servers| (target, servers)));
+pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), BenchError> {
+    let mut running = BTreeMap::new();
+    let mut core = None;
+    for side in comparison.sides_where(Side::fills) {
+        running.extend(comparison.once(side, |bench| Ok((side, bench.start_servers(&mut core)?)))?);
     }
-    for attempt in 0..suite.measured.rounds.attempts_max() {
-        for &(key, protocol, rows) in PROTOCOLS {
-            for (target, servers) in &running {
-                if suite.measured.is_due(rows.as_flattened(), target.side.name(), attempt) {
-                    eprintln!("{key}, {}: {}", target.args.round_name(attempt), target.side.name());
-                    suite.with(target, &[], |bench| bench.protocol_round(protocol, rows, servers));
-                }
+    let args = comparison.shared.args;
+    let sides = Vec::from_iter(running.keys().copied());
+    for name in &args.loads.names {
+        comparison.alternate(&sides, &[name], |bench| {
+            bench.record_server();
+            bench.await_idle();
+            for (job, sample) in
+                bench.run_protocol(name, &running[&bench.turn.side], Duration::from_secs_f64(args.secs))?
+            {
+                bench.turn.record().add(&job, sample);
             }
-        }
+            Ok(())
+        })?;
     }
-    for (target, servers) in running {
+    for (side, servers) in running {
         drop(servers);
-        suite.with(target, &[], |bench| remove_earlier_run(&bench.dir()));
+        comparison.once(side, |bench| remove_earlier_run(&bench.dir()))?;
     }
+    Ok(())
 }
 
-impl Bench<'_> {
+impl Bench<'_, '_> {
     /// Starts and warms up a NameServer, a broker with gRPC and a broker with ACL. `core` keeps the writer core that
     /// the first UringMQ broker chose, so that all use the same one.
-    fn start_servers(&self, core: &mut Option<usize>) -> Result<Servers, BenchError> {
+    fn start_servers(&self, core: &mut Option<usize>) -> Result<Running, BenchError> {
+        eprintln!("starting and warming up: {}", self.side.name());
         self.clear(&[&self.dir()])?;
         let name_server = self.name_server(&self.dir())?;
-        let is_jvm = self.side.is_jvm();
-        let pinning = |core: Option<usize>| Vec::from_iter(core.map(|core| format!("writerCpu={core}")));
-        let command = self.side.gateway_command(self.args, &self.dir(), self.args.port + GRPC_PORT, pinning(*core))?;
-        let open = Server::start(&command)?
-            .await_line(if is_jvm { "startup successfully" } else { "uringmq ready" }, START_MAX)?;
+        let open = self.start_with_gateway(Flush::Async, &pinning(*core))?;
         self.side.check_ring()?;
         *core = core.or(writer_core(&open));
-        let servers = Servers { open, secured: self.start_secured(pinning(*core))?, _name_server: name_server };
+        let login = Login::random();
+        let running = Running {
+            open,
+            secured: self.start_secured(&login, pinning(*core))?,
+            over_tls: Identity::unverified(None, true)?,
+            as_user: Identity::unverified(Some(Credentials::new(USER, &login.secret)), false)?,
+            _name_server: name_server,
+        };
         if self.args.warm_up > 0 {
-            for &(_, protocol, _) in PROTOCOLS.iter() {
-                self.protocol_values(protocol, &servers, if is_jvm { JVM_WARM_SECS } else { 1.0 })?;
+            for name in &self.args.loads.names {
+                self.run_protocol(name, &running, if self.side.is_jvm() { JVM_WARM_UP } else { WARM_UP })?;
             }
         }
-        Ok(servers)
+        Ok(running)
     }
 
-    fn secured_args(&self) -> CompareArgs {
-        CompareArgs { port: self.args.port + SECURED_PORT, ..self.args.clone() }
-    }
-
-    fn credentials_of(&self, user: &str) -> PathBuf {
-        self.dir().join(format!("{user}.yml"))
-    }
-
-    fn start_secured(&self, mut lines: Vec<String>) -> Result<Server, BenchError> {
-        const AUTH: &str = "org.apache.rocketmq.auth";
-        let address = broker(&self.secured_args());
-        let secret = format!("s{:x}", fastrand::u128(..));
-        lines.extend([
-            format!("listenPort={}", address.port()),
-            format!("haListenPort={}", address.port() + 1),
-            "authenticationEnabled=true".to_owned(),
-            "authorizationEnabled=true".to_owned(),
-            format!(r#"initAuthenticationUser={{"username":"{ADMIN}","password":"{secret}"}}"#),
-            format!(r#"innerClientAuthenticationCredentials={{"accessKey":"bench-inner","secretKey":"{secret}"}}"#),
-            format!(
-                "authenticationMetadataProvider={AUTH}.authentication.provider.LocalAuthenticationMetadataProvider"
-            ),
-            format!("authorizationMetadataProvider={AUTH}.authorization.provider.LocalAuthorizationMetadataProvider"),
-        ]);
+    fn start_secured(&self, login: &Login, mut lines: Vec<String>) -> Result<Server, BenchError> {
+        let (address, secret) = (self.side.second_broker(), &login.secret);
+        lines.extend([format!("listenPort={}", address.port()), format!("haListenPort={}", address.port() + 1)]);
+        lines.extend(login.conf());
         let server = Server::start(&self.side.command_with(&self.dir().join("secured"), Flush::Async, &lines)?)?;
-        let server = server.await_line(if self.side.is_jvm() { "boot success" } else { "uringmq ready" }, START_MAX)?;
-        for user in [ADMIN, USER] {
-            let text = format!("accessKey: {user}\nsecretKey: {secret}\n");
-            std::fs::write(self.credentials_of(user), text).map_err(BenchError::io("writing credentials"))?;
-        }
+        let server = server.await_line(if self.side.is_jvm() { "boot success" } else { "uringmq ready" }, READY_MAX)?;
+        let credentials = self.dir().join("administrator.yml");
+        let text = format!("accessKey: {}\nsecretKey: {secret}\n", Login::ADMINISTRATOR);
+        std::fs::write(&credentials, text).map_err(BenchError::io("writing credentials"))?;
         for words in [
             format!("createUser -b {address} -u {USER} -p {secret} -t Normal"),
             format!("createAcl -b {address} -s User:{USER} -r Topic:{TOPIC} -a All -d Allow"),
         ] {
             let mut admin = Command::new(this_binary()?);
-            admin.args(["admin", "-n", &format!("127.0.0.1:{}", sides::name_server_port(self.args))]);
-            output(admin.arg("--credentials").arg(self.credentials_of(ADMIN)).args(words.split(' ')))?;
+            admin.args(["admin", "-n", &self.side.name_server().to_string()]);
+            output(admin.arg("--credentials").arg(&credentials).args(words.split(' ')))?;
         }
         Ok(server)
     }
 
-    fn protocol_round(&mut self, protocol: Protocol, rows: &[[Row; 2]], servers: &Servers) -> Result<(), BenchError> {
-        self.record_server();
-        self.await_idle();
-        let (values, noise) = Noise::during(|| self.protocol_values(protocol, servers, self.args.secs))?;
-        for (row, value) in rows.as_flattened().iter().zip(values.as_flattened()) {
-            self.record(*row, *value, Some(noise));
-        }
-        Ok(())
-    }
-
-    /// Runs a load, and returns the values of its rows.
-    fn protocol_values(&self, protocol: Protocol, servers: &Servers, secs: f64) -> Result<Vec<[f64; 2]>, BenchError> {
-        let args = CompareArgs { secs, ..self.args.clone() };
-        let credentials = self.credentials_of(USER);
-        let (args, server, flags): (_, _, &[&str]) = match protocol {
-            Protocol::Grpc => return generator::grpc(&args, args.port + GRPC_PORT, servers.open.pid()),
-            Protocol::Plain => (args, &servers.open, &[]),
-            Protocol::Tls => (args, &servers.open, &["--tls"]),
-            Protocol::Acl => (CompareArgs { secs, ..self.secured_args() }, &servers.secured, &["--credentials"]),
+    /// Runs the loads that have this name in [`PROTOCOLS`], each for `length`.
+    fn run_protocol(&self, name: &str, running: &Running, length: Duration) -> Result<Vec<(Job, Sample)>, BenchError> {
+        let target_of = |server: &Server| {
+            let target = self.target(server, Flush::Async);
+            Target { generator: Generator { rmqload: None, ..target.generator.clone() }, ..target }
         };
-        let mut words = vec!["send", "--topic", TOPIC, "--conns", "8", "--inflight", "32", "--warmup", "0.5"];
-        words.extend(flags);
-        if protocol == Protocol::Acl {
-            words.extend(credentials.to_str());
+        let open = target_of(&running.open);
+        let secured =
+            Target { broker: self.side.second_broker(), may_have_stages: false, ..target_of(&running.secured) };
+        let job = |load: Load| Job { topic: TOPIC.to_owned(), measured: length, ..self.job(load) };
+        if name == GRPC_SEND.name {
+            let job = |load| Job { topic: GRPC_SEND.name.to_owned(), warmup: Duration::ZERO, ..job(load) };
+            prepare(&open, &job(GRPC_RECEIVE))?;
+            let (sends, sent) = send(&open, job(GRPC_SEND))?;
+            let receives = Job { backlog: sent.messages, ..job(GRPC_RECEIVE) };
+            let received = measure(&open, &receives)?;
+            return Ok(vec![(sends, sent), (receives, received)]);
         }
-        let before = ResourceUsage::of(server.pid());
-        let sent = generator::bench(&args, &words)?;
-        if sent.acknowledged == 0 {
-            return Err(server.failure("acknowledged no send"));
-        }
-        Ok(vec![[sent.msg_per_s, (ResourceUsage::of(server.pid()).cpu_us - before.cpu_us) / sent.acknowledged as f64]])
+        let measured = if name == TLS.name {
+            running.over_tls.during(|| send(&open, job(TLS)))
+        } else if name == ACL.name {
+            running.as_user.during(|| send(&secured, job(ACL)))
+        } else {
+            send(&open, job(PLAIN))
+        };
+        Ok(vec![measured?])
     }
 }
 
-pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'static str]) -> String {
-    let lines = || PROTOCOLS.iter().flat_map(|load| load.2.iter().copied());
-    let has_results = |side: &&'static str| lines().any(|[rate, _]| measured.median(rate, side).is_some());
-    let sides = Vec::from_iter(sides.iter().copied().filter(has_results));
-    let heads = table::heads(&CompareArgs { rmqload: None, ..args.clone() }, &sides, "Load", &[]);
-    let mut rows = Vec::new();
-    for [rate, cpu] in lines() {
-        let cell = |side: &&'static str| match measured.median(rate, side).zip(measured.median(cpu, side)) {
-            Some((per_s, us)) => {
-                format!("{}; {}{}", number(per_s), number(us), table::disturbance(measured, rate, side))
-            }
-            None => "-".to_owned(),
-        };
-        rows.push(std::iter::once(rate.load.to_owned()).chain(sides.iter().map(cell)).collect());
+fn send(target: &Target, job: Job) -> Result<(Job, Sample), BenchError> {
+    prepare(target, &job)?;
+    let sample = measure(target, &job)?;
+    if sample.messages == 0 {
+        return Err(BenchError::Process(format!("{}: no send was acknowledged; codes: {:?}", job.key, sample.codes)));
     }
-    let secs = args.secs;
-    let rounds = args.rounds;
-    let notes = table::notes(measured, &sides);
-    let table = markdown::table(&heads, rows);
+    Ok((job, sample))
+}
+
+pub(super) fn markdown(measured: &Measured<'_>) -> String {
+    let has_results = |side: &&str| PROTOCOLS.iter().any(|load| measured.series(load.title, side).is_some());
+    let sides = Vec::from_iter(measured.sides().filter(has_results));
+    let mut rows = Vec::new();
+    for load in PROTOCOLS {
+        let cell = |side: &str| {
+            let series = measured.series(load.title, side)?;
+            let (per_s, us) = (series.median(Metric::MsgPerS)?, series.median(Metric::Cpu)?);
+            Some(format!("{}; {}{}", number(per_s), number(us), table::disturbance(series)))
+        };
+        let cells = sides.iter().map(|side| cell(side).unwrap_or_else(|| "-".to_owned()));
+        rows.push(std::iter::once(load.title.to_owned()).chain(cells).collect());
+    }
+    let (secs, rounds, notes) = (measured.args.secs, measured.args.rounds, measured.notes());
+    let table = markdown::table(&measured.heads("Load", sides.into_iter()), rows);
     format!(
         "{table}\nEach cell has messages of 1 KiB per second, and the server's CPU time per message in µs. Each figure is the median of \
          {rounds} alternating rounds of {secs} s.{notes}\n"
@@ -178,16 +170,17 @@ pub(super) fn markdown(args: &CompareArgs, measured: &Measured, sides: &[&'stati
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::args;
+    use super::super::tests::{args, records};
     use super::*;
 
     #[test]
     fn the_table_has_only_the_sides_that_were_measured() {
         let args = args("--loads protocols");
-        let (mut measured, [rate, cpu]) = (Measured::new(args.rounds()), PROTOCOLS[1].2[0]);
-        measured.record(rate, "uringmq", 90e3, Some(Noise::of_steal(0.0)));
-        measured.record(cpu, "uringmq", 7.5, Some(Noise::of_steal(0.0)));
-        let table = markdown::unpadded(&markdown(&args, &measured, &["uringmq", "null"]));
+        let mut records = records(&args, ["uringmq", "null"]);
+        let mut sample = Sample::of_figure(Metric::MsgPerS, 90e3, None);
+        sample.set(Metric::Cpu, 7.5);
+        records[0].add_titled(TLS.name, TLS.title, sample);
+        let table = markdown::unpadded(&markdown(&Measured { args: &args, records: &records }));
         assert!(table.contains("| Remoting, 8 x 32 | - |\n| Remoting with TLS | 90,000; 7.5 |\n"), "{table}");
     }
 }

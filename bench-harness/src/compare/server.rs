@@ -1,15 +1,12 @@
-//! Stops a server under measurement, and reads its state from its process, its log and its responses.
-use super::CompareArgs;
+//! Stops a server under measurement, and reads its state from its log and its responses.
 use crate::on_executor;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, query, stage_statistic};
+use crate::support::peer::Caller;
 use crate::support::process::Server;
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::time::Duration;
 use uringmq_runtime::Timer;
-
-pub(super) use crate::support::usage::{ResourceUsage, peak_resident_kb, resident_kb};
 
 const STOP_MAX: Duration = Duration::from_secs(120);
 const START_MAX: Duration = Duration::from_secs(600); // The Apache broker starts slowly with many queues.
@@ -25,15 +22,7 @@ pub(super) fn stop(server: Server, signal: Signal) -> Result<(), BenchError> {
     if server.wait(STOP_MAX) { Ok(()) } else { Err(server.failure("did not exit")) }
 }
 
-pub(super) fn broker(args: &CompareArgs) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], args.port))
-}
-
 /// Waits for the server's first response, and returns the seconds since its start.
-pub(super) fn await_startup(args: &CompareArgs, server: &Server) -> Result<f64, BenchError> {
-    first_answer(broker(args), server)
-}
-
 pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, BenchError> {
     let started = server.started;
     let end = server.end();
@@ -60,21 +49,6 @@ pub(super) fn first_answer(broker: SocketAddr, server: &Server) -> Result<f64, B
     outcome.ok_or_else(|| server.failure(&what()))
 }
 
-pub(super) fn log_end(args: &CompareArgs) -> Result<u64, BenchError> {
-    query(broker(args), Caller::log_end)
-}
-
-/// Returns the broker's latency statistics for each pipeline stage since the previous call.
-pub(super) fn stages(args: &CompareArgs) -> Result<Vec<(String, String)>, BenchError> {
-    query(broker(args), Caller::stages)
-}
-
-/// Extracts a statistic of the stage `name` by [`stage_statistic`].
-pub(super) fn stage(stages: &[(String, String)], name: &str, prefix: &str) -> Option<f64> {
-    let (_, text) = stages.iter().find(|(stage, _)| stage == name)?;
-    stage_statistic(text, prefix)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -88,13 +62,5 @@ mod tests {
             writer_core(&server)
         });
         assert_eq!(read, Some(13));
-    }
-
-    #[test]
-    fn a_stage_is_read() {
-        let stages = [("5-sync".to_owned(), "count=12 p50=3.5 p99=40.1 p99.9=50.0 max=60.2".to_owned())];
-        assert_eq!(stage(&stages, "5-sync", "count="), Some(12.0));
-        assert_eq!(stage(&stages, "5-sync", "p99="), Some(40.1));
-        assert_eq!(stage(&stages, "4-write", "p99="), None);
     }
 }

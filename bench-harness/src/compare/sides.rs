@@ -1,13 +1,21 @@
 //! Configures and starts each of the servers being compared.
 use super::CompareArgs;
 use super::dirs::RingDir;
-use super::server::broker;
+use crate::load::Kind as MessageKind;
+use crate::runner::load::{Load, Protocol, Servers};
 use crate::support::error::BenchError;
 use crate::support::process::{shown, this_binary};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use uringmq_bench_report::result::DiskWait;
+use uringmq_security::signature::Credentials;
 
 const APACHE_BROKER: &str = "org.apache.rocketmq.broker.BrokerStartup";
+/// The offsets of a side's other ports from its main one. The NameServer's is above those of a master and its slave.
+const GRPC_PORT: u16 = 5;
+const SECOND_BROKER_PORT: u16 = 10;
+const NAME_SERVER_PORT: u16 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flush {
@@ -15,9 +23,53 @@ pub(super) enum Flush {
     Sync,
 }
 
+impl Flush {
+    pub(super) fn of(servers: Servers) -> Flush {
+        if servers == Servers::Syncing { Flush::Sync } else { Flush::Async }
+    }
+}
+
+/// The users of a broker with ACL. They share one random secret.
+pub(super) struct Login {
+    pub(super) secret: String,
+}
+
+impl Login {
+    pub(super) const ADMINISTRATOR: &str = "bench-admin";
+
+    pub(super) fn random() -> Login {
+        Login { secret: format!("s{:x}", fastrand::u128(..)) }
+    }
+
+    pub(super) fn of_administrator(&self) -> Credentials {
+        Credentials::new(Login::ADMINISTRATOR, &self.secret)
+    }
+
+    /// The lines that make either product check requests.
+    pub(super) fn conf(&self) -> [String; 6] {
+        const AUTH: &str = "org.apache.rocketmq.auth";
+        let (administrator, secret) = (Login::ADMINISTRATOR, &self.secret);
+        [
+            "authenticationEnabled=true".to_owned(),
+            "authorizationEnabled=true".to_owned(),
+            format!(r#"initAuthenticationUser={{"username":"{administrator}","password":"{secret}"}}"#),
+            format!(r#"innerClientAuthenticationCredentials={{"accessKey":"bench-inner","secretKey":"{secret}"}}"#),
+            format!(
+                "authenticationMetadataProvider={AUTH}.authentication.provider.LocalAuthenticationMetadataProvider"
+            ),
+            format!("authorizationMetadataProvider={AUTH}.authorization.provider.LocalAuthorizationMetadataProvider"),
+        ]
+    }
+}
+
+fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port))
+}
+
 /// A server under comparison: its name, its command line without the configuration file, and its configuration lines.
 pub(super) struct Side {
     name: &'static str,
+    port: u16,
     command: Vec<String>,
     conf: Vec<String>,
     kind: Kind,
@@ -41,6 +93,55 @@ enum Kind {
 impl Side {
     pub(super) fn name(&self) -> &'static str {
         self.name
+    }
+
+    pub(super) fn broker(&self) -> SocketAddr {
+        loopback(self.port)
+    }
+
+    /// The slave of a pair, or the broker with ACL in `--loads protocols`.
+    pub(super) fn second_broker(&self) -> SocketAddr {
+        loopback(self.port + SECOND_BROKER_PORT)
+    }
+
+    pub(super) fn gateway(&self) -> SocketAddr {
+        loopback(self.port + GRPC_PORT)
+    }
+
+    pub(super) fn name_server(&self) -> SocketAddr {
+        loopback(self.port + NAME_SERVER_PORT)
+    }
+
+    /// Makes all brokers of this side check their users.
+    pub(super) fn require(&mut self, login: &Login) {
+        self.conf.extend(login.conf());
+    }
+
+    pub(super) fn can_run(&self, load: &Load) -> bool {
+        let needs_full_broker = load.protocol == Protocol::Grpc
+            || load.kind == MessageKind::Transactional
+            || matches!(load.servers, Servers::WithManyTopics | Servers::WithBacklogs);
+        if needs_full_broker && !self.fills() {
+            return false;
+        }
+        if load.ends_at_receipt() && !self.stores() {
+            return false;
+        }
+        self.has_use_for(Flush::of(load.servers))
+    }
+
+    /// Under `SYNC_FLUSH`, the side that acknowledges from memory is the same as the plain one.
+    pub(super) fn has_use_for(&self, flush: Flush) -> bool {
+        flush == Flush::Async || !self.acks_from_memory()
+    }
+
+    pub(super) fn waits_for(&self, flush: Flush) -> DiskWait {
+        match (self.kind, flush) {
+            (Kind::Null, _) => DiskWait::Nothing,
+            (_, Flush::Sync) => DiskWait::Sync,
+            (Kind::Ours | Kind::Writing, Flush::Async) if !self.acks_from_memory() => DiskWait::Write,
+            (_, Flush::Async) => DiskWait::Nothing,
+        }
     }
 
     pub(super) fn stores(&self) -> bool {
@@ -93,26 +194,24 @@ impl Side {
 
     /// Writes the configuration into `dir` and returns the command line. The lines in `ours_more` are added only for
     /// UringMQ.
-    pub(super) fn command(&self, dir: &Path, flush: Flush, ours_more: &[&str]) -> Result<String, BenchError> {
+    pub(super) fn command(&self, dir: &Path, flush: Flush, ours_more: &[String]) -> Result<String, BenchError> {
         self.command_with(dir, flush, if self.is_uringmq() { ours_more } else { &[] })
     }
 
-    /// Like [`Side::command_with`], for a broker that serves gRPC on `port`. For Apache this runs the proxy in local
-    /// mode, which also binds `port + 1`.
-    pub(super) fn gateway_command(
-        &self,
-        args: &CompareArgs,
-        dir: &Path,
-        port: u16,
-        mut lines: Vec<String>,
-    ) -> Result<String, BenchError> {
-        lines.extend([name_server_line(args), format!("grpcPort={port}"), format!("haListenPort={}", args.port + 1)]);
-        let command = self.command_with(dir, Flush::Async, &lines)?;
+    /// Like [`Side::command`], for a broker that also serves gRPC. For Apache this runs the proxy in local mode, which
+    /// also binds the port after that of gRPC.
+    pub(super) fn gateway_command(&self, dir: &Path, flush: Flush, ours_more: &[String]) -> Result<String, BenchError> {
+        let (port, names) = (self.gateway().port(), self.name_server());
+        let mut lines =
+            vec![format!("namesrvAddr={names}"), format!("grpcPort={port}"), format!("haListenPort={}", self.port + 1)];
+        if self.is_uringmq() {
+            lines.extend_from_slice(ours_more);
+        }
+        let command = self.command_with(dir, flush, &lines)?;
         if !self.is_jvm() {
             return Ok(command);
         }
         let file = dir.join("proxy.json");
-        let names = format!("127.0.0.1:{}", name_server_port(args));
         let proxy = serde_json::json!({
             "rocketMQClusterName": "DefaultCluster",
             "localServeAddr": "127.0.0.1",
@@ -126,12 +225,7 @@ impl Side {
 
     /// Like [`Side::command`], but adds the lines in `more` for any broker. They replace existing lines with the same
     /// key.
-    pub(super) fn command_with(
-        &self,
-        dir: &Path,
-        flush: Flush,
-        more: &[impl AsRef<str>],
-    ) -> Result<String, BenchError> {
+    pub(super) fn command_with(&self, dir: &Path, flush: Flush, more: &[String]) -> Result<String, BenchError> {
         if self.kind == Kind::Null {
             return Ok(self.command.join(" "));
         }
@@ -150,10 +244,10 @@ impl Side {
         conf.push(format!("storePathRootDir={}", store.display()));
         conf.push(format!("storePathCommitLog={}", store.join("commitlog").display()));
         conf.push(format!("flushDiskType={flush}"));
-        for line in more.iter().map(AsRef::as_ref) {
-            let key = line.split_once('=').map_or(line, |(key, _)| key);
+        for line in more {
+            let key = line.split_once('=').map_or(line.as_str(), |(key, _)| key);
             conf.retain(|other| other.split_once('=').is_none_or(|(other, _)| other != key));
-            conf.push(line.to_owned());
+            conf.push(line.clone());
         }
         let file = dir.join("broker.conf");
         std::fs::write(&file, conf.join("\n") + "\n").map_err(BenchError::io(format!("writing {}", file.display())))?;
@@ -212,8 +306,15 @@ pub(super) fn named(args: &CompareArgs, name: &str) -> Result<Side, BenchError> 
 }
 
 fn null(args: &CompareArgs) -> Result<Side, BenchError> {
-    let words = [shown(&binary(args)?), "bench null --listen".to_owned(), broker(args).to_string()];
-    Ok(Side { name: "null", command: pinned(args, words), conf: Vec::new(), kind: Kind::Null, rings: None })
+    let words = [shown(&binary(args)?), "bench null --listen".to_owned(), loopback(args.port).to_string()];
+    Ok(Side {
+        name: "null",
+        port: args.port,
+        command: pinned(args, words),
+        conf: Vec::new(),
+        kind: Kind::Null,
+        rings: None,
+    })
 }
 
 fn writing(args: &CompareArgs) -> Result<Side, BenchError> {
@@ -227,7 +328,7 @@ fn ours(args: &CompareArgs) -> Result<Side, BenchError> {
     let mut conf = conf(args);
     conf.extend(args.our_conf.iter().cloned());
     let command = pinned(args, [shown(&binary), "broker".to_owned()]);
-    Ok(Side { name: "uringmq", command, conf, kind: Kind::Ours, rings: None })
+    Ok(Side { name: "uringmq", port: args.port, command, conf, kind: Kind::Ours, rings: None })
 }
 
 /// UringMQ with `asyncFlushAck=MEMORY`, and its rings in a new directory below `shared_memory`.
@@ -236,16 +337,6 @@ fn memory(args: &CompareArgs, shared_memory: &Path) -> Result<Side, BenchError> 
     let rings = RingDir::below(shared_memory)?;
     side.conf.extend(["asyncFlushAck=MEMORY".to_owned(), format!("asyncFlushRingDir={}", rings.path().display())]);
     Ok(Side { name: "memory", rings: Some(rings), ..side })
-}
-
-/// The NameServer's port, above those that a master and its slave bind.
-pub(super) fn name_server_port(args: &CompareArgs) -> u16 {
-    args.port + 20
-}
-
-/// The configuration line that makes a broker register with the NameServer.
-pub(super) fn name_server_line(args: &CompareArgs) -> String {
-    format!("namesrvAddr=127.0.0.1:{}", name_server_port(args))
 }
 
 /// The broker of the crate `rocketmq-broker`.
@@ -257,14 +348,14 @@ fn rust(args: &CompareArgs) -> Result<Side, BenchError> {
     let binary = binary.canonicalize().map_err(BenchError::io(format!("finding {}", binary.display())))?;
     let command = pinned(args, [shown(&binary), "--config-format properties".to_owned()]);
     let mut conf = conf(args);
-    conf.push(name_server_line(args));
-    Ok(Side { name: "rust", command, conf, kind: Kind::Rust, rings: None })
+    conf.push(format!("namesrvAddr={}", loopback(args.port + NAME_SERVER_PORT)));
+    Ok(Side { name: "rust", port: args.port, command, conf, kind: Kind::Rust, rings: None })
 }
 
 fn apache(args: &CompareArgs) -> Result<Side, BenchError> {
     let lib = match (&args.apache_lib, &args.apache_cache) {
         (Some(lib), _) => lib.clone(),
-        (None, Some(cache)) if args.loads.needs_proxy() => {
+        (None, Some(cache)) if args.needs_proxy() => {
             fetched(&cache.join("proxy"), "rocketmq-proxy", &args.apache_version)?
         }
         (None, Some(cache)) => fetched(cache, "rocketmq-broker", &args.apache_version)?,
@@ -285,7 +376,14 @@ fn apache(args: &CompareArgs) -> Result<Side, BenchError> {
     java.push("--add-exports=java.base/jdk.internal.ref=ALL-UNNAMED".to_owned());
     java.push(format!("-cp {}", shown(&lib.join("*"))));
     java.push(APACHE_BROKER.to_owned());
-    Ok(Side { name: "apache", command: pinned(args, java), conf: conf(args), kind: Kind::Apache, rings: None })
+    Ok(Side {
+        name: "apache",
+        port: args.port,
+        command: pinned(args, java),
+        conf: conf(args),
+        kind: Kind::Apache,
+        rings: None,
+    })
 }
 
 /// Returns the directory of the artifact's jars under `cache`, downloading them with Maven if necessary.
@@ -328,6 +426,16 @@ fn fetched(cache: &Path, artifact: &str, version: &str) -> Result<PathBuf, Bench
 mod tests {
     use super::super::tests::args;
     use super::*;
+
+    #[test]
+    fn a_send_has_the_floor_of_what_its_side_waits_for() {
+        let waits = |name| {
+            [Flush::Async, Flush::Sync].map(|flush| named(&args("--apache-lib ."), name).unwrap().waits_for(flush))
+        };
+        assert_eq!(waits("uringmq"), [DiskWait::Write, DiskWait::Sync]);
+        assert_eq!(waits("apache"), [DiskWait::Nothing, DiskWait::Sync]);
+        assert_eq!(waits("null"), [DiskWait::Nothing; 2]);
+    }
 
     #[test]
     fn the_memory_side_keeps_its_rings_in_a_directory_that_it_removes() {

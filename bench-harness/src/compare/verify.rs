@@ -1,12 +1,9 @@
 //! Verifies after a timed send load that every acknowledged message is stored.
-use super::generator::Load;
-use super::outcome::Outcome;
-use super::server::broker;
-use super::{CompareArgs, QUEUES};
 use crate::load::pull::{Drain, drain_all};
 use crate::on_executor;
+use crate::runner::job::Job;
 use crate::support::error::BenchError;
-use crate::support::peer::{Caller, PullRequest, mix, query};
+use crate::support::peer::{Caller, PullRequest, mix};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uringmq_proto::message::{prop, property};
@@ -17,27 +14,18 @@ use uringmq_runtime::Timer;
 const KEYS_QUERIED: u64 = 100;
 const LAG_MAX: Duration = Duration::from_secs(120);
 
-/// The maximum offset of each queue of the load's topic.
-pub(super) fn queue_ends(args: &CompareArgs, load: &Load<'_>) -> Result<Vec<i64>, BenchError> {
-    let topic = load.topic.to_owned();
-    query(broker(args), async move |caller| caller.max_offsets(&topic, QUEUES).await)
-}
-
 /// Verifies that the topic has at least as many new records as were acknowledged, that their CRCs and offsets are
-/// correct, and that a sample can be found by key. `earlier` holds the [`queue_ends`] before the load, and is empty for
-/// a new topic.
-pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier: &[i64]) -> Result<(), BenchError> {
-    let broker = broker(args);
-    let topic = load.topic.to_owned();
-    let acknowledged = sent.acknowledged;
+/// correct, and that a sample can be found by key. `earlier` holds the ends of its queues before the job.
+pub(super) fn check(broker: SocketAddr, job: &Job, acknowledged: u64, earlier: &[i64]) -> Result<(), BenchError> {
+    let (topic, queues) = (job.topic.clone(), job.load.queues);
     // All queues are read from one offset, so the drain also returns some earlier messages.
     let from = earlier.iter().copied().min();
     let read_again = earlier.iter().map(|end| end - from.unwrap_or(0)).sum::<i64>() as u64;
     let in_all = earlier.iter().sum::<i64>() as u64 + acknowledged;
     let drain =
-        Drain { topic: topic.clone(), queues: 0..QUEUES, conns: 8, max_msgs: 32, from, follow: None, check: true };
+        Drain { topic: topic.clone(), queues: 0..queues, conns: 8, max_msgs: 32, from, follow: None, check: true };
     on_executor(None, move || async move {
-        wait_for_queues(broker, &topic, in_all).await?;
+        wait_for_queues(broker, &topic, queues, in_all).await?;
         let (tally, _) = drain_all(broker, &drain, |_, _| ()).await?;
         let found = tally.msgs.saturating_sub(read_again);
         if found < acknowledged {
@@ -46,7 +34,7 @@ pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier
         let caller = Caller::dial(broker).await?;
         let deadline = Instant::now() + LAG_MAX;
         for n in 0..KEYS_QUERIED {
-            let key = some_key(&caller, &topic, n).await?;
+            let key = some_key(&caller, &topic, queues, n).await?;
             while !caller.knows_key(&topic, &key).await? {
                 if Instant::now() > deadline {
                     return Err(BenchError::Wrong(format!("{topic}: message {key} is not found by its key")));
@@ -61,12 +49,12 @@ pub(super) fn check(args: &CompareArgs, load: &Load<'_>, sent: &Outcome, earlier
 
 /// Waits until the queues hold `messages` in total. A timeout is no error, because the following drain reports missing
 /// messages.
-async fn wait_for_queues(broker: SocketAddr, topic: &str, messages: u64) -> Result<(), BenchError> {
+async fn wait_for_queues(broker: SocketAddr, topic: &str, queues: u32, messages: u64) -> Result<(), BenchError> {
     let caller = Caller::dial(broker).await?;
     let deadline = Instant::now() + LAG_MAX;
     loop {
         let mut there = 0;
-        for queue in 0..QUEUES {
+        for queue in 0..queues {
             there += caller.max_offset(topic, queue).await? - caller.min_offset(topic, queue).await?;
         }
         if there as u64 >= messages || Instant::now() > deadline {
@@ -78,8 +66,8 @@ async fn wait_for_queues(broker: SocketAddr, topic: &str, messages: u64) -> Resu
 }
 
 /// Returns the `UNIQ_KEY` of a pseudo-random message, selected by `n`.
-async fn some_key(caller: &Caller, topic: &str, n: u64) -> Result<String, BenchError> {
-    let queue = (n % QUEUES as u64) as u32;
+async fn some_key(caller: &Caller, topic: &str, queues: u32, n: u64) -> Result<String, BenchError> {
+    let queue = (n % u64::from(queues)) as u32;
     let max = caller.max_offset(topic, queue).await?;
     let offset = (mix(n) % max.max(1) as u64) as i64;
     let pulled = caller.pull(topic, &PullRequest { queue, offset, max_msgs: 1, hold: false }).await?;

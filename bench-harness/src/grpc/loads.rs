@@ -1,5 +1,4 @@
-//! The closed loops of `uringmq bench grpc`. `bench group` uses the sends too.
-use super::GrpcArgs;
+//! The closed loops of `uringmq bench grpc`. The runner uses the receives too.
 use super::session::{Role, Session};
 use crate::support::error::BenchError;
 use futures_lite::future::or;
@@ -62,7 +61,7 @@ pub(crate) async fn drain(address: SocketAddr, topic: &str) -> Result<(), BenchE
 }
 
 /// Sends in a closed loop up to the time `until`, and returns how many messages were acknowledged.
-pub(crate) async fn send(
+pub(super) async fn send(
     sessions: &[Session],
     size: usize,
     inflight: u32,
@@ -83,14 +82,14 @@ pub(crate) async fn send(
 
 /// Receives and acknowledges messages, and returns their number. Never requests more than `backlog`, so no time is
 /// spent in long polls.
-pub(super) async fn receive(
+pub(crate) async fn receive(
     sessions: &[Session],
-    args: &GrpcArgs,
+    inflight: u32,
     until: Instant,
     backlog: &mut usize,
 ) -> Result<usize, BenchError> {
     let unclaimed = Cell::new(*backlog);
-    let batch = BATCH.min(args.inflight as usize);
+    let batch = BATCH.min(inflight as usize);
     let lane = async |session: &Session| {
         while Instant::now() < until && unclaimed.get() > 0 {
             let claimed = unclaimed.get().min(batch);
@@ -102,7 +101,7 @@ pub(super) async fn receive(
         }
         Ok(())
     };
-    let lanes = sessions.iter().flat_map(|session| std::iter::repeat_n(session, args.inflight as usize / batch));
+    let lanes = sessions.iter().flat_map(|session| std::iter::repeat_n(session, inflight as usize / batch));
     all(lanes.map(|session| boxed(lane(session)))).await?;
     Ok(std::mem::replace(backlog, unclaimed.get()) - unclaimed.get())
 }

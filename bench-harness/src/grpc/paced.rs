@@ -1,6 +1,8 @@
-//! Sends by gRPC in an open loop. Each body starts with its intended send time, from which latency is measured.
+//! Sends by gRPC in an open or a closed loop. Each body starts with its intended send time, from which latency is measured.
 use super::session::Session;
+use crate::load::Pace;
 use crate::support::error::BenchError;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,62 +14,70 @@ const INFLIGHT_MAX: usize = 4096;
 #[derive(Clone, Copy)]
 pub(crate) struct Schedule {
     pub(crate) start: Instant,
-    /// Messages per second.
-    pub(crate) rate: f64,
+    pub(crate) pace: Pace,
     pub(crate) length: Duration,
 }
 
-impl Schedule {
-    /// The intended send times, since the start.
-    fn times(self) -> impl Iterator<Item = Duration> {
-        let time_of = move |number: u64| Duration::from_secs_f64(number as f64 / self.rate);
-        (0..u64::MAX).map(time_of).take_while(move |time| *time < self.length)
-    }
-}
-
-/// Sends bodies of `size` bytes, at least 8, and returns their number once all are acknowledged.
-pub(crate) async fn send(session: &Session, size: usize, schedule: Schedule) -> Result<u64, BenchError> {
-    send_each(std::slice::from_ref(session), size, schedule, |sent| sent.outcome).await
+/// The intended send times of an open loop, since its start.
+fn times(rate: f64, length: Duration) -> impl Iterator<Item = Duration> {
+    let time_of = move |number: u64| Duration::from_secs_f64(number as f64 / rate);
+    (0..u64::MAX).map(time_of).take_while(move |time| *time < length)
 }
 
 /// A send that has got its response.
 pub(crate) struct Sent {
     /// Since the start of the schedule.
     pub(crate) intended: Duration,
-    /// How long after that the call began.
-    pub(crate) late: Duration,
+    /// In an open loop, how long after that the call began.
+    pub(crate) late: Option<Duration>,
     pub(crate) outcome: Result<(), BenchError>,
 }
 
-/// Like [`send`], but the sessions take turns, and only an error of `on_response` ends the load.
-pub(crate) async fn send_each(
+/// Sends bodies of `size` bytes, at least 8, until all have a response. Only an error of `on_response` ends it early.
+pub(crate) async fn send(
     sessions: &[Session],
     size: usize,
     schedule: Schedule,
     on_response: impl Fn(Sent) -> Result<(), BenchError>,
-) -> Result<u64, BenchError> {
-    let (announce, due) = flume::bounded(INFLIGHT_MAX);
-    // A thread keeps the time, because tokio's timer would make each send up to 2 ms late.
+) -> Result<(), BenchError> {
+    let send_one = async |session: &Session, intended: Duration, late: Option<Duration>| {
+        let outcome = session.send(&stamped(intended, size).into()).await;
+        on_response(Sent { intended, late, outcome })
+    };
+    let now = || schedule.start.elapsed();
+    match schedule.pace {
+        Pace::Closed(inflight) => {
+            let lane = async |session: &Session| {
+                while now() < schedule.length {
+                    send_one(session, now(), None).await?;
+                }
+                Ok(())
+            };
+            let lanes = sessions.iter().flat_map(|session| std::iter::repeat_n(session, inflight as usize));
+            FuturesUnordered::from_iter(lanes.map(|session| lane(session))).try_collect().await
+        }
+        Pace::Open(rate) => {
+            let due = announce(schedule, rate);
+            let turns = due.stream().zip(futures_util::stream::iter(sessions.iter().cycle()));
+            let send_due = |(intended, session)| send_one(session, intended, Some(now().saturating_sub(intended)));
+            turns.map(Ok).try_for_each_concurrent(INFLIGHT_MAX, send_due).await
+        }
+    }
+}
+
+/// Yields each intended send time when it has come. A thread keeps the time, because tokio's timer would make each send
+/// up to 2 ms late.
+fn announce(schedule: Schedule, rate: f64) -> flume::Receiver<Duration> {
+    let (sender, due) = flume::bounded(INFLIGHT_MAX);
     thread::spawn(move || {
-        for time in schedule.times() {
+        for time in times(rate, schedule.length) {
             thread::sleep(time.saturating_sub(schedule.start.elapsed()));
-            if announce.send(time).is_err() {
+            if sender.send(time).is_err() {
                 return;
             }
         }
     });
-    let mut sent = 0;
-    let sending = due.stream().map(Ok).try_for_each_concurrent(INFLIGHT_MAX, |intended| {
-        let (session, on_response) = (&sessions[sent as usize % sessions.len()], &on_response);
-        sent += 1;
-        async move {
-            let late = schedule.start.elapsed().saturating_sub(intended);
-            let outcome = session.send(&stamped(intended, size).into()).await;
-            on_response(Sent { intended, late, outcome })
-        }
-    });
-    sending.await?;
-    Ok(sent)
+    due
 }
 
 fn stamped(intended: Duration, size: usize) -> Vec<u8> {
@@ -90,8 +100,8 @@ mod tests {
 
     #[test]
     fn each_message_carries_its_time_in_the_schedule() {
-        let schedule = Schedule { start: Instant::now(), rate: 4.0, length: Duration::from_secs(1) };
-        let messages = schedule.times().map(|time| Message { body: stamped(time, 16).into(), ..Message::default() });
+        let message = |time| Message { body: stamped(time, 16).into(), ..Message::default() };
+        let messages = times(4.0, Duration::from_secs(1)).map(message);
         let times_ms = Vec::from_iter(messages.map(|message| intended(&message).unwrap().as_millis()));
         assert_eq!(times_ms, [0, 250, 500, 750]);
     }

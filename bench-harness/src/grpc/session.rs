@@ -1,4 +1,4 @@
-//! One gRPC client of the load generator, for `bench grpc`, `group` and `ramp`.
+//! One gRPC client of the load generator, for `bench grpc` and the runner.
 use crate::support::error::BenchError;
 use crate::support::login;
 use crate::support::peer::GROUP;

@@ -140,17 +140,17 @@ impl Tally {
 }
 
 pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
-    let subject = Subject::start(args, "warmAheadBytes=0").await?;
+    let subject = Subject::start(args, "warmAheadBytes=0")?;
     let tally = Rc::new(Tally::default());
     let conns = Rc::new(Conns::default());
     let mut senders = Vec::new();
-    let mut stalled = Stalled::consumers(subject.broker, args.stalled).await?;
-    Caller::dial(subject.broker).await?.create_topic(TOPIC, QUEUES).await?;
+    let mut stalled = Stalled::consumers(subject.lone.broker, args.stalled).await?;
+    Caller::dial(subject.lone.broker).await?.create_topic(TOPIC, QUEUES).await?;
     for _ in 0..SENDERS {
-        senders.push(peer::dial(subject.broker, &conns, tally.clone()).await?);
+        senders.push(peer::dial(subject.lone.broker, &conns, tally.clone()).await?);
     }
     let (_, capacity) = tally.offer(&senders, args.size, args.secs / 6.0, None).await?;
-    let idle = idle::open(subject.broker, args.conns.saturating_sub(SENDERS + args.stalled) as usize)?;
+    let idle = idle::open(subject.lone.broker, args.conns.saturating_sub(SENDERS + args.stalled) as usize)?;
     let load = async {
         zip(tally.offer(&senders, args.size, args.secs, Some(OVERLOAD * capacity)), stalled.write_for(args.secs))
             .await
@@ -159,7 +159,7 @@ pub(super) async fn run(args: &LimitsArgs) -> Result<(), BenchError> {
     let ((offered, accepted), health) = subject.beside(args.size as usize, load).await?;
     let summary = subject.summary(&health)?;
     let all = idle.len() as u32 + SENDERS + args.stalled;
-    let ledgers = try_join_all((0..QUEUES).map(|queue| tally.judge(subject.broker, queue))).await?;
+    let ledgers = try_join_all((0..QUEUES).map(|queue| tally.judge(subject.lone.broker, queue))).await?;
     let lost: u64 = ledgers.iter().map(|ledger| ledger.counts.lost + ledger.counts.misplaced).sum();
     println!(
         "overload: capacity {capacity:.0} msg/s; with {all} connections, {:.1} times that offered and {:.0} % accepted; {} refused as busy; \

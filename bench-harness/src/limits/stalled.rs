@@ -67,8 +67,8 @@ fn message(body: &[u8]) -> Outgoing<'_> {
 }
 
 pub(super) async fn consumers(args: &LimitsArgs) -> Result<(), BenchError> {
-    let subject = Subject::start(args, "").await?;
-    let mut stalled = Stalled::consumers(subject.broker, args.stalled).await?;
+    let subject = Subject::start(args, "")?;
+    let mut stalled = Stalled::consumers(subject.lone.broker, args.stalled).await?;
     let ((), health) = subject.beside(MIB, stalled.write_for(args.secs / 12.0)).await?;
     println!("consumers: {} stop reading; {}", args.stalled, subject.summary(&health)?);
     Ok(())
@@ -78,8 +78,8 @@ pub(super) async fn producers(args: &LimitsArgs) -> Result<(), BenchError> {
     let (mut frame, count) = (Vec::new(), args.stalled / 2);
     write_send(&mut frame, 1, &message(&vec![b's'; 4_000_000]));
     for bytes in [1000, frame.len() - 1] {
-        let subject = Subject::start(args, "").await?;
-        let mut stalled = Stalled::open(subject.broker, count, frame[..bytes].to_vec())?;
+        let subject = Subject::start(args, "")?;
+        let mut stalled = Stalled::open(subject.lone.broker, count, frame[..bytes].to_vec())?;
         let ((), health) = subject.beside(MIB, stalled.write_for(args.secs / 12.0)).await?;
         println!("producers: {count} stop after {bytes} bytes of 4 MB; {}", subject.summary(&health)?);
     }

@@ -73,8 +73,8 @@ impl Table {
 pub(super) async fn growth(args: &LimitsArgs, table: Table) -> Result<(), BenchError> {
     let mut before: Option<(u32, f64)> = None;
     for &entries in &args.entries {
-        let subject = Subject::start(args, "enableLmq=true\nenableMultiDispatch=true\nwarmAheadBytes=0").await?;
-        let caller = Caller::dial(subject.broker).await?;
+        let subject = Subject::start(args, "enableLmq=true\nenableMultiDispatch=true\nwarmAheadBytes=0")?;
+        let caller = Caller::dial(subject.lone.broker).await?;
         caller.create_topic("Parent", 1).await?;
         let begun = subject.cpu_secs();
         let create = async {
@@ -85,7 +85,7 @@ pub(super) async fn growth(args: &LimitsArgs, table: Table) -> Result<(), BenchE
         };
         let ((), health) = subject.beside(HEALTHY_BYTES, create).await?;
         let summary = subject.summary(&health)?;
-        subject.stop().await?;
+        subject.lone.stop()?;
         let secs = subject.cpu_secs() - begun;
         let growth =
             before.replace((entries, secs)).map(|(fewer, less)| format!(", {:.1} times that of {fewer}", secs / less));
@@ -99,10 +99,10 @@ pub(super) async fn growth(args: &LimitsArgs, table: Table) -> Result<(), BenchE
 }
 
 pub(super) async fn routes(args: &LimitsArgs) -> Result<(), BenchError> {
-    let mut subject = Subject::start(args, "").await?;
+    let mut subject = Subject::start(args, "")?;
     let entries = args.entries.last().copied().unwrap_or_default();
     let names: Vec<String> = (0..entries).map(|nth| format!("Long{nth:0116}")).collect();
-    let caller = Caller::dial(subject.broker).await?;
+    let caller = Caller::dial(subject.lone.broker).await?;
     for names in names.chunks(LIST_TOPICS) {
         let list = CreateTopicList { topic_config_list: names.iter().map(|name| TopicConfig::new(name, 4)).collect() };
         succeeded(
@@ -111,9 +111,9 @@ pub(super) async fn routes(args: &LimitsArgs) -> Result<(), BenchError> {
         )?;
     }
     let begun = Instant::now();
-    subject.kill_and_restart().await?;
-    let namesrv = Caller::dial(subject.namesrv).await?;
-    let broker = Caller::dial(subject.broker).await?;
+    subject.lone.kill_and_restart()?;
+    let namesrv = Caller::dial(subject.lone.namesrv).await?;
+    let broker = Caller::dial(subject.lone.broker).await?;
     let check = async {
         let what = "listing the routed topics";
         while begun.elapsed() < ROUTES_MAX {

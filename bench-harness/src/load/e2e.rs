@@ -71,7 +71,7 @@ async fn run(args: E2eArgs) -> Result<(), BenchError> {
     report.end()?;
     replays.end()?;
     caller.close().await;
-    Arrivals::check_none_missing(missing)
+    check_none_missing(missing)
 }
 
 /// Drains a topic with one consumer. The recorded latencies are those of the pull requests.
@@ -111,12 +111,12 @@ impl Arrivals {
         let missing = expected().saturating_sub(self.arrived.get());
         Tally { missing, late_ns, lateness, codes, totals, pauses, ..self.tally.borrow().clone() }
     }
+}
 
-    pub(crate) fn check_none_missing(missing: u64) -> Result<(), BenchError> {
-        match missing {
-            0 => Ok(()),
-            count => Err(BenchError::Wrong(format!("{count} acknowledged messages never arrived"))),
-        }
+pub(crate) fn check_none_missing(missing: u64) -> Result<(), BenchError> {
+    match missing {
+        0 => Ok(()),
+        count => Err(BenchError::Wrong(format!("{count} acknowledged messages never arrived"))),
     }
 }
 

@@ -76,12 +76,13 @@ impl KindArgs {
             level => Kind::Delayed(level),
         }
     }
+}
 
-    fn topics(&self, topic: &str) -> Vec<String> {
-        match self.topics {
-            1 => vec![topic.to_owned()],
-            many => (0..many).map(|n| format!("{topic}-{n}")).collect(),
-        }
+/// The names of `count` topics: `topic` itself if there is one, and otherwise `topic` with a number.
+pub(crate) fn topic_names(topic: &str, count: u32) -> Vec<String> {
+    match count {
+        1 => vec![topic.to_owned()],
+        many => (0..many).map(|n| format!("{topic}-{n}")).collect(),
     }
 }
 
@@ -107,7 +108,7 @@ pub(crate) fn main(args: SendArgs) -> Result<(), BenchError> {
 async fn run(args: SendArgs) -> Result<(), BenchError> {
     let broker = args.target.addr()?;
     let caller = Caller::dial(broker).await?;
-    let topics = args.kind.topics(&args.target.topic);
+    let topics = topic_names(&args.target.topic, args.kind.topics);
     for topic in &topics {
         caller.provide_topic(topic, args.target.queues).await?;
     }

@@ -1,40 +1,63 @@
-//! Chooses the rates of a ramp. The rate doubles until one is missed. The gap between the highest rate that held and
-//! the lowest that was missed is then halved a few times.
+//! Chooses the rates of a ramp. If the first rate holds, it doubles until one is missed; otherwise it is halved until
+//! one holds. The gap between the highest rate that held and the lowest that was missed is then halved a few times.
+use crate::support::error::BenchError;
+use std::ops::RangeInclusive;
 
 /// Three halvings narrow a factor of two to about 9 %.
 const REFINEMENTS: usize = 3;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Held,
+    Missed,
+    /// Every send was refused. That is no overload, so a lower rate would not help.
+    Rejected,
+}
+
 pub(super) struct Search {
     first: f64,
-    last: f64,
+    allowed: RangeInclusive<f64>,
     pub highest_held: Option<f64>,
     pub lowest_missed: Option<f64>,
     refinements: usize,
 }
 
 impl Search {
-    pub(crate) fn new(first: f64, last: f64) -> Search {
-        Search { first, last, highest_held: None, lowest_missed: None, refinements: 0 }
+    pub(super) fn new(first: f64, allowed: RangeInclusive<f64>) -> Search {
+        Search { first, allowed, highest_held: None, lowest_missed: None, refinements: 0 }
     }
 
-    pub(crate) fn next_rate(&self) -> Option<f64> {
+    /// Calls `try_rate` with each rate, until the search is over or a call fails.
+    pub(super) fn run(
+        &mut self,
+        mut try_rate: impl FnMut(f64) -> Result<Outcome, BenchError>,
+    ) -> Result<(), BenchError> {
+        while let Some(rate) = self.next_rate() {
+            let outcome = try_rate(rate)?;
+            if self.highest_held.is_some() && self.lowest_missed.is_some() {
+                self.refinements += 1;
+            }
+            match outcome {
+                Outcome::Held => self.highest_held = Some(rate),
+                Outcome::Missed | Outcome::Rejected => self.lowest_missed = Some(rate),
+            }
+            if outcome == Outcome::Rejected && self.highest_held.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn next_rate(&self) -> Option<f64> {
+        let (lowest, highest) = (*self.allowed.start(), *self.allowed.end());
         match (self.highest_held, self.lowest_missed) {
             (None, None) => Some(self.first),
-            (None, Some(_)) => None,
-            (Some(held), None) => (held < self.last).then(|| (2.0 * held).min(self.last)),
+            (None, Some(missed)) => (missed > lowest).then(|| (missed / 2.0).floor().max(lowest)),
+            (Some(held), None) => (held < highest).then(|| (2.0 * held).min(highest)),
             (Some(held), Some(missed)) => {
                 let between = two_digits((held * missed).sqrt());
                 (self.refinements < REFINEMENTS && held < between && between < missed).then_some(between)
             }
-        }
-    }
-
-    pub(crate) fn record(&mut self, rate: f64, has_held: bool) {
-        self.refinements += usize::from(self.lowest_missed.is_some());
-        if has_held {
-            self.highest_held = Some(rate);
-        } else {
-            self.lowest_missed = Some(rate);
         }
     }
 }
@@ -50,13 +73,29 @@ mod tests {
 
     /// The rates that are tried on a broker that holds up to `capacity`, and the result.
     fn search(last: f64, capacity: f64) -> (Vec<f64>, Option<f64>) {
-        let (mut search, mut tried) = (Search::new(1000.0, last), Vec::new());
-        while let Some(rate) = search.next_rate() {
-            search.record(rate, rate <= capacity);
+        search_with(last, |rate| if rate <= capacity { Outcome::Held } else { Outcome::Missed })
+    }
+
+    fn search_with(last: f64, outcome: impl Fn(f64) -> Outcome) -> (Vec<f64>, Option<f64>) {
+        let mut search = Search::new(1000.0, 100.0..=last);
+        let mut tried = Vec::new();
+        let try_rate = |rate| {
             tried.push(rate);
             assert!(tried.len() < 30, "{tried:?}");
-        }
+            Ok(outcome(rate))
+        };
+        search.run(try_rate).unwrap();
         (tried, search.highest_held)
+    }
+
+    #[test]
+    fn after_a_first_miss_the_rate_is_halved_until_one_holds_and_then_closes_in() {
+        assert_eq!(search(1e6, 310.0), (vec![1000.0, 500.0, 250.0, 350.0, 300.0, 320.0], Some(300.0)));
+    }
+
+    #[test]
+    fn a_broker_that_refuses_everything_is_not_tried_at_lower_rates() {
+        assert_eq!(search_with(1e6, |_| Outcome::Rejected), (vec![1000.0], None));
     }
 
     #[test]
@@ -65,9 +104,9 @@ mod tests {
     }
 
     #[test]
-    fn the_search_ends_at_the_last_rate_or_if_the_first_is_missed() {
+    fn the_search_ends_at_the_highest_or_the_lowest_rate() {
         assert_eq!(search(3000.0, 1e9), (vec![1000.0, 2000.0, 3000.0], Some(3000.0)));
-        assert_eq!(search(3000.0, 10.0), (vec![1000.0], None));
+        assert_eq!(search(3000.0, 10.0), (vec![1000.0, 500.0, 250.0, 125.0, 100.0], None));
         assert_eq!(search(1010.0, 1000.0), (vec![1000.0, 1010.0], Some(1000.0)));
     }
 }

@@ -16,7 +16,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 const REPORTS_PAUSE_MAX: Duration = Duration::from_millis(3500);
 
 /// Syncs the filesystem of `dir` and waits until its block device is idle, if the kernel has statistics for it.
-pub(super) fn wait(dir: &Path) {
+pub(crate) fn wait(dir: &Path) {
     let Ok(dir) = File::open(dir) else { return };
     // SAFETY: the directory stays open for the whole call, which takes no pointers.
     unsafe { libc::syncfs(dir.as_raw_fd()) };
@@ -35,7 +35,7 @@ pub(super) fn wait(dir: &Path) {
 
 /// Waits until a virtual machine has returned an exited server's memory to its host (virtio free page reporting). That
 /// takes 20 s for a JVM's 6 GB, during which the disk stalls for up to 200 ms at a time.
-pub(super) fn wait_for_memory() {
+pub(crate) fn wait_for_memory() {
     let sample = || reports(&std::fs::read_to_string("/proc/interrupts").ok()?);
     let begun = Instant::now();
     while begun.elapsed() < 2 * WAIT_MAX {
@@ -49,7 +49,7 @@ pub(super) fn wait_for_memory() {
 }
 
 /// Keeps the machine's average disk write rate under a limit by pausing between loads.
-pub(super) struct WriteRateLimiter {
+pub(crate) struct WriteRateLimiter {
     /// In MB/s; 0 is no limit.
     limit: f64,
     /// When the last pause ended, and the total MB written by then.
@@ -57,13 +57,13 @@ pub(super) struct WriteRateLimiter {
 }
 
 impl WriteRateLimiter {
-    pub(super) fn new(limit: f64) -> WriteRateLimiter {
+    pub(crate) fn new(limit: f64) -> WriteRateLimiter {
         WriteRateLimiter { limit, last: Cell::new((Instant::now(), written_mb())) }
     }
 
     /// Sleeps until the average write rate since the last pause is under the limit. Call it after [`wait`], which
     /// flushes dirty pages.
-    pub(super) fn take(&self) {
+    pub(crate) fn take(&self) {
         let (since, before) = self.last.get();
         let written = written_mb() - before;
         let rest = pause(written, since.elapsed(), self.limit);

@@ -7,12 +7,12 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 
-/// Evicts the segments in `log_dir` from the page cache. `pid` is the server that has them open, if it is running.
-pub(super) fn evict(pid: Option<u32>, log_dir: &Path) -> Result<(), BenchError> {
+/// Evicts the segments in `log_dir` from the page cache. `pids` are the running servers that may have them open.
+pub(crate) fn evict(pids: &[u32], log_dir: &Path) -> Result<(), BenchError> {
     let evicted = log_dir.canonicalize().and_then(|dir| {
         std::fs::read_dir(dir)?.try_for_each(|segment| {
             let path = segment?.path();
-            pid.map_or(Ok(()), |pid| page_out(pid, &path))?;
+            pids.iter().try_for_each(|pid| page_out(*pid, &path))?;
             let file = File::open(path)?;
             file.sync_data()?;
             Ok(posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)

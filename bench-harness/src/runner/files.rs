@@ -1,11 +1,12 @@
 //! Writes a run's report and saves its result. `bench report` reads saved results again, and compares two.
-use super::page::{DATA_MARKS, page};
-use super::result::{FORMAT, Run};
-use super::view::View;
-use super::{differences, verdict};
+use super::observe;
 use crate::support::error::BenchError;
 use clap::Args;
 use std::path::{Path, PathBuf};
+use uringmq_bench_report::page::page;
+use uringmq_bench_report::result::{Fact, Run};
+use uringmq_bench_report::text::{parse, text_of, to_json};
+use uringmq_bench_report::view::View;
 
 /// Where a measuring command puts its result.
 #[derive(Args, Debug, Clone)]
@@ -21,6 +22,11 @@ pub(crate) struct Outputs {
 impl Outputs {
     pub(crate) fn are_wanted(&self) -> bool {
         self.html.is_some() || self.save.is_some()
+    }
+
+    /// Starts a run. It examines the host and the floor of `dir`, which takes seconds, only if a file will show them.
+    pub(crate) fn begin(&self, title: &str, method: Vec<Fact>, dir: &Path, size: u32) -> Run {
+        if self.are_wanted() { observe::begin(title, method, Some(dir), size) } else { Run::default() }
     }
 
     /// Refuses a path that would fail only after the measurements.
@@ -42,7 +48,7 @@ impl Outputs {
 
     pub(crate) fn write(&self, run: &Run) -> Result<(), BenchError> {
         if let Some(path) = &self.save {
-            write(path, &(serde_json::to_string_pretty(run).expect("plain numbers and text") + "\n"))?;
+            write(path, &to_json(run))?;
         }
         self.html.as_ref().map_or(Ok(()), |path| write(path, &page(&View::of(run))))
     }
@@ -59,27 +65,9 @@ fn write(path: &Path, text: &str) -> Result<(), BenchError> {
     std::fs::write(path, text).map_err(BenchError::io(format!("writing {}", path.display())))
 }
 
-/// The verdicts on a run, as lines for a terminal.
-pub(crate) fn verdicts(run: &Run) -> String {
-    text_of(&View::of(run))
-}
-
-pub(super) fn text_of(view: &View<'_>) -> String {
-    let mut lines = Vec::from_iter(verdict::paragraphs(view).iter().map(verdict::Paragraph::to_text));
-    let found = differences::between_runs(view);
-    if !found.is_empty() {
-        lines.push("What differed between the runs:".to_owned());
-        lines.extend(found.iter().map(|it| format!("  - {}: {} -> {}", it.subject, it.values[0], it.values[1])));
-    } else if view.runs.len() > 1 {
-        lines.push("The hosts, builds, settings and methods were the same.".to_owned());
-    }
-    // A broker or a saved file supplies some of this text, which must not control the terminal.
-    lines.join("\n").replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
-}
-
 #[derive(Args, Debug)]
 pub(crate) struct ReportArgs {
-    /// A file that --save or --html of sweep, ramp or compare has written
+    /// A file that --save or --html of sweep, ramp, group or compare has written
     result: PathBuf,
     /// A later result, to compare with the first
     after: Option<PathBuf>,
@@ -108,20 +96,4 @@ pub(crate) fn main(args: ReportArgs) -> Result<(), BenchError> {
 fn read(path: &Path) -> Result<Run, BenchError> {
     let text = std::fs::read_to_string(path).map_err(BenchError::io(format!("reading {}", path.display())))?;
     parse(&text).map_err(|why| BenchError::Process(format!("{}: {why}", path.display())))
-}
-
-pub(super) fn parse(text: &str) -> Result<Run, String> {
-    let embedded = || Some(text.rsplit_once(DATA_MARKS[0])?.1.split_once(DATA_MARKS[1])?.0);
-    let without_result = "this page holds no result; a comparison cannot be read back, so name its two results";
-    let json =
-        if text.starts_with('<') { embedded().filter(|json| !json.is_empty()).ok_or(without_result)? } else { text };
-    let unreadable =
-        |error| format!("not a file that --save or --html of sweep, ramp or compare has written ({error})");
-    let value: serde_json::Value = serde_json::from_str(json).map_err(unreadable)?;
-    match value["format"].as_u64() {
-        Some(format) if format > u64::from(FORMAT) => {
-            Err(format!("its format is {format}, and this release reads up to {FORMAT}"))
-        }
-        _ => serde_json::from_value(value).map_err(unreadable),
-    }
 }

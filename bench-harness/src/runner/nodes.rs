@@ -8,7 +8,8 @@ use crate::support::error::BenchError;
 use crate::support::peer::{Caller, query};
 use crate::support::process::{Server, check_interrupt, shown, unknown_key_warning};
 use crate::support::scratch::Scratch;
-use crate::support::usage::{await_quiet_disk, children};
+use crate::support::usage::children;
+use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use std::cell::RefCell;
 use std::fs::{self, File};
@@ -62,6 +63,14 @@ pub(crate) struct Setup<'a> {
     pub(crate) conf: &'a [String],
     /// The round-trip time to add between brokers.
     pub(crate) delay: Duration,
+    pub(crate) security: Option<&'a Security>,
+}
+
+/// The node whose gRPC port the clients use.
+#[derive(ValueEnum, Clone, Copy, Debug)]
+pub(crate) enum Gateway {
+    Master,
+    Slave,
 }
 
 /// A running group. Dropping it stops the nodes and removes their stores.
@@ -80,16 +89,15 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Returns once all three nodes are in sync.
     pub(crate) fn start(setup: &Setup<'_>) -> Result<Nodes, BenchError> {
-        Nodes::launch(setup, "")?.with_master()
-    }
-
-    pub(super) fn start_secured(setup: &Setup<'_>, security: &Security) -> Result<Nodes, BenchError> {
-        let nodes = Nodes::launch(setup, &format!("--security {}", shown(security.dir())))?;
-        nodes.retry(|| security.add_user(nodes.address(0, NAMESRV_PORT)))?;
+        let nodes = Nodes::launch(setup)?;
+        if let Some(security) = setup.security {
+            retry(&nodes.servers, || security.add_user(nodes.address(0, NAMESRV_PORT)))?;
+        }
         nodes.with_master()
     }
 
-    fn launch(setup: &Setup<'_>, flags: &str) -> Result<Nodes, BenchError> {
+    fn launch(setup: &Setup<'_>) -> Result<Nodes, BenchError> {
+        let flags = setup.security.map_or_else(String::new, |security| format!("--security {}", shown(security.dir())));
         let mut nodes = Nodes {
             network: [127, fastrand::u8(1..255), fastrand::u8(..)],
             servers: Vec::new(),
@@ -114,7 +122,7 @@ impl Nodes {
             nodes.servers.push(Server::start(&format!("{binary} node --peers {peers} {place} {flags}"))?);
         }
         for node in 0..NODES {
-            nodes.retry(|| nodes.check_ready(node))?;
+            retry(&nodes.servers, || nodes.check_ready(node))?;
         }
         Ok(nodes)
     }
@@ -147,7 +155,7 @@ impl Nodes {
 
     fn with_master(mut self) -> Result<Nodes, BenchError> {
         self.master =
-            self.retry(|| (1..NODES).fold(self.leads(0), |found, node| found.or_else(|_| self.leads(node))))?;
+            retry(&self.servers, || (1..NODES).fold(self.leads(0), |found, node| found.or_else(|_| self.leads(node))))?;
         for server in &self.servers {
             let brokers = children(server.pid());
             if brokers.is_empty() {
@@ -167,29 +175,6 @@ impl Nodes {
         Ok(node)
     }
 
-    /// Repeats `attempt` for up to `START_MAX`, and then returns its last error.
-    fn retry<T>(&self, attempt: impl Fn() -> Result<T, BenchError>) -> Result<T, BenchError> {
-        let deadline = Instant::now() + START_MAX;
-        loop {
-            self.check_running()?;
-            match attempt() {
-                Err(_) if Instant::now() < deadline => thread::sleep(POLL),
-                outcome => return outcome,
-            }
-        }
-    }
-
-    fn check_running(&self) -> Result<(), BenchError> {
-        check_interrupt()?;
-        match self.servers.iter().find(|server| server.has_ended()) {
-            Some(server) => {
-                thread::sleep(POLL); // Its last lines, which say why, may still be in the pipe.
-                Err(server.failure("exited"))
-            }
-            None => Ok(()),
-        }
-    }
-
     /// Runs a load on a thread of its own, so that a signal or a node's exit ends the wait at once. Fails if the group
     /// has changed meanwhile, because the figures would not be those of three replicas.
     pub(crate) fn supervise<T: Send + 'static>(
@@ -203,7 +188,7 @@ impl Nodes {
         thread::spawn(move || _ = finish.send(load()));
         while begun.elapsed() < time_max {
             let received = finished.recv_timeout(POLL);
-            self.check_running()?;
+            check_running(&self.servers)?;
             match received {
                 Ok(outcome) => return outcome.and_then(|value| self.leads(self.master).map(|_| value)),
                 Err(flume::RecvTimeoutError::Timeout) => {}
@@ -218,21 +203,15 @@ impl Nodes {
         )))
     }
 
-    pub(crate) fn await_quiet_disk(&self) -> Result<(), BenchError> {
-        await_quiet_disk(&self.pids);
-        self.check_running()
-    }
-
     pub(crate) fn master(&self) -> SocketAddr {
         self.address(self.master, BROKER_PORT)
     }
 
-    pub(super) fn gateway_of_master(&self) -> SocketAddr {
-        self.address(self.master, GRPC_PORT)
-    }
-
-    pub(super) fn gateway_of_slave(&self) -> SocketAddr {
-        self.address((self.master + 1) % NODES, GRPC_PORT)
+    pub(crate) fn gateway(&self, which: Gateway) -> SocketAddr {
+        match which {
+            Gateway::Master => self.address(self.master, GRPC_PORT),
+            Gateway::Slave => self.address((self.master + 1) % NODES, GRPC_PORT),
+        }
     }
 
     /// The process ids of the nodes and of their brokers.
@@ -251,6 +230,29 @@ impl Nodes {
 
     fn dir(&self, node: usize) -> PathBuf {
         self.scratch.path().join(format!("node-{node}"))
+    }
+}
+
+/// Repeats `attempt` for up to `START_MAX`, and then returns its last error. Fails at once if a server exits.
+pub(super) fn retry<T>(servers: &[Server], attempt: impl Fn() -> Result<T, BenchError>) -> Result<T, BenchError> {
+    let deadline = Instant::now() + START_MAX;
+    loop {
+        check_running(servers)?;
+        match attempt() {
+            Err(_) if Instant::now() < deadline => thread::sleep(POLL),
+            outcome => return outcome,
+        }
+    }
+}
+
+fn check_running(servers: &[Server]) -> Result<(), BenchError> {
+    check_interrupt()?;
+    match servers.iter().find(|server| server.has_ended()) {
+        Some(server) => {
+            thread::sleep(POLL); // Its last lines, which say why, may still be in the pipe.
+            Err(server.failure("exited"))
+        }
+        None => Ok(()),
     }
 }
 

@@ -1,17 +1,15 @@
 //! Collects what a report shows besides the client's figures: the host, the command line, and what a broker says about
 //! itself. A broker that refuses such a question, or does not know it, leaves that part empty.
-use super::result::{FORMAT, Fact, Run, Seen, ServerFacts};
-use crate::floor::Floor;
-use crate::support::error::BenchError;
+use crate::floor;
 use crate::support::peer::{Caller, query, stage_statistic};
 use crate::support::process::shown;
-use crate::support::usage::cpu_time;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
+use uringmq_bench_report::result::{FORMAT, Fact, Run, ServerFacts, StageTime};
 use uringmq_config::settings::security;
 use uringmq_monitor::host::{self, Verdict};
-use uringmq_proto::body::on_call::{BUILD, PROCESS_CPU_US};
+use uringmq_proto::body::on_call::BUILD;
 
 /// The length of each of the floor's measurements.
 const FLOOR_EACH: Duration = Duration::from_millis(500);
@@ -35,7 +33,7 @@ pub(crate) fn begin(title: &str, method: Vec<Fact>, dir: Option<&Path>, size: u3
         };
         run.host.push(Fact { name: finding.subject, value: finding.fact, cost });
     }
-    match dir.map(|dir| Floor::measure(dir, size, FLOOR_EACH)).transpose() {
+    match dir.map(|dir| floor::measure(dir, size, FLOOR_EACH)).transpose() {
         Ok(floor) => run.floor = floor,
         Err(error) => run.remarks.push(format!("The floor was not measured: {error}.")),
     }
@@ -43,7 +41,7 @@ pub(crate) fn begin(title: &str, method: Vec<Fact>, dir: Option<&Path>, size: u3
 }
 
 /// Quotes the arguments for a shell. Reports get passed around, so a secret setting is masked.
-pub(super) fn command_line(arguments: impl Iterator<Item = String>) -> String {
+fn command_line(arguments: impl Iterator<Item = String>) -> String {
     let mut line = "uringmq".to_owned();
     for word in arguments {
         let word = match word.split_once('=') {
@@ -75,45 +73,37 @@ pub(crate) fn server_facts(broker: SocketAddr) -> ServerFacts {
     ServerFacts { build: info.remove(BUILD).or(of_apache).unwrap_or_default(), settings }
 }
 
-/// Watches a broker from [`Observer::start`] to [`Observer::end`].
-pub(crate) struct Observer<'a> {
-    broker: SocketAddr,
-    pids: &'a [u32],
-    cpu_before: Option<Duration>,
+/// Fetches and resets the times of the broker's stages. Those that have not occurred are left out.
+pub(crate) fn take_stages(broker: SocketAddr) -> Vec<StageTime> {
+    let stages = query(broker, Caller::stages).unwrap_or_default();
+    stages.iter().filter_map(|(key, text)| stage_time(key, text)).collect()
 }
 
-impl<'a> Observer<'a> {
-    /// Resets the broker's times of stages. The CPU time is that of `pids`; without any, the broker is asked.
-    pub(crate) fn start(broker: SocketAddr, pids: &'a [u32]) -> Result<Self, BenchError> {
-        let observer = Observer { broker, pids, cpu_before: None };
-        let _ = query(broker, Caller::stages);
-        Ok(Observer { cpu_before: observer.cpu_time()?, ..observer })
+fn stage_time(key: &str, text: &str) -> Option<StageTime> {
+    let count = stage_statistic(text, "count=")? as u64;
+    let ms = |prefix| Some(stage_statistic(text, prefix)? / 1e3);
+    if count == 0 {
+        return None;
     }
-
-    pub(crate) fn end(self) -> Result<Seen, BenchError> {
-        let cpu = self.cpu_time()?.zip(self.cpu_before).and_then(|(after, before)| after.checked_sub(before));
-        Ok(Seen { cpu, stages: stage_times(&query(self.broker, Caller::stages).unwrap_or_default()) })
-    }
-
-    fn cpu_time(&self) -> Result<Option<Duration>, BenchError> {
-        if !self.pids.is_empty() {
-            return self.pids.iter().map(|pid| cpu_time(*pid)).sum::<Result<_, _>>().map(Some);
-        }
-        let info = query(self.broker, Caller::runtime_info).unwrap_or_default();
-        Ok(info.get(PROCESS_CPU_US).and_then(|us| us.parse().ok()).map(Duration::from_micros))
-    }
+    Some(StageTime { key: key.to_owned(), count, p50_ms: ms("p50=")?, p99_ms: ms("p99=")? })
 }
 
-/// Converts the result of [`Caller::stages`] to the p50 and p99 in ms of each stage that occurred.
-pub(crate) fn stage_times(stages: &[(String, String)]) -> Vec<(String, [f64; 2])> {
-    let mut times = Vec::new();
-    for (name, text) in stages {
-        if let [Some(count), Some(p50_us), Some(p99_us)] =
-            ["count=", "p50=", "p99="].map(|of| stage_statistic(text, of))
-            && count > 0.0
-        {
-            times.push((name.clone(), [p50_us / 1e3, p99_us / 1e3]));
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_quoted_and_has_no_secret() {
+        let words = ["bench", "--set", "a=it's,b", "--conf", "consolePassword=x", "--conf=consolePassword=x", ""];
+        let wanted =
+            r"uringmq bench --set 'a=it'\''s,b' --conf 'consolePassword=******' '--conf=consolePassword=******' ''";
+        assert_eq!(command_line(words.into_iter().map(str::to_owned)), wanted);
     }
-    times
+
+    #[test]
+    fn only_stages_that_occurred_have_times() {
+        let wanted = StageTime { key: "4-write".to_owned(), count: 2, p50_ms: 0.5, p99_ms: 2.0 };
+        assert_eq!(stage_time("4-write", "count=2 p50=500.0 p99=2000.0 p99.9=9.0"), Some(wanted));
+        assert_eq!(stage_time("5-sync", "count=0 p50=0.0 p99=0.0"), None);
+    }
 }

@@ -1,39 +1,54 @@
 //! Decides which rounds are repeated and which count. A round is disturbed when the hypervisor took too much of the
 //! machine's time during it (steal time), and quiet otherwise. Pauses of the machine only mark a round: a CPU quota
 //! pauses every round of a heavy load, so repeating it would not help.
-use crate::support::pauses::{PauseWatch, Pauses};
+use crate::support::pauses::PauseWatch;
 use futures_lite::future::block_on;
 use procfs::{CpuTime, CurrentSI, KernelStats};
+use uringmq_bench_report::pauses::Pauses;
 
 /// A load runs at most this multiple of `--rounds`, including repeats.
 const ATTEMPTS_PER_ROUND: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rounds {
+pub(crate) struct Rounds {
     /// The number of rounds included in the result.
-    pub(super) wanted: u32,
+    pub(crate) wanted: u32,
     /// The highest steal time, in percent, at which a round still counts as undisturbed.
-    pub(super) steal_max: f64,
+    pub(crate) steal_max: f64,
 }
 
 impl Rounds {
-    pub(super) fn attempts_max(self) -> u32 {
+    /// Rounds of which none is repeated.
+    pub(crate) fn exactly(wanted: u32) -> Rounds {
+        Rounds { wanted, steal_max: f64::INFINITY }
+    }
+
+    /// Describes an attempt, which counts from 0, in a line of progress.
+    pub(crate) fn name_of(self, attempt: u32) -> String {
+        if attempt < self.wanted {
+            format!("round {} of {}", attempt + 1, self.wanted)
+        } else {
+            format!("round {} in place of a disturbed one", attempt + 1)
+        }
+    }
+
+    pub(crate) fn attempts_max(self) -> u32 {
         self.wanted.saturating_mul(ATTEMPTS_PER_ROUND)
     }
 
-    pub(super) fn is_quiet(self, steal: f64) -> bool {
+    pub(crate) fn is_quiet(self, steal: f64) -> bool {
         steal <= self.steal_max
     }
 
     /// Whether a load runs in `attempt` (from 0), given the steal time of its rounds so far. Each disturbed round adds
     /// one attempt. A failed round has no steal time and adds none.
-    pub(super) fn is_due(self, attempt: u32, steals: impl IntoIterator<Item = f64>) -> bool {
+    pub(crate) fn is_due(self, attempt: u32, steals: impl IntoIterator<Item = f64>) -> bool {
         let disturbed = steals.into_iter().filter(|steal| !self.is_quiet(*steal)).count() as u32;
         attempt < self.wanted.saturating_add(disturbed).min(self.attempts_max())
     }
 
     /// Selects the `wanted` rounds with the least steal time. Ties go to the earlier round.
-    pub(super) fn counted<T>(self, all: &[T], steal: impl Fn(&T) -> f64) -> Vec<&T> {
+    pub(crate) fn counted<T>(self, all: &[T], steal: impl Fn(&T) -> f64) -> Vec<&T> {
         let mut rounds: Vec<&T> = all.iter().collect();
         rounds.sort_by(|a, b| steal(a).total_cmp(&steal(b)));
         rounds.truncate(self.wanted as usize);
@@ -43,15 +58,15 @@ impl Rounds {
 
 /// What the host did to the machine during a round.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Noise {
+pub(crate) struct Noise {
     /// Steal time in percent.
-    pub(super) steal: f64,
-    pub(super) pauses: Pauses,
+    pub(crate) steal: f64,
+    pub(crate) pauses: Pauses,
 }
 
 impl Noise {
     /// Runs `work`, and measures the noise meanwhile.
-    pub(super) fn during<T, E>(work: impl FnOnce() -> Result<T, E>) -> Result<(T, Noise), E> {
+    pub(crate) fn during<T, E>(work: impl FnOnce() -> Result<T, E>) -> Result<(T, Noise), E> {
         let ticks = Ticks::now();
         let pause_watch = PauseWatch::start();
         let result = work()?;
@@ -59,21 +74,21 @@ impl Noise {
     }
 
     #[cfg(test)]
-    pub(super) fn of_steal(steal: f64) -> Noise {
+    pub(crate) fn of_steal(steal: f64) -> Noise {
         Noise { steal, pauses: Pauses::default() }
     }
 }
 
 /// The machine's clock ticks since boot, over all cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Ticks {
+pub(crate) struct Ticks {
     stolen: u64,
     all: u64,
 }
 
 impl Ticks {
     /// Reads `/proc/stat`. Returns zeros if that fails, so that no round counts as disturbed.
-    pub(super) fn now() -> Ticks {
+    pub(crate) fn now() -> Ticks {
         KernelStats::current().map(|stats| Ticks::of(&stats.total)).unwrap_or_default()
     }
 
@@ -84,7 +99,7 @@ impl Ticks {
     }
 
     /// The steal time from these ticks until now, in percent of the machine's time.
-    pub(super) fn steal_since(self) -> f64 {
+    pub(crate) fn steal_since(self) -> f64 {
         self.steal_until(Ticks::now())
     }
 

@@ -2,7 +2,6 @@
 //! HistogramLogAnalyzer. There is one line per second. Values are in nanoseconds, and each line's maximum is in
 //! milliseconds.
 use crate::support::error::BenchError;
-use crate::support::pauses::Pauses;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
@@ -11,6 +10,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use uringmq_bench_report::pauses::Pauses;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of intervals queued for the writer thread. A full queue blocks the generator, which distorts its

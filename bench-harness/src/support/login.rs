@@ -3,12 +3,46 @@ use crate::support::error::BenchError;
 use clap::Args;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, RwLock};
 use uringmq_security::Transport;
 use uringmq_security::signature::Credentials;
 use uringmq_security::tls::Purpose;
 
-static TRANSPORT: OnceLock<Arc<Transport>> = OnceLock::new();
+static CURRENT: LazyLock<RwLock<Identity>> = LazyLock::new(|| RwLock::new(Identity::of(Arc::default())));
+
+/// The TLS settings and the credentials with which this process can connect. A run has a few, and never frees them, so
+/// that a send need not count a reference.
+#[derive(Clone, Copy)]
+pub(crate) struct Identity(&'static Arc<Transport>);
+
+impl Identity {
+    pub(crate) fn of(transport: Arc<Transport>) -> Identity {
+        Identity(Box::leak(Box::new(transport)))
+    }
+
+    /// With `tls`, it accepts any certificate.
+    pub(crate) fn unverified(user: Option<Credentials>, tls: bool) -> Result<Identity, BenchError> {
+        Transport::for_client(user, tls).map(Identity::of).map_err(|error| BenchError::Process(error.to_string()))
+    }
+
+    fn current() -> Identity {
+        *CURRENT.read().expect("nothing panics under this lock")
+    }
+
+    /// Uses it for all later connections and requests of this process.
+    pub(crate) fn adopt(self) {
+        *CURRENT.write().expect("nothing panics under this lock") = self;
+    }
+
+    /// Adopts it while `work` runs.
+    pub(crate) fn during<T>(self, work: impl FnOnce() -> T) -> T {
+        let before = Identity::current();
+        self.adopt();
+        let result = work();
+        before.adopt();
+        result
+    }
+}
 
 #[derive(Args, Debug)]
 pub(crate) struct Login {
@@ -39,23 +73,19 @@ impl Login {
             .map_err(io::Error::other)
         };
         let transport = open().map_err(BenchError::io("--credentials or --tls-ca"))?;
-        TRANSPORT.get_or_init(|| transport);
+        Identity::of(transport).adopt();
         Ok(())
     }
 }
 
 /// Signs all requests as `user`. Replaces [`Login::apply`] in tests that configure their own brokers.
 pub fn sign_as(user: Credentials) -> Result<(), BenchError> {
-    let transport = Transport::for_client(Some(user), false).map_err(|error| BenchError::Process(error.to_string()))?;
-    TRANSPORT.get_or_init(|| transport);
-    Ok(())
+    Identity::unverified(Some(user), false).map(Identity::adopt)
 }
 
 /// Like [`sign_as`], but also connects by TLS, and accepts any certificate.
 pub fn sign_over_tls_as(user: Credentials) -> Result<(), BenchError> {
-    let transport = Transport::for_client(Some(user), true).map_err(|error| BenchError::Process(error.to_string()))?;
-    TRANSPORT.get_or_init(|| transport);
-    Ok(())
+    Identity::unverified(Some(user), true).map(Identity::adopt)
 }
 
 pub(crate) fn uses_tls() -> bool {
@@ -63,5 +93,5 @@ pub(crate) fn uses_tls() -> bool {
 }
 
 pub fn transport() -> &'static Arc<Transport> {
-    TRANSPORT.get_or_init(Arc::default)
+    Identity::current().0
 }

@@ -375,13 +375,13 @@ fn a_ramp_climbs_by_both_protocols_up_to_the_response_and_the_receipt() {
     }
     let mut client = server.client();
     client.create_topic("Wide", 16);
-    let lines = ramp("--p99 0.001 --topic Wide");
+    let missing = "--p99 0.001 --topic Wide --from 200 --secs 0.5 --rounds 1 --warmup 0 --json --save";
+    let ran = command(&format!("bench ramp --broker {} {missing}", server.broker)).arg(&saved).run();
+    assert_eq!(ran.code, Some(1), "{ran:?}");
+    let result: serde_json::Value = serde_json::from_str(ran.stdout.lines().last().unwrap()).unwrap();
     let config = client.json(uringmq_proto::codes::request::GET_TOPIC_CONFIG, &[("topic", "Wide")]);
     assert_eq!(config["readQueueNums"], 16, "a topic that is in use keeps its queues");
-    assert_eq!(
-        (lines[1]["highest_held_per_s"].as_f64(), lines[1]["lowest_missed_per_s"].as_f64()),
-        (None, Some(200.0))
-    );
+    assert_eq!((result["highest_held_per_s"].as_f64(), result["lowest_missed_per_s"].as_f64()), (None, Some(200.0)));
     assert!(command("bench report").arg(&saved).run().said().starts_with("No rate held a p99 of 0.001 ms."));
     assert!(std::fs::read_to_string(&saved).unwrap().contains("\"build\": \"UringMQ "));
 }

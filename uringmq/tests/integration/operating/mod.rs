@@ -2,6 +2,7 @@
 //! tests with a browser, promtool, mqadmin and the Apache broker.
 mod admin;
 mod bench_group;
+mod bench_presets;
 pub(crate) mod console;
 mod drain;
 mod lag;
