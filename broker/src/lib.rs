@@ -11,6 +11,8 @@ pub mod metadata;
 
 mod shard;
 
+mod inherited;
+
 mod access;
 
 mod writer;

@@ -2,7 +2,8 @@
 use crate::base::error::BrokerError;
 use crate::handlers::replicas::check_node;
 use crate::handlers::request::Request;
-use crate::replication::{derived, replica};
+use crate::replication::peers::replica;
+use crate::replication::repair::derived;
 use crate::shard::Shard;
 use std::rc::Rc;
 use uringmq_proto::command::Response;

@@ -9,7 +9,7 @@ use crate::control::registration::moving;
 use crate::control::{Control, confirm, registration, settings};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::stats::AdminState;
-use crate::replication::group_settings::report;
+use crate::replication::state::group_settings::report;
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;

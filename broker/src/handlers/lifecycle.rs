@@ -16,7 +16,7 @@ use crate::handlers::remains;
 use crate::metadata::attributes;
 use crate::metadata::generations::{Ended, Generations};
 use crate::metadata::snapshot::Topic;
-use crate::replication::state_log;
+use crate::replication::state::state_log;
 use crate::shard::Shard;
 use crate::shard::queue_info::groups_of_topic;
 use crate::shard::time_search::time_target;

@@ -9,6 +9,7 @@ pub(crate) mod compacted;
 pub(crate) mod configuration;
 pub(crate) mod create;
 pub(crate) mod drain;
+pub(crate) mod forwarding;
 pub(crate) mod group;
 pub(crate) mod identity;
 mod lifecycle;

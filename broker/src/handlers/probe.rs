@@ -2,7 +2,7 @@
 use crate::base::error::BrokerError;
 use crate::handlers::request::Request;
 use crate::handlers::stats::AdminState;
-use crate::replication::probe;
+use crate::replication::election::probe;
 use crate::shard::Shard;
 use std::rc::Rc;
 use uringmq_proto::command::Response;

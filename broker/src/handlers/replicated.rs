@@ -2,7 +2,7 @@
 //! that a successful change survives a failover as a message with `SEND_OK` does.
 use crate::base::error::BrokerError;
 use crate::control::{Control, confirm};
-use crate::replication::state_log::{self, StateLog};
+use crate::replication::state::state_log::{self, StateLog};
 use crate::shard::Shard;
 use std::rc::Rc;
 use uringmq_proto::codes::response as code;

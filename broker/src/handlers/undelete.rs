@@ -23,7 +23,7 @@ use crate::metadata::generations::Generations;
 use crate::metadata::generations::remains::{Remains, Undeleted};
 use crate::metadata::topics::queues_of;
 use crate::metadata::{attributes, ranges};
-use crate::replication::undeleted;
+use crate::replication::repair::undeleted;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::writer::Writer;

@@ -1,7 +1,7 @@
 //! The errors that end a broker's run with exit code 1.
 use crate::base::placement::ShardId;
-use crate::replication::controller::AgentError;
-use crate::replication::epoch_file::EpochFileError;
+use crate::replication::election::controller::AgentError;
+use crate::replication::election::epoch_file::EpochFileError;
 use crate::server::start_checks::StartError;
 use crate::tiering::start::TierStartError;
 use std::io;

@@ -1,8 +1,8 @@
 //! Keeps the running configuration, certificates and ACL files across the `exec` by which the broker restarts itself.
 //! They hold secrets, so they travel in a memfd, and the environment has only its descriptor's number.
 use crate::config::{BrokerConfig, ConfigError};
-use crate::replication::controller::HeartbeatSockets;
-use crate::replication::controller::heartbeat_sockets::{adopt, keep_across_exec};
+use crate::replication::election::controller::HeartbeatSockets;
+use crate::replication::election::controller::heartbeat_sockets::{adopt, keep_across_exec};
 use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;

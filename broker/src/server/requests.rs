@@ -10,9 +10,10 @@
 //! - `rule`: the rights that the request needs, from [`rules`].
 use crate::access::rules::{self, Rule};
 use crate::handlers as h;
+use crate::handlers::forwarding;
 use crate::handlers::lite::{info, pop, subscribe};
 use crate::handlers::request::{Handler, Home, Lane, Request, Row};
-use crate::server::{forwarding, succession};
+use crate::server::succession;
 use uringmq_proto::codes::request as codes;
 
 macro_rules! requests {

@@ -8,7 +8,7 @@ use super::{binding, read_only, restore, retention};
 use crate::base::findings::Level;
 use crate::base::stop_signal::StopHandle;
 use crate::config::BrokerConfig;
-use crate::replication::controller::Replicas;
+use crate::replication::election::controller::Replicas;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use nix::sched::{CpuSet, sched_setaffinity};

@@ -1,5 +1,5 @@
 //! Uploads the rest of the commit log and a last snapshot when a master exits.
-use crate::replication::controller::Replicas;
+use crate::replication::election::controller::Replicas;
 use crate::shard::Shard;
 use crate::writer::sync_log;
 use futures_lite::future;

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use uringmq_broker::config::{BrokerConfig, Machine};
 use uringmq_broker::metadata::{attributes, filters, groups, mappings, modes, topics};
-use uringmq_broker::replication::controller::identity::Identity;
+use uringmq_broker::replication::election::controller::identity::Identity;
 use uringmq_config::properties;
 use uringmq_config::settings::listed::{Listed, Settings};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;

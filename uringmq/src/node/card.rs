@@ -15,7 +15,7 @@ use std::path::Path;
 use tracing::warn;
 use uringmq_broker::base::sealed_file;
 use uringmq_broker::config::{BrokerConfig, Machine};
-use uringmq_broker::replication::controller::identity::{Files, Identity};
+use uringmq_broker::replication::election::controller::identity::{Files, Identity};
 use uringmq_config::settings::listed::Settings;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_proto::{fastjson, names};

@@ -44,7 +44,7 @@ use uringmq_admin::cluster::Cluster;
 use uringmq_broker::base::stop_signal::StopHandle;
 use uringmq_broker::base::{descriptors, sealed_file};
 use uringmq_broker::config::{BrokerConfig, Machine};
-use uringmq_broker::replication::controller::identity::{self, Files, Identity};
+use uringmq_broker::replication::election::controller::identity::{self, Files, Identity};
 use uringmq_broker::server::{kept_config, start_checks};
 use uringmq_monitor::Watch;
 use uringmq_namesrv::NamesrvConfig;

@@ -12,7 +12,7 @@ use crate::base::off_shard::run_off_shard_with;
 use crate::control::Control;
 use crate::handlers::request::Request;
 use crate::replication::Replication;
-use crate::replication::controller::Replicas;
+use crate::replication::election::controller::Replicas;
 use crate::shard::traffic::Series;
 use crate::shard::{Shard, stages};
 use hdrhistogram::{Counter, Histogram};

@@ -4,6 +4,7 @@
 //! all four to the returning master.
 pub(crate) mod hand_over;
 pub(crate) mod pending_work;
+pub(crate) mod pre_online;
 
 use crate::control::Control;
 use crate::delivery::escape::Escape;

@@ -10,13 +10,22 @@ use crate::delivery::lite;
 use crate::delivery::pop;
 use crate::delivery::timer;
 use crate::delivery::transaction;
+use crate::handlers::forwarding::Forwarding;
 use crate::handlers::{remains, static_topic, stats, undelete};
+use crate::inherited::{Kind, Socket};
+use crate::replication::acting::pre_online;
 use crate::replication::acting::{self, hand_over};
-use crate::replication::{self, state_log};
+use crate::replication::election::node_members;
+use crate::replication::election::own_writes;
+use crate::replication::log_copy::slave;
+use crate::replication::repair::derived;
+use crate::replication::repair::healing;
+use crate::replication::repair::undeleted;
+use crate::replication::state::group_settings;
+use crate::replication::state::state_log;
+use crate::replication::state::tables;
 use crate::server::error::RunError;
 use crate::server::expiry;
-use crate::server::forwarding::Forwarding;
-use crate::server::inherited::{Kind, Socket};
 use crate::server::succession;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
@@ -62,7 +71,7 @@ async fn load(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError> {
         && !shard.is_slave()
     {
         shard.get::<Control>().topics.borrow_mut().begin_epoch(replicas.first.epoch, shard.now_ms());
-        replication::own_writes::forget(&shard.io, &parts.store.root).await;
+        own_writes::forget(&shard.io, &parts.store.root).await;
     }
     shard.get::<Control>().publish(shard);
     let topics = shard.topics.borrow().clone();
@@ -86,11 +95,11 @@ async fn load(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError> {
 /// Brings the loaded state up to the end of the commit log, because the files may be older than the log.
 async fn replay(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError> {
     let logged_ms = state_log::recover(shard, &parts.opened).await?;
-    replication::group_settings::start(shard).await;
-    replication::node_members::start(shard);
+    group_settings::start(shard).await;
+    node_members::start(shard);
 
     // These two move the ends of queues, so they come before the writer learns the ends.
-    replication::undeleted::start(shard).await?;
+    undeleted::start(shard).await?;
     tiering::continue_queues(shard).await;
     set_next_offsets(shard).await;
 
@@ -98,7 +107,7 @@ async fn replay(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError>
     if let Some(cut) = &parts.opened.report.ordered_cut {
         finish_truncation(shard, &parts.store.root).await?;
         info!(at = cut.at, bytes = cut.end - cut.at, records = cut.records, kept = ?cut.kept, "commit log truncated");
-    } else if shard.findings.level(replication::healing::LOST_END).is_some() {
+    } else if shard.findings.level(healing::LOST_END).is_some() {
         finish_truncation(shard, &parts.store.root).await?;
     }
 
@@ -119,7 +128,7 @@ async fn prepare(shard: &Rc<Shard>, embedded_server: Option<EmbeddedServer>) -> 
     if let Some(embedded_server) = embedded_server {
         embedded_server(shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
     }
-    replication::pre_online::meet_replicas(shard).await?;
+    pre_online::meet_replicas(shard).await?;
     state_log::begin(shard).await?;
     dedup::start(shard).await;
     Ok(())
@@ -153,9 +162,9 @@ async fn deliver(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError
 }
 
 async fn follow_master(shard: &Rc<Shard>) {
-    let copy_log = |s: Rc<Shard>| async move { drop(spawn_local(replication::slave::follow(s)).detach()) };
+    let copy_log = |s: Rc<Shard>| async move { drop(spawn_local(slave::follow(s)).detach()) };
     shard.run_on(shard.ha_shard, copy_log).await;
-    spawn_local(replication::tables::follow(shard.clone())).detach();
+    spawn_local(tables::follow(shard.clone())).detach();
     spawn_local(state_log::left_over_ids::release_periodically(shard.clone())).detach();
     if escape::may_act(shard) {
         spawn_local(acting::follow(shard.clone())).detach();
@@ -177,9 +186,9 @@ async fn maintain(shard: &Rc<Shard>, parts: &ShardContext) {
     spawn_local(pop::lease_file::save_periodically(shard.clone())).detach();
     spawn_local(pop::handover::run(shard.clone())).detach();
 
-    replication::healing::adopt(shard, &parts.opened);
-    spawn_local(replication::healing::run(shard.clone())).detach();
-    spawn_local(replication::derived::run(shard.clone())).detach();
+    healing::adopt(shard, &parts.opened);
+    spawn_local(healing::run(shard.clone())).detach();
+    spawn_local(derived::run(shard.clone())).detach();
 
     spawn_local(stats::sample(shard.clone())).detach();
     spawn_local(stats::metrics::answer(shard.clone())).detach();

@@ -5,11 +5,12 @@ use crate::access::Access;
 use crate::base::placement::{self, ShardId};
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
 use crate::control::Control;
-use crate::replication::sync_set::{self, ControllerModeState};
-use crate::replication::{self, Replication};
+use crate::handlers::forwarding::{Forwarding, Mode};
+use crate::replication::Replication;
+use crate::replication::election::sync_set::{self, ControllerModeState};
+use crate::replication::log_copy::master;
 use crate::server::embedded;
 use crate::server::error::{OpenError, RunError};
-use crate::server::forwarding::{Forwarding, Mode};
 use crate::server::inbox::{self, watch_flushes};
 use crate::server::intake::{self, BrokerService};
 use crate::server::shutdown;
@@ -47,7 +48,7 @@ pub(super) async fn run_shard(id: ShardId, parts: ShardContext, first: Option<Sh
     match start_shard(id, &parts).await {
         Ok(shard) => {
             if let Some(ha) = ha {
-                spawn_local(replication::master::serve(shard.clone(), ha)).detach();
+                spawn_local(master::serve(shard.clone(), ha)).detach();
             }
             if id == parts.ha_shard && parts.replicas.is_some() {
                 spawn_local(sync_set::watch(shard.clone())).detach();

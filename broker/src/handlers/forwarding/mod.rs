@@ -1,0 +1,217 @@
+//! Forwards client requests from a slave to its master in controller mode. Clients cache topic routes for 30 s, so they
+//! keep sending to a former master. During a role change the requests wait. Each shard does this for its own
+//! connections.
+mod aliases;
+mod client;
+mod link;
+mod outage;
+pub(crate) mod parting;
+pub(crate) mod pops;
+mod rules;
+mod task;
+
+pub(crate) use outage::HOLD_MAX;
+
+use crate::base::error::BrokerError;
+use crate::delivery::pop::pause;
+use crate::handlers::request::{Answer, Lane, Request, Row};
+use crate::handlers::users::relay;
+use crate::shard::Shard;
+use crate::shard::clients::Origin;
+use crate::shard::components::{Component, Slot};
+use client::{Client, Held};
+use hashbrown::{HashMap, HashSet};
+use outage::Outage;
+use rules::OwnReads;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use uringmq_base::wake::Progress;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::Response;
+use uringmq_proto::headers::Header;
+use uringmq_proto::headers::admin::ForwardForClient;
+use uringmq_remoting::ConnId;
+use uringmq_remoting::connection::{Conn, Conns};
+use uringmq_remoting::stop::Gate;
+
+/// The `[REJECTREQUEST]` tag tells gateways that the request was not executed.
+const STOPPING: &str = "[REJECTREQUEST]the broker is stopping";
+const NOT_MASTER: &str = "[REJECTREQUEST]this broker is not serving as master";
+
+/// How this broker treats requests that only the master can serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Serve,
+    Hold,
+    Forward,
+}
+
+/// A callback that passes a request frame to this broker's own handlers.
+type Intake = fn(&Rc<Shard>, &Conn, &[u8], Origin);
+
+pub(crate) struct Forwarding {
+    /// The shutdown signal for the client listeners. It is separate from the shard's other signals, because the
+    /// listeners stay open while the store closes.
+    pub ports: Rc<Gate>,
+    /// The number of changes of `mode`, so that a delayed switch can detect that another has happened since.
+    pub switches: Cell<u64>,
+    mode: Cell<Mode>,
+    is_stopping: Cell<bool>,
+    clients: RefCell<HashMap<ConnId, Rc<Client>>>,
+    /// Forwarding links from other brokers that have received `GO_AWAY`. Their later requests are rejected too, to
+    /// preserve order.
+    dismissed: RefCell<HashSet<ConnId>>,
+    links: Rc<Conns>,
+    outage: Outage,
+    /// Incremented when the mode or the master changes.
+    changes: Progress,
+    tasks: Cell<usize>,
+    is_watching: Cell<bool>,
+    intake: Intake,
+}
+
+impl Component for Forwarding {
+    const SLOT: Slot = Slot::Forwarding;
+}
+
+impl Forwarding {
+    pub(crate) fn new(mode: Mode, links: Conns, intake: Intake) -> Self {
+        let (ports, switches, is_stopping, clients, dismissed, outage, changes, tasks, is_watching) =
+            Default::default();
+        let mode = Cell::new(mode);
+        let links = Rc::new(links);
+        Forwarding {
+            ports,
+            switches,
+            mode,
+            is_stopping,
+            clients,
+            dismissed,
+            links,
+            outage,
+            changes,
+            tasks,
+            is_watching,
+            intake,
+        }
+    }
+
+    pub(crate) fn of(shard: &Shard) -> &Self {
+        shard.get()
+    }
+
+    fn client(&self, conn: &Rc<Conn>) -> Rc<Client> {
+        self.clients.borrow_mut().entry(conn.id()).or_insert_with(|| Rc::new(Client::new(conn.clone()))).clone()
+    }
+
+    /// Drops the state of a closed connection. Its queued one-way requests are still forwarded.
+    pub(crate) fn forget(&self, id: ConnId) {
+        self.dismissed.borrow_mut().remove(&id);
+        if let Some(client) = self.clients.borrow_mut().remove(&id) {
+            client.wakeup.set();
+        }
+    }
+
+    /// Passes a held request to the local handlers, which refuse it unless this broker is the master.
+    fn serve_here(&self, shard: &Rc<Shard>, client: &Client, held: Held) {
+        // A master that has paused to hand over must acknowledge nothing that its successor could lack.
+        let hands_over = self.mode.get() == Mode::Hold && self.switches.get() > 0;
+        if self.is_stopping.get() || hands_over {
+            held.refuse(shard, response::SERVICE_NOT_AVAILABLE, STOPPING);
+        } else if held.is_alias_send && shard.is_slave() {
+            // Java clients of 4.x would not retry a slave's usual `SYSTEM_BUSY`.
+            held.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER);
+        } else {
+            (self.intake)(shard, &client.conn, &held.frame, held.origin);
+        }
+    }
+
+    fn switch(&self, mode: Mode) {
+        self.mode.set(mode);
+        self.switches.update(|count| count + 1);
+        self.changes.increment();
+    }
+}
+
+/// Sets the forwarding mode on all shards. Has no effect during shutdown.
+pub(crate) async fn set_mode(shard: &Rc<Shard>, mode: Mode) {
+    let switch = move |each: Rc<Shard>| async move {
+        let state = Forwarding::of(&each);
+        if !state.is_stopping.get() {
+            pause::set(&each, mode != Mode::Serve);
+            state.switch(mode);
+        }
+    };
+    shard.run_on_all(switch).await;
+}
+
+/// Intercepts an authorized request that must be forwarded, held or rejected. Returns false if the caller should serve
+/// it. `is_wrapped` means that it arrived in a `FORWARDED_REQUEST`.
+pub(crate) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Request<'_>, is_wrapped: bool) -> bool {
+    let state = Forwarding::of(shard);
+    let (serves, is_stopping) = (state.mode.get() == Mode::Serve, state.is_stopping.get());
+    if matches!(row.code, request::HEART_BEAT | request::UNREGISTER_CLIENT) {
+        state.client(conn).register(shard, req);
+        if is_wrapped {
+            return is_stopping;
+        }
+    } else if is_wrapped {
+        let is_returned = !serves || state.dismissed.borrow().contains(&conn.id());
+        if is_returned {
+            state.dismissed.borrow_mut().insert(conn.id());
+            shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
+        } else if let Some(empty) = aliases::empty_share(shard, req.cmd) {
+            shard.respond(req.origin, empty);
+            return true;
+        }
+        return is_returned;
+    }
+    if row.lane == Lane::Write {
+        conn.reset_on_crash();
+    }
+    // A request must not overtake pending requests from the same connection.
+    let has_task =
+        state.tasks.get() > 0 && state.clients.borrow().get(&conn.id()).is_some_and(|client| client.has_task.get());
+    if serves && !has_task {
+        return false;
+    }
+    let reads = shard.is_slave() && !is_stopping;
+    let own = OwnReads { pulls: reads && shard.config.borrow().slave_read, offsets: reads && !has_task };
+    let is_for_master = rules::is_for_master(row, req.cmd, own) || (reads && aliases::is_query(shard, req.cmd));
+    if is_for_master && !conn.is_servers_own() {
+        let client = state.client(conn);
+        client.queue.borrow_mut().push_back(client.hold(shard, req));
+        task::wake(shard, client);
+        return true;
+    }
+    let is_deferred = is_stopping && !rules::is_served_while_stopping(row.code);
+    if is_deferred {
+        let client = state.client(conn);
+        client.deferred.borrow_mut().push(client.hold(shard, req));
+    }
+    is_deferred
+}
+
+/// Handles `FORWARD_FOR_CLIENT`: sets this connection's peer address to that of the client for which a slave forwards.
+pub(crate) fn accept_link(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let address = ForwardForClient::decode(req.cmd)?.client_address.parse();
+    let address =
+        address.map_err(|_| BrokerError::refused(response::INVALID_PARAMETER, "clientAddress is not IP:PORT"))?;
+    crate::handlers::replicas::check_node(shard, req)?;
+    let changes_users = req.cmd.ext.get(relay::CHANGES_USERS).is_some();
+    if changes_users {
+        relay::expect(shard);
+    } else {
+        crate::handlers::replicas::check_controller_mode(shard)?;
+    }
+    let is_paused = shard.config().controller_mode && Forwarding::of(shard).mode.get() != Mode::Serve;
+    if is_paused || shard.is_slave() {
+        // Respond directly so that the refusal is not logged, because a slave retries until the master is serving.
+        shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
+        return Ok(Answer::Later);
+    }
+    if let Some(conn) = shard.conns.get(req.origin.conn) {
+        conn.set_peer(address);
+    }
+    Ok(Response::ok().with(relay::CHANGES_USERS, changes_users).into())
+}

@@ -1,0 +1,99 @@
+//! The shutdown steps that close client connections, or pass them to the restarted process after a role change.
+use super::client::Client;
+use super::{Forwarding, Mode, STOPPING, link, task};
+use crate::base::poll;
+use crate::inherited::{Kind, Socket};
+use crate::replication::peers::calls::SyncError;
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::time::Duration;
+use uringmq_proto::codes::response;
+use uringmq_remoting::client::NoService;
+use uringmq_remoting::connection::Conn;
+use uringmq_runtime::{sleep, yield_to_io};
+
+/// How long shutdown waits for a connection to finish partly transferred frames and outstanding responses.
+const DRAIN_MAX: Duration = Duration::from_millis(200);
+const PROBE: Duration = Duration::from_millis(20);
+/// Clients newer than this version resend a request on a new connection after `GO_AWAY`.
+const LAST_VERSION_WITHOUT_GO_AWAY: i32 = 475;
+
+/// Starts shutdown on this shard. Afterwards, no new request reaches the store.
+pub(crate) fn begin(shard: &Shard) {
+    let state = Forwarding::of(shard);
+    state.is_stopping.set(true);
+    if state.mode.get() != Mode::Forward {
+        state.switch(Mode::Forward);
+    }
+}
+
+/// Waits up to `limit` until another broker serves as master, and so has replaced this broker in the routes.
+pub(crate) async fn await_successor(shard: &Shard, limit: Duration) {
+    let served = async {
+        while let Some(master) = task::target(shard) {
+            match link::connect_for(shard, &Forwarding::of(shard).links, &master, shard.store_host, Rc::new(NoService))
+                .await
+            {
+                Err(SyncError::Refused { answered: response::GO_AWAY, .. } | SyncError::Call(_)) => sleep(PROBE).await,
+                _ => return,
+            }
+        }
+    };
+    uringmq_runtime::timeout(limit, served).await;
+}
+
+/// Waits briefly until queued client requests have been forwarded to the master. Connections that survive the restart
+/// keep their requests, and are not waited for.
+pub(crate) async fn flush(shard: &Shard, restarts: bool) {
+    let is_done = |client: &Rc<Client>| client.queue.borrow().is_empty() || (restarts && client.conn.is_detachable());
+    let clients = &Forwarding::of(shard).clients;
+    poll::until(link::SETTLE_MAX, || task::target(shard).is_none() || clients.borrow().values().all(is_done)).await;
+}
+
+/// Closes or detaches all connections of this shard. Returns the sockets to pass to the restarted process.
+pub(crate) async fn finish(shard: &Shard, restarts: bool) -> Vec<Socket> {
+    let state = Forwarding::of(shard);
+    state.switch(Mode::Hold);
+    poll::until(link::SETTLE_MAX + DRAIN_MAX, || state.clients.borrow().values().all(|it| it.link.borrow().is_none()))
+        .await;
+    state.ports.close();
+    let (mut kept, mut clients) = (Vec::new(), Vec::new());
+    shard.conns.for_each(|conn| clients.push(state.client(conn)));
+    let mut has_ended = |client: &Client| {
+        if !(restarts && client.conn.is_detachable()) {
+            refuse_all(shard, client, restarts);
+            return client.conn.is_quiescent(0);
+        }
+        let socket = client.conn.is_quiescent(client.unanswered()).then(|| detach(shard, client)).flatten();
+        let Some(socket) = socket else { return false };
+        kept.push(socket);
+        true
+    };
+    poll::until(DRAIN_MAX, || {
+        clients.retain(|client| client.conn.is_open() && !has_ended(client));
+        clients.is_empty()
+    })
+    .await;
+    shard.conns.for_each(|conn: &Rc<Conn>| {
+        refuse_all(shard, &state.client(conn), restarts);
+        conn.close("the broker is stopping");
+    });
+    yield_to_io().await;
+    kept
+}
+
+fn refuse_all(shard: &Shard, client: &Client, restarts: bool) {
+    for held in client.take_all() {
+        let resends = restarts && held.origin.version > LAST_VERSION_WITHOUT_GO_AWAY;
+        held.refuse(shard, if resends { response::GO_AWAY } else { response::SERVICE_NOT_AVAILABLE }, STOPPING);
+    }
+}
+
+fn detach(shard: &Shard, client: &Client) -> Option<Socket> {
+    let (conn, mut unread) = (&client.conn, Vec::new());
+    let fd = conn.detach()?;
+    client.write_registration(&mut unread);
+    client.take_all().iter().for_each(|held| unread.extend_from_slice(&held.frame));
+    let fast = conn.local().port() != shard.store_host.port();
+    Some(Socket { kind: Kind::Client { peer: conn.peer(), fast }, fd, unread })
+}

@@ -1,0 +1,88 @@
+//! Controller mode: a slave may join the SyncStateSet only when it could serve as master. A master judges by the log
+//! offset alone, so the slave first connects as a learner, which no master of any version adds to the set. It
+//! reconnects as a candidate once it has the log, the data that predates the log, and the metadata, and no finding
+//! says that it is incomplete.
+//!
+//! Shard 0 copies the metadata, and the replication shard waits for it by a *ticket*: it raises `copies_wanted`, and
+//! shard 0 raises `copies_saved` to the value that it had read before its copy began. So no earlier copy can count.
+use crate::control::Control;
+use crate::replication::election::sync_set::switch;
+use crate::shard::Shard;
+use crate::writer::sync_log;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::info;
+use uringmq_runtime::sleep;
+
+const POLL: Duration = Duration::from_millis(10);
+
+/// On the replication shard: resolves when this slave could replace a master whose log ended at `master_end`.
+pub(crate) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
+    let switch = switch(shard);
+    while shard.marks.written.load(Ordering::Acquire) < master_end || switch.replica_state.get().lacks_older_data {
+        sleep(POLL).await;
+    }
+    // Have `tables.rs` sync and save all metadata now. It wakes on `new_topic`, and calls `copy_saved`.
+    let ticket = switch.copies_wanted.get() + 1;
+    switch.copies_wanted.set(ticket);
+    shard.run_on(0, |s| async move { s.get::<Control>().new_topic.set() }).await;
+    switch.copies_saved.reached(ticket).await;
+    // Check `lacks_older_data` again: the metadata sync may have restored a deleted topic, whose data from before this
+    // log must then be copied too. Also sync the log to disk, so that a power cut cannot shorten it after `unverified`
+    // is cleared.
+    while switch.replica_state.get().lacks_older_data
+        || (shard.marks.durable().0 < master_end && sync_log(shard).await.is_err())
+    {
+        sleep(POLL).await;
+    }
+    switch.replica_state.change(|replica_state| replica_state.unverified = false);
+    while shard.findings.missing().is_some() {
+        sleep(POLL).await;
+    }
+    switch.observe_log(shard);
+    switch.replicas.look();
+    info!("this replica has the master's log and tables, and may join the SyncStateSet");
+}
+
+/// Before a slave joins the SyncStateSet, it requests that all metadata be synced from the master and saved. Returns
+/// the sequence number of that request if one is pending. Pass it to `copy_saved` when the sync is done.
+pub(crate) async fn wanted_copy(shard: &Rc<Shard>) -> Option<u64> {
+    if !shard.config().controller_mode {
+        return None;
+    }
+    let wanted = |s: Rc<Shard>| async move {
+        let ticket = switch(&s).copies_wanted.get();
+        (ticket > switch(&s).copies_saved.at()).then_some(ticket)
+    };
+    shard.run_on(shard.ha_shard, wanted).await?
+}
+
+pub(crate) async fn copy_saved(shard: &Rc<Shard>, ticket: u64) {
+    shard.run_on(shard.ha_shard, move |s| async move { switch(&s).copies_saved.raise(ticket) }).await;
+}
+
+/// Whether this slave must still copy the data that predates its log (queue end offsets and compacted messages) before
+/// it may join the SyncStateSet. [`older_data_copied`] ends the wait.
+pub(crate) async fn awaits_older_data(shard: &Rc<Shard>) -> bool {
+    let lacks = |s: Rc<Shard>| async move { switch(&s).replica_state.get().lacks_older_data };
+    let config = shard.config();
+    config.controller_mode && !config.learner && shard.run_on(shard.ha_shard, lacks).await == Some(true)
+}
+
+pub(crate) async fn older_data_copied(shard: &Rc<Shard>) {
+    let clear = |s: Rc<Shard>| async move {
+        switch(&s).replica_state.change(|replica_state| replica_state.lacks_older_data = false)
+    };
+    shard.run_on(shard.ha_shard, clear).await;
+}
+
+/// Records that this slave has rebuilt queues from its log, so they lack the data that predates the log.
+pub(crate) async fn older_data_lost(shard: &Rc<Shard>) {
+    if shard.config().controller_mode && shard.is_slave() {
+        let set = |s: Rc<Shard>| async move {
+            switch(&s).replica_state.change(|replica_state| replica_state.lacks_older_data = true)
+        };
+        shard.run_on(shard.ha_shard, set).await;
+    }
+}

@@ -1,0 +1,122 @@
+//! A master's state for one connected slave.
+//!
+//! A connection begins with up to two exchanges, before the slave's first report of where its log ends:
+//!
+//! 1. In the *greeting*, a UringMQ slave asks which group this master belongs to (`greeting.rs`).
+//! 2. In the *handshake*, which is Apache's and exists only in controller mode, the slave gives its id and its flags.
+use crate::replication::peers::link::Link;
+use crate::shard::Shard;
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use uringmq_base::wake::Event;
+
+/// One connection from a slave.
+pub(crate) struct Slave {
+    pub link: Link,
+    /// The first log offset that the slave reported: where its log ended when it connected. Without controllers, slaves
+    /// have no ids, and this is how the master avoids counting a reconnected slave twice (`confirmed_per_slave`).
+    pub brought: Cell<u64>,
+    /// The latest log offset that the slave reported.
+    pub acked: Cell<u64>,
+    /// The log offset of the next byte to send; `None` until the slave's first report.
+    pub next: Cell<Option<u64>>,
+    /// Wakes the sending task when the log grows or the slave's first report arrives.
+    pub bell: Event,
+    pub sent: Rate,
+    /// Controller mode: the slave's broker id, known after the handshake.
+    pub replica: Cell<Option<i64>>,
+    /// From the handshake: the slave copies the log, but must not join the SyncStateSet.
+    pub learner: Cell<bool>,
+    /// From the handshake: if the slave is empty, it wants the log only from the last segment (`syncFromLastFile`).
+    pub(crate) from_last_file: Cell<bool>,
+    /// The slave has checked that this master belongs to its group.
+    pub(crate) has_greeted: Cell<bool>,
+    /// A sample of the master's log end offset, and the time of that sample. Once the slave reports this offset, it
+    /// counts as caught up as of that time.
+    goal: Cell<(u64, Instant)>,
+}
+
+/// Bytes per second, over the last whole second.
+pub(crate) struct Rate {
+    since: Cell<Instant>,
+    bytes: Cell<u64>,
+    last: Cell<u64>,
+}
+
+impl Default for Rate {
+    fn default() -> Self {
+        Rate { since: Cell::new(Instant::now()), bytes: Cell::default(), last: Cell::default() }
+    }
+}
+
+impl Rate {
+    pub(crate) fn add(&self, bytes: usize) {
+        self.roll_window();
+        self.bytes.set(self.bytes.get() + bytes as u64);
+    }
+
+    pub(crate) fn per_second(&self) -> u64 {
+        self.roll_window();
+        self.last.get()
+    }
+
+    fn roll_window(&self) {
+        let past = self.since.get().elapsed();
+        if past >= Duration::from_secs(1) {
+            let bytes = self.bytes.take();
+            self.last.set((bytes as f64 / past.as_secs_f64()) as u64);
+            self.since.set(Instant::now());
+        }
+    }
+}
+
+impl Slave {
+    pub(crate) fn new(link: Link) -> Self {
+        Slave {
+            link,
+            acked: Cell::default(),
+            next: Cell::default(),
+            bell: Event::default(),
+            sent: Rate::default(),
+            replica: Cell::default(),
+            brought: Cell::default(),
+            learner: Cell::default(),
+            from_last_file: Cell::default(),
+            has_greeted: Cell::default(),
+            goal: Cell::new((0, Instant::now())),
+        }
+    }
+
+    /// Returns the latest time for which the slave is known to have everything that the master had then, or `None` if
+    /// that time has not advanced. `acked` is the slave's reported offset, and `written` is the end of the master's
+    /// log.
+    ///
+    /// Under steady load a slave may never report the present end, so it is measured against an earlier one, `goal`.
+    /// A call that finds the goal reached also sets the next one, to `written`.
+    pub(crate) fn caught_up(&self, acked: u64, written: u64) -> Option<Instant> {
+        let now = Instant::now();
+        let (goal, at) = self.goal.get();
+        if acked < goal {
+            return None;
+        }
+        self.goal.set((written, now));
+        Some(if acked >= written { now } else { at })
+    }
+
+    /// Returns the offset up to which the slave has this master's log: its report, capped at what was sent. This is
+    /// about one slave. The *confirm offset* is the group's, and limits what consumers may read.
+    ///
+    /// The result is 0 before the first report. It is also 0 if `next` is beyond the master's log, because the slave's
+    /// bytes there are not this master's. That is only a safeguard: `take_report` disconnects such a slave.
+    ///
+    /// Once the master's log has grown past a divergent slave's, the master cannot tell that from the offset alone. So
+    /// the slave must check before it reports: it compares epochs in controller mode, and otherwise its last record
+    /// (`agree.rs`). A slave that makes neither check is credited with its first report.
+    pub(crate) fn confirmed(&self, shard: &Shard) -> u64 {
+        match self.next.get() {
+            Some(next) if next <= shard.marks.written.load(Ordering::Acquire) => self.acked.get().min(next),
+            _ => 0,
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Repairs damage in the commit log from the other replicas, whose logs are identical to it. Runs on shard 0.
+//!
+//! A repair starts when a read meets a damaged record, when a slave refuses one, or in the *scrub*, which verifies the
+//! whole log from time to time. It takes a *window* of the log: [`copies`] fetches the peers' versions, [`reconcile`]
+//! chooses among them, and [`repair`] writes the result. [`damage`] lists what remains, and [`upkeep`] retries that.
+mod addresses;
+pub(crate) mod copies;
+mod damage;
+pub(crate) mod fresh_start;
+mod peer_wait;
+mod queue_fronts;
+mod reconcile;
+mod repair;
+mod scrub;
+mod upkeep;
+
+pub(super) use copies::take_announcement;
+pub(crate) use repair::{ask_master, record, repair_from};
+pub(crate) use upkeep::{LOST_END, adopt, report_lost_end, run};
+
+use crate::shard::Shard;
+use crate::shard::components::{Component, Slot};
+use std::cell::{Cell, OnceCell};
+use std::time::Instant;
+use uringmq_monitor::metrics::{Metrics, names};
+use uringmq_proto::types::PhyOffset;
+use uringmq_store::io::turn::AsyncLock;
+
+#[derive(Default)]
+pub(crate) struct Healing {
+    /// An async lock that allows one repair at a time, because repairs rewrite whole disk blocks and neighbouring
+    /// records share a block.
+    repair_lock: AsyncLock,
+    /// The broker has started far enough to reach its peers.
+    is_running: Cell<bool>,
+    /// When a read first waited for `is_running`.
+    first_wait: OnceCell<Instant>,
+    peer_wait: peer_wait::PeerWait,
+    /// The number of records and blocks that were repaired since the start.
+    repaired: Cell<u64>,
+    damage: damage::Damage,
+    addresses: addresses::Addresses,
+    /// The offset of the last record that this slave refused to copy.
+    refused: Cell<Option<PhyOffset>>,
+    scrubbed_bytes: Cell<u64>,
+    /// The number of old logs that [`fresh_start`] has left on the disk, counted at the start.
+    logs_set_aside: Cell<u64>,
+}
+
+impl Component for Healing {
+    const SLOT: Slot = Slot::Healing;
+}
+
+impl Healing {
+    pub(crate) fn of(shard: &Shard) -> &Self {
+        shard.assert_shard_zero();
+        shard.get()
+    }
+
+    pub(crate) fn add_metrics(&self, out: &mut Metrics) {
+        out.set(names::REPAIRED, self.repaired.get() as f64);
+        out.set(names::UNREPAIRED, self.damage.total.get() as f64);
+        out.set(names::SCRUBBED, self.scrubbed_bytes.get() as f64);
+        out.set(names::LOGS_SET_ASIDE, self.logs_set_aside.get() as f64);
+    }
+}

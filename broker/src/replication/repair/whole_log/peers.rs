@@ -1,0 +1,127 @@
+//! What replicas report to each other about their logs: the [`Status`] in a response to `READ_COMMIT_LOG`. Of a peer
+//! without it, only the bounds of the log are known.
+use super::WholeLog;
+use super::space::Disks;
+use crate::config::BrokerConfig;
+use crate::control::registration::Master;
+use crate::replication::peers::agree::{Bounds, MasterLogClient};
+use crate::replication::peers::calls;
+use crate::replication::peers::replica::{Replica, Status};
+use crate::replication::repair::healing::copies;
+use crate::shard::Shard;
+use futures_util::future::join_all;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a peer that does not respond counts as one that may have the log, and room for it.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) struct Peer {
+    pub replica: Replica,
+    pub status: Status,
+    /// False for Apache's broker.
+    pub serves_segments: bool,
+}
+
+/// The result of asking all other replicas.
+#[derive(Default)]
+pub(super) struct Poll {
+    /// Those that responded, and have the same master.
+    pub peers: Vec<Peer>,
+    /// The number of the others, or 0 once they have been silent for `PATIENCE`.
+    pub awaited: usize,
+    /// Every known replica has responded.
+    pub has_all: bool,
+    /// The end of this log before they were asked. 0 if nobody was asked.
+    pub own_end: u64,
+}
+
+/// Asks the other replicas about their logs, and records who they are and what has expired.
+pub(super) async fn poll(shard: &Rc<Shard>) -> Poll {
+    let own_end = shard.settled_end().0;
+    let mut addresses = copies::peers(shard).await;
+    addresses.extend(calls::followed_master(shard).map(|master| master.broker));
+    addresses.sort();
+    addresses.dedup();
+    let lineage = copies::lineage(shard).await;
+    let ask_one = async |address: &String| ask(shard, address, Some(lineage.clone()?)).await;
+    let peers = Vec::from_iter(join_all(addresses.iter().map(ask_one)).await.into_iter().flatten());
+
+    let state = WholeLog::of(shard);
+    let mut extent = state.extent.borrow_mut();
+    for peer in &peers {
+        extent.expire(peer.status.expired);
+    }
+    // A replica that is no longer listed may only be restarting.
+    let silent = addresses.len().max(extent.peers.len()) - peers.len();
+    state.silent_since.update(|since| (silent > 0).then(|| since.unwrap_or_else(Instant::now)));
+    let is_patient = state.silent_since.get().is_some_and(|since| since.elapsed() < PATIENCE);
+    if !peers.is_empty() && (addresses.len() >= extent.peers.len() || !is_patient) {
+        extent.peers = addresses;
+    }
+    Poll { peers, awaited: if is_patient { silent } else { 0 }, has_all: silent == 0, own_end }
+}
+
+/// Returns `None` if the replica does not respond, or has another `lineage`.
+pub(super) async fn ask(shard: &Rc<Shard>, address: &str, lineage: Option<String>) -> Option<Peer> {
+    let replica = Replica::connect(shard, address, TIMEOUT).await.ok()?.with_lineage(lineage);
+    let apache_conns = &WholeLog::of(shard).apache_conns;
+    apache_conns.borrow_mut().retain(|conn| conn.is_open());
+    let mut is_apache = apache_conns.borrow().iter().any(|conn| Rc::ptr_eq(conn, &replica.conn));
+    if !is_apache {
+        match replica.status().await {
+            Ok(Some(status)) => return Some(Peer { replica, status, serves_segments: true }),
+            Ok(None) => {}
+            Err(error) if error.is_unsupported() => {
+                apache_conns.borrow_mut().push(replica.conn.clone());
+                is_apache = true;
+            }
+            Err(_) => return None,
+        }
+    }
+    let log = bounds(shard, &Master { ha: String::new(), broker: address.to_owned() }).await?;
+    let status = Status { min: log.min, end: log.max, start: log.min, ..Status::default() };
+    Some(Peer { replica, status, serves_segments: !is_apache })
+}
+
+pub(super) async fn bounds(shard: &Rc<Shard>, of: &Master) -> Option<Bounds> {
+    MasterLogClient::connect(shard, of).await.ok()?.bounds().await.ok()
+}
+
+/// The offset that an empty slave reports first, and the bytes before it that the master will not send.
+///
+/// Without a controller, a master responds to 0 with its last segment. So the slave asks for the start of the master's
+/// log instead, or for 1 if that is 0. The first byte of a record below 16 MiB is zero.
+pub(in crate::replication) async fn first_offset(shard: &Rc<Shard>, master: Option<Master>) -> (u64, &'static [u8]) {
+    let config = shard.config();
+    if config.controller_mode || config.sync_from_last_file {
+        return (0, &[]);
+    }
+    let Some(master) = master else { return (0, &[]) };
+    match bounds(shard, &master).await {
+        Some(log) if log.min > 0 && log.min.is_multiple_of(config.segment_bytes) => (log.min, &[]),
+        Some(log) if log.min == 0 && log.max >= config.segment_bytes && has_small_records(&config) => (1, &[0]),
+        _ => (0, &[]),
+    }
+}
+
+fn has_small_records(config: &BrokerConfig) -> bool {
+    config.to_store_config().record_bytes_max < 1 << 24
+}
+
+pub(in crate::replication) async fn own_status(shard: &Shard) -> Status {
+    let has_room = Disks::measure(shard).await.room() > 0;
+    let extent = WholeLog::of(shard).extent.borrow();
+    Status {
+        min: shard.marks.min().0,
+        end: shard.files_end().0,
+        start: extent.start,
+        expired: extent.expired,
+        has_room,
+        has_own_retention: shard.config().has_own_retention(),
+        is_complete: shard.findings.missing().is_none(),
+        is_master: !shard.is_slave(),
+        has_controller: shard.config().controller_mode,
+    }
+}

@@ -1,0 +1,335 @@
+//! The task that compares this log with what it should contain, reports the difference and fetches it. Runs on shard 0.
+//!
+//! What it should contain is its [`Extent`]. Each round surveys the files, asks the peers if that is due, updates the
+//! extent, and fetches what is missing: *holes*, which are segments that lack records, and segments before the first.
+//! The broker restarts if its queues were built without the fetched records, or if the writer's own file is lost.
+//!
+//! A segment is named by its start offset. The conditions here use these fields of the extent:
+//!
+//! - `start` is where the log should begin, and `expired` how far the group's retention has deleted it.
+//! - `suspect` is a segment that lost bytes while it was appended to. It counts as a hole even if it looks whole.
+//! - `unindexed` has the holes that the queues were built without, so fetching one needs a restart.
+//! - `lost_record` is a synced record that was lost with the end of the log.
+//!
+//! [`WholeLog::first`] is where the log begins once the deletion that retention has begun is over.
+use super::extent::Extent;
+use super::peers::{self, Poll};
+use super::source_choice::{Outcome, SourceChoice};
+use super::space::Disks;
+use super::survey::Survey;
+use super::{FINDING, Files, LOSS_FINDING, WholeLog, files};
+use crate::base::findings::Level;
+use crate::control::deletions_file;
+use crate::replication::Replication;
+use crate::replication::peers::calls;
+use crate::shard::Shard;
+use crate::shard::periodic::Task;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tracing::warn;
+use uringmq_runtime::spawn_local;
+use uringmq_store::StoreError;
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// The period while this replica is incomplete, or a slave has not compared its log with the master's.
+const SHORT_PERIOD: Duration = Duration::from_millis(250);
+/// How often a complete replica asks its peers.
+const POLL_PERIOD: Duration = Duration::from_secs(10);
+
+/// Call it before retention may delete a segment.
+pub(crate) async fn start(shard: &Rc<Shard>) {
+    let state = WholeLog::of(shard);
+    let config = shard.config();
+    let stored = Extent::load(&shard.io, &config).await.filter(|extent| extent.start <= shard.settled_end().0);
+    state.saved.replace(stored.clone().unwrap_or_default());
+    state.extent.replace(stored.unwrap_or_else(|| Extent::new(&config, shard.marks.min().0)));
+    state.is_running.set(true);
+    spawn_local(run(shard.clone())).detach();
+    if !config.controller_mode && !shard.is_slave() {
+        spawn_local(super::rivals::watch(shard.clone())).detach();
+    }
+}
+
+async fn run(shard: Rc<Shard>) {
+    let mut watch = Watch {
+        shard: &shard,
+        state: WholeLog::of(&shard),
+        files: files(&shard),
+        survey: Survey::default(),
+        source_choice: SourceChoice::default(),
+        polled: None,
+        knows_master: false,
+        needs_restart: false,
+    };
+    while !shard.stopping.is_closed() {
+        let outcome = watch.round().await;
+        shard.report(Task::CompleteLog, &outcome);
+        if watch.needs_restart {
+            warn!("restarting to complete the commit log and its queues");
+            shard.run_on(shard.ha_shard, |s| async move { s.get::<Replication>().stop.request_restart() }).await;
+            return;
+        }
+        watch.state.is_fetching.set(false);
+        let is_urgent = shard.findings.level(FINDING) == Some(Level::Incomplete) || watch.awaits_master();
+        shard.sleep(if is_urgent { SHORT_PERIOD } else { PERIOD }).await;
+    }
+}
+
+struct Watch<'a> {
+    shard: &'a Rc<Shard>,
+    state: &'a WholeLog,
+    files: Files,
+    survey: Survey,
+    source_choice: SourceChoice,
+    /// When the peers were last asked.
+    polled: Option<Instant>,
+    /// This slave has learned where its master's log should begin.
+    knows_master: bool,
+    needs_restart: bool,
+}
+
+impl Watch<'_> {
+    async fn round(&mut self) -> Result<(), StoreError> {
+        let shard = self.shard;
+        let is_full = shard.marks.disk_full.load(Ordering::Relaxed) != 0;
+        self.state.full_since.update(|since| is_full.then(|| since.unwrap_or_else(Instant::now)));
+        self.survey.round(shard, &self.files).await?;
+        let poll = if self.is_poll_due() { self.poll().await } else { Poll::default() };
+        self.update_extent(&poll);
+        if self.has_peers() {
+            Disks::measure(shard).await.report(shard);
+        }
+        let saved = self.state.save(shard).await;
+        let Some(lack) = self.lack() else {
+            self.report_whole();
+            return saved;
+        };
+        if !self.has_peers() {
+            self.report_lack(&lack, Outcome::NobodyHasIt);
+            return Ok(());
+        }
+        // A fault stays until the attempt below has an outcome.
+        if shard.findings.level(FINDING) != Some(Level::Fault) {
+            self.report_lack(&lack, Outcome::Later);
+        }
+        saved?;
+        if poll.own_end == 0 {
+            return Ok(()); // nobody was asked in this round, or the log is still empty
+        }
+        // Keeps retention from deleting a segment. `run` clears it, also after an error.
+        self.state.is_fetching.set(true);
+        let outcome = match self.survey.broken_active {
+            Some(start) => self.reopen(&poll, start).await?,
+            None => self.fill_holes(&poll).await?.max(self.fetch_older(&poll).await?),
+        };
+        let awaits_end = self.state.extent.borrow().lost_record.is_some();
+        if let Some(lack) = self.lack() {
+            self.report_lack(&lack, if self.needs_restart || awaits_end { Outcome::Later } else { outcome });
+        }
+        self.state.save(shard).await
+    }
+
+    fn has_peers(&self) -> bool {
+        !self.state.extent.borrow().peers.is_empty()
+    }
+
+    fn awaits_master(&self) -> bool {
+        self.shard.is_slave() && !self.knows_master
+    }
+
+    fn is_poll_due(&self) -> bool {
+        let slaves = self.shard.marks.slaves.load(Ordering::Relaxed) as usize;
+        let is_connected = slaves > 0 || calls::followed_master(self.shard).is_some();
+        let has_news = self.awaits_master() || slaves > self.state.extent.borrow().peers.len();
+        let is_stale = self.polled.is_none_or(|polled| polled.elapsed() >= POLL_PERIOD);
+        (is_connected && (has_news || is_stale)) || (self.has_peers() && self.lack().is_some())
+    }
+
+    async fn poll(&mut self) -> Poll {
+        self.polled = Some(Instant::now());
+        peers::poll(self.shard).await
+    }
+
+    fn update_extent(&mut self, poll: &Poll) {
+        let shard = self.shard;
+        let mut extent = self.state.extent.borrow_mut();
+        let first = self.state.first(shard);
+        let end = shard.files_end().0;
+        let followed = calls::followed_master(shard).map(|master| master.broker);
+        let master =
+            poll.peers.iter().find(|peer| Some(&peer.replica.address) == followed.as_ref()).map(|peer| peer.status);
+        if let Some(master) = master {
+            extent.start = self.files.start_of(master.start).max(extent.expired);
+            self.knows_master = true;
+        }
+        // Such a broker decides alone what it keeps, so it never lacks older segments.
+        if shard.config().has_own_retention() || extent.peers.is_empty() {
+            extent.start = first;
+        }
+        extent.indexed_from = shard.marks.min().0;
+        extent.unindexed.retain(|start| *start >= first);
+        extent.suspect.take_if(|start| *start < first);
+        if shard.is_slave() {
+            // The loss is over once this log has passed the record again, or has all that the master has.
+            extent.lost_record.take_if(|at| *at < end || master.is_some_and(|master| master.end <= end));
+        } else if let Some(at) = extent.lost_record.take() {
+            let text = format!(
+                "this master began to serve without the record at {at}, which its checkpoint named; check this disk, and \
+                 whether a slave reports that it is ahead. A restart clears this finding"
+            );
+            shard.findings.set(LOSS_FINDING, Level::Warning, text);
+        }
+    }
+
+    /// The incomplete segments that have not expired.
+    fn holes(&self) -> BTreeSet<u64> {
+        let extent = self.state.extent.borrow();
+        let from = extent.start.max(self.state.first(self.shard));
+        let all = self.survey.holes.iter().chain(&extent.suspect).chain(&self.survey.broken_active);
+        all.copied().filter(|start| *start >= from).collect()
+    }
+
+    fn lack(&self) -> Option<String> {
+        self.state.extent.borrow().describe_lack(self.shard.marks.min().0, &self.holes())
+    }
+
+    fn report_whole(&self) {
+        let shard = self.shard;
+        let min = self.shard.marks.min();
+        let text = format!("the commit log has every segment from {min} on");
+        if self.awaits_master() && min.0 > 0 && !shard.config().has_own_retention() {
+            let remedy = "this slave needs a NameServer and its master to compare them";
+            shard.findings.set(
+                FINDING,
+                Level::Warning,
+                format!("{text}, but the master may have older ones; {remedy}"),
+            );
+        } else {
+            let peers = self.state.extent.borrow().peers.len();
+            shard.findings.set(FINDING, Level::Fine, format!("{text}; known peers: {peers}"));
+        }
+    }
+
+    fn report_lack(&self, lack: &str, outcome: Outcome) {
+        let (level, remedy) = match outcome {
+            Outcome::Fetched | Outcome::Later => (Level::Incomplete, "fetching them from a replica that has them"),
+            Outcome::NoRoom => {
+                // Consumers of an incomplete master wait for it, and without a controller nobody replaces it.
+                let has_successor = self.shard.is_slave() || self.shard.config().controller_mode;
+                let level = if has_successor { Level::Incomplete } else { Level::Fault };
+                (level, "free disk space, so that they can be fetched")
+            }
+            Outcome::OnlyApacheHasIt => {
+                (Level::Fault, "an Apache broker sends them only to an empty slave; start this one with an empty store")
+            }
+            Outcome::NobodyHasIt => {
+                (Level::Fault, "no running replica has them; start one that does, or restore the files and restart")
+            }
+        };
+        self.shard.findings.set(FINDING, level, format!("{lack}; {remedy}"));
+    }
+
+    /// The writer has the lost file open, so only a restart helps. That file may be the only copy until a peer has
+    /// caught up.
+    async fn reopen(&mut self, poll: &Poll, start: u64) -> Result<Outcome, StoreError> {
+        self.state.extent.borrow_mut().suspect = Some(start);
+        self.state.save(self.shard).await?;
+        // An Apache broker serves no segments, but as a master it sends the end of the log again by replication.
+        let can_supply = |peer: &&peers::Peer| peer.serves_segments || self.shard.is_slave();
+        self.needs_restart = poll.peers.iter().filter(can_supply).any(|peer| peer.status.end >= poll.own_end);
+        Ok(if poll.awaited > 0 || poll.peers.iter().any(|peer| can_supply(&peer)) {
+            Outcome::Later
+        } else {
+            Outcome::NobodyHasIt
+        })
+    }
+
+    /// Tries to fetch each hole. One that nobody has is made blank if it is empty, so that readers can pass it.
+    async fn fill_holes(&mut self, poll: &Poll) -> Result<Outcome, StoreError> {
+        let shard = self.shard;
+        let mut worst = Outcome::Fetched;
+        for start in self.holes() {
+            self.files.restore_length(start, shard.config().retention_policy().space_limits()).await?;
+            if self.files.is_blank(start).await? {
+                self.state.extent.borrow_mut().unindexed.insert(start);
+                self.state.save(shard).await?;
+            }
+            if Disks::measure(shard).await.are_full() {
+                worst = worst.max(Outcome::NoRoom);
+                continue;
+            }
+            let outcome = self.source_choice.fetch(shard, &self.files, poll, start).await?;
+            if outcome == Outcome::Fetched {
+                self.survey.forget(start);
+                let mut extent = self.state.extent.borrow_mut();
+                extent.suspect.take_if(|suspect| *suspect == start);
+                self.needs_restart |= extent.unindexed.contains(&start);
+            } else if outcome == Outcome::NobodyHasIt && self.survey.holes.contains(&start) {
+                self.files.make_blank_if_empty(start).await?;
+            }
+            worst = worst.max(outcome);
+        }
+        Ok(worst)
+    }
+
+    /// Fetches the segments before the first, newest first, so that the files never have a gap.
+    async fn fetch_older(&mut self, poll: &Poll) -> Result<Outcome, StoreError> {
+        let shard = self.shard;
+        let segment_bytes = self.files.segment_bytes();
+        let wanted = self.state.extent.borrow().start;
+        let min = shard.marks.min().0;
+        if wanted >= min {
+            return Ok(Outcome::Fetched);
+        }
+        // The start of the oldest wanted segment that a peer has, or `min` if none has one.
+        let offered =
+            poll.peers.iter().map(|peer| self.files.start_of(peer.status.min)).fold(min, u64::min).max(wanted);
+        if offered == min && poll.has_all && !shard.is_slave() {
+            self.state.extent.borrow_mut().start = min;
+            let text = format!(
+                "no replica has the segments from {wanted} to {min}, and none knows that they expired; if they are \
+                 needed, restore the files. A restart clears this finding"
+            );
+            shard.findings.set(LOSS_FINDING, Level::Warning, text);
+            return Ok(Outcome::Fetched);
+        }
+        // All must fit, or a full disk would delete and fetch them in turn.
+        if Disks::measure(shard).await.room() < min - offered {
+            return Ok(Outcome::NoRoom);
+        }
+        if self.state.first(shard) != self.state.saved.borrow().indexed_from {
+            return Ok(Outcome::Later); // retention is deleting the first segment
+        }
+        if offered < min {
+            save_deletions_in(shard, offered..min).await?;
+        }
+        let mut outcome = Ok(Outcome::Fetched);
+        for index in (wanted / segment_bytes..min / segment_bytes).rev() {
+            outcome = self.source_choice.fetch(shard, &self.files, poll, index * segment_bytes).await;
+            if !matches!(outcome, Ok(Outcome::Fetched)) {
+                break;
+            }
+        }
+        // Even after a failure: if the newest of them has arrived, only recovery can make it part of the log.
+        if self.files.has_data_at(min - segment_bytes).await? {
+            self.needs_restart = true;
+            // The generations table may have gained deletions meanwhile.
+            save_deletions_in(shard, offered..min).await?;
+        }
+        outcome
+    }
+}
+
+/// Tells recovery of the topics that were deleted in this part of the log, so that their messages do not return.
+async fn save_deletions_in(shard: &Shard, log: Range<u64>) -> Result<(), StoreError> {
+    let generations = shard.generations.borrow().clone();
+    let deleted = Vec::from_iter(generations.deleted_topics().filter(|(_, at)| *at > log.start && *at <= log.end));
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    deletions_file::record(shard, deleted.iter().map(|(topic, _)| &**topic), |topic| generations.queue_begins(topic))
+        .await
+}

@@ -1,0 +1,273 @@
+//! The state log's steps in a broker's start and shutdown.
+//!
+//! A start calls [`recover`], [`begin`] and [`start`], in that order, and a shutdown [`hand_over`], [`close`] and
+//! [`save`]. The [`Position`] says up to which record the saved tables reflect the state log, so a start replays from
+//! there. [`verify`] moves it back if the files are not those that were saved with it.
+//!
+//! The conditions here use these fields of the position. Its offsets are those of the state log's one queue.
+//!
+//! - `next` is the first record that the tables do not reflect. `None` means that the state log is not in use.
+//! - `valid_from` is the earliest record at which a replay may begin.
+//! - `is_master` says that this broker wrote the last records, so a master that finds false was promoted.
+//! - `is_alone` says that no slave has followed this master's state log yet.
+//! - `has_own_changes` says that the tables may have changes that the log lacks.
+//! - `deleting` has the topics whose deletion was under way, and `doubt` says why the tables may be wrong.
+use super::position::{self, Position};
+use super::{StateLog, control_rows, deletion, doubt, entry, logger, progress, queue_rows, reader, verify};
+use crate::base::error::stopping;
+use crate::base::findings::Level;
+use crate::control::{Control, confirm, generations, persist, stamps};
+use crate::delivery::delay::Delay;
+use crate::delivery::delivered::Delivered;
+use crate::replication::repair::{outdated, users};
+use crate::shard::Shard;
+use crate::shard::queue_info::bounds;
+use crate::writer::sync_log;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use uringmq_runtime::spawn_local;
+use uringmq_store::StoreError;
+use uringmq_store::recovery::open::Opened;
+
+const UNSAVED: &str = "unsavedTables";
+/// How long a stopping master waits for its slaves to get the last changes.
+const HAND_OVER_MAX: Duration = Duration::from_millis(500);
+
+/// Replays the state log over the loaded metadata. If a master has replayed it after a promotion or a crash, returns
+/// the steady time of the last record, since changes after that time may be lost. Otherwise returns `None`.
+pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
+    let state = StateLog::of(shard);
+    let loaded = position::load(shard).await?;
+    unless_full(deletion::finish_unlogged(shard).await)?;
+    let (first, end) = match entry::queue(shard) {
+        Some(key) => shard
+            .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) })
+            .await
+            .ok_or_else(stopping)?,
+        None => (0, 0),
+    };
+    state.opened_end.set(opened.end.0);
+    Delivered::of(shard).next_list.set(end);
+    let corrected = match &loaded {
+        Some(loaded) => verify::corrected(shard, loaded, first..end, opened.clean).await?,
+        None => None,
+    };
+    let is_corrected = corrected.is_some();
+    let loaded = loaded.unwrap_or_default();
+    let mut stored = corrected.unwrap_or(loaded.position);
+    // A master that begins to use the state log has nothing to replay.
+    let starts_at_end = stored.next.is_none() && shard.config().replicate_state && !shard.is_slave();
+    if starts_at_end {
+        stored = Position {
+            next: Some(end),
+            valid_from: Some(end),
+            logged_ms: shard.steady_ms(),
+            is_master: true,
+            is_alone: true,
+            doubt: verify::doubt_at_first_use(shard, opened.end.0),
+            ..Position::default()
+        };
+    }
+    // Skip the replay if the state log is not in use, or if this is a slave with no state log records. Such a slave
+    // requests a snapshot later, instead of replaying the master's whole history over its newer tables.
+    let is_slave_without_records = shard.is_slave() && end == 0;
+    let next = match stored.next {
+        Some(next) if !is_slave_without_records => next,
+        _ => {
+            let has_own_changes = stored.has_own_changes || stored.next.is_some();
+            let unused = Position { has_own_changes, ..Position::default() };
+            amend_unless_full(shard, |position| position.clone_from(&unused)).await?;
+            return Ok(None);
+        }
+    };
+    let was_master = stored.is_master;
+    let resumed = resume(shard, opened, stored, next, end);
+    // The file needs new stamps unless those that it has were found to hold.
+    if is_corrected || starts_at_end || loaded.stamps.is_none() {
+        unless_full(position::reset(shard, resumed.clone()).await)?;
+    } else {
+        amend_unless_full(shard, |position| position.clone_from(&resumed)).await?;
+    }
+    position::set_in_use(shard, true).await;
+    confirm::set_replicated(shard, !resumed.is_alone).await;
+    control_rows::apply_locks(shard, loaded.locks.iter().cloned());
+    state.reader.seek(resumed.next);
+    let replayed = reader::catch_up(shard).await;
+    state.position.borrow_mut().edited.clear();
+    doubt::report(shard);
+    if replayed.is_ok() && !doubt::exists(shard) {
+        unless_full(deletion::restore_file(shard).await)?;
+    }
+    if shard.is_slave() {
+        return Ok(None); // on a slave, the reader task retries a failed replay
+    }
+    replayed?;
+    state.reader.seek(None);
+    control_rows::track_changes(shard.get::<Control>());
+    queue_rows::track_changes(shard).await;
+    take_over(shard, &resumed).await?;
+    let was_interrupted = !was_master || !opened.clean;
+    if !was_interrupted || starts_at_end {
+        return Ok(None);
+    }
+    Ok(Some(state.position.borrow().logged_ms))
+}
+
+/// Adapts the `stored` position, which is at the queue offset `next`, to this start's role and to a state log that ends
+/// at `end`.
+fn resume(shard: &Shard, opened: &Opened, mut stored: Position, next: u64, end: u64) -> Position {
+    // The tables are then ahead of the log, so a slave needs a snapshot to match its master again.
+    let has_lost_end = next > end || opened.report.ordered_cut.is_some();
+    let has_own_changes = stored.has_own_changes || stored.is_master || has_lost_end;
+    // The lost end of the log may have had the deliveries, and new timers will reuse its offsets.
+    if has_lost_end && let Some(progress) = &mut stored.progress {
+        progress.unsettled = Arc::default();
+    }
+    let valid_from = stored.valid_from.or(stored.is_alone.then_some(next));
+    Position {
+        next: Some(next.min(end)),
+        is_master: stored.is_master && !shard.is_slave(),
+        is_alone: stored.is_alone && !shard.is_slave(),
+        valid_from: valid_from.map(|from| from.min(end)),
+        needs_snapshot: stored.needs_snapshot || has_own_changes,
+        has_own_changes,
+        progress: stored.progress.filter(|progress| progress.listed_to <= opened.end.0),
+        ..stored
+    }
+}
+
+/// Like `position::amend`, but ignores a full disk so that startup continues. The next save writes the change.
+async fn amend_unless_full(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
+    unless_full(position::amend(shard, edit).await)
+}
+
+fn unless_full(saved: Result<(), StoreError>) -> Result<(), StoreError> {
+    saved.or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
+}
+
+/// Prepares a starting master after the state log replay. Interrupted topic deletions are undone if it was promoted
+/// from slave, and finished otherwise. Then restores the progress of delayed messages, timers and transactions.
+async fn take_over(shard: &Rc<Shard>, before_replay: &Position) -> Result<(), StoreError> {
+    let is_promoted = !before_replay.is_master;
+    let Position { deleting, remains, progress, .. } = StateLog::of(shard).position.borrow().clone();
+    if is_promoted {
+        deletion::undo(shard).await?;
+    } else if !deleting.is_empty() {
+        deletion::finish(shard, Vec::from_iter(deleting), remains).await?;
+    }
+    // The queues of a topic that was unknown until the replay may have the wrong type (plain or batch). Rebuild them.
+    let rebuild = |owner: Rc<Shard>| async move {
+        if owner.queues.drop_changed(&owner.topics.borrow()) {
+            owner.dispatch_again();
+        }
+    };
+    shard.run_on_all(rebuild).await;
+    outdated::await_dispatch(shard).await?;
+    generations::follow_clock(shard).await;
+    if let Some(progress) = progress {
+        let has_advanced = before_replay.progress.as_ref().is_none_or(|saved| saved.delays != progress.delays);
+        // An operator's edit of the delay offsets stays, unless the replay has found later progress.
+        if has_advanced || !before_replay.edited.contains(stamps::DELAYS) {
+            shard.get::<Delay>().copy_levels(&progress.delays);
+        }
+        progress::inherit(shard, &progress, is_promoted).await?;
+    }
+    Ok(())
+}
+
+/// Makes a master log its changes. Call it once the writer knows the queues' end offsets, and before any client is
+/// served.
+pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
+    if !shard.logs_state() {
+        return Ok(());
+    }
+    // Lock renewals are not logged, so every known lock gets a full expiry time.
+    shard.get::<Control>().locks.borrow_mut().own_copies(shard.steady_ms());
+    let Position { is_alone, deleting, .. } = StateLog::of(shard).position.borrow().clone();
+    // Without slaves, only the deletions that `take_over` has finished are missing from both the files and the log.
+    // Doubtful tables must not replace those of the slaves.
+    let wants_snapshot = (!is_alone && !doubt::exists(shard)) || !deleting.is_empty();
+    shard.get::<Control>().log_queue.wants_snapshot.set(wants_snapshot);
+    logger::start(shard).await;
+    let lead = |position: &mut Position| {
+        position.is_master = true;
+        position.deleting.clear();
+        position.remains.clear();
+    };
+    amend_unless_full(shard, lead).await?;
+    if !persist::offsets_follow_state_log(shard) {
+        // The next start replays the log only if the offsets file has the mark.
+        persist::save_and_report(shard).await;
+    }
+    Ok(())
+}
+
+/// Starts the periodic save and, on a slave, the reader. Call it once the delivery services have started.
+pub(crate) fn start(shard: &Rc<Shard>) {
+    StateLog::of(shard).has_services.set(true);
+    shard.get::<Control>().log_queue.wake();
+    if shard.is_slave() {
+        spawn_local(reader::follow(shard.clone())).detach();
+    } else if doubt::exists(shard) {
+        spawn_local(doubt::report_if_lasting(shard.clone())).detach();
+    }
+    spawn_local(users::restore(shard.clone())).detach();
+    spawn_local(save_periodically(shard.clone())).detach();
+}
+
+async fn save_periodically(shard: Rc<Shard>) {
+    loop {
+        shard.sleep(Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1))).await;
+        if shard.stopping.is_closed() {
+            return;
+        }
+        if shard.has_state_log.get() {
+            save(&shard).await;
+        }
+    }
+}
+
+/// Applies all readable records and saves the metadata, so that the next startup does not need those records.
+pub(crate) async fn save(shard: &Rc<Shard>) {
+    let saved = async {
+        reader::catch_up(shard).await?;
+        position::save(shard).await
+    };
+    let Err(error) = saved.await else {
+        shard.findings.clear(UNSAVED);
+        return;
+    };
+    let remedy = "check the disk and the store's config directory; a restart replaces lost files";
+    shard.findings.set(
+        UNSAVED,
+        Level::Fault,
+        format!("failed to save the position in the state log: {error}; {remedy}"),
+    );
+    persist::save_and_report(shard).await;
+}
+
+/// Ensures that no replay undoes the changes that a master has saved in its files. That would happen if the log had an
+/// earlier value of a row, but lost the latest in a power cut or had no space for it. Call it after `confirm`.
+pub(crate) async fn make_durable(shard: &Rc<Shard>) {
+    let is_failing = shard.get::<Control>().log_queue.is_failing.get();
+    if shard.logs_state() && (is_failing || sync_log(shard).await.is_err()) {
+        save(shard).await;
+    }
+}
+
+/// Waits briefly for the last changes to be replicated. Call it before a stopping master disconnects its slaves.
+pub(crate) async fn hand_over(shard: &Rc<Shard>) {
+    if shard.marks.slaves.load(Ordering::Relaxed) > 0 {
+        shard.timeout(HAND_OVER_MAX, confirm::confirm(shard)).await;
+    }
+}
+
+/// Flushes the pending changes and stops logging. Call it before the writer stops.
+pub(crate) async fn close(shard: &Shard) {
+    let queue = &shard.get::<Control>().log_queue;
+    queue.flush().await;
+    queue.is_running.set(false);
+    queue.served.raise(u64::MAX); // ends every wait for the logger
+}

@@ -1,0 +1,163 @@
+//! Persists `config/stateLog.json`: the offset from which a restart replays the state log, and state that has no other
+//! file, such as queue locks.
+use super::StateLog;
+use super::entry::{LockRow, PAGE_ROWS, Progress};
+use crate::base::off_shard::run_off_shard;
+use crate::base::pace::yield_periodically;
+use crate::control::stamps::{POSITION as FILE, Stamps};
+use crate::control::table_file::{self, TableFile};
+use crate::control::{Control, generations, persist};
+use crate::delivery::{delay, pop, timer};
+use crate::metadata::generations::remains::Remains;
+use crate::replication::peers::calls::CopyError;
+use crate::shard::Shard;
+use crate::writer::sync_log;
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use uringmq_store::StoreError;
+use uringmq_store::io::turn::AsyncLock;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Position {
+    /// The metadata reflects all state log records before this queue offset. `None` if the state log is not in use.
+    pub next: Option<u64>,
+    /// The steady time of the last record before `next`.
+    pub logged_ms: i64,
+    /// This broker wrote the last records itself. A master that finds `false` here was promoted.
+    pub is_master: bool,
+    /// No slave has followed this master's state log yet.
+    #[serde(default)]
+    pub is_alone: bool,
+    /// Whether this broker needs a full snapshot from its master, because their metadata may differ.
+    pub needs_snapshot: bool,
+    /// The metadata may have changes that are not in the log, because this broker was the master or its log was
+    /// truncated.
+    pub has_own_changes: bool,
+    /// Topics whose queue files this broker may have removed although the state log has no record of their deletion,
+    /// because it is still in progress or its record was truncated. Used to finish or undo the deletion.
+    pub deleting: BTreeSet<Arc<str>>,
+    /// What an undelete needs of those topics, if this master has a tier.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remains: Vec<Remains>,
+    pub progress: Option<Progress>,
+    /// Before this queue offset the tables changed without a record, so no replay may begin there. `None` if the file
+    /// does not record it.
+    pub valid_from: Option<u64>,
+    /// The files that a lone broker's operator has edited, until the broker has saved all tables.
+    #[serde(default)]
+    pub edited: BTreeSet<String>,
+    /// Why a member's tables may be wrong, until a snapshot has replaced them.
+    pub doubt: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Stored {
+    #[serde(flatten)]
+    pub position: Position,
+    pub locks: Arc<Vec<LockRow>>,
+    /// The versions of the table files that cover the position. A start compares them with the files that it finds.
+    pub stamps: Option<Stamps>,
+}
+
+#[derive(Default)]
+pub(super) struct PositionFile {
+    table: TableFile,
+    saved: RefCell<Stored>,
+    saving: AsyncLock,
+}
+
+/// Loads the saved position and queue locks. Returns `None` if the state log is off, or if a broker without it, such
+/// as Apache's, has since changed the metadata.
+pub(super) async fn load(shard: &Shard) -> Result<Option<Stored>, StoreError> {
+    let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
+    let mut stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
+    let counts = shard.config().replicate_state && !persist::offsets_outdate_state_log(shard);
+    if !counts {
+        stored.locks = Arc::default();
+    }
+    StateLog::of(shard).file.saved.replace(stored.clone());
+    Ok(counts.then_some(stored))
+}
+
+/// Saves all metadata tables, and then the state log's replay position. The position is captured first, so that a
+/// restart never skips a record that the saved tables lack.
+pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
+    let state = StateLog::of(shard);
+    let control = shard.get::<Control>();
+    let _turn = state.file.saving.take().await;
+    let position = state.position.borrow().clone();
+    if position == state.file.saved.borrow().position {
+        // Offsets also change without a record: at a slave, or while the log has no space.
+        return Ok(persist::save_offsets(shard).await?);
+    }
+    sync_log(shard).await?;
+    let counters = [control.topics.borrow().version(), control.groups.borrow().version()].map(|it| Some(it.counter));
+    control.tables_saved().await?;
+    persist::save_offsets(shard).await?;
+    pop::save_orders(shard).await?;
+    delay::save(shard).await?;
+    timer::save_copied(shard).await?;
+    let keys = control.locks.borrow().keys();
+    let mut locks = Vec::new();
+    for (index, key) in keys.into_iter().enumerate() {
+        yield_periodically(index, PAGE_ROWS).await;
+        locks.push((key.clone(), control.locks.borrow().logged(&key)));
+    }
+    let stamps = control.files.stamps(counters, generations::journaled(shard));
+    Ok(write(shard, Stored { position, locks: Arc::new(locks), stamps: Some(stamps) }).await?)
+}
+
+/// Sets and saves the position of a starting broker, as one that holds for the table files that it has found.
+pub(super) async fn reset(shard: &Shard, position: Position) -> Result<(), StoreError> {
+    let state = StateLog::of(shard);
+    let files = &shard.get::<Control>().files;
+    state.position.replace(position.clone());
+    let locks = state.file.saved.borrow().locks.clone();
+    write(shard, Stored { position, locks, stamps: Some(files.stamps(files.loaded, generations::journaled(shard))) })
+        .await
+}
+
+/// Edits the state log's replay position in memory and in its file. The metadata tables are not saved, so `edit` must
+/// not advance the position: a restart would skip records that the saved tables lack.
+pub(super) async fn amend(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
+    let state = StateLog::of(shard);
+    let _turn = state.file.saving.take().await;
+    edit(&mut state.position.borrow_mut());
+    let mut stored = state.file.saved.borrow().clone();
+    edit(&mut stored.position);
+    let is_saved = stored.position == state.file.saved.borrow().position;
+    if is_saved { Ok(()) } else { write(shard, stored).await }
+}
+
+async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
+    let file = &StateLog::of(shard).file;
+    let copy = stored.clone();
+    let text = run_off_shard(stored.locks.len(), move || Ok(serde_json::to_vec(&copy).expect("serializable")));
+    file.table.mark_changed();
+    file.table.save(shard, FILE, text).await?;
+    file.saved.replace(stored);
+    Ok(())
+}
+
+/// Tells every shard whether metadata is kept in the state log.
+pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
+    if shard.has_state_log.get() != is_used {
+        shard.run_on_all(move |each| async move { each.has_state_log.set(is_used) }).await;
+        shard.offsets.mark_dirty(); // the consumer offset file stores this flag
+    }
+}
+
+/// The position as the file has it, even if it does not count.
+pub(super) fn saved(shard: &Shard) -> Position {
+    StateLog::of(shard).file.saved.borrow().position.clone()
+}
+
+/// Whether the file says that a slave follows this master, so that it waits for its slaves after a restart too.
+pub(super) fn is_saved_as_followed(shard: &Shard) -> bool {
+    let saved = &StateLog::of(shard).file.saved.borrow().position;
+    saved.next.is_some() && !saved.is_alone
+}

@@ -1,0 +1,133 @@
+//! Decides whether a slave keeps local metadata that is missing from its master's snapshot.
+//!
+//! A missing row is removed if the generations table records the deletion of its topic or group. Absence alone is
+//! enough if this broker's tables are in doubt or may have unlogged rows, and in controller mode, where a slave has no
+//! rows of its own. It is never enough if the master may have lost rows, and it deletes no messages.
+//!
+//! The reader calls [`begin`], which marks every local row as unlogged, then applies the snapshot's rows, which clears
+//! their marks, and then calls [`end`]. The rows that are still marked are the missing ones.
+//!
+//! A *row* is one entry of a table, such as a topic or a consumer offset. A broker is in *doubt* if its tables may be
+//! wrong (`doubt.rs`). `has_own_changes` in its position says that they may have changes that the log lacks, as those
+//! of a former master do.
+use super::{StateLog, control_rows, deletion, doubt, position, queue_rows};
+use crate::base::off_shard::run_off_shard;
+use crate::control::{Control, generations, making};
+use crate::metadata::generations::{Generation, Generations};
+use crate::replication::repair::outdated;
+use crate::shard::Shard;
+use hashbrown::HashSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use tracing::info;
+use uringmq_store::StoreError;
+
+/// What a snapshot says about the tables of the master that wrote it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MasterTables {
+    Complete,
+    /// They may have lost rows.
+    Doubtful,
+    Unstated,
+}
+
+impl MasterTables {
+    pub(crate) fn of(is_complete: Option<bool>) -> Self {
+        match is_complete {
+            Some(true) => MasterTables::Complete,
+            Some(false) => MasterTables::Doubtful,
+            None => MasterTables::Unstated,
+        }
+    }
+}
+
+/// Adopts the master's `table` of deletions. Those that only this broker has made are recorded, so that [`end`] can
+/// undo them.
+pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), StoreError> {
+    let own = shard.generations.borrow().clone();
+    let log_min = shard.marks.min();
+    let (undone, table) = run_off_shard(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
+    if shard.is_slave() && StateLog::of(shard).position.borrow().has_own_changes {
+        // `deletion::undo` rebuilds only the queues whose removal is recorded.
+        making::record(shard, &undone, |name| shard.generations.borrow().topic(name).phy).await;
+        position::amend(shard, |position| position.deleting.extend(undone.iter().cloned())).await?;
+    }
+    generations::copy(shard, table).await;
+    let table = shard.generations.borrow().clone();
+    deletion::empty_queues(shard, move |topic| table.queue_begins(topic)).await?;
+    control_rows::track_all(shard.get::<Control>());
+    queue_rows::track_all(shard).await;
+    Ok(())
+}
+
+/// Finishes applying a snapshot. `is_current` means that it arrived after this broker's startup, and so is newer than
+/// all the broker's unlogged changes.
+pub(super) async fn end(shard: &Rc<Shard>, is_current: bool, master: MasterTables) -> Result<(), StoreError> {
+    let position = &StateLog::of(shard).position;
+    let must_undo = is_current && position.borrow().has_own_changes;
+    let is_sound = master != MasterTables::Doubtful;
+    let is_rebuild = is_sound && doubt::exists(shard);
+    let is_mirror = is_current && master == MasterTables::Complete && shard.config().controller_mode;
+    let is_absence_enough = is_rebuild || is_mirror || (is_sound && must_undo);
+    remove_missing(shard, is_absence_enough).await;
+    if is_rebuild {
+        shard.offsets.drop_all_unknown();
+    }
+    // A slave can get nothing better than its master's tables.
+    if is_sound || is_current {
+        doubt::settle(shard);
+    }
+    if must_undo {
+        deletion::undo(shard).await?;
+    }
+    let mut position = position.borrow_mut();
+    // A snapshot from before this start may be older than the broker's own changes, so another is then still needed.
+    if is_current || !position.has_own_changes {
+        position.needs_snapshot = position.doubt.is_some();
+        position.has_own_changes = false;
+        position.deleting.clear();
+        info!("installed the master's snapshot");
+    }
+    Ok(())
+}
+
+async fn remove_missing(shard: &Rc<Shard>, removes_all: bool) {
+    let control = shard.get::<Control>();
+    let table = shard.generations.borrow().clone();
+    let was_deleted = |generation| generation != Generation::default();
+
+    let mut topics = control.topics.borrow_mut().unlogged.finish();
+    topics.retain(|name| shard.topic(name).is_some() && !control.topics.borrow().is_system(name));
+    let in_use = with_messages(shard, &topics).await;
+    let gone = topics.extract_if(|name| !in_use.contains(name) && (removes_all || was_deleted(table.topic(name))));
+    deletion::unlist(shard, &gone.collect::<Vec<_>>()).await;
+
+    let mut groups = control.groups.borrow_mut().unlogged.finish();
+    let gone = groups.extract_if(|name| removes_all || was_deleted(table.group(name)));
+    control_rows::apply_groups(shard, gone.map(|name| (name, None, Vec::new())));
+    outdated::warn_of_kept(topics.iter().chain(&groups));
+
+    let kept = Arc::new(topics);
+    let is_gone = move |topic: &str, group: &str| {
+        !kept.contains(topic) && (removes_all || was_deleted(table.topic(topic)) || was_deleted(table.group(group)))
+    };
+    let modes = control.modes.borrow_mut().unlogged.finish().into_iter();
+    control_rows::apply_modes(shard, modes.filter(|(topic, group)| is_gone(topic, group)).map(|key| (key, None)));
+    let locks = control.locks.borrow_mut().unlogged.finish();
+    control_rows::apply_locks(shard, locks.into_iter().map(|key| (key, None)));
+    let remove = move |owner: Rc<Shard>| {
+        let is_gone = is_gone.clone();
+        async move { queue_rows::remove_unlogged(&owner, is_gone).await }
+    };
+    shard.run_on_all(remove).await;
+}
+
+async fn with_messages(shard: &Rc<Shard>, topics: &HashSet<Arc<str>>) -> HashSet<Arc<str>> {
+    let ids = making::ids_of(shard, topics.iter().map(|name| &**name));
+    let find = move |owner: Rc<Shard>| {
+        let queues = if ids.is_empty() { Vec::new() } else { owner.queues.all() };
+        let used = queues.iter().filter(|queue| ids.contains(&queue.key.topic) && queue.min() < queue.cq.max().0);
+        std::future::ready(used.map(|queue| queue.topic.name.clone()).collect::<Vec<_>>())
+    };
+    shard.run_on_all(find).await.into_iter().flatten().collect()
+}
