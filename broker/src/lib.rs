@@ -11,8 +11,6 @@ pub mod metadata;
 
 mod shard;
 
-mod inherited;
-
 mod access;
 
 mod writer;
@@ -22,6 +20,8 @@ mod control;
 mod delivery;
 
 pub mod replication;
+
+mod inherited;
 
 mod tiering;
 

@@ -2,7 +2,6 @@
 //! against the group or topic that they belong to.
 use super::Access;
 use crate::base::error::BrokerError;
-use crate::shard::Shard;
 use std::net::IpAddr;
 use uringmq_proto::codes::response;
 use uringmq_proto::message::{self, prop};
@@ -15,7 +14,7 @@ const NAME_CHARS_SHOWN: usize = 300;
 pub(crate) type Verdict = Result<(), BrokerError>;
 
 pub(crate) struct Judge<'a> {
-    shard: &'a Shard,
+    access: &'a Access,
     user: &'a User,
     peer: IpAddr,
 }
@@ -28,17 +27,17 @@ fn is_internal_topic(topic: &str) -> bool {
 impl Judge<'_> {
     /// Runs `check` for a normal user. A super user always passes, and an anonymous caller is always refused.
     pub(super) fn run(
-        shard: &Shard,
+        access: &Access,
         caller: Caller<'_>,
         peer: IpAddr,
         check: impl FnOnce(&Judge<'_>) -> Verdict,
     ) -> Verdict {
         match caller {
             _ if caller.is_super() => Ok(()),
-            Caller::User(user) => check(&Judge { shard, user, peer }),
+            Caller::User(user) => check(&Judge { access, user, peer }),
             Caller::Anonymous | Caller::WhiteAddress => {
                 let why = "Authorization failed. Please verify your access rights and try again.";
-                Err(shard.get::<Access>().refusal(why.to_owned()))
+                Err(access.refusal(why.to_owned()))
             }
         }
     }
@@ -49,7 +48,7 @@ impl Judge<'_> {
         let peer = self.peer;
         let name = String::from_iter(name.chars().take(NAME_CHARS_SHOWN));
         let remark = format!("User:{user} has no permission to access {kind:?}:{name} from {peer}, {why}");
-        Err(self.shard.get::<Access>().refusal(remark))
+        Err(self.access.refusal(remark))
     }
 
     fn verdict(&self, kind: Kind, name: &str, actions: Actions) -> Verdict {
@@ -63,7 +62,7 @@ impl Judge<'_> {
     }
 
     pub(crate) fn cluster(&self, actions: Actions) -> Verdict {
-        self.verdict(Kind::Cluster, &self.shard.config.borrow().cluster_name, actions)
+        self.verdict(Kind::Cluster, &self.access.shard.config.borrow().cluster_name, actions)
     }
 
     /// Checks the right to see the names, settings and statistics of the whole cluster.
@@ -73,7 +72,7 @@ impl Judge<'_> {
 
     /// Refuses with a remark that a super user is required. Super users never get here, because `run` lets them pass.
     pub(crate) fn super_user(&self) -> Verdict {
-        self.refuse(Kind::Cluster, &self.shard.config.borrow().cluster_name, "this needs a super user.")
+        self.refuse(Kind::Cluster, &self.access.shard.config.borrow().cluster_name, "this needs a super user.")
     }
 
     pub(crate) fn group(&self, name: &str, actions: Actions) -> Verdict {
@@ -124,15 +123,15 @@ impl Judge<'_> {
         if let Some(parts) = owner.split_once('+') {
             return popped(parts);
         }
-        let is_group = |name: &str| self.shard.groups.borrow().get(name).is_some();
+        let is_group = |name: &str| self.access.shard.groups.borrow().get(name).is_some();
         if is_group(owner) || owner.len() > names::TOPIC_BYTES_MAX {
             return self.group(owner, actions);
         }
         // A retry topic that does not exist is split only at the request's own group. Otherwise the first heartbeat of
         // a new group `a_b` would be checked as group `a` on topic `b`.
-        let exists = self.shard.topic(&names::retry_topic(owner)).is_some();
+        let exists = self.access.shard.topic(&names::retry_topic(owner)).is_some();
         let is_real = |(group, topic): &(&str, &str)| {
-            named_group == Some(group) || (exists && is_group(group) && self.shard.topic(topic).is_some())
+            named_group == Some(group) || (exists && is_group(group) && self.access.shard.topic(topic).is_some())
         };
         let mut splits = splits(owner).filter(is_real).peekable();
         if splits.peek().is_none() { self.group(owner, actions) } else { splits.try_for_each(popped) }
@@ -142,7 +141,7 @@ impl Judge<'_> {
     /// `topic` are not enough, because another group's retry topic can have the same name.
     pub(super) fn pop_retries(&self, group: &str, topic: &str) -> Verdict {
         let name = names::pop_retry_topic(group, topic, false);
-        if self.shard.topic(&name).is_some() { self.topic_of(Some(group), &name, Actions::SUB) } else { Ok(()) }
+        if self.access.shard.topic(&name).is_some() { self.topic_of(Some(group), &name, Actions::SUB) } else { Ok(()) }
     }
 
     /// As [`Judge::topic`], for a request that returns or copies the topic's messages.
@@ -163,7 +162,7 @@ impl Judge<'_> {
         let topic = real_topic.unwrap_or(record.topic);
         let mut light_queues = property(prop::INNER_MULTI_DISPATCH).into_iter().flat_map(|names| names.split(','));
         let in_light_queue = light_queues.any(|name| names::is_light_queue(name) && self.topic(name, actions).is_ok());
-        if in_light_queue && self.shard.config.borrow().light_queues() {
+        if in_light_queue && self.access.shard.config.borrow().light_queues() {
             Ok(())
         } else {
             // The request has not named the topic, so the refusal must not reveal it.
@@ -196,7 +195,7 @@ impl Judge<'_> {
     }
 
     pub(super) fn reply_topic(&self) -> String {
-        names::reply_topic(&self.shard.config.borrow().cluster_name)
+        names::reply_topic(&self.access.shard.config.borrow().cluster_name)
     }
 }
 
@@ -207,10 +206,10 @@ fn splits(owner: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Refuses a new group whose retry topic holds another group's POP retries, because rights on the new group would then
 /// open them. `_` in the older form of such a name makes it ambiguous.
-pub(crate) fn check_new_group(shard: &Shard, name: &str) -> Verdict {
+pub(crate) fn check_new_group(access: &Access, name: &str) -> Verdict {
+    let shard = &access.shard;
     let is_group = |name: &str| shard.groups.borrow().get(name).is_some();
-    if !shard.get::<Access>().keeper.authorizes() || is_group(name) || shard.topic(&names::retry_topic(name)).is_none()
-    {
+    if !access.keeper.authorizes() || is_group(name) || shard.topic(&names::retry_topic(name)).is_none() {
         return Ok(());
     }
     match splits(name).find(|(group, topic)| is_group(group) && shard.topic(topic).is_some()) {

@@ -9,7 +9,7 @@ pub(crate) mod upkeep;
 
 use crate::base::error::BrokerError;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
+use crate::shard::sharded::Sharded;
 use hashbrown::HashMap;
 use judge::Judge;
 use rules::Rule;
@@ -33,6 +33,8 @@ const PLAIN_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
 /// A shard's access control state. Every shard has an instance.
 pub(crate) struct Access {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Access>,
     pub keeper: Arc<AclStore>,
     /// The connections that may get deferred deliveries, such as long-poll responses, with the users who requested
     /// them.
@@ -42,10 +44,6 @@ pub(crate) struct Access {
     claims: Cell<u64>,
     /// An async lock that serializes blocking calls to `keeper`, the user store. Used only on shard 0.
     lock: AsyncLock,
-}
-
-impl Component for Access {
-    const SLOT: Slot = Slot::Access;
 }
 
 struct Client {
@@ -81,33 +79,35 @@ impl Sender {
     /// Runs `check` with the sender's current rights. Passes if the request code is exempt from authorization.
     pub(crate) fn check(
         &self,
-        shard: &Shard,
+        access: &Access,
         check: impl FnOnce(&Judge<'_>) -> Result<(), BrokerError>,
     ) -> Result<(), BrokerError> {
-        let keeper = &shard.get::<Access>().keeper;
+        let keeper = &access.keeper;
         if !keeper.needs_policy(self.code) {
             return Ok(());
         }
         let table = keeper.table();
-        Judge::run(shard, table.caller(self.name.as_deref(), self.peer), self.peer, check)
+        Judge::run(access, table.caller(self.name.as_deref(), self.peer), self.peer, check)
     }
 
     /// Whether `record`, read at an offset that the sender chose, may be treated as a stored message. A normal user
     /// could have embedded a forged record in a message body.
-    pub(crate) async fn may_trust(&self, shard: &Rc<Shard>, record: &[u8]) -> Result<bool, StoreError> {
-        let is_checked = shard.get::<Access>().keeper.needs_policy(self.code) && !self.is_super(shard);
-        if is_checked { queued::is_in_its_queue(shard, record).await } else { Ok(true) }
+    pub(crate) async fn may_trust(&self, access: &Access, record: &[u8]) -> Result<bool, StoreError> {
+        let is_checked = access.keeper.needs_policy(self.code) && !self.is_super(access);
+        if is_checked { queued::is_in_its_queue(&access.shard, record).await } else { Ok(true) }
     }
 
-    pub(crate) fn is_super(&self, shard: &Shard) -> bool {
-        let keeper = &shard.get::<Access>().keeper;
+    pub(crate) fn is_super(&self, access: &Access) -> bool {
+        let keeper = &access.keeper;
         keeper.authenticates() && keeper.table().caller(self.name.as_deref(), self.peer).is_super()
     }
 }
 
 impl Access {
-    pub(crate) fn new(keeper: Arc<AclStore>) -> Self {
+    pub(crate) fn new(shards: Sharded<Access>, keeper: Arc<AclStore>) -> Self {
         Access {
+            shard: shards.shard().clone(),
+            shards,
             keeper,
             delivery_conns: RefCell::default(),
             clients: RefCell::default(),
@@ -180,12 +180,11 @@ pub(crate) enum Rejection {
 /// Authenticates a request and checks that its sender has the rights that `rule` requires. The error says whether a
 /// policy has refused it.
 #[inline]
-pub(crate) fn admit(shard: &Shard, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), Rejection> {
-    let access = shard.get::<Access>();
-    if access.keeper.authenticates() { admit_checked(shard, access, conn, cmd, rule) } else { Ok(()) }
+pub(crate) fn admit(access: &Access, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), Rejection> {
+    if access.keeper.authenticates() { admit_checked(access, conn, cmd, rule) } else { Ok(()) }
 }
 
-fn admit_checked(shard: &Shard, access: &Access, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), Rejection> {
+fn admit_checked(access: &Access, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -> Result<(), Rejection> {
     if conn.is_servers_own() {
         return Ok(());
     }
@@ -202,7 +201,7 @@ fn admit_checked(shard: &Shard, access: &Access, conn: &Conn, cmd: &Command<'_>,
         return Err(refuse(why.to_owned()));
     }
     if keeper.needs_policy(cmd.code) {
-        Judge::run(shard, caller, peer, |judge| (rule.check)(judge, cmd)).map_err(|error| match caller {
+        Judge::run(access, caller, peer, |judge| (rule.check)(judge, cmd)).map_err(|error| match caller {
             Caller::User(_) => Rejection::ByPolicy(error),
             Caller::Anonymous | Caller::WhiteAddress => Rejection::Other(error),
         })?;
@@ -220,11 +219,10 @@ fn admit_checked(shard: &Shard, access: &Access, conn: &Conn, cmd: &Command<'_>,
 
 /// Whether the client on `conn` may send to `topic`. Membership of a producer group proves nothing, because anyone can
 /// join. Must run on shard 0.
-pub(crate) fn client_may_send(shard: &Shard, conn: ConnId, topic: &str) -> bool {
-    let access = shard.get::<Access>();
+pub(crate) fn client_may_send(access: &Access, conn: ConnId, topic: &str) -> bool {
     let may_send = |sender: &Sender| {
         let sender = Sender { code: uringmq_proto::codes::request::END_TRANSACTION, ..sender.clone() };
-        sender.check(shard, |judge| judge.topic(topic, Actions::PUB)).is_ok()
+        sender.check(access, |judge| judge.topic(topic, Actions::PUB)).is_ok()
     };
     !access.keeper.authorizes() || access.clients.borrow().get(&conn).is_some_and(|client| may_send(&client.sender))
 }

@@ -5,9 +5,7 @@
 //! lost a right. The client then reconnects.
 use super::{Access, ConnectionUsers};
 use crate::base::off_shard::run_off_shard;
-use crate::shard::Shard;
 use std::net::IpAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
@@ -19,10 +17,9 @@ const RELOAD_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs a blocking call to the user store on another thread. On return, its changes are enforced on every connection.
 pub(crate) async fn with_keeper<T: Send + 'static>(
-    shard: &Rc<Shard>,
+    access: &Access,
     call: impl FnOnce(&AclStore) -> T + Send + 'static,
 ) -> T {
-    let access = shard.get::<Access>();
     let _turn = access.lock.take().await;
     let keeper = access.keeper.clone();
     let work = move || {
@@ -35,15 +32,15 @@ pub(crate) async fn with_keeper<T: Send + 'static>(
     };
     let (outcome, has_changed) = run_off_shard(usize::MAX, work).await;
     if has_changed {
-        shard.run_on_all(|each| async move { review(&each) }).await;
+        access.shards.run_on_all(|access| async move { review(access) }).await;
     }
     outcome
 }
 
 /// Reloads the files of ACL 1.0 until the broker stops.
-pub(crate) async fn watch_files(shard: Rc<Shard>) {
-    while shard.get::<Access>().keeper.is_plain() && !shard.stopping.is_closed() {
-        with_keeper(&shard, |_| ()).await;
+pub(crate) async fn watch_files(access: &Access) {
+    while access.keeper.is_plain() && !access.shard.stopping.is_closed() {
+        with_keeper(access, |_| ()).await;
         sleep(RELOAD_PERIOD).await;
     }
 }
@@ -53,11 +50,11 @@ fn reload(users: &AclStore) {
     let _ = kept_files::reload(|| if users.reload() { Ok(()) } else { Err(()) });
 }
 
-fn review(shard: &Shard) {
-    let access = shard.get::<Access>();
+fn review(access: &Access) {
     let table = access.keeper.table();
     for (id, users) in access.delivery_conns.borrow_mut().iter_mut() {
-        if let Some(conn) = shard.conns.get(*id).filter(|conn| conn.is_open() && !users.renew(&table, conn.peer().ip()))
+        if let Some(conn) =
+            access.shard.conns.get(*id).filter(|conn| conn.is_open() && !users.renew(&table, conn.peer().ip()))
         {
             info!(peer = %conn.peer(), "closing a connection whose user's credentials or rights have changed");
             conn.close("its user has changed");

@@ -6,7 +6,7 @@ use crate::control::Control;
 use crate::metadata::generations::Generations;
 use crate::shard::Shard;
 use crate::shard::appends::Receipt;
-use crate::shard::components::{Component, Slot};
+use crate::shard::sharded::Remote;
 use crate::writer::replicated::{Unreplicated, await_replicated};
 use crate::writer::sync_log;
 use std::cell::{Cell, RefCell};
@@ -73,22 +73,14 @@ impl LogQueue {
     }
 }
 
-/// Each shard's copy of [`is_replicated`].
-#[derive(Default)]
-pub(crate) struct Replicated(Cell<bool>);
-
-impl Component for Replicated {
-    const SLOT: Slot = Slot::Replicated;
-}
-
 /// Whether this broker shares its state log with other replicas. That is false on a lone master, and on one whose
 /// slaves all poll its tables, as Apache's do.
 pub(crate) fn is_replicated(shard: &Shard) -> bool {
-    shard.get::<Replicated>().0.get()
+    shard.is_replicated.get()
 }
 
 pub(crate) async fn set_replicated(shard: &Rc<Shard>, is_replicated: bool) {
-    shard.run_on_all(move |each| async move { each.get::<Replicated>().0.set(is_replicated) }).await;
+    shard.run_on_all(move |each| async move { each.is_replicated.set(is_replicated) }).await;
 }
 
 fn not_replicated(why: impl Display) -> BrokerError {
@@ -110,28 +102,29 @@ pub(crate) fn is_needed(shard: &Shard) -> bool {
 
 /// Waits until all state changes so far, on every shard, are as safe as a message that got `SEND_OK`. May run on any
 /// shard.
-pub(crate) async fn confirm(shard: &Rc<Shard>) -> Result<(), BrokerError> {
-    if shard.logs_state() {
-        shard.run_on(0, flush_and_wait).await.ok_or_else(stopping)?.map_err(not_replicated)?;
+pub(crate) async fn confirm(control: &Remote<Control>) -> Result<(), BrokerError> {
+    if control.shard.logs_state() {
+        control.run(flush_and_wait).await.ok_or_else(stopping)?.map_err(not_replicated)?;
     }
-    if shard.holds_lease() { Ok(()) } else { Err(not_replicated(Unreplicated::NoLease)) }
+    if control.shard.holds_lease() { Ok(()) } else { Err(not_replicated(Unreplicated::NoLease)) }
 }
 
-async fn flush_and_wait(shard: Rc<Shard>) -> Result<(), Unreplicated> {
-    let queue = &shard.get::<Control>().log_queue;
+async fn flush_and_wait(control: &Control) -> Result<(), Unreplicated> {
+    let shard = &control.shard;
+    let queue = &control.log_queue;
     queue.flush().await;
-    if queue.is_running.get() && !is_replicated(&shard) {
+    if queue.is_running.get() && !is_replicated(shard) {
         // If the log has no space, the change still holds: the logger retries, and the tables have their files.
         let is_sync = shard.config.borrow().flush_disk_type == FlushDiskType::SyncFlush;
         if is_sync && shard.marks.durable().0 < queue.logged_to.get() {
-            sync_log(&shard).await.map_err(|_| Unreplicated::NotWritten)?;
+            sync_log(shard).await.map_err(|_| Unreplicated::NotWritten)?;
         }
         return Ok(());
     }
     if queue.is_failing.get() || !queue.is_running.get() {
         return Err(Unreplicated::NotWritten);
     }
-    await_replicated(&shard, queue.logged_to.get()).await
+    await_replicated(shard, queue.logged_to.get()).await
 }
 
 /// As [`confirm`], for a change that was appended as its own commit log record with `wait_durable` set. That append

@@ -10,12 +10,10 @@ use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
 use crate::control::rows_file::{RowsFile, Table};
 use crate::metadata::generations::name_map::NameMap;
-use crate::shard::Shard;
 use crate::shard::periodic::Task;
 use crate::writer::checkpoint::write_checkpoint;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_store::derived::inventory;
@@ -42,8 +40,9 @@ impl Table for NameMap<u64> {
     }
 }
 
-pub(super) async fn load(shard: &Shard) -> Result<(), StoreError> {
-    let deletions = &shard.get::<Control>().deletions_file;
+pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
+    let shard = &control.shard;
+    let deletions = &control.deletions_file;
     let saved = deleted_topics::read(&shard.io, &shard.config().store_root).await?;
     deletions.table.replace(saved.into_iter().map(|(name, at)| (name.into(), at)).collect());
     deletions.file.adopt(shard).await;
@@ -51,13 +50,13 @@ pub(super) async fn load(shard: &Shard) -> Result<(), StoreError> {
 }
 
 /// The commit log offset of the topic's last recorded deletion, or [`NEVER`].
-pub(crate) fn deleted_at(shard: &Shard, topic: &str) -> u64 {
-    shard.get::<Control>().deletions_file.table.borrow().get(topic).copied().unwrap_or(NEVER)
+pub(crate) fn deleted_at(control: &Control, topic: &str) -> u64 {
+    control.deletions_file.table.borrow().get(topic).copied().unwrap_or(NEVER)
 }
 
 /// Replaces the offset of a topic's last deletion, or removes it for [`NEVER`]. The next [`save`] makes it durable.
-pub(crate) fn set(shard: &Shard, topic: Arc<str>, offset: u64) {
-    let deletions = &shard.get::<Control>().deletions_file;
+pub(crate) fn set(control: &Control, topic: Arc<str>, offset: u64) {
+    let deletions = &control.deletions_file;
     deletions.table.borrow_mut().set(&topic, (offset != NEVER).then_some(offset));
     deletions.file.mark_changed([topic]);
 }
@@ -67,40 +66,40 @@ pub(crate) fn set(shard: &Shard, topic: Arc<str>, offset: u64) {
 /// If the save fails, this discards the inventory and tries once more. The caller may remove the queues even after an
 /// error: without an inventory, recovery does not look for them.
 pub(crate) async fn record<'a>(
-    shard: &Shard,
+    control: &Control,
     topics: impl Iterator<Item = &'a str>,
     offset_of: impl Fn(&str) -> u64,
 ) -> Result<(), StoreError> {
     for (index, topic) in topics.enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         let offset = offset_of(topic);
-        if offset > deleted_at(shard, topic) {
-            set(shard, topic.into(), offset);
+        if offset > deleted_at(control, topic) {
+            set(control, topic.into(), offset);
         }
     }
-    if save(shard).await.is_ok() {
+    if save(control).await.is_ok() {
         return Ok(());
     }
     // On a full disk, this may also free the blocks that the second attempt needs.
-    inventory::discard(&shard.io, &shard.config().store_root).await?;
-    save(shard).await
+    inventory::discard(&control.shard.io, &control.shard.config().store_root).await?;
+    save(control).await
 }
 
 /// Saves the recorded deletions that are not saved yet.
-pub(crate) async fn save(shard: &Shard) -> Result<(), StoreError> {
-    let control = shard.get::<Control>();
+pub(crate) async fn save(control: &Control) -> Result<(), StoreError> {
     let _turn = control.deleted_turn.take().await;
-    control.deletions_file.file.save(shard, || control.deletions_file.table.borrow().clone()).await
+    control.deletions_file.file.save(&control.remote, || control.deletions_file.table.borrow().clone()).await
 }
 
-pub(crate) fn count(shard: &Shard) -> usize {
-    shard.get::<Control>().deletions_file.table.borrow().len()
+pub(crate) fn count(control: &Control) -> usize {
+    control.deletions_file.table.borrow().len()
 }
 
 /// Forgets the deletions that precede the start of the log, which then has no record of the deleted topic. A deletion
 /// stays while the generations table has it too, because a replica may yet fetch older segments with such records.
-pub(crate) async fn forget_expired(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let table = shard.get::<Control>().deletions_file.table.borrow().clone();
+pub(crate) async fn forget_expired(control: &Control) -> Result<(), StoreError> {
+    let shard = &control.shard;
+    let table = control.deletions_file.table.borrow().clone();
     let generations = shard.generations.borrow().clone();
     let log_min = shard.marks.min().0;
     let find = run_off_shard(table.len(), move || {
@@ -118,14 +117,14 @@ pub(crate) async fn forget_expired(shard: &Rc<Shard>) -> Result<(), StoreError> 
     for (index, name) in expired.into_iter().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         // The topic may have been recreated and deleted again during the awaits.
-        if deleted_at(shard, &name) <= log_min {
-            set(shard, name, NEVER);
+        if deleted_at(control, &name) <= log_min {
+            set(control, name, NEVER);
         }
     }
-    save(shard).await
+    save(control).await
 }
 
 /// Repeats a failed save until shutdown begins.
-pub(super) async fn retry_periodically(shard: Rc<Shard>, period: Duration) {
-    shard.every(Task::Save(store_files::DELETED_TOPICS.name()), || period, async |shard| save(shard).await).await;
+pub(super) async fn retry_periodically(control: &Control, period: Duration) {
+    control.shard.every(Task::Save(store_files::DELETED_TOPICS.name()), || period, async || save(control).await).await;
 }

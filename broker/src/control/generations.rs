@@ -78,28 +78,28 @@ pub(crate) async fn encode(shard: &Shard) -> Vec<u8> {
 
 /// Applies `edit` to the generations table. On return, every shard sees the change. The next save of the consumer
 /// offsets makes it durable.
-pub(crate) async fn change(shard: &Rc<Shard>, edit: impl FnOnce(&mut Generations) + Send + 'static) {
-    let clock = shard.clock.clone();
+pub(crate) async fn change(control: &Control, edit: impl FnOnce(&mut Generations) + Send + 'static) {
+    let clock = control.shard.clock.clone();
     let versioned = move |table: &mut Generations| {
         edit(table);
         table.advance_version(clock.steady_ms());
     };
     // A change of a few rows is cheap, but `edit` may change any number.
-    let rows = shard.generations.borrow().count();
-    let patch = update(shard, rows, versioned).await;
-    shard.get::<Control>().log_queue.push(StateEvent::Generations(patch));
+    let rows = control.shard.generations.borrow().count();
+    let patch = update(control, rows, versioned).await;
+    control.log_queue.push(StateEvent::Generations(patch));
 }
 
 /// A change without an edit. It lowers the times that lie in the future, and the table gets a new version.
-async fn advance_version(shard: &Rc<Shard>) {
-    change(shard, |_| {}).await;
+async fn advance_version(control: &Control) {
+    change(control, |_| {}).await;
 }
 
 /// Publishes the table as `edit` leaves it, and returns the difference. `rows` estimates how many rows that takes.
-async fn update(shard: &Rc<Shard>, rows: usize, edit: impl FnOnce(&mut Generations) + Send + 'static) -> Generations {
-    let file = &shard.get::<Control>().generations_file;
+async fn update(control: &Control, rows: usize, edit: impl FnOnce(&mut Generations) + Send + 'static) -> Generations {
+    let file = &control.generations_file;
     let _turn = file.changing.take().await;
-    let current = shard.generations.borrow().clone();
+    let current = control.shard.generations.borrow().clone();
     let changed = run_off_shard(rows, move || {
         let mut table = Generations::clone(&current);
         edit(&mut table);
@@ -107,13 +107,14 @@ async fn update(shard: &Rc<Shard>, rows: usize, edit: impl FnOnce(&mut Generatio
         (table.patch_from(&current, &names), table, names)
     });
     let (patch, table, names) = changed.await;
-    publish(shard, table, names.len()).await;
+    publish(&control.shard, table, names.len()).await;
     file.table.mark_changed(names);
     patch
 }
 
 /// Removes the entries that have [expired](crate::metadata::generations::expiry).
-pub(crate) async fn forget_expired(shard: &Rc<Shard>) {
+pub(crate) async fn forget_expired(control: &Control) {
+    let shard = &control.shard;
     let table = shard.generations.borrow().clone();
     // The table's times are those of the master's clock.
     let now_ms = if shard.is_slave() { table.version() } else { shard.steady_ms() };
@@ -129,9 +130,9 @@ pub(crate) async fn forget_expired(shard: &Rc<Shard>) {
         let forget = move |table: &mut Generations| page.iter().for_each(|entry| table.forget(entry, horizon));
         if shard.is_slave() {
             // A slave neither changes the version nor writes to the state log.
-            update(shard, usize::MAX, forget).await;
+            update(control, usize::MAX, forget).await;
         } else {
-            change(shard, forget).await;
+            change(control, forget).await;
         }
     }
 }
@@ -175,15 +176,16 @@ fn keep_ms(shard: &Shard) -> i64 {
 
 /// Merges a patch from the state log into the generations table, and publishes it. The state log saves the table
 /// before its position.
-pub(crate) async fn merge(shard: &Rc<Shard>, patch: Generations) {
-    let current = shard.generations.borrow().clone();
+pub(crate) async fn merge(control: &Control, patch: Generations) {
+    let current = control.shard.generations.borrow().clone();
     let rows = if current.is_ahead_of(patch.version()) { current.count() } else { patch.count() };
-    update(shard, rows, move |table| table.merge(&patch)).await;
+    update(control, rows, move |table| table.merge(&patch)).await;
 }
 
 /// Replaces the generations table with the master's, then publishes and saves it.
-pub(crate) async fn copy(shard: &Rc<Shard>, mut table: Generations) {
-    let file = &shard.get::<Control>().generations_file;
+pub(crate) async fn copy(control: &Control, mut table: Generations) {
+    let shard = &control.shard;
+    let file = &control.generations_file;
     let _turn = file.changing.take().await;
     let own = shard.generations.borrow().clone();
     let rows = own.count();
@@ -194,7 +196,7 @@ pub(crate) async fn copy(shard: &Rc<Shard>, mut table: Generations) {
     });
     publish(shard, completed.await, rows).await;
     file.table.want_whole();
-    save_or_warn(shard).await;
+    save_or_warn(control).await;
 }
 
 /// Gives every shard the table. `replaced` is the number of rows that only the former table has; if they are many,
@@ -212,32 +214,33 @@ async fn publish(shard: &Rc<Shard>, table: Generations, replaced: usize) {
 
 /// Lowers deletion and reset times that lie in the future, because they would invalidate new pops. That happens when
 /// this broker's steady time is behind that of the broker that recorded them.
-pub(crate) async fn follow_clock(shard: &Rc<Shard>) {
+pub(crate) async fn follow_clock(control: &Control) {
+    let shard = &control.shard;
     let is_ahead = shard.generations.borrow().is_ahead_of(shard.steady_ms());
     if is_ahead && !shard.is_slave() {
-        advance_version(shard).await;
+        advance_version(control).await;
     }
 }
 
-pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
-    let current = || Generations::clone(&shard.generations.borrow());
-    shard.get::<Control>().generations_file.table.save(shard, current).await
+pub(super) async fn save(control: &Control) -> Result<(), StoreError> {
+    let current = || Generations::clone(&control.shard.generations.borrow());
+    control.generations_file.table.save(&control.remote, current).await
 }
 
 /// The number of rows that the table's journal has on disk.
-pub(crate) fn journaled(shard: &Shard) -> usize {
-    shard.get::<Control>().generations_file.table.journaled.get()
+pub(crate) fn journaled(control: &Control) -> usize {
+    control.generations_file.table.journaled.get()
 }
 
-pub(crate) async fn save_or_warn(shard: &Shard) {
-    if let Err(e) = save(shard).await {
+pub(crate) async fn save_or_warn(control: &Control) {
+    if let Err(e) = save(control).await {
         warn!(file = FILE, error = %e, "failed to save table; retrying");
     }
 }
 
 /// Loads and publishes the generations table. Must run before anything is appended to the commit log.
-pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let control = shard.get::<Control>();
+pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
+    let shard = &control.shard;
     let config = shard.config();
     let mut table = match table_file::load(&shard.io, &config, FILE, Versioned::<Generations>::parse).await? {
         Some(mut table) => {
@@ -251,10 +254,10 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     publish(shard, table, 0).await;
     if lowered {
         control.generations_file.table.want_whole();
-        advance_version(shard).await;
+        advance_version(control).await;
     }
-    follow_clock(shard).await;
-    save_or_warn(shard).await;
+    follow_clock(control).await;
+    save_or_warn(control).await;
     Ok(())
 }
 

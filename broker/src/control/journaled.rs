@@ -14,11 +14,9 @@ use crate::control::listing::{self, Range};
 use crate::control::persist::{RETRY, Saver};
 use crate::control::table_file;
 use crate::metadata::error::DecodeError;
-use crate::shard::Shard;
 use crate::shard::periodic;
 use futures_lite::future::{self, or};
 use std::cell::Cell;
-use std::rc::Rc;
 use std::time::Instant;
 use tracing::{error, info, warn};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
@@ -40,7 +38,7 @@ trait Table: Journaled + Send + 'static {
     fn count(control: &Control) -> usize;
     /// Takes the changes since the last call. `None` if they are too many for a patch.
     fn take_patch(control: &Control) -> Option<Patch<Self>>;
-    async fn copy(shard: &Shard) -> Self;
+    async fn copy(control: &Control) -> Self;
 }
 
 impl Table for TopicConfigSerializeWrapper {
@@ -53,8 +51,8 @@ impl Table for TopicConfigSerializeWrapper {
     fn take_patch(control: &Control) -> Option<Patch<Self>> {
         control.topics.borrow_mut().take_patch(PATCH_ENTRIES_MAX)
     }
-    async fn copy(shard: &Shard) -> Self {
-        listing::topics(shard, Range::ALL).await
+    async fn copy(control: &Control) -> Self {
+        listing::topics(control, Range::ALL).await
     }
 }
 
@@ -68,8 +66,8 @@ impl Table for SubscriptionGroupWrapper {
     fn take_patch(control: &Control) -> Option<Patch<Self>> {
         control.groups.borrow_mut().take_patch(PATCH_ENTRIES_MAX)
     }
-    async fn copy(shard: &Shard) -> Self {
-        listing::groups(shard, Range::ALL).await
+    async fn copy(control: &Control) -> Self {
+        listing::groups(control, Range::ALL).await
     }
 }
 
@@ -146,24 +144,23 @@ impl JournaledFile {
     }
 }
 
-pub(super) fn start(shard: &Rc<Shard>) {
-    spawn_local(run::<TopicConfigSerializeWrapper>(shard.clone())).detach();
-    spawn_local(run::<SubscriptionGroupWrapper>(shard.clone())).detach();
+pub(super) fn start(control: &'static Control) {
+    spawn_local(run::<TopicConfigSerializeWrapper>(control)).detach();
+    spawn_local(run::<SubscriptionGroupWrapper>(control)).detach();
 }
 
 /// Rewrites the table's file. `version`, if given, is written in place of the table's current data version.
-async fn save_whole<T: Table>(shard: &Shard, version: Option<DataVersion>) -> Result<(), StoreError> {
-    let control = shard.get::<Control>();
+async fn save_whole<T: Table>(control: &Control, version: Option<DataVersion>) -> Result<(), StoreError> {
     let file = T::file(control);
     let mut written = DataVersion::default();
     let text = async {
-        let mut table = T::copy(shard).await;
+        let mut table = T::copy(control).await;
         written = version.unwrap_or(*table.version());
         *table.version() = written;
         Ok(run_off_shard(T::count(control), move || fastjson::to_vec_pretty(&table)).await)
     };
     file.saver.table.mark_changed();
-    file.saver.table.save(shard, T::FILE, text).await?;
+    file.saver.table.save(&control.remote, T::FILE, text).await?;
     file.version.set(written);
     Ok(())
 }
@@ -174,17 +171,18 @@ type Fold = (JournalPosition, Task<Result<(), StoreError>>);
 
 /// The state of the only task that writes a table's journal.
 struct JournalWriter<T> {
-    shard: Rc<Shard>,
+    control: &'static Control,
     journal: Journal<Io, T>,
     fold: Option<Fold>,
 }
 
-async fn run<T: Table>(shard: Rc<Shard>) {
+async fn run<T: Table>(control: &'static Control) {
+    let shard = &control.shard;
     let journal = Journal::new(shard.io.clone(), &shard.config().store_root);
-    let mut writer = JournalWriter::<T> { shard: shard.clone(), journal, fold: None };
-    let file = T::file(shard.get::<Control>());
+    let mut writer = JournalWriter::<T> { control, journal, fold: None };
+    let file = T::file(control);
     let mut tick = Instant::now() + RETRY;
-    file.saver.table.note(&shard, T::FILE).await;
+    file.saver.table.note(shard, T::FILE).await;
     loop {
         let folded = async {
             match &mut writer.fold {
@@ -203,7 +201,7 @@ async fn run<T: Table>(shard: Rc<Shard>) {
             continue;
         }
         let is_tick = Instant::now() >= tick;
-        if is_tick && writer.journal.end().is_none() && file.saver.table.is_foreign(&shard, T::FILE).await {
+        if is_tick && writer.journal.end().is_none() && file.saver.table.is_foreign(&control.remote, T::FILE).await {
             file.whole.set(true);
         }
         let ticket = file.saver.ticket();
@@ -222,7 +220,7 @@ async fn run<T: Table>(shard: Rc<Shard>) {
 impl<T: Table> JournalWriter<T> {
     /// Makes all changes so far durable.
     async fn save(&mut self) -> Result<(), StoreError> {
-        let control = self.shard.get::<Control>();
+        let control = self.control;
         let file = T::file(control);
         let end = self.journal.end();
         let patch = T::take_patch(control);
@@ -246,7 +244,7 @@ impl<T: Table> JournalWriter<T> {
             // The result of the background journal merge is irrelevant, because the save below overwrites its output.
             let _ = fold.await;
         }
-        save_whole::<T>(&self.shard, None).await?;
+        save_whole::<T>(self.control, None).await?;
         if file.has_journal.get() {
             self.journal.remove().await?;
             file.has_journal.set(false);
@@ -257,20 +255,20 @@ impl<T: Table> JournalWriter<T> {
     /// Starts to rewrite the file in the background. The copy of the table may include later changes, but the file gets
     /// the version of the journal's present end, so that a start still applies the lines that follow.
     fn begin_fold(&mut self) {
-        let whole = T::file(self.shard.get::<Control>()).whole.get();
+        let whole = T::file(self.control).whole.get();
         if self.fold.is_none()
             && !whole
             && let Some(position) = self.journal.end()
         {
-            let shard = self.shard.clone();
-            let task = spawn_local(async move { save_whole::<T>(&shard, Some(position.version)).await });
+            let control = self.control;
+            let task = spawn_local(async move { save_whole::<T>(control, Some(position.version)).await });
             self.fold = Some((position, task));
         }
     }
 
     /// Removes the journal's lines before `position`, if the fold has saved them in the file.
     async fn end_fold(&mut self, position: JournalPosition, saved: Result<(), StoreError>) {
-        let file = T::file(self.shard.get::<Control>());
+        let file = T::file(self.control);
         let dropped = async {
             saved?;
             self.journal.drop_before(position).await.inspect_err(|_| file.whole.set(true))

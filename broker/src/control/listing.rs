@@ -2,7 +2,6 @@
 //! data version from when copying began, and may include later changes.
 use crate::base::off_shard::INLINE_ENTRIES_MAX;
 use crate::control::Control;
-use crate::shard::Shard;
 use std::collections::BTreeMap;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
@@ -38,8 +37,8 @@ async fn fill<T>(table: &mut BTreeMap<String, T>, mut range: Range, page: impl F
     }
 }
 
-pub(crate) async fn topics(shard: &Shard, range: Range) -> TopicConfigSerializeWrapper {
-    let topics = &shard.get::<Control>().topics;
+pub(crate) async fn topics(control: &Control, range: Range) -> TopicConfigSerializeWrapper {
+    let topics = &control.topics;
     let mut table = topics.borrow().wrapper(std::iter::empty());
     let page = |range: &Range| {
         let topics = topics.borrow();
@@ -50,8 +49,8 @@ pub(crate) async fn topics(shard: &Shard, range: Range) -> TopicConfigSerializeW
     table
 }
 
-pub(crate) async fn groups(shard: &Shard, range: Range) -> SubscriptionGroupWrapper {
-    let groups = &shard.get::<Control>().groups;
+pub(crate) async fn groups(control: &Control, range: Range) -> SubscriptionGroupWrapper {
+    let groups = &control.groups;
     let mut table = groups.borrow().wrapper(std::iter::empty());
     let page = |range: &Range| {
         let groups = groups.borrow();

@@ -124,9 +124,9 @@ impl Deletions {
 }
 
 /// Whether `topic` may be hidden by a deletion that has yet to remove its queues. It must not be created meanwhile.
-pub(crate) fn is_purging(shard: &Shard, topic: &str) -> bool {
-    let is_hidden = shard.topic(topic).is_none() && shard.topics.borrow().stored(topic).is_some();
-    is_hidden && shard.get::<Control>().deletions.pending()
+pub(crate) fn is_purging(control: &Control, topic: &str) -> bool {
+    let is_hidden = control.shard.topic(topic).is_none() && control.shard.topics.borrow().stored(topic).is_some();
+    is_hidden && control.deletions.pending()
 }
 
 pub(crate) fn ids_of<'a>(shard: &Shard, topics: impl Iterator<Item = &'a str>) -> Arc<HashSet<TopicId>> {
@@ -142,26 +142,26 @@ pub(crate) fn ids_of<'a>(shard: &Shard, topics: impl Iterator<Item = &'a str>) -
 /// # Errors
 /// Fails if the topic table cannot be saved.
 pub(crate) async fn finish_deletion(
-    shard: &Rc<Shard>,
+    control: &Control,
     deleting: Deleting,
     gone: &[Arc<str>],
     change: Option<Change>,
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), BrokerError> {
-    purge(shard, &deleting, gone, change, deleted_at, |_| {}).await
+    purge(control, &deleting, gone, change, deleted_at, |_| {}).await
 }
 
 /// As [`finish_deletion`], but the caller keeps the `Deleting` guard so that it can do further cleanup. `also`
 /// is part of the change that ends the generations, so no kill or failover separates the two.
 pub(crate) async fn purge(
-    shard: &Rc<Shard>,
+    control: &Control,
     _: &Deleting,
     gone: &[Arc<str>],
     change: Option<Change>,
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
     also: impl FnOnce(&mut Generations) + Send + 'static,
 ) -> Result<(), BrokerError> {
-    let control = shard.get::<Control>();
+    let shard = &control.shard;
     let ids = ids_of(shard, gone.iter().map(|name| &**name));
     shard.barrier().await;
     let settled = match change {
@@ -171,24 +171,24 @@ pub(crate) async fn purge(
     // The topics' last offsets must precede their deletion in the state log.
     control.log_queue.flush().await;
     let now = generations::next(shard);
-    end_generations(shard, gone, now, &deleted_at, also).await;
+    end_generations(control, gone, now, &deleted_at, also).await;
     log_deletion(control, gone, now.phy).await;
     remove_offsets(shard, ids.clone()).await;
     if shard.logs_state() {
-        shard.timeout(CONFIRM_WAIT_MAX, confirm::confirm(shard)).await; // the request's own wait reports a failure
+        shard.timeout(CONFIRM_WAIT_MAX, confirm::confirm(&control.remote)).await; // the request's own wait reports a failure
     }
     // A slave with a state log applies the deletion again after a kill.
     let is_replayed = shard.is_slave() && shard.has_state_log.get();
     if !is_replayed {
-        let saved = persist::save_offsets(shard).await;
+        let saved = persist::save_offsets(control).await;
         if let Err(error) = sync_log(shard).await.and(saved) {
             warn!(%error, "failed to save consumer offsets or to sync the log; a crash may undo part of a deletion");
         }
     }
     // A send that was admitted before the deletion can be stored after it.
     let end = if shard.is_slave() { now.phy } else { dispatched_to(shard, ids).await.max(now.phy) };
-    record(shard, gone, |topic| deleted_at(topic).map_or(end, |phy| phy.0)).await;
-    remove_queues(shard, gone).await;
+    record(control, gone, |topic| deleted_at(topic).map_or(end, |phy| phy.0)).await;
+    remove_queues(control, gone).await;
     if shard.is_slave() {
         return settled;
     }
@@ -197,7 +197,7 @@ pub(crate) async fn purge(
     }
     // A light queue cannot be hidden, so it took messages until its removal. Lite topics take them through their parent.
     let lights = gone.iter().filter(|name| names::is_light_queue(name) && names::lite_parts(name).is_none());
-    record(shard, &Vec::from_iter(lights.cloned()), |_| shard.marks.durable().0).await;
+    record(control, &Vec::from_iter(lights.cloned()), |_| shard.marks.durable().0).await;
     // Wait until every shard has dispatched the deleted topics' records. Dispatch looks up queues by topic name, so a
     // lagging shard would add those records to a recreated topic.
     shard.run_on_all_at_once(|s| async move { s.caught_up().await }).await;
@@ -226,13 +226,12 @@ async fn dispatched_to(shard: &Rc<Shard>, topics: Arc<HashSet<TopicId>>) -> u64 
 }
 
 /// Frees the ids of the `topics` that have no configuration, and waits until their queue files are removed.
-async fn remove_queues(shard: &Rc<Shard>, topics: &[Arc<str>]) {
-    let control = shard.get::<Control>();
+async fn remove_queues(control: &Control, topics: &[Arc<str>]) {
     for name in topics {
         control.topics.borrow_mut().remove_unlisted(name);
     }
-    control.publish_topics(shard);
-    shard.await_queue_removal().await;
+    control.publish_topics();
+    control.shard.await_queue_removal().await;
 }
 
 async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
@@ -245,7 +244,7 @@ async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
 }
 
 async fn end_generations(
-    shard: &Rc<Shard>,
+    control: &Control,
     topics: &[Arc<str>],
     now: Generation,
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
@@ -264,12 +263,12 @@ async fn end_generations(
         }
         also(table);
     };
-    generations::change(shard, end).await;
+    generations::change(control, end).await;
 }
 
 /// A failure is only logged, because a full disk must not prevent a deletion.
-pub(crate) async fn record(shard: &Shard, topics: &[Arc<str>], deleted_at: impl Fn(&str) -> u64) {
-    if let Err(error) = deletions_file::record(shard, topics.iter().map(|topic| &**topic), deleted_at).await {
+pub(crate) async fn record(control: &Control, topics: &[Arc<str>], deleted_at: impl Fn(&str) -> u64) {
+    if let Err(error) = deletions_file::record(control, topics.iter().map(|topic| &**topic), deleted_at).await {
         warn!(%error, "failed to record topic deletions; until a retry succeeds, a crash may bring their queues back");
     }
 }

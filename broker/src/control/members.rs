@@ -20,7 +20,7 @@ use crate::metadata::attributes;
 use crate::metadata::clients::Left;
 use crate::metadata::roster::Roster;
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
+use crate::shard::sharded::Remote;
 use grace::Grace;
 use hashbrown::{HashMap, HashSet};
 use std::cell::RefCell;
@@ -63,8 +63,8 @@ impl Members {
         Ok(Members { file: file::MembersFile::load(io, config).await?, ..Members::default() })
     }
 
-    pub(super) async fn save(&self, shard: &Shard) {
-        self.file.save(shard).await;
+    pub(super) async fn save(&self, control: &Remote<Control>) {
+        self.file.save(control).await;
     }
 
     /// Removes a group's grace and its deadline. [`Members::put_grace`] returns both after a change.
@@ -89,23 +89,21 @@ impl Members {
 }
 
 /// Begins to await the members that were connected before the restart, and starts the periodic tasks.
-pub(super) fn start(shard: &Rc<Shard>) {
-    let control = shard.get::<Control>();
-    let until_ms = shard.steady_ms() + shard.config().member_grace_ms;
+pub(super) fn start(control: &'static Control) {
+    let until_ms = control.shard.steady_ms() + control.shard.config().member_grace_ms;
     let mut names = Vec::new();
     for row in control.members.file.take_loaded() {
         control.members.take_grace(&row.group); // discards any grace that the group has got since the start
         control.members.put_grace(&row.group, Grace::resumed(row.ids, row.required, until_ms));
         names.push(row.group);
     }
-    control.publish_groups(shard, &names);
-    spawn_local(end_graces_and_save(shard.clone())).detach();
-    spawn_local(scan_periodically(shard.clone())).detach();
+    control.publish_groups(&names);
+    spawn_local(end_graces_and_save(control)).detach();
+    spawn_local(scan_periodically(control)).detach();
 }
 
 /// Updates all that follows from a group's members and attributes. Returns the roster to publish with the group.
-pub(super) fn review(shard: &Shard, name: &Arc<str>) -> Option<Arc<Roster>> {
-    let control = shard.get::<Control>();
+pub(super) fn review(control: &Control, name: &Arc<str>) -> Option<Arc<Roster>> {
     let members = &control.members;
     let mut grace = members.take_grace(name);
     members.changed.set();
@@ -118,9 +116,10 @@ pub(super) fn review(shard: &Shard, name: &Arc<str>) -> Option<Arc<Roster>> {
     };
     let clients = control.clients.borrow();
     let group = clients.group(name);
-    let must_rebalance = grace.update(group, strictness, shard.steady_ms(), shard.config.borrow().member_grace_ms);
+    let must_rebalance =
+        grace.update(group, strictness, control.shard.steady_ms(), control.shard.config.borrow().member_grace_ms);
     if must_rebalance {
-        notify_members(shard, name, BY_BROKER);
+        notify_members(control, name, BY_BROKER);
     }
     let required = grace.required();
     let roster = Roster::of(group, required.clone());
@@ -133,8 +132,7 @@ pub(super) fn review(shard: &Shard, name: &Arc<str>) -> Option<Arc<Roster>> {
 }
 
 /// Returns the sorted client ids among which a group's queues are divided; `None` if no member is connected.
-pub(crate) fn sharing_ids(shard: &Shard, name: &str) -> Option<Vec<String>> {
-    let control = shard.get::<Control>();
+pub(crate) fn sharing_ids(control: &Control, name: &str) -> Option<Vec<String>> {
     let clients = control.clients.borrow();
     let group = clients.group(name)?;
     let graces = control.members.graces.borrow();
@@ -142,19 +140,18 @@ pub(crate) fn sharing_ids(shard: &Shard, name: &str) -> Option<Vec<String>> {
 }
 
 /// Stops awaiting a client that has unregistered before its first heartbeat.
-pub(crate) fn stop_awaiting(shard: &Shard, name: &str, client_id: &str) {
-    let control = shard.get::<Control>();
+pub(crate) fn stop_awaiting(control: &Control, name: &str, client_id: &str) {
     let was_awaited = control.members.graces.borrow_mut().get_mut(name).is_some_and(|it| it.stop_awaiting(client_id));
     if was_awaited {
-        control.publish_groups(shard, &[name.into()]);
-        notify_members(shard, name, BY_REQUEST);
+        control.publish_groups(&[name.into()]);
+        notify_members(control, name, BY_REQUEST);
     }
 }
 
 /// Ends grace periods, and saves the members when they have changed. Publishing a group reviews it, which removes or
 /// advances its deadline.
-async fn end_graces_and_save(shard: Rc<Shard>) {
-    let control = shard.get::<Control>();
+async fn end_graces_and_save(control: &Control) {
+    let shard = &control.shard;
     let members = &control.members;
     loop {
         // Without a deadline or a save to repeat, only a review brings new work. The event remembers one that happened
@@ -168,46 +165,44 @@ async fn end_graces_and_save(shard: Rc<Shard>) {
         }
         let now_ms = shard.steady_ms();
         for (index, name) in std::iter::from_fn(|| members.next_due(now_ms)).enumerate() {
-            control.publish_groups(&shard, &[name]);
+            control.publish_groups(&[name]);
             yield_periodically(index, STATISTICS_ROWS).await;
         }
-        members.save(&shard).await;
+        members.save(&control.remote).await;
     }
 }
 
 /// Removes a closed connection's client from its groups and notifies the remaining members. Must run on shard 0.
-pub(crate) fn on_conn_closed(shard: &Rc<Shard>, conn: ConnId) {
-    let Some(control) = shard.try_get::<Control>() else { return };
-    if shard.stopping.is_closed() {
+pub(crate) fn on_conn_closed(service: &Control, conn: ConnId) {
+    let Some(control) = service.remote.try_local() else { return };
+    if service.shard.stopping.is_closed() {
         return; // the broker has closed the connection, and its next start awaits the client
     }
     control.redrives.release(conn);
     let left = control.clients.borrow_mut().close(conn);
-    members_left(shard, &left, BY_BROKER);
+    members_left(service, &left, BY_BROKER);
 }
 
 /// Publishes the groups that lost a member, and notifies their remaining members. `by_request` means that the client
 /// unregistered explicitly; the group's own `notifyConsumerIdsChangedEnable` then applies.
-pub(crate) fn members_left(shard: &Shard, left: &[Left], by_request: bool) {
+pub(crate) fn members_left(control: &Control, left: &[Left], by_request: bool) {
     if left.is_empty() {
         return;
     }
-    let control = shard.get::<Control>();
     for left in left.iter().filter(|left| left.gone) {
-        control.filters.borrow_mut().left(&left.group, shard.now_ms());
+        control.filters.borrow_mut().left(&left.group, control.shard.now_ms());
     }
     let names = Vec::from_iter(BTreeSet::from_iter(left.iter().map(|left| left.group.clone())));
-    control.publish_groups(shard, &names);
+    control.publish_groups(&names);
     for name in &names {
-        notify_members(shard, name, by_request);
+        notify_members(control, name, by_request);
     }
 }
 
 /// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to every member of a group, unless notifications are disabled or the group uses
 /// broadcasting. The group's own setting applies only if `by_request` is true.
-pub(crate) fn notify_members(shard: &Shard, name: &str, by_request: bool) {
-    let control = shard.get::<Control>();
-    if !shard.config.borrow().notify_consumer_ids_changed {
+pub(crate) fn notify_members(control: &Control, name: &str, by_request: bool) {
+    if !control.shard.config.borrow().notify_consumer_ids_changed {
         return;
     }
     let wanted = control.groups.borrow().get(name).is_none_or(|config| config.notify_consumer_ids_changed_enable);
@@ -218,24 +213,24 @@ pub(crate) fn notify_members(shard: &Shard, name: &str, by_request: bool) {
     let Some(group) = clients.group(name).filter(|group| group.model != MessageModel::Broadcasting) else { return };
     for member in group.members() {
         let ext = vec![("consumerGroup", Value::from(name.to_owned()))];
-        shard.push_oneway(member.conn, request::NOTIFY_CONSUMER_IDS_CHANGED, ext, Vec::new());
+        control.shard.push_oneway(member.conn, request::NOTIFY_CONSUMER_IDS_CHANGED, ext, Vec::new());
     }
 }
 
 /// Periodically removes clients whose heartbeats timed out, and expired queue locks. Unlike the Apache broker, it
 /// notifies the remaining group members.
-async fn scan_periodically(shard: Rc<Shard>) {
+async fn scan_periodically(control: &Control) {
     loop {
         Timer::new(SCAN).await;
-        if is_stopping(&shard) {
+        if is_stopping(control) {
             return;
         }
-        scan(&shard, shard.steady_ms());
+        scan(control, control.shard.steady_ms());
     }
 }
 
-fn scan(shard: &Rc<Shard>, now_ms: i64) {
-    let control = shard.get::<Control>();
+fn scan(control: &Control, now_ms: i64) {
+    let shard = &control.shard;
     // A slave's copies of its master's queue locks do not expire while it follows that master.
     if shard.master_is_there() {
         control.locks.borrow_mut().renew_copies(now_ms);
@@ -243,7 +238,7 @@ fn scan(shard: &Rc<Shard>, now_ms: i64) {
     control.locks.borrow_mut().drop_dead(now_ms);
     let expiry_ms = i64::try_from(shard.config.borrow().client_expiry_ms).unwrap_or(i64::MAX);
     let (left, conns) = control.clients.borrow_mut().expire(expiry_ms, now_ms);
-    members_left(shard, &left, BY_BROKER);
+    members_left(control, &left, BY_BROKER);
     for conn in conns {
         debug!(?conn, "client heartbeat timed out");
         let close = move |s: Rc<Shard>| {
@@ -251,10 +246,6 @@ fn scan(shard: &Rc<Shard>, now_ms: i64) {
                 conn.close("client heartbeat timed out");
             }
         };
-        if conn.shard == shard.id {
-            close(shard.clone());
-        } else {
-            shard.mesh.push(conn.shard, Msg::Run(Box::new(close)));
-        }
+        shard.tell(conn.shard, close);
     }
 }

@@ -24,6 +24,7 @@ pub(crate) mod stamps;
 pub(crate) mod table_file;
 
 use crate::Io;
+use crate::access::Access;
 use crate::access::judge;
 use crate::base::error::BrokerError;
 use crate::config::BrokerConfig;
@@ -40,8 +41,8 @@ use crate::metadata::ranges;
 use crate::metadata::snapshot::{FilterTable, Group, GroupTable, Topic};
 use crate::metadata::topics::{Policy, Topics};
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 use crate::shard::mesh::Msg;
+use crate::shard::sharded::Remote;
 use crate::shard::tables::GroupChange;
 use journaled::JournaledFile;
 use making::{Deletions, PendingCreations};
@@ -85,6 +86,9 @@ type TextOf = fn(&Control) -> Vec<u8>;
 
 /// State of the control role. No cell is borrowed across an await.
 pub(crate) struct Control {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) remote: Remote<Control>,
+    access: &'static Access,
     pub(crate) topics: RefCell<Topics>,
     pub(crate) groups: RefCell<Groups>,
     pub(crate) clients: RefCell<Clients>,
@@ -130,10 +134,6 @@ pub(crate) struct Control {
     stopping: Cell<bool>,
 }
 
-impl Component for Control {
-    const SLOT: Slot = Slot::Control;
-}
-
 /// Tickets for a published topic change. Pass them to [`Control::settle`] to wait until it is saved and registered.
 #[must_use]
 #[derive(Clone, Copy, Debug)]
@@ -147,7 +147,13 @@ impl Control {
     ///
     /// # Errors
     /// Fails if a table and its backup are both unreadable, because the broker must not start with empty metadata.
-    pub(crate) async fn load(io: &Io, config: &BrokerConfig, queues: &[QueueState]) -> Result<Self, StoreError> {
+    pub(crate) async fn load(
+        remote: Remote<Control>,
+        access: &'static Access,
+        queues: &[QueueState],
+    ) -> Result<Self, StoreError> {
+        let shard = remote.shard.clone();
+        let (io, config) = (&shard.io, &*shard.config());
         let now_ms = io.now_ms();
         let (file, topics_file) = JournaledFile::load(io, config, metadata::topics::decode_file).await?;
         let (mut topics, mut topics_made) =
@@ -175,7 +181,12 @@ impl Control {
         let bloom = Bloom::new(config.filter_groups, config.filter_error_percent).expect("validated in the config");
         let filters = Filters::load(bloom, file, now_ms);
         info!(topics = topics.count(), groups = groups.count(), "tables loaded");
+        let mut peers = Peers::of(config);
+        peers.use_findings(shard.findings.clone());
         let control = Control {
+            shard: shard.clone(),
+            remote,
+            access,
             topics: RefCell::new(topics),
             groups: RefCell::new(groups),
             clients: RefCell::default(),
@@ -188,7 +199,7 @@ impl Control {
             new_topic: Event::default(),
             cold: RefCell::default(),
             registration: Registration::default(),
-            peers: Peers::of(config),
+            peers,
             redrives: redrives::Redrives::default(),
             making: PendingCreations::default(),
             deletions: Rc::default(),
@@ -221,7 +232,8 @@ impl Control {
     }
 
     /// Publishes all metadata tables to every shard at startup.
-    pub(crate) fn publish(&self, shard: &Shard) {
+    pub(crate) fn publish(&self) {
+        let shard = &self.shard;
         self.topics.borrow_mut().take_changes();
         let topics = self.topics.borrow().snapshot();
         let groups = self.groups.borrow();
@@ -232,17 +244,18 @@ impl Control {
         shard.set_topics(topics);
         shard.groups.replace(groups);
         if !self.mappings.borrow().all().is_empty() {
-            self.publish_mappings(shard);
+            self.publish_mappings();
         }
         let filters = self.filters.borrow().unpublished_table();
         if let Some((table, shown)) = filters {
-            self.publish_filters(shard, table);
+            self.publish_filters(table);
             self.filters.borrow_mut().born(shown, shard.now_ms());
         }
     }
 
     /// Publishes pending topic changes to every shard. The calling shard sees them immediately.
-    pub(crate) fn publish_topics(&self, shard: &Shard) {
+    pub(crate) fn publish_topics(&self) {
+        let shard = &self.shard;
         let changes: Arc<[_]> = self.topics.borrow_mut().take_changes().into();
         if changes.is_empty() {
             return;
@@ -252,7 +265,7 @@ impl Control {
         }
         let own = changes.clone();
         let aftermath = shard.change_topics(&changes);
-        shard.mesh.push(shard.id, Msg::Run(Box::new(move |shard| shard.follow_topics(&own, aftermath))));
+        shard.post(shard.id, move |shard| shard.follow_topics(&own, aftermath));
         push_to_others(shard, || {
             let changes = changes.clone();
             Msg::Run(Box::new(move |shard| shard.follow_topics(&changes, shard.change_topics(&changes))))
@@ -260,15 +273,15 @@ impl Control {
     }
 
     /// Publishes the `changed` groups to every shard. The calling shard sees them immediately.
-    pub(crate) fn publish_groups(&self, shard: &Shard, changed: &[Arc<str>]) {
+    pub(crate) fn publish_groups(&self, changed: &[Arc<str>]) {
         let change_of = |name: &Arc<str>| GroupChange {
             name: name.clone(),
             group: self.group(name),
-            roster: members::review(shard, name),
+            roster: members::review(self, name),
         };
         let changes: Arc<[_]> = changed.iter().map(change_of).collect();
-        shard.change_groups(&changes);
-        push_to_others(shard, || {
+        self.shard.change_groups(&changes);
+        push_to_others(&self.shard, || {
             let changes = changes.clone();
             Msg::Run(Box::new(move |shard| shard.change_groups(&changes)))
         });
@@ -284,24 +297,24 @@ impl Control {
     }
 
     /// Publishes created or updated topics, and starts saving them and registering them with the NameServers.
-    pub(crate) fn topics_changed(&self, shard: &Shard, names: &[Arc<str>]) -> Change {
+    pub(crate) fn topics_changed(&self, names: &[Arc<str>]) -> Change {
         // If the caller has waited since its change, a registration of other topics may have sent the current version.
         // A NameServer ignores changes of known topics under a version that it already has.
         if self.registration.sent_version.get() == Some(self.topics.borrow().version()) {
-            self.topics.borrow_mut().step_version(shard.now_ms());
+            self.topics.borrow_mut().step_version(self.shard.now_ms());
         }
-        self.publish_topics(shard);
+        self.publish_topics();
         self.log_queue.wake();
         Change { saved: self.topics_file.want(), announced: self.registration.announce(names) }
     }
 
     /// As [`Control::topics_changed`], for deleted topics.
-    pub(crate) fn topics_removed(&self, shard: &Shard, removed: &[Arc<str>]) -> Change {
+    pub(crate) fn topics_removed(&self, removed: &[Arc<str>]) -> Change {
         let mut routed = removed.to_vec();
-        if shard.config().light_queues() {
+        if self.shard.config().light_queues() {
             routed.retain(|name| !names::is_light_queue(name));
         }
-        self.publish_topics(shard);
+        self.publish_topics();
         Change { saved: self.topics_file.want(), announced: self.registration.announce(&routed) }
     }
 
@@ -330,8 +343,8 @@ impl Control {
 
     /// Publishes created, updated or deleted groups and requests a save. Returns a ticket for
     /// [`Control::groups_saved`].
-    pub(crate) fn groups_changed(&self, shard: &Shard, names: &[Arc<str>]) -> u64 {
-        self.publish_groups(shard, names);
+    pub(crate) fn groups_changed(&self, names: &[Arc<str>]) -> u64 {
+        self.publish_groups(names);
         self.log_queue.wake();
         self.groups_file.want()
     }
@@ -362,7 +375,8 @@ impl Control {
         Ok(())
     }
 
-    fn publish_mappings(&self, shard: &Shard) {
+    fn publish_mappings(&self) {
+        let shard = &self.shard;
         let table = Arc::new(self.mappings.borrow().snapshot(&shard.config.borrow().broker_name));
         *shard.mappings.borrow_mut() = table.clone();
         shard.mesh.push_all(|| {
@@ -371,10 +385,10 @@ impl Control {
         });
     }
 
-    fn publish_filters(&self, shard: &Shard, table: FilterTable) {
+    fn publish_filters(&self, table: FilterTable) {
         let table = Arc::new(table);
-        *shard.group_filters.borrow_mut() = table.clone();
-        shard.mesh.push_all(|| {
+        *self.shard.group_filters.borrow_mut() = table.clone();
+        self.shard.mesh.push_all(|| {
             let table = table.clone();
             Msg::Run(Box::new(move |shard| *shard.group_filters.borrow_mut() = table))
         });
@@ -388,13 +402,13 @@ impl Control {
     }
 
     /// Publishes the static topic mappings to every shard and waits until they are saved.
-    pub(crate) async fn mappings_changed(&self, shard: &Shard) -> Result<(), BrokerError> {
-        self.mappings_file.saved(self.mappings_copied(shard)).await
+    pub(crate) async fn mappings_changed(&self) -> Result<(), BrokerError> {
+        self.mappings_file.saved(self.mappings_copied()).await
     }
 
     /// As [`Control::mappings_changed`], but returns the ticket of the save instead of waiting for it.
-    pub(crate) fn mappings_copied(&self, shard: &Shard) -> u64 {
-        self.publish_mappings(shard);
+    pub(crate) fn mappings_copied(&self) -> u64 {
+        self.publish_mappings();
         self.mappings_file.want()
     }
 
@@ -459,45 +473,48 @@ fn boot_names(config: &BrokerConfig) -> BootNames<'_> {
 ///
 /// # Errors
 /// Fails if `name` is not a valid topic name.
-pub(crate) fn ensure_topic(shard: &Shard, name: &str, queues: i32, sys_flag: i32) -> Result<Arc<Topic>, BrokerError> {
-    let control = shard.get::<Control>();
-    let ensured = control.topics.borrow_mut().ensure(name, queues, sys_flag, None, shard.now_ms());
+pub(crate) fn ensure_topic(
+    control: &Control,
+    name: &str,
+    queues: i32,
+    sys_flag: i32,
+) -> Result<Arc<Topic>, BrokerError> {
+    let ensured = control.topics.borrow_mut().ensure(name, queues, sys_flag, None, control.shard.now_ms());
     let (topic, made) = ensured.map_err(|e| BrokerError::refused(e.code(), e.to_string()))?;
     if made {
-        let _ = control.topics_changed(shard, std::slice::from_ref(&topic.name));
+        let _ = control.topics_changed(std::slice::from_ref(&topic.name));
     }
     Ok(topic)
 }
 
 /// As [`ensure_topic`] with one queue, but waits until the topic is durable and visible on every shard. Even an
 /// existing topic may still be unsaved, and a crash would then hide its messages.
-pub(crate) async fn ensure_saved_topic(shard: &Rc<Shard>, name: &str) -> Result<Arc<Topic>, BrokerError> {
-    ensure_saved_queues(shard, name, 1).await
+pub(crate) async fn ensure_saved_topic(control: &Control, name: &str) -> Result<Arc<Topic>, BrokerError> {
+    ensure_saved_queues(control, name, 1).await
 }
 
 /// As [`ensure_saved_topic`], and adds queues until the topic has that many.
-pub(crate) async fn ensure_saved_queues(shard: &Rc<Shard>, name: &str, queues: i32) -> Result<Arc<Topic>, BrokerError> {
-    let control = shard.get::<Control>();
-    if making::is_purging(shard, name) {
+pub(crate) async fn ensure_saved_queues(control: &Control, name: &str, queues: i32) -> Result<Arc<Topic>, BrokerError> {
+    if making::is_purging(control, name) {
         control.deletions.over().await;
     }
-    let mut topic = ensure_topic(shard, name, queues, 0)?;
+    let mut topic = ensure_topic(control, name, queues, 0)?;
     if queues > 1 && topic.config.read_queue_nums < queues {
-        topic = control.topics.borrow_mut().widen(&topic, queues, shard.now_ms());
+        topic = control.topics.borrow_mut().widen(&topic, queues, control.shard.now_ms());
         control.saved_topics.borrow_mut().remove(&topic.id);
-        let _ = control.topics_changed(shard, std::slice::from_ref(&topic.name));
+        let _ = control.topics_changed(std::slice::from_ref(&topic.name));
     }
     if !control.saved_topics.borrow().contains(&topic.id) {
         control.topics_saved(control.topics_made()).await?;
-        shard.barrier().await;
+        control.shard.barrier().await;
         control.saved_topics.borrow_mut().insert(topic.id);
     }
     Ok(topic)
 }
 
 /// How a group reads a topic when the broker assigns its queues, and its `popShareQueueNum`. Call on shard 0.
-pub(crate) fn request_mode(shard: &Shard, topic: &str, group: &str) -> (MessageRequestMode, i32) {
-    let (config, modes) = (shard.config.borrow(), shard.get::<Control>().modes.borrow());
+pub(crate) fn request_mode(control: &Control, topic: &str, group: &str) -> (MessageRequestMode, i32) {
+    let (config, modes) = (control.shard.config.borrow(), control.modes.borrow());
     let is_set = modes.table().message_request_mode_map.get(topic).is_some_and(|groups| groups.contains_key(group));
     if config.default_request_mode == RequestMode::Pop && !is_set && !topic.starts_with(RETRY_PREFIX) {
         return (MessageRequestMode::Pop, config.default_pop_share);
@@ -520,24 +537,25 @@ pub(crate) async fn topic_forms(
 
 /// Adds placeholders for topics that a slave finds in the replicated log before it has their configuration. On return,
 /// every shard builds their queues. `names` gives each topic's observed queue count and format. Must run on shard 0.
-pub(crate) async fn adopt_topics(shard: &Rc<Shard>, names: std::collections::BTreeMap<String, (u32, QueueType)>) {
-    let control = shard.get::<Control>();
+pub(crate) async fn adopt_topics(control: &Control, names: std::collections::BTreeMap<String, (u32, QueueType)>) {
     control.deletions.over().await;
     let names = names.into_iter().map(|(name, (queues, form))| (name, queues, form));
     if control.topics.borrow_mut().adopt(names) {
-        control.publish_topics(shard);
+        control.publish_topics();
         control.new_topic.set();
     }
-    shard.run_on_all(|_| async {}).await; // a barrier: each shard applies the topic change before this job
+    control.shard.run_on_all(|_| async {}).await; // a barrier: each shard applies the topic change before this job
 }
 
 /// Creates the light queues in `names` that do not exist yet. Must run on shard 0.
 ///
 /// # Errors
 /// Fails if that would exceed `maxQueues`, or `maxLmqConsumeQueueNum` when `enableLmqQuota` is on.
-pub(crate) fn create_light_queues<'a>(shard: &Shard, names: impl Iterator<Item = &'a str>) -> Result<(), BrokerError> {
-    let control = shard.get::<Control>();
-    let config = shard.config();
+pub(crate) fn create_light_queues<'a>(
+    control: &Control,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<(), BrokerError> {
+    let config = control.shard.config();
     let max = if config.lmq_quota { config.lmq_queues_max } else { usize::MAX };
     let mut made = false;
     let mut over = None;
@@ -555,7 +573,7 @@ pub(crate) fn create_light_queues<'a>(shard: &Shard, names: impl Iterator<Item =
         }
     }
     if made {
-        control.publish_topics(shard);
+        control.publish_topics();
     }
     within_limit?;
     match over {
@@ -571,39 +589,38 @@ pub(crate) fn create_light_queues<'a>(shard: &Shard, names: impl Iterator<Item =
 
 /// Creates the light queues of messages or offsets that the broker has already accepted. The limits on queues do not
 /// apply, because those would be lost. Must run on shard 0.
-pub(crate) fn restore_light_queues<'a>(shard: &Shard, names: impl IntoIterator<Item = &'a str>) {
-    let control = shard.get::<Control>();
+pub(crate) fn restore_light_queues<'a>(control: &Control, names: impl IntoIterator<Item = &'a str>) {
     let mut created = false;
     for name in names {
         created |= control.topics.borrow_mut().create_light_queue(name, usize::MAX);
     }
     if created {
-        control.publish_topics(shard);
+        control.publish_topics();
     }
 }
 
 /// Returns a group's configuration, creating the group if auto-creation allows it. Must run on shard 0.
-pub(crate) fn ensure_group(shard: &Shard, name: &str) -> Option<SubscriptionGroupConfig> {
-    try_ensure_group(shard, name).ok().flatten()
+pub(crate) fn ensure_group(control: &Control, name: &str) -> Option<SubscriptionGroupConfig> {
+    try_ensure_group(control, name).ok().flatten()
 }
 
 /// As [`ensure_group`], but reports a refusal as an error.
 ///
 /// # Errors
 /// Fails if a new group would exceed `maxGroups`, or give access to the retries of another.
-pub(crate) fn try_ensure_group(shard: &Shard, name: &str) -> Result<Option<SubscriptionGroupConfig>, BrokerError> {
-    let control = shard.get::<Control>();
+pub(crate) fn try_ensure_group(control: &Control, name: &str) -> Result<Option<SubscriptionGroupConfig>, BrokerError> {
+    let shard = &control.shard;
     let auto = auto_create(&shard.config.borrow());
     let count = control.groups.borrow().count();
     let is_new = control.groups.borrow().get(name).is_none();
     ranges::check_group_count(&shard.config.borrow(), count, is_new.into())?;
     if is_new {
-        judge::check_new_group(shard, name)?;
+        judge::check_new_group(control.access, name)?;
     }
     let found = control.groups.borrow_mut().find_or_make(name, auto, shard.now_ms()).map(|(c, made)| (c.clone(), made));
     let Some((config, made)) = found else { return Ok(None) };
     if made {
-        let _ = control.groups_changed(shard, &[name.into()]);
+        let _ = control.groups_changed(&[name.into()]);
     }
     Ok(Some(config))
 }
@@ -619,55 +636,53 @@ fn on_disk(queues: &[QueueState]) -> impl Iterator<Item = (String, u32, QueueTyp
     topics.into_iter().map(|(name, (count, form))| (name.to_owned(), count, form))
 }
 
-pub(crate) fn is_stopping(shard: &Shard) -> bool {
-    shard.get::<Control>().stopping.get()
+pub(crate) fn is_stopping(control: &Control) -> bool {
+    control.stopping.get()
 }
 
 /// Starts the save tasks, the periodic tasks and NameServer registration. Returns when the reachable NameServers know
 /// the broker, or after one second. Call on shard 0, once the broker accepts connections.
-pub(crate) async fn start(shard: &Rc<Shard>) {
-    start_unregistered(shard);
-    registration::start(shard);
-    registration::wait_for_first(shard, REGISTRATION_WAIT_MAX).await;
+pub(crate) async fn start(control: &'static Control) {
+    start_unregistered(control);
+    registration::start(control);
+    registration::wait_for_first(control, REGISTRATION_WAIT_MAX).await;
 }
 
-pub(crate) fn start_unregistered(shard: &Rc<Shard>) {
-    journaled::start(shard);
+pub(crate) fn start_unregistered(control: &'static Control) {
+    journaled::start(control);
     let savers: [(SaverOf, TextOf); 3] = [
         (|c| &c.modes_file, |c| c.modes.borrow().file_text()),
         (|c| &c.mappings_file, |c| c.mappings.borrow().file_text()),
         (|c| &c.filters_file, |c| c.filters.borrow().file_text()),
     ];
     for (saver, text) in savers {
-        spawn_local(persist::run(shard.clone(), saver, text)).detach();
+        spawn_local(persist::run(control, saver, text)).detach();
     }
-    spawn_local(persist::save_offsets_periodically(shard.clone())).detach();
-    spawn_local(deletions_file::retry_periodically(shard.clone(), persist::RETRY)).detach();
-    members::start(shard);
-    spawn_local(keep_filters(shard.clone())).detach();
+    spawn_local(persist::save_offsets_periodically(control)).detach();
+    spawn_local(deletions_file::retry_periodically(control, persist::RETRY)).detach();
+    members::start(control);
+    spawn_local(keep_filters(control)).detach();
 }
 
 /// Unregisters the broker from the NameServers, with a timeout, and stops further registrations.
-pub(crate) async fn unregister(shard: &Rc<Shard>) {
-    shard.get::<Control>().stopping.set(true);
-    shard.get::<Control>().peers.close();
-    registration::stop(shard).await;
+pub(crate) async fn unregister(control: &Control) {
+    control.stopping.set(true);
+    control.peers.close();
+    registration::stop(control).await;
 }
 
 /// As [`unregister`], but sends no `UNREGISTER_BROKER`. Returns the NameServer sockets; the NameServers keep this
 /// broker's routes while those stay open.
-pub(crate) fn stop_registering(shard: &Shard) -> Vec<std::os::fd::OwnedFd> {
-    let control = shard.get::<Control>();
+pub(crate) fn stop_registering(control: &Control) -> Vec<std::os::fd::OwnedFd> {
     control.stopping.set(true);
     control.peers.close();
     control.registration.sockets()
 }
 
 /// Saves the metadata tables and the consumer offsets at shutdown. The delay service saves its offsets separately.
-pub(crate) async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
-    let control = shard.get::<Control>();
+pub(crate) async fn save_all(control: &Control) -> Result<(), BrokerError> {
     control.stopping.set(true);
-    control.members.save(shard).await;
+    control.members.save(&control.remote).await;
     let topics = control.topics_file.want_whole();
     let groups = control.groups_file.want_whole();
     let modes = control.modes_file.want();
@@ -682,15 +697,15 @@ pub(crate) async fn save_all(shard: &Rc<Shard>) -> Result<(), BrokerError> {
         let filters = control.filters_file.want();
         control.filters_file.saved(filters).await?;
     }
-    persist::save_offsets(shard).await?;
-    Ok(deletions_file::save(shard).await?)
+    persist::save_offsets(control).await?;
+    Ok(deletions_file::save(control).await?)
 }
 
 /// Saves the group filters and publishes them to the shards whenever they change. [`filters`] explains the order of the
 /// steps.
-async fn keep_filters(shard: Rc<Shard>) {
-    let control = shard.get::<Control>();
-    while !is_stopping(&shard) {
+async fn keep_filters(control: &Control) {
+    let shard = &control.shard;
+    while !is_stopping(control) {
         timeout(SCAN, control.filters_changed.wait()).await;
         let unpublished_table = {
             let mut filters = control.filters.borrow_mut();
@@ -708,7 +723,7 @@ async fn keep_filters(shard: Rc<Shard>) {
             if control.filters_file.saved(saved).await.is_err() {
                 continue; // the saver logs the error; the shards keep their current filters
             }
-            control.publish_filters(&shard, table);
+            control.publish_filters(table);
             // Find the latest store time dispatched so far. Each shard installs the new filters before it runs this
             // job, so the bitmaps of all later messages include them.
             let stored = shard.run_on_all(|s| async move { s.dispatch.last().1 }).await;
@@ -720,7 +735,7 @@ async fn keep_filters(shard: Rc<Shard>) {
                 filters.born(shown, stored_ms);
                 filters.table()
             };
-            control.publish_filters(&shard, table);
+            control.publish_filters(table);
         }
         if control.filters.borrow_mut().take_unsaved() {
             control.filters_file.want();

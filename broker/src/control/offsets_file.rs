@@ -1,7 +1,6 @@
 //! Tracks the save state of `consumerOffset.json`, and advances its data version.
 use crate::control::Control;
 use crate::control::table_file::TableFile;
-use crate::shard::Shard;
 use std::cell::Cell;
 use uringmq_proto::body::topic::DataVersion;
 
@@ -20,14 +19,14 @@ pub(crate) struct OffsetsFile {
     counted: Cell<u64>,
 }
 
-pub(crate) fn stored_offsets_version(shard: &Shard) -> DataVersion {
-    shard.get::<Control>().offsets_file.stored_version.get()
+pub(crate) fn stored_offsets_version(control: &Control) -> DataVersion {
+    control.offsets_file.stored_version.get()
 }
 
 /// Advances the offset table's data version, so that it is newer than any slave's copy.
-pub(super) fn step_offsets_version(shard: &Shard) {
-    let version = &shard.get::<Control>().offsets_file.version;
-    version.set(version.get().next(version.get().state_version, shard.now_ms()));
+pub(super) fn step_offsets_version(control: &Control) {
+    let version = &control.offsets_file.version;
+    version.set(version.get().next(version.get().state_version, control.shard.now_ms()));
 }
 
 /// Advances the version once for every `step` commits.

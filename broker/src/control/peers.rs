@@ -13,7 +13,6 @@ use crate::control::Control;
 use crate::control::dial::{Checked, DialError, Dialer};
 use crate::control::identity::OwnGroup;
 use crate::control::registration::resolve::follow_name;
-use crate::shard::Shard;
 use hashbrown::{HashMap, HashSet};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -78,25 +77,25 @@ impl Peers {
     /// Fails if the master is unknown to the NameServers, is unreachable, or does not respond within `timeout`.
     pub(crate) async fn ask(
         &self,
-        shard: &Shard,
+        control: &Control,
         broker: &str,
         code: i32,
         ext: Vec<(String, String)>,
         timeout: Duration,
     ) -> Result<OwnedCommand, PeerError> {
         let ext: Vec<(&str, Value<'_>)> = ext.iter().map(|(name, value)| (&**name, Value::from(&**value))).collect();
-        self.ask_with_body(shard, broker, (code, &ext, &[]), timeout).await
+        self.ask_with_body(control, broker, (code, &ext, &[]), timeout).await
     }
 
     /// As [`Peers::ask`], for a request's code, fields and body.
     pub(crate) async fn ask_with_body(
         &self,
-        shard: &Shard,
+        control: &Control,
         broker: &str,
         request: (i32, &[(&str, Value<'_>)], &[u8]),
         timeout: Duration,
     ) -> Result<OwnedCommand, PeerError> {
-        let addr = shard.get::<Control>().registration.master_of(broker).await;
+        let addr = control.registration.master_of(broker).await;
         let addr = addr.ok_or_else(|| PeerError::Unknown(broker.to_owned()))?;
         self.call(broker, &addr, request, timeout).await
     }

@@ -24,9 +24,10 @@ fn parse(text: &[u8]) -> Result<Vec<PendingReset>, serde_json::Error> {
 }
 
 /// Restores each pending reset whose group is still at the reset offset. Call after the consumer offsets are loaded.
-pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
+    let shard = &control.shard;
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
-    shard.get::<Control>().pending_resets_file.has_rows.set(!stored.is_empty());
+    control.pending_resets_file.has_rows.set(!stored.is_empty());
     let stored = Arc::new(stored);
     let restore = move |owner: Rc<Shard>| {
         for reset in stored.iter() {
@@ -42,13 +43,13 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 }
 
 /// Saves the pending resets. Call before saving the consumer offsets that were collected together with them.
-pub(super) async fn save(shard: &Shard, resets: Vec<PendingReset>) -> Result<(), StoreError> {
-    let file = &shard.get::<Control>().pending_resets_file;
+pub(super) async fn save(control: &Control, resets: Vec<PendingReset>) -> Result<(), StoreError> {
+    let file = &control.pending_resets_file;
     if file.has_rows.replace(!resets.is_empty()) || !resets.is_empty() {
         file.table.mark_changed();
     }
     let text = run_off_shard(resets.len(), move || Ok(serde_json::to_vec(&resets).expect("numbers and texts")));
-    file.table.save(shard, FILE, text).await.map(drop)
+    file.table.save(&control.remote, FILE, text).await.map(drop)
 }
 
 #[cfg(test)]

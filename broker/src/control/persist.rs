@@ -17,6 +17,7 @@ use crate::control::{
 use crate::shard::Shard;
 use crate::shard::offsets::Rows;
 use crate::shard::periodic::Task;
+use crate::shard::sharded::Remote;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -52,14 +53,14 @@ const RENEWAL_BYTES: u64 = 256 * 1024;
 const STATE_LOG_MARK: &[u8] = b"{\n\t\"stateLog\":true,";
 
 /// Whether the offsets file found at startup was last saved by a broker that uses the state log.
-pub(crate) fn offsets_follow_state_log(shard: &Shard) -> bool {
-    shard.get::<Control>().offsets_file.was_marked.get()
+pub(crate) fn offsets_follow_state_log(control: &Control) -> bool {
+    control.offsets_file.was_marked.get()
 }
 
 /// Whether a broker that does not use the state log has saved the offsets, and so may have changed any table.
-pub(crate) fn offsets_outdate_state_log(shard: &Shard) -> bool {
-    let files = &shard.get::<Control>().files;
-    !offsets_follow_state_log(shard) && (files.was_usable(OFFSETS) || files.was_usable(LIGHT_OFFSETS))
+pub(crate) fn offsets_outdate_state_log(control: &Control) -> bool {
+    let files = &control.files;
+    !offsets_follow_state_log(control) && (files.was_usable(OFFSETS) || files.was_usable(LIGHT_OFFSETS))
 }
 
 /// Whether `text` starts with the mark. One wrong byte is damage; the files of other brokers differ in many.
@@ -148,26 +149,26 @@ impl Saver {
 }
 
 /// Runs a saver until the executor ends.
-pub(crate) async fn run(shard: Rc<Shard>, saver: fn(&Control) -> &Saver, text: fn(&Control) -> Vec<u8>) {
-    let control = shard.get::<Control>();
+pub(crate) async fn run(control: &Control, saver: fn(&Control) -> &Saver, text: fn(&Control) -> Vec<u8>) {
     let saver = saver(control);
-    saver.table.note(&shard, saver.file).await;
+    saver.table.note(&control.shard, saver.file).await;
     loop {
         timeout(RETRY, saver.due()).await;
         let ticket = saver.ticket();
-        let outcome = saver.table.save(&shard, saver.file, async { Ok(text(control)) }).await;
-        shard.report(Task::Save(saver.file), &outcome);
+        let outcome = saver.table.save(&control.remote, saver.file, async { Ok(text(control)) }).await;
+        control.shard.report(Task::Save(saver.file), &outcome);
         saver.finish(ticket, outcome.map(drop));
     }
 }
 
 /// Loads `consumerOffset.json` and gives each shard the offsets of its queues. Call on shard 0, before serving
 /// requests.
-pub(crate) async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
+    let shard = &control.shard;
     let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
     let config = shard.config();
     let name = offsets_file(&shard.config());
-    let file = &shard.get::<Control>().offsets_file;
+    let file = &control.offsets_file;
     let parse_own = |text: &[u8]| {
         file.was_marked.set(has_mark(text));
         parse(text)
@@ -190,11 +191,11 @@ pub(crate) async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
     file.table.note(shard, name).await;
     file.stored_version.set(stored.data_version);
     file.version.set(stored.data_version);
-    step_offsets_version(shard);
+    step_offsets_version(control);
     if config.light_queues() {
         // An empty light queue has no files, so recreate it here to keep its consumer offsets.
         let topics = stored.rows().filter_map(|(name, ..)| Some(names::split_topic_group(name)?.0));
-        restore_light_queues(shard, topics);
+        restore_light_queues(control, topics);
     }
     let stored = Arc::new(stored);
     let count: usize = stored.offset_table.values().map(|queues| queues.len()).sum();
@@ -209,11 +210,11 @@ pub(crate) async fn load_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
         return Err(stopping());
     }
     info!(entries = count, version = file.version.get().counter, "consumer offsets loaded");
-    generations::load(shard).await?;
-    deletions_file::load(shard).await?;
-    pending_resets::load(shard).await?;
-    resets::load(shard).await?;
-    slave_commits::load(shard).await
+    generations::load(control).await?;
+    deletions_file::load(control).await?;
+    pending_resets::load(control).await?;
+    resets::load(control).await?;
+    slave_commits::load(control).await
 }
 
 /// Adds the light queue offsets that only `older` has.
@@ -224,28 +225,29 @@ fn with_light_offsets(mut newer: ConsumerOffsetTable, older: ConsumerOffsetTable
 }
 
 /// The steady time at which the offsets that this start has loaded were saved, if that is known.
-pub(crate) fn offsets_saved_ms(shard: &Shard) -> Option<i64> {
-    let modified_ms = shard.get::<Control>().offsets_file.stored_ms.get()?;
-    Some(shard.clock.steady_of_file(modified_ms, shard.marks.readable()))
+pub(crate) fn offsets_saved_ms(control: &Control) -> Option<i64> {
+    let modified_ms = control.offsets_file.stored_ms.get()?;
+    Some(control.shard.clock.steady_of_file(modified_ms, control.shard.marks.readable()))
 }
 
 /// Saves the consumer offsets of all shards if any changed. A call first waits for a save in progress, so every offset
 /// committed before the call is durable on return.
-pub(crate) async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let file = &shard.get::<Control>().offsets_file;
+pub(crate) async fn save_offsets(control: &Control) -> Result<(), StoreError> {
+    let shard = &control.shard;
+    let file = &control.offsets_file;
     let name = offsets_file(&shard.config());
     let dirty = shard.run_on_all(|s| async move { s.offsets.dirty() }).await;
     if dirty.len() < shard.shards as usize || dirty.contains(&true) {
         file.table.mark_changed();
     }
-    generations::save(shard).await?;
-    resets::save(shard).await?;
+    generations::save(control).await?;
+    resets::save(control).await?;
     let mut counts = (0, 0);
     let text = async {
-        let text = offsets_text(shard, file, name, &mut counts).await?;
-        slave_commits::save(shard).await.map(|()| text)
+        let text = offsets_text(control, file, name, &mut counts).await?;
+        slave_commits::save(control).await.map(|()| text)
     };
-    if file.table.save(shard, name, text).await? {
+    if file.table.save(&control.remote, name, text).await? {
         let (entries, commits) = counts;
         info!(entries, version = file.version.get().counter, commits, "consumer offsets saved");
     }
@@ -255,11 +257,12 @@ pub(crate) async fn save_offsets(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Collects the offsets of all shards and encodes the file's contents. Sets `counts` to the numbers of entries and
 /// commits.
 async fn offsets_text(
-    shard: &Rc<Shard>,
+    control: &Control,
     file: &OffsetsFile,
     name: &str,
     counts: &mut (usize, u64),
 ) -> Result<Vec<u8>, StoreError> {
+    let shard = &control.shard;
     let export = |s: Rc<Shard>| async move {
         s.offsets.mark_clean();
         (s.offsets.rows(&s.topics.borrow()), s.offsets.commits())
@@ -271,7 +274,7 @@ async fn offsets_text(
     let commits = parts.iter().map(|(_, commits)| commits).sum();
     step_version(file, commits, shard.config().consumer_offset_version_step, shard.now_ms());
     let mut parts: Vec<Rows> = parts.into_iter().map(|(rows, _)| rows).collect();
-    pending_resets::save(shard, parts.iter_mut().flat_map(|rows| std::mem::take(&mut rows.resets)).collect()).await?;
+    pending_resets::save(control, parts.iter_mut().flat_map(|rows| std::mem::take(&mut rows.resets)).collect()).await?;
     *counts = (parts.iter().map(Rows::count).sum(), commits);
     let is_marked = shard.has_state_log.get();
     let encode = move |table| {
@@ -323,41 +326,42 @@ fn table_of(
 
 /// Calls `then` with the current consumer offsets of all shards, on another thread if the table is large.
 pub(crate) async fn with_offsets_table<T: Send + 'static>(
-    shard: &Rc<Shard>,
+    control: &Control,
     then: impl FnOnce(ConsumerOffsetTable) -> T + Send + 'static,
 ) -> T {
-    let parts = shard.run_on_all(|s| async move { s.offsets.rows(&s.topics.borrow()) }).await;
-    with_table(parts, shard.get::<Control>().offsets_file.version.get(), shard.config().light_queues(), then).await
+    let parts = control.shard.run_on_all(|s| async move { s.offsets.rows(&s.topics.borrow()) }).await;
+    with_table(parts, control.offsets_file.version.get(), control.shard.config().light_queues(), then).await
 }
 
 /// Persists a group's initial offset on a queue of this shard. Losing a later offset only repeats messages, but losing
 /// the initial offset restarts the group at the queue's end. With `replicateState=false` and a large table, this
 /// schedules an early save and does not wait.
-pub(crate) async fn save_start(shard: &Rc<Shard>) {
-    if shard.logs_state() {
+pub(crate) async fn save_start(control: &Remote<Control>) {
+    if control.shard.logs_state() {
         // No file save is needed: after the flush, the offset is in the commit log ahead of every later message.
-        shard.run_on(0, |first| async move { first.get::<Control>().log_queue.flush().await }).await;
+        control.run(|control| async move { control.log_queue.flush().await }).await;
         return;
     }
-    let is_small = shard.offsets.count() <= START_ROWS_MAX;
-    let save = move |first: Rc<Shard>| async move {
-        if !is_small || is_stopping(&first) {
-            return first.get::<Control>().offsets_due.set();
+    let is_small = control.shard.offsets.count() <= START_ROWS_MAX;
+    let save = move |control: &'static Control| async move {
+        if !is_small || is_stopping(control) {
+            return control.offsets_due.set();
         }
-        let saving = spawn_local(async move { save_and_report(&first).await }).detach();
+        let saving = spawn_local(async move { save_and_report(control).await }).detach();
         timeout(START_WAIT_MAX, saving).await;
     };
-    shard.run_on(0, save).await;
+    control.run(save).await;
 }
 
-pub(crate) async fn save_and_report(shard: &Rc<Shard>) {
-    let saved = save_offsets(shard).await;
-    shard.report(Task::Save(offsets_file(&shard.config())), &saved);
+pub(crate) async fn save_and_report(control: &Control) {
+    let saved = save_offsets(control).await;
+    control.shard.report(Task::Save(offsets_file(&control.shard.config())), &saved);
 }
 
 /// Saves the consumer offsets every `flushConsumerOffsetInterval`, or earlier on request, until shutdown. While the
 /// state log is in use, it saves them instead, together with its position.
-pub(crate) async fn save_offsets_periodically(shard: Rc<Shard>) {
+pub(crate) async fn save_offsets_periodically(control: &Control) {
+    let shard = &control.shard;
     let period = Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1));
     let mut shortest = Duration::ZERO;
     let mut longest = OFFSETS_FIRST.min(period);
@@ -365,23 +369,23 @@ pub(crate) async fn save_offsets_periodically(shard: Rc<Shard>) {
     loop {
         let early = async {
             sleep(shortest).await;
-            shard.get::<Control>().offsets_due.wait().await;
+            control.offsets_due.wait().await;
         };
         timeout(longest, early).await;
-        if is_stopping(&shard) {
+        if is_stopping(control) {
             return;
         }
         let begun = Instant::now();
-        generations::follow_clock(&shard).await;
+        generations::follow_clock(control).await;
         // The state log saves the offsets only with its position, so it would not end a reported failure.
         let has_failed = shard.failures.has(Task::Save(offsets_file(&shard.config())));
         if !shard.has_state_log.get() || has_failed {
             let log_end = shard.marks.readable().0;
             if !shard.is_slave() && log_end >= renewed_at + RENEWAL_BYTES {
-                shard.get::<Control>().offsets_file.table.mark_changed();
+                control.offsets_file.table.mark_changed();
                 renewed_at = log_end;
             }
-            save_and_report(&shard).await;
+            save_and_report(control).await;
         }
         (shortest, longest) = (begun.elapsed() * PAUSE_FACTOR, period);
     }

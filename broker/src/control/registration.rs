@@ -20,7 +20,7 @@ use crate::base::findings::Level;
 use crate::config::BrokerConfig;
 use crate::control::{Control, REGISTRATION_WAIT_MAX, is_stopping};
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
+use crate::shard::sharded::Remote;
 use discovery::Discovery;
 use futures_lite::future;
 use hashbrown::HashMap;
@@ -265,17 +265,16 @@ async fn wait_for(servers: &[Rc<Server>], ticket: u64, limit: Duration) {
 
 /// Starts a registration task for each NameServer, and the tasks that track changes of their list and addresses. Must
 /// run on shard 0.
-pub(crate) fn start(shard: &Rc<Shard>) {
-    shard.get::<Control>().registration.has_started.set(true);
-    moving::follow_updates(shard); // a broker that has restarted itself inherits the updates
-    discovery::start(shard);
-    follow_list(shard);
-    let shard = shard.clone();
+pub(crate) fn start(control: &'static Control) {
+    control.registration.has_started.set(true);
+    moving::follow_updates(&control.shard); // a broker that has restarted itself inherits the updates
+    discovery::start(control);
+    follow_list(control);
     spawn_local(async move {
-        while !is_stopping(&shard) {
-            Timer::new(resolve_period(&shard.config())).await;
-            follow_list(&shard);
-            let servers = shard.get::<Control>().registration.servers.borrow().clone();
+        while !is_stopping(control) {
+            Timer::new(resolve_period(&control.shard.config())).await;
+            follow_list(control);
+            let servers = control.registration.servers.borrow().clone();
             // Resolve concurrently, so that one slow lookup does not delay the others.
             let check = |server: Rc<Server>| spawn_local(async move { server.check_address().await });
             let checks: Vec<_> = servers.into_iter().map(check).collect();
@@ -289,13 +288,13 @@ pub(crate) fn start(shard: &Rc<Shard>) {
 
 /// Waits until the NameServers are known and each was tried once. Time that startup already spent waiting for them
 /// counts against `limit`.
-pub(super) async fn wait_for_first(shard: &Rc<Shard>, limit: Duration) {
-    let registration = &shard.get::<Control>().registration;
+pub(super) async fn wait_for_first(control: &'static Control, limit: Duration) {
+    let registration = &control.registration;
     let tried = async {
-        discovery::first(shard).await;
+        discovery::first(control).await;
         registration.first(limit).await;
     };
-    future::or(tried, shard.sleep(limit.saturating_sub(registration.waited.get()))).await;
+    future::or(tried, control.shard.sleep(limit.saturating_sub(registration.waited.get()))).await;
 }
 
 fn resolve_period(config: &BrokerConfig) -> Duration {
@@ -303,28 +302,28 @@ fn resolve_period(config: &BrokerConfig) -> Duration {
 }
 
 /// Returns the configuration with `namesrvAddr` set to the NameServers in use. Must run on shard 0.
-pub(crate) fn config_in_use(shard: &Shard) -> Arc<BrokerConfig> {
-    let mut config = shard.config();
+pub(crate) fn config_in_use(control: &Control) -> Arc<BrokerConfig> {
+    let mut config = control.shard.config();
     if discovery::is_on(&config) {
-        Arc::make_mut(&mut config).namesrv_addr = discovery::name_servers(shard);
+        Arc::make_mut(&mut config).namesrv_addr = discovery::name_servers(control);
     }
     config
 }
 
 /// Applies a run-time update of `namesrvAddr`: registers with added NameServers and unregisters from removed ones.
-pub(crate) fn reload(shard: &Rc<Shard>) {
-    shard.get::<Control>().registration.discovery.changed.set();
-    follow_list(shard);
+pub(crate) fn reload(control: &'static Control) {
+    control.registration.discovery.changed.set();
+    follow_list(control);
 }
 
 /// Registers with the NameServers that are new in the list, and unregisters from those that have left it.
-fn follow_list(shard: &Rc<Shard>) {
-    let registration = &shard.get::<Control>().registration;
-    if is_stopping(shard) || !registration.has_started.get() {
+fn follow_list(control: &'static Control) {
+    let registration = &control.registration;
+    if is_stopping(control) || !registration.has_started.get() {
         return;
     }
-    registration.uses_discovery.set(discovery::is_on(&shard.config()));
-    let wanted = discovery::name_servers(shard).0;
+    registration.uses_discovery.set(discovery::is_on(&control.shard.config()));
+    let wanted = discovery::name_servers(control).0;
     let servers = &registration.servers;
     servers.borrow_mut().retain(|server| {
         let keep = wanted.contains(&server.at);
@@ -339,43 +338,42 @@ fn follow_list(shard: &Rc<Shard>) {
         }
         let server = Server::new(at.clone());
         servers.borrow_mut().push(server.clone());
-        if shard.config().slave_acting_master {
-            spawn_local(keep_alive(shard.clone(), server.clone())).detach();
+        if control.shard.config().slave_acting_master {
+            spawn_local(keep_alive(control, server.clone())).detach();
         }
-        spawn_local(keep_registered(shard.clone(), server)).detach();
+        spawn_local(keep_registered(control, server)).detach();
     }
 }
 
 /// Registers all topics again after a change of the broker's permission, which masks the registered topic permissions.
-pub(crate) fn permission_changed(shard: &Rc<Shard>) {
-    shard.get::<Control>().topics.borrow_mut().step_version(shard.now_ms());
-    shard.get::<Control>().registration.announce_all();
+pub(crate) fn permission_changed(control: &Control) {
+    control.topics.borrow_mut().step_version(control.shard.now_ms());
+    control.registration.announce_all();
 }
 
 /// Adds or removes the route of the template of new topics, after a change of `autoCreateTopicEnable`.
-pub(crate) async fn auto_creation_changed(shard: &Shard) {
-    let control = shard.get::<Control>();
-    control.topics.borrow_mut().step_version(shard.now_ms());
+pub(crate) async fn auto_creation_changed(control: &Control) {
+    control.topics.borrow_mut().step_version(control.shard.now_ms());
     let ticket = control.registration.announce(&[names::AUTO_CREATE_TOPIC.into()]);
     control.registration.settled(ticket, REGISTRATION_WAIT_MAX).await;
 }
 
 /// Reports a master's SyncStateSet to the NameServers, if a topic has aliases. Can be called on any shard.
-pub(crate) fn report_members(shard: &Shard, members: BTreeSet<i64>) {
-    let report = move |shard: Rc<Shard>| {
-        let Some(control) = shard.try_get::<Control>() else { return };
-        if let Some(topic) = control.registration.aliases.set_members(&shard, members) {
+pub(crate) fn report_members(control: &Remote<Control>, members: BTreeSet<i64>) {
+    let report = move |control: &'static Control| {
+        if let Some(topic) = control.registration.aliases.set_members(&control.shard, members) {
             control.registration.announce(&[topic]);
         }
     };
-    shard.mesh.push(0, Msg::Run(Box::new(report)));
+    control.post(report);
 }
 
 /// Unregisters the broker from the NameServers, waiting at most one second.
-pub(crate) async fn stop(shard: &Rc<Shard>) {
-    let registration = &shard.get::<Control>().registration;
+pub(crate) async fn stop(control: &Control) {
+    let registration = &control.registration;
     let servers = registration.servers.borrow().clone();
-    let leaving: Vec<_> = servers.into_iter().map(|server| spawn_local(unregister(shard.clone(), server))).collect();
+    let leaving: Vec<_> =
+        servers.into_iter().map(|server| spawn_local(unregister(control.shard.clone(), server))).collect();
     let all = async {
         for task in leaving {
             task.await;
@@ -399,20 +397,21 @@ fn period(config: &BrokerConfig) -> Duration {
 }
 
 /// Whether this is a slave that still has to learn its master's address from a registration response.
-fn lacks_master(shard: &Shard) -> bool {
-    let config = shard.config.borrow();
-    let needs_one = shard.is_slave() && !config.controller_mode && config.ha_master_address.is_empty();
-    needs_one && shard.get::<Control>().registration.master.borrow().is_none()
+fn lacks_master(control: &Control) -> bool {
+    let config = control.shard.config.borrow();
+    let needs_one = control.shard.is_slave() && !config.controller_mode && config.ha_master_address.is_empty();
+    needs_one && control.registration.master.borrow().is_none()
 }
 
 /// Keeps the broker registered with one NameServer, until shutdown or until that NameServer leaves the list.
-async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
-    let registration = &shard.get::<Control>().registration;
+async fn keep_registered(control: &Control, server: Rc<Server>) {
+    let shard = &control.shard;
+    let registration = &control.registration;
     let mut due = Instant::now();
     let mut master_pause = MASTER_PAUSE_FIRST;
     loop {
         server.wait(due).await;
-        if is_stopping(&shard) {
+        if is_stopping(control) {
             return;
         }
         if server.is_removed() {
@@ -433,11 +432,11 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
             pending => pending,
         };
         let everything = pending == PendingChanges::Everything;
-        match register_pending(&shard, &server, pending).await {
+        match register_pending(control, &server, pending).await {
             Ok(()) => {
                 if everything {
                     let mut pause = period(&shard.config());
-                    if lacks_master(&shard) && master_pause < pause {
+                    if lacks_master(control) && master_pause < pause {
                         if master_pause == MASTER_PAUSE_FIRST {
                             info!(namesrv = %server.at, "the NameServer knows no master for this slave yet; asking again");
                         }
@@ -451,7 +450,7 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
                     info!(namesrv = %server.at, "registered");
                 }
             }
-            Err(e) if is_stopping(&shard) => {
+            Err(e) if is_stopping(control) => {
                 debug!(namesrv = %server.at, error = %e, "registration abandoned: shutting down")
             }
             Err(e) => {
@@ -462,29 +461,30 @@ async fn keep_registered(shard: Rc<Shard>, server: Rc<Server>) {
                 }
             }
         }
-        registration.aliases.check(&shard, &registration.servers.borrow());
+        registration.aliases.check(shard, &registration.servers.borrow());
         server.done.raise(ticket);
     }
 }
 
 /// Sends `BROKER_HEARTBEAT` to one NameServer periodically. With `enableSlaveActingMaster`, the NameServer drops a
 /// broker after `brokerNotActiveTimeoutMillis` without a heartbeat.
-async fn keep_alive(shard: Rc<Shard>, server: Rc<Server>) {
-    while !is_stopping(&shard) && !server.is_removed() {
-        Timer::new(Duration::from_millis(shard.config().broker_heartbeat_ms)).await;
+async fn keep_alive(control: &Control, server: Rc<Server>) {
+    while !is_stopping(control) && !server.is_removed() {
+        Timer::new(Duration::from_millis(control.shard.config().broker_heartbeat_ms)).await;
         if server.health.get() == Health::Up
             && let Some(conn) = server.open_conn()
         {
-            conn.oneway(request::BROKER_HEARTBEAT, &identity(&shard, &server), &[]);
+            conn.oneway(request::BROKER_HEARTBEAT, &identity(&control.shard, &server), &[]);
         }
     }
 }
 
 /// Registers pending changes with one NameServer. The whole table is sent if it asks for that, or rejects an
 /// incremental registration, as Apache's does for an unknown broker.
-async fn register_pending(shard: &Rc<Shard>, server: &Rc<Server>, pending: PendingChanges) -> Result<(), LinkError> {
+async fn register_pending(control: &Control, server: &Rc<Server>, pending: PendingChanges) -> Result<(), LinkError> {
+    let shard = &control.shard;
     let config = shard.config();
-    let registration = &shard.get::<Control>().registration;
+    let registration = &control.registration;
     let address = shard.address();
     let limits = Limits { idle_ms: config.idle_seconds * 1000, ..Limits::default() };
     let connect_timeout = Duration::from_millis(config.connect_timeout_ms);
@@ -499,9 +499,9 @@ async fn register_pending(shard: &Rc<Shard>, server: &Rc<Server>, pending: Pendi
     server.address.replace(address);
     let is_incremental = matches!(pending, PendingChanges::Topics(_));
     if let PendingChanges::Topics(topics) = pending
-        && takes_changes(shard, server, &topics)
+        && takes_changes(control, server, &topics)
     {
-        match register(shard, server, &conn, Parts::new(shard, Some(topics)), timeout).await {
+        match register(control, server, &conn, Parts::new(control, Some(topics)), timeout).await {
             Err(LinkError::Refused { code, remark }) => {
                 debug!(namesrv = %server.at, code, remark, "incremental registration rejected; sending all topics");
             }
@@ -509,16 +509,16 @@ async fn register_pending(shard: &Rc<Shard>, server: &Rc<Server>, pending: Pendi
             other => return other,
         }
     }
-    let mut all = Parts::new(shard, None);
-    if !is_incremental && (!config.force_register || shard.get::<Control>().topics.borrow().count() > PART_TOPICS) {
-        all.is_new = is_changed(shard, server, &conn, timeout).await?;
+    let mut all = Parts::new(control, None);
+    if !is_incremental && (!config.force_register || control.topics.borrow().count() > PART_TOPICS) {
+        all.is_new = is_changed(control, server, &conn, timeout).await?;
     }
     let is_outside_due =
         *server.outside_address.borrow() != config.outside_address || shard.findings.level(OUTSIDE_FINDING).is_some();
     // The NameServer may have this version from before a restart, when another role or settings gave other routes.
     let is_unconfirmed = server.health.get() != Health::Up;
-    if all.is_new || is_unconfirmed || config.force_register || lacks_master(shard) || is_outside_due {
-        register(shard, server, &conn, all, timeout).await
+    if all.is_new || is_unconfirmed || config.force_register || lacks_master(control) || is_outside_due {
+        register(control, server, &conn, all, timeout).await
     } else {
         Ok(())
     }
@@ -526,38 +526,39 @@ async fn register_pending(shard: &Rc<Shard>, server: &Rc<Server>, pending: Pendi
 
 /// Whether a registration of only `names` brings `server` up to date. A NameServer that ignores coverage can notice a
 /// deletion only in a whole table (`deleteTopicWithBrokerRegistration`).
-fn takes_changes(shard: &Shard, server: &Server, names: &BTreeSet<Arc<str>>) -> bool {
+fn takes_changes(control: &Control, server: &Server, names: &BTreeSet<Arc<str>>) -> bool {
     if server.wants_whole_table.get().is_some() {
         return true;
     }
-    let config = shard.config();
-    let topics = shard.get::<Control>().topics.borrow();
+    let config = control.shard.config();
+    let topics = control.topics.borrow();
     !names.is_empty() && names.iter().all(|name| payload::routed(&topics, &config, name).is_some())
 }
 
 async fn register(
-    shard: &Rc<Shard>,
+    control: &Control,
     server: &Server,
     conn: &Conn,
     mut parts: Parts,
     timeout: Duration,
 ) -> Result<(), LinkError> {
     // Stop sending parts of the topic table at shutdown, because they would undo `UNREGISTER_BROKER`.
-    while !is_stopping(shard)
-        && let Some(payload) = parts.next(shard)
+    while !is_stopping(control)
+        && let Some(payload) = parts.next(control)
     {
-        register_part(shard, server, conn, &payload, timeout).await?;
+        register_part(control, server, conn, &payload, timeout).await?;
     }
     Ok(())
 }
 
 async fn register_part(
-    shard: &Rc<Shard>,
+    control: &Control,
     server: &Server,
     conn: &Conn,
     Payload { body, part, coverage }: &Payload,
     timeout: Duration,
 ) -> Result<(), LinkError> {
+    let shard = &control.shard;
     let config = shard.config();
     let mut ext = identity(shard, server);
     ext.extend([
@@ -568,8 +569,8 @@ async fn register_part(
         (Coverage::FIELD, Value::from(coverage.encode())),
     ]);
     ext.extend(part.map(|part| (Part::FIELD, Value::from(part.name()))));
-    ext.extend(shard.get::<Control>().registration.has_registered.get().then(|| (REPEATED, Value::from(true))));
-    ext.extend(shard.get::<Control>().registration.aliases.field(&config));
+    ext.extend(control.registration.has_registered.get().then(|| (REPEATED, Value::from(true))));
+    ext.extend(control.registration.aliases.field(&config));
     if config.slave_acting_master {
         ext.push(("heartbeatTimeoutMillis", Value::from(config.broker_not_active_ms)));
     }
@@ -582,10 +583,10 @@ async fn register_part(
     server.alias_obstacle.set(aliases::obstacle(&config, answer.get(FORWARDING)));
     report_conflict(shard, &config.outside_address, answer.get(OUTSIDE_CONFLICT));
     if shard.is_slave() && !config.controller_mode {
-        shard.get::<Control>().registration.take_master(answer.get("haServerAddr"), answer.get("masterAddr"));
+        control.registration.take_master(answer.get("haServerAddr"), answer.get("masterAddr"));
     }
     if !answer.body.is_empty() {
-        take_order_config(shard, &answer.body);
+        take_order_config(control, &answer.body);
     }
     Ok(())
 }
@@ -602,10 +603,11 @@ fn report_conflict(shard: &Shard, outside: &str, other: Option<&str>) {
 }
 
 /// Whether the NameServer's data version for this broker's topics differs from the local version.
-async fn is_changed(shard: &Rc<Shard>, server: &Server, conn: &Conn, timeout: Duration) -> Result<bool, LinkError> {
-    let version: DataVersion = shard.get::<Control>().topics.borrow().version();
+async fn is_changed(control: &Control, server: &Server, conn: &Conn, timeout: Duration) -> Result<bool, LinkError> {
+    let version: DataVersion = control.topics.borrow().version();
     let body = fastjson::to_vec(&version);
-    let answer = expect_ok(conn.call(request::QUERY_DATA_VERSION, &identity(shard, server), &body, timeout).await?)?;
+    let answer =
+        expect_ok(conn.call(request::QUERY_DATA_VERSION, &identity(&control.shard, server), &body, timeout).await?)?;
     Ok(answer.get("changed") != Some("false"))
 }
 
@@ -629,19 +631,18 @@ fn identity(shard: &Shard, server: &Server) -> Vec<(&'static str, Value<'static>
 
 /// Marks local topics as ordered if the NameServer's order topic configuration lists them. A malformed body is ignored,
 /// so that it cannot fail the registration.
-fn take_order_config(shard: &Rc<Shard>, body: &[u8]) {
+fn take_order_config(control: &Control, body: &[u8]) {
     let table = match fastjson::from_slice::<KvTable>(body) {
         Ok(table) => table.table,
         Err(e) => return debug!(error = %e, "failed to parse the order topic configuration; ignoring it"),
     };
-    let control = shard.get::<Control>();
     let names = table.keys().map(String::as_str);
-    let changed = control.topics.borrow_mut().set_order(names, shard.now_ms());
+    let changed = control.topics.borrow_mut().set_order(names, control.shard.now_ms());
     if !changed.is_empty() {
         let names: Vec<Arc<str>> = changed.iter().map(|topic| topic.name.clone()).collect();
         info!(topics = ?names, "topics marked as ordered by the NameServer's configuration");
         // Do not wait for the change to be registered: this is the registration task, which would wait for itself.
-        let _ = control.topics_changed(shard, &names);
+        let _ = control.topics_changed(&names);
     }
 }
 

@@ -3,7 +3,6 @@
 use super::Control;
 use super::offsets_file::step_offsets_version;
 use super::table_file::{self, TableFile};
-use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -68,13 +67,13 @@ impl Resets {
 
 /// Records a reset of `group` on `topic`, or on all topics for `None`. The next save of the offsets persists it. Must
 /// run on shard 0.
-pub(crate) fn record(shard: &Shard, topic: Option<&str>, group: &str) {
-    let is_valid = shard.get::<Control>().groups.borrow().check_name(group).is_ok();
-    if is_valid && !shard.is_slave() && !shard.config().controller_mode {
-        let resets = &shard.get::<Control>().resets;
+pub(crate) fn record(control: &Control, topic: Option<&str>, group: &str) {
+    let is_valid = control.groups.borrow().check_name(group).is_ok();
+    if is_valid && !control.shard.is_slave() && !control.shard.config().controller_mode {
+        let resets = &control.resets;
         resets.add(format!("{}@{group}", topic.unwrap_or_default()), Instant::now());
         resets.file.mark_changed();
-        step_offsets_version(shard);
+        step_offsets_version(control);
     }
 }
 
@@ -82,19 +81,20 @@ fn parse(text: &[u8]) -> Result<Vec<String>, serde_json::Error> {
     serde_json::from_slice(text)
 }
 
-pub(super) async fn load(shard: &Shard) -> Result<(), StoreError> {
-    let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?;
-    stored.into_iter().flatten().for_each(|name| shard.get::<Control>().resets.add(name, Instant::now()));
+pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
+    let stored = table_file::load_if_readable(&control.shard.io, &control.shard.config(), FILE, parse).await?;
+    stored.into_iter().flatten().for_each(|name| control.resets.add(name, Instant::now()));
     Ok(())
 }
 
-pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
-    let resets = &shard.get::<Control>().resets;
-    if resets.expire(shard.is_slave() || shard.marks.slaves.load(Ordering::Relaxed) > 0, Instant::now()) {
+pub(super) async fn save(control: &Control) -> Result<(), StoreError> {
+    let resets = &control.resets;
+    if resets.expire(control.shard.is_slave() || control.shard.marks.slaves.load(Ordering::Relaxed) > 0, Instant::now())
+    {
         resets.file.mark_changed();
     }
     let text = async { Ok(serde_json::to_vec(&resets.recent().0).expect("texts")) };
-    resets.file.save(shard, FILE, text).await.map(drop)
+    resets.file.save(&control.remote, FILE, text).await.map(drop)
 }
 
 #[cfg(test)]

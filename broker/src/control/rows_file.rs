@@ -10,7 +10,9 @@
 use super::table_file::TableFile;
 use crate::Io;
 use crate::base::off_shard::{INLINE_ENTRIES_MAX, run_off_shard};
+use crate::control::Control;
 use crate::shard::Shard;
+use crate::shard::sharded::Remote;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -78,11 +80,11 @@ impl<T: Table> RowsFile<T> {
 
     /// Makes all changes that were marked before the call durable. `current` copies the table, if a save is due.
     /// A stopping broker leaves no journal.
-    pub(crate) async fn save(&self, shard: &Shard, current: impl FnOnce() -> T) -> Result<(), StoreError> {
+    pub(crate) async fn save(&self, control: &Remote<Control>, current: impl FnOnce() -> T) -> Result<(), StoreError> {
         let _turn = self.saving.take().await;
         // A journal must not extend a file that someone else has written.
-        let is_foreign = self.file.is_foreign(shard, T::Part::FILE).await;
-        let is_stopping = shard.stopping.is_closed();
+        let is_foreign = self.file.is_foreign(control, T::Part::FILE).await;
+        let is_stopping = control.shard.stopping.is_closed();
         if is_stopping {
             self.want_no_journal();
         }
@@ -100,7 +102,7 @@ impl<T: Table> RowsFile<T> {
             return Ok(());
         }
         // The changed names are taken, so after a failure only another rewrite can save their rows.
-        self.rewrite(shard, table).await.inspect_err(|_| self.want_whole())
+        self.rewrite(control, table).await.inspect_err(|_| self.want_whole())
     }
 
     /// Appends the rows of `names` to the journal. Returns false if the caller must rewrite the table instead: the
@@ -120,7 +122,7 @@ impl<T: Table> RowsFile<T> {
     }
 
     /// Saves the whole table, and only then removes the journal, whose rows the new file includes.
-    async fn rewrite(&self, shard: &Shard, table: T) -> Result<(), StoreError> {
+    async fn rewrite(&self, control: &Remote<Control>, table: T) -> Result<(), StoreError> {
         self.journal.set(None);
         self.journaled.set(0);
         let is_large = table.row_count() > SMALL_ROWS;
@@ -135,9 +137,9 @@ impl<T: Table> RowsFile<T> {
         let (version, texts) = encode.await;
         for text in texts {
             self.file.mark_changed();
-            self.file.save(shard, T::Part::FILE, async { Ok(text) }).await?;
+            self.file.save(control, T::Part::FILE, async { Ok(text) }).await?;
         }
-        let mut journal = JournalOf::<T>::new(shard.io.clone(), &shard.config().store_root);
+        let mut journal = JournalOf::<T>::new(control.shard.io.clone(), &control.shard.config().store_root);
         if self.has_journal.get() {
             journal.remove().await?;
             self.has_journal.set(false);

@@ -14,7 +14,6 @@ use crate::config::group::file::{self, Stored};
 use crate::config::group::table::Table;
 use crate::control::Control;
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tracing::info;
@@ -28,7 +27,7 @@ pub(crate) fn publish(shard: &Shard, config: &BrokerConfig) {
     *shard.config.borrow_mut() = config.clone();
     for other in 1..shard.shards {
         let config = config.clone();
-        shard.mesh.push(other, Msg::Run(Box::new(move |shard| *shard.config.borrow_mut() = config)));
+        shard.post(other, move |shard| *shard.config.borrow_mut() = config);
     }
 }
 
@@ -37,7 +36,8 @@ pub(crate) fn stored(shard: &Shard) -> Arc<Stored> {
 }
 
 /// Changes the group's settings, and puts them in force. A master also logs them. Call [`save`] afterwards.
-pub(crate) fn change<T>(shard: &Shard, edit: impl FnOnce(&mut Stored) -> T) -> T {
+pub(crate) fn change<T>(control: &Control, edit: impl FnOnce(&mut Stored) -> T) -> T {
+    let shard = &control.shard;
     shard.assert_shard_zero();
     let config = shard.config();
     let before = stored(shard);
@@ -56,7 +56,7 @@ pub(crate) fn change<T>(shard: &Shard, edit: impl FnOnce(&mut Stored) -> T) -> T
     let is_first_fill = before.table.rows.is_empty();
     if after.table != before.table && !is_first_fill && !shard.is_slave() {
         config.group.is_unlogged.store(true, Ordering::Relaxed);
-        shard.get::<Control>().log_queue.wake();
+        control.log_queue.wake();
     }
     after.sequence += 1;
     config.group.stored.store(Arc::new(after));
@@ -94,9 +94,9 @@ pub(crate) fn take_unlogged(shard: &Shard, is_snapshot: bool) -> Option<Table> {
 /// A start replays old records, and the files may already have a later table, so an old record needs a higher version.
 /// A new record is the present master's, and always applies. That also undoes changes which this broker made as master,
 /// and did not replicate.
-pub(crate) async fn apply_logged(shard: &Shard, table: Table, is_new: bool) {
-    if is_new || table.version > stored(shard).table.version {
-        change(shard, |stored| stored.table = table);
-        save(shard).await;
+pub(crate) async fn apply_logged(control: &Control, table: Table, is_new: bool) {
+    if is_new || table.version > stored(&control.shard).table.version {
+        change(control, |stored| stored.table = table);
+        save(&control.shard).await;
     }
 }

@@ -96,11 +96,12 @@ pub(super) struct CommitsFile {
 
 /// Loads the slave's own commits; call after the consumer offsets are loaded. A broker that is no longer a slave
 /// empties the file.
-pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
+    let shard = &control.shard;
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
-    shard.get::<Control>().commits_file.has_rows.set(!stored.is_empty());
+    control.commits_file.has_rows.set(!stored.is_empty());
     if !are_recorded(shard) {
-        return save(shard).await;
+        return save(control).await;
     }
     let stored = Arc::new(stored);
     let record = move |owner: Rc<Shard>| {
@@ -117,14 +118,14 @@ pub(super) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 /// Saves the slave's own commits. Call before saving the consumer offsets, so that a local commit is never mistaken for
 /// a copy from the master.
-pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let file = &shard.get::<Control>().commits_file;
-    let commits = gather(shard).await;
+pub(super) async fn save(control: &Control) -> Result<(), StoreError> {
+    let file = &control.commits_file;
+    let commits = gather(&control.shard).await;
     if file.has_rows.replace(!commits.is_empty()) || !commits.is_empty() {
         file.table.mark_changed();
     }
     let text = async { Ok(run_off_shard(commits.len(), move || encode(&commits)).await) };
-    file.table.save(shard, FILE, text).await.map(drop)
+    file.table.save(&control.remote, FILE, text).await.map(drop)
 }
 
 #[cfg(test)]

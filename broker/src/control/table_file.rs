@@ -3,6 +3,7 @@ use crate::Io;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::control::{Control, stamps};
 use crate::shard::Shard;
+use crate::shard::sharded::Remote;
 use serde_json::Value;
 use std::cell::Cell;
 use std::fmt::Display;
@@ -124,27 +125,28 @@ impl TableFile {
     }
 
     /// Whether another process has modified the file since this broker saved it.
-    pub(super) async fn is_foreign(&self, shard: &Shard, file: &str) -> bool {
-        let is_stale = shard.try_get::<Control>().is_some_and(|control| control.files.stale.borrow().contains(file));
-        is_stale || (self.watched.get() && self.watch.is_foreign(shard, file).await)
+    pub(super) async fn is_foreign(&self, service: &Remote<Control>, file: &str) -> bool {
+        let is_stale = service.try_local().is_some_and(|control| control.files.stale.borrow().contains(file));
+        is_stale || (self.watched.get() && self.watch.is_foreign(&service.shard, file).await)
     }
 
     /// Saves `text` if the file is out of date, and returns whether it did. It first waits for a save in progress, so
     /// every change that was marked before the call is durable on return.
     pub(crate) async fn save(
         &self,
-        shard: &Shard,
+        service: &Remote<Control>,
         file: &str,
         text: impl Future<Output = Result<Vec<u8>, StoreError>>,
     ) -> Result<bool, StoreError> {
+        let shard = &service.shard;
         let _turn = self.lock.take().await;
-        let is_due = self.changed.replace(false) || self.is_foreign(shard, file).await;
+        let is_due = self.changed.replace(false) || self.is_foreign(service, file).await;
         if !is_due {
             return Ok(false);
         }
         let path = path(&shard.config().store_root, file);
         let saved = async { json_table::save_stamped(&shard.io, &path, &text.await?).await }.await;
-        match (&saved, shard.try_get::<Control>()) {
+        match (&saved, service.try_local()) {
             (Ok(stamp), Some(control)) => control.files.record_save(file, *stamp),
             (Ok(_), None) => {}
             (Err(_), _) => self.mark_changed(),

@@ -22,11 +22,13 @@ pub(crate) use edits::Edits;
 
 use crate::base::error::stopping;
 use crate::base::placement::{self, ShardId};
+use crate::control::Control;
+use crate::delivery::light_queues::LightQueues;
 use crate::delivery::light_queues::{self, LightKeys, Limits};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::{Gathered, NewMessage, Receipt, checksums, reserved_bytes};
-use crate::shard::mesh::Msg;
+use crate::shard::sharded::{Remote, Sharded};
 use crate::writer::dedup::stamp::{OWN_COPY, Stamp};
 use moved::Place;
 use std::rc::Rc;
@@ -39,6 +41,20 @@ use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, PROPERTIES_BYTES_MAX, 
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
+
+/// Stores waiting messages again. Every shard has an instance.
+pub(crate) struct Copies {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Copies>,
+    pub(crate) control: Remote<Control>,
+    light_queues: &'static LightQueues,
+}
+
+impl Copies {
+    pub(crate) fn new(shards: Sharded<Copies>, control: Remote<Control>, light_queues: &'static LightQueues) -> Self {
+        Copies { shard: shards.shard().clone(), shards, control, light_queues }
+    }
+}
 
 /// The smallest batch of due messages that shard 0 hands to another shard for encoding. Encoding fewer messages takes
 /// less time than waking that shard.
@@ -94,7 +110,7 @@ pub(crate) fn unless_obsolete<T>(outcome: Result<T, NotStored>) -> Result<Option
 /// A copy that has passed the checks for deletions, and fits into a record. Do not await before gathering or storing
 /// it: a topic that is deleted and recreated meanwhile would receive the old message.
 pub(crate) struct NewCopy<'a> {
-    shard: &'a Shard,
+    copies: &'a Copies,
     source: Record<'a>,
     topic: Arc<Topic>,
     place: Place,
@@ -114,7 +130,8 @@ impl<'a> NewCopy<'a> {
     ///
     /// A held source survives only with [`To::Wait`]; with any other destination it is obsolete. So the caller must ask
     /// [`is_held`] or [`held_until`] before it chooses `to`.
-    pub(crate) fn new(shard: &'a Shard, source: Source<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
+    pub(crate) fn new(copies: &'a Copies, source: Source<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
+        let shard = &copies.shard;
         let waits_again = matches!(to, To::Wait(..));
         let stays_held = waits_again && matches!(&source, Source::Waiting(record, _) if is_held(shard, record));
         let real_queue = if stays_held { None } else { check_source(shard, &source, waits_again)? };
@@ -146,7 +163,7 @@ impl<'a> NewCopy<'a> {
             To::Topic(topic) => (topic, Place::Here(0)),
             To::Queue(topic, queue) => (topic, Place::Here(queue)),
         };
-        let mut lights = light_queues::keys_for(shard, &topic, source.properties, Limits::AlreadyMet)?;
+        let mut lights = light_queues::keys_for(copies.light_queues, &topic, source.properties, Limits::AlreadyMet)?;
 
         // The properties share their room with what is added later: the offsets in the light queues, and checksums.
         let room = properties_room(shard, &Record { body: &contents.body, ..source }, &topic);
@@ -167,7 +184,7 @@ impl<'a> NewCopy<'a> {
             warn!(topic = %topic.name, "no room for light queue offsets; the message goes only to its topic");
             lights.clear();
         }
-        Ok(NewCopy { shard, source, topic, place, lights, contents, waits_again, link: 0, wait_durable: false })
+        Ok(NewCopy { copies, source, topic, place, lights, contents, waits_again, link: 0, wait_durable: false })
     }
 
     /// Sets the prepared transaction offset, by which a copy names its source.
@@ -199,17 +216,17 @@ impl<'a> NewCopy<'a> {
         // The writer's table of resends must see every commit. Even one without a stamp can be a recall, or replace the
         // table's entry for its id or key.
         let is_checked = self.source.topic == names::TRANS_HALF_TOPIC;
-        self.shard.gather_checked(&message, &self.lights, is_checked).map(PendingCopy::Here)
+        self.copies.shard.gather_checked(&message, &self.lights, is_checked).map(PendingCopy::Here)
     }
 
     /// Has shard 0 send the copy to the broker that now leads this queue of a static topic.
     fn send_to_leader(&self, logical_queue: i32) -> PendingCopy {
         let due = moved::Due::new(&self.source, &self.contents, &self.topic.name, logical_queue);
         let (done, outcome) = flume::bounded(1);
-        let send = move |control: Rc<Shard>| {
-            spawn_local(async move { drop(done.send(due.send(&control).await)) }).detach();
+        let send = move |copies: &'static Copies| {
+            spawn_local(async move { drop(done.send(due.send(copies).await)) }).detach();
         };
-        self.shard.mesh.push(0, Msg::Run(Box::new(send)));
+        self.copies.shards.post(0, send);
         // No record of this log stands for the copy, so its receipt names the source.
         let receipt = Receipt {
             phy: PhyOffset(self.source.phy_offset as u64),
@@ -223,7 +240,7 @@ impl<'a> NewCopy<'a> {
     /// As [`store`]. After any error the caller must keep the source.
     pub(crate) async fn store(&self) -> Result<Receipt, StoreError> {
         let gathered = self.gather()?;
-        self.shard.push_appends();
+        self.copies.shard.push_appends();
         gathered.stored().await
     }
 }
@@ -309,16 +326,17 @@ pub(super) struct Stored {
 
 /// Stores a `copy` of each item, in order, on the shard `encoder`. Returns the items with their outcomes. Fails as a
 /// whole only if that shard has stopped.
-pub(super) async fn store_batch<T: Send + 'static>(
-    shard: &Rc<Shard>,
+pub(super) async fn store_batch<S, T: Send + 'static>(
+    shards: &Sharded<S>,
     encoder: ShardId,
     items: Vec<T>,
-    copy: for<'a> fn(&'a Shard, &'a T) -> Result<NewCopy<'a>, NotStored>,
+    copy: for<'a> fn(&'a S, &'a T) -> Result<NewCopy<'a>, NotStored>,
 ) -> Result<Vec<(T, Result<Stored, NotStored>)>, StoreError> {
-    let stored = shard.run_on(encoder, move |encoder| async move {
+    let instances = shards.instances();
+    let stored = shards.shard().run_on(encoder, move |encoder| async move {
         let gathered: Vec<Result<_, NotStored>> = items
             .iter()
-            .map(|item| copy(&encoder, item).and_then(|copy| Ok((copy.gather()?, copy.waits_again))))
+            .map(|item| copy(instances.on(&encoder), item).and_then(|copy| Ok((copy.gather()?, copy.waits_again))))
             .collect();
         encoder.push_appends();
         let mut outcomes = Vec::with_capacity(items.len());
@@ -388,14 +406,14 @@ pub(crate) fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r 
 }
 
 /// Submits one message to the writer immediately, and waits until it is stored.
-pub(crate) async fn store(shard: &Shard, m: NewMessage<'_>) -> Result<Receipt, StoreError> {
-    let gathered = gather(shard, &m)?;
-    shard.push_appends();
+pub(crate) async fn store(copies: &Copies, m: NewMessage<'_>) -> Result<Receipt, StoreError> {
+    let gathered = gather(copies, &m)?;
+    copies.shard.push_appends();
     gathered.stored().await
 }
 
 /// Adds one message to the shard's append group, the records that it will submit to the writer together. The caller
 /// must call `push_appends` before awaiting the result.
-pub(crate) fn gather(shard: &Shard, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
-    shard.gather_in(m, &light_queues::keys_of(shard, m)?)
+pub(crate) fn gather(copies: &Copies, m: &NewMessage<'_>) -> Result<Gathered, StoreError> {
+    copies.shard.gather_in(m, &light_queues::keys_of(copies.light_queues, m)?)
 }

@@ -16,15 +16,20 @@ pub(crate) mod due;
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::base::quiet::SharedLogLimiter;
+use crate::control::Control;
 use crate::control::table_file::{self, TableFile};
+use crate::delivery::append::Copies;
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To, real_topic};
 use crate::delivery::delivered::{self, Delivered, Delivery};
+use crate::delivery::escape::Escape;
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
+use crate::delivery::timer::Timers;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 use crate::shard::periodic::Task;
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -65,8 +70,14 @@ const REMOVED_LEVEL_MS: u64 = i64::MAX as u64;
 const STORED_LEVELS_MAX: usize = 4096;
 
 /// The delivery progress of all delay levels. Lives on shard 0.
-#[derive(Default)]
 pub(crate) struct Delay {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Delay>,
+    control: Remote<Control>,
+    escape: &'static Escape,
+    copies: &'static Copies,
+    delivered: &'static Delivered,
+    timers: &'static Timers,
     /// Indexed by level - 1. Empty until loaded.
     levels: RefCell<Vec<Progress>>,
     version: Cell<DataVersion>,
@@ -74,7 +85,7 @@ pub(crate) struct Delay {
     file: TableFile,
     /// Undeliverable entries skipped since startup.
     skipped: Cell<u64>,
-    delivered: Cell<u64>,
+    fired: Cell<u64>,
     /// The levels that are currently delivering a batch.
     delivering: RefCell<BTreeSet<usize>>,
     /// The level whose messages are being copied out of an expiring segment. That level starts no delivery meanwhile.
@@ -85,8 +96,35 @@ pub(crate) struct Delay {
     started_at: Cell<u64>,
 }
 
-impl Component for Delay {
-    const SLOT: Slot = Slot::Delay;
+impl Delay {
+    pub(crate) fn new(
+        shards: Sharded<Delay>,
+        control: Remote<Control>,
+        escape: &'static Escape,
+        copies: &'static Copies,
+        delivered: &'static Delivered,
+        timers: &'static Timers,
+    ) -> Self {
+        Delay {
+            shard: shards.shard().clone(),
+            shards,
+            control,
+            escape,
+            copies,
+            delivered,
+            timers,
+            levels: Default::default(),
+            version: Default::default(),
+            updates: Default::default(),
+            file: Default::default(),
+            skipped: Default::default(),
+            fired: Default::default(),
+            delivering: Default::default(),
+            carrying: Default::default(),
+            logged: Default::default(),
+            started_at: Default::default(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,7 +148,7 @@ impl Delay {
 
     /// The number of messages delivered since startup.
     pub(crate) fn delivered(&self) -> u64 {
-        self.delivered.get()
+        self.fired.get()
     }
 
     /// Whether [`start`] has loaded the levels' offsets.
@@ -174,28 +212,28 @@ const FILE: &str = store_files::DELAY_OFFSETS.name();
 
 /// Writes `delayOffset.json` if an offset has changed since the last save, or if the file was changed externally. Does
 /// nothing until [`start`] has read the file.
-pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    shard.assert_shard_zero();
-    let delay = shard.get::<Delay>();
+pub(crate) async fn save(delay: &Delay) -> Result<(), StoreError> {
+    delay.shard.assert_shard_zero();
     if delay.levels.borrow().is_empty() {
         return Ok(());
     }
-    delay.file.save(shard, FILE, async { Ok(table_text(delay)) }).await.map(drop)
+    delay.file.save(&delay.control, FILE, async { Ok(table_text(delay)) }).await.map(drop)
 }
 
 /// Loads the delay offsets and starts one task per level, which runs until shutdown begins. Call on shard 0, after
 /// every shard has loaded its queues. `handed_over` maps each level to the offset that acting slaves reached.
-pub(crate) async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -> Result<(), StoreError> {
+pub(crate) async fn start(delay: &'static Delay, handed_over: &BTreeMap<u32, u64>) -> Result<(), StoreError> {
+    let shard = &delay.shard;
     shard.assert_shard_zero();
     let config = shard.config();
     let parse = |text: &[u8]| fastjson::from_slice::<DelayOffsetTable>(text);
     let mut stored = table_file::load(&shard.io, &config, FILE, parse).await?.unwrap_or_default();
-    if let Some(logged) = shard.get::<Delay>().logged.take() {
+    if let Some(logged) = delay.logged.take() {
         stored.offset_table = logged.offset_table;
-        shard.get::<Delay>().file.mark_changed();
+        delay.file.mark_changed();
     }
-    shard.get::<Delay>().file.note(shard, FILE).await;
-    shard.get::<Delay>().started_at.set(shard.marks.written.load(Ordering::Acquire));
+    delay.file.note(shard, FILE).await;
+    delay.started_at.set(shard.marks.written.load(Ordering::Acquire));
     let mut delays_ms = config.delay_levels.ms.clone();
     delays_ms.resize(delays_ms.len().max(last_stored_level(shard).await), REMOVED_LEVEL_MS);
     let mut levels = Vec::with_capacity(delays_ms.len());
@@ -205,7 +243,7 @@ pub(crate) async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -
         let found = own.get(&number).copied().max(handed_over.get(&(level as u32)).map(|offset| *offset as i64));
         if found != own.get(&number).copied() {
             info!(level, own = own.get(&number), used = found, "using the delay offset reached by an acting slave");
-            shard.get::<Delay>().file.mark_changed();
+            delay.file.mark_changed();
         }
         // On a slave, the offset is not raised to `min`: the master may still have undelivered entries from before the
         // start of the slave's queue. The offset is capped at `max`, because it would otherwise skip the entries that
@@ -219,17 +257,17 @@ pub(crate) async fn start(shard: &Rc<Shard>, handed_over: &BTreeMap<u32, u64>) -
             && i64::try_from(offset) != Ok(found)
         {
             warn!(level, stored = found, used = offset, min, max, "delay offset was out of range; corrected");
-            shard.get::<Delay>().file.mark_changed();
+            delay.file.mark_changed();
         }
         levels.push(Progress { offset, used: found.is_some() });
     }
-    shard.get::<Delay>().version.set(stored.data_version);
-    *shard.get::<Delay>().levels.borrow_mut() = levels;
+    delay.version.set(stored.data_version);
+    *delay.levels.borrow_mut() = levels;
     if config.broker_id != 0 && !escape::may_act(shard) {
         return Ok(());
     }
     for (level, delay_ms) in (1..).zip(&delays_ms) {
-        spawn_local(run_level(shard.clone(), level, *delay_ms as i64)).detach();
+        spawn_local(run_level(delay, level, *delay_ms as i64)).detach();
     }
     Ok(())
 }
@@ -291,30 +329,30 @@ enum DeliveryError {
 
 /// The state of the task that delivers one delay level.
 struct Level {
-    shard: Rc<Shard>,
+    delay: &'static Delay,
     number: usize,
     delay_ms: i64,
     failures: SharedLogLimiter,
     skips: SharedLogLimiter,
 }
 
-async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
+async fn run_level(delay: &'static Delay, number: usize, delay_ms: i64) {
     let level =
-        Level { shard, number, delay_ms, failures: SharedLogLimiter::default(), skips: SharedLogLimiter::default() };
+        Level { delay, number, delay_ms, failures: SharedLogLimiter::default(), skips: SharedLogLimiter::default() };
     let mut ahead: VecDeque<Entry> = VecDeque::new();
     let mut retry_ms = *RETRY_MS.start();
-    let delay = level.shard.get::<Delay>();
+    let shard = &delay.shard;
     // `ahead_at` is the queue offset of the first entry in `ahead`. `follows_timers` is true if retention may have
     // turned earlier entries into timers, which must be delivered first.
     let mut ahead_at = delay.offset(number);
     let mut follows_timers = true;
-    while !level.shard.stopping.is_closed() {
+    while !shard.stopping.is_closed() {
         // Retention or a slave's master has moved the level's offset, or the last batch was not completed.
         if ahead_at != delay.offset(number) {
             (ahead_at, follows_timers) = (delay.offset(number), true);
             ahead.clear();
         }
-        if !escape::is_master_or_acting(&level.shard) {
+        if !escape::is_master_or_acting(delay.escape) {
             ahead.clear(); // the master may advance the level's offset meanwhile
             level.sleep(ACTING_CHECK_MS).await;
             continue;
@@ -333,20 +371,20 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
                 }
             }
         }
-        let now_ms = level.shard.steady_ms();
+        let now_ms = shard.steady_ms();
         match due_count(&ahead, now_ms) {
             0 => {
                 level.sleep(level.wait_ms(ahead.front(), now_ms)).await;
                 if ahead.is_empty()
-                    && let Some((_, key)) = queue_of(&level.shard, number)
+                    && let Some((_, key)) = queue_of(shard, number)
                 {
-                    system_queue::await_entry(&level.shard, key, level.shard.get::<Delay>().offset(number)).await;
+                    system_queue::await_entry(shard, key, delay.offset(number)).await;
                 }
             }
             // The offset has moved during the read, so the next round reads again.
             _ if ahead_at != delay.offset(number) => {}
             _ if delay.carrying.get() == Some(number)
-                || (follows_timers && timer::carry::may_be_overtaken(&level.shard, ahead[0].tags_code)) =>
+                || (follows_timers && timer::carry::may_be_overtaken(delay.timers, ahead[0].tags_code)) =>
             {
                 level.sleep(CARRIED_RECHECK_MS).await;
             }
@@ -365,7 +403,7 @@ async fn run_level(shard: Rc<Shard>, number: usize, delay_ms: i64) {
 
 impl Level {
     async fn sleep(&self, ms: i64) {
-        self.shard.sleep(Duration::from_millis(ms.max(1) as u64)).await;
+        self.delay.shard.sleep(Duration::from_millis(ms.max(1) as u64)).await;
     }
 
     /// How long to sleep before the next check. `head` is the first pending entry, if any.
@@ -377,15 +415,15 @@ impl Level {
     }
 
     fn failed(&self, e: &dyn std::error::Error, what: &'static str) {
-        if let Some(times) = self.failures.note(self.shard.now_ms()) {
+        if let Some(times) = self.failures.note(self.delay.shard.now_ms()) {
             error!(level = self.number, error = %e, times, "{what}; retrying");
         }
     }
 
     fn skipped(&self, offset: u64, entry: &Entry, why: &'static str) {
-        let delay = self.shard.get::<Delay>();
+        let delay = self.delay;
         delay.skipped.set(delay.skipped.get() + 1);
-        if let Some(times) = self.skips.note(self.shard.now_ms()) {
+        if let Some(times) = self.skips.note(self.delay.shard.now_ms()) {
             warn!(level = self.number, offset, phy = %entry.phy, times, why, "skipped delayed message");
         }
     }
@@ -394,46 +432,45 @@ impl Level {
     /// or truncation), a master corrects the offset. A slave leaves it and returns nothing, because a corrected offset
     /// would make its master skip messages that only the master has.
     async fn read_entries(&self) -> Result<Vec<Entry>, StoreError> {
-        let Some((_, key)) = queue_of(&self.shard, self.number) else { return Ok(Vec::new()) };
-        let from = self.shard.get::<Delay>().offset(self.number);
-        let step = system_queue::step(&self.shard, key, from).await?;
+        let Some((_, key)) = queue_of(&self.delay.shard, self.number) else { return Ok(Vec::new()) };
+        let from = self.delay.offset(self.number);
+        let step = system_queue::step(&self.delay.shard, key, from).await?;
         if let Step::Outside(corrected) = step
-            && !self.shard.is_slave()
-            && from == self.shard.get::<Delay>().offset(self.number)
+            && !self.delay.shard.is_slave()
+            && from == self.delay.offset(self.number)
         {
             warn!(level = self.number, from, corrected, "delay offset was out of range; corrected");
             self.advance(corrected);
         }
         let mut entries = step.into_entries();
-        due::make_steady(&self.shard, self.number, &mut entries).await?;
+        due::make_steady(self.delay, self.number, &mut entries).await?;
         Ok(entries)
     }
 
     fn advance(&self, offset: u64) {
-        let step = self.shard.config.borrow().delay_offset_version_step;
-        self.shard.get::<Delay>().advance(self.number, offset, step, self.shard.now_ms());
+        let step = self.delay.shard.config.borrow().delay_offset_version_step;
+        self.delay.advance(self.number, offset, step, self.delay.shard.now_ms());
     }
 
     /// Delivers a batch that starts at the level's offset, retrying failures, and advances the offset past the
     /// completed prefix. Returns false if shutdown begins, or the slave stops acting as master, before the batch is
     /// complete.
     async fn deliver(&self, batch: &[Entry]) -> bool {
-        let first = self.shard.get::<Delay>().offset(self.number);
-        let mut done: Vec<bool> =
-            batch.iter().map(|entry| Delivered::of(&self.shard).was_finished(entry.phy)).collect();
+        let first = self.delay.offset(self.number);
+        let mut done: Vec<bool> = batch.iter().map(|entry| self.delay.delivered.was_finished(entry.phy)).collect();
         let mut retry_ms = *RETRY_MS.start();
         loop {
-            let failed = if self.shard.is_slave() {
+            let failed = if self.delay.shard.is_slave() {
                 self.try_escape(batch, &mut done).await
             } else {
                 self.try_deliver(first, batch, &mut done).await
             };
             let finished = done.iter().take_while(|done| **done).count() as u64;
-            if first + finished > self.shard.get::<Delay>().offset(self.number) {
+            if first + finished > self.delay.offset(self.number) {
                 self.advance(first + finished);
             }
             let Some(e) = failed else { return true };
-            if self.shard.stopping.is_closed() || !escape::is_master_or_acting(&self.shard) {
+            if self.delay.shard.stopping.is_closed() || !escape::is_master_or_acting(self.delay.escape) {
                 return false;
             }
             self.failed(&e, "failed to store delayed messages");
@@ -447,8 +484,9 @@ impl Level {
     async fn try_deliver(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
         let pending: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let reads =
-            system_queue::records_of(&self.shard, &Vec::from_iter(pending.iter().map(|index| batch[*index]))).await;
-        let _delivery = Delivery::begin(&self.shard);
+            system_queue::records_of(&self.delay.shard, &Vec::from_iter(pending.iter().map(|index| batch[*index])))
+                .await;
+        let _delivery = Delivery::begin(self.delay.delivered);
         let mut failed = None;
         let mut due = Vec::with_capacity(pending.len());
         for (index, read) in pending.into_iter().zip(reads) {
@@ -457,23 +495,25 @@ impl Level {
                 Err(e) => failed = failed.or(Some(e)),
             }
         }
-        let encoder = append::encoder(&self.shard, due.iter().map(|(_, stored)| stored.as_slice()), false);
+        let encoder = append::encoder(&self.delay.shard, due.iter().map(|(_, stored)| stored.as_slice()), false);
         let copies =
-            match append::store_batch(&self.shard, encoder, due, |shard, (_, stored)| due_copy(shard, stored)).await {
+            match append::store_batch(&self.delay.shards, encoder, due, |delay, (_, stored)| due_copy(delay, stored))
+                .await
+            {
                 Ok(copies) => copies,
                 Err(e) => return Some(e.into()),
             };
         for ((index, _), copy) in copies {
             match copy {
                 Ok(copy) if copy.waits_again => {}
-                Ok(_) => self.shard.get::<Delay>().delivered.update(|count| count + 1),
+                Ok(_) => self.delay.fired.update(|count| count + 1),
                 Err(NotStored::Obsolete(why)) => self.skipped(first + index as u64, &batch[index], why),
                 Err(NotStored::Later(e)) => {
                     failed = failed.or(Some(e));
                     continue;
                 }
             }
-            delivered::record_finished(&self.shard, batch[index].phy);
+            delivered::record_finished(self.delay.delivered, batch[index].phy);
             done[index] = true;
         }
         failed.map(DeliveryError::Store)
@@ -489,7 +529,7 @@ impl Level {
             for (index, sent) in chunk.iter().zip(sent) {
                 match sent {
                     Ok(()) => {
-                        self.shard.get::<Delay>().delivered.set(self.shard.get::<Delay>().delivered.get() + 1);
+                        self.delay.fired.set(self.delay.fired.get() + 1);
                         done[*index] = true;
                     }
                     Err(e) => failed = failed.or(Some(e)),
@@ -502,33 +542,34 @@ impl Level {
     /// Sends one delayed message to another master. A missing record or topic is an error and is not skipped: the
     /// slave's own master resumes at the slave's offset, and may have what is missing here.
     async fn escape(&self, entry: Entry) -> Result<(), DeliveryError> {
-        let bytes = escape::read(&self.shard, &entry).await?;
+        let bytes = escape::read(&self.delay.shard, &entry).await?;
         let record = escape::parsed(&bytes)?;
-        if append::is_held(&self.shard, &record) {
+        if append::is_held(&self.delay.shard, &record) {
             return Err(EscapeError::Odd("its topic was deleted, and can be brought back").into());
         }
-        if append::is_orphan(&self.shard, &record) {
+        if append::is_orphan(&self.delay.shard, &record) {
             return Ok(());
         }
         let topic = real_topic(&record, names::SCHEDULE_TOPIC).map_err(EscapeError::Odd)?;
-        Ok(escape::send(&self.shard, &record, topic, Form::Due).await?)
+        Ok(escape::send(self.delay.escape, &record, topic, Form::Due).await?)
     }
 }
 
 /// The copy of a due message, normally for its real topic. While that topic's deletion can still be undone, the message
 /// is *held* and waits again: as a timer, or at the last delay level if this broker has no timers.
-fn due_copy<'a>(shard: &'a Shard, stored: &'a [u8]) -> Result<NewCopy<'a>, NotStored> {
+fn due_copy<'a>(delay: &'a Delay, stored: &'a [u8]) -> Result<NewCopy<'a>, NotStored> {
+    let shard = &delay.shard;
     let record = append::parse(stored)?;
     let source = Source::Waiting(record, names::SCHEDULE_TOPIC);
     let mut edits = Edits::removing(&[]);
     let copy = match append::held_until(shard, &record) {
-        None => NewCopy::new(shard, source, To::Real, edits)?,
+        None => NewCopy::new(delay.copies, source, To::Real, edits)?,
         Some(until_ms) if timer::is_in_use(shard) => {
-            timer::carry::delayed_as_timer(shard, record, until_ms, shard.config().timer_precision_ms)?
+            timer::carry::delayed_as_timer(delay.timers, record, until_ms, shard.config().timer_precision_ms)?
         }
         Some(_) => {
             let last_level = set_level(&mut edits, i32::MAX, shard.appends.delay_levels_ms().len());
-            NewCopy::new(shard, source, To::Wait(names::SCHEDULE_TOPIC, last_level), edits)?
+            NewCopy::new(delay.copies, source, To::Wait(names::SCHEDULE_TOPIC, last_level), edits)?
         }
     };
     Ok(copy.linked(delivered::link_to(shard, &record)))
@@ -543,17 +584,16 @@ pub(crate) fn set_level(edits: &mut Edits, level: i32, top: usize) -> u32 {
 }
 
 /// Logs how many delayed messages were delivered and skipped. Called once at shutdown.
-pub(crate) fn log_totals(shard: &Shard) {
-    let delay = shard.get::<Delay>();
+pub(crate) fn log_totals(delay: &Delay) {
     if delay.delivered() + delay.skipped() > 0 {
         info!(delivered = delay.delivered(), skipped = delay.skipped(), "delayed message totals since startup");
     }
 }
 
 /// Saves the delay offsets periodically until shutdown.
-pub(crate) async fn save_periodically(shard: Rc<Shard>) {
-    let period = Duration::from_millis(shard.config().flush_delay_offset_ms.max(1));
-    shard.every(Task::Save(FILE), || period, save).await;
+pub(crate) async fn save_periodically(delay: &Delay) {
+    let period = Duration::from_millis(delay.shard.config().flush_delay_offset_ms.max(1));
+    delay.shard.every(Task::Save(FILE), || period, async || save(delay).await).await;
 }
 
 #[cfg(test)]

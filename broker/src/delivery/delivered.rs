@@ -19,11 +19,11 @@
 //! | `SOURCE_BIT` plus a log offset | The copy of a due timer or delayed message ([`link_to`]) |
 //! | Negative | A carried timer (`timer/carried.rs`), or a record of the state log's topic |
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 use hashbrown::HashSet;
 use serde::{Deserialize, Serialize};
 use slab::Slab;
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
@@ -44,8 +44,8 @@ pub(crate) struct Finished {
     pub halves: Vec<u64>,
 }
 
-#[derive(Default)]
 pub(crate) struct Delivered {
+    pub(crate) shard: Rc<Shard>,
     /// What has finished since the state log last called [`Delivered::take_unlogged`].
     unlogged: RefCell<Finished>,
     /// For each delivery in progress, the end offset of the commit log when the delivery began.
@@ -61,39 +61,43 @@ pub(crate) struct Delivered {
     pub next_list: Cell<u64>,
 }
 
+impl Delivered {
+    pub(crate) fn new(shard: Rc<Shard>) -> Self {
+        Delivered {
+            shard,
+            unlogged: Default::default(),
+            in_progress: Default::default(),
+            inherited_records: Default::default(),
+            inherited_halves: Default::default(),
+            next_list: Default::default(),
+        }
+    }
+}
+
 /// A guard that marks the delivery of a waiting message as in progress, so that the state log does not claim to cover
 /// it yet. Hold it from before the message is appended to its real topic until the delivery is recorded as finished.
 pub(crate) struct Delivery<'s> {
-    shard: &'s Shard,
+    delivered: &'s Delivered,
     key: usize,
 }
 
 impl<'s> Delivery<'s> {
-    pub(crate) fn begin(shard: &'s Shard) -> Self {
-        Delivery { shard, key: Delivered::of(shard).begin(shard) }
+    pub(crate) fn begin(delivered: &'s Delivered) -> Self {
+        Delivery { delivered, key: delivered.begin() }
     }
 }
 
 impl Drop for Delivery<'_> {
     fn drop(&mut self) {
-        Delivered::of(self.shard).end(self.key);
+        self.delivered.end(self.key);
     }
-}
-
-impl Component for Delivered {
-    const SLOT: Slot = Slot::Delivered;
 }
 
 impl Delivered {
-    pub(crate) fn of(shard: &Shard) -> &Self {
-        shard.assert_shard_zero();
-        shard.get()
-    }
-
     /// Marks a delivery as in progress, and returns the key to pass to `end`. A transaction is ended on its
     /// connection's shard, which cannot hold a [`Delivery`]. That shard has shard 0 make both calls, and keeps the key.
-    pub(super) fn begin(&self, shard: &Shard) -> usize {
-        self.in_progress.borrow_mut().insert(shard.marks.written.load(Ordering::Acquire))
+    pub(super) fn begin(&self) -> usize {
+        self.in_progress.borrow_mut().insert(self.shard.marks.written.load(Ordering::Acquire))
     }
 
     pub(super) fn end(&self, key: usize) {
@@ -108,8 +112,8 @@ impl Delivered {
     /// Takes the finished deliveries that are not in the state log yet, and returns them with a commit log offset. Once
     /// they are logged, the state log covers every delivery stored before that offset, so a new master needs to scan
     /// the commit log only from there.
-    pub(crate) fn take_unlogged(&self, shard: &Shard) -> (Finished, u64) {
-        let written = shard.marks.written.load(Ordering::Acquire);
+    pub(crate) fn take_unlogged(&self) -> (Finished, u64) {
+        let written = self.shard.marks.written.load(Ordering::Acquire);
         // A delivery in progress is in no list yet, and its copy can be anywhere after the point where it began.
         let listed_to = self.in_progress.borrow().iter().map(|(_, began_at)| *began_at).fold(written, u64::min);
         (self.unlogged.take(), listed_to)
@@ -144,9 +148,9 @@ impl Delivered {
 }
 
 /// Adds `offset` to one part of the next list, if this broker writes a state log.
-fn add_unlogged(shard: &Shard, part: fn(&mut Finished) -> &mut Vec<u64>, offset: u64) {
-    if shard.logs_state() {
-        let mut unlogged = Delivered::of(shard).unlogged.borrow_mut();
+fn add_unlogged(delivered: &Delivered, part: fn(&mut Finished) -> &mut Vec<u64>, offset: u64) {
+    if delivered.shard.logs_state() {
+        let mut unlogged = delivered.unlogged.borrow_mut();
         let list = part(&mut unlogged);
         if list.len() < FINISHED_MAX {
             list.push(offset);
@@ -155,13 +159,13 @@ fn add_unlogged(shard: &Shard, part: fn(&mut Finished) -> &mut Vec<u64>, offset:
 }
 
 /// Records that the timer or delayed message at this commit log offset was delivered or recalled.
-pub(super) fn record_finished(shard: &Shard, record: PhyOffset) {
-    add_unlogged(shard, |finished| &mut finished.records, record.0);
+pub(super) fn record_finished(delivered: &Delivered, record: PhyOffset) {
+    add_unlogged(delivered, |finished| &mut finished.records, record.0);
 }
 
 /// Records that a transaction was committed or rolled back. `first_offset` names it as in [`Finished::halves`].
-pub(crate) fn half_finished(shard: &Shard, first_offset: u64) {
-    add_unlogged(shard, |finished| &mut finished.halves, first_offset);
+pub(crate) fn half_finished(delivered: &Delivered, first_offset: u64) {
+    add_unlogged(delivered, |finished| &mut finished.halves, first_offset);
 }
 
 /// The prepared transaction offset for the copy of the waiting record `source`, by which a new master can tell that

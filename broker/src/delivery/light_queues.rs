@@ -7,10 +7,12 @@ use crate::control::{self, Control};
 use crate::metadata::snapshot::{Topic, TopicTable};
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
-use crate::shard::components::{Component, Slot};
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::codes::response as code;
@@ -70,8 +72,8 @@ pub(crate) fn check_item(config: &BrokerConfig, properties: &str) -> Result<(), 
 
 /// Resolves a validated list of light queue names. Returns `None` if any queue is not yet known on this shard, or is
 /// about to expire.
-pub(crate) fn keys(shard: &Shard, topics: &TopicTable, lights: &str) -> Option<LightKeys> {
-    let open = |name| topics.get(name).filter(|queue| admit(shard, queue));
+pub(crate) fn keys(light_queues: &LightQueues, topics: &TopicTable, lights: &str) -> Option<LightKeys> {
+    let open = |name| topics.get(name).filter(|queue| admit(light_queues, queue));
     lights.split(',').map(|name| Some(QueueKey { topic: open(name)?.id, queue: 0 })).collect()
 }
 
@@ -87,8 +89,8 @@ pub(crate) fn are_named_in(shard: &Shard, stored: &[u8]) -> bool {
 /// # Errors
 /// Fails if a queue must be created while a deletion is in progress. A later attempt succeeds.
 /// Also fails if a queue is missing and this is not shard 0, which alone can create it.
-pub(crate) fn keys_of(shard: &Shard, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
-    keys_for(shard, m.topic, m.properties, Limits::Apply)
+pub(crate) fn keys_of(light_queues: &LightQueues, m: &NewMessage<'_>) -> Result<LightKeys, StoreError> {
+    keys_for(light_queues, m.topic, m.properties, Limits::Apply)
 }
 
 /// Whether the limits on the number of queues apply to the light queues that a message needs.
@@ -101,11 +103,12 @@ pub(super) enum Limits {
 
 /// As [`keys_of`], for a message with these properties.
 pub(super) fn keys_for(
-    shard: &Shard,
+    light_queues: &LightQueues,
     topic: &Topic,
     properties: &str,
     limits: Limits,
 ) -> Result<LightKeys, StoreError> {
+    let shard = &light_queues.shard;
     let config = shard.config();
     if !config.light_queues() {
         return Ok(LightKeys::new());
@@ -114,37 +117,45 @@ pub(super) fn keys_for(
     let Some(lights) = wanted(&config, &topic.name, lights).filter(|lights| check(lights).is_ok()) else {
         return Ok(LightKeys::new());
     };
-    if let Some(known) = keys(shard, &shard.topics.borrow(), lights) {
+    if let Some(known) = keys(light_queues, &shard.topics.borrow(), lights) {
         return Ok(known);
     }
     let refused = |op| StoreError::File { op, path: lights.into(), source: std::io::ErrorKind::ResourceBusy.into() };
-    let control = shard.try_get::<Control>().ok_or_else(|| refused("create a light queue outside shard 0"))?;
+    let control = light_queues.control.try_local().ok_or_else(|| refused("create a light queue outside shard 0"))?;
     if control.deletions.pending() {
         return Err(refused("create a light queue during a deletion"));
     }
     if limits == Limits::AlreadyMet {
-        control::restore_light_queues(shard, lights.split(','));
-    } else if let Err(e) = control::create_light_queues(shard, lights.split(',')) {
+        control::restore_light_queues(control, lights.split(','));
+    } else if let Err(e) = control::create_light_queues(control, lights.split(',')) {
         warn!(error = %e, topic = %topic.name, lights, "failed to create light queues; the message is not added to any of them");
     }
-    Ok(keys(shard, &shard.topics.borrow(), lights).unwrap_or_default())
+    Ok(keys(light_queues, &shard.topics.borrow(), lights).unwrap_or_default())
 }
 
 /// The unit of `lite.topic.expiration`, and therefore the shortest lifetime of a lite topic.
 pub(crate) const MINUTE_MS: i64 = 60_000;
 
 /// Tracks one shard's recent sends to lite topics, so that a topic does not expire during a send.
-#[derive(Default)]
-pub(crate) struct Sends {
+pub(crate) struct LightQueues {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<LightQueues>,
+    control: Remote<Control>,
     last_ms: RefCell<HashMap<TopicId, i64>>,
     closed: RefCell<Arc<HashSet<TopicId>>>,
 }
 
-impl Component for Sends {
-    const SLOT: Slot = Slot::LiteSends;
-}
+impl LightQueues {
+    pub(crate) fn new(shards: Sharded<LightQueues>, control: Remote<Control>) -> Self {
+        LightQueues {
+            shard: shards.shard().clone(),
+            shards,
+            control,
+            last_ms: Default::default(),
+            closed: Default::default(),
+        }
+    }
 
-impl Sends {
     /// Records a send to `queue`. Returns false if the queue is closed because it is about to expire.
     fn admit(&self, queue: TopicId, now_ms: i64) -> bool {
         self.last_ms.borrow_mut().insert(queue, now_ms);
@@ -164,8 +175,8 @@ impl Sends {
 
 /// Whether a message may be stored in this queue now; false for a lite topic that is about to expire. Also records the
 /// send, which keeps a lite topic from expiring.
-pub(crate) fn admit(shard: &Shard, queue: &Topic) -> bool {
-    names::lite_parts(&queue.name).is_none() || shard.get::<Sends>().admit(queue.id, shard.steady_ms())
+pub(crate) fn admit(light_queues: &LightQueues, queue: &Topic) -> bool {
+    names::lite_parts(&queue.name).is_none() || light_queues.admit(queue.id, light_queues.shard.steady_ms())
 }
 
 #[cfg(test)]
@@ -188,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_recent_send_prevents_expiry_and_a_closed_queue_blocks_sends() {
-        let (sends, [old, fresh, other]) = (Sends::default(), [1, 2, 3].map(TopicId));
+        let (sends, [old, fresh, other]) = (LightQueues::default(), [1, 2, 3].map(TopicId));
         assert!(sends.admit(old, 0) && sends.admit(fresh, 1) && sends.admit(other, 1));
         assert_eq!(sends.close(Arc::new([old, fresh].into()), MINUTE_MS), [fresh]);
         assert!(!sends.admit(old, MINUTE_MS) && sends.admit(other, MINUTE_MS));

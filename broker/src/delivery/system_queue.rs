@@ -2,6 +2,7 @@
 use crate::base::error::stopping;
 use crate::delivery::carry::{Expiring, Mode, batch_len};
 use crate::delivery::escape;
+use crate::delivery::escape::Escape;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use std::ops::Range;
@@ -29,12 +30,13 @@ pub(crate) async fn stored_progress(shard: &Rc<Shard>, key: QueueKey, group: &'s
 /// # Errors
 /// Fails if a read fails, shutdown begins, or the slave stops acting as master.
 pub(crate) async fn each_record(
-    shard: &Rc<Shard>,
+    escape: &Escape,
     key: QueueKey,
     mut at: u64,
     mut each: impl FnMut(u64, &Entry, &Record<'_>),
 ) -> Result<u64, StoreError> {
-    while !shard.stopping.is_closed() && escape::is_master_or_acting(shard) {
+    let shard = &escape.shard;
+    while !shard.stopping.is_closed() && escape::is_master_or_acting(escape) {
         let entries = match step(shard, key, at).await? {
             Step::Entries(entries) if !entries.is_empty() => entries,
             Step::Outside(first) if first > at => {

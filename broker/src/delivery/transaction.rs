@@ -37,19 +37,24 @@ mod stuck;
 
 pub(crate) use policy::immunity_ms;
 
+use crate::access::Access;
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::control;
+use crate::control::Control;
+use crate::delivery::append::Copies;
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delivered::Delivered;
+use crate::delivery::escape::Escape;
 use crate::delivery::escape::{self, Item};
 use crate::delivery::system_queue::{self, Step};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::{NewMessage, Receipt};
-use crate::shard::components::{Component, Slot};
 use crate::shard::periodic::Task;
 use crate::shard::queue_info::bounds;
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
 use futures_lite::future;
 use halves::{Claim, Halves, State};
 use passed::Passed;
@@ -86,8 +91,14 @@ const SETTLED_BEHIND_EACH: usize = 128;
 const SETTLED_BEHIND_MAX: usize = 65_536;
 
 /// The state of the transaction service. Lives on shard 0.
-#[derive(Default)]
-pub(crate) struct HalfMessages {
+pub(crate) struct Transactions {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Transactions>,
+    access: &'static Access,
+    control: Remote<Control>,
+    escape: &'static Escape,
+    copies: &'static Copies,
+    delivered: &'static Delivered,
     halves: RefCell<Halves>,
     /// The outcomes of the half messages that the scan has passed, for late commits.
     passed: RefCell<Passed>,
@@ -122,11 +133,42 @@ pub(crate) struct HalfMessages {
     discarded: Cell<u64>,
 }
 
-impl Component for HalfMessages {
-    const SLOT: Slot = Slot::HalfMessages;
-}
+impl Transactions {
+    pub(crate) fn new(
+        shards: Sharded<Transactions>,
+        access: &'static Access,
+        control: Remote<Control>,
+        escape: &'static Escape,
+        copies: &'static Copies,
+        delivered: &'static Delivered,
+    ) -> Self {
+        Transactions {
+            shard: shards.shard().clone(),
+            shards,
+            access,
+            control,
+            escape,
+            copies,
+            delivered,
+            halves: Default::default(),
+            passed: Default::default(),
+            escaped: Default::default(),
+            full: Default::default(),
+            passes: Default::default(),
+            scan_lock: Default::default(),
+            carried_to: Default::default(),
+            lists_from: Default::default(),
+            is_closed: Default::default(),
+            unanswered: Default::default(),
+            undecided: Default::default(),
+            counted: Default::default(),
+            reported: Default::default(),
+            clients: Default::default(),
+            checks: Default::default(),
+            discarded: Default::default(),
+        }
+    }
 
-impl HalfMessages {
     /// Reserves the half message at this queue offset for a commit or rollback. After [`Claim::Open`], the caller must
     /// call `end` or `give_back`.
     pub(crate) fn claim(&self, offset: u64) -> Claim {
@@ -167,59 +209,59 @@ pub(crate) fn half_in(bytes: &[u8]) -> Option<Record<'_>> {
 
 /// On a master, rebuilds the transaction state from the half and op queues, and starts the task that writes op
 /// messages. Call on shard 0, after every shard has loaded its queues and offsets, and before serving clients.
-pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    shard.assert_shard_zero();
-    if shard.config().broker_id == 0 {
-        let service = shard.get::<HalfMessages>();
-        let halves = read_halves(shard).await?;
-        service.passed.replace(Passed::new(halves.next(), halves.copies().map(|(older, _)| older)));
-        service.halves.replace(halves);
+pub(crate) async fn load(transactions: &'static Transactions) -> Result<(), StoreError> {
+    transactions.shard.assert_shard_zero();
+    if transactions.shard.config().broker_id == 0 {
+        let halves = read_halves(transactions).await?;
+        transactions.passed.replace(Passed::new(halves.next(), halves.copies().map(|(older, _)| older)));
+        transactions.halves.replace(halves);
         // The state log knows of ended transactions that may have no op message yet. Those get one at once.
-        for first in Delivered::of(shard).take_inherited_halves() {
-            if service.halves.borrow_mut().inherit_end(first) != Claim::Open {
-                service.passed.borrow_mut().inherit(first);
+        for first in transactions.delivered.take_inherited_halves() {
+            if transactions.halves.borrow_mut().inherit_end(first) != Claim::Open {
+                transactions.passed.borrow_mut().inherit(first);
             }
         }
-        if service.halves.borrow().unwritten() > 0 {
-            service.full.set();
+        if transactions.halves.borrow().unwritten() > 0 {
+            transactions.full.set();
         }
-        spawn_local(write_ops(shard.clone())).detach();
+        spawn_local(write_ops(transactions)).detach();
     }
     Ok(())
 }
 
 /// On a master, starts the periodic transaction checks. Call once it is known which half messages acting slaves sent to
 /// other masters.
-pub(crate) fn start_checks(shard: &Rc<Shard>) {
-    shard.assert_shard_zero();
-    if shard.config().broker_id == 0 {
-        let halves = shard.get::<HalfMessages>().halves.borrow();
-        let escaped = halves.copies().filter(|(_, newest)| escape::was_done(shard, &Item::Half(*newest)));
-        shard.get::<HalfMessages>().escaped.replace(escaped.map(|(older, _)| older).collect());
+pub(crate) fn start_checks(transactions: &'static Transactions) {
+    transactions.shard.assert_shard_zero();
+    if transactions.shard.config().broker_id == 0 {
+        let halves = transactions.halves.borrow();
+        let escaped = halves.copies().filter(|(_, newest)| escape::was_done(transactions.escape, &Item::Half(*newest)));
+        transactions.escaped.replace(escaped.map(|(older, _)| older).collect());
         drop(halves);
-        spawn_local(check_periodically(shard.clone())).detach();
+        spawn_local(check_periodically(transactions)).detach();
     }
 }
 
 /// Whether an acting slave sent this half message, or a newer copy of it, to another master. That master's check then
 /// decides the outcome.
-pub(crate) fn has_escaped(shard: &Shard, offset: u64) -> bool {
-    escape::was_done(shard, &Item::Half(offset)) || shard.get::<HalfMessages>().escaped.borrow().contains(&offset)
+pub(crate) fn has_escaped(transactions: &Transactions, offset: u64) -> bool {
+    escape::was_done(transactions.escape, &Item::Half(offset)) || transactions.escaped.borrow().contains(&offset)
 }
 
 /// Determines which half messages await a commit or rollback, by scanning the op and half queues from their saved
 /// offsets.
-async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
+async fn read_halves(transactions: &Transactions) -> Result<Halves, StoreError> {
+    let shard = &transactions.shard;
     let (half, op) = (queue_of(shard, names::TRANS_HALF_TOPIC)?.2, queue_of(shard, names::TRANS_OP_HALF_TOPIC)?.2);
     let half_from = system_queue::stored_progress(shard, half, names::TRANS_CONSUMER).await?;
     let op_from = system_queue::stored_progress(shard, op, names::TRANS_CONSUMER).await?;
     let mut found = Halves::starting_at(half_from, op_from);
     // Op messages come first, so that each copy can then inherit the end of the half message that it replaces.
-    let op_end = system_queue::each_record(shard, op, op_from, |op_offset, _, record| {
+    let op_end = system_queue::each_record(transactions.escape, op, op_from, |op_offset, _, record| {
         found.written(op_offset, &parse_op_body(record.body));
     });
     let ops = op_end.await? - op_from;
-    let half_end = system_queue::each_record(shard, half, half_from, |offset, _, record| {
+    let half_end = system_queue::each_record(transactions.escape, half, half_from, |offset, _, record| {
         if let Some(first) = number_of(record, prop::TRAN_PREPARED_QUEUE_OFFSET) {
             found.found_copy(first, offset);
         }
@@ -232,11 +274,15 @@ async fn read_halves(shard: &Rc<Shard>) -> Result<Halves, StoreError> {
 }
 
 /// Calls `each` with the queue offset and entry of every open half message, except those that the master would discard.
-pub(crate) async fn each_open(shard: &Rc<Shard>, mut each: impl FnMut(u64, &Entry)) -> Result<(), StoreError> {
-    let halves = read_halves(shard).await?;
+pub(crate) async fn each_open(
+    transactions: &Transactions,
+    mut each: impl FnMut(u64, &Entry),
+) -> Result<(), StoreError> {
+    let shard = &transactions.shard;
+    let halves = read_halves(transactions).await?;
     let policy = Policy::of(shard);
     let walked = system_queue::each_record(
-        shard,
+        transactions.escape,
         queue_of(shard, names::TRANS_HALF_TOPIC)?.2,
         halves.next(),
         |at, entry, half| {
@@ -272,11 +318,12 @@ fn number_of(record: &Record<'_>, name: &str) -> Option<u64> {
 }
 
 /// Writes an op message whenever one is full, and otherwise every `transactionOpBatchInterval`.
-async fn write_ops(shard: Rc<Shard>) {
+async fn write_ops(transactions: &Transactions) {
+    let shard = &transactions.shard;
     while !shard.stopping.is_closed() {
         let period = Duration::from_millis(shard.config.borrow().transaction_op_batch_ms.max(1));
-        future::or(shard.sleep(period), shard.get::<HalfMessages>().full.wait()).await;
-        let flushed = flush_ops(&shard).await;
+        future::or(shard.sleep(period), transactions.full.wait()).await;
+        let flushed = flush_ops(transactions).await;
         shard.report(Task::WriteOpMessages, &flushed);
         if flushed.is_err() {
             shard.sleep(RETRY).await;
@@ -285,67 +332,68 @@ async fn write_ops(shard: Rc<Shard>) {
 }
 
 /// Writes op messages for all transactions ended so far.
-pub(crate) async fn flush_ops(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    shard.assert_shard_zero();
-    let bytes = shard.config.borrow().transaction_op_bytes;
+pub(crate) async fn flush_ops(transactions: &Transactions) -> Result<(), StoreError> {
+    transactions.shard.assert_shard_zero();
+    let bytes = transactions.shard.config.borrow().transaction_op_bytes;
     // The state log lists ended transactions too, for a new master that lacks their op messages. All that it has listed
     // by now have ended, so those lists are not needed once this flush is complete.
-    let next_list = Delivered::of(shard).next_list.get();
+    let next_list = transactions.delivered.next_list.get();
     loop {
-        let offsets = shard.get::<HalfMessages>().halves.borrow_mut().take_unwritten(bytes);
+        let offsets = transactions.halves.borrow_mut().take_unwritten(bytes);
         if offsets.is_empty() {
-            set_lists_from(shard, next_list);
+            set_lists_from(transactions, next_list);
             return Ok(());
         }
-        match store_op(shard, &op_body(&offsets)).await {
-            Ok(at) => shard.get::<HalfMessages>().halves.borrow_mut().written(at, &offsets),
+        match store_op(transactions, &op_body(&offsets)).await {
+            Ok(at) => transactions.halves.borrow_mut().written(at, &offsets),
             Err(e) => {
-                shard.get::<HalfMessages>().halves.borrow_mut().put_back_unwritten(offsets);
+                transactions.halves.borrow_mut().put_back_unwritten(offsets);
                 return Err(e);
             }
         }
     }
 }
 
-pub(crate) fn lists_from(shard: &Shard) -> u64 {
-    shard.get::<HalfMessages>().lists_from.get()
+pub(crate) fn lists_from(transactions: &Transactions) -> u64 {
+    transactions.lists_from.get()
 }
 
-pub(crate) fn set_lists_from(shard: &Shard, offset: u64) {
-    shard.get::<HalfMessages>().lists_from.set(offset);
+pub(crate) fn set_lists_from(transactions: &Transactions, offset: u64) {
+    transactions.lists_from.set(offset);
 }
 
-async fn store_op(shard: &Rc<Shard>, body: &str) -> Result<u64, StoreError> {
-    let (topic, ..) = queue_of(shard, names::TRANS_OP_HALF_TOPIC)?;
+async fn store_op(transactions: &Transactions, body: &str) -> Result<u64, StoreError> {
+    let (topic, ..) = queue_of(&transactions.shard, names::TRANS_OP_HALF_TOPIC)?;
     let properties = op_properties();
-    let op = NewMessage::own(shard, &topic, &properties, body.as_bytes());
-    append::store(shard, op).await.map(|receipt| receipt.queue_offset.0)
+    let op = NewMessage::own(&transactions.shard, &topic, &properties, body.as_bytes());
+    append::store(transactions.copies, op).await.map(|receipt| receipt.queue_offset.0)
 }
 
-async fn check_periodically(shard: Rc<Shard>) {
+async fn check_periodically(transactions: &Transactions) {
+    let shard = &transactions.shard;
     let pause = || Duration::from_millis(shard.config.borrow().transaction_check_ms.max(1));
     shard.sleep(pause()).await; // lets producers reconnect before they are asked
-    shard.every(Task::CheckTransactions, pause, check).await;
+    shard.every(Task::CheckTransactions, pause, async || check(transactions).await).await;
 }
 
 /// Asks producers about their open transactions. A failed pass keeps its progress, and the next one resumes it.
-async fn check(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    shard.get::<HalfMessages>().passes.update(|passes| passes + 1);
-    let passed = pass(shard).await;
-    stuck::report(shard);
-    let saved = save_progress(shard).await;
+async fn check(transactions: &Transactions) -> Result<(), StoreError> {
+    transactions.passes.update(|passes| passes + 1);
+    let passed = pass(transactions).await;
+    stuck::report(transactions);
+    let saved = save_progress(transactions).await;
     passed.and(saved)
 }
 
 /// Commits the transaction service's consumer offsets on the half and op queues.
-async fn save_progress(shard: &Rc<Shard>) -> Result<(), StoreError> {
+async fn save_progress(transactions: &Transactions) -> Result<(), StoreError> {
     let (half, op) = {
-        let mut halves = shard.get::<HalfMessages>().halves.borrow_mut();
+        let mut halves = transactions.halves.borrow_mut();
         (halves.next(), halves.op_progress())
     };
     for (topic, offset) in [(names::TRANS_HALF_TOPIC, half), (names::TRANS_OP_HALF_TOPIC, op)] {
-        let (_, owner, key) = queue_of(shard, topic)?;
-        let commit = shard.run_on(owner, move |owner| async move {
+        let (_, owner, key) = queue_of(&transactions.shard, topic)?;
+        let commit = transactions.shard.run_on(owner, move |owner| async move {
             // Do not create a consumer offset for an unused queue.
             if offset > 0 {
                 owner.offsets.commit(key, names::TRANS_CONSUMER, offset as i64);
@@ -372,24 +420,24 @@ pub(crate) fn age_ms(shard: &Shard, half: &Record<'_>) -> i64 {
 }
 
 /// Runs one check pass over the half queue, from where the last pass stopped to the queue's end as of this call.
-async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
+async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
+    let shard = &transactions.shard;
     let (_, owner, key) = queue_of(shard, names::TRANS_HALF_TOPIC)?;
     let end = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await.ok_or_else(stopping)?;
-    let service = shard.get::<HalfMessages>();
-    let _turn = service.scan_lock.take().await;
-    if only_lacks_producers(shard, key).await? {
+    let _turn = transactions.scan_lock.take().await;
+    if only_lacks_producers(transactions, key).await? {
         return Ok(());
     }
     loop {
-        let mut offset = service.halves.borrow().next();
+        let mut offset = transactions.halves.borrow().next();
         let entries = match system_queue::step(shard, key, offset).await? {
             Step::Entries(entries) if !entries.is_empty() => entries,
             // Retention has deleted the entries before `first`.
             Step::Outside(first) if first > offset => {
-                if (offset..first).any(|gone| service.halves.borrow().state(gone) != State::Settled) {
+                if (offset..first).any(|gone| transactions.halves.borrow().state(gone) != State::Settled) {
                     warn!(from = offset, to = first, "half messages were removed with the oldest log files");
                 }
-                if !(offset..first).all(|gone| service.halves.borrow_mut().try_pass(gone)) {
+                if !(offset..first).all(|gone| transactions.halves.borrow_mut().try_pass(gone)) {
                     return Ok(());
                 }
                 continue;
@@ -397,11 +445,11 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
             _ => return Ok(()),
         };
         for entry in &entries {
-            if offset >= end || shard.stopping.is_closed() || !visit(shard, offset, entry).await? {
+            if offset >= end || shard.stopping.is_closed() || !visit(transactions, offset, entry).await? {
                 return Ok(());
             }
             // A commit or rollback may have started during the visit.
-            if !service.halves.borrow_mut().try_pass(offset) {
+            if !transactions.halves.borrow_mut().try_pass(offset) {
                 return Ok(());
             }
             offset += 1;
@@ -411,8 +459,9 @@ async fn pass(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 /// Whether a pass would do nothing but copy half messages that rest, are held or have no connected producer. These can wait
 /// for days, so they are left in place until a later half message needs processing.
-async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, StoreError> {
-    let halves = &shard.get::<HalfMessages>().halves;
+async fn only_lacks_producers(transactions: &Transactions, key: QueueKey) -> Result<bool, StoreError> {
+    let shard = &transactions.shard;
+    let halves = &transactions.halves;
     let policy = Policy::of(shard);
     let mut offset = halves.borrow().next();
     let mut open = 0;
@@ -434,12 +483,12 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
                 open += 1;
                 let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
                 let Some(half) = bytes.as_deref().and_then(half_in) else { return Ok(false) };
-                match review(shard, &half, &policy) {
+                match review(transactions, &half, &policy) {
                     // A pass would stop here, having done nothing else.
                     CheckAction::Wait => return Ok(true),
                     _ if append::is_held(shard, &half) => {}
                     CheckAction::Rest if !append::is_orphan(shard, &half) => {}
-                    CheckAction::Check if lacks_producer(shard, &half) && !append::is_orphan(shard, &half) => {}
+                    CheckAction::Check if lacks_producer(transactions, &half) && !append::is_orphan(shard, &half) => {}
                     _ => return Ok(false),
                 }
             }
@@ -452,18 +501,18 @@ async fn only_lacks_producers(shard: &Rc<Shard>, key: QueueKey) -> Result<bool, 
 }
 
 /// What is due for an open half message. One that many checks have not decided is remembered for [`stuck::report`].
-fn review(shard: &Shard, half: &Record<'_>, policy: &Policy) -> CheckAction {
-    let action = action_for(half, age_ms(shard, half), policy);
+fn review(transactions: &Transactions, half: &Record<'_>, policy: &Policy) -> CheckAction {
+    let action = action_for(half, age_ms(&transactions.shard, half), policy);
     if policy::is_long_undecided(half) && !matches!(action, CheckAction::Discard(_)) {
-        shard.get::<HalfMessages>().undecided.add(half);
+        transactions.undecided.add(half);
     }
     action
 }
 
 /// Skips, checks, requeues or discards one half message. Returns whether the pass may move past it.
-async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry) -> Result<bool, StoreError> {
-    let service = shard.get::<HalfMessages>();
-    let state = || service.halves.borrow().state(offset);
+async fn visit(transactions: &Transactions, offset: u64, entry: &Entry) -> Result<bool, StoreError> {
+    let shard = &transactions.shard;
+    let state = || transactions.halves.borrow().state(offset);
     if entry.is_hole() {
         return Ok(true);
     }
@@ -471,7 +520,7 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry) -> Result<bool, St
         State::Settled => return Ok(true),
         State::Claimed => return Ok(false),
         // An acting slave sent the message to another master, which checks it.
-        State::Open if escape::was_done(shard, &Item::Half(offset)) => return Ok(true),
+        State::Open if escape::was_done(transactions.escape, &Item::Half(offset)) => return Ok(true),
         State::Open => {}
     }
     let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
@@ -487,26 +536,26 @@ async fn visit(shard: &Rc<Shard>, offset: u64, entry: &Entry) -> Result<bool, St
     }
     // A held message can be an orphan too, so this test comes first. It is neither checked nor discarded.
     if append::is_held(shard, &half) {
-        requeue(shard, &half, Requeue::WithoutCheck).await?;
+        requeue(transactions, &half, Requeue::WithoutCheck).await?;
         return Ok(true);
     }
     if append::is_orphan(shard, &half) {
         return Ok(true);
     }
-    match review(shard, &half, &Policy::of(shard)) {
+    match review(transactions, &half, &Policy::of(shard)) {
         CheckAction::Wait => return Ok(false),
-        CheckAction::Check if !lacks_producer(shard, &half) => {
+        CheckAction::Check if !lacks_producer(transactions, &half) => {
             // The request names the copy, so that is stored first. The transaction can end meanwhile.
-            if let Some((receipt, properties)) = requeue(shard, &half, Requeue::ForCheck).await?
-                && service.halves.borrow().state(receipt.queue_offset.0) == State::Open
+            if let Some((receipt, properties)) = requeue(transactions, &half, Requeue::ForCheck).await?
+                && transactions.halves.borrow().state(receipt.queue_offset.0) == State::Open
             {
-                send_check(shard, &half, &properties, &receipt);
+                send_check(transactions, &half, &properties, &receipt);
             }
         }
         CheckAction::Immune | CheckAction::Rest | CheckAction::Check => {
-            drop(requeue(shard, &half, Requeue::WithoutCheck).await?)
+            drop(requeue(transactions, &half, Requeue::WithoutCheck).await?)
         }
-        CheckAction::Discard(why) => discard(shard, &half, why).await?,
+        CheckAction::Discard(why) => discard(transactions, &half, why).await?,
     }
     Ok(true)
 }
@@ -520,29 +569,33 @@ enum Requeue {
 
 /// Appends a copy of a half message to the half queue. Returns the copy's receipt and properties, or `None` if the
 /// message is obsolete or had to be discarded.
-async fn requeue(shard: &Rc<Shard>, half: &Record<'_>, how: Requeue) -> Result<Option<(Receipt, String)>, StoreError> {
+async fn requeue(
+    transactions: &Transactions,
+    half: &Record<'_>,
+    how: Requeue,
+) -> Result<Option<(Receipt, String)>, StoreError> {
     let checks = number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0) + u64::from(how == Requeue::ForCheck);
     let mut edits = Edits::removing(OF_CHECKS);
     if checks > 0 {
         edits.set(prop::TRANSACTION_CHECK_TIMES, &checks.to_string());
     }
     edits.set(prop::TRAN_PREPARED_QUEUE_OFFSET, &first_offset(half).to_string());
-    edits.set_if_it_fits(prop::TRAN_FIRST_STORE_MS, &first_store_ms(shard, half).to_string());
+    edits.set_if_it_fits(prop::TRAN_FIRST_STORE_MS, &first_store_ms(&transactions.shard, half).to_string());
     let source = Source::Waiting(unflagged(half), names::TRANS_HALF_TOPIC);
-    let why = match NewCopy::new(shard, source, To::Wait(names::TRANS_HALF_TOPIC, 0), edits) {
+    let why = match NewCopy::new(transactions.copies, source, To::Wait(names::TRANS_HALF_TOPIC, 0), edits) {
         Ok(copy) => {
             let receipt = copy.store().await?;
-            shard.get::<HalfMessages>().halves.borrow_mut().moved(half.queue_offset as u64, receipt.queue_offset.0);
+            transactions.halves.borrow_mut().moved(half.queue_offset as u64, receipt.queue_offset.0);
             return Ok(Some((receipt, copy.properties().to_owned())));
         }
         // A discarded copy would belong to a recreated topic.
-        Err(NotStored::Obsolete(_)) if append::is_orphan(shard, half) => return Ok(None),
+        Err(NotStored::Obsolete(_)) if append::is_orphan(&transactions.shard, half) => return Ok(None),
         Err(NotStored::Obsolete(why)) => why,
         // Waiting would stop all checks. A discarded message is kept, and its producer can still commit it.
         Err(NotStored::Later(StoreError::TooLarge { .. })) => "its properties are too long to copy",
         Err(NotStored::Later(e)) => return Err(e),
     };
-    discard(shard, half, why).await.map(|()| None)
+    discard(transactions, half, why).await.map(|()| None)
 }
 
 /// Clears the transaction flags. Only its topic marks a copy as a half message.
@@ -551,8 +604,13 @@ fn unflagged<'a>(half: &Record<'a>) -> Record<'a> {
 }
 
 /// Copies a half message to the system topic `to`, even if it names no valid destination.
-async fn transfer(shard: &Shard, half: &Record<'_>, to: &'static str, edits: Edits) -> Result<(), StoreError> {
-    let copy = NewCopy::new(shard, Source::Queued(unflagged(half)), To::Wait(to, 0), edits);
+async fn transfer(
+    transactions: &Transactions,
+    half: &Record<'_>,
+    to: &'static str,
+    edits: Edits,
+) -> Result<(), StoreError> {
+    let copy = NewCopy::new(transactions.copies, Source::Queued(unflagged(half)), To::Wait(to, 0), edits);
     if let Some(copy) = append::unless_obsolete(copy)? {
         copy.store().await?;
     }
@@ -560,48 +618,47 @@ async fn transfer(shard: &Shard, half: &Record<'_>, to: &'static str, edits: Edi
 }
 
 /// Moves a half message to `TRANS_CHECK_MAX_TIME_TOPIC`, where operators can inspect it and [`resume`] its checks.
-async fn discard(shard: &Rc<Shard>, half: &Record<'_>, why: &str) -> Result<(), StoreError> {
+async fn discard(transactions: &Transactions, half: &Record<'_>, why: &str) -> Result<(), StoreError> {
     let (offset, phy) = (half.queue_offset, half.phy_offset);
     warn!(offset, phy, properties = half.properties, why, "discarding half message");
-    shard.get::<HalfMessages>().passed.borrow_mut().discard(first_offset(half));
-    if let Err(e) = control::ensure_saved_topic(shard, names::TRANS_CHECK_MAX_TIME_TOPIC).await {
+    transactions.passed.borrow_mut().discard(first_offset(half));
+    if let Err(e) = control::ensure_saved_topic(transactions.control.local(), names::TRANS_CHECK_MAX_TIME_TOPIC).await {
         error!(error = %e, "failed to create the topic for discarded half messages");
         return Err(stopping());
     }
     let mut edits = Edits::removing(&[]);
     edits.keep_if_they_fit(OF_CHECKS);
-    transfer(shard, half, names::TRANS_CHECK_MAX_TIME_TOPIC, edits).await?;
-    shard.get::<HalfMessages>().discarded.set(shard.get::<HalfMessages>().discarded.get() + 1);
+    transfer(transactions, half, names::TRANS_CHECK_MAX_TIME_TOPIC, edits).await?;
+    transactions.discarded.set(transactions.discarded.get() + 1);
     Ok(())
 }
 
 /// Puts a discarded half message back into the half queue, with its check count reset.
-pub(crate) async fn resume(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), StoreError> {
-    transfer(shard, half, names::TRANS_HALF_TOPIC, Edits::removing(OF_CHECKS)).await
+pub(crate) async fn resume(transactions: &Transactions, half: &Record<'_>) -> Result<(), StoreError> {
+    transfer(transactions, half, names::TRANS_HALF_TOPIC, Edits::removing(OF_CHECKS)).await
 }
 
 /// The half queue offset before which no transaction is open.
-pub(crate) fn first_unchecked(shard: &Shard) -> u64 {
-    shard.get::<HalfMessages>().halves.borrow().next()
+pub(crate) fn first_unchecked(transactions: &Transactions) -> u64 {
+    transactions.halves.borrow().next()
 }
 
 /// Whether the half message at this queue offset is the newest copy of a transaction that has not ended.
-pub(crate) fn is_open(shard: &Shard, offset: u64) -> bool {
-    offset >= first_unchecked(shard) && shard.get::<HalfMessages>().halves.borrow().state(offset) != State::Settled
+pub(crate) fn is_open(transactions: &Transactions, offset: u64) -> bool {
+    offset >= first_unchecked(transactions) && transactions.halves.borrow().state(offset) != State::Settled
 }
 
 /// The number of half messages discarded since startup.
-pub(crate) fn discarded(shard: &Shard) -> u64 {
-    shard.get::<HalfMessages>().discarded.get()
+pub(crate) fn discarded(transactions: &Transactions) -> u64 {
+    transactions.discarded.get()
 }
 
 /// Logs the totals of checks and discards. Called once at shutdown.
-pub(crate) fn log_totals(shard: &Shard) {
-    let service = shard.get::<HalfMessages>();
-    if service.checks.get() + service.discarded.get() > 0 {
+pub(crate) fn log_totals(transactions: &Transactions) {
+    if transactions.checks.get() + transactions.discarded.get() > 0 {
         info!(
-            checks = service.checks.get(),
-            discarded = service.discarded.get(),
+            checks = transactions.checks.get(),
+            discarded = transactions.discarded.get(),
             "transaction check totals since startup"
         );
     }

@@ -13,6 +13,7 @@ use crate::base::responses;
 use crate::delivery::lite;
 use crate::delivery::pop::lease::Grant;
 use crate::delivery::pop::settle::{self, Change, Changed, Charge, Handle};
+use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
@@ -20,7 +21,6 @@ use crate::shard::clients::Origin;
 use crate::shard::queue_info::bounds;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::body::pop::{BatchAck, BatchAckRequest};
 use uringmq_proto::codes::response as code;
@@ -141,15 +141,15 @@ impl AckTarget {
 
     /// Validates the queue, offset and receipt handle on the queue's owner shard. An in-flight message passes even if
     /// retention removed it or its topic has shrunk. `allows_end` also accepts the queue's max offset.
-    fn check(self, owner: &Shard, allows_end: bool) -> Result<Handle, BrokerError> {
+    fn check(self, services: &Services, allows_end: bool) -> Result<Handle, BrokerError> {
         let AckTarget { place, offset, .. } = self;
         let key = place.key();
-        let (min, max) = bounds(owner, key);
+        let (min, max) = bounds(&services.shard, key);
         // A queue that has had messages is valid whatever `readQueueNums` is now.
         if max == 0 {
             place.check_queue(self.origin)?;
         }
-        let is_delivered = |handle: &Handle| settle::is_delivered(owner, key, &handle.grant.group, offset);
+        let is_delivered = |handle: &Handle| settle::is_delivered(services.pop, key, &handle.grant.group, offset);
         let is_stored = (min as i64..max as i64).contains(&offset) || (allows_end && offset == max as i64);
         if !is_stored && !self.handle.as_ref().is_ok_and(is_delivered) {
             let (topic, queue) = (&place.topic.name, place.queue_id);
@@ -157,7 +157,7 @@ impl AckTarget {
             return Err(BrokerError::refused(code::NO_MESSAGE, remark));
         }
         let handle = self.handle.map_err(bad_handle)?;
-        if self.is_strict && handle.is_expired(owner, offset) {
+        if self.is_strict && handle.is_expired(services.pop, offset) {
             Err(BrokerError::refused(code::NO_MESSAGE, "receipt handle is expired"))
         } else {
             Ok(handle)
@@ -166,7 +166,8 @@ impl AckTarget {
 }
 
 /// Handles `ACK_MESSAGE`. Responds once the acknowledgement is stored.
-pub(crate) async fn ack_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn ack_message(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = AckMessage::decode(req.cmd)?;
     if h.lite_topic.is_some() && shard.topic(h.topic).is_some() {
         lite::check_bound(shard, h.consumer_group, h.topic)?;
@@ -174,8 +175,8 @@ pub(crate) async fn ack_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
     let named = AckTarget::find(shard, req, &h)?;
     let offset = h.offset;
     let allows_end = h.lite_topic.is_none();
-    let done = shard.run_on(shard.owner(named.place.key()), move |owner| async move {
-        settle::acknowledge(&owner, &[(named.check(&owner, allows_end)?, vec![offset])]).await
+    let done = services.shards.run_on(shard.owner(named.place.key()), move |services| async move {
+        settle::acknowledge(services.pop, &[(named.check(services, allows_end)?, vec![offset])]).await
     });
     done.await.ok_or_else(stopping)??;
     Ok(acknowledged(req, &[]))
@@ -193,7 +194,7 @@ fn acknowledged(req: &Request<'_>, expired: &[String]) -> Response {
 type Part = (usize, Handle, Vec<i64>);
 
 /// Handles `BATCH_ACK_MESSAGE`. Responds once all acknowledgements are stored.
-pub(crate) async fn batch_ack(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn batch_ack(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let nothing = || BrokerError::refused(code::NO_MESSAGE, "no acknowledgements");
     if req.cmd.body.is_empty() {
         return Err(nothing());
@@ -209,11 +210,11 @@ pub(crate) async fn batch_ack(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Re
     for (first, acks) in (0..).step_by(PARTS_MAX).zip(request.acks.chunks(PARTS_MAX)) {
         let mut by_owner = BTreeMap::<_, Vec<Part>>::new();
         for (index, ack) in (first..).zip(acks) {
-            if let Some(handle) = handle_of(shard, ack, &request.broker_name) {
-                by_owner.entry(shard.owner(handle.key)).or_default().push((index, handle, offsets_of(ack)?));
+            if let Some(handle) = handle_of(&services.shard, ack, &request.broker_name) {
+                by_owner.entry(services.shard.owner(handle.key)).or_default().push((index, handle, offsets_of(ack)?));
             }
         }
-        let ask = |(owner, parts)| shard.run_on(owner, move |owner| ack_parts(owner, parts, is_strict));
+        let ask = |(owner, parts)| services.shards.run_on(owner, move |services| ack_parts(services, parts, is_strict));
         for done in join_all(by_owner.into_iter().map(ask)).await {
             expired.extend(done.ok_or_else(stopping)??);
         }
@@ -240,19 +241,19 @@ fn handle_of(shard: &Shard, ack: &BatchAck, broker_name: &str) -> Option<Handle>
 
 /// Acknowledges batch entries on their queues' owner shard. Returns `INDEX:OFFSET` for each message that was skipped
 /// because its receipt handle has expired.
-async fn ack_parts(owner: Rc<Shard>, parts: Vec<Part>, is_strict: bool) -> Result<Vec<String>, BrokerError> {
+async fn ack_parts(services: &Services, parts: Vec<Part>, is_strict: bool) -> Result<Vec<String>, BrokerError> {
     let mut acks = Vec::with_capacity(parts.len());
     let mut expired = Vec::new();
     for (index, handle, mut offsets) in parts {
-        let late = offsets.extract_if(.., |offset| is_strict && handle.is_expired(&owner, *offset));
+        let late = offsets.extract_if(.., |offset| is_strict && handle.is_expired(services.pop, *offset));
         expired.extend(late.map(|offset| format!("{index}:{offset}")));
         // Nothing was popped from a queue that has never had a message.
-        let (_, end) = bounds(&owner, handle.key);
+        let (_, end) = bounds(&services.shard, handle.key);
         if end > 0 {
             acks.push((handle, offsets));
         }
     }
-    settle::acknowledge(&owner, &acks).await.map(|()| expired)
+    settle::acknowledge(services.pop, &acks).await.map(|()| expired)
 }
 
 /// Decodes a batch entry's bit set into queue offsets.
@@ -272,9 +273,9 @@ fn offsets_of(ack: &BatchAck) -> Result<Vec<i64>, BrokerError> {
 
 /// Handles `CHANGE_MESSAGE_INVISIBLETIME`. Stores a new checkpoint for the message, then acknowledges the old
 /// checkpoint, and responds once both are stored.
-pub(crate) async fn change_invisible_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn change_invisible_time(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ChangeInvisibleTime::decode(req.cmd)?;
-    let changed = change(shard, req, &h).await;
+    let changed = change(services, req, &h).await;
     let (response, c) = match changed {
         Ok(changed) => (Response::ok(), changed),
         Err(e) => (responses::of_error(&e), Changed::default()),
@@ -282,10 +283,13 @@ pub(crate) async fn change_invisible_time(shard: &Rc<Shard>, req: &Request<'_>) 
     Ok(response.with("popTime", c.pop_ms).with("invisibleTime", c.invisible_ms).with("reviveQid", c.revive_queue))
 }
 
-async fn change(shard: &Rc<Shard>, req: &Request<'_>, h: &ChangeInvisibleTime<'_>) -> Result<Changed, BrokerError> {
+async fn change(services: &Services, req: &Request<'_>, h: &ChangeInvisibleTime<'_>) -> Result<Changed, BrokerError> {
     let ChangeInvisibleTime { consumer_group, topic, queue_id, extra_info, offset, lite_topic, .. } = *h;
-    let named =
-        AckTarget::find(shard, req, &AckMessage { consumer_group, topic, queue_id, extra_info, offset, lite_topic })?;
+    let named = AckTarget::find(
+        &services.shard,
+        req,
+        &AckMessage { consumer_group, topic, queue_id, extra_info, offset, lite_topic },
+    )?;
     if h.invisible_ms < 0 {
         let remark = format!("invisibleTime is {} ms, not 0 or more", h.invisible_ms);
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
@@ -299,9 +303,9 @@ async fn change(shard: &Rc<Shard>, req: &Request<'_>, h: &ChangeInvisibleTime<'_
         (false, _) => Charge::Counted,
     };
     let change = Change { offset, invisible_ms: h.invisible_ms, charge, renews_ms };
-    let changed = shard.run_on(shard.owner(named.place.key()), move |owner| async move {
+    let changed = services.shards.run_on(services.shard.owner(named.place.key()), move |services| async move {
         let allows_end = false;
-        settle::change(&owner, &named.check(&owner, allows_end)?, change).await
+        settle::change(services.pop, &named.check(services, allows_end)?, change).await
     });
     changed.await.ok_or_else(stopping)?
 }

@@ -2,22 +2,21 @@
 
 use crate::base::error::{BrokerError, stopping};
 use crate::base::machine;
-use crate::control::{Control, making};
-use crate::delivery::delay::{self, Delay};
+use crate::control::making;
+use crate::delivery::delay;
 use crate::delivery::escape;
-use crate::delivery::timer::{self, Timers};
+use crate::delivery::timer;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::security_findings;
+use crate::handlers::stats;
 use crate::handlers::stats::traffic_history::TrafficHistory;
-use crate::handlers::stats::{self, AdminState};
 use crate::replication::Replication;
 use crate::replication::acting::hand_over;
 use crate::shard::queue_info::bounds;
 use crate::shard::traffic::Totals;
 use crate::shard::{Shard, stages};
-use crate::writer::Writer;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use tracing::info;
 use uringmq_proto::body::on_call::{self, IS_NODE};
@@ -38,9 +37,9 @@ const VERSION_NAME: &str = "V5_5_0";
 const GIB: f64 = (1u64 << 30) as f64;
 
 /// Handles `CLEAN_EXPIRED_CONSUMEQUEUE`: drops consume queue entries below the commit log's minimum offset.
-pub(crate) async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    let min = shard.marks.min();
-    let trimmed = shard.run_on_all(move |owner| async move {
+pub(crate) async fn clean_expired_queues(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
+    let min = services.shard.marks.min();
+    let trimmed = services.shard.run_on_all(move |owner| async move {
         for queue in owner.queues.all() {
             queue.cq.trim(min).await?;
         }
@@ -51,75 +50,76 @@ pub(crate) async fn clean_expired_queues(shard: &Rc<Shard>, _: &Request<'_>) -> 
 }
 
 /// Handles `CLEAN_UNUSED_TOPIC` on shard 0: deletes the queue files of topics that are not in the topic table.
-pub(crate) async fn clean_unused_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    let control = shard.get::<Control>();
+pub(crate) async fn clean_unused_topics(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
+    let control = services.control.local();
     control.deletions.over().await;
     let deleting = control.deletions.begin();
     let gone = control.topics.borrow().unused();
     if !gone.is_empty() {
         info!(topics = ?gone, "removing queues of unknown topics");
-        making::finish_deletion(shard, deleting, &gone, None, |_| None).await?;
+        making::finish_deletion(services.control.local(), deleting, &gone, None, |_| None).await?;
     }
     Ok(Response::ok())
 }
 
 /// Handles `DELETE_EXPIRED_COMMITLOG`: the next retention run deletes expired segments regardless of `deleteWhen`.
-pub(crate) async fn delete_expired_log(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    let asked = shard.run_on(shard.writer_shard, |s| async move {
-        s.get::<Writer>().clean_now.set(true);
+pub(crate) async fn delete_expired_log(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
+    let asked = services.shard.run_on(services.shard.writer_shard, |s| async move {
+        s.writer().clean_now.set(true);
     });
     asked.await.ok_or_else(stopping)?;
     Ok(Response::ok())
 }
 
 /// Handles `GET_BROKER_HA_STATUS`. A master reports its slaves, and a slave reports its connection to the master.
-pub(crate) async fn ha_status(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    let status = |s: Rc<Shard>| async move { (s.get::<Replication>().status(&s), s.get::<Replication>().slave_ids()) };
-    let (body, ids) = shard.run_on(shard.ha_shard, status).await.ok_or_else(stopping)?;
+pub(crate) async fn ha_status(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
+    let status = |replication: &'static Replication| async move { (replication.status(), replication.slave_ids()) };
+    let (body, ids) = services.replication.run(status).await.ok_or_else(stopping)?;
     let response = Response::ok().body(fastjson::to_vec(&body));
     Ok(if ids.is_empty() { response } else { response.with(SLAVE_IDS_FIELD, ids) })
 }
 
 /// Handles `RESET_MASTER_FLUSH_OFFSET`. The request is validated and has no effect.
-pub(crate) fn reset_master_flush_offset(_: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn reset_master_flush_offset(_: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     ResetMasterFlushOffset::decode(req.cmd)?;
     Ok(Response::ok().into())
 }
 
 /// Handles `GET_ALL_DELAY_OFFSET` on shard 0, returning each delay level's offset. With the UringMQ-only field
 /// `handOver`, a starting master gets the delivery progress that this slave made while acting as master.
-pub(crate) async fn all_delay_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    if !shard.get::<Delay>().is_loaded() {
+pub(crate) async fn all_delay_offsets(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    if !services.delay.is_loaded() {
         // Do not return the still empty table. A slave would copy it, and lose the delay offsets that it reached while
         // acting as master.
         return Err(BrokerError::Busy("the broker is starting: delay offsets are not loaded yet".into()));
     }
     let body = match req.cmd.ext.get(hand_over::FIELD) {
-        Some(_) => hand_over::give(shard).await?,
-        None => delay::table_text(shard.get::<Delay>()),
+        Some(_) => hand_over::give(services.acting).await?,
+        None => delay::table_text(services.delay),
     };
     Ok(Response::ok().body(body))
 }
 
 /// Handles `GET_BROKER_RUNTIME_INFO` on shard 0. The UringMQ-only field `resetStages=true` resets the per-stage latency
 /// histograms after reading them.
-pub(crate) async fn runtime_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn runtime_info(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let mut table = BTreeMap::new();
-    let totals = stats::totals(shard).await;
+    let totals = stats::totals(services).await;
     let reset = req.cmd.ext.get("resetStages").is_some_and(|value| value == "true");
     for (name, histogram) in stages::gathered(shard, reset).await {
         put(&mut table, &format!("stageUs.{name}"), stages::format_percentiles(&histogram));
     }
-    add_process(&mut table, shard);
+    add_process(&mut table, services);
     add_memory(&mut table, shard);
-    add_counts(&mut table, shard, &totals);
-    add_times(&mut table, shard.get());
+    add_counts(&mut table, services, &totals);
+    add_times(&mut table, &services.admin.history);
     add_log(&mut table, shard).await;
     add_disk(&mut table, shard).await;
-    add_delay(&mut table, shard).await;
+    add_delay(&mut table, services).await;
     add_pools(&mut table, shard);
-    add_timers(&mut table, shard).await;
-    table.extend(stats::unconsumed_expiry(shard).map(|finding| ("unconsumedExpiry".to_owned(), finding)));
+    add_timers(&mut table, services).await;
+    table.extend(stats::unconsumed_expiry(services).map(|finding| ("unconsumedExpiry".to_owned(), finding)));
     Ok(Response::ok().body(fastjson::to_vec(&KvTable { table })))
 }
 
@@ -129,20 +129,21 @@ fn put(table: &mut Table, key: &str, value: impl ToString) {
     table.insert(key.to_owned(), value.to_string());
 }
 
-fn add_process(table: &mut Table, shard: &Shard) {
+fn add_process(table: &mut Table, services: &Services) {
+    let shard = &services.shard;
     let config = shard.config();
     let now_ms = shard.now_ms();
-    let started_ms = match shard.get::<AdminState>().started_ms.get() {
+    let started_ms = match services.admin.started_ms.get() {
         0 => now_ms,
         ms => ms,
     };
-    put(table, "brokerActive", escape::is_master_or_acting(shard));
+    put(table, "brokerActive", escape::is_master_or_acting(services.escape));
     put(table, "brokerVersion", VERSION);
     put(table, "brokerVersionDesc", VERSION_NAME);
     put(table, on_call::BUILD, uringmq_monitor::build::name());
     put(table, on_call::PROCESS_CPU_US, machine::process_cpu_time().as_micros());
     put(table, "bootTimestamp", started_ms);
-    put(table, "runtime", up_time(shard.get::<TrafficHistory>().uptime().as_secs()));
+    put(table, "runtime", up_time(services.admin.history.uptime().as_secs()));
     put(table, "startAcceptSendRequestTimeStamp", config.accept_sends_from_ms);
     put(table, "wantedReplicas", config.wanted_replicas());
     table.extend(shard.findings.runtime_info());
@@ -168,8 +169,8 @@ fn up_time(seconds: u64) -> String {
     format!("[ {days} days, {} hours, {} minutes, {} seconds ]", hours % 24, minutes % 60, seconds % 60)
 }
 
-fn add_counts(table: &mut Table, shard: &Shard, totals: &Totals) {
-    let samples = shard.get::<TrafficHistory>().samples.borrow();
+fn add_counts(table: &mut Table, services: &Services, totals: &Totals) {
+    let samples = services.admin.history.samples.borrow();
     let (today, yesterday) = samples.mornings;
     for (name, count) in
         [("msgPutTotal", (|t| t.put_messages) as fn(&Totals) -> u64), ("msgGetTotal", |t| t.get_messages)]
@@ -266,9 +267,10 @@ async fn add_disk(table: &mut Table, shard: &Shard) {
     put(table, "diskRefusesWrites", shard.marks.disk_full.load(Ordering::Relaxed) != 0);
 }
 
-async fn add_delay(table: &mut Table, shard: &Rc<Shard>) {
+async fn add_delay(table: &mut Table, services: &Services) {
+    let shard = &services.shard;
     let Some(topic) = shard.topic(names::SCHEDULE_TOPIC) else { return };
-    for (level, offset) in shard.get::<Delay>().progress() {
+    for (level, offset) in services.delay.progress() {
         let key = QueueKey { topic: topic.id, queue: level - 1 };
         let max = shard.run_on(shard.owner(key), move |owner| async move { bounds(&owner, key).1 }).await;
         put(table, &format!("scheduleMessageOffset_{level}"), format!("{offset},{}", max.unwrap_or(0)));
@@ -291,10 +293,10 @@ fn add_pools(table: &mut Table, shard: &Shard) {
     put(table, "EndTransactionThreadPoolQueueCapacity", capacity);
 }
 
-async fn add_timers(table: &mut Table, shard: &Rc<Shard>) {
-    let timers = shard.get::<Timers>();
-    put(table, "timerReadBehind", timers.read_behind_s(shard.now_ms()));
-    put(table, "timerOffsetBehind", timer::behind(shard).await);
+async fn add_timers(table: &mut Table, services: &Services) {
+    let timers = services.timers;
+    put(table, "timerReadBehind", timers.read_behind_s(services.shard.now_ms()));
+    put(table, "timerOffsetBehind", timer::behind(services.timers).await);
     put(table, "timerCongestNum", timers.waiting());
     let (enqueue, dequeue) = timers.rates();
     put(table, "timerEnqueueTps", format!("{enqueue:?}"));

@@ -1,12 +1,11 @@
 //! Broker-side load balancing: QUERY_ASSIGNMENT (400), SET_MESSAGE_REQUEST_MODE (401), GET_ALL_MESSAGE_REQUEST_MODE
 //! (402). Runs on the control shard.
 use crate::base::error::BrokerError;
-use crate::control::{self, Control};
+use crate::control;
+use crate::handlers::Services;
 use crate::handlers::client::{body, json_answer, not_blank};
 use crate::handlers::request::{Answer, Request};
 use crate::metadata::assign::{Strategy, pop_share};
-use crate::shard::Shard;
-use std::rc::Rc;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::MessageModel;
 use uringmq_proto::body::pop::{
@@ -19,13 +18,13 @@ use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, perm};
 
 /// Handles `QUERY_ASSIGNMENT`. A response without an assignment list makes the client keep its current queues.
-pub(crate) async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_assignment(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask: QueryAssignmentRequest = body(req)?;
     not_blank("topic", &ask.topic)?;
     not_blank("consumerGroup", &ask.consumer_group)?;
-    let (mode, share_with) = control::request_mode(shard, &ask.topic, &ask.consumer_group);
-    let queues = queues_of(shard, &ask.topic).await;
-    let members = control::members::sharing_ids(shard, &ask.consumer_group);
+    let (mode, share_with) = control::request_mode(services.control.local(), &ask.topic, &ask.consumer_group);
+    let queues = queues_of(services, &ask.topic).await;
+    let members = control::members::sharing_ids(services.control.local(), &ask.consumer_group);
     let shared = share(&ask, queues, members, (mode, share_with));
     let message_queue_assignments = shared.map(|queues| {
         let one = |message_queue| MessageQueueAssignment { message_queue, mode, ..MessageQueueAssignment::default() };
@@ -36,13 +35,13 @@ pub(crate) async fn query_assignment(shard: &Rc<Shard>, req: &Request<'_>) -> Re
 
 /// Returns a topic's readable queues on all brokers, sorted. Without a route from a NameServer, returns only this
 /// broker's queues. `None` for an unknown topic.
-async fn queues_of(shard: &Rc<Shard>, topic: &str) -> Option<Vec<MessageQueue>> {
-    if let Some(route) = shard.get::<Control>().registration.route(topic).await {
+async fn queues_of(services: &Services, topic: &str) -> Option<Vec<MessageQueue>> {
+    if let Some(route) = services.control.local().registration.route(topic).await {
         return Some(queues_of_route(topic, &route, perm::READ));
     }
-    let known = shard.topic(topic)?;
+    let known = services.shard.topic(topic)?;
     let readable = if known.config.perm & perm::READ == 0 { 0 } else { known.config.read_queue_nums };
-    Some(queues_on(topic, &shard.config().broker_name, readable).collect())
+    Some(queues_on(topic, &services.shard.config().broker_name, readable).collect())
 }
 
 fn queues_on(topic: &str, broker: &str, count: i32) -> impl Iterator<Item = MessageQueue> {
@@ -89,16 +88,16 @@ fn share(
 }
 
 /// Handles `SET_MESSAGE_REQUEST_MODE`.
-pub(crate) async fn set_request_mode(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn set_request_mode(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let mode: SetMessageRequestMode = body(req)?;
     if mode.topic.starts_with(names::RETRY_PREFIX) {
         return Err(BrokerError::refused(code::NO_PERMISSION, "retry topic is not allowed to set mode"));
     }
-    let control = shard.get::<Control>();
+    let control = services.control.local();
     if control.topics.borrow().get(&mode.topic).is_none() {
         return Err(BrokerError::NoTopic(mode.topic));
     }
-    if control::ensure_group(shard, &mode.consumer_group).is_none() {
+    if control::ensure_group(services.control.local(), &mode.consumer_group).is_none() {
         return Err(BrokerError::NoGroup(mode.consumer_group));
     }
     control.modes.borrow_mut().set(mode);
@@ -107,8 +106,8 @@ pub(crate) async fn set_request_mode(shard: &Rc<Shard>, req: &Request<'_>) -> Re
 }
 
 /// Handles `GET_ALL_MESSAGE_REQUEST_MODE`.
-pub(crate) fn all_request_modes(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    Ok(json_answer(shard.get::<Control>().modes.borrow().table()))
+pub(crate) fn all_request_modes(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    Ok(json_answer(services.control.local().modes.borrow().table()))
 }
 
 #[cfg(test)]

@@ -4,17 +4,16 @@
 //! A heartbeat registers a client in all of its producer and consumer groups. One of version 2 has a *fingerprint* of
 //! the subscriptions, and may leave them out (`without_sub`); the response says if the broker needs them again.
 //! A *strict* group refuses a member whose subscriptions differ from the group's.
-use crate::access::Access;
 use crate::base::error::BrokerError;
-use crate::control::{self, Control, members};
+use crate::control::{self, members};
 use crate::delivery::transaction::senders;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::untaken_resets;
 use crate::metadata::clients::Beat;
 use crate::metadata::{ranges, topics};
 use crate::shard::Shard;
 use serde::de::DeserializeOwned;
-use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::body::heartbeat::{CheckClientRequest, ConsumeType, ConsumerData, EXPRESSION_SQL92, HeartbeatData};
@@ -62,7 +61,8 @@ struct Changes {
 
 /// Handles `HEART_BEAT`. The response waits for neither the disk nor the NameServers, so an unresponsive NameServer
 /// cannot delay it.
-pub(crate) fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn heart_beat(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let data: HeartbeatData = body(req)?;
     not_blank("clientID", &data.client_id)?;
     ranges::check_length("clientID", &data.client_id)?;
@@ -75,17 +75,17 @@ pub(crate) fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
         fingerprint: data.heartbeat_fingerprint,
         without_sub: data.heartbeat_fingerprint != 0 && data.without_sub,
     };
-    shard.get::<Access>().note_client(req.origin.conn, &data.client_id, || req.sender());
+    services.access.note_client(req.origin.conn, &data.client_id, || req.sender());
     let reject_pulling = shard.config.borrow().reject_pull_consumer;
     let mut changes = Changes::default();
     for consumer in &data.consumer_data_set {
         if !(reject_pulling && consumer.consume_type == ConsumeType::Actively) {
             // A heartbeat that a slave forwards, or that is replayed after a change of role, is one-way.
             let is_direct = !req.origin.oneway;
-            register_consumer(shard, &beat, consumer, is_direct, &mut changes);
+            register_consumer(services, &beat, consumer, is_direct, &mut changes);
         }
     }
-    let control = shard.get::<Control>();
+    let control = services.control.local();
     let now_ms = shard.steady_ms();
     for producer in data.producer_data_set.iter().filter(|producer| !producer.group_name.trim().is_empty()) {
         let mut clients = control.clients.borrow_mut();
@@ -98,17 +98,17 @@ pub(crate) fn heart_beat(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer,
         }
     }
     if !data.producer_data_set.is_empty() {
-        senders::note_client(shard, beat.conn, beat.client_id);
+        senders::note_client(services.transactions, beat.conn, beat.client_id);
     }
     if !changes.topics.is_empty() {
         // The save and the registration go on in the background.
-        let _ = control.topics_changed(shard, &changes.topics);
+        let _ = control.topics_changed(&changes.topics);
     }
     if !changes.groups.is_empty() {
-        control.publish_groups(shard, &changes.groups);
+        control.publish_groups(&changes.groups);
     }
     let by_request = true;
-    changes.notify.iter().for_each(|group| control::notify_members(shard, group, by_request));
+    changes.notify.iter().for_each(|group| control::notify_members(services.control.local(), group, by_request));
     if let Some(refusal) = changes.refused {
         return Err(refusal);
     }
@@ -130,20 +130,26 @@ fn check_admitted(shard: &Shard, beat: &Beat<'_>, consumers: &[ConsumerData]) ->
     }
 }
 
-fn ensure_retry_topic(shard: &Shard, beat: &Beat<'_>, consumer: &ConsumerData, queues: i32, changes: &mut Changes) {
-    let control = shard.get::<Control>();
+fn ensure_retry_topic(
+    services: &Services,
+    beat: &Beat<'_>,
+    consumer: &ConsumerData,
+    queues: i32,
+    changes: &mut Changes,
+) {
+    let control = services.control.local();
     let ordered = |topic: &str| control.topics.borrow().get(topic).is_some_and(|topic| topic.config.order);
     // A heartbeat without subscriptions names no topics, so it leaves the retry topic's order flag unchanged.
     let order = (!beat.without_sub).then(|| consumer.subscription_data_set.iter().any(|sub| ordered(&sub.topic)));
     let flag = if consumer.unit_mode { topics::UNIT_SUB } else { 0 };
     let retry_topic = names::retry_topic(&consumer.group_name);
-    if control::making::is_purging(shard, &retry_topic) {
+    if control::making::is_purging(services.control.local(), &retry_topic) {
         return; // the next heartbeat or retry creates it
     }
     let mut topics = control.topics.borrow_mut();
     let new = topics.get(&retry_topic).is_none().then_some((retry_topic.as_str(), queues.max(1) as u64));
-    let allowed = ranges::check_topic_count(&shard.config.borrow(), &topics, new);
-    match allowed.map(|()| topics.ensure(&retry_topic, queues, flag, order, shard.now_ms())) {
+    let allowed = ranges::check_topic_count(&services.shard.config.borrow(), &topics, new);
+    match allowed.map(|()| topics.ensure(&retry_topic, queues, flag, order, services.shard.now_ms())) {
         Ok(Ok((topic, has_changed))) => {
             if has_changed {
                 changes.topics.push(topic.name.clone());
@@ -157,17 +163,19 @@ fn ensure_retry_topic(shard: &Shard, beat: &Beat<'_>, consumer: &ConsumerData, q
 /// Registers one consumer of a heartbeat. An unknown group that cannot be auto-created is skipped. `is_direct` means
 /// that the client itself has just sent it. Only such heartbeats can show that two connections share a client id.
 fn register_consumer(
-    shard: &Rc<Shard>,
+    services: &'static Services,
     beat: &Beat<'_>,
     consumer: &ConsumerData,
     is_direct: bool,
     changes: &mut Changes,
 ) {
-    let control = shard.get::<Control>();
-    let found = control::try_ensure_group(shard, &consumer.group_name).map_err(|e| changes.refused = Some(e));
+    let shard = &services.shard;
+    let control = services.control.local();
+    let found = control::try_ensure_group(services.control.local(), &consumer.group_name)
+        .map_err(|e| changes.refused = Some(e));
     let Ok(Some(config)) = found else { return };
     let now_ms = shard.now_ms();
-    ensure_retry_topic(shard, beat, consumer, config.retry_queue_nums, changes);
+    ensure_retry_topic(services, beat, consumer, config.retry_queue_nums, changes);
     let mut clients = control.clients.borrow_mut();
     let memory = &shard.memory.subscriptions;
     let Ok(outcome) = clients.register_consumer(beat, consumer, shard.steady_ms(), memory) else {
@@ -192,30 +200,30 @@ fn register_consumer(
         changes.groups.push(consumer.group_name.as_str().into());
     }
     if outcome.notify {
-        untaken_resets::remind_lock_holders(shard, &consumer.group_name);
+        untaken_resets::remind_lock_holders(services, &consumer.group_name);
         changes.notify.push(consumer.group_name.as_str().into());
     }
 }
 
 /// Handles `UNREGISTER_CLIENT`. Succeeds even if the client is not registered.
-pub(crate) fn unregister_client(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn unregister_client(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = UnregisterClient::decode(req.cmd)?;
-    let control = shard.get::<Control>();
+    let control = services.control.local();
     if let Some(group) = h.producer_group {
         control.clients.borrow_mut().leave_producer(req.origin.conn, group);
     }
     if let Some(group) = h.consumer_group {
         let left = control.clients.borrow_mut().leave_consumer(req.origin.conn, group);
-        control::members_left(shard, left.as_slice(), true);
-        members::stop_awaiting(shard, group, h.client_id);
+        control::members_left(services.control.local(), left.as_slice(), true);
+        members::stop_awaiting(services.control.local(), group, h.client_id);
     }
     Ok(Response::ok().into())
 }
 
 /// Handles `GET_CONSUMER_LIST_BY_GROUP`.
-pub(crate) fn consumer_list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn consumer_list(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerGroupOnly::decode(req.cmd)?;
-    let Some(consumer_id_list) = members::sharing_ids(shard, h.consumer_group) else {
+    let Some(consumer_id_list) = members::sharing_ids(services.control.local(), h.consumer_group) else {
         let remark = format!("no consumer for this group, {}", h.consumer_group);
         return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
     };
@@ -224,16 +232,16 @@ pub(crate) fn consumer_list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answ
 
 /// Handles `CHECK_CLIENT_CONFIG`. Tag filters always pass. An SQL92 filter needs `enablePropertyFilter` and must
 /// compile.
-pub(crate) fn check_client_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn check_client_config(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let request: CheckClientRequest = body(req)?;
     let Some(sub) = request.subscription_data.filter(|sub| !sub.is_tag()) else { return Ok(Response::ok().into()) };
     let kind = &sub.expression_type;
-    if !shard.config.borrow().property_filter {
+    if !services.shard.config.borrow().property_filter {
         let remark = format!("The broker does not support consumer to filter message by {kind}");
         return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
     }
     let compiled = if kind == EXPRESSION_SQL92 {
-        shard.filters.get(&sub.sub_string).map_err(|e| e.to_string())
+        services.shard.filters.get(&sub.sub_string).map_err(|e| e.to_string())
     } else {
         Err(format!("the expression type {kind} is unknown"))
     };
@@ -242,9 +250,9 @@ pub(crate) fn check_client_config(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
 }
 
 /// Handles `GET_CONSUMER_CONNECTION_LIST`.
-pub(crate) fn consumer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn consumer_connections(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerGroupOnly::decode(req.cmd)?;
-    let clients = shard.get::<Control>().clients.borrow();
+    let clients = services.control.local().clients.borrow();
     let Some(group) = clients.group(h.consumer_group) else {
         let remark = format!("the consumer group[{}] not online", h.consumer_group);
         return Err(BrokerError::refused(code::CONSUMER_NOT_ONLINE, remark));
@@ -259,9 +267,9 @@ pub(crate) fn consumer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Resu
 }
 
 /// Handles `GET_PRODUCER_CONNECTION_LIST`.
-pub(crate) fn producer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn producer_connections(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ProducerGroupOnly::decode(req.cmd)?;
-    let clients = shard.get::<Control>().clients.borrow();
+    let clients = services.control.local().clients.borrow();
     let Some(members) = clients.producers(h.producer_group) else {
         let remark = format!("the producer group[{}] not exist", h.producer_group);
         return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
@@ -270,9 +278,9 @@ pub(crate) fn producer_connections(shard: &Rc<Shard>, req: &Request<'_>) -> Resu
 }
 
 /// Handles `GET_ALL_PRODUCER_INFO`.
-pub(crate) fn all_producers(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    let mut data = shard.get::<Control>().clients.borrow().producer_infos();
-    let skew_ms = shard.skew_ms();
+pub(crate) fn all_producers(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    let mut data = services.control.local().clients.borrow().producer_infos();
+    let skew_ms = services.shard.skew_ms();
     data.values_mut().flatten().for_each(|producer| producer.last_update_timestamp += skew_ms);
     Ok(json_answer(&ProducerTable { data }))
 }

@@ -2,13 +2,11 @@
 //! thresholds are stored and reported but limit nothing, because cold reads cannot evict the newest messages from their
 //! cache. Checked against the Apache broker 5.5.0, which also keeps the thresholds in memory only.
 use crate::base::error::BrokerError;
-use crate::control::Control;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::metadata::groups::Thresholds;
-use crate::shard::Shard;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use tracing::info;
 use uringmq_config::properties;
 use uringmq_proto::codes::response as code;
@@ -37,9 +35,9 @@ fn text<'a>(req: &Request<'a>) -> Result<&'a str, BrokerError> {
 
 /// Handles `UPDATE_COLD_DATA_FLOW_CTR_CONFIG`. The body has `group=bytes` lines; a line with a non-numeric value is
 /// skipped.
-pub(crate) fn update_thresholds(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn update_thresholds(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let pairs = properties::parse(text(req)?).map_err(|e| BrokerError::Body(e.to_string()))?;
-    let mut table = shard.get::<Control>().cold.borrow_mut();
+    let mut table = services.control.local().cold.borrow_mut();
     for pair in pairs {
         let Ok(bytes) = pair.value.trim().parse::<i64>() else { continue };
         if table.len() >= GROUPS_MAX && !table.contains_key(&pair.key) {
@@ -53,18 +51,18 @@ pub(crate) fn update_thresholds(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
 }
 
 /// Handles `REMOVE_COLD_DATA_FLOW_CTR_CONFIG`. The body is a group name. Succeeds even if the group has no threshold.
-pub(crate) fn remove_threshold(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn remove_threshold(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let group = text(req)?;
-    if shard.get::<Control>().cold.borrow_mut().remove(group).is_some() {
+    if services.control.local().cold.borrow_mut().remove(group).is_some() {
         info!(group, by = %req.origin.peer, "cold read threshold removed");
     }
     Ok(Response::ok().into())
 }
 
 /// Handles `GET_COLD_DATA_FLOW_CTR_INFO`.
-pub(crate) fn thresholds(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    let config = shard.config();
-    let table = shard.get::<Control>().cold.borrow();
+pub(crate) fn thresholds(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    let config = services.shard.config();
+    let table = services.control.local().cold.borrow();
     let info = Info {
         runtime_table: BTreeMap::new(),
         config_table: &table,
@@ -77,7 +75,7 @@ pub(crate) fn thresholds(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, B
 
 /// Handles `SET_COMMITLOG_READ_MODE`. Both modes are accepted and ignored, because the broker manages read-ahead
 /// itself.
-pub(crate) fn set_read_ahead_mode(_: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn set_read_ahead_mode(_: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     const WHAT: &str = "set commitlog readahead mode";
     let refused = |code: i32, what: String| Err(BrokerError::refused(code, format!("{WHAT} {what}")));
     match req.cmd.ext.get(READ_AHEAD_MODE) {

@@ -6,12 +6,11 @@ use crate::base::error::BrokerError;
 use crate::config::group::table::{Source, Values};
 use crate::config::{BrokerConfig, Effect, GROUP_KEYS, UpdateError};
 use crate::control::registration::moving;
-use crate::control::{Control, confirm, registration, settings};
+use crate::control::{confirm, registration, settings};
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
-use crate::handlers::stats::AdminState;
 use crate::replication::state::group_settings::report;
 use crate::shard::Shard;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
@@ -48,20 +47,20 @@ enum Replicas {
 
 /// Handles `UPDATE_BROKER_CONFIG` on shard 0. Either all values are applied or none. Values that need a restart are
 /// also validated and written to the file.
-pub(crate) async fn update_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn update_config(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let text = std::str::from_utf8(req.cmd.body)
         .map_err(|_| BrokerError::refused(code::SYSTEM_ERROR, UpdateError::Syntax.to_string()))?;
     if text.trim().is_empty() {
         return Err(BrokerError::Body("no configuration to set".to_owned()));
     }
-    let admin_state = shard.get::<AdminState>();
+    let admin_state = &services.admin;
     if admin_state.config_saving.replace(true) {
         return Err(BrokerError::Busy("[OVERLOAD]another update of the configuration is being written".into()));
     }
-    let outcome = apply_config(shard, text).await;
+    let outcome = apply_config(services, text).await;
     admin_state.config_saving.set(false);
     let (mut response, replicas) = outcome?;
-    if let Some(note) = await_replicas(shard, replicas).await? {
+    if let Some(note) = await_replicas(services, replicas).await? {
         response = with_note(response, note).with("replicated", false);
     }
     if let Some(remark) = &response.remark {
@@ -76,15 +75,15 @@ fn with_note(mut response: Response, note: &str) -> Response {
 }
 
 /// Returns a remark if the update succeeds although the group may not have it.
-async fn await_replicas(shard: &Rc<Shard>, replicas: Replicas) -> Result<Option<&'static str>, BrokerError> {
+async fn await_replicas(services: &Services, replicas: Replicas) -> Result<Option<&'static str>, BrokerError> {
     Ok(match replicas {
         Replicas::Unconcerned => None,
         Replicas::Required => {
-            confirm::confirm(shard).await?;
+            confirm::confirm(&services.control).await?;
             None
         }
-        Replicas::Wanted => match timeout(SHORT_WAIT, confirm::confirm(shard)).await {
-            _ if lacks_quorum(shard) => Some(
+        Replicas::Wanted => match timeout(SHORT_WAIT, confirm::confirm(&services.control)).await {
+            _ if lacks_quorum(&services.shard) => Some(
                 "in force, but not replicated yet; sends fail until as many replicas are in sync as inSyncReplicas \
                  and minInSyncReplicas require",
             ),
@@ -106,19 +105,19 @@ fn lacks_quorum(shard: &Shard) -> bool {
 }
 
 /// Sets keys of the group. At a slave, that counts like an edit of its file.
-fn set_group_keys(shard: &Shard, values: &Values) -> Replicas {
+fn set_group_keys(services: &Services, values: &Values) -> Replicas {
     let mut replicas = Replicas::Unconcerned;
-    settings::change(shard, |stored| {
+    settings::change(services.control.local(), |stored| {
         for (key, value) in values {
             let keeps = GROUP_KEYS[key.as_str()];
             let before = stored.table.value(key).unwrap_or(value).clone();
             stored.own.request(key, value, &stored.table);
-            if !shard.is_slave() {
+            if !services.shard.is_slave() {
                 let overrules_files = true;
                 stored.table.set(key, value, Source::Request, overrules_files);
                 let is_remedy = keeps == Keeps::Quorum || keeps.keeps_more(&before, value);
                 replicas = replicas.max(if is_remedy { Replicas::Wanted } else { Replicas::Required });
-            } else if before != *value && shard.config().follows_group(key) {
+            } else if before != *value && services.shard.config().follows_group(key) {
                 replicas = Replicas::MasterDecides;
             }
         }
@@ -126,22 +125,23 @@ fn set_group_keys(shard: &Shard, values: &Values) -> Replicas {
     replicas
 }
 
-async fn apply_config(shard: &Rc<Shard>, text: &str) -> Result<(Response, Replicas), BrokerError> {
+async fn apply_config(services: &Services, text: &str) -> Result<(Response, Replicas), BrokerError> {
+    let shard = &services.shard;
     let old = shard.config();
     let update = Update::of_request(&*old, &old.pending, text).map_err(refused_update)?;
     check_next_start(shard, &update).await.map_err(refused_update)?;
     let keys: Vec<String> = update.set.iter().map(|(key, ..)| key.clone()).collect();
     let mut of_group = update.next.group_values();
     of_group.retain(|key, _| keys.contains(key));
-    let replicas = set_group_keys(shard, &of_group);
+    let replicas = set_group_keys(services, &of_group);
     remember_for_restart(&old, &update, &of_group);
     let (new, changes) = BrokerConfig::after(update);
     settings::publish(shard, &new);
     uringmq_monitor::logs::follow(&old.monitor, &new.monitor);
-    let version = shard.get::<AdminState>().config_version.get();
-    shard.get::<AdminState>().config_version.set(version.next(version.state_version, shard.now_ms()));
-    follow_changed_keys(shard, &old, &new).await;
-    let moved = update_routes(shard, &old).await;
+    let version = services.admin.config_version.get();
+    services.admin.config_version.set(version.next(version.state_version, shard.now_ms()));
+    follow_changed_keys(services, &old, &new).await;
+    let moved = update_routes(services, &old).await;
     info!(?keys, "configuration updated");
     let is_saved = settings::save(shard).await;
     let mut response = blocking::in_order(move || changes.save(new.path.as_deref())).await;
@@ -165,24 +165,25 @@ fn remember_for_restart(config: &BrokerConfig, update: &Update<BrokerConfig>, of
 }
 
 /// Does the work of the keys that are not simply read where they apply. On return, every shard sees `new`.
-async fn follow_changed_keys(shard: &Rc<Shard>, old: &BrokerConfig, new: &BrokerConfig) {
+async fn follow_changed_keys(services: &Services, old: &BrokerConfig, new: &BrokerConfig) {
     if new.broker_permission != old.broker_permission {
-        registration::permission_changed(shard);
+        registration::permission_changed(services.control.local());
     }
     if new.namesrv_addr != old.namesrv_addr {
-        registration::reload(shard);
+        registration::reload(services.control.local());
     }
     if new.default_topic_queues != old.default_topic_queues || (new.auto_create_topic && !old.auto_create_topic) {
-        update_template(shard, old, new).await;
+        update_template(services, old, new).await;
     }
-    shard.barrier().await;
+    services.shard.barrier().await;
     if new.auto_create_topic != old.auto_create_topic {
-        registration::auto_creation_changed(shard).await;
+        registration::auto_creation_changed(services.control.local()).await;
     }
 }
 
 /// Registers the addresses that an update has changed. Returns a remark if the broker's own address is new.
-async fn update_routes(shard: &Shard, old: &BrokerConfig) -> Option<String> {
+async fn update_routes(services: &Services, old: &BrokerConfig) -> Option<String> {
+    let shard = &services.shard;
     let before = shard.address();
     let config = shard.config();
     if ["brokerIP1", "listenPort"].iter().any(|key| config.pending.get(*key) != old.pending.get(*key)) {
@@ -190,7 +191,7 @@ async fn update_routes(shard: &Shard, old: &BrokerConfig) -> Option<String> {
     }
     let address = shard.address();
     if address != before || config.outside_address != old.outside_address {
-        let registration = &shard.get::<Control>().registration;
+        let registration = &services.control.local().registration;
         registration.settled(registration.announce_all(), ROUTES_WAIT).await;
     }
     (address != before)
@@ -198,10 +199,10 @@ async fn update_routes(shard: &Shard, old: &BrokerConfig) -> Option<String> {
 }
 
 /// Updates `TBW102`, the template of auto-created topics, after a change of the broker configuration.
-async fn update_template(shard: &Shard, old: &BrokerConfig, new: &BrokerConfig) {
-    let control = shard.get::<Control>();
+async fn update_template(services: &Services, old: &BrokerConfig, new: &BrokerConfig) {
+    let control = services.control.local();
     let queues = new.default_topic_queues as i32;
-    let template = match shard.topic(names::AUTO_CREATE_TOPIC) {
+    let template = match services.shard.topic(names::AUTO_CREATE_TOPIC) {
         Some(topic) if new.default_topic_queues != old.default_topic_queues => {
             TopicConfig { read_queue_nums: queues, write_queue_nums: queues, ..topic.config.clone() }
         }
@@ -211,8 +212,8 @@ async fn update_template(shard: &Shard, old: &BrokerConfig, new: &BrokerConfig) 
         },
         _ => return,
     };
-    let template = control.topics.borrow_mut().store(template, shard.now_ms());
-    let change = control.topics_changed(shard, std::slice::from_ref(&template.name));
+    let template = control.topics.borrow_mut().store(template, services.shard.now_ms());
+    let change = control.topics_changed(std::slice::from_ref(&template.name));
     let _ = control.settle(change).await; // a failed save is logged and retried
 }
 
@@ -254,11 +255,12 @@ fn refused_update(e: UpdateError) -> BrokerError {
 
 /// Handles `GET_BROKER_CONFIG` on shard 0, returning the running values. The UringMQ-only field `withSources=true` adds
 /// a line `KEY.source` for each honoured key. With it, `withDescriptions=true` adds the lines of [`describe`].
-pub(crate) fn get_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn get_config(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     if req.cmd.ext.get(report::FIELD) == Some("true") {
-        return Ok(report::respond(shard).into());
+        return Ok(report::respond(services.table_sync).into());
     }
-    let version = fastjson::to_vec(&shard.get::<AdminState>().config_version.get());
+    let version = fastjson::to_vec(&services.admin.config_version.get());
     let version = String::from_utf8(version).expect("JSON is UTF-8");
     let mut config = shard.config();
     if let Some(at) = config.moved_to.load_full() {

@@ -13,22 +13,21 @@
 //! The first `DEDUP_KEY` of a topic does too, even if it was retried before.
 use crate::base::error::BrokerError;
 use crate::base::responses;
-use crate::control::{self, Control};
+use crate::control;
 use crate::delivery::pop::ask::no_pop;
 use crate::delivery::pop::retry::dead_letter_topic;
 use crate::delivery::timer::put;
 use crate::delivery::{append, light_queues};
+use crate::handlers::Services;
 use crate::handlers::arrival::Arrival;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::send_common::{make_uniq_key, stored, with_region};
 use crate::metadata::ranges;
 use crate::metadata::snapshot::Topic;
 use crate::metadata::topics::{self, Template};
-use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use crate::shard::clients::Origin;
 use crate::shard::mesh::{Forward, Msg};
-use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{info, warn};
 use uringmq_proto::body::group::SubscriptionGroupConfig;
@@ -49,34 +48,34 @@ const OWN_LIMIT_FROM_VERSION: i32 = 121;
 ///
 /// # Errors
 /// Returns the error for the client if creation is not allowed.
-pub(crate) fn make_missing(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn make_missing(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     match req.cmd.code {
-        request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => make_for_pull(shard, req),
-        request::POP_MESSAGE | request::PEEK_MESSAGE | request::NOTIFICATION => Ok(make_for_pop(shard, req)),
-        request::CONSUMER_SEND_MSG_BACK => make_for_send_back(shard, req),
-        _ => make_for_send(shard, req),
+        request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => make_for_pull(services, req),
+        request::POP_MESSAGE | request::PEEK_MESSAGE | request::NOTIFICATION => Ok(make_for_pop(services, req)),
+        request::CONSUMER_SEND_MSG_BACK => make_for_send_back(services, req),
+        _ => make_for_send(services, req),
     }
 }
 
 /// Creates the group, and the light queue that the pull reads, if it reads one.
-fn make_for_pull(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+fn make_for_pull(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = PullMessage::decode(req.cmd)?;
     let lite_queue = h.lite_topic.map(|lite| names::lite_queue(h.topic, lite));
     let pulled_topic = lite_queue.as_deref().unwrap_or(h.topic);
-    if shard.config.borrow().light_queues() && names::is_light_queue(pulled_topic) {
-        if waits_for_deletions(shard, req) {
+    if services.shard.config.borrow().light_queues() && names::is_light_queue(pulled_topic) {
+        if waits_for_deletions(services, req) {
             return Ok(Answer::Later);
         }
-        control::create_light_queues(shard, std::iter::once(pulled_topic))?;
+        control::create_light_queues(services.control.local(), std::iter::once(pulled_topic))?;
     }
-    ensure_group(shard, h.consumer_group)?;
+    ensure_group(services, h.consumer_group)?;
     Ok(Answer::Retry)
 }
 
 /// Creates the group. A refusal gets the header fields that clients expect in every response to the request.
-fn make_for_pop(shard: &Rc<Shard>, req: &Request<'_>) -> Answer {
+fn make_for_pop(services: &Services, req: &Request<'_>) -> Answer {
     let group = req.cmd.ext.get("consumerGroup").unwrap_or_default();
-    let Err(error) = ensure_group(shard, group) else { return Answer::Retry };
+    let Err(error) = ensure_group(services, group) else { return Answer::Retry };
     let refusal = responses::of_error(&error);
     Answer::Now(match req.cmd.code {
         request::NOTIFICATION => refusal.with("hasMsg", false).with("pollingFull", false),
@@ -85,37 +84,37 @@ fn make_for_pop(shard: &Rc<Shard>, req: &Request<'_>) -> Answer {
 }
 
 /// Creates the group, and its retry topic unless it has no retries.
-fn make_for_send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+fn make_for_send_back(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = ConsumerSendMsgBack::decode(req.cmd)?;
-    let config = ensure_group(shard, h.group)?;
+    let config = ensure_group(services, h.group)?;
     if config.retry_queue_nums <= 0 {
         return Ok(Answer::Retry);
     }
-    topic_for_retries(shard, req, &names::retry_topic(h.group), config.retry_queue_nums, h.unit_mode)
+    topic_for_retries(services, req, &names::retry_topic(h.group), config.retry_queue_nums, h.unit_mode)
 }
 
 /// Creates the message's light queues, checks that its timer slot has room, and creates its topic.
-fn make_for_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+fn make_for_send(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = SendMessage::decode(req.cmd)?;
     let lite_queue = message::property(h.properties, prop::LITE_TOPIC).map(|lite| names::lite_queue(h.topic, lite));
     let named_queues = lite_queue.as_deref().or_else(|| message::property(h.properties, prop::INNER_MULTI_DISPATCH));
-    let wanted_queues = light_queues::wanted(&shard.config(), h.topic, named_queues).unwrap_or_default();
-    if !wanted_queues.is_empty() && waits_for_deletions(shard, req) {
+    let wanted_queues = light_queues::wanted(&services.shard.config(), h.topic, named_queues).unwrap_or_default();
+    if !wanted_queues.is_empty() && waits_for_deletions(services, req) {
         return Ok(Answer::Later);
     }
     let make = || -> Result<Answer, BrokerError> {
-        control::create_light_queues(shard, wanted_queues.split(','))?;
-        put::check_congestion(shard, h.properties)?;
+        control::create_light_queues(services.control.local(), wanted_queues.split(','))?;
+        put::check_congestion(services.timers, h.properties)?;
         match h.topic.strip_prefix(names::RETRY_PREFIX) {
-            Some(rest) => retry_send(shard, req, &h, rest),
-            None => first_send(shard, req, &h),
+            Some(rest) => retry_send(services, req, &h, rest),
+            None => first_send(services, req, &h),
         }
     };
-    make().or_else(|e| Ok(Answer::Now(with_region(shard, responses::of_error(&e)))))
+    make().or_else(|e| Ok(Answer::Now(with_region(&services.shard, responses::of_error(&e)))))
 }
 
-fn ensure_group(shard: &Shard, name: &str) -> Result<SubscriptionGroupConfig, BrokerError> {
-    control::try_ensure_group(shard, name)?.ok_or_else(|| BrokerError::NoGroup(name.to_owned()))
+fn ensure_group(services: &Services, name: &str) -> Result<SubscriptionGroupConfig, BrokerError> {
+    control::try_ensure_group(services.control.local(), name)?.ok_or_else(|| BrokerError::NoGroup(name.to_owned()))
 }
 
 fn refused(e: topics::TopicError) -> BrokerError {
@@ -128,13 +127,14 @@ fn forward_of(req: &Request<'_>) -> Forward {
 
 /// Defers the request while the files of deleted topics are being removed. Returns true if it was deferred; the control
 /// shard then receives it again afterwards.
-fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
-    let pending = shard.get::<Control>().deletions.pending();
+fn waits_for_deletions(services: &'static Services, req: &Request<'_>) -> bool {
+    let shard = &services.shard;
+    let pending = services.control.local().deletions.pending();
     if pending {
-        let (shard, again, task) = (shard.clone(), forward_of(req), shard.memory.task(req.frame.len()));
+        let (again, task) = (forward_of(req), shard.memory.task(req.frame.len()));
         spawn_local(async move {
             let _task = task;
-            shard.get::<Control>().deletions.over().await;
+            services.control.local().deletions.over().await;
             shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
         })
         .detach();
@@ -143,12 +143,13 @@ fn waits_for_deletions(shard: &Rc<Shard>, req: &Request<'_>) -> bool {
 }
 
 /// Auto-creates the topic of a send, if the topic does not exist yet. If it does, prepares it for a first `DEDUP_KEY`.
-fn first_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>) -> Result<Answer, BrokerError> {
-    let control = shard.get::<Control>();
+fn first_send(services: &'static Services, req: &Request<'_>, h: &SendMessage<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
+    let control = services.control.local();
     if has_dedup_key(req, h) && !control.making.has(h.topic) {
         let changed = control.topics.borrow_mut().admit_dedup_keys(h.topic, shard.now_ms());
         if let Some(topic) = changed {
-            retry_when_published(shard, req, topic);
+            retry_when_published(services, req, topic);
             return Ok(Answer::Later);
         }
     }
@@ -161,7 +162,7 @@ fn first_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>) -> Resu
     let now_ms = shard.now_ms();
     // The client's default topic is the template, and a new topic gets no more queues than that has.
     let template_queues = shard.topic(h.default_topic).map_or(0, |topic| topic.config.write_queue_nums);
-    with_topic(shard, req, (h.topic, h.default_topic_queue_nums.min(template_queues)), |topics| {
+    with_topic(services, req, (h.topic, h.default_topic_queue_nums.min(template_queues)), |topics| {
         topics.auto_create(h.topic, template, now_ms)
     })
 }
@@ -173,15 +174,15 @@ fn has_dedup_key(req: &Request<'_>, h: &SendMessage<'_>) -> bool {
 }
 
 fn topic_for_retries(
-    shard: &Rc<Shard>,
+    services: &'static Services,
     req: &Request<'_>,
     name: &str,
     queues: i32,
     unit: bool,
 ) -> Result<Answer, BrokerError> {
     let flag = if unit { topics::UNIT_SUB } else { 0 };
-    let now_ms = shard.now_ms();
-    with_topic(shard, req, (name, queues), |topics| {
+    let now_ms = services.shard.now_ms();
+    with_topic(services, req, (name, queues), |topics| {
         topics.ensure(name, queues, flag, None, now_ms).map(|(topic, _)| Some(topic))
     })
 }
@@ -193,48 +194,47 @@ fn topic_for_retries(
 /// A new topic is in the table before it is saved and published. Meanwhile `control.making` holds the requests that
 /// wait for it, so it must be asked before the table.
 fn with_topic(
-    shard: &Rc<Shard>,
+    services: &'static Services,
     req: &Request<'_>,
     (name, queues): (&str, i32),
     make: impl FnOnce(&mut topics::Topics) -> Result<Option<Arc<Topic>>, topics::TopicError>,
 ) -> Result<Answer, BrokerError> {
-    let control = shard.get::<Control>();
+    let control = services.control.local();
     if control.making.join(name, forward_of(req)).is_ok() {
-        control.making.count(name, shard.memory.task(req.frame.len()));
+        control.making.count(name, services.shard.memory.task(req.frame.len()));
         return Ok(Answer::Later);
     }
     if control.topics.borrow().get(name).is_some() {
         return Ok(Answer::Retry);
     }
-    if waits_for_deletions(shard, req) {
+    if waits_for_deletions(services, req) {
         return Ok(Answer::Later);
     }
-    ranges::check_topic_count(&shard.config(), &control.topics.borrow(), [(name, queues.max(0) as u64)])?;
+    ranges::check_topic_count(&services.shard.config(), &control.topics.borrow(), [(name, queues.max(0) as u64)])?;
     let made = make(&mut control.topics.borrow_mut()).map_err(refused)?;
     let Some(topic) = made else { return Err(BrokerError::NoTopic(name.to_owned())) };
     info!(topic = %topic.name, queues = topic.config.write_queue_nums, by = %req.origin.peer, "topic auto-created by a send");
-    retry_when_published(shard, req, topic);
+    retry_when_published(services, req, topic);
     Ok(Answer::Later)
 }
 
 /// Saves and publishes a topic that has just been put into the table. Then retries the request, and those that have
 /// joined it.
-fn retry_when_published(shard: &Rc<Shard>, req: &Request<'_>, topic: Arc<Topic>) {
-    let control = shard.get::<Control>();
+fn retry_when_published(services: &'static Services, req: &Request<'_>, topic: Arc<Topic>) {
+    let control = services.control.local();
     control.making.begin(&topic.name, forward_of(req));
-    control.making.count(&topic.name, shard.memory.task(req.frame.len()));
+    control.making.count(&topic.name, services.shard.memory.task(req.frame.len()));
     let saved = control.topics_made();
-    let shard = shard.clone();
     spawn_local(async move {
-        let control = shard.get::<Control>();
+        let control = services.control.local();
         // A failed save does not block the sends: the topic stays in memory, and the save is retried.
         if let Err(e) = control.topics_saved(saved).await {
             warn!(topic = %topic.name, error = %e, "failed to save new topic; will retry");
         }
-        let change = control.topics_changed(&shard, std::slice::from_ref(&topic.name));
+        let change = control.topics_changed(std::slice::from_ref(&topic.name));
         let _ = control.settle(change).await; // a failed save is retried
         for waiting in control.making.end(&topic.name) {
-            shard.mesh.push(waiting.origin.conn.shard, Msg::Retry(Box::new(waiting)));
+            services.shard.mesh.push(waiting.origin.conn.shard, Msg::Retry(Box::new(waiting)));
         }
     })
     .detach();
@@ -250,30 +250,36 @@ pub(super) fn retry_limit(asked: Option<i32>, group: &SubscriptionGroupConfig, v
 
 /// Handles a send to a retry topic, which a consumer falls back to when `CONSUMER_SEND_MSG_BACK` fails. `rest` is the
 /// topic's name without `%RETRY%`.
-fn retry_send(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, rest: &str) -> Result<Answer, BrokerError> {
+fn retry_send(
+    services: &'static Services,
+    req: &Request<'_>,
+    h: &SendMessage<'_>,
+    rest: &str,
+) -> Result<Answer, BrokerError> {
     // The retry topic of a group that pops may be named `%RETRY%GROUP+TOPIC`.
     let name = rest.split_once('+').map_or(rest, |(group, _)| group);
-    let config = ensure_group(shard, name)?;
+    let config = ensure_group(services, name)?;
     let limit = retry_limit(h.max_reconsume_times, &config, req.origin.version);
     // A group that holds a queue lock consumes in order.
-    if h.reconsume_times > limit || shard.get::<Control>().is_locked(name, shard.steady_ms()) {
+    if h.reconsume_times > limit || services.control.local().is_locked(name, services.shard.steady_ms()) {
         if req.cmd.code == request::SEND_COPIES {
             let remark = format!("group {name} takes no retries now, so the messages would become dead letters");
             return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
         }
-        return store_dead_letter(shard, req, h, name);
+        return store_dead_letter(services, req, h, name);
     }
-    topic_for_retries(shard, req, h.topic, 1, h.unit_mode)
+    topic_for_retries(services, req, h.topic, 1, h.unit_mode)
 }
 
 /// Stores a message in the group's dead-letter topic. Used when its retries are exhausted, or the group is consuming
 /// orderly.
 fn store_dead_letter(
-    shard: &Rc<Shard>,
+    services: &'static Services,
     req: &Request<'_>,
     h: &SendMessage<'_>,
     group: &str,
 ) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let max = shard.config.borrow().message_bytes_max;
     if req.cmd.body.is_empty() || req.cmd.body.len() > max {
         let remark = format!("the message is illegal: a body of {} bytes, limit {max}", req.cmd.body.len());
@@ -294,11 +300,11 @@ fn store_dead_letter(
         body: req.cmd.body.to_vec(),
         properties,
     };
-    let (shard, origin, task) = (shard.clone(), req.origin, shard.memory.task(req.frame.len()));
+    let (origin, task) = (req.origin, shard.memory.task(req.frame.len()));
     spawn_local(async move {
         let _task = task;
-        let response = letter.store(&shard, origin).await.unwrap_or_else(|e| responses::of_error(&e));
-        let response = with_region(&shard, response);
+        let response = letter.store(services, origin).await.unwrap_or_else(|e| responses::of_error(&e));
+        let response = with_region(shard, response);
         shard.respond(origin, response);
     })
     .detach();
@@ -316,10 +322,11 @@ struct DeadLetter {
 }
 
 impl DeadLetter {
-    async fn store(&self, shard: &Rc<Shard>, origin: Origin) -> Result<Response, BrokerError> {
-        let topic = dead_letter_topic(shard, &self.group).await?;
+    async fn store(&self, services: &Services, origin: Origin) -> Result<Response, BrokerError> {
+        let shard = &services.shard;
+        let topic = dead_letter_topic(services.pop, &self.group).await?;
         let receipt = append::store(
-            shard,
+            services.copies,
             NewMessage {
                 topic: &topic,
                 queue: 0,
@@ -348,9 +355,10 @@ impl DeadLetter {
 }
 
 /// Passes a request to the control shard, which creates the missing topic or group and returns the request for a retry.
-pub(crate) fn ask_control(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn ask_control(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     if shard.id == 0 {
-        return match make_missing(shard, req)? {
+        return match make_missing(services, req)? {
             Answer::Retry => {
                 shard.mesh.push(0, Msg::Retry(Box::new(Forward { frame: req.frame.to_vec(), origin: req.origin })));
                 Ok(Answer::Later)

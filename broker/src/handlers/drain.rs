@@ -4,15 +4,13 @@
 //! The draining flag is stored as the write permission of a system topic, so it is saved and replicated with the topic
 //! table.
 use crate::base::error::BrokerError;
-use crate::control::Control;
-use crate::delivery::delay::{self, Delay};
+use crate::delivery::delay;
 use crate::delivery::pop::revive;
-use crate::delivery::timer::{self, Timers};
+use crate::delivery::timer;
 use crate::delivery::transaction;
+use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
-use crate::shard::Shard;
-use std::rc::Rc;
 use tracing::info;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
@@ -22,14 +20,15 @@ use uringmq_proto::headers::admin::DrainBroker;
 use uringmq_proto::names::{DRAIN_TOPIC, perm};
 
 /// Handles `DRAIN_BROKER` on shard 0.
-pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn drain(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = DrainBroker::decode(req.cmd)?;
     if shard.is_slave() {
         return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, "this broker is a slave; drain its master"));
     }
     if let Some(draining) = h.draining {
         info!(draining, by = %req.origin.peer, "drain requested");
-        replicated::change(shard, set(shard, draining)).await?;
+        replicated::change(services, set(services, draining)).await?;
     }
     // Count in-flight sends first, then half messages, then timer and delayed messages. Messages move in that order, so
     // one that moves during the count is not missed.
@@ -37,10 +36,10 @@ pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
         shard.run_on_all(|each| async move { each.appends.sends_in_flight() }).await.into_iter().sum::<u64>();
     shard.run_on_all(|each| async move { each.caught_up().await }).await;
     let (mut halves, mut delayed) = (0u64, 0);
-    transaction::each_open(shard, |_, _| halves += 1).await?;
+    transaction::each_open(services.transactions, |_, _| halves += 1).await?;
     let timers =
-        timer::behind(shard).await + shard.get::<Timers>().waiting() as u64 + revive::unsettled_queues(shard).await;
-    let progress = shard.get::<Delay>().progress();
+        timer::behind(services.timers).await + services.timers.waiting() as u64 + revive::unsettled_queues(shard).await;
+    let progress = services.delay.progress();
     for level in 1..=shard.appends.delay_levels_ms().len() {
         let (min, end) = delay::bounds_of(shard, level).await?;
         let next = progress.iter().find(|(of, _)| *of as usize == level).map_or(0, |(_, next)| *next);
@@ -50,12 +49,15 @@ pub(crate) async fn drain(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respon
     Ok(response.with("halves", halves).with("timers", timers).with("delayed", delayed))
 }
 
-async fn set(shard: &Rc<Shard>, draining: bool) -> Result<Response, BrokerError> {
-    let (control, perm) = (shard.get::<Control>(), if draining { perm::READ } else { perm::READ | perm::WRITE });
-    control.topics.borrow_mut().store(TopicConfig { perm, ..TopicConfig::new(DRAIN_TOPIC, 1) }, shard.now_ms());
+async fn set(services: &Services, draining: bool) -> Result<Response, BrokerError> {
+    let (control, perm) = (services.control.local(), if draining { perm::READ } else { perm::READ | perm::WRITE });
+    control
+        .topics
+        .borrow_mut()
+        .store(TopicConfig { perm, ..TopicConfig::new(DRAIN_TOPIC, 1) }, services.shard.now_ms());
     // A draining broker registers its topics without write permission, so register all of them again.
     control.registration.announce_all();
-    control.settle(control.topics_changed(shard, &[DRAIN_TOPIC.into()])).await?;
-    shard.barrier().await;
+    control.settle(control.topics_changed(&[DRAIN_TOPIC.into()])).await?;
+    services.shard.barrier().await;
     Ok(Response::ok())
 }

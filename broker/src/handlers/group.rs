@@ -2,14 +2,13 @@
 //! control shard.
 use crate::access::judge;
 use crate::base::error::BrokerError;
-use crate::control::{self, Control};
+use crate::control;
+use crate::handlers::Services;
 use crate::handlers::client::{body, json_answer};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{lifecycle, replicated};
 use crate::metadata::groups::GroupError;
 use crate::metadata::ranges;
-use crate::shard::Shard;
-use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
 use uringmq_proto::body::group::{DeleteGroupList, GroupForbiddenBody, SubscriptionGroupConfig, SubscriptionGroupList};
@@ -24,25 +23,26 @@ fn refused(e: GroupError) -> BrokerError {
 }
 
 /// Handles `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP`. Responds once the change is on stable storage.
-pub(crate) async fn create_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create_group(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let config: SubscriptionGroupConfig = body(req)?;
-    create_all(shard, req, vec![config]).await
+    create_all(services, req, vec![config]).await
 }
 
 /// Handles `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST`. One invalid group fails the whole request.
-pub(crate) async fn create_groups(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create_groups(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let list: SubscriptionGroupList = body(req)?;
-    create_all(shard, req, list.group_config_list).await
+    create_all(services, req, list.group_config_list).await
 }
 
 async fn create_all(
-    shard: &Rc<Shard>,
+    services: &Services,
     req: &Request<'_>,
     wanted: Vec<SubscriptionGroupConfig>,
 ) -> Result<Response, BrokerError> {
-    let control = shard.get::<Control>();
-    if !req.sender().is_super(shard) {
-        wanted.iter().try_for_each(|config| judge::check_new_group(shard, &config.group_name))?;
+    let shard = &services.shard;
+    let control = services.control.local();
+    if !req.sender().is_super(services.access) {
+        wanted.iter().try_for_each(|config| judge::check_new_group(services.access, &config.group_name))?;
     }
     let changed = {
         let mut groups = control.groups.borrow_mut();
@@ -63,7 +63,7 @@ async fn create_all(
     };
     if !changed.is_empty() {
         info!(groups = ?changed, by = %req.origin.peer, "groups created or updated");
-        let ticket = control.groups_changed(shard, &changed);
+        let ticket = control.groups_changed(&changed);
         control.groups_saved(ticket).await?;
         shard.barrier().await;
     } else {
@@ -73,44 +73,45 @@ async fn create_all(
 }
 
 /// Handles `DELETE_SUBSCRIPTIONGROUP`. Succeeds even if the group does not exist.
-pub(crate) async fn delete_group(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn delete_group(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = DeleteSubscriptionGroup::decode(req.cmd)?;
-    delete_one(shard, req, h.group_name, h.clean_offset).await?;
+    delete_one(services, req, h.group_name, h.clean_offset).await?;
     Ok(Response::ok())
 }
 
 /// Handles `DELETE_SUBSCRIPTION_GROUP_LIST`. If one name is blank, nothing is deleted.
-pub(crate) async fn delete_groups(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn delete_groups(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let list: DeleteGroupList = body(req)?;
     lifecycle::check_list("group name", &list.group_name_list)?;
     for name in &list.group_name_list {
-        lifecycle::pause_in_list(shard).await?;
-        delete_one(shard, req, name, list.clean_offset).await?;
+        lifecycle::pause_in_list(&services.shard).await?;
+        delete_one(services, req, name, list.clean_offset).await?;
     }
     Ok(Response::ok())
 }
 
-async fn delete_one(shard: &Rc<Shard>, req: &Request<'_>, name: &str, with_offsets: bool) -> Result<(), BrokerError> {
-    let existed = lifecycle::delete_group(shard, name, with_offsets).await;
-    if existed.map_err(|e| control::confirm::unsaved(shard, e))? {
+async fn delete_one(services: &Services, req: &Request<'_>, name: &str, with_offsets: bool) -> Result<(), BrokerError> {
+    let existed = lifecycle::delete_group(services, name, with_offsets).await;
+    if existed.map_err(|e| control::confirm::unsaved(&services.shard, e))? {
         info!(group = name, by = %req.origin.peer, "group deleted");
     }
     Ok(())
 }
 
 /// Handles `GET_SUBSCRIPTIONGROUP_CONFIG`. Creates the group if auto-creation allows it.
-pub(crate) fn group_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn group_config(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GroupOnly::decode(req.cmd)?;
-    match control::try_ensure_group(shard, h.group)? {
+    match control::try_ensure_group(services.control.local(), h.group)? {
         Some(config) => Ok(json_answer(&SubscriptionGroupConfig { created_ms: None, ..config })),
         None => Err(BrokerError::refused(code::SUBSCRIPTION_GROUP_NOT_EXIST, "No group in this broker")),
     }
 }
 
 /// Handles `UPDATE_AND_GET_GROUP_FORBIDDEN`. Without the `readable` field, it only returns the current setting.
-pub(crate) async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn group_forbidden(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = GroupForbidden::decode(req.cmd)?;
-    let control = shard.get::<Control>();
+    let control = services.control.local();
     if let Some(readable) = h.readable {
         replicated::refuse_on_slave(shard)?;
         control.groups.borrow().check_name(h.group).map_err(|e| refused(e.into()))?;
@@ -120,7 +121,7 @@ pub(crate) async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Res
         }
         let changed = control.groups.borrow_mut().set_readable(h.group, h.topic, readable, shard.now_ms());
         if changed {
-            let ticket = control.groups_changed(shard, &[h.group.into()]);
+            let ticket = control.groups_changed(&[h.group.into()]);
             control.groups_saved(ticket).await?;
             shard.barrier().await;
         } else {
@@ -130,5 +131,5 @@ pub(crate) async fn group_forbidden(shard: &Rc<Shard>, req: &Request<'_>) -> Res
     let readable = control.groups.borrow().may_read(h.group, h.topic);
     let answer = GroupForbiddenBody { group: h.group.to_owned(), readable, topic: h.topic.to_owned() };
     let response = Response::ok().body(fastjson::to_vec(&answer));
-    if h.readable.is_some() { replicated::settle(shard, response).await } else { Ok(response) }
+    if h.readable.is_some() { replicated::settle(services, response).await } else { Ok(response) }
 }

@@ -9,9 +9,10 @@
 //! topic, so two groups can [share](is_shared) one. A shared retry topic is not deleted; the group only [`skip`]s it.
 use crate::base::error::{BrokerError, stopping};
 use crate::control::making::{self, Deleting};
-use crate::control::{Control, deletions_file, generations, persist, resets};
-use crate::delivery::lite::{self, Lite};
+use crate::control::{deletions_file, generations, persist, resets};
+use crate::delivery::lite;
 use crate::delivery::pop;
+use crate::handlers::Services;
 use crate::handlers::remains;
 use crate::metadata::attributes;
 use crate::metadata::generations::{Ended, Generations};
@@ -51,8 +52,9 @@ pub(super) async fn pause_in_list(shard: &Shard) -> Result<(), BrokerError> {
 }
 
 /// Deletes a topic with its lite topics and POP retries. Returns the names of the deleted topics.
-pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Arc<str>>, BrokerError> {
-    let control = shard.get::<Control>();
+pub(super) async fn delete_topic(services: &Services, name: &str) -> Result<Vec<Arc<str>>, BrokerError> {
+    let shard = &services.shard;
+    let control = services.control.local();
     let deleting = control.deletions.begin_alone(name).await;
     let consumers = match shard.topic(name) {
         Some(topic) => groups_of_topic(shard, topic.id).await,
@@ -71,27 +73,28 @@ pub(super) async fn delete_topic(shard: &Rc<Shard>, name: &str) -> Result<Vec<Ar
         }
     }
     to_delete.extend(control.topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
-    shard.get::<Lite>().registry.borrow_mut().retain(|parent, _| parent != name);
-    let removed = remove_topics(shard, &deleting, &to_delete, consumers.clone()).await;
+    services.lite.registry.borrow_mut().retain(|parent, _| parent != name);
+    let removed = remove_topics(services, &deleting, &to_delete, consumers.clone()).await;
     if removed.as_ref().is_ok_and(Vec::is_empty) {
         // The topic is gone already. This request may repeat one that deleted it but failed to save that.
         control.changes_saved().await?;
-        deletions_file::save(shard).await?;
+        deletions_file::save(services.control.local()).await?;
         return removed;
     }
     // Finish the in-memory cleanup even if a save fails.
     let mut done = control.forget(|topic, _| topic == name).await;
     for (retry, group) in shared_retries {
-        done = done.and(skip(shard, group, None, vec![retry], END).await);
+        done = done.and(skip(services, group, None, vec![retry], END).await);
     }
-    pop::forget(shard, &Ended::Topics).await?;
-    persist::save_offsets(shard).await?;
+    pop::forget(services.pop, &Ended::Topics).await?;
+    persist::save_offsets(services.control.local()).await?;
     done.and(removed)
 }
 
 /// Deletes a group with its retries; its dead letters stay. Returns whether it existed.
-pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bool) -> Result<bool, BrokerError> {
-    let control = shard.get::<Control>();
+pub(super) async fn delete_group(services: &Services, name: &str, with_offsets: bool) -> Result<bool, BrokerError> {
+    let shard = &services.shard;
+    let control = services.control.local();
     let group = Arc::<str>::from(name);
     let deleting = control.deletions.begin_alone(name).await;
     // Record the cutoff that invalidates the group's pops and retries before deleting the group. A running consumer
@@ -100,14 +103,14 @@ pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bo
     if is_known {
         let group = group.clone();
         let next = generations::next(shard);
-        generations::change(shard, move |table| table.end_group(group, next)).await;
+        generations::change(services.control.local(), move |table| table.end_group(group, next)).await;
     }
     let existed = control.groups.borrow_mut().delete(name, shard.now_ms());
-    let ticket = existed.then(|| control.groups_changed(shard, std::slice::from_ref(&group)));
+    let ticket = existed.then(|| control.groups_changed(std::slice::from_ref(&group)));
     control.cold.borrow_mut().remove(name);
-    lite::forget_group(shard, name).await;
+    lite::forget_group(services.lite, name).await;
     if with_offsets {
-        remove_offsets(shard, name).await;
+        remove_offsets(services, name).await;
     }
     let retries = control.topics.borrow().retry_topics_of(name);
     let (shared, own): (Vec<_>, Vec<_>) = retries.into_iter().partition(|retry| is_shared(shard, &retry.name, name));
@@ -115,11 +118,11 @@ pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bo
     // All three steps run even if a save fails in one. The first error is returned at the end.
     let steps = [
         control.forget(|_, group| group == name).await,
-        remove_topics(shard, &deleting, &own, Vec::new()).await.map(drop),
-        skip(shard, &group, None, shared, END).await,
+        remove_topics(services, &deleting, &own, Vec::new()).await.map(drop),
+        skip(services, &group, None, shared, END).await,
     ];
-    pop::forget(shard, &Ended::Group(group)).await?;
-    persist::save_offsets(shard).await?;
+    pop::forget(services.pop, &Ended::Group(group)).await?;
+    persist::save_offsets(services.control.local()).await?;
     match ticket {
         Some(ticket) => control.groups_saved(ticket).await?,
         None => control.changes_saved().await?,
@@ -128,31 +131,33 @@ pub(super) async fn delete_group(shard: &Rc<Shard>, name: &str, with_offsets: bo
 }
 
 /// Forgets a group's offsets on every queue.
-pub(super) async fn remove_offsets(shard: &Rc<Shard>, group: &str) {
-    resets::record(shard, None, group);
+pub(super) async fn remove_offsets(services: &Services, group: &str) {
+    resets::record(services.control.local(), None, group);
     let group: Arc<str> = group.into();
-    if shard.generations.borrow().formerly_consumed_by(&group).next().is_some() {
+    if services.shard.generations.borrow().formerly_consumed_by(&group).next().is_some() {
         let former_consumer = group.clone();
-        generations::change(shard, move |table| table.remove_former_consumer(&former_consumer)).await;
+        generations::change(services.control.local(), move |table| table.remove_former_consumer(&former_consumer))
+            .await;
     }
     let remove = move |owner: Rc<Shard>| {
         owner.offsets.remove_group(&group);
         async {}
     };
-    shard.run_on_all(remove).await;
+    services.shard.run_on_all(remove).await;
 }
 
 /// Deletes the topics in `names`, skipping unknown names. Returns the names of the deleted topics. `former_consumers`
 /// are the groups that consumed the first. They are remembered, so that they read a new topic of that name from its
 /// start. The topics' *remains* are what an undelete needs: their settings and offsets (`remains.rs`).
 async fn remove_topics(
-    shard: &Rc<Shard>,
+    services: &Services,
     deleting: &Deleting,
     names: &[Arc<str>],
     former_consumers: Vec<Arc<str>>,
 ) -> Result<Vec<Arc<str>>, BrokerError> {
-    let control = shard.get::<Control>();
-    let remains = remains::collect(shard, names).await;
+    let shard = &services.shard;
+    let control = services.control.local();
+    let remains = remains::collect(services, names).await;
     // `with_intent` saves these first, so that a start can finish an interrupted deletion.
     let for_restart = remains.clone();
     let deletion = async {
@@ -170,8 +175,8 @@ async fn remove_topics(
             control.topics.borrow_mut().unlist(name, shard.now_ms());
         }
         let were_static = control.mappings.borrow_mut().remove(gone.iter().map(|name| &**name), shard.now_ms());
-        let change = control.topics_removed(shard, &gone);
-        let unmapped = if were_static { control.mappings_changed(shard).await } else { Ok(()) };
+        let change = control.topics_removed(&gone);
+        let unmapped = if were_static { control.mappings_changed().await } else { Ok(()) };
         let consumed = names[0].clone();
         let remember = move |table: &mut Generations| {
             table.add_former_consumers(&consumed, former_consumers);
@@ -183,10 +188,10 @@ async fn remove_topics(
             }
         };
         let at_log_end = |_: &str| None;
-        let purged = making::purge(shard, deleting, &gone, Some(change), at_log_end, remember).await;
+        let purged = making::purge(services.control.local(), deleting, &gone, Some(change), at_log_end, remember).await;
         purged.and(unmapped).map(|()| gone)
     };
-    state_log::with_intent(shard, names, for_restart, deletion).await
+    state_log::with_intent(services.state_log, names, for_restart, deletion).await
 }
 
 /// Returns a group's existing POP retry topics for `topic`, in both the V1 and V2 name formats.
@@ -207,24 +212,25 @@ fn is_shared(shard: &Shard, retry: &str, group: &str) -> bool {
 /// Drops a group's unacknowledged pops and POP retries of `topic` from before `time_ms`, or all of them if it is
 /// negative. The caller then resets the offsets of the topic itself.
 pub(super) async fn skip_retries(
-    shard: &Rc<Shard>,
+    services: &Services,
     topic: &Arc<Topic>,
     group: &Arc<str>,
     time_ms: i64,
 ) -> Result<(), BrokerError> {
     let origin = Some(topic).filter(|topic| generations::is_tracked(&topic.name));
-    skip(shard, group, origin, pop_retry_topics(shard, &topic.name, group), time_ms).await
+    skip(services, group, origin, pop_retry_topics(&services.shard, &topic.name, group), time_ms).await
 }
 
 /// Cancels the redelivery of messages that the group popped before `time_ms` from the topic `origin` or the retry
 /// topics `retries`. Also advances its offsets in `retries` to that time. A negative time means now.
 async fn skip(
-    shard: &Rc<Shard>,
+    services: &Services,
     group: &Arc<str>,
     origin: Option<&Arc<Topic>>,
     retries: Vec<Arc<Topic>>,
     time_ms: i64,
 ) -> Result<(), BrokerError> {
+    let shard = &services.shard;
     let voided: Vec<Arc<Topic>> = retries.iter().chain(origin).cloned().collect();
     if voided.is_empty() {
         return Ok(());
@@ -239,16 +245,16 @@ async fn skip(
             table.record_skip(topic.name.clone(), name.clone(), before_ms);
         }
     };
-    generations::change(shard, void).await;
+    generations::change(services.control.local(), void).await;
     for retry in retries {
-        resets::record(shard, Some(&retry.name), group);
+        resets::record(services.control.local(), Some(&retry.name), group);
         for queue in 0..retry.config.read_queue_nums.max(0) as u32 {
             let (key, group) = (QueueKey { topic: retry.id, queue }, group.clone());
             let moved = shard.run_on(shard.owner(key), move |owner| move_forward(owner, key, group, time_ms));
             moved.await.ok_or_else(stopping)??;
         }
     }
-    Ok(pop::forget(shard, &ended).await?)
+    Ok(pop::forget(services.pop, &ended).await?)
 }
 
 async fn move_forward(owner: Rc<Shard>, key: QueueKey, group: Arc<str>, time_ms: i64) -> Result<(), StoreError> {
@@ -263,22 +269,22 @@ async fn move_forward(owner: Rc<Shard>, key: QueueKey, group: Arc<str>, time_ms:
 /// Persists the offsets that an operator has just set for `group` on `topics`, so that after a restart neither earlier
 /// POP checkpoints nor a slave's older copy undo them.
 pub(super) async fn settle_reset(
-    shard: &Rc<Shard>,
+    services: &Services,
     mut topics: Vec<Arc<str>>,
     group: Arc<str>,
 ) -> Result<(), BrokerError> {
     match &topics[..] {
         [] => return Ok(()),
-        [topic] => resets::record(shard, Some(topic), &group),
-        _ => resets::record(shard, None, &group),
+        [topic] => resets::record(services.control.local(), Some(topic), &group),
+        _ => resets::record(services.control.local(), None, &group),
     }
     topics.retain(|topic| generations::is_tracked(topic));
-    let before_ms = generations::next(shard).ms;
+    let before_ms = generations::next(&services.shard).ms;
     let record = move |table: &mut Generations| {
         for topic in topics {
             table.record_move(topic, group.clone(), before_ms);
         }
     };
-    generations::change(shard, record).await;
-    Ok(persist::save_offsets(shard).await?)
+    generations::change(services.control.local(), record).await;
+    Ok(persist::save_offsets(services.control.local()).await?)
 }

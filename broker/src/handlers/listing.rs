@@ -5,12 +5,11 @@ use crate::base::error::BrokerError;
 use crate::base::off_shard::{INLINE_ENTRIES_MAX, run_off_shard};
 use crate::base::responses;
 use crate::control::listing::{self, Range};
-use crate::control::{Control, persist};
+use crate::control::persist;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::metadata::topics::page_range;
-use crate::shard::Shard;
 use std::pin::pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use uringmq_proto::body::large::{self, AFTER, COMPRESSED};
 use uringmq_proto::codes::response as code;
@@ -51,11 +50,12 @@ fn fitting(text: Vec<u8>, shorter: impl FnOnce() -> Vec<u8>) -> Result<Response,
 /// Responds with the page `range` of a table, as encoded by `make`. The table's entry count `total` goes in the header
 /// field `total_field`.
 fn answer(
-    shard: &Rc<Shard>,
+    services: &'static Services,
     req: &Request<'_>,
     (range, total_field, total): (Range, &'static str, usize),
-    make: impl AsyncFnOnce(&Shard, Range) -> Result<Response, BrokerError> + 'static,
+    make: impl AsyncFnOnce(&Services, Range) -> Result<Response, BrokerError> + 'static,
 ) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let entries = total.min(range.take);
     let by_name = range.after.is_some();
     let marked = move |response: Response| {
@@ -63,18 +63,18 @@ fn answer(
         if by_name { response.with(AFTER, true) } else { response }
     };
     if entries < INLINE_ENTRIES_MAX {
-        let Poll::Ready(made) = pin!(make(shard, range)).poll(&mut Context::from_waker(Waker::noop())) else {
+        let Poll::Ready(made) = pin!(make(services, range)).poll(&mut Context::from_waker(Waker::noop())) else {
             unreachable!("a small table is listed without a wait")
         };
         return made.map(|response| marked(response).into());
     }
-    let (shard, origin, code, task) = (shard.clone(), req.origin, req.cmd.code, shard.memory.task(0));
+    let (origin, code, task) = (req.origin, req.cmd.code, shard.memory.task(0));
     spawn_local(async move {
         let Ok(_reserved) = shard.reserve_response(origin, (entries * ENTRY_BYTES).min(BODY_BYTES_MAX)).await else {
             return;
         };
-        let _turn = shard.get::<Control>().listing_lock.take().await;
-        let response = make(&shard, range).await.map_or_else(|e| responses::of_error(&e), marked);
+        let _turn = services.control.local().listing_lock.take().await;
+        let response = make(services, range).await.map_or_else(|e| responses::of_error(&e), marked);
         shard.respond_or_refuse(origin, code, response);
         drop(task);
     })
@@ -83,14 +83,14 @@ fn answer(
 }
 
 /// Handles `GET_ALL_TOPIC_CONFIG`.
-pub(crate) fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn all_topic_configs(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetAllTopicConfig::decode(req.cmd)?;
     let range = range_of(req, h.topic_seq, h.max_topic_num);
-    let total = shard.get::<Control>().topics.borrow().count();
-    answer(shard, req, (range, "totalTopicNum", total), async |shard, range| {
-        let mut table = listing::topics(shard, range).await;
+    let total = services.control.local().topics.borrow().count();
+    answer(services, req, (range, "totalTopicNum", total), async |services, range| {
+        let mut table = listing::topics(services.control.local(), range).await;
         {
-            let mappings = shard.get::<Control>().mappings.borrow();
+            let mappings = services.control.local().mappings.borrow();
             table.mapping_data_version = Some(mappings.version());
             table.topic_queue_mapping_detail_map = Some(mappings.all().clone());
             table.topic_queue_mapping_info_map = Some(Default::default());
@@ -107,30 +107,35 @@ pub(crate) fn all_topic_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
 }
 
 /// Handles `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.
-pub(crate) fn all_group_configs(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn all_group_configs(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetAllSubscriptionGroup::decode(req.cmd)?;
-    let total = shard.get::<Control>().groups.borrow().listed_count();
-    answer(shard, req, (range_of(req, h.group_seq, h.max_group_num), "totalGroupNum", total), async |shard, range| {
-        let mut table = listing::groups(shard, range).await;
-        table.subscription_group_table.values_mut().for_each(|config| config.created_ms = None);
-        let entries = table.subscription_group_table.len();
-        let encode = move || {
-            fitting(fastjson::to_vec(&table), || {
-                let entries = std::mem::take(&mut table.subscription_group_table);
-                large::without_defaults(&table, "subscriptionGroupTable", &entries)
-            })
-        };
-        run_off_shard(entries, encode).await
-    })
+    let total = services.control.local().groups.borrow().listed_count();
+    answer(
+        services,
+        req,
+        (range_of(req, h.group_seq, h.max_group_num), "totalGroupNum", total),
+        async |services, range| {
+            let mut table = listing::groups(services.control.local(), range).await;
+            table.subscription_group_table.values_mut().for_each(|config| config.created_ms = None);
+            let entries = table.subscription_group_table.len();
+            let encode = move || {
+                fitting(fastjson::to_vec(&table), || {
+                    let entries = std::mem::take(&mut table.subscription_group_table);
+                    large::without_defaults(&table, "subscriptionGroupTable", &entries)
+                })
+            };
+            run_off_shard(entries, encode).await
+        },
+    )
 }
 
 /// Handles `GET_ALL_CONSUMER_OFFSET`. An oversized response omits `groupTopicMap`, which can be derived from the
 /// offsets.
-pub(crate) async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn all_consumer_offsets(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let may_compress = req.cmd.ext.get(COMPRESSED) == Some("true");
-    let _reserved = shard.reserve_response(req.origin, OFFSETS_BYTES).await?;
-    let _turn = shard.get::<Control>().listing_lock.take().await;
-    persist::with_offsets_table(shard, move |mut table| {
+    let _reserved = services.shard.reserve_response(req.origin, OFFSETS_BYTES).await?;
+    let _turn = services.control.local().listing_lock.take().await;
+    persist::with_offsets_table(services.control.local(), move |mut table| {
         let text = fastjson::to_vec(&table);
         if may_compress && text.len() > OFFSETS_BYTES {
             return Ok(Response::ok().with(COMPRESSED, true).body(large::compress(&text)));

@@ -4,6 +4,7 @@ use crate::base::error::{BrokerError, stopping};
 use crate::base::findings::DERIVED_SCRUB;
 use crate::base::pace::yield_periodically;
 use crate::base::placement;
+use crate::handlers::Services;
 use crate::handlers::query::{KeyKind, read_at};
 use crate::handlers::request::Request;
 use crate::metadata::ranges;
@@ -37,7 +38,8 @@ struct Matches {
 }
 
 /// Handles `LOCATE_MESSAGES` on shard 0.
-pub(crate) async fn locate_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn locate_messages(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = TopicOnly::decode(req.cmd)?;
     let asked: Locate = body::parse_request(req.cmd.body).map_err(|e| BrokerError::Body(e.to_string()))?;
     let Locate { keys, with_coverage, .. } = asked;
@@ -54,7 +56,7 @@ pub(crate) async fn locate_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Res
         });
         located.queues = widths.await.into_iter().max().unwrap_or(0) as i32;
         let name = topic.name.clone();
-        let search = move |indexer| find_matches(indexer, name, keys);
+        let search = move |indexer: Rc<Shard>| find_matches(indexer, name, keys);
         let matches = shard.run_on(placement::indexer(shard.shards), search).await.ok_or_else(stopping)??;
         located.places = matches.places;
         if with_coverage && let Some(from) = matches.complete_from {

@@ -4,7 +4,8 @@
 //! once it is replicated. In Apache's *strict mode* (`lockInStrictMode`), a broker also repeats the request on the
 //! other replicas.
 use crate::base::error::BrokerError;
-use crate::control::{Control, confirm};
+use crate::control::confirm;
+use crate::handlers::Services;
 use crate::handlers::client::{body, not_blank};
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
@@ -12,7 +13,6 @@ use crate::metadata::ranges;
 use crate::shard::Shard;
 use futures_util::future::join_all;
 use hashbrown::HashSet;
-use std::rc::Rc;
 use std::time::Duration;
 use tracing::debug;
 use uringmq_proto::body::MessageQueue;
@@ -27,22 +27,23 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 /// Handles `LOCK_BATCH_MQ` on shard 0. Queues that could not be locked are omitted from the response. In strict mode, a
 /// lock needs a majority of `totalReplicas`. Without a majority, the local lock still stays until it expires, as in the
 /// Apache broker.
-pub(crate) async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn lock_batch(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let ask = parse_request(shard, req)?;
     let LockBatchRequest { client_id, consumer_group, mq_set, .. } = &ask;
     let names = mq_set.iter().flat_map(|queue| [("topic", &queue.topic), ("brokerName", &queue.broker_name)]);
     for (field, name) in names.chain([("clientId", client_id), ("consumerGroup", consumer_group)]) {
         ranges::check_length(field, name)?;
     }
-    ranges::check_lock_count(shard.get::<Control>().locks.borrow().count_with(consumer_group, mq_set))?;
+    ranges::check_lock_count(services.control.local().locks.borrow().count_with(consumer_group, mq_set))?;
     let mut locked =
-        shard.get::<Control>().locks.borrow_mut().lock(consumer_group, client_id, mq_set, shard.steady_ms());
+        services.control.local().locks.borrow_mut().lock(consumer_group, client_id, mq_set, shard.steady_ms());
     if confirm::is_needed(shard) {
-        keep_confirmed(shard, &ask, &mut locked).await;
+        keep_confirmed(services, &ask, &mut locked).await;
     }
     let quorum = shard.config().total_replicas / 2 + 1;
     if is_strict(shard, &ask) && quorum > 1 {
-        let answers = call_replicas(shard, request::LOCK_BATCH_MQ, ask).await;
+        let answers = call_replicas(services, request::LOCK_BATCH_MQ, ask).await;
         let theirs: Vec<HashSet<_>> = answers.iter().map(|answer| locked_of(answer).into_iter().collect()).collect();
         locked.retain(|queue| 1 + theirs.iter().filter(|set| set.contains(queue)).count() >= quorum);
     }
@@ -51,24 +52,24 @@ pub(crate) async fn lock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<R
 
 /// Keeps in `locked` only the locks that are replicated, and so survive a failover. New locks wait for the replicas;
 /// renewals do not. A master whose lease has expired may have been replaced, so it keeps none.
-async fn keep_confirmed(shard: &Rc<Shard>, ask: &LockBatchRequest, locked: &mut Vec<MessageQueue>) {
+async fn keep_confirmed(services: &Services, ask: &LockBatchRequest, locked: &mut Vec<MessageQueue>) {
     // Whether the client's lock is known to be replicated. With `is_replicated`, this records that first.
     let is_confirmed = |queue: &MessageQueue, is_replicated| {
-        shard.get::<Control>().locks.borrow_mut().confirm(&ask.consumer_group, &ask.client_id, queue, is_replicated)
+        services.control.local().locks.borrow_mut().confirm(&ask.consumer_group, &ask.client_id, queue, is_replicated)
     };
     let has_new_locks = locked.iter().any(|queue| !is_confirmed(queue, false));
-    let is_replicated = has_new_locks && confirm::confirm(shard).await.is_ok();
-    locked.retain(|queue| is_confirmed(queue, is_replicated) && shard.holds_lease());
+    let is_replicated = has_new_locks && confirm::confirm(&services.control).await.is_ok();
+    locked.retain(|queue| is_confirmed(queue, is_replicated) && services.shard.holds_lease());
 }
 
 /// Handles `UNLOCK_BATCH_MQ` on shard 0. In strict mode, it also unlocks on the other replicas.
-pub(crate) async fn unlock_batch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let ask = parse_request(shard, req)?;
-    shard.get::<Control>().locks.borrow_mut().unlock(&ask.consumer_group, &ask.client_id, &ask.mq_set);
-    if is_strict(shard, &ask) {
-        call_replicas(shard, request::UNLOCK_BATCH_MQ, ask).await;
+pub(crate) async fn unlock_batch(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let ask = parse_request(&services.shard, req)?;
+    services.control.local().locks.borrow_mut().unlock(&ask.consumer_group, &ask.client_id, &ask.mq_set);
+    if is_strict(&services.shard, &ask) {
+        call_replicas(services, request::UNLOCK_BATCH_MQ, ask).await;
     }
-    confirm::confirm(shard).await.map(|()| Response::ok())
+    confirm::confirm(&services.control).await.map(|()| Response::ok())
 }
 
 fn parse_request(shard: &Shard, req: &Request<'_>) -> Result<LockBatchRequest, BrokerError> {
@@ -86,10 +87,10 @@ fn is_strict(shard: &Shard, ask: &LockBatchRequest) -> bool {
 }
 
 /// Sends the request to the other replicas of this broker name, and returns the responses that arrive in time.
-async fn call_replicas(shard: &Rc<Shard>, code: i32, mut ask: LockBatchRequest) -> Vec<OwnedCommand> {
+async fn call_replicas(services: &Services, code: i32, mut ask: LockBatchRequest) -> Vec<OwnedCommand> {
     ask.only_this_broker = true;
-    let control = shard.get::<Control>();
-    let config = shard.config();
+    let control = services.control.local();
+    let config = services.shard.config();
     let body = fastjson::to_vec(&ask);
     let replicas = control.registration.replicas_of(&config.broker_name).await.unwrap_or_default();
     let others = replicas.into_iter().filter(|(id, _)| *id != config.broker_id);

@@ -48,9 +48,61 @@ mod untaken_resets;
 pub(crate) mod users;
 pub(crate) mod waiting;
 
+use crate::access::Access;
 use crate::base::error::BrokerError;
+use crate::control::Control;
+use crate::delivery::append::Copies;
+use crate::delivery::delay::Delay;
+use crate::delivery::escape::Escape;
+use crate::delivery::light_queues::LightQueues;
+use crate::delivery::lite::Lite;
+use crate::delivery::pop::Pop;
+use crate::delivery::timer::Timers;
+use crate::delivery::transaction::Transactions;
+use crate::replication::Replication;
+use crate::replication::acting::Acting;
+use crate::replication::election::Election;
+use crate::replication::election::controller::Replicas;
+use crate::replication::log_copy::LogCopy;
+use crate::replication::repair::Repair;
+use crate::replication::state::TableSync;
+use crate::replication::state::state_log::StateLog;
+use crate::shard::Shard;
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
+use crate::tiering::Tiering;
+use forwarding::Forwarding;
+use stats::AdminState;
+use std::rc::Rc;
 use uringmq_proto::command::{Command, Response};
 use uringmq_proto::frame::{self, Split};
+
+/// The services of one shard. Handlers get this struct, and each service gets only those that it uses.
+pub struct Services {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Services>,
+    pub(crate) access: &'static Access,
+    pub(crate) control: Remote<Control>,
+    pub(crate) light_queues: &'static LightQueues,
+    pub(crate) escape: &'static Escape,
+    pub(crate) copies: &'static Copies,
+    pub(crate) transactions: &'static Transactions,
+    pub(crate) timers: &'static Timers,
+    pub(crate) delay: &'static Delay,
+    pub(crate) pop: &'static Pop,
+    pub(crate) lite: &'static Lite,
+    pub(crate) replication: Remote<Replication>,
+    pub(crate) election: &'static Election,
+    pub(crate) repair: &'static Repair,
+    pub(crate) state_log: &'static StateLog,
+    pub(crate) table_sync: &'static TableSync,
+    pub(crate) log_copy: &'static LogCopy,
+    pub(crate) acting: &'static Acting,
+    pub(crate) tiering: &'static Tiering,
+    pub(crate) replicas: Option<Replicas>,
+    pub(crate) admin: AdminState,
+    pub(crate) forwarding: Forwarding,
+}
 
 /// Decodes an async handler's copy of a request frame, which intake has already validated, and runs `f` on it.
 pub(crate) async fn with_command(

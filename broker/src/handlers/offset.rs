@@ -9,7 +9,8 @@
 use crate::base::error::BrokerError;
 use crate::base::error::stopping;
 use crate::base::responses;
-use crate::control::{self, Control, confirm, persist, resets};
+use crate::control::{self, confirm, persist, resets};
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::reset_notice::reset_body;
 use crate::handlers::{lifecycle, relay, replicated, untaken_resets};
@@ -47,7 +48,8 @@ fn offset_answer(offset: u64) -> Response {
 }
 
 /// Handles `QUERY_CONSUMER_OFFSET` on the queue's owner shard.
-pub(crate) async fn query_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_consumer_offset(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = QueryConsumerOffset::decode(req.cmd)?;
     let key = queue_key(shard, h.topic, h.queue_id);
     if let Some(offset) = key.and_then(|key| shard.offsets.get(key, h.consumer_group)) {
@@ -114,7 +116,8 @@ fn starts_at_zero(shard: &Shard, key: QueueKey) -> bool {
 }
 
 /// Handles `UPDATE_CONSUMER_OFFSET` on the queue's owner shard.
-pub(crate) fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn update_consumer_offset(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let h = UpdateConsumerOffset::decode(req.cmd).map_err(bad_update)?;
     replicated::refuse_on_slave(shard)?;
     let has_light_queues = shard.config.borrow().light_queues();
@@ -128,7 +131,7 @@ pub(crate) fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Re
                 .map_err(|e| BrokerError::refused(code::INVALID_PARAMETER, format!("consumerGroup: {e}")))?;
         }
         check_commit(h.commit_offset)?;
-        return Ok(commit_early(shard, req.origin, &h));
+        return Ok(commit_early(services, req.origin, &h));
     }
     // Light queue groups (`%LMQ%...`) are never in the group table.
     let is_light_group = has_light_queues && names::is_light_queue(h.consumer_group);
@@ -164,7 +167,7 @@ pub(crate) fn update_consumer_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Re
     // `static_topic.rs` sets `retried` on the commits that it translates, and waits for the replicas itself.
     let must_replicate = !req.origin.oneway && !req.retried && confirm::is_needed(shard);
     if must_save || must_replicate {
-        return Ok(respond_when_safe(shard, req, response, must_save));
+        return Ok(respond_when_safe(services, req, response, must_save));
     }
     Ok(response.into())
 }
@@ -177,24 +180,24 @@ fn check_commit(offset: i64) -> Result<(), BrokerError> {
 
 /// Responds once the commit is replicated and, with `must_save`, saved. A request translated for a static topic
 /// (`retried`) cannot be deferred, so its response is returned immediately.
-fn respond_when_safe(shard: &Rc<Shard>, req: &Request<'_>, response: Response, must_save: bool) -> Answer {
+fn respond_when_safe(services: &'static Services, req: &Request<'_>, response: Response, must_save: bool) -> Answer {
     let (answer, later) = if req.retried { (response.into(), None) } else { (Answer::Later, Some(response)) };
-    let (shard, origin, task) = (shard.clone(), req.origin, shard.memory.task(req.frame.len()));
+    let (origin, task) = (req.origin, services.shard.memory.task(req.frame.len()));
     spawn_unboxed(async move {
         let _task = task;
         if must_save {
-            persist::save_start(&shard).await;
+            persist::save_start(&services.control).await;
         }
         if let Some(response) = later {
-            shard.respond(origin, confirmed(&shard, response).await);
+            services.shard.respond(origin, confirmed(services, response).await);
         }
     })
     .detach();
     answer
 }
 
-async fn confirmed(shard: &Rc<Shard>, response: Response) -> Response {
-    confirm::confirm(shard).await.map_or_else(|error| responses::of_error(&error), |()| response)
+async fn confirmed(services: &Services, response: Response) -> Response {
+    confirm::confirm(&services.control).await.map_or_else(|error| responses::of_error(&error), |()| response)
 }
 
 /// Fails if the queue id is out of range for its topic. A queue removed by shrinking the topic passes if it has had
@@ -211,22 +214,22 @@ fn check_queue(shard: &Shard, key: QueueKey) -> Result<(), BrokerError> {
 }
 
 /// Creates a light queue that does not exist yet, then commits the offset.
-fn commit_early(shard: &Rc<Shard>, origin: Origin, h: &UpdateConsumerOffset<'_>) -> Answer {
-    let shard = shard.clone();
+fn commit_early(services: &'static Services, origin: Origin, h: &UpdateConsumerOffset<'_>) -> Answer {
+    let shard = &services.shard;
     let topic = h.topic.to_owned();
     let group = h.consumer_group.to_owned();
     let offset = h.commit_offset;
     spawn_local(async move {
         let name = topic.clone();
-        let made = shard.run_on(0, move |s| async move {
-            s.get::<Control>().deletions.over().await;
-            control::create_light_queues(&s, std::iter::once(name.as_str()))?;
-            Ok::<_, BrokerError>(queue_key(&s, &name, 0))
+        let made = services.control.run(move |control| async move {
+            control.deletions.over().await;
+            control::create_light_queues(control, std::iter::once(name.as_str()))?;
+            Ok::<_, BrokerError>(queue_key(&control.shard, &name, 0))
         });
         let response = match made.await.unwrap_or_else(|| Err(stopping().into())) {
             Ok(Some(key)) => {
                 shard.run_on(shard.owner(key), move |s| async move { s.offsets.commit(key, &group, offset) }).await;
-                confirmed(&shard, Response::ok()).await
+                confirmed(services, Response::ok()).await
             }
             Ok(None) => responses::of_error(&BrokerError::NoTopic(topic)),
             Err(e) => responses::of_error(&e),
@@ -249,32 +252,33 @@ fn bad_update(e: HeaderError) -> BrokerError {
 
 /// Handles `GET_MAX_OFFSET` on the queue's owner shard. The `committed` field is ignored, because undispatched messages
 /// cannot be read.
-pub(crate) fn max_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn max_offset(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetMaxOffset::decode(req.cmd)?;
-    let max = find_queue(shard, h.topic, h.queue_id).map_or(0, |queue| queue.cq.max().0);
+    let max = find_queue(&services.shard, h.topic, h.queue_id).map_or(0, |queue| queue.cq.max().0);
     Ok(offset_answer(max).into())
 }
 
 /// Handles `GET_MIN_OFFSET` on the queue's owner shard.
-pub(crate) fn min_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn min_offset(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetMinOffset::decode(req.cmd)?;
-    let min = find_queue(shard, h.topic, h.queue_id).map_or(0, |queue| queue.min());
+    let min = find_queue(&services.shard, h.topic, h.queue_id).map_or(0, |queue| queue.min());
     Ok(offset_answer(min).into())
 }
 
 /// Handles `GET_EARLIEST_MSG_STORETIME` on the queue's owner shard. Returns -1 for an empty queue.
-pub(crate) async fn earliest_store_time(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn earliest_store_time(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetEarliestMsgStoretime::decode(req.cmd)?;
     let mut time_ms = -1;
-    if let Some(queue) = find_queue(shard, h.topic, h.queue_id) {
-        time_ms = store_time_at(shard, &queue, queue.min()).await?.unwrap_or(-1);
+    if let Some(queue) = find_queue(&services.shard, h.topic, h.queue_id) {
+        time_ms = store_time_at(&services.shard, &queue, queue.min()).await?.unwrap_or(-1);
     }
     Ok(Response::ok().with("timestamp", time_ms))
 }
 
 /// Handles `SEARCH_OFFSET_BY_TIMESTAMP`. The request arrives on the shard that owns the queue of `topic`. A lite
 /// topic's queue may have another owner, so the search is passed to that shard.
-pub(crate) async fn search_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn search_offset(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = SearchOffset::decode(req.cmd)?;
     let boundary = Boundary::of(h.boundary_type)?;
     let lite = h.lite_topic.map(|lite| names::lite_queue(h.topic, lite));
@@ -307,7 +311,8 @@ enum Reset {
 }
 
 /// Handles `INVOKE_BROKER_TO_RESET_OFFSET` on shard 0.
-pub(crate) async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn reset_offset(services: &'static Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = ResetConsumerOffset::decode(req.cmd)?;
     let topic = shard
         .topic(h.topic)
@@ -317,8 +322,8 @@ pub(crate) async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result
         return Err(BrokerError::refused(code::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     }
     if !shard.config().server_side_reset_offset {
-        let relayed = relay::reset_by_clients(shard, &topic, &h, req.origin.language).await;
-        return relayed.inspect(|_| resets::record(shard, Some(h.topic), h.group));
+        let relayed = relay::reset_by_clients(services, &topic, &h, req.origin.language).await;
+        return relayed.inspect(|_| resets::record(services.control.local(), Some(h.topic), h.group));
     }
     let target = match u64::try_from(h.offset) {
         Ok(offset) if h.queue_id >= 0 => Target::Offset(offset),
@@ -334,7 +339,7 @@ pub(crate) async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result
     let keys = queues.clone().chain(removed).map(|queue| QueueKey { topic: topic.id, queue });
     // A reset that only moves forward skips the backlog, and the group's pending POP retries are a part of that.
     if h.queue_id < 0 && !rewinds(shard, keys.clone(), &group, h.timestamp_ms).await? {
-        lifecycle::skip_retries(shard, &topic, &group, h.timestamp_ms).await?;
+        lifecycle::skip_retries(services, &topic, &group, h.timestamp_ms).await?;
     }
     let mut reset = BTreeMap::new();
     for key in keys {
@@ -346,8 +351,8 @@ pub(crate) async fn reset_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result
         }
     }
     info!(topic = h.topic, group = h.group, queues = reset.len(), "consumer offsets were reset");
-    lifecycle::settle_reset(shard, vec![topic.name.clone()], group.clone()).await?;
-    untaken_resets::announce(shard, &topic, group, &reset);
+    lifecycle::settle_reset(services, vec![topic.name.clone()], group.clone()).await?;
+    untaken_resets::announce(services, &topic, group, &reset);
     Ok(Response::ok().body(reset_body(shard, &topic, &reset)))
 }
 
@@ -402,7 +407,7 @@ async fn reset_queue(owner: Rc<Shard>, key: QueueKey, group: Arc<str>, target: T
     owner.offsets.reset(key, &group, offset as i64);
     if let Some(queue) = owner.queues.get(key) {
         owner.release_held(&queue); // end long polls, so that the clients' next pulls see the reset
-        owner.events.queue_changed(&owner, &queue);
+        owner.events().queue_changed(&queue);
     }
     Ok(Reset::To(offset))
 }
@@ -418,12 +423,12 @@ struct Committed {
 
 /// Handles `QUERY_CORRECTION_OFFSET` on shard 0: returns each queue's smallest consumer offset, ignoring the groups in
 /// `filterGroups`. The query must leave those groups' stored offsets intact.
-pub(crate) async fn query_correction_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_correction_offset(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = QueryCorrectionOffset::decode(req.cmd)?;
     let filtered: Vec<&str> =
         h.filter_groups.unwrap_or("").split(',').map(str::trim).filter(|g| !g.is_empty()).collect();
-    let committed = match shard.topic(h.topic) {
-        Some(topic) => committed_on(shard, topic.id).await,
+    let committed = match services.shard.topic(h.topic) {
+        Some(topic) => committed_on(&services.shard, topic.id).await,
         None => Vec::new(),
     };
     let offsets = correct(&committed, &filtered, h.compare_group);
@@ -462,9 +467,10 @@ fn correct(committed: &[Committed], filtered: &[&str], compare: &str) -> BTreeMa
 
 /// Handles `CLONE_GROUP_OFFSET` on shard 0. Skips topics that an online source group does not subscribe to, unless the
 /// request sets `offline`.
-pub(crate) async fn clone_group_offset(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn clone_group_offset(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = CloneGroupOffset::decode(req.cmd)?;
-    let checked = shard.get::<Control>().groups.borrow().check_name(h.dest_group);
+    let checked = services.control.local().groups.borrow().check_name(h.dest_group);
     checked.map_err(|e| BrokerError::refused(code::INVALID_PARAMETER, format!("destGroup: {e}")))?;
     let (topics, groups) = (shard.topics.borrow().clone(), shard.groups.borrow().clone());
     let online = if h.offline { None } else { groups.get(h.src_group).and_then(|group| group.online.as_ref()) };
@@ -494,7 +500,7 @@ pub(crate) async fn clone_group_offset(shard: &Rc<Shard>, req: &Request<'_>) -> 
             }
         })
         .await;
-    lifecycle::settle_reset(shard, cloned, h.dest_group.into()).await?;
+    lifecycle::settle_reset(services, cloned, h.dest_group.into()).await?;
     Ok(Response::ok())
 }
 

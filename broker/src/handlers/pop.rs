@@ -6,6 +6,7 @@ use crate::delivery::pop::ask::{Job, no_pop};
 use crate::delivery::pop::park::{self, Waiter, notified};
 use crate::delivery::pop::pause;
 use crate::delivery::pop::take::Mode;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, pull};
 use crate::metadata::snapshot::{Group, Subscription, Topic};
@@ -40,10 +41,10 @@ enum Found {
 }
 
 /// Looks up the request's topic and group, and checks their permissions and the queue id.
-fn find(shard: &Rc<Shard>, req: &Request<'_>, named: &PopTarget<'_>) -> Result<Found, BrokerError> {
+fn find(services: &'static Services, req: &Request<'_>, named: &PopTarget<'_>) -> Result<Found, BrokerError> {
     let PopTarget { what, topic: name, group: group_name, queue_id } = *named;
     let forbidden = |remark: String| Err(BrokerError::refused(code::NO_PERMISSION, remark));
-    let topic = shard.topic(name).ok_or_else(|| BrokerError::NoTopic(name.into()))?;
+    let topic = services.shard.topic(name).ok_or_else(|| BrokerError::NoTopic(name.into()))?;
     if topic.config.perm & perm::READ == 0 {
         return forbidden(format!("the topic[{name}] {what} is forbidden"));
     }
@@ -54,11 +55,11 @@ fn find(shard: &Rc<Shard>, req: &Request<'_>, named: &PopTarget<'_>) -> Result<F
         );
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
     }
-    let known = shard.groups.borrow().get(group_name).cloned();
+    let known = services.shard.groups.borrow().get(group_name).cloned();
     let group = match known {
         Some(group) => group,
         None if req.retried => return Err(BrokerError::NoGroup(group_name.into())),
-        None => return create::ask_control(shard, req).map(Found::Asked),
+        None => return create::ask_control(services, req).map(Found::Asked),
     };
     if !group.config.consume_enable {
         return forbidden(format!("subscription group no permission, {group_name}"));
@@ -107,13 +108,14 @@ fn filter_of(
 }
 
 /// Handles `POP_MESSAGE`.
-pub(crate) fn pop_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn pop_message(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = PopMessage::decode(req.cmd)?;
     // Error responses need the POP header fields too, because clients unbox them without a null check.
-    try_pop(shard, req, &h).or_else(|e| Ok(no_pop(responses::of_error(&e), 0).into()))
+    try_pop(services, req, &h).or_else(|e| Ok(no_pop(responses::of_error(&e), 0).into()))
 }
 
-fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<Answer, BrokerError> {
+fn try_pop(services: &'static Services, req: &Request<'_>, h: &PopMessage<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     const WHAT: &str = "pop message";
     let config = shard.config();
     readable(shard, WHAT)?;
@@ -136,7 +138,7 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
         return invalid(format!("invisible time is {} ms, not 0 to {invisible_max}", h.invisible_ms));
     }
     let named = PopTarget { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
-    let (topic, group) = match find(shard, req, &named)? {
+    let (topic, group) = match find(services, req, &named)? {
         Found::Both(topic, group) => (topic, group),
         Found::Asked(answer) => return Ok(answer),
     };
@@ -162,20 +164,21 @@ fn try_pop(shard: &Rc<Shard>, req: &Request<'_>, h: &PopMessage<'_>) -> Result<A
         filter,
         by_properties,
     };
-    if pause::applies_to(shard, req.origin.conn) {
-        return Ok(job.nothing(shard).into());
+    if pause::applies_to(services.pop, req.origin.conn) {
+        return Ok(job.nothing(services.pop).into());
     }
-    park::start(shard, job, req.frame.len());
+    park::start(services.pop, job, req.frame.len());
     Ok(Answer::Later)
 }
 
 /// Handles `PEEK_MESSAGE`.
-pub(crate) fn peek_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn peek_message(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = PeekMessage::decode(req.cmd)?;
-    try_peek(shard, req, &h).or_else(|e| Ok(no_pop(responses::of_error(&e), 0).into()))
+    try_peek(services, req, &h).or_else(|e| Ok(no_pop(responses::of_error(&e), 0).into()))
 }
 
-fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result<Answer, BrokerError> {
+fn try_peek(services: &'static Services, req: &Request<'_>, h: &PeekMessage<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     const WHAT: &str = "peek message";
     readable(shard, WHAT)?;
     if !(1..=MESSAGES_MAX).contains(&h.max_msg_nums) {
@@ -183,7 +186,7 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
     }
     let named = PopTarget { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
-    let (topic, group) = match find(shard, req, &named)? {
+    let (topic, group) = match find(services, req, &named)? {
         Found::Both(topic, group) => (topic, group),
         Found::Asked(answer) => return Ok(answer),
     };
@@ -201,10 +204,10 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
         filter: Arc::new(Subscription::everything()),
         by_properties: PropertyFilter::None,
     };
-    let (shard, task) = (shard.clone(), shard.memory.task(0));
+    let task = shard.memory.task(0);
     spawn_local(async move {
         let _task = task;
-        let response = match job.run(&shard).await {
+        let response = match job.run(services.pop).await {
             Ok(outcome) => outcome.response,
             Err(e) => no_pop(responses::of_error(&e), 0),
         };
@@ -215,17 +218,18 @@ fn try_peek(shard: &Rc<Shard>, req: &Request<'_>, h: &PeekMessage<'_>) -> Result
 }
 
 /// Handles `NOTIFICATION`.
-pub(crate) fn notification(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn notification(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = Notification::decode(req.cmd)?;
     let refused = |e: BrokerError| responses::of_error(&e).with("hasMsg", false).with("pollingFull", false);
-    try_notify(shard, req, &h).or_else(|e| Ok(refused(e).into()))
+    try_notify(services, req, &h).or_else(|e| Ok(refused(e).into()))
 }
 
-fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Result<Answer, BrokerError> {
+fn try_notify(services: &'static Services, req: &Request<'_>, h: &Notification<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     const WHAT: &str = "notification";
     readable(shard, WHAT)?;
     let named = PopTarget { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
-    let (topic, group) = match find(shard, req, &named)? {
+    let (topic, group) = match find(services, req, &named)? {
         Found::Both(topic, group) => (topic, group),
         Found::Asked(answer) => return Ok(answer),
     };
@@ -243,12 +247,11 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
         filter: Arc::new(Subscription::everything()),
         by_properties: PropertyFilter::None,
     };
-    let shard = shard.clone();
     spawn_local(async move {
-        let response = match park::available(&shard, &job).await {
+        let response = match park::available(services.pop, &job).await {
             Some(false) if job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
                 let origin = job.origin;
-                if !park::enter(&shard, Rc::new(Waiter::Notify(job))) {
+                if !park::enter(services.pop, Rc::new(Waiter::Notify(job))) {
                     shard.respond(origin, notified(false, true));
                 }
                 return;
@@ -262,10 +265,10 @@ fn try_notify(shard: &Rc<Shard>, req: &Request<'_>, h: &Notification<'_>) -> Res
 }
 
 /// Handles `POLLING_INFO`: counts the long-polling requests for a topic, group and queue on all shards.
-pub(crate) async fn polling_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn polling_info(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = PollingInfo::decode(req.cmd)?;
-    let found = readable(shard, "polling info").and_then(|()| {
-        let topic = shard.topic(h.topic).ok_or_else(|| BrokerError::NoTopic(h.topic.into()))?;
+    let found = readable(&services.shard, "polling info").and_then(|()| {
+        let topic = services.shard.topic(h.topic).ok_or_else(|| BrokerError::NoTopic(h.topic.into()))?;
         if h.queue_id >= topic.config.read_queue_nums {
             let remark = format!("queueId[{}] is illegal, topic:[{}]", h.queue_id, h.topic);
             return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
@@ -277,9 +280,9 @@ pub(crate) async fn polling_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result
         Err(e) => return Ok(responses::of_error(&e).with("pollingNum", 0)),
     };
     let (group, queue_id): (Arc<str>, i32) = (h.consumer_group.into(), h.queue_id);
-    let counts = shard.run_on_all(move |s| {
+    let counts = services.pop.shards.run_on_all(move |pop| {
         let (topic, group) = (topic.name.clone(), group.clone());
-        async move { park::parked(&s, &topic, &group, queue_id) }
+        async move { park::parked(pop, &topic, &group, queue_id) }
     });
     let sum: usize = counts.await.into_iter().sum();
     Ok(Response::ok().with("pollingNum", sum as i64))

@@ -7,6 +7,7 @@
 use crate::base::error::BrokerError;
 use crate::config::QUEUES_MAX;
 use crate::delivery::pop::{handover, retry};
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, static_topic};
 use crate::metadata::snapshot::{Group, OnlineGroup, Sql, Subscription, Topic};
@@ -14,7 +15,6 @@ use crate::shard::Shard;
 use crate::shard::mesh::Msg;
 use crate::shard::property_filter::PropertyFilter;
 use crate::shard::pulls::{PullAsk, SysFlags, pull_refusal};
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::body::bulk::ANY_QUEUE;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SUB_ALL};
@@ -41,12 +41,13 @@ enum Forbidden {
     Subscription = 5,
 }
 
-pub(crate) fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn pull_message(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let mut h = PullMessage::decode(req.cmd)?;
     let place = match static_topic::for_pull(shard, req.cmd, (h.topic, h.queue_id, h.queue_offset)) {
         Ok(static_topic::PullPlace::Here(place)) => place,
         Ok(static_topic::PullPlace::Elsewhere(part)) => {
-            static_topic::forward_pull(shard, req, part, &h);
+            static_topic::forward_pull(services, req, part, &h);
             return Ok(Answer::Later);
         }
         Err(response) => return Ok(Answer::Now(response)),
@@ -78,12 +79,12 @@ pub(crate) fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answe
     let group = match known {
         Some(group) => group,
         None if req.retried => return Err(BrokerError::NoGroup(h.consumer_group.into())),
-        None => return create::ask_control(shard, req),
+        None => return create::ask_control(services, req),
     };
     if !group.config.consume_enable {
         return forbidden(format!("subscription group no permission, {}", h.consumer_group), Forbidden::Group);
     }
-    let Some((topic, read)) = find_topic(shard, req, &h)? else { return create::ask_control(shard, req) };
+    let Some((topic, read)) = find_topic(shard, req, &h)? else { return create::ask_control(services, req) };
     if topic.config.perm & perm::READ == 0 {
         return forbidden(format!("the topic[{}] pulling message is forbidden", h.topic), Forbidden::Topic);
     }
@@ -109,7 +110,7 @@ pub(crate) fn pull_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answe
     let filter = if filter.version < h.sub_version { every_tag(h.sub_version) } else { filter };
     let is_retry = h.topic.starts_with(names::RETRY_PREFIX);
     if is_retry {
-        handover::note_reader(shard, &group.name, &topic.name);
+        handover::note_reader(services.pop, &group.name, &topic.name);
     }
     // A retry topic holds messages of several topics, so each needs the group's filter on its original topic.
     let by_properties = match (&filter.sql, is_retry) {

@@ -8,6 +8,7 @@ use crate::base::error::{BrokerError, stopping};
 use crate::base::placement;
 use crate::delivery::append;
 use crate::delivery::pop::source;
+use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::handlers::stats::subscription_data;
 use crate::metadata::snapshot::Subscription;
@@ -46,20 +47,21 @@ const REPLICA_VERSION_MIN: i32 = 513;
 
 /// Handles `VIEW_MESSAGE_BY_ID` on the connection's shard. The commit log has no index of record boundaries, so the
 /// record's own physical offset must match the requested offset.
-pub(crate) async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn view_message(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = ViewMessage::decode(req.cmd)?;
     let _reserved = shard.reserve_response(req.origin, shard.config().message_bytes_max).await?;
     // Replicas compare their logs with this request, so they must also see the records of deleted topics. A replica is
     // recognized by a recent protocol version without the `topic` field, which recent clients send.
     let is_replica = req.cmd.ext.get("topic").is_none() && req.origin.version >= REPLICA_VERSION_MIN;
     let found = if is_replica && h.offset >= shard.marks.min().0 as i64 {
-        read_for(shard, &req.sender(), h.offset).await?
+        read_for(services, &req.sender(), h.offset).await?
     } else {
-        look_up(shard, &req.sender(), h.offset).await?
+        look_up(services, &req.sender(), h.offset).await?
     };
     match found {
         Some(bytes) => {
-            req.sender().check(shard, |judge| judge.record(None, &bytes, Actions::SUB | Actions::GET))?;
+            req.sender().check(services.access, |judge| judge.record(None, &bytes, Actions::SUB | Actions::GET))?;
             Ok(Response::ok().body(bytes))
         }
         None => {
@@ -70,9 +72,10 @@ pub(crate) async fn view_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result
 
 /// Reads the record at a commit log offset like [`read_for`], but also looks in tiered storage, and returns `None` for
 /// a message that has expired or whose topic was deleted.
-pub(super) async fn look_up(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
+pub(super) async fn look_up(services: &Services, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
+    let shard = &services.shard;
     let is_expired = || (0..shard.marks.min().0 as i64).contains(&offset);
-    let mut found = if is_expired() { None } else { read_for(shard, sender, offset).await? };
+    let mut found = if is_expired() { None } else { read_for(services, sender, offset).await? };
     // Check the expiry again after the read, because a cache may still hold an expired record. A record from tiered
     // storage needs no forgery check: the tier knows where records begin, so the offset cannot point into a message
     // body.
@@ -92,9 +95,9 @@ fn is_deleted(shard: &Shard, record: &Record<'_>) -> bool {
 
 /// Like [`read_at`], for an untrusted offset from a client. Returns `None` if the record may be forged, that is,
 /// embedded in the body of another message.
-pub(super) async fn read_for(shard: &Rc<Shard>, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
-    let Some(bytes) = read_at(shard, offset).await? else { return Ok(None) };
-    Ok(sender.may_trust(shard, &bytes).await?.then_some(bytes))
+pub(super) async fn read_for(services: &Services, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
+    let Some(bytes) = read_at(&services.shard, offset).await? else { return Ok(None) };
+    Ok(sender.may_trust(services.access, &bytes).await?.then_some(bytes))
 }
 
 /// The stored bytes of the record that begins at a commit-log offset; `None` when none does.
@@ -159,7 +162,8 @@ fn wanted(max_num: i32, kind: KeyKind, cap: u32, default: u32) -> usize {
 }
 
 /// `QUERY_MESSAGE`: finds messages by key. Runs on the control shard.
-pub(crate) async fn query_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_message(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = QueryMessage::decode(req.cmd)?;
     let kind = KeyKind::of(h.index_type, h.unique_key)?;
     let config = shard.config();
@@ -317,7 +321,8 @@ async fn read_match(
 }
 
 /// Handles `QUERY_CONSUME_QUEUE` on the queue's owner shard.
-pub(crate) async fn query_consume_queue(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn query_consume_queue(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = QueryConsumeQueue::decode(req.cmd)?;
     let queue = queue_key(shard, h.topic, h.queue_id).and_then(|key| shard.queues.get(key));
     let range = queue.as_ref().map_or(0..0, |queue| queue.cq.min().0..queue.cq.max().0);

@@ -6,9 +6,11 @@
 //! deleted topic with the same offsets. So is one from a time at which another topic had the name of one that was
 //! brought back.
 use crate::base::error::{BrokerError, stopping};
-use crate::control::{self, Control, confirm::check_receipt};
+use crate::control;
+use crate::control::confirm::check_receipt;
 use crate::delivery::pop::source;
 use crate::delivery::{append, system_queue};
+use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
 use crate::metadata::ranges;
@@ -41,7 +43,8 @@ fn dead_letter_queue(shard: &Shard, h: &DeadLetterQueue<'_>) -> Result<Option<Qu
 }
 
 /// Handles `MARK_REDRIVEN` on shard 0.
-pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn mark(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = DeadLetterQueue::decode(req.cmd)?;
     let mut marked: Redriven = body::parse_request(req.cmd.body).map_err(|e| BrokerError::Body(e.to_string()))?;
     replicated::refuse_on_slave(shard)?;
@@ -52,7 +55,7 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     if req.cmd.ext.get(CLAIM).is_some()
         && let Some(key) = key
     {
-        let outcome = shard.get::<Control>().redrives.claim(key.topic, req.origin, shard.steady_ms());
+        let outcome = services.control.local().redrives.claim(key.topic, req.origin, shard.steady_ms());
         response = response.with(CLAIM, outcome);
     }
     if marked.ranges.is_empty() {
@@ -67,7 +70,7 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
         ranges::check("the end of a range", signed(*to), signed(*from)..=end)?;
     }
     marked.next = None;
-    let topic = control::ensure_saved_topic(shard, names::REDRIVEN_TOPIC).await?;
+    let topic = control::ensure_saved_topic(services.control.local(), names::REDRIVEN_TOPIC).await?;
     let mut properties = String::new();
     message::push_property(&mut properties, prop::TAGS, &tag(&h));
     let body = serde_json::to_vec(&marked).expect("serializable");
@@ -76,12 +79,13 @@ pub(crate) async fn mark(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
         wait_durable: true,
         ..NewMessage::own(shard, &topic, &properties, &body)
     };
-    check_receipt(shard, append::store(shard, mark).await?)?;
+    check_receipt(shard, append::store(services.copies, mark).await?)?;
     Ok(response)
 }
 
 /// Handles `GET_REDRIVEN` on shard 0.
-pub(crate) async fn list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn list(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = DeadLetterQueue::decode(req.cmd)?;
     ranges::check("from", h.from, 0..=i64::MAX)?;
     let letters = dead_letter_queue(shard, &h)?;
@@ -96,7 +100,7 @@ pub(crate) async fn list(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respons
     {
         let undeleted = shard.generations.borrow().undeleted(&names::dlq_topic(h.group)).cloned();
         let applies = move |phy: u64| phy > first_phy && undeleted.as_ref().is_none_or(|topic| topic.existed_at(phy));
-        let read = move |owner| read_marks(owner, marks, from, tag, applies);
+        let read = move |owner: Rc<Shard>| read_marks(owner, marks, from, tag, applies);
         page = shard.run_on(shard.owner(marks), read).await.ok_or_else(stopping)??;
     }
     Ok(Response::ok().body(serde_json::to_vec(&page).expect("serializable")))

@@ -1,7 +1,7 @@
 //! Requests that the broker relays to clients: running information, consuming one message directly, consumer status,
 //! and the legacy offset reset, which notifies every client. Runs on the control shard, which tracks the clients.
 use crate::base::error::{BrokerError, stopping};
-use crate::control::Control;
+use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::handlers::reset_notice::reset_body;
 use crate::handlers::{query, reset_notice};
@@ -40,16 +40,16 @@ struct Member {
     version: i32,
 }
 
-fn members(shard: &Shard, group: &str) -> Vec<Member> {
-    let clients = shard.get::<Control>().clients.borrow();
+fn members(services: &Services, group: &str) -> Vec<Member> {
+    let clients = services.control.local().clients.borrow();
     let members = clients.group(group).into_iter().flat_map(|group| group.members());
     members.map(|c| Member { client_id: c.client_id.clone(), conn: c.conn, version: c.version }).collect()
 }
 
 /// Returns the newest connection of `client_id`, or of any group member if no id is given.
-fn find_member(shard: &Shard, group: &str, client_id: Option<&str>) -> Result<Member, BrokerError> {
+fn find_member(services: &Services, group: &str, client_id: Option<&str>) -> Result<Member, BrokerError> {
     let wanted = |member: &Member| client_id.is_none_or(|id| *member.client_id == *id);
-    let found = members(shard, group).into_iter().filter(wanted).max_by_key(|member| member.conn.serial);
+    let found = members(services, group).into_iter().filter(wanted).max_by_key(|member| member.conn.serial);
     let id = client_id.unwrap_or("");
     let member = found
         .ok_or_else(|| BrokerError::refused(code::SYSTEM_ERROR, format!("The Consumer <{group}> <{id}> not online")))?;
@@ -101,26 +101,27 @@ async fn relay(
 }
 
 /// Relays `GET_CONSUMER_RUNNING_INFO` to the named client.
-pub(crate) async fn consumer_running_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consumer_running_info(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetConsumerRunningInfo::decode(req.cmd)?;
-    let member = find_member(shard, h.consumer_group, Some(h.client_id))?;
-    relay(shard, (h.consumer_group, member), request::GET_CONSUMER_RUNNING_INFO, h.ext(), Vec::new()).await
+    let member = find_member(services, h.consumer_group, Some(h.client_id))?;
+    relay(&services.shard, (h.consumer_group, member), request::GET_CONSUMER_RUNNING_INFO, h.ext(), Vec::new()).await
 }
 
 /// Relays `CONSUME_MESSAGE_DIRECTLY` to a client, with the stored message that `msgId` (an offset id) identifies.
-pub(crate) async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consume_directly(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let mut h = ConsumeMessageDirectly::decode(req.cmd)?;
-    let member = find_member(shard, h.consumer_group, h.client_id)?;
+    let member = find_member(services, h.consumer_group, h.client_id)?;
     let mut body = Vec::new();
     if let Some(id) = h.msg_id {
         let offset = message::parse_offset_id(id).and_then(|(_, offset)| i64::try_from(offset).ok());
         let found = match offset {
-            Some(offset) => query::look_up(shard, &req.sender(), offset).await?,
+            Some(offset) => query::look_up(services, &req.sender(), offset).await?,
             None => None,
         };
         let missing = || BrokerError::refused(code::SYSTEM_ERROR, format!("can not find message by the id, {id}"));
         body = found.ok_or_else(missing)?;
-        req.sender().check(shard, |judge| judge.record(Some(h.consumer_group), &body, Actions::SUB))?;
+        req.sender().check(services.access, |judge| judge.record(Some(h.consumer_group), &body, Actions::SUB))?;
     }
     let broker = shard.config().broker_name.clone();
     let groups = shard.groups.borrow().clone();
@@ -132,9 +133,9 @@ pub(crate) async fn consume_directly(shard: &Rc<Shard>, req: &Request<'_>) -> Re
 
 /// Handles `INVOKE_BROKER_TO_GET_CONSUMER_STATUS`: collects the offsets on a topic from all group members, or from the
 /// named member.
-pub(crate) async fn consumer_status(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consumer_status(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetConsumerStatus::decode(req.cmd)?;
-    let members = members(shard, h.group);
+    let members = members(services, h.group);
     if members.is_empty() {
         let remark = format!("No Any Consumer online in the consumer group: [{}]", h.group);
         return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
@@ -146,7 +147,7 @@ pub(crate) async fn consumer_status(shard: &Rc<Shard>, req: &Request<'_>) -> Res
         }
         let ext = owned(vec![("topic", Value::from(h.topic)), ("group", Value::from(h.group))]);
         let code = request::GET_CONSUMER_STATUS_FROM_CLIENT;
-        let answer = shard.call_client(member.conn, code, ext, Vec::new(), STATUS_TIMEOUT).await;
+        let answer = services.shard.call_client(member.conn, code, ext, Vec::new(), STATUS_TIMEOUT).await;
         // A client that does not respond is omitted, as in the Apache broker.
         let answer = answer.ok().filter(|answer| answer.code == code::SUCCESS && !answer.body.is_empty());
         if let Some(said) = answer.and_then(|a| uringmq_proto::body::parse_request::<ConsumerStatusBody>(&a.body).ok())
@@ -171,11 +172,12 @@ fn legacy_target(by_time: u64, committed: i64, force: bool) -> u64 {
 /// Resets offsets when `useServerSideResetOffset` is off, by sending `RESET_CONSUMER_CLIENT_OFFSET` to every group
 /// member.
 pub(crate) async fn reset_by_clients(
-    shard: &Rc<Shard>,
+    services: &Services,
     topic: &Arc<Topic>,
     h: &ResetConsumerOffset<'_>,
     language: u8,
 ) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let mut offsets = BTreeMap::new();
     for queue in 0..topic.config.write_queue_nums.max(0) as u32 {
         let key = QueueKey { topic: topic.id, queue };
@@ -191,7 +193,7 @@ pub(crate) async fn reset_by_clients(
         })?;
         offsets.insert(queue, legacy_target(by_time, committed, h.is_force));
     }
-    let members = members(shard, h.group);
+    let members = members(services, h.group);
     if members.is_empty() {
         let remark = format!(
             "Consumer not online, so can not reset offset, Group: [{}] Topic: [{}] Timestamp: [{}]",

@@ -4,13 +4,12 @@
 //! That record is a topic's [remains](crate::metadata::generations::remains). `lifecycle.rs` collects them before a
 //! deletion, and stores them together with it.
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::control::{Control, deletions_file, generations};
+use crate::control::{deletions_file, generations};
 use crate::delivery::pop;
+use crate::handlers::Services;
 use crate::metadata::generations::Generations;
 use crate::metadata::generations::remains::Remains;
-use crate::shard::Shard;
 use crate::shard::periodic::Task;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::names;
@@ -19,18 +18,20 @@ use uringmq_store::StoreError;
 
 /// Describes the topics that are about to be deleted, if the broker has a tier. Their waiting messages are held from
 /// now on.
-pub(super) async fn collect(shard: &Rc<Shard>, topics: &[Arc<str>]) -> Vec<Remains> {
-    let control = shard.get::<Control>();
+pub(super) async fn collect(services: &Services, topics: &[Arc<str>]) -> Vec<Remains> {
+    let shard = &services.shard;
+    let control = services.control.local();
     let mut all = Vec::new();
     let tiered = topics.iter().filter(|name| shard.tier().is_some() && !names::is_light_queue(name));
     let tiered = Vec::from_iter(tiered.filter_map(|name| shard.topic(name)));
     if !tiered.is_empty() {
         let deleting = tiered.iter().map(|topic| topic.name.clone()).collect();
-        generations::change(shard, move |table| table.set_deleting(deleting)).await;
+        generations::change(services.control.local(), move |table| table.set_deleting(deleting)).await;
     }
     for topic in tiered {
         let id = topic.id;
-        let offsets = shard.run_on_all(move |owner| async move { unacknowledged(&owner, id) }).await.concat();
+        let offsets =
+            services.shards.run_on_all(move |services| async move { unacknowledged(services, id) }).await.concat();
         let table = shard.generations.borrow();
         let mut log = table.earlier_parts(&topic.name).to_vec();
         log.push(table.topic(&topic.name).phy..u64::MAX); // `add_remains` sets the end
@@ -43,10 +44,10 @@ pub(super) async fn collect(shard: &Rc<Shard>, topics: &[Arc<str>]) -> Vec<Remai
 }
 
 /// A deletion voids the pops in flight, so a group must resume at the oldest of them.
-fn unacknowledged(owner: &Shard, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
-    let mut offsets = owner.offsets.of_topic(topic);
+fn unacknowledged(services: &Services, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
+    let mut offsets = services.shard.offsets.of_topic(topic);
     for (group, queue, offset) in &mut offsets {
-        if let Some(oldest) = pop::unacked(owner, QueueKey { topic, queue: *queue }, group).oldest {
+        if let Some(oldest) = pop::unacked(services.pop, QueueKey { topic, queue: *queue }, group).oldest {
             *offset = (oldest as i64).min(*offset);
         }
     }
@@ -54,7 +55,8 @@ fn unacknowledged(owner: &Shard, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
 }
 
 /// Removes the remains whose grace period is over.
-pub(super) async fn remove_final(shard: &Rc<Shard>) {
+pub(super) async fn remove_final(services: &Services) {
+    let shard = &services.shard;
     let Some(tier) = shard.tier() else { return };
     let table = shard.generations.borrow().clone();
     let mut over = Vec::new();
@@ -73,26 +75,27 @@ pub(super) async fn remove_final(shard: &Rc<Shard>) {
             table.remove_remains(name, *at, log_end);
         }
     };
-    generations::change(shard, edit).await;
+    generations::change(services.control.local(), edit).await;
 }
 
 /// Forgets expired deletions until shutdown begins.
-pub(crate) async fn forget_periodically(shard: Rc<Shard>) {
+pub(crate) async fn forget_periodically(services: &Services) {
+    let shard = &services.shard;
     const PAUSE_MIN: Duration = Duration::from_secs(2);
     /// A pass reads every row, so its share of a core stays the same if the pause grows with them.
     const PAUSE_PER_ROW: Duration = Duration::from_micros(500);
     let pause = || {
-        let rows = shard.generations.borrow().count() + deletions_file::count(&shard);
+        let rows = shard.generations.borrow().count() + deletions_file::count(services.control.local());
         PAUSE_MIN.max(PAUSE_PER_ROW * rows as u32)
     };
     shard.sleep(pause()).await;
-    shard.every(Task::ForgetDeletions, pause, forget_expired).await;
+    shard.every(Task::ForgetDeletions, pause, async || forget_expired(services).await).await;
 }
 
-async fn forget_expired(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    if !shard.is_slave() {
-        remove_final(shard).await;
+async fn forget_expired(services: &Services) -> Result<(), StoreError> {
+    if !services.shard.is_slave() {
+        remove_final(services).await;
     }
-    generations::forget_expired(shard).await;
-    deletions_file::forget_expired(shard).await
+    generations::forget_expired(services.control.local()).await;
+    deletions_file::forget_expired(services.control.local()).await
 }

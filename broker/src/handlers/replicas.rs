@@ -1,17 +1,15 @@
 //! Requests about the broker's replica group, from controllers, NameServers, slaves and operators.
 use crate::base::error::{BrokerError, stopping};
 use crate::base::off_shard::run_off_shard;
-use crate::control::{Control, generations, slave_commits};
-use crate::delivery::escape::{self, Escape};
+use crate::control::{generations, slave_commits};
+use crate::delivery::escape;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
-use crate::replication::Replication;
 use crate::replication::acting::hand_over;
-use crate::replication::election::controller::Replicas;
 use crate::replication::peers::{master_clock, replica};
 use crate::replication::repair::log_reads::LogRead;
 use crate::replication::state::{forward, state_log};
 use crate::shard::Shard;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use uringmq_proto::body::controller::{EpochCache, EpochEntry};
 use uringmq_proto::body::large::{self, COMPRESSED};
@@ -26,9 +24,10 @@ use uringmq_proto::headers::admin::{ExchangeHaInfo, ReadCommitLog};
 /// The memory reserved for a response that lists a slave's own offset commits. Their number is not known in advance.
 const COMMITS_BYTES: usize = 1 << 20;
 
-pub(crate) fn check_controller_mode(shard: &Shard) -> Result<(), BrokerError> {
-    shard
-        .try_get::<Replicas>()
+pub(crate) fn check_controller_mode(services: &Services) -> Result<(), BrokerError> {
+    services
+        .replicas
+        .as_ref()
         .map(drop)
         .ok_or(BrokerError::refused(code::SYSTEM_ERROR, "this request only for controllerMode"))
 }
@@ -41,11 +40,11 @@ pub(crate) fn check_node(shard: &Shard, req: &Request<'_>) -> Result<(), BrokerE
 
 /// Handles `ACT_FOR_ADDRESS`, which replaces the peer address of this connection. A console sends it so that ACL
 /// policies are checked against the address of the console's user, instead of the console's own.
-pub(crate) fn act_for_address(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn act_for_address(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let address = ForwardForClient::decode(req.cmd)?.client_address.parse();
     let address = address.map_err(|_| BrokerError::refused(code::INVALID_PARAMETER, "clientAddress is not IP:PORT"))?;
-    check_node(shard, req)?;
-    if let Some(conn) = shard.conns.get(req.origin.conn) {
+    check_node(&services.shard, req)?;
+    if let Some(conn) = services.shard.conns.get(req.origin.conn) {
         conn.set_peer(address);
     }
     Ok(Response::ok().into())
@@ -56,13 +55,14 @@ pub(crate) fn act_for_address(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
 /// - With `generations::FIELD`, the table of generations instead of offsets.
 /// - With `hand_over::FIELD`, which a starting master sends, only the offsets that were committed on this slave.
 /// - Otherwise, or if this broker does not record such commits, all offsets.
-pub(crate) async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let control = shard.get::<Control>();
+pub(crate) async fn all_consumer_offsets(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
+    let control = services.control.local();
     if req.cmd.ext.get(generations::FIELD).is_some() {
-        return all_generations(shard, req).await;
+        return all_generations(services, req).await;
     }
     if req.cmd.ext.get(hand_over::FIELD).is_none() || !slave_commits::are_recorded(shard) {
-        let response = super::listing::all_consumer_offsets(shard, req).await?;
+        let response = super::listing::all_consumer_offsets(services, req).await?;
         // Only UringMQ's slaves and tools send `COMPRESSED`, so other callers get no extra fields.
         if req.cmd.ext.get(COMPRESSED).is_none() {
             return Ok(response);
@@ -78,20 +78,22 @@ pub(crate) async fn all_consumer_offsets(shard: &Rc<Shard>, req: &Request<'_>) -
     Ok(Response::ok().with(hand_over::FIELD, true).with(COMPRESSED, true).body(body))
 }
 
-async fn all_generations(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+async fn all_generations(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     const ENTRY_BYTES: usize = 100;
     let count = shard.generations.borrow().count();
     let _reserved = shard.reserve_response(req.origin, count * ENTRY_BYTES).await?;
-    let _turn = shard.get::<Control>().listing_lock.take().await;
+    let _turn = services.control.local().listing_lock.take().await;
     let text = generations::encode(shard).await;
     Ok(Response::ok().with(COMPRESSED, true).body(run_off_shard(count, move || large::compress(&text)).await))
 }
 
 /// Handles `GET_BROKER_EPOCH_CACHE`: lists the commit log range of each master epoch.
-pub(crate) async fn epochs(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    check_controller_mode(shard)?;
-    let epochs = shard.run_on(shard.ha_shard, |s| async move {
-        let switch = s.try_get::<Replication>().and_then(|replication| replication.switch.as_ref());
+pub(crate) async fn epochs(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
+    check_controller_mode(services)?;
+    let epochs = services.replication.run(|replication| async move {
+        let switch = replication.switch.as_ref();
         switch.map(|switch| switch.epochs.borrow().clone()).unwrap_or_default()
     });
     let epochs = epochs.await.ok_or_else(stopping)?;
@@ -121,8 +123,8 @@ fn listed(epochs: &Epochs, end: u64) -> Vec<EpochEntry> {
 
 /// Handles `NOTIFY_BROKER_ROLE_CHANGED`. Anyone can send it, so its contents are ignored and the broker queries the
 /// controller. Has no effect outside controller mode.
-pub(crate) fn role_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    if let Some(replicas) = shard.try_get::<Replicas>() {
+pub(crate) fn role_changed(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    if let Some(replicas) = services.replicas.as_ref() {
         replicas.look();
     }
     Ok(Response::ok().into())
@@ -130,19 +132,20 @@ pub(crate) fn role_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer,
 
 /// Handles `NOTIFY_MIN_BROKER_ID_CHANGE` on shard 0. The slave immediately queries all NameServers to decide whether to
 /// act as master.
-pub(crate) fn smallest_id_changed(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    shard.get::<Escape>().news.set();
+pub(crate) fn smallest_id_changed(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    services.escape.news.set();
     Ok(Response::ok().into())
 }
 
 /// Handles `EXCHANGE_BROKER_HA_INFO` on shard 0. A master returns its replication address. A slave that may act as
 /// master records the addresses in the request, because a restarted Apache master does not register with the
 /// NameServers until its slaves have reconnected.
-pub(crate) fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn exchange_ha_info(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     if shard.is_slave() {
         let header = ExchangeHaInfo::decode(req.cmd)?;
         if escape::may_act(shard) {
-            shard.get::<Control>().registration.take_master(header.master_ha_address, header.master_address);
+            services.control.local().registration.take_master(header.master_ha_address, header.master_address);
         }
         return Ok(Response::ok().into());
     }
@@ -154,21 +157,22 @@ pub(crate) fn exchange_ha_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<A
 
 /// Handles `FOLLOW_STATE_LOG` (UringMQ only) on shard 0. A slave sends it to start replicating metadata and offsets
 /// through the master's state log.
-pub(crate) async fn follow_state_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    state_log::join::serve(shard, req.cmd).await
+pub(crate) async fn follow_state_log(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    state_log::join::serve(services.state_log, req.cmd).await
 }
 
 /// Handles `READ_COMMIT_LOG` (UringMQ only) on shard 0. Replicas use it to compare and repair their logs.
-pub(crate) async fn read_commit_log(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn read_commit_log(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let header = ReadCommitLog::decode(req.cmd)?;
     check_node(shard, req)?;
     let read = LogRead::validate(shard, header, req.cmd)?;
-    if let Some(response) = read.take_announcement(shard)? {
+    if let Some(response) = read.take_announcement(services.repair)? {
         return Ok(response);
     }
-    read.repair_if_asked(shard).await;
+    read.repair_if_asked(services.repair).await;
     let _reserved = shard.reserve_response(req.origin, replica::CHUNK_BYTES).await?;
-    read.respond(shard).await
+    read.respond(services.repair).await
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Wraps the handlers that change replicated state, such as topics and groups. The response waits for replication, so
 //! that a successful change survives a failover as a message with `SEND_OK` does.
 use crate::base::error::BrokerError;
-use crate::control::{Control, confirm};
-use crate::replication::state::state_log::{self, StateLog};
+use crate::control::confirm;
+use crate::handlers::Services;
+use crate::replication::state::state_log;
 use crate::shard::Shard;
-use std::rc::Rc;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 
@@ -20,25 +20,25 @@ pub(super) fn refuse_on_slave(shard: &Shard) -> Result<(), BrokerError> {
 
 /// Runs the handler of an administrative change on shard 0, and waits until the change is replicated.
 pub(crate) async fn change(
-    shard: &Rc<Shard>,
+    services: &Services,
     handler: impl Future<Output = Result<Response, BrokerError>>,
 ) -> Result<Response, BrokerError> {
-    refuse_on_slave(shard)?;
-    settle(shard, handler.await?).await
+    refuse_on_slave(&services.shard)?;
+    settle(services, handler.await?).await
 }
 
 /// Waits until a successful change is replicated, then returns `response`. On a slave, adds `replicated=false` instead
 /// of waiting.
-pub(super) async fn settle(shard: &Rc<Shard>, response: Response) -> Result<Response, BrokerError> {
+pub(super) async fn settle(services: &Services, response: Response) -> Result<Response, BrokerError> {
     if response.code != code::SUCCESS {
         return Ok(response);
     }
-    if shard.is_slave() {
-        StateLog::of(shard).record_local_change();
+    if services.shard.is_slave() {
+        services.state_log.record_local_change();
         return Ok(response.with("replicated", false));
     }
-    shard.get::<Control>().log_queue.wants_record.set(true);
-    let confirmed = confirm::confirm(shard).await;
-    state_log::make_durable(shard).await;
+    services.control.local().log_queue.wants_record.set(true);
+    let confirmed = confirm::confirm(&services.control).await;
+    state_log::make_durable(services.state_log).await;
     confirmed.map(|()| response)
 }

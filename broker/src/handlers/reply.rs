@@ -4,18 +4,15 @@
 //!
 //! A requester connects only to the brokers of its request topic, and a replier picks any broker of the reply topic. A
 //! broker that does not know the requester therefore passes the reply on to the others.
-use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::base::responses;
-use crate::control::Control;
 use crate::delivery::append;
+use crate::handlers::Services;
 use crate::handlers::arrival::Arrival;
 use crate::handlers::request::Request;
 use crate::handlers::send_common::{admit, check_space, with_region};
-use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::codes::{request, response as code};
@@ -33,12 +30,13 @@ const PASSED_ON: &str = "passedOn";
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Handles `SEND_REPLY_MESSAGE` and `SEND_REPLY_MESSAGE_V2`.
-pub(crate) async fn send_reply(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let answer = try_send(shard, req).await.unwrap_or_else(|e| responses::of_error(&e));
-    Ok(with_region(shard, answer))
+pub(crate) async fn send_reply(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let answer = try_send(services, req).await.unwrap_or_else(|e| responses::of_error(&e));
+    Ok(with_region(&services.shard, answer))
 }
 
-async fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+async fn try_send(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = SendMessage::decode(req.cmd)?;
     let config = shard.config();
     let now_ms = shard.now_ms();
@@ -55,8 +53,8 @@ async fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Brok
         return Err(BrokerError::refused(code::MESSAGE_ILLEGAL, remark));
     }
     let is_passed_on = req.cmd.ext.get(PASSED_ON).is_some();
-    let mut pushed = push(shard, req, &h, now_ms).await;
-    if matches!(pushed, Err(PushError::NotConnected(_))) && !is_passed_on && pass_on(shard, req, &h).await {
+    let mut pushed = push(services, req, &h, now_ms).await;
+    if matches!(pushed, Err(PushError::NotConnected(_))) && !is_passed_on && pass_on(services, req, &h).await {
         pushed = Ok(());
     }
     let queue = u32::try_from(h.queue_id).unwrap_or(0);
@@ -80,7 +78,7 @@ async fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Brok
         };
         let store = async {
             check_space(shard, h.topic)?;
-            append::store(shard, reply).await
+            append::store(services.copies, reply).await
         };
         match store.await {
             Ok(receipt) => stored = Some(receipt),
@@ -103,8 +101,8 @@ async fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Brok
 
 /// Offers a reply to the other masters of its topic, and returns whether one has pushed it. They are asked one by one,
 /// so that a requester with several connections gets it once. Those that have failed to respond come last.
-async fn pass_on(shard: &Shard, req: &Request<'_>, h: &SendMessage<'_>) -> bool {
-    let (control, config) = (shard.get::<Control>(), shard.config());
+async fn pass_on(services: &Services, req: &Request<'_>, h: &SendMessage<'_>) -> bool {
+    let (control, config) = (services.control.local(), services.shard.config());
     let Some(route) = control.registration.route_within(h.topic, ROUTE_AGE_MAX).await else { return false };
     let others = route.broker_datas.iter().filter(|broker| broker.broker_name != config.broker_name);
     let mut masters = Vec::from_iter(others.filter_map(|it| Some((&it.broker_name, it.broker_addrs.0.get(&0)?))));
@@ -136,10 +134,10 @@ enum PushError {
 }
 
 /// Pushes the reply to the requesting client.
-async fn push(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, now_ms: i64) -> Result<(), PushError> {
+async fn push(services: &Services, req: &Request<'_>, h: &SendMessage<'_>, now_ms: i64) -> Result<(), PushError> {
     let asker = message::property(h.properties, prop::REPLY_TO_CLIENT).ok_or(PushError::NoClientNamed)?;
-    let conns = shard.get::<Control>().clients.borrow().producer_conns(asker);
-    let conn = shard.get::<Access>().last_of_owner(asker, &conns);
+    let conns = services.control.local().clients.borrow().producer_conns(asker);
+    let conn = services.access.last_of_owner(asker, &conns);
     let conn = conn.ok_or_else(|| PushError::NotConnected(asker.into()))?;
     let mut properties = message::without(h.properties, &[prop::PUSH_REPLY_TIME]);
     message::push_property(&mut properties, prop::PUSH_REPLY_TIME, &now_ms.to_string());
@@ -158,11 +156,11 @@ async fn push(shard: &Rc<Shard>, req: &Request<'_>, h: &SendMessage<'_>, now_ms:
         ("reconsumeTimes", Value::I64(h.reconsume_times.into())),
         ("unitMode", Value::Bool(h.unit_mode)),
         ("bornHost", host(req.origin.peer)),
-        ("storeHost", host(shard.store_host)),
+        ("storeHost", host(services.shard.store_host)),
         ("storeTimestamp", Value::I64(now_ms)),
     ];
     let body = req.cmd.body.to_vec();
-    let answer = shard.call_client(conn, request::PUSH_REPLY_MESSAGE_TO_CLIENT, ext, body, PUSH_TIMEOUT).await;
+    let answer = services.shard.call_client(conn, request::PUSH_REPLY_MESSAGE_TO_CLIENT, ext, body, PUSH_TIMEOUT).await;
     match answer {
         Ok(answer) if answer.code == code::SUCCESS => Ok(()),
         Ok(answer) => Err(PushError::Refused {

@@ -1,7 +1,7 @@
 //! The types that a handler receives and returns, and the row that registers it in the request table.
 use crate::access::Sender;
 use crate::base::error::BrokerError;
-use crate::shard::Shard;
+use crate::handlers::Services;
 use crate::shard::clients::Origin;
 use std::rc::Rc;
 use uringmq_proto::command::{Command, Response};
@@ -58,12 +58,12 @@ pub enum Lane {
     Light,
 }
 
-pub type SyncHandler = fn(&Rc<Shard>, &Request<'_>) -> Result<Answer, BrokerError>;
+pub type SyncHandler = fn(&'static Services, &Request<'_>) -> Result<Answer, BrokerError>;
 
 pub type TaskFuture = std::pin::Pin<Box<dyn std::future::Future<Output = Result<Response, BrokerError>>>>;
 
 /// An async handler. The second argument is its own copy of the request frame.
-pub type TaskHandler = fn(Rc<Shard>, Rc<Vec<u8>>, Origin) -> TaskFuture;
+pub type TaskHandler = fn(&'static Services, Rc<Vec<u8>>, Origin) -> TaskFuture;
 
 #[derive(Clone, Copy)]
 pub enum Handler {

@@ -4,7 +4,8 @@
 //! before it noticed that queue. So the topic's groups get an offset there first.
 use crate::base::error::BrokerError;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::control::{Control, persist};
+use crate::control::persist;
+use crate::handlers::Services;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::{bounds, groups_of_topic};
@@ -18,16 +19,16 @@ use uringmq_runtime::yield_to_io;
 
 /// Call before the topic table changes. On return, the groups' start offsets in the added queues are saved and logged,
 /// so no kill or failover leaves those queues without them.
-pub(super) async fn prepare(shard: &Rc<Shard>, wanted: &[TopicConfig]) -> Result<(), BrokerError> {
-    let control = shard.get::<Control>();
+pub(super) async fn prepare(services: &Services, wanted: &[TopicConfig]) -> Result<(), BrokerError> {
+    let control = services.control.local();
     let mut has_new_offsets = false;
     for new in wanted {
         let Some(old) = control.topics.borrow().get(&new.topic_name).cloned() else { continue };
-        has_new_offsets |= follow(shard, &old, new).await;
+        has_new_offsets |= follow(&services.shard, &old, new).await;
     }
     if has_new_offsets {
         control.log_queue.flush().await;
-        persist::save_offsets(shard).await?;
+        persist::save_offsets(services.control.local()).await?;
     }
     Ok(())
 }

@@ -3,9 +3,8 @@
 //! the Apache broker 5.5.0 with its default store.
 use crate::base::error::BrokerError;
 use crate::control::persist;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
-use crate::shard::Shard;
-use std::rc::Rc;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 
@@ -15,13 +14,13 @@ const NOT_CHECKED: &[u8] = b"{\"checkStatus\":2}";
 const TABLES: [&str; 3] = ["topics", "subscriptionGroups", "consumerOffsets"];
 
 /// Handles `CHECK_ROCKSDB_CQ_WRITE_PROGRESS`.
-pub(crate) fn check_progress(_: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn check_progress(_: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(Response::ok().body(NOT_CHECKED.to_vec()).into())
 }
 
 /// Handles `EXPORT_ROCKSDB_CONFIG_TO_JSON`. Only consumer offsets need saving, because topics and groups are saved on
 /// every change.
-pub(crate) async fn export_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn export_config(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let wanted = req.cmd.ext.get("configType").ok_or_else(|| {
         BrokerError::refused(code::SYSTEM_ERROR, format!("header field configType is missing, one of {TABLES:?}"))
     })?;
@@ -36,12 +35,12 @@ pub(crate) async fn export_config(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
         }
     }
     if offsets {
-        persist::save_offsets(shard).await?;
+        persist::save_offsets(services.control.local()).await?;
     }
     Ok(Response { remark: Some("export done.".into()), ..Response::ok() })
 }
 
 /// Handles `POP_ROLLBACK` as a no-op, because every in-flight pop already has its checkpoint in the revive topic.
-pub(crate) fn roll_back_pops(_: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn roll_back_pops(_: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
     Ok(Response::ok().into())
 }

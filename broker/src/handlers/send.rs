@@ -9,6 +9,7 @@ mod store;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::config::BrokerConfig;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::send_common::{admit, check_space, stored, unconfirmed, with_region};
 use crate::handlers::{create, send_rate, static_topic};
@@ -29,6 +30,7 @@ use uringmq_store::derived::consume_queue::QueueType;
 
 /// A send whose topic, queue and body size have been checked. The body is not empty, so neither is a batch.
 struct AdmittedSend<'a> {
+    services: &'static Services,
     shard: &'a Rc<Shard>,
     config: &'a BrokerConfig,
     topics: &'a TopicTable,
@@ -66,8 +68,8 @@ impl<'a> TargetQueue<'a> {
     }
 }
 
-pub(crate) fn send_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
-    try_send(shard, req).or_else(|e| Ok(refuse(shard, &e).into()))
+pub(crate) fn send_message(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    try_send(services, req).or_else(|e| Ok(refuse(&services.shard, &e).into()))
 }
 
 /// Counts a failed send and returns its response.
@@ -76,7 +78,8 @@ fn refuse(shard: &Shard, error: &BrokerError) -> Response {
     with_region(shard, responses::of_error(error))
 }
 
-fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+fn try_send(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let mut h = SendMessage::decode(req.cmd)?;
     h.batch |= req.cmd.code == request::SEND_COPIES;
     let config = shard.config.borrow();
@@ -112,7 +115,7 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
         // The control shard creates missing topics, and has the queue locks and retry limits that retry topics need.
         _ => {
             drop(topics);
-            return create::ask_control(shard, req);
+            return create::ask_control(services, req);
         }
     };
     if shard.marks.disk_early.load(Ordering::Relaxed) != 0 && config.disk_early_topics.0.iter().any(|t| t == h.topic) {
@@ -142,8 +145,17 @@ fn try_send(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError>
         None => TargetQueue::physical(topic, queue),
     };
     let dedups = topic.config.dedup_window_s() > 0;
-    let send =
-        AdmittedSend { shard, config: &config, topics: &topics, req, header: &h, requested, now_ms: now, dedups };
+    let send = AdmittedSend {
+        services,
+        shard,
+        config: &config,
+        topics: &topics,
+        req,
+        header: &h,
+        requested,
+        now_ms: now,
+        dedups,
+    };
     match if h.batch { send_batch(&send) } else { send_one(&send) } {
         Err(BrokerError::FirstDedupKey) => {
             shard.forward(0, req.frame, req.origin);
@@ -161,7 +173,7 @@ fn send_one(send: &AdmittedSend<'_>) -> Result<Answer, BrokerError> {
         // Always go through shard 0's inbox. If this is shard 0, `ask_control` would create the queues immediately,
         // while `send` still borrows the topic table.
         Decision::NeedsLightQueues => send.shard.forward(0, send.req.frame, send.req.origin),
-        Decision::NeedsTimerCheck => return create::ask_control(send.shard, send.req),
+        Decision::NeedsTimerCheck => return create::ask_control(send.services, send.req),
     }
     Ok(Answer::Later)
 }

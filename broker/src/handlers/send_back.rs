@@ -7,13 +7,11 @@ use crate::control::confirm::check_message_receipt;
 use crate::delivery::append::{self, Edits, NewCopy, Source, To};
 use crate::delivery::delay;
 use crate::delivery::pop::{retry, source};
+use crate::handlers::Services;
 use crate::handlers::create::retry_limit;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, query};
 use crate::metadata::snapshot::{Group, Topic};
-use crate::shard::Shard;
-use crate::shard::clients::Origin;
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
@@ -32,14 +30,15 @@ const FIRST_LEVEL: i32 = 3;
 
 /// Handles `CONSUMER_SEND_MSG_BACK` on the connection's shard. The control shard creates a missing group or retry topic
 /// and returns the request.
-pub(crate) fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn send_back(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let h = ConsumerSendMsgBack::decode(req.cmd)?;
     let group = shard.groups.borrow().get(h.group).cloned();
     let Some(group) = group else {
         return if req.retried {
             Err(BrokerError::NoGroup(h.group.to_owned()))
         } else {
-            create::ask_control(shard, req)
+            create::ask_control(services, req)
         };
     };
     let config = shard.config();
@@ -55,7 +54,7 @@ pub(crate) fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
         return if req.retried {
             Err(BrokerError::refused(code::SYSTEM_ERROR, format!("topic[{name}] not exist")))
         } else {
-            create::ask_control(shard, req)
+            create::ask_control(services, req)
         };
     };
     if topic.config.perm & perm::WRITE == 0 {
@@ -74,12 +73,12 @@ pub(crate) fn send_back(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, 
         group,
         retry_topic: topic,
     };
-    let (shard, origin): (Rc<Shard>, Origin) = (shard.clone(), req.origin);
+    let origin = req.origin;
     let task = shard.memory.task(0);
     spawn_local(async move {
         let _task = task;
         shard.await_append_memory().await;
-        let stored = back.store(&shard).await;
+        let stored = back.store(services).await;
         let response = stored.map_or_else(|e| responses::of_error(&e), |()| Response::ok());
         shard.respond_or_refuse(origin, uringmq_proto::codes::request::CONSUMER_SEND_MSG_BACK, response);
     })
@@ -146,11 +145,12 @@ fn edits_for(record: &Record<'_>) -> Edits {
 }
 
 impl SendBack {
-    async fn store(&self, shard: &Rc<Shard>) -> Result<(), BrokerError> {
-        let mut bytes = query::read_for(shard, &self.sender, self.phy).await?;
+    async fn store(&self, services: &Services) -> Result<(), BrokerError> {
+        let shard = &services.shard;
+        let mut bytes = query::read_for(services, &self.sender, self.phy).await?;
         let is_expired = bytes.is_none() && (0..shard.marks.min().0 as i64).contains(&self.phy);
         if is_expired {
-            bytes = source::find_expired(shard, self.topic.as_deref(), self.phy as u64).await?;
+            bytes = source::find_expired(services.pop, self.topic.as_deref(), self.phy as u64).await?;
         }
         if is_expired && bytes.is_none() {
             bytes = shard.tiered_at(PhyOffset(self.phy as u64)).await?;
@@ -164,14 +164,14 @@ impl SendBack {
             }
         };
         let stored = bytes.as_deref().unwrap_or_default();
-        self.sender.check(shard, |judge| judge.record(Some(&self.group.name), stored, Actions::SUB))?;
+        self.sender.check(services.access, |judge| judge.record(Some(&self.group.name), stored, Actions::SUB))?;
         let mut edits = edits_for(&record);
         let to = match decide_retry(record.reconsume_times, self.level, self.limit) {
             // Do not create a dead-letter topic for an obsolete message.
             RetryDecision::Dead if append::is_deleted(shard, record.topic, &record) => return Ok(()),
             RetryDecision::Dead => {
                 edits.set_if_it_fits(prop::DELAY, "0");
-                To::Topic(retry::dead_letter_topic(shard, &self.group.name).await?)
+                To::Topic(retry::dead_letter_topic(services.pop, &self.group.name).await?)
             }
             RetryDecision::Retry(level) => {
                 let level_queue = delay::set_level(&mut edits, level, shard.appends.delay_levels_ms().len());
@@ -185,7 +185,7 @@ impl SendBack {
         let counted = record.reconsume_times;
         let reconsume_times = self.failures.unwrap_or(counted.saturating_add(1)).max(counted);
         let source = Source::Queued(Record { reconsume_times, ..record });
-        let copy = append::unless_obsolete(NewCopy::new(shard, source, to, edits)).map_err(refused)?;
+        let copy = append::unless_obsolete(NewCopy::new(services.copies, source, to, edits)).map_err(refused)?;
         let Some(copy) = copy else { return Ok(()) };
         let receipt = copy.durable(true).store().await.map_err(refused)?;
         if is_dead {

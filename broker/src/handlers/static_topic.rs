@@ -18,7 +18,8 @@ pub(crate) use interrupted::watch_moves;
 
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
-use crate::control::{Control, confirm};
+use crate::control::confirm;
+use crate::handlers::Services;
 use crate::handlers::client::body;
 use crate::handlers::request::{Answer, Handler, Home, Request, Row};
 use crate::handlers::{relay, topic, with_command};
@@ -49,26 +50,27 @@ fn refused(e: MappingError) -> BrokerError {
 
 /// Handles `UPDATE_AND_CREATE_STATIC_TOPIC`. Without a body it acts like `UPDATE_AND_CREATE_TOPIC`. An invalid mapping
 /// creates no topic.
-pub(crate) async fn create(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = CreateTopic::decode(req.cmd)?;
     let config = config_of_header(&h).map_err(topic::refused)?;
     let detail: Option<TopicQueueMappingDetail> = if req.cmd.body.is_empty() { None } else { Some(body(req)?) };
-    let control = shard.get::<Control>();
+    let control = services.control.local();
     if let Some(detail) = &detail {
         control.mappings.borrow().check(h.topic, detail, h.force).map_err(refused)?;
         crate::metadata::ranges::check("totalQueues", detail.total_queues, 0..=crate::config::QUEUES_MAX)?;
     }
-    let made = topic::create_all(shard, req, vec![config]).await?;
+    let made = topic::create_all(services, req, vec![config]).await?;
     let Some(detail) = detail else { return Ok(made) };
     // Check again, because another request may have changed the mapping during the await.
     control.mappings.borrow().check(h.topic, &detail, h.force).map_err(refused)?;
     info!(topic = h.topic, epoch = detail.epoch, queues = detail.total_queues, by = %req.origin.peer, "static topic mapping updated");
     control.mappings.borrow_mut().put(detail, shard.now_ms());
     control.topics.borrow_mut().unlogged.add(|| h.topic.into());
-    control.mappings_changed(shard).await?;
+    control.mappings_changed().await?;
     // NameServers accept a mapping only if the topic table's data version has changed.
     control.topics.borrow_mut().step_version(shard.now_ms());
-    let change = control.topics_changed(shard, &[h.topic.into()]);
+    let change = control.topics_changed(&[h.topic.into()]);
     control.settle(change).await?;
     shard.barrier().await;
     Ok(made)
@@ -165,7 +167,8 @@ pub(crate) fn is_in(shard: &Shard, (topic, queue, offset): (&str, i32, i64), pla
 }
 
 /// Forwards a pull to the broker that holds `part` of the logical queue, without long polling or an offset commit.
-pub(crate) fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: &PullMessage<'_>) {
+pub(crate) fn forward_pull(services: &'static Services, req: &Request<'_>, part: Part, h: &PullMessage<'_>) {
+    let shard = &services.shard;
     let physical = part.place;
     let left = part.end.map_or(i64::from(h.max_msg_nums), |end| end.saturating_sub(h.queue_offset));
     let mut ext = rewritten_ext(req.cmd, physical);
@@ -183,11 +186,11 @@ pub(crate) fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: 
     let open =
         shard.mappings.borrow().get(h.topic).and_then(|mapping| mapping.open_part_at(h.queue_id, h.queue_offset));
     let (offset, may_wait) = (h.queue_offset, h.has(pull_flag::SUSPEND));
-    let (shard, code, origin) = (shard.clone(), req.cmd.code, req.origin);
+    let (code, origin) = (req.cmd.code, req.origin);
     let task = shard.memory.task(req.frame.len());
     spawn_local(async move {
         let _task = task;
-        let mut response = match ask_peer(&shard, part.broker.unwrap_or_default(), code, ext).await {
+        let mut response = match ask_peer(services, part.broker.unwrap_or_default(), code, ext).await {
             Ok(response) => pull_translated(response, physical),
             Err(e) => responses::of_error(&e),
         };
@@ -207,15 +210,15 @@ pub(crate) fn forward_pull(shard: &Rc<Shard>, req: &Request<'_>, part: Part, h: 
 
 /// Sends another broker a request about one of its physical queues, and returns the response.
 async fn ask_peer(
-    shard: &Rc<Shard>,
+    services: &Services,
     broker: String,
     code: i32,
     mut ext: Vec<(String, String)>,
 ) -> Result<Response, BrokerError> {
     ext.push(("bname".to_owned(), broker.clone()));
-    let asked = shard.run_on(0, move |shard| async move {
-        let timeout = Duration::from_millis(shard.config.borrow().forward_timeout_ms);
-        let answer = shard.get::<Control>().peers.ask(&shard, &broker, code, ext, timeout).await;
+    let asked = services.control.run(move |control| async move {
+        let timeout = Duration::from_millis(control.shard.config.borrow().forward_timeout_ms);
+        let answer = control.peers.ask(control, &broker, code, ext, timeout).await;
         answer.map_err(|e| BrokerError::refused(code::SYSTEM_ERROR, e.to_string()))
     });
     asked.await.unwrap_or_else(|| Err(stopping().into())).map(relay::passed_on)
@@ -235,7 +238,12 @@ fn pull_translated(mut response: Response, physical: PhysicalQueue) -> Response 
 }
 
 /// Intercepts and serves an offset request that names a logical queue. Returns `None` for any other request.
-pub(crate) fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> Option<Result<Answer, BrokerError>> {
+pub(crate) fn take(
+    services: &'static Services,
+    row: &'static Row,
+    req: &Request<'_>,
+) -> Option<Result<Answer, BrokerError>> {
+    let shard = &services.shard;
     if row.home != Home::Owner || shard.mappings.borrow().is_empty() {
         return None;
     }
@@ -258,10 +266,10 @@ pub(crate) fn take(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) -> O
     if let (request::UPDATE_CONSUMER_OFFSET, Some(group), [(_, part)]) =
         (req.cmd.code, req.cmd.ext.get("consumerGroup"), &tries[..])
     {
-        moves::finish_older_parts(shard, group, (topic, queue), part);
+        moves::finish_older_parts(services, group, (topic, queue), part);
     }
     let asked = LogicalRequest { row, origin: req.origin, topic: topic.into(), code: req.cmd.code };
-    spawn_local(answer(shard.clone(), asked, tries)).detach();
+    spawn_local(answer(services, asked, tries)).detach();
     Some(Ok(Answer::Later))
 }
 
@@ -321,20 +329,21 @@ struct LogicalRequest {
 
 /// Sends the request to the parts in `tries`, each with its own header fields, and responds with the first result. A
 /// part has none if it responds with `QUERY_NOT_FOUND`, or if a search by time ends beyond it.
-async fn answer(shard: Rc<Shard>, asked: LogicalRequest, tries: Vec<(Vec<(String, String)>, Part)>) {
+async fn answer(services: &Services, asked: LogicalRequest, tries: Vec<(Vec<(String, String)>, Part)>) {
+    let shard = &services.shard;
     let mut not_found = BrokerError::refused(code::QUERY_NOT_FOUND, "Not found, maybe this group consumer boot first");
     let older_parts = tries.len().saturating_sub(1);
     for (index, (ext, mut part)) in tries.into_iter().enumerate() {
         // To see whether a search ends beyond an open part, ask where that part ends.
         if asked.code == request::SEARCH_OFFSET_BY_TIMESTAMP && index < older_parts && part.end.is_none() {
-            match moves::physical_end(&shard, &asked.topic, &part).await {
+            match moves::physical_end(services, &asked.topic, &part).await {
                 Ok(end) => part.end = Some(end.saturating_add(part.place.delta)),
                 Err(e) => return shard.respond(asked.origin, responses::of_error(&e)),
             }
         }
         let answered = match part.broker.clone() {
-            Some(broker) => ask_peer(&shard, broker, asked.code, ext).await,
-            None => ask(&shard, &asked, part.place, ext).await,
+            Some(broker) => ask_peer(services, broker, asked.code, ext).await,
+            None => ask(services, &asked, part.place, ext).await,
         };
         match answered {
             Ok(response) if response.code == code::SUCCESS => {
@@ -368,26 +377,27 @@ fn number_of(response: &Response, field: &str) -> Option<i64> {
 
 /// Runs the request's handler on the shard that owns the physical queue.
 async fn ask(
-    shard: &Rc<Shard>,
+    services: &Services,
     asked: &LogicalRequest,
     physical: PhysicalQueue,
     ext: Vec<(String, String)>,
 ) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let LogicalRequest { row, origin, .. } = *asked;
     let ext: Vec<(&str, Value<'_>)> = ext.iter().map(|(name, value)| (&**name, Value::from(&**value))).collect();
     let mut frame = Vec::new();
     write_request(&mut frame, asked.code, 0, false, &ext, b"");
     let key = crate::shard::queue_info::queue_key(shard, &asked.topic, physical.queue as i32);
     let owner = key.map_or(shard.id, |key| shard.owner(key));
-    let handled = shard.run_on(owner, move |owner| async move {
-        owner.caught_up().await;
+    let handled = services.shards.run_on(owner, move |owner| async move {
+        owner.shard.caught_up().await;
         match row.handler {
             Handler::Task(handler) => handler(owner, Rc::new(frame), origin).await,
             Handler::Sync(handler) => {
                 with_command(&frame, async |cmd| {
                     // The response must be translated, so the handler may not send it later by itself. `retried` tells
                     // it so. A commit then does not wait for the replicas either, which is made up for below.
-                    match handler(&owner, &Request { cmd, frame: &frame, origin, retried: true })? {
+                    match handler(owner, &Request { cmd, frame: &frame, origin, retried: true })? {
                         Answer::Now(response) => Ok(response),
                         Answer::Later | Answer::Retry => Err(BrokerError::from(stopping())),
                     }
@@ -398,7 +408,7 @@ async fn ask(
     });
     let response = handled.await.ok_or_else(stopping)??;
     if asked.code == request::UPDATE_CONSUMER_OFFSET && !origin.oneway {
-        confirm::confirm(shard).await?;
+        confirm::confirm(&services.control).await?;
     }
     Ok(response)
 }

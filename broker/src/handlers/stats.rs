@@ -26,6 +26,7 @@ pub(crate) use traffic_history::totals;
 use crate::base::error::{BrokerError, stopping};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::delivery::dedup;
+use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::{Group, Subscription, Topic};
 use crate::shard::Shard;
@@ -37,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
-use traffic_history::{DAY, HOUR, MINUTE, TrafficHistory};
+use traffic_history::{DAY, HOUR, MINUTE};
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_proto::body::on_call::{GROUP_LAG, TOPIC_RESENDS};
@@ -78,14 +79,15 @@ fn find_topic(shard: &Shard, name: &str) -> Result<Arc<Topic>, BrokerError> {
 }
 
 /// Handles `GET_TOPIC_STATS_INFO`.
-pub(crate) async fn topic_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn topic_stats(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = TopicOnly::decode(req.cmd)?;
     let topic = find_topic(shard, h.topic)?;
     let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums);
     let all = gather(shard, &topic, queues, None, Wanted { last: true, ..Wanted::default() }).await?;
     let broker = shard.config().broker_name.clone();
     let rows = all.iter().map(|facts| (message_queue(&broker, &topic, facts.queue), facts.topic_offset()));
-    let topic_put_tps = traffic_history::rate(shard, Series::Put(topic.id)).await;
+    let topic_put_tps = traffic_history::rate(services, Series::Put(topic.id)).await;
     let body = TopicStatsTable { offset_table: rows.collect(), topic_put_tps };
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
@@ -106,18 +108,19 @@ pub(crate) fn lag(facts: &Facts) -> OffsetWrapper {
 /// Returns a group's offsets for this shard's queues of a topic. A queue beyond `readQueueNums` is included while it
 /// has lag.
 async fn own_lags(
-    owner: Rc<Shard>,
+    services: &Services,
     group: Arc<str>,
     topic: Arc<Topic>,
     until: Instant,
 ) -> Result<Vec<(u32, OffsetWrapper)>, StoreError> {
-    owner.caught_up().await;
+    let shard = &services.shard;
+    shard.caught_up().await;
     let mut rows = Vec::new();
-    for (index, key) in backlog::own_queues(&owner, &topic).enumerate() {
+    for (index, key) in backlog::own_queues(shard, &topic).enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let at = backlog::position(&owner, key, &group).await;
+        let at = backlog::position(services, key, &group).await;
         let wanted = Wanted { before: true, ..Wanted::default() };
-        let facts = queue_info::facts(&owner, key, Some(&group), wanted, until).await?;
+        let facts = queue_info::facts(shard, key, Some(&group), wanted, until).await?;
         if i64::from(key.queue) < i64::from(topic.config.read_queue_nums) || at.consumed < facts.max {
             let (committed, pulled) = (Some(at.consumed as i64), Some(at.delivered as i64));
             // Pass `min: 0`, because `backlog::position` already accounts for expired messages.
@@ -130,22 +133,26 @@ async fn own_lags(
 /// Adds a group's per-queue offsets and consumption rate on `topic` to `stats`. `until` is the request's
 /// [`tier_deadline`].
 async fn add_lag(
-    shard: &Rc<Shard>,
+    services: &Services,
     group: &str,
     topic: &Arc<Topic>,
     until: Instant,
     stats: &mut ConsumeStats,
 ) -> Result<(), StoreError> {
-    let broker = shard.config().broker_name.clone();
-    for owner in 0..shard.shards {
+    let broker = services.shard.config().broker_name.clone();
+    for owner in 0..services.shard.shards {
         let group = Arc::from(group);
         let asked = topic.clone();
-        let rows = shard.run_on(owner, move |owner| own_lags(owner, group, asked, until)).await.ok_or_else(stopping)?;
+        let rows = services
+            .shards
+            .run_on(owner, move |services| own_lags(services, group, asked, until))
+            .await
+            .ok_or_else(stopping)?;
         for (queue, row) in rows? {
             stats.offset_table.insert(message_queue(&broker, topic, queue), row);
         }
     }
-    stats.consume_tps += traffic_history::rate(shard, Series::Get(topic.id, group.into())).await;
+    stats.consume_tps += traffic_history::rate(services, Series::Get(topic.id, group.into())).await;
     Ok(())
 }
 
@@ -170,7 +177,8 @@ async fn topics_of(shard: &Rc<Shard>, group: &str) -> Vec<Arc<Topic>> {
 }
 
 /// Handles `GET_CONSUME_STATS`.
-pub(crate) async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consume_stats(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = GetConsumeStats::decode(req.cmd)?;
     let listed = h.topic_list.map(|list| list.split(';').map(str::trim).filter(|t| !t.is_empty()).collect::<Vec<_>>());
     let topics: Vec<Arc<Topic>> = match (&listed, h.topic) {
@@ -183,14 +191,15 @@ pub(crate) async fn consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Resul
     let until = tier_deadline();
     for topic in topics {
         if listed.is_some() || !is_unsubscribed(group.as_deref(), &topic.name) {
-            add_lag(shard, h.consumer_group, &topic, until, &mut stats).await?;
+            add_lag(services, h.consumer_group, &topic, until, &mut stats).await?;
         }
     }
     Ok(Response::ok().body(fastjson::to_vec(&stats)))
 }
 
 /// Handles `GET_BROKER_CONSUME_STATS`.
-pub(crate) async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn broker_consume_stats(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = GetBrokerConsumeStats::decode(req.cmd)?;
     let groups = shard.groups.borrow().clone();
     let mut body = BrokerConsumeStats { broker_addr: broker_addr(shard), ..BrokerConsumeStats::default() };
@@ -211,7 +220,7 @@ pub(crate) async fn broker_consume_stats(shard: &Rc<Shard>, req: &Request<'_>) -
                 continue;
             }
             let mut stats = ConsumeStats::default();
-            add_lag(shard, name, topic, until, &mut stats).await?;
+            add_lag(services, name, topic, until, &mut stats).await?;
             for row in stats.offset_table.values() {
                 body.total_diff = body.total_diff.saturating_add(row.broker_offset - row.consumer_offset);
                 body.total_inflight_diff =
@@ -248,7 +257,8 @@ fn time_span(queue: MessageQueue, facts: &Facts, now_ms: i64) -> ConsumeTimeSpan
 }
 
 /// Handles `QUERY_CONSUME_TIME_SPAN`.
-pub(crate) async fn consume_time_span(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consume_time_span(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = TopicAndGroup::decode(req.cmd)?;
     let topic = find_topic(shard, h.topic)?;
     let wanted = Wanted { first: true, last: true, before: true, at: true };
@@ -260,7 +270,8 @@ pub(crate) async fn consume_time_span(shard: &Rc<Shard>, req: &Request<'_>) -> R
 }
 
 /// Handles `QUERY_TOPIC_CONSUME_BY_WHO`: lists the groups that subscribe to the topic or have offsets on it.
-pub(crate) async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn consumed_by_whom(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = TopicOnly::decode(req.cmd)?;
     let groups = shard.groups.borrow().clone();
     let subscribes =
@@ -274,7 +285,8 @@ pub(crate) async fn consumed_by_whom(shard: &Rc<Shard>, req: &Request<'_>) -> Re
 }
 
 /// Handles `QUERY_TOPICS_BY_CONSUMER`: lists the topics that a group has offsets on.
-pub(crate) async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn topics_by_consumer(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = GroupOnly::decode(req.cmd)?;
     let ids = topics_of_group(shard, h.group).await;
     let topics = shard.topics.borrow().clone();
@@ -285,9 +297,9 @@ pub(crate) async fn topics_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> 
 }
 
 /// Handles `QUERY_SUBSCRIPTION_BY_CONSUMER`: returns an online group's subscription to a topic.
-pub(crate) async fn subscription_by_consumer(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn subscription_by_consumer(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicAndGroup::decode(req.cmd)?;
-    let group = find_group(shard, h.group);
+    let group = find_group(&services.shard, h.group);
     let online = group.as_ref().and_then(|group| group.online.as_ref());
     let subscription = online.and_then(|online| online.subscriptions.get(h.topic));
     let body = QuerySubscriptionBody {
@@ -314,11 +326,11 @@ pub(crate) fn subscription_data(topic: &str, subscription: &Subscription) -> Sub
 
 /// Handles `VIEW_BROKER_STATS_DATA` on shard 0: returns counts for the last minute, hour and day. A name or key without
 /// traffic gets a "not exist" error, which tools expect.
-pub(crate) async fn broker_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn broker_stats(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ViewBrokerStats::decode(req.cmd)?;
-    let history = shard.get::<TrafficHistory>();
-    history.collect(shard).await;
-    let data = series_named(shard, h.stats_name, h.stats_key).and_then(|series| {
+    let history = &services.admin.history;
+    history.collect(&services.shard).await;
+    let data = series_named(&services.shard, h.stats_name, h.stats_key).and_then(|series| {
         let item = |window| {
             let (count, seconds) = history.within(&series, window)?;
             let sum = if h.stats_name.ends_with("_SIZE") { count.bytes } else { count.messages };
@@ -339,9 +351,10 @@ pub(crate) async fn broker_stats(shard: &Rc<Shard>, req: &Request<'_>) -> Result
 /// Handles `GET_TRAFFIC_HISTORY` on shard 0: returns one series of `VIEW_BROKER_STATS_DATA` as three lists of
 /// `(start in ms, messages per second)`, for the last minute, hour and day. A group's lag is one such list, and
 /// a topic's dropped resends are only a total.
-pub(crate) async fn traffic_history(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn traffic_history(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = ViewBrokerStats::decode(req.cmd)?;
-    let history = shard.get::<TrafficHistory>();
+    let history = &services.admin.history;
     let chart = match h.stats_name {
         // Not a `Series`: only the writer shard knows the resends, and it keeps a total but no times.
         TOPIC_RESENDS => return Ok(Response::ok().with("total", dedup::report::duplicates(shard, h.stats_key).await)),

@@ -1,9 +1,8 @@
 //! UringMQ's requests about tiered storage: its status, a verification, and a rewind.
 use crate::base::error::{BrokerError, tier_failed};
+use crate::handlers::Services;
 use crate::handlers::request::Request;
-use crate::shard::Shard;
 use crate::tiering::status::status;
-use std::rc::Rc;
 use tracing::info;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
@@ -12,12 +11,12 @@ use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_tier::Consent;
 
 /// Handles `GET_TIER_STATUS` on shard 0.
-pub(crate) async fn tier_status(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    Ok(Response::ok().body(serde_json::to_vec(&status(shard).await).expect("serializable")))
+pub(crate) async fn tier_status(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
+    Ok(Response::ok().body(serde_json::to_vec(&status(&services.shard).await).expect("serializable")))
 }
 
 /// Handles `MANAGE_TIER` on shard 0.
-pub(crate) async fn manage_tier(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn manage_tier(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ManageTier::decode(req.cmd)?;
     const ACTIONS: &str = "verify, rewind, previewRewind, takeover, previewTakeover, forceTakeover";
     if !ACTIONS.split(", ").any(|action| action == h.action) {
@@ -25,7 +24,7 @@ pub(crate) async fn manage_tier(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
     }
     let off =
         || BrokerError::refused(code::SYSTEM_ERROR, "this broker has no tiered storage: tieredStoreUrl is not set");
-    let tier = shard.tier().ok_or_else(off)?;
+    let tier = services.shard.tier().ok_or_else(off)?;
     info!(action = h.action, by = %req.origin.peer, "tier operation requested");
     if h.action == "verify" {
         tier.verify();

@@ -1,14 +1,12 @@
 //! RECALL_MESSAGE (370), GET_TIMER_CHECK_POINT (60), GET_TIMER_METRICS (61). Checked against Apache's broker 5.5.0.
-use crate::access::Access;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::control::confirm::check_message_receipt;
 use crate::delivery::timer::put::{self, Now, TimerDecision, TimerProperties};
-use crate::delivery::timer::{self, Timers, recalls};
+use crate::delivery::timer::{self, recalls};
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
-use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
-use std::rc::Rc;
 use tracing::debug;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
@@ -26,25 +24,26 @@ fn no_timer() -> BrokerError {
 }
 
 /// Handles `GET_TIMER_CHECK_POINT` on shard 0.
-pub(crate) fn check_point(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    let check = shard.get::<Timers>().polled_check().ok_or_else(no_timer)?;
+pub(crate) fn check_point(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    let check = services.timers.polled_check().ok_or_else(no_timer)?;
     Ok(Response::ok().body(check.encode().to_vec()).into())
 }
 
 /// Handles `GET_TIMER_METRICS` on shard 0.
-pub(crate) fn metrics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    shard.get::<Timers>().check().ok_or_else(no_timer)?;
-    Ok(Response::ok().body(fastjson::to_vec(&timer::reported_counts(shard))).into())
+pub(crate) fn metrics(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    services.timers.check().ok_or_else(no_timer)?;
+    Ok(Response::ok().body(fastjson::to_vec(&timer::reported_counts(services.timers))).into())
 }
 
 /// Handles `RECALL_MESSAGE`, which cancels a timer message.
-pub(crate) async fn recall_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    let outcome = try_recall(shard, req).await;
+pub(crate) async fn recall_message(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let outcome = try_recall(services, req).await;
     let response = outcome.unwrap_or_else(|e| responses::of_error(&e));
-    Ok(response.with(prop::MSG_REGION, shard.config.borrow().region_id.clone()))
+    Ok(response.with(prop::MSG_REGION, services.shard.config.borrow().region_id.clone()))
 }
 
-async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+async fn try_recall(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = RecallMessage::decode(req.cmd)?;
     let config = shard.config();
     let refused = |code, what: &str| Err(BrokerError::refused(code, format!("recall failed, {what}")));
@@ -80,7 +79,7 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
     if !(1..config.timer_max_delay_sec.saturating_mul(1000)).contains(&time_ms.saturating_sub(now.wall_ms)) {
         return refused(code::ILLEGAL_OPERATION, "timestamp invalid");
     }
-    match store_deletion(shard, req, &h, &recall, now, time_ms, is_duration).await {
+    match store_deletion(services, req, &h, &recall, now, time_ms, is_duration).await {
         Ok(()) => Ok(Response::ok().with("msgId", recall.uniq_key)),
         Err(unconfirmed @ BrokerError::Refused { code: code::FLUSH_SLAVE_TIMEOUT, .. }) => Err(unconfirmed),
         Err(e) => {
@@ -92,7 +91,7 @@ async fn try_recall(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, Br
 
 /// Stores a timer deletion marker, scheduled for the same timer wheel slot as the recalled message.
 async fn store_deletion(
-    shard: &Rc<Shard>,
+    services: &Services,
     req: &Request<'_>,
     h: &RecallMessage<'_>,
     recall: &Recall,
@@ -100,10 +99,11 @@ async fn store_deletion(
     time_ms: i64,
     is_duration: bool,
 ) -> Result<(), BrokerError> {
+    let shard = &services.shard;
     let config = shard.config();
     let now_ms = now.wall_ms;
     // With authorization on, always include the topic: a bare key could recall a message of any topic.
-    let delete_key = if config.timer_delete_key_with_topic || shard.get::<Access>().keeper.authorizes() {
+    let delete_key = if config.timer_delete_key_with_topic || services.access.keeper.authorizes() {
         format!("{}+{}", recall.topic, recall.uniq_key)
     } else {
         recall.uniq_key.clone()
@@ -127,7 +127,10 @@ async fn store_deletion(
     };
     if put::has_limit(&config) {
         let asked = text.clone();
-        let full = shard.run_on(0, move |s| async move { put::check_congestion(&s, &asked).is_err() });
+        let full = services
+            .timers
+            .shards
+            .run_on(0, move |timers| async move { put::check_congestion(timers, &asked).is_err() });
         if full.await != Some(false) {
             return Err(BrokerError::refused(code::SYSTEM_ERROR, "the timer slot is full"));
         }
@@ -142,7 +145,7 @@ async fn store_deletion(
         ..NewMessage::own(shard, &topic, &text, RECALL_BODY)
     };
     let slot_ms = put::steady_slot(out_ms, now.skew_ms, config.timer_precision_ms);
-    let Some(stored) = recalls::store(shard, deletion, slot_ms, slot_ms + 1).await else {
+    let Some(stored) = recalls::store(services.timers, deletion, slot_ms, slot_ms + 1).await else {
         return Err(BrokerError::refused(code::SYSTEM_ERROR, "the message is already due"));
     };
     check_message_receipt(stored?)

@@ -1,14 +1,13 @@
 //! Requests that create, update, delete and query topics. Runs on the control shard.
 use crate::base::error::BrokerError;
-use crate::control::{self, Control};
+use crate::control;
+use crate::handlers::Services;
 use crate::handlers::client::{body, json_answer};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{lifecycle, resize};
 use crate::metadata::topics::{TopicError, config_of_header, queues_of};
 use crate::metadata::{attributes, ranges};
-use crate::shard::Shard;
 use crate::tiering::retention;
-use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{info, warn};
 use uringmq_proto::body::stats::TopicList;
@@ -25,29 +24,30 @@ pub(super) fn refused(e: TopicError) -> BrokerError {
 
 /// Handles `UPDATE_AND_CREATE_TOPIC`. Responds once the change is on stable storage and registered with the reachable
 /// NameServers.
-pub(crate) async fn create_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create_topic(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = CreateTopic::decode(req.cmd)?;
     let config = config_of_header(&h).map_err(refused)?;
-    create_all(shard, req, vec![config]).await
+    create_all(services, req, vec![config]).await
 }
 
 /// Handles `UPDATE_AND_CREATE_TOPIC_LIST`. One invalid topic fails the whole request.
-pub(crate) async fn create_topics(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn create_topics(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let list: CreateTopicList = body(req)?;
-    create_all(shard, req, list.topic_config_list).await
+    create_all(services, req, list.topic_config_list).await
 }
 
 pub(super) async fn create_all(
-    shard: &Rc<Shard>,
+    services: &Services,
     req: &Request<'_>,
     wanted: Vec<TopicConfig>,
 ) -> Result<Response, BrokerError> {
-    let control = shard.get::<Control>();
-    check_all(shard, req, &wanted)?;
-    resize::prepare(shard, &wanted).await?;
+    let shard = &services.shard;
+    let control = services.control.local();
+    check_all(services, req, &wanted)?;
+    resize::prepare(services, &wanted).await?;
     control.deletions.over().await;
     // Other requests may have changed the table meanwhile.
-    check_all(shard, req, &wanted)?;
+    check_all(services, req, &wanted)?;
     let policy = control::policy(&shard.config());
     let mut changed: Vec<Arc<str>> = Vec::new();
     for config in wanted {
@@ -56,7 +56,7 @@ pub(super) async fn create_all(
     }
     if !changed.is_empty() {
         info!(topics = ?changed, by = %req.origin.peer, "topics created or updated");
-        control.settle(control.topics_changed(shard, &changed)).await?;
+        control.settle(control.topics_changed(&changed)).await?;
         shard.barrier().await;
     } else {
         control.changes_saved().await?;
@@ -67,8 +67,9 @@ pub(super) async fn create_all(
     Ok(Response { remark: warning.inspect(|text| warn!("{text}")).map(Into::into), ..Response::ok() })
 }
 
-fn check_all(shard: &Shard, req: &Request<'_>, wanted: &[TopicConfig]) -> Result<(), BrokerError> {
-    let control = shard.get::<Control>();
+fn check_all(services: &Services, req: &Request<'_>, wanted: &[TopicConfig]) -> Result<(), BrokerError> {
+    let shard = &services.shard;
+    let control = services.control.local();
     let policy = control::policy(&shard.config());
     let can_forward = shard.config().controller_mode && shard.config().forward_to_master;
     let topics = control.topics.borrow();
@@ -88,31 +89,38 @@ fn check_all(shard: &Shard, req: &Request<'_>, wanted: &[TopicConfig]) -> Result
 
 /// Handles `DELETE_TOPIC_IN_BROKER`. Succeeds even if the topic does not exist. Responds once the table is saved and no
 /// shard has the topic's queues, held pulls or offsets, so that a recreated topic starts at offset 0.
-pub(crate) async fn delete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn delete_topic(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
-    check_delete(shard, h.topic)?;
-    delete_one(shard, req, h.topic).await?;
+    check_delete(services, h.topic)?;
+    delete_one(services, req, h.topic).await?;
     Ok(Response::ok())
 }
 
 /// Handles `DELETE_TOPIC_IN_BROKER_LIST`. If one name is invalid, nothing is deleted.
-pub(crate) async fn delete_topics(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn delete_topics(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let list: TopicList = body(req)?;
     lifecycle::check_list("topic", &list.topic_list)?;
-    list.topic_list.iter().try_for_each(|name| check_delete(shard, name))?;
+    list.topic_list.iter().try_for_each(|name| check_delete(services, name))?;
     for name in &list.topic_list {
-        lifecycle::pause_in_list(shard).await?;
-        delete_one(shard, req, name).await?;
+        lifecycle::pause_in_list(&services.shard).await?;
+        delete_one(services, req, name).await?;
     }
     Ok(Response::ok())
 }
 
-fn check_delete(shard: &Shard, name: &str) -> Result<(), BrokerError> {
-    shard.get::<Control>().topics.borrow().check_delete(name, control::policy(&shard.config())).map_err(refused)
+fn check_delete(services: &Services, name: &str) -> Result<(), BrokerError> {
+    services
+        .control
+        .local()
+        .topics
+        .borrow()
+        .check_delete(name, control::policy(&services.shard.config()))
+        .map_err(refused)
 }
 
-async fn delete_one(shard: &Rc<Shard>, req: &Request<'_>, name: &str) -> Result<(), BrokerError> {
-    let gone = lifecycle::delete_topic(shard, name).await.map_err(|e| control::confirm::unsaved(shard, e))?;
+async fn delete_one(services: &Services, req: &Request<'_>, name: &str) -> Result<(), BrokerError> {
+    let gone =
+        lifecycle::delete_topic(services, name).await.map_err(|e| control::confirm::unsaved(&services.shard, e))?;
     if !gone.is_empty() {
         info!(topics = ?gone, by = %req.origin.peer, "topics deleted");
     }
@@ -120,20 +128,22 @@ async fn delete_one(shard: &Rc<Shard>, req: &Request<'_>, name: &str) -> Result<
 }
 
 /// Handles `GET_TOPIC_CONFIG`.
-pub(crate) fn topic_config(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn topic_config(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = GetTopicConfig::decode(req.cmd)?;
-    let config = match shard.topic(h.topic) {
+    let config = match services.shard.topic(h.topic) {
         Some(topic) => topic.config.clone(),
         // Light queues are created on first use, so report any light queue name as existing.
-        None if shard.config().light_queues() && names::is_light_queue(h.topic) => TopicConfig::new(h.topic, 1),
+        None if services.shard.config().light_queues() && names::is_light_queue(h.topic) => {
+            TopicConfig::new(h.topic, 1)
+        }
         None => return Err(BrokerError::NoTopic(h.topic.to_owned())),
     };
-    let mapping_detail = if h.lo { shard.get::<Control>().mappings.borrow().get(h.topic).cloned() } else { None };
+    let mapping_detail = if h.lo { services.control.local().mappings.borrow().get(h.topic).cloned() } else { None };
     Ok(json_answer(&TopicConfigAndMapping { mapping_detail, config }))
 }
 
 /// Handles `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`.
-pub(crate) fn system_topics(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Answer, BrokerError> {
-    let topic_list = shard.get::<Control>().topics.borrow().system_names();
+pub(crate) fn system_topics(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    let topic_list = services.control.local().topics.borrow().system_names();
     Ok(json_answer(&TopicList { topic_list, ..TopicList::default() }))
 }

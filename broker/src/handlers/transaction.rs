@@ -13,13 +13,14 @@ use crate::delivery::delay;
 use crate::delivery::timer::put::{self, Now, TimerDecision, TimerProperties};
 use crate::delivery::timer::recalls;
 use crate::delivery::transaction;
+use crate::delivery::transaction::Transactions;
 use crate::delivery::transaction::ending::Ending;
 use crate::delivery::transaction::halves::Claim;
+use crate::handlers::Services;
 use crate::handlers::query::read_for;
 use crate::handlers::request::{Answer, Request};
 use crate::shard::Shard;
 use crate::shard::measures::Measure;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{debug, warn};
@@ -48,14 +49,15 @@ fn failed(remark: impl Into<String>) -> BrokerError {
 }
 
 /// Handles `END_TRANSACTION`: commits or rolls back a half message.
-pub(crate) fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn end_transaction(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let h = EndTransaction::decode(req.cmd)?;
     if shard.is_slave() {
         let remark = "Message store is slave mode, so end transaction is forbidden. ";
         return Err(BrokerError::refused(code::SLAVE_NOT_AVAILABLE, remark));
     }
     if h.from_transaction_check {
-        transaction::senders::note_answer(shard, req.origin.conn);
+        transaction::senders::note_answer(services.transactions, req.origin.conn);
     }
     let commit = match h.commit_or_rollback {
         // The outcome is unknown, so a transaction check will resolve it. No response is expected, and Apache sends
@@ -73,7 +75,6 @@ pub(crate) fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
         phy: h.commit_log_offset,
         from_check: h.from_transaction_check,
     };
-    let shard = shard.clone();
     let group = h.producer_group.to_owned();
     let origin = req.origin;
     let task = shard.memory.task(group.len());
@@ -82,8 +83,8 @@ pub(crate) fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
         let _task = task;
         shard.await_append_memory().await;
         let confirmed = async {
-            let response = end(&shard, &sender, &group, named, commit).await?;
-            if origin.oneway { Ok(response) } else { confirm(&shard).await.map(|()| response) }
+            let response = end(services, &sender, &group, named, commit).await?;
+            if origin.oneway { Ok(response) } else { confirm(&services.control).await.map(|()| response) }
         };
         let response = confirmed.await.unwrap_or_else(|e| {
             debug!(group, ?named, commit, error = %e, "failed to end transaction");
@@ -96,29 +97,30 @@ pub(crate) fn end_transaction(shard: &Rc<Shard>, req: &Request<'_>) -> Result<An
 }
 
 async fn end(
-    shard: &Rc<Shard>,
+    services: &Services,
     sender: &Sender,
     group: &str,
     named: HalfMessageRef,
     commit: bool,
 ) -> Result<Response, BrokerError> {
-    let (named, bytes) = read_half(shard, sender, named).await?;
+    let shard = &services.shard;
+    let (named, bytes) = read_half(services, sender, named).await?;
     let half = bytes.as_deref().and_then(transaction::half_in);
     let half = half.ok_or_else(|| failed("Find prepared transaction message failed"))?;
-    sender.check(shard, |judge| judge.topic(real_topic(&half), Actions::PUB))?;
+    sender.check(services.access, |judge| judge.topic(real_topic(&half), Actions::PUB))?;
     let timeout_ms = shard.config.borrow().transaction_timeout_ms as i64;
     check(&half, group, named, transaction::age_ms(shard, &half), timeout_ms)?;
     // `Ending::claim` waits for shard 0 to reserve the transaction for this request. Meanwhile, charge the half message
     // to the memory budget for appends, so that concurrent requests wait for memory.
     let charge = shard.appends.memory.pool().charge(half.bytes);
-    let ending = match Ending::claim(shard, &half).await? {
+    let ending = match Ending::claim(services.transactions, &half).await? {
         Ok(ending) => ending,
         Err(Claim::Past) => return refuse_orphan(shard, &half).map(|()| Response::ok()),
         Err(_) => return Ok(Response::ok()),
     };
     drop(charge);
-    if commit && let Err(e) = commit_half(shard, &half, bytes.as_deref().unwrap_or_default()).await {
-        ending.give_back(shard).await;
+    if commit && let Err(e) = commit_half(services, &half, bytes.as_deref().unwrap_or_default()).await {
+        ending.give_back(services.transactions).await;
         warn!(group, ?named, error = %e, "failed to store committed message; its half message stays open");
         return Err(e);
     }
@@ -130,25 +132,26 @@ async fn end(
             shard.measure(Measure::TransactionMs, topic.id, transaction::age_ms(shard, &half).max(0) as u64);
         }
     }
-    ending.finish(shard);
+    ending.finish(services.transactions);
     Ok(Response::ok())
 }
 
 /// Reads the half message, or its re-appended copy if the original's segment has expired. Returns it with its current
 /// offsets.
 async fn read_half(
-    shard: &Rc<Shard>,
+    services: &Services,
     sender: &Sender,
     named: HalfMessageRef,
 ) -> Result<(HalfMessageRef, Option<Vec<u8>>), BrokerError> {
-    await_readable(shard, named.phy as u64).await;
-    let original = read_for(shard, sender, named.phy).await?;
-    if original.is_some() && named.phy >= shard.marks.min().0 as i64 {
+    await_readable(&services.shard, named.phy as u64).await;
+    let original = read_for(services, sender, named.phy).await?;
+    if original.is_some() && named.phy >= services.shard.marks.min().0 as i64 {
         return Ok((named, original));
     }
-    let find =
-        move |first| async move { transaction::carry::copy_of_expired(&first, named.half_offset, named.phy).await };
-    let copy = Box::pin(shard.run_on(0, find)).await.ok_or_else(stopping)??;
+    let find = move |transactions: &'static Transactions| async move {
+        transaction::carry::copy_of_expired(transactions, named.half_offset, named.phy).await
+    };
+    let copy = Box::pin(services.transactions.shards.run_on(0, find)).await.ok_or_else(stopping)??;
     Ok(match copy.as_deref().and_then(transaction::half_in) {
         Some(half) => (HalfMessageRef { half_offset: half.queue_offset, phy: half.phy_offset, ..named }, copy),
         None => (named, original),
@@ -209,22 +212,24 @@ fn check(
 }
 
 /// Stores the committed message, on a shard that may encode it.
-async fn commit_half(shard: &Rc<Shard>, half: &Record<'_>, stored: &[u8]) -> Result<(), BrokerError> {
+async fn commit_half(services: &Services, half: &Record<'_>, stored: &[u8]) -> Result<(), BrokerError> {
+    let shard = &services.shard;
     let is_delayed =
         message::property(half.properties, prop::DELAY).is_some() || TimerProperties::of(half.properties).is_timer();
     let encoder = append::encoder(shard, std::iter::once(stored), is_delayed);
     if encoder == shard.id {
-        return store_committed(shard, half).await;
+        return store_committed(services, half).await;
     }
     let (stored, _charge) = (stored.to_vec(), shard.appends.memory.pool().charge(stored.len()));
-    let store = move |first| async move {
-        store_committed(&first, &transaction::half_in(&stored).expect("the caller has parsed it")).await
+    let store = move |services: &'static Services| async move {
+        store_committed(services, &transaction::half_in(&stored).expect("the caller has parsed it")).await
     };
-    Box::pin(shard.run_on(encoder, store)).await.ok_or_else(stopping)?
+    Box::pin(services.shards.run_on(encoder, store)).await.ok_or_else(stopping)?
 }
 
 /// Appends the committed copy of a half message to its real topic, or to the schedule or timer topic if it is delayed.
-async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), BrokerError> {
+async fn store_committed(services: &Services, half: &Record<'_>) -> Result<(), BrokerError> {
+    let shard = &services.shard;
     let topic = shard.topic(real_topic(half)).ok_or_else(|| BrokerError::NoTopic(real_topic(half).to_owned()))?;
     let mut edits = Edits::removing(&[prop::TRAN_FIRST_STORE_MS, prop::TRAN_SENDER]);
     edits.keep_if_they_fit(transaction::OF_CHECKS);
@@ -237,7 +242,7 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
         edits.remove(&[prop::TRAN_MSG]);
         To::Wait(names::SCHEDULE_TOPIC, delay::set_level(&mut edits, level, levels))
     } else if let TimerDecision::Waits { out_ms } = timer.decide_without_limits(&shard.config(), now.wall_ms)? {
-        put::check_congestion(shard, half.properties)?;
+        put::check_congestion(services.timers, half.properties)?;
         edits.remove(&[prop::TRAN_MSG]);
         edits.set(prop::TIMER_OUT_MS, &out_ms.to_string());
         now.set_skew(&mut edits);
@@ -253,7 +258,7 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
         flags |= sys_flag::MULTI_TAGS;
     }
     let source = Source::Waiting(Record { sys_flag: flags, ..*half }, names::TRANS_HALF_TOPIC);
-    let gathered = match NewCopy::new(shard, source, to, edits) {
+    let gathered = match NewCopy::new(services.copies, source, to, edits) {
         Ok(copy) => copy.linked(half.phy_offset).durable(true).gather()?,
         Err(NotStored::Later(e)) => return Err(e.into()),
         Err(NotStored::Obsolete(why)) => {
@@ -262,11 +267,11 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
         }
     };
     // A committed recall cancels a timer, so that timer's slot must not be delivered while the recall is being stored.
-    let paused_slot = recalled_slot.filter(|slot_ms| recalls::begin(shard, *slot_ms, i64::MAX));
+    let paused_slot = recalled_slot.filter(|slot_ms| recalls::begin(services.timers, *slot_ms, i64::MAX));
     shard.push_appends_together().await;
     let stored = gathered.stored().await;
     if let Some(slot_ms) = paused_slot {
-        recalls::end(shard, slot_ms, stored.as_ref().ok().map(|receipt| receipt.queue_offset.0));
+        recalls::end(services.timers, slot_ms, stored.as_ref().ok().map(|receipt| receipt.queue_offset.0));
     }
     stored?;
     Ok(())
@@ -274,19 +279,19 @@ async fn store_committed(shard: &Rc<Shard>, half: &Record<'_>) -> Result<(), Bro
 
 /// Handles `RESUME_CHECK_HALF_MESSAGE`: restarts checks for a half message that reached `transactionCheckMax`. `msgId`
 /// is the offset id of its copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
-pub(crate) async fn resume_check(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn resume_check(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = ResumeCheckHalfMessage::decode(req.cmd)?;
     let id = h.msg_id.unwrap_or_default();
     let offset = message::parse_offset_id(id).and_then(|(_, offset)| i64::try_from(offset).ok());
     let offset = offset.ok_or_else(|| failed(format!("header field msgId is not an offset id: '{id}'")))?;
-    let bytes = read_for(shard, &req.sender(), offset).await?;
+    let bytes = read_for(services, &req.sender(), offset).await?;
     let discarded = match bytes.as_deref().map(|bytes| record::parse(bytes, false)) {
         Some(Ok(Found::Record(record))) if record.topic == names::TRANS_CHECK_MAX_TIME_TOPIC => record,
         _ => return Err(failed(format!("no message of {} has the id {id}", names::TRANS_CHECK_MAX_TIME_TOPIC))),
     };
-    req.sender().check(shard, |judge| judge.topic(real_topic(&discarded), Actions::UPDATE))?;
-    refuse_orphan(shard, &discarded)?;
-    transaction::resume(shard, &discarded).await?;
+    req.sender().check(services.access, |judge| judge.topic(real_topic(&discarded), Actions::UPDATE))?;
+    refuse_orphan(&services.shard, &discarded)?;
+    transaction::resume(services.transactions, &discarded).await?;
     Ok(Response::ok())
 }
 

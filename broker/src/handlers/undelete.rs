@@ -16,7 +16,8 @@ use crate::base::error::{BrokerError, tier_failed};
 use crate::base::off_shard::run_off_shard;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::making::Deleting;
-use crate::control::{Control, generations, persist};
+use crate::control::{generations, persist};
+use crate::handlers::Services;
 use crate::handlers::remains;
 use crate::handlers::request::Request;
 use crate::metadata::generations::Generations;
@@ -26,7 +27,6 @@ use crate::metadata::{attributes, ranges};
 use crate::replication::repair::undeleted;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
-use crate::writer::Writer;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -51,41 +51,42 @@ fn tier_of_master(shard: &Shard) -> Result<&Tier, BrokerError> {
 }
 
 /// Handles `PURGE_TIER`.
-pub(crate) async fn purge_tier(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn purge_tier(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = PurgeTier::decode(req.cmd)?;
-    let tier = tier_of_master(shard)?;
-    let table = shard.generations.borrow().clone();
+    let tier = tier_of_master(&services.shard)?;
+    let table = services.shard.generations.borrow().clone();
     let last = run_off_shard(table.count(), move || table.deleted_topics().map(|(_, at)| at).max()).await;
     tier.commit_deletion(last.unwrap_or(0)).await.map_err(tier_failed)?;
     let removals = tier.purge(h.topic.map(Into::into), h.is_confirmed).await.map_err(tier_failed)?;
     if h.is_confirmed {
         info!(topic = ?h.topic, by = %req.origin.peer, "purge of the tier requested");
-        remains::remove_final(shard).await;
+        remains::remove_final(services).await;
     }
     let body = run_off_shard(removals.len(), move || serde_json::to_vec(&removals).expect("serializable")).await;
     Ok(Response::ok().body(body))
 }
 
 /// Handles `UNDELETE_TOPIC`.
-pub(crate) async fn undelete_topic(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn undelete_topic(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = UndeleteTopic::decode(req.cmd)?;
-    let messages = undelete(shard, &h).await?;
+    let messages = undelete(services, &h).await?;
     info!(topic = h.topic, by = %req.origin.peer, "topic undeleted");
-    await_files(shard, h.topic).await?;
+    await_files(&services.shard, h.topic).await?;
     Ok(Response::ok().with("messages", messages))
 }
 
 /// Returns the number of messages that are back.
-async fn undelete(shard: &Rc<Shard>, h: &UndeleteTopic<'_>) -> Result<u64, BrokerError> {
+async fn undelete(services: &Services, h: &UndeleteTopic<'_>) -> Result<u64, BrokerError> {
+    let shard = &services.shard;
     let tier = tier_of_master(shard)?;
-    let control = shard.get::<Control>();
+    let control = services.control.local();
     control.deletions.over().await;
     // An earlier request may have failed to save a table after it had begun.
     let is_requested =
         |name: &str, deletion: u64| name == h.topic && h.deletion.is_none_or(|wanted| wanted as u64 == deletion);
     let has_begun = shard.generations.borrow().undeleting().any(|(name, remains)| is_requested(name, remains.at()));
-    let creations_wait = if has_begun { control.deletions.begin() } else { begin(shard, tier, h).await? };
-    finish(shard, creations_wait).await?;
+    let creations_wait = if has_begun { control.deletions.begin() } else { begin(services, tier, h).await? };
+    finish(services, creations_wait).await?;
     let compacted = shard.generations.borrow().undeleted(h.topic).filter(|undeleted| undeleted.is_compacted).cloned();
     let in_tier: u64 = tier.offsets_of(h.topic).into_iter().map(|(_, offsets)| offsets.end - offsets.start).sum();
     let in_compacted_files: u64 = compacted.iter().flat_map(|undeleted| &undeleted.ends).map(|(_, end)| *end).sum();
@@ -93,10 +94,11 @@ async fn undelete(shard: &Rc<Shard>, h: &UndeleteTopic<'_>) -> Result<u64, Broke
 }
 
 /// Undoes the deletion in the tier and in the generations.
-async fn begin(shard: &Rc<Shard>, tier: &Tier, h: &UndeleteTopic<'_>) -> Result<Deleting, BrokerError> {
-    let control = shard.get::<Control>();
+async fn begin(services: &Services, tier: &Tier, h: &UndeleteTopic<'_>) -> Result<Deleting, BrokerError> {
+    let shard = &services.shard;
+    let control = services.control.local();
     let table = shard.generations.borrow().clone();
-    let topics = select(shard, tier, &table, h).await?;
+    let topics = select(services, tier, &table, h).await?;
     let mut compacted_ends = BTreeMap::new();
     for (name, remains) in topics.iter().filter(|(_, remains)| remains.is_compacted()) {
         compacted_ends.insert(name.clone(), read_ends(tier, name, remains).await.map_err(tier_failed)?);
@@ -129,33 +131,36 @@ async fn begin(shard: &Rc<Shard>, tier: &Tier, h: &UndeleteTopic<'_>) -> Result<
         };
         all.push((name, undeleted));
     }
-    generations::change(shard, |table| all.into_iter().for_each(|(name, undeleted)| table.undelete(name, undeleted)))
-        .await;
+    generations::change(services.control.local(), |table| {
+        all.into_iter().for_each(|(name, undeleted)| table.undelete(name, undeleted))
+    })
+    .await;
     Ok(creations_wait)
 }
 
 /// A master's task. Finishes the undeletes that a kill, a failover or a lost response of the tier has interrupted.
-pub(crate) async fn resume(shard: Rc<Shard>) {
+pub(crate) async fn resume(services: &Services) {
+    let shard = &services.shard;
     const PERIOD: Duration = Duration::from_secs(3);
     const RETRY: Duration = Duration::from_secs(600);
     if shard.is_slave() {
         return;
     }
     if shard.generations.borrow().undeleting().next().is_some() {
-        let deletions = &shard.get::<Control>().deletions;
+        let deletions = &services.control.local().deletions;
         deletions.over().await;
-        log_resumed(&finish(&shard, deletions.begin()).await);
+        log_resumed(&finish(services, deletions.begin()).await);
     }
     let Some(tier) = shard.tier() else { return };
     let mut seen_before = None;
     while !shard.stopping.is_closed() {
-        let seen = find_abandoned(&shard, tier).await;
+        let seen = find_abandoned(services, tier).await;
         // A request that is still running looks the same for a moment.
         if let Some((topic, at)) = &seen
             && seen == seen_before
             && tier.is_writer()
         {
-            let outcome = undelete(&shard, &UndeleteTopic { topic, deletion: Some(*at as i64) }).await.map(drop);
+            let outcome = undelete(services, &UndeleteTopic { topic, deletion: Some(*at as i64) }).await.map(drop);
             log_resumed(&outcome);
             if outcome.is_err() {
                 shard.sleep(RETRY).await;
@@ -167,14 +172,14 @@ pub(crate) async fn resume(shard: Rc<Shard>) {
 }
 
 /// Finds a deletion that only the tier has undone. The tier neither lists nor erases such a topic.
-async fn find_abandoned(shard: &Shard, tier: &Tier) -> Option<(Arc<str>, u64)> {
-    shard.get::<Control>().deletions.over().await;
-    let table = shard.generations.borrow().clone();
+async fn find_abandoned(services: &Services, tier: &Tier) -> Option<(Arc<str>, u64)> {
+    services.control.local().deletions.over().await;
+    let table = services.shard.generations.borrow().clone();
     for (index, name) in tier.undeleted_topics().into_iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
         if let Some(at) = tier.undone(&name, table.topic(&name).phy)
             && table.remains_of(&name).iter().any(|remains| remains.at() == at)
-            && shard.topic(&name).is_none()
+            && services.shard.topic(&name).is_none()
             && !tier.is_final(&name, at)
         {
             return Some((name, at));
@@ -192,20 +197,21 @@ fn log_resumed(outcome: &Result<(), BrokerError>) {
 
 /// Brings back the topics that the generations show as undeleted. Their remains are removed last, so that this can be
 /// repeated. Retry topics sort first, so they are back before a client sees their topic.
-async fn finish(shard: &Rc<Shard>, _creations_wait: Deleting) -> Result<(), BrokerError> {
+async fn finish(services: &Services, _creations_wait: Deleting) -> Result<(), BrokerError> {
+    let shard = &services.shard;
     let begun = shard.generations.borrow().clone();
     for (name, remains) in begun.undeleting().filter(|(name, _)| shard.topic(name).is_none()) {
         let ends = begun.undeleted(name).map_or(&[][..], |undeleted| &undeleted.ends);
-        restore_queues(shard, name, remains, ends).await?;
-        restore_tables(shard, name, remains).await?;
+        restore_queues(services, name, remains, ends).await?;
+        restore_tables(services, name, remains).await?;
     }
-    shard.get::<Control>().changes_saved().await?;
+    services.control.local().changes_saved().await?;
     let log_end = generations::next(shard).phy;
     let remove = move |table: &mut Generations| {
         begun.undeleting().for_each(|(name, remains)| table.remove_remains(name, remains.at(), log_end))
     };
-    generations::change(shard, remove).await;
-    Ok(persist::save_offsets(shard).await?)
+    generations::change(services.control.local(), remove).await;
+    Ok(persist::save_offsets(services.control.local()).await?)
 }
 
 /// The end of each queue of a compaction topic. Reads all of it, so a missing object fails before anything changes.
@@ -245,11 +251,12 @@ fn exists(name: &str) -> BrokerError {
 
 /// Returns the requested topic, and the retry topics that were deleted together with it.
 async fn select(
-    shard: &Shard,
+    services: &Services,
     tier: &Tier,
     table: &Arc<Generations>,
     h: &UndeleteTopic<'_>,
 ) -> Result<Vec<(Arc<str>, Arc<Remains>)>, BrokerError> {
+    let shard = &services.shard;
     let name = h.topic;
     let kept = table.remains_of(name).iter().filter(|remains| !tier.is_final(name, remains.at()));
     let wanted = Vec::from_iter(kept.filter(|remains| h.deletion.is_none_or(|at| at as u64 == remains.at())));
@@ -276,25 +283,26 @@ async fn select(
     let mut topics = together.await;
     topics.retain(|(name, _)| shard.topic(name).is_none());
     let queues = topics.iter().map(|(name, remains)| (&**name, queues_of(&remains.config)));
-    ranges::check_topic_count(&shard.config(), &shard.get::<Control>().topics.borrow(), queues)?;
+    ranges::check_topic_count(&shard.config(), &services.control.local().topics.borrow(), queues)?;
     Ok(topics)
 }
 
 /// Restores the ends of a topic's queues and its consumer offsets, while clients cannot see it yet.
 async fn restore_queues(
-    shard: &Rc<Shard>,
+    services: &Services,
     name: &Arc<str>,
     remains: &Remains,
     ends: &[(u32, u64)],
 ) -> Result<(), BrokerError> {
-    let control = shard.get::<Control>();
+    let shard = &services.shard;
+    let control = services.control.local();
     control.topics.borrow_mut().adopt([(name.to_string(), 1, attributes::form_of(&remains.config))]);
-    control.publish_topics(shard);
+    control.publish_topics();
     shard.barrier().await;
     let topic = shard.topics.borrow().stored(name).ok_or_else(|| BrokerError::NoTopic(name.to_string()))?.id;
     let next = ends.iter().map(|&(queue, end)| (QueueKey { topic, queue }, QueueOffset(end))).collect();
-    undeleted::continue_queues(shard, name).await?;
-    shard.run_on(shard.writer_shard, move |writer| async move { writer.get::<Writer>().set_next(next) }).await;
+    undeleted::continue_queues(services.repair, name).await?;
+    shard.run_on(shard.writer_shard, move |writer| async move { writer.writer().set_next(next) }).await;
     let table = shard.generations.borrow().clone();
     // A group that was deleted after the topic does not get its offsets back.
     let offsets = remains.offsets.iter().filter(|(group, ..)| table.group(group).phy <= remains.at());
@@ -311,20 +319,21 @@ async fn restore_queues(
     };
     shard.run_on_all(set_offsets).await;
     control.log_queue.flush().await;
-    Ok(persist::save_offsets(shard).await?)
+    Ok(persist::save_offsets(services.control.local()).await?)
 }
 
-async fn restore_tables(shard: &Rc<Shard>, name: &Arc<str>, remains: &Remains) -> Result<(), BrokerError> {
-    let control = shard.get::<Control>();
+async fn restore_tables(services: &Services, name: &Arc<str>, remains: &Remains) -> Result<(), BrokerError> {
+    let shard = &services.shard;
+    let control = services.control.local();
     remains.modes.iter().for_each(|mode| control.modes.borrow_mut().set(mode.clone()));
     control.modes_changed().await?;
     let mapping = remains.mapping.as_ref().and_then(|text| serde_json::from_str(text).ok());
     let is_static = control.mappings.borrow_mut().apply(name, mapping, shard.now_ms());
     if is_static {
-        control.mappings_changed(shard).await?;
+        control.mappings_changed().await?;
     }
     control.topics.borrow_mut().store(remains.config.clone(), shard.now_ms());
-    control.settle(control.topics_changed(shard, std::slice::from_ref(name))).await?;
+    control.settle(control.topics_changed(std::slice::from_ref(name))).await?;
     shard.barrier().await;
     Ok(())
 }

@@ -4,7 +4,8 @@
 //! A reset is *untaken* while no pull has received it. After [`PULL_WAIT`], the member that has such a queue gets
 //! `RESET_CONSUMER_CLIENT_OFFSET` instead (`reset_notice.rs`).
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::control::{self, Control};
+use crate::control;
+use crate::handlers::Services;
 use crate::handlers::reset_notice;
 use crate::metadata::clients::{Client, ConsumerGroup};
 use crate::metadata::snapshot::Topic;
@@ -44,55 +45,55 @@ enum Among {
 }
 
 /// Makes sure that the members learn of a reset to `offsets` that was just stored.
-pub(super) fn announce(shard: &Rc<Shard>, topic: &Arc<Topic>, group: Arc<str>, offsets: &Offsets) {
+pub(super) fn announce(services: &'static Services, topic: &Arc<Topic>, group: Arc<str>, offsets: &Offsets) {
+    let shard = &services.shard;
     // Each broadcasting member has offsets of its own, and only one of them would take the reset by pulling.
-    for member in readers(shard, &group, topic, MessageModel::Broadcasting) {
+    for member in readers(services, &group, topic, MessageModel::Broadcasting) {
         reset_notice::send(shard, &member, &group, topic, offsets);
     }
-    if readers(shard, &group, topic, MessageModel::Clustering).is_empty() {
+    if readers(services, &group, topic, MessageModel::Clustering).is_empty() {
         return;
     }
-    let (shard, topic, task) = (shard.clone(), topic.clone(), shard.memory.task(0));
+    let (topic, task) = (topic.clone(), shard.memory.task(0));
     spawn_local(async move {
         let _task = task;
         shard.sleep(PULL_WAIT).await;
-        notify(&shard, &group, &topic, Among::All).await;
+        notify(services, &group, &topic, Among::All).await;
     })
     .detach();
 }
 
 /// Called when a member joins. An orderly consumer may have missed a reset while it was disconnected.
-pub(super) fn remind_lock_holders(shard: &Rc<Shard>, group: &str) {
-    let control = shard.get::<Control>();
-    if !control.is_locked(group, shard.steady_ms()) {
+pub(super) fn remind_lock_holders(services: &'static Services, group: &str) {
+    let control = services.control.local();
+    if !control.is_locked(group, services.shard.steady_ms()) {
         return;
     }
     let is_first_check = control.members.reset_checks.borrow_mut().insert(group.into());
     if !is_first_check {
         return;
     }
-    let shard = shard.clone();
     let group = Arc::<str>::from(group);
     spawn_local(async move {
-        shard.sleep(PULL_WAIT).await;
-        shard.get::<Control>().members.reset_checks.borrow_mut().remove(&group);
-        for (index, topic) in topics_of(&shard, &group).into_iter().enumerate() {
+        services.shard.sleep(PULL_WAIT).await;
+        services.control.local().members.reset_checks.borrow_mut().remove(&group);
+        for (index, topic) in topics_of(services, &group).into_iter().enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
-            notify(&shard, &group, &topic, Among::LockHolders).await;
+            notify(services, &group, &topic, Among::LockHolders).await;
         }
     })
     .detach();
 }
 
 /// Names the members of a group that have not taken a reset.
-pub(super) async fn conflicts(shard: &Rc<Shard>, group: &Arc<str>) -> Vec<Conflict> {
+pub(super) async fn conflicts(services: &Services, group: &Arc<str>) -> Vec<Conflict> {
     let mut found = Vec::new();
-    for (index, topic) in topics_of(shard, group).into_iter().enumerate() {
+    for (index, topic) in topics_of(services, group).into_iter().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let members = untaken(shard, group, &topic, Among::All).await;
+        let members = untaken(services, group, &topic, Among::All).await;
         if !members.is_empty() {
             let ids = list(&Vec::from_iter(members.into_iter().map(|(member, _)| member.client_id)));
-            let broker = &shard.config().broker_name;
+            let broker = &services.shard.config().broker_name;
             let text = format!("The offset reset of {} on {broker} has not been taken by {ids}.", topic.name);
             found.push(Conflict::new(group, Kind::UntakenReset, text));
         }
@@ -100,23 +101,23 @@ pub(super) async fn conflicts(shard: &Rc<Shard>, group: &Arc<str>) -> Vec<Confli
     found
 }
 
-async fn notify(shard: &Rc<Shard>, group: &Arc<str>, topic: &Arc<Topic>, among: Among) {
-    for (member, offsets) in untaken(shard, group, topic, among).await {
-        reset_notice::send(shard, &member, group, topic, &offsets);
+async fn notify(services: &Services, group: &Arc<str>, topic: &Arc<Topic>, among: Among) {
+    for (member, offsets) in untaken(services, group, topic, among).await {
+        reset_notice::send(&services.shard, &member, group, topic, &offsets);
         info!(%group, topic = %topic.name, client = ?member.client_id, "sent an offset reset to a consumer that does not pull");
     }
 }
 
-fn topics_of(shard: &Shard, group: &str) -> Vec<Arc<Topic>> {
-    let clients = shard.get::<Control>().clients.borrow();
+fn topics_of(services: &Services, group: &str) -> Vec<Arc<Topic>> {
+    let clients = services.control.local().clients.borrow();
     let names = clients.group(group).into_iter().flat_map(|group| group.subscriptions.keys());
-    names.filter_map(|name| shard.topic(name)).collect()
+    names.filter_map(|name| services.shard.topic(name)).collect()
 }
 
 /// Returns the remoting members on `topic` that have this message model, each on its newest connection.
-fn readers(shard: &Shard, group: &str, topic: &Topic, model: MessageModel) -> Vec<Client> {
+fn readers(services: &Services, group: &str, topic: &Topic, model: MessageModel) -> Vec<Client> {
     let is_broadcasting = model == MessageModel::Broadcasting;
-    let clients = shard.get::<Control>().clients.borrow();
+    let clients = services.control.local().clients.borrow();
     let members = clients.group(group).into_iter().flat_map(ConsumerGroup::subscribers).filter(|member| {
         let own = &member.subscriptions;
         own.is_broadcasting == is_broadcasting && own.get(&topic.name).is_some() && !own.are_from_gateway()
@@ -128,20 +129,21 @@ fn readers(shard: &Shard, group: &str, topic: &Topic, model: MessageModel) -> Ve
 }
 
 /// Returns the members that have not taken a reset, each with its queues.
-async fn untaken(shard: &Rc<Shard>, group: &Arc<str>, topic: &Arc<Topic>, among: Among) -> Vec<(Client, Offsets)> {
+async fn untaken(services: &Services, group: &Arc<str>, topic: &Arc<Topic>, among: Among) -> Vec<(Client, Offsets)> {
+    let shard = &services.shard;
     if shard.is_slave() || shard.stopping.is_closed() {
         return Vec::new();
     }
     let asked = (group.clone(), topic.clone());
     let pending = shard.run_on_all(move |owner| pending_on(owner, asked.0.clone(), asked.1.clone())).await;
     // A member that pops has no offsets of its own.
-    let pulls = control::request_mode(shard, &topic.name, group).0 == MessageRequestMode::Pull;
+    let pulls = control::request_mode(services.control.local(), &topic.name, group).0 == MessageRequestMode::Pull;
     let mut members = Vec::from_iter(
-        readers(shard, group, topic, MessageModel::Clustering).into_iter().map(|it| (it, Offsets::new())),
+        readers(services, group, topic, MessageModel::Clustering).into_iter().map(|it| (it, Offsets::new())),
     );
     for (index, Pending { queue, offset, puller }) in pending.into_iter().flatten().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let holder = lock_holder(shard, group, topic, queue);
+        let holder = lock_holder(services, group, topic, queue);
         let puller = puller.filter(|serial| members.iter().any(|(member, _)| member.conn.serial == *serial));
         let has_queue = |member: &Client| match &holder {
             Some(holder) => **holder == *member.client_id,
@@ -155,10 +157,10 @@ async fn untaken(shard: &Rc<Shard>, group: &Arc<str>, topic: &Arc<Topic>, among:
     members
 }
 
-fn lock_holder(shard: &Shard, group: &str, topic: &Topic, queue: u32) -> Option<String> {
-    let broker_name = shard.config.borrow().broker_name.clone();
+fn lock_holder(services: &Services, group: &str, topic: &Topic, queue: u32) -> Option<String> {
+    let broker_name = services.shard.config.borrow().broker_name.clone();
     let queue = MessageQueue { broker_name, queue_id: queue as i32, topic: topic.name.to_string() };
-    shard.get::<Control>().locks.borrow().holder(group, &queue, shard.steady_ms()).map(|(holder, _)| holder)
+    services.control.local().locks.borrow().holder(group, &queue, services.shard.steady_ms()).map(|(holder, _)| holder)
 }
 
 async fn pending_on(owner: Rc<Shard>, group: Arc<str>, topic: Arc<Topic>) -> Vec<Pending> {

@@ -3,11 +3,10 @@ pub(crate) mod relay;
 
 use crate::access::upkeep::with_keeper;
 use crate::base::error::BrokerError;
-use crate::control::Control;
+use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
 use crate::shard::Shard;
-use std::rc::Rc;
 use tracing::info;
 use uringmq_proto::body::on_call::{INITIAL_USER, INNER_USER};
 use uringmq_proto::codes::{request, response};
@@ -16,13 +15,14 @@ use uringmq_security::signature::ACCESS_KEY;
 
 /// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`. `change` also uses it to execute
 /// updates.
-pub(crate) async fn read(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn read(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let cmd = OwnedCommand::from(req.cmd);
-    let may_repeat = relay::may_repeat(shard);
-    let by_super = req.sender().is_super(shard);
-    let cluster = shard.config().cluster_name.clone();
-    let response = with_keeper(shard, move |keeper| keeper.manage(Some(&cluster), &cmd, by_super, may_repeat)).await;
-    Ok(if req.cmd.ext.get(INNER_USER).is_some() { with_configured_users(shard, response) } else { response })
+    let may_repeat = relay::may_repeat(services);
+    let by_super = req.sender().is_super(services.access);
+    let cluster = services.shard.config().cluster_name.clone();
+    let response =
+        with_keeper(services.access, move |keeper| keeper.manage(Some(&cluster), &cmd, by_super, may_repeat)).await;
+    Ok(if req.cmd.ext.get(INNER_USER).is_some() { with_configured_users(&services.shard, response) } else { response })
 }
 
 fn with_configured_users(shard: &Shard, mut response: Response) -> Response {
@@ -38,40 +38,40 @@ fn with_configured_users(shard: &Shard, mut response: Response) -> Response {
 
 /// Handles the `AUTH_*` requests that create, update or delete users and ACLs. A slave passes them to its master,
 /// and gets the result by replication.
-pub(crate) async fn change(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
-    if shard.is_slave()
-        && let Some(response) = relay::to_master(shard, req).await?
+pub(crate) async fn change(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    if services.shard.is_slave()
+        && let Some(response) = relay::to_master(services, req).await?
     {
         // A slave without authentication copies no users, but needs them when authentication is turned on.
-        if response.code == response::SUCCESS && !shard.config().security.authentication {
-            read(shard, req).await?;
+        if response.code == response::SUCCESS && !services.shard.config().security.authentication {
+            read(services, req).await?;
         }
         return Ok(response);
     }
-    let response = read(shard, req).await?;
+    let response = read(services, req).await?;
     log_change(req, &response);
     if response.code == response::SUCCESS {
-        shard.get::<Control>().log_queue.users_changed.set(true);
+        services.control.local().log_queue.users_changed.set(true);
     }
-    replicated::settle(shard, response).await
+    replicated::settle(services, response).await
 }
 
 /// Handles `UPDATE_AND_CREATE_ACL_CONFIG`, `DELETE_ACL_CONFIG` and `UPDATE_GLOBAL_WHITE_ADDRS_CONFIG`.
-pub(crate) async fn change_accounts(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn change_accounts(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let cmd = OwnedCommand::from(req.cmd);
-    let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;
+    let response = with_keeper(services.access, move |keeper| keeper.manage_plain(&cmd)).await;
     log_change(req, &response);
     Ok(response)
 }
 
 /// Handles `GET_BROKER_CLUSTER_ACL_INFO`.
-pub(crate) async fn account_versions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn account_versions(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let cmd = OwnedCommand::from(req.cmd);
-    let config = shard.config();
-    let response = with_keeper(shard, move |keeper| keeper.manage_plain(&cmd)).await;
+    let config = services.shard.config();
+    let response = with_keeper(services.access, move |keeper| keeper.manage_plain(&cmd)).await;
     Ok(response
         .with("brokerName", config.broker_name.clone())
-        .with("brokerAddr", shard.address())
+        .with("brokerAddr", services.shard.address())
         .with("clusterName", config.cluster_name.clone()))
 }
 

@@ -2,13 +2,12 @@
 //! system queues that all topics share, so each request scans only a bounded part of those queues. The response
 //! has a *cursor*, `SOURCE:OFFSET`, at which the next request continues.
 use crate::base::error::{BrokerError, stopping};
-use crate::delivery::delay::{Delay, due};
+use crate::delivery::delay::due;
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::{append, timer, transaction};
+use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
-use crate::shard::Shard;
-use std::rc::Rc;
 use uringmq_proto::body::on_call::{WaitingKind, WaitingMessage, WaitingPage};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::admin::GetWaitingMessages;
@@ -45,33 +44,32 @@ enum Source {
 }
 
 impl Source {
-    fn numbered(shard: &Shard, number: u32) -> Option<Self> {
+    fn numbered(services: &Services, number: u32) -> Option<Self> {
         match number {
             HALVES => Some(Source::Halves),
             DISCARDED => Some(Source::Discarded),
             TIMERS => Some(Source::Timers),
             _ => {
                 let level = number - TIMERS;
-                (level <= shard.get::<Delay>().level_count()).then_some(Source::DelayLevel(level))
+                (level <= services.delay.level_count()).then_some(Source::DelayLevel(level))
             }
         }
     }
 
     /// Returns the key of this system queue, and the first offset at which a message may still be waiting.
-    fn start(self, shard: &Shard) -> Option<(QueueKey, u64)> {
+    fn start(self, services: &Services) -> Option<(QueueKey, u64)> {
         let (topic, queue, first) = match self {
-            Source::Halves => (names::TRANS_HALF_TOPIC, 0, transaction::first_unchecked(shard)),
+            Source::Halves => (names::TRANS_HALF_TOPIC, 0, transaction::first_unchecked(services.transactions)),
             Source::Discarded => (names::TRANS_CHECK_MAX_TIME_TOPIC, 0, 0),
-            Source::Timers => (names::WHEEL_TIMER_TOPIC, 0, timer::pending::first_offset(shard)?),
-            Source::DelayLevel(level) => {
-                (names::SCHEDULE_TOPIC, level - 1, shard.get::<Delay>().offset(level as usize))
-            }
+            Source::Timers => (names::WHEEL_TIMER_TOPIC, 0, timer::pending::first_offset(services.timers)?),
+            Source::DelayLevel(level) => (names::SCHEDULE_TOPIC, level - 1, services.delay.offset(level as usize)),
         };
-        Some((QueueKey { topic: shard.topic(topic)?.id, queue }, first))
+        Some((QueueKey { topic: services.shard.topic(topic)?.id, queue }, first))
     }
 
     /// Builds the response row for `record`. Returns `None` if the message is no longer waiting.
-    fn describe(self, shard: &Shard, entry: &Entry, record: &Record<'_>) -> Option<WaitingMessage> {
+    fn describe(self, services: &Services, entry: &Entry, record: &Record<'_>) -> Option<WaitingMessage> {
+        let shard = &services.shard;
         let property = |name| message::property(record.properties, name);
         let text = |name| property(name).map(clip);
         let mut row = WaitingMessage::default();
@@ -79,7 +77,7 @@ impl Source {
         row.id = text(prop::UNIQ_KEY).unwrap_or_else(|| row.offset_id.clone());
         (row.tags, row.keys, row.born_time) = (text(prop::TAGS), text(prop::KEYS), record.born_timestamp_ms);
         match self {
-            Source::Halves if !transaction::is_open(shard, entry.base) => return None,
+            Source::Halves if !transaction::is_open(services.transactions, entry.base) => return None,
             Source::Halves | Source::Discarded => {
                 row.kind = if matches!(self, Source::Halves) { WaitingKind::Half } else { WaitingKind::Discarded };
                 row.checks = property(prop::TRANSACTION_CHECK_TIMES).and_then(|text| text.parse().ok()).or(Some(0));
@@ -91,7 +89,7 @@ impl Source {
                 row.due_time = Some(due_ms.saturating_add(shard.skew_ms()));
             }
             Source::Timers => {
-                let (handle_ms, due_ms) = timer::pending::times(shard, record)?;
+                let (handle_ms, due_ms) = timer::pending::times(services.timers, record)?;
                 // A recall cancels the timer that it names as `TOPIC+ID` or `ID`. The client matches the two.
                 if let Some(key) = property(prop::TIMER_DEL_UNIQKEY) {
                     (row.kind, row.id) = (WaitingKind::Recall, clip(key.split_once('+').map_or(key, |(_, id)| id)));
@@ -113,7 +111,8 @@ fn clip(text: &str) -> String {
 }
 
 /// Handles `GET_WAITING_MESSAGES` on shard 0.
-pub(crate) async fn waiting_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn waiting_messages(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = GetWaitingMessages::decode(req.cmd)?;
     replicated::refuse_on_slave(shard)?;
     let (mut number, mut offset) = match h.cursor {
@@ -126,7 +125,7 @@ pub(crate) async fn waiting_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Re
     let mut page = WaitingPage::default();
     let mut scanned = 0;
     let mut read_bytes = 0;
-    while let Some(source) = Source::numbered(shard, number) {
+    while let Some(source) = Source::numbered(services, number) {
         if shard.stopping.is_closed() {
             return Err(stopping().into());
         }
@@ -134,7 +133,7 @@ pub(crate) async fn waiting_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Re
             page.next = Some(format!("{number}:{offset}"));
             break;
         }
-        let (from, entries) = next_entries(shard, source, offset).await?;
+        let (from, entries) = next_entries(services, source, offset).await?;
         if entries.is_empty() {
             number += 1;
             offset = 0;
@@ -150,7 +149,7 @@ pub(crate) async fn waiting_messages(shard: &Rc<Shard>, req: &Request<'_>) -> Re
                 && !append::is_orphan(shard, &record)
             {
                 let is_wanted = |row: &WaitingMessage| h.msg_id.is_none_or(|id| id == row.id || id == row.offset_id);
-                page.messages.extend(source.describe(shard, entry, &record).filter(is_wanted));
+                page.messages.extend(source.describe(services, entry, &record).filter(is_wanted));
             }
         }
         yield_to_io().await;
@@ -165,15 +164,15 @@ fn parse_cursor(text: &str) -> Result<(u32, u64), HeaderError> {
 
 /// Reads the next batch of entries at or after `offset` whose messages may still be waiting. Returns the queue offset
 /// of the first entry, and the entries.
-async fn next_entries(shard: &Rc<Shard>, source: Source, offset: u64) -> Result<(u64, Vec<Entry>), BrokerError> {
-    let Some((key, first)) = source.start(shard) else { return Ok((0, Vec::new())) };
+async fn next_entries(services: &Services, source: Source, offset: u64) -> Result<(u64, Vec<Entry>), BrokerError> {
+    let Some((key, first)) = source.start(services) else { return Ok((0, Vec::new())) };
     let mut from = offset.max(first);
-    let mut step = system_queue::step(shard, key, from).await?;
+    let mut step = system_queue::step(&services.shard, key, from).await?;
     // If `from` has expired, go on at the start of the queue, which may move again meanwhile.
     while let Step::Outside(min) = step
         && min > from
     {
-        (from, step) = (min, system_queue::step(shard, key, min).await?);
+        (from, step) = (min, system_queue::step(&services.shard, key, min).await?);
     }
     let mut entries = step.into_entries();
     entries.truncate(crate::delivery::carry::batch_len(entries.iter().map(|entry| entry.bytes)));

@@ -25,7 +25,6 @@ use crate::replication::log_copy::slave::Following;
 use crate::replication::log_copy::truncate;
 use crate::replication::peers::connected_slave::Slave;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -44,8 +43,8 @@ pub(crate) fn shard_of(shards: u16, writer: ShardId) -> ShardId {
 }
 
 /// The replication state, kept on the replication shard.
-#[derive(Default)]
 pub(crate) struct Replication {
+    pub(crate) shard: Rc<Shard>,
     /// On a master: the connected slaves, in connection order.
     pub slaves: RefCell<Vec<Rc<Slave>>>,
     /// On a slave: the status of its connection to the master.
@@ -57,13 +56,16 @@ pub(crate) struct Replication {
     pub stop: StopHandle,
 }
 
-impl Component for Replication {
-    const SLOT: Slot = Slot::Replication;
-}
-
 impl Replication {
-    pub(crate) fn new(stop: StopHandle, switch: Option<ControllerModeState>) -> Self {
-        Replication { stop, switch, ..Replication::default() }
+    pub(crate) fn new(shard: Rc<Shard>, stop: StopHandle, switch: Option<ControllerModeState>) -> Self {
+        Replication {
+            shard,
+            slaves: Default::default(),
+            following: Default::default(),
+            truncation: Default::default(),
+            switch,
+            stop,
+        }
     }
 
     /// Wakes each slave's sending task after the log has grown.
@@ -73,9 +75,10 @@ impl Replication {
 
     /// Recomputes the replicated watermark after a slave's report or a SyncStateSet change, and notifies the writer if
     /// it moved.
-    fn update_replicated(&self, shard: &Shard) {
+    fn update_replicated(&self) {
+        let shard = &self.shard;
         let config = shard.config.borrow();
-        self.count_in_sync(shard);
+        self.count_in_sync();
         if !config.awaits_slaves(shard.marks.in_sync()) {
             return;
         }
@@ -109,18 +112,19 @@ impl Replication {
 
     /// Updates the number of in-sync replicas, outside controller mode. Also runs on a timer, because a stalled slave
     /// reports nothing while it falls behind.
-    pub(crate) fn count_in_sync(&self, shard: &Shard) {
+    pub(crate) fn count_in_sync(&self) {
         if self.switch.is_some() {
             return;
         }
-        let least = least_in_sync(shard);
+        let least = least_in_sync(&self.shard);
         let is_in_sync = |slave: &&Rc<Slave>| slave.next.get().is_some() && slave.acked.get() >= least;
         let slaves = self.slaves.borrow().iter().filter(is_in_sync).count() as u64;
-        shard.marks.in_sync.store(1 + slaves, Ordering::Relaxed);
+        self.shard.marks.in_sync.store(1 + slaves, Ordering::Relaxed);
     }
 
     /// On a master: the offset up to which every replica in sync has the log, so that no election can take it back.
-    pub(crate) fn copied_by_all(&self, shard: &Shard) -> u64 {
+    pub(crate) fn copied_by_all(&self) -> u64 {
+        let shard = &self.shard;
         let slaves = self.slaves.borrow();
         if let Some(switch) = &self.switch {
             return switch.record_copied(shard, &slaves);
@@ -130,12 +134,13 @@ impl Replication {
         in_sync.filter(|confirmed| *confirmed >= least).min().unwrap_or(u64::MAX)
     }
 
-    fn add_slave(&self, shard: &Shard, slave: Rc<Slave>) {
+    fn add_slave(&self, slave: Rc<Slave>) {
         self.slaves.borrow_mut().push(slave);
-        shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);
+        self.shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);
     }
 
-    fn remove_slave(&self, shard: &Shard, slave: &Rc<Slave>) {
+    fn remove_slave(&self, slave: &Rc<Slave>) {
+        let shard = &self.shard;
         if let Some(switch) = &self.switch {
             switch.record_copied(shard, &self.slaves.borrow());
         }
@@ -151,7 +156,7 @@ impl Replication {
                 switch.departed.set();
             }
         }
-        self.count_in_sync(shard);
+        self.count_in_sync();
         shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);
     }
 }
@@ -164,7 +169,8 @@ impl Replication {
     }
 
     /// Builds the response body for `GET_BROKER_HA_STATUS`.
-    pub(crate) fn status(&self, shard: &Shard) -> HaRuntimeInfo {
+    pub(crate) fn status(&self) -> HaRuntimeInfo {
+        let shard = &self.shard;
         let end = shard.marks.written.load(Ordering::Acquire) as i64;
         if shard.is_slave() {
             let client = HaClientRuntimeInfo {

@@ -3,13 +3,12 @@ use crate::base::off_shard::run_off_shard_with;
 use crate::base::stop_signal::StopHandle;
 use crate::config::BrokerConfig;
 use crate::control::registration;
+use crate::handlers::Services;
 use crate::inherited::Ports;
 use crate::replication::election::controller::Reach;
 use crate::server::error::RunError;
-use crate::shard::Shard;
 use arc_swap::ArcSwap;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -76,11 +75,11 @@ impl Host {
 /// Starts the in-process service, and a task that keeps `Host::config` and `Host::is_cut_off` up to date. Must run on
 /// shard 0.
 pub(super) async fn start_embedded_service(
-    shard: &Rc<Shard>,
+    services: &'static Services,
     embedded: EmbeddedService,
     host: Host,
 ) -> Result<(), RunError> {
-    let watched = shard.clone();
+    let shard = &services.shard;
     let config = Arc::downgrade(&host.config);
     let cut_off = host.cut_off.clone();
     // Keep the normal thread priority, because the service's threads inherit it.
@@ -88,11 +87,11 @@ pub(super) async fn start_embedded_service(
     spawn_local(async move {
         let mut connected = Instant::now();
         while let Some(config) = config.upgrade() {
-            if !watched.config().controller_mode || !watched.is_slave() || watched.master_is_there() {
+            if !shard.config().controller_mode || !shard.is_slave() || shard.master_is_there() {
                 connected = Instant::now();
             }
             cut_off.store(connected.elapsed() > CUT_OFF_AFTER, Ordering::Relaxed);
-            config.store(registration::config_in_use(&watched));
+            config.store(registration::config_in_use(services.control.local()));
             sleep(CONFIG_PERIOD).await;
         }
     })

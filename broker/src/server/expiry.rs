@@ -1,15 +1,16 @@
 //! Preserves pending messages (timer, delayed, half and popped) when retention deletes their segment. They are first
 //! re-appended to the commit log ("carried forward"), and only a full disk drops them. A slave cannot append, so it
 //! keeps the segment until it has replicated the master's copies. Runs on shard 0.
-use crate::control::Control;
 use crate::delivery::carry::{Expiring, Kind, Mode, Tally, wait_until};
 use crate::delivery::{delay, pop, timer, transaction};
+use crate::handlers::Services;
 use crate::handlers::stats;
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::repair::whole_log::{self, retention};
 use crate::replication::state::state_log;
 use crate::shard::Shard;
-use crate::writer::removal::{self, Callbacks, ExpiringSegment, Vacated};
+use crate::shard::events::{ExpiringSegment, Vacated};
+use crate::writer::removal;
 use crate::writer::sync_log;
 use std::rc::Rc;
 use tracing::{debug, error, info, warn};
@@ -35,51 +36,49 @@ enum DeletionBlocked {
 
 /// Enables the deletion of commit log segments. Call once all services have started, so that their pending messages can
 /// be preserved.
-pub(super) async fn start(shard: &Rc<Shard>) {
-    whole_log::start(shard).await;
-    let callbacks = Callbacks {
-        permits: |shard, end, is_forced| Box::pin(retention::permits(shard, end, is_forced)),
-        evacuate: |shard, expiring| Box::pin(vacate(shard, expiring)),
-    };
-    removal::allow(shard, callbacks).await;
+pub(super) async fn start(services: &Services) {
+    whole_log::start(services.repair).await;
+    removal::allow(&services.shard).await;
 }
 
-async fn carry_kind(shard: &Rc<Shard>, kind: Kind, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+async fn carry_kind(services: &Services, kind: Kind, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     match kind {
-        Kind::Timer => timer::carry::carry(shard, segment, tally).await,
-        Kind::Delay => delay::carry::carry(shard, segment, tally).await,
-        Kind::Half => transaction::carry::carry(shard, segment, tally).await,
-        Kind::Pop => pop::carry::carry(shard, segment, tally).await,
+        Kind::Timer => timer::carry::carry(services.timers, segment, tally).await,
+        Kind::Delay => delay::carry::carry(services.delay, segment, tally).await,
+        Kind::Half => transaction::carry::carry(services.transactions, segment, tally).await,
+        Kind::Pop => pop::carry::carry(services.pop, segment, tally).await,
     }
 }
 
-async fn vacate(shard: Rc<Shard>, expiring: ExpiringSegment) -> Vacated {
+pub(super) async fn vacate(services: &Services, expiring: ExpiringSegment) -> Vacated {
+    let shard = &services.shard;
     let mut copied_bytes = 0;
     let outcome = if shard.is_slave() || shard.config().broker_id != 0 {
-        follow_master(&shard, expiring.end).await
+        follow_master(services, expiring.end).await
     } else {
-        carry_all(&shard, expiring, &mut copied_bytes).await
+        carry_all(services, expiring, &mut copied_bytes).await
     };
     if let Err(why) = outcome {
         if !expiring.may_drop || shard.stopping.is_closed() {
             return Vacated { copied_bytes, outcome: Err(why.to_string()) };
         }
-        drop_all(&shard, expiring.end, &why.to_string()).await;
+        drop_all(services, expiring.end, &why.to_string()).await;
     }
-    state_log::save(&shard).await;
-    let unconsumed = stats::unconsumed_below(&shard, expiring.end).await;
-    if !retention::release(&shard, expiring.end).await {
+    state_log::save(services.state_log).await;
+    let unconsumed = stats::unconsumed_below(shard, expiring.end).await;
+    if !retention::release(services.repair, expiring.end).await {
         return Vacated { copied_bytes, outcome: Err("missing segments are being fetched".to_owned()) };
     }
-    let report = move |shard: &Shard| match unconsumed {
-        Ok(unconsumed) => stats::report_expired(shard, unconsumed),
+    let all = services.shards.instances();
+    let report = move |zero: Rc<Shard>| match unconsumed {
+        Ok(unconsumed) => stats::report_expired(all.on(&zero), unconsumed),
         Err(error) => warn!(%error, "failed to count the unconsumed messages of a deleted segment"),
     };
     Vacated { copied_bytes, outcome: Ok(Box::new(report)) }
 }
 
 async fn carry_all(
-    shard: &Rc<Shard>,
+    services: &Services,
     expiring: ExpiringSegment,
     copied_bytes: &mut u64,
 ) -> Result<(), DeletionBlocked> {
@@ -91,7 +90,7 @@ async fn carry_all(
         // segment's deletion anyway.
         for kind in Kind::ALL {
             let mut tally = Tally::default();
-            let result = carry_kind(shard, kind, segment, &mut tally).await;
+            let result = carry_kind(services, kind, segment, &mut tally).await;
             if tally.carried > 0 {
                 info!(kind = kind.name(), messages = tally.carried, "carried waiting messages forward");
             }
@@ -108,37 +107,38 @@ async fn carry_all(
         if carried == 0 && (round > 0 || outcome.is_err()) {
             return outcome;
         }
-        persist(shard).await?;
+        persist(services).await?;
         outcome?;
     }
     Ok(())
 }
 
 /// Syncs the re-appended and recently delivered messages, then saves the timer and delay progress that depends on them.
-async fn persist(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    timer::save_after(shard, sync_log(shard)).await?;
-    delay::save(shard).await
+async fn persist(services: &Services) -> Result<(), StoreError> {
+    timer::save_after(services.timers, sync_log(&services.shard)).await?;
+    delay::save(services.delay).await
 }
 
-async fn follow_master(shard: &Rc<Shard>, end: PhyOffset) -> Result<(), DeletionBlocked> {
+async fn follow_master(services: &Services, end: PhyOffset) -> Result<(), DeletionBlocked> {
     let mut tally = Tally::default();
     for kind in Kind::ALL {
-        carry_kind(shard, kind, Expiring { end, mode: Mode::Check }, &mut tally).await?;
+        carry_kind(services, kind, Expiring { end, mode: Mode::Check }, &mut tally).await?;
     }
-    if tally.left > 0 && !has_copies_of_master(shard, end).await {
+    if tally.left > 0 && !has_copies_of_master(services, end).await {
         return Err(DeletionBlocked::ByMaster);
     }
-    Ok(sync_log(shard).await?)
+    Ok(sync_log(&services.shard).await?)
 }
 
 /// Whether this slave has replicated the master's re-appended copies of the pending messages below `end`. That is so
 /// once the master has deleted its commit log below `end`, and this slave has caught up with it.
-async fn has_copies_of_master(shard: &Rc<Shard>, end: PhyOffset) -> bool {
-    let Some(master) = shard.get::<Control>().registration.master() else { return false };
+async fn has_copies_of_master(services: &Services, end: PhyOffset) -> bool {
+    let shard = &services.shard;
+    let Some(master) = services.control.local().registration.master() else { return false };
     if !shard.master_is_there() {
         return false;
     }
-    let bounds = async { MasterLogClient::connect(shard, &master).await?.bounds().await };
+    let bounds = async { MasterLogClient::connect(services.control.local(), &master).await?.bounds().await };
     match bounds.await {
         Ok(log) => log.min >= end.0 && wait_until(shard, || shard.marks.readable().0 >= log.max).await,
         Err(error) => {
@@ -148,10 +148,10 @@ async fn has_copies_of_master(shard: &Rc<Shard>, end: PhyOffset) -> bool {
     }
 }
 
-async fn drop_all(shard: &Rc<Shard>, end: PhyOffset, why: &str) {
+async fn drop_all(services: &Services, end: PhyOffset, why: &str) {
     for kind in Kind::ALL {
         let mut tally = Tally::default();
-        if let Err(error) = carry_kind(shard, kind, Expiring { end, mode: Mode::Drop }, &mut tally).await {
+        if let Err(error) = carry_kind(services, kind, Expiring { end, mode: Mode::Drop }, &mut tally).await {
             error!(kind = kind.name(), %error, "disk full: failed to count the waiting messages that are dropped");
         }
         if tally.left > 0 {

@@ -1,32 +1,35 @@
 //! Dispatches a shard's input: messages from other shards, and events from its own data path.
 use crate::control::persist;
-use crate::delivery::pop::{Pop, park};
+use crate::delivery::pop::park;
 use crate::delivery::{lite, timer};
+use crate::handlers::Services;
 use crate::handlers::send;
 use crate::metadata::snapshot::Topic;
-use crate::replication::Replication;
 use crate::replication::repair::healing;
-use crate::server::intake;
+use crate::replication::repair::whole_log::retention;
+use crate::server::{expiry, intake};
 use crate::shard::Shard;
+use crate::shard::events::{ExpiringSegment, Vacated};
 use crate::shard::events::{Repairing, ShardEvents};
 use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use crate::shard::stages::Stage;
 use crate::shard::upkeep::TICK_MS;
-use crate::writer::{Writer, dedup, next_offsets};
+use crate::writer::{dedup, next_offsets};
 use futures_lite::future::BoxedLocal;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
-use uringmq_runtime::sleep;
+use uringmq_runtime::{sleep, spawn_local};
 
 /// Handles one message from the shard's inbox.
-pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
+pub(crate) fn handle(services: &'static Services, msg: Msg) {
+    let shard = &services.shard;
     shard.take_quiet_hints();
     match msg {
         Msg::Append(group) => {
-            let way = shard.get::<Writer>().take(group);
+            let way = shard.writer().take(group);
             shard.stages.took(Stage::ToWriter, way);
         }
         Msg::Appended(acks) => shard.on_appended(*acks, |send, outcome, originals| match outcome {
@@ -35,12 +38,12 @@ pub(crate) fn handle(shard: &Rc<Shard>, msg: Msg) {
         }),
         Msg::Committed(c) => shard.on_committed(c),
         Msg::Written(spans) => shard.on_written(&spans),
-        Msg::Replicated => shard.get::<Writer>().release(shard),
+        Msg::Replicated => shard.writer().release(shard),
         Msg::Pull(ask) => shard.on_pull(*ask),
         Msg::PullFound(found) => shard.on_pull_found(*found),
-        Msg::Forward(f) => intake::on_forward(shard, *f),
+        Msg::Forward(f) => intake::on_forward(services, *f),
         Msg::Respond(answer) => shard.respond(answer.0, answer.1),
-        Msg::Retry(f) => intake::on_retry(shard, *f),
+        Msg::Retry(f) => intake::on_retry(services, *f),
         Msg::Topics(t) => shard.set_topics(t),
         Msg::Groups(g) => *shard.groups.borrow_mut() = g,
         Msg::Run(job) => job(shard.clone()),
@@ -66,68 +69,74 @@ pub(crate) async fn watch_flushes(shard: Rc<Shard>) {
     }
 }
 
-pub(super) struct Events;
+impl ShardEvents for Services {
+    fn permits_removal(&'static self, end: PhyOffset, is_forced: bool) -> BoxedLocal<bool> {
+        Box::pin(retention::permits(self.repair, end, is_forced))
+    }
 
-impl ShardEvents for Events {
-    fn log_grew(&self, shard: &Shard) {
-        if let Some(replication) = shard.try_get::<Replication>() {
+    fn vacate(&'static self, segment: ExpiringSegment) -> BoxedLocal<Vacated> {
+        Box::pin(expiry::vacate(self, segment))
+    }
+
+    fn log_grew(&self) {
+        if let Some(replication) = self.replication.try_local() {
             replication.wake_senders();
         }
     }
 
-    fn watched_queue_grew(&self, shard: &Shard) {
-        timer::wake(shard);
+    fn watched_queue_grew(&self) {
+        timer::wake(self.timers);
     }
 
-    fn queue_changed(&self, shard: &Shard, queue: &Queue) {
-        lite::announce(shard, queue);
-        park::wake_pollers(shard, queue);
+    fn queue_changed(&self, queue: &Queue) {
+        lite::announce(self.lite, queue);
+        park::wake_pollers(self.pop, queue);
     }
 
-    fn topic_changed(&self, shard: &Shard, id: TopicId, topic: Option<&Topic>) {
-        dedup::follow_topic(shard, id);
-        park::wake_wait_lists(shard, Some(id));
+    fn topic_changed(&self, id: TopicId, topic: Option<&Topic>) {
+        dedup::follow_topic(&self.shard, id);
+        park::wake_wait_lists(self.pop, Some(id));
         if let Some(topic) = topic {
-            park::wake_for_retry_topic(shard, &topic.name);
+            park::wake_for_retry_topic(self.pop, &topic.name);
         }
     }
 
-    fn queues_deleted(&self, shard: &Shard, keys: Vec<QueueKey>) {
-        next_offsets::retire(shard, keys);
+    fn queues_deleted(&self, keys: Vec<QueueKey>) {
+        next_offsets::retire(&self.shard, keys);
     }
 
-    fn ticked(&self, shard: &Shard) {
-        if let Some(replication) = shard.try_get::<Replication>()
-            && !shard.is_slave()
+    fn ticked(&self) {
+        if let Some(replication) = self.replication.try_local()
+            && !self.shard.is_slave()
         {
-            replication.count_in_sync(shard);
+            replication.count_in_sync();
         }
     }
 
-    fn acked_ahead(&self, shard: &Shard, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
-        shard.get::<Pop>().orders.acked_ahead(key, group)
+    fn acked_ahead(&self, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
+        self.pop.orders.acked_ahead(key, group)
     }
 
-    fn record_damaged(&self, shard: &Shard, at: PhyOffset, bytes: u32) -> Repairing {
+    fn record_damaged(&self, at: PhyOffset, bytes: u32) -> Repairing {
         let (done, outcome) = flume::bounded(1);
-        shard
-            .mesh
-            .push(0, Msg::task(move |shard| async move { drop(done.send(healing::record(&shard, at, bytes).await)) }));
+        self.repair.shards.post(0, move |repair| {
+            spawn_local(async move { drop(done.send(healing::record(repair, at, bytes).await)) }).detach();
+        });
         outcome
     }
 
-    fn start_committed(&self, shard: Rc<Shard>) -> BoxedLocal<()> {
-        Box::pin(async move { persist::save_start(&shard).await })
+    fn start_committed(&'static self) -> BoxedLocal<()> {
+        Box::pin(async move { persist::save_start(&self.control).await })
     }
 
-    fn reset_taken(&self, shard: &Shard, key: QueueKey, group: &Arc<str>) {
-        shard.get::<Pop>().orders.forget(key, group);
+    fn reset_taken(&self, key: QueueKey, group: &Arc<str>) {
+        self.pop.orders.forget(key, group);
     }
 
-    fn rested(&self, shard: &Shard, now_ms: i64) {
-        let in_flight = &shard.get::<Pop>().in_flight;
-        if shard.config.borrow().pop_limits_in_flight {
-            in_flight.tidy(&shard.topics.borrow(), now_ms);
+    fn rested(&self, now_ms: i64) {
+        let in_flight = &self.pop.in_flight;
+        if self.shard.config.borrow().pop_limits_in_flight {
+            in_flight.tidy(&self.shard.topics.borrow(), now_ms);
         } else {
             in_flight.clear();
         }

@@ -1,12 +1,13 @@
 //! Passes each request from its connection to its handler: looks it up in the request table, applies admission control,
 //! and routes it to the shard that handles it.
-use crate::access::{self, Access};
+use crate::access;
 use crate::base::error::BrokerError;
 use crate::base::responses;
 use crate::config::BrokerRole;
 use crate::control;
 use crate::delivery::transaction;
-use crate::handlers::forwarding::{self, Forwarding};
+use crate::handlers::Services;
+use crate::handlers::forwarding;
 use crate::handlers::request::{Answer, Handler, Home, Lane, Request, Row};
 use crate::handlers::{create, static_topic};
 use crate::replication::election::controller::Replicas;
@@ -31,7 +32,7 @@ use uringmq_runtime::{spawn_local, spawn_unboxed};
 
 /// The broker's service on one shard, for the main port or the fast one (listenPort - 2).
 pub(crate) struct BrokerService {
-    pub shard: Rc<Shard>,
+    pub services: &'static Services,
     pub fast: bool,
 }
 
@@ -46,14 +47,14 @@ impl Service for BrokerService {
             language: cmd.language,
             fast: self.fast,
         };
-        let (shard, req) = (&self.shard, Request { cmd, frame, origin, retried: false });
-        let in_controller_mode = shard.config.borrow().controller_mode;
+        let (services, req) = (self.services, Request { cmd, frame, origin, retried: false });
+        let in_controller_mode = services.shard.config.borrow().controller_mode;
         if cmd.code == code::FORWARDED_REQUEST {
-            return unwrap_request(shard, conn, &req);
+            return unwrap_request(services, conn, &req);
         }
         let is_wrapped = false;
-        let diverts = |row: &Row| in_controller_mode && forwarding::diverts(shard, conn, row, &req, is_wrapped);
-        take_request(shard, conn, &req, diverts);
+        let diverts = |row: &Row| in_controller_mode && forwarding::diverts(services, conn, row, &req, is_wrapped);
+        take_request(services, conn, &req, diverts);
     }
 
     fn refuses_when_congested(&self) -> bool {
@@ -61,27 +62,22 @@ impl Service for BrokerService {
     }
 
     fn frame_bytes_max(&self) -> usize {
-        self.shard.config.borrow().frame_bytes_max()
+        self.services.shard.config.borrow().frame_bytes_max()
     }
 
     fn on_turn(&self, _: &Rc<Conn>) {
-        self.shard.push_appends_after_reads();
+        self.services.shard.push_appends_after_reads();
     }
 
     fn on_close(&self, conn: &Rc<Conn>) {
         let id = conn.id();
-        Forwarding::of(&self.shard).forget(id);
-        transaction::senders::forget(&self.shard, id);
-        let on_control = move |shard: Rc<Shard>| {
-            shard.get::<Access>().forget(id);
-            control::on_conn_closed(&shard, id);
-        };
-        if self.shard.id == 0 {
-            on_control(self.shard.clone());
-        } else {
-            self.shard.get::<Access>().forget(id);
-            self.shard.mesh.push(0, Msg::Run(Box::new(on_control)));
-        }
+        self.services.forwarding.forget(id);
+        transaction::senders::forget(self.services.transactions, id);
+        self.services.access.forget(id);
+        self.services.shards.tell(0, move |zero| {
+            zero.access.forget(id);
+            control::on_conn_closed(zero.control.local(), id);
+        });
     }
 }
 
@@ -95,30 +91,31 @@ fn with_frame<T>(bytes: &[u8], f: impl FnOnce(&Command<'_>) -> T) -> Option<T> {
 
 /// Serves the request inside a `FORWARDED_REQUEST`. The wrapper only determines how to respond; access rules apply to
 /// the inner request.
-fn unwrap_request(shard: &Rc<Shard>, conn: &Rc<Conn>, wrapper: &Request<'_>) {
+fn unwrap_request(services: &'static Services, conn: &Rc<Conn>, wrapper: &Request<'_>) {
     let frame = wrapper.cmd.body;
     let taken = with_frame(frame, |cmd| {
         let origin = Origin { version: cmd.version, language: cmd.language, ..wrapper.origin };
         let req = Request { cmd, frame, origin, retried: false };
-        let in_controller_mode = shard.config.borrow().controller_mode;
+        let in_controller_mode = services.shard.config.borrow().controller_mode;
         let is_wrapped = true;
-        let diverts = |row: &Row| in_controller_mode && forwarding::diverts(shard, conn, row, &req, is_wrapped);
-        take_request(shard, conn, &req, diverts);
+        let diverts = |row: &Row| in_controller_mode && forwarding::diverts(services, conn, row, &req, is_wrapped);
+        take_request(services, conn, &req, diverts);
     });
     if taken.is_none() {
-        finish(shard, wrapper, Err(BrokerError::Body("it is not a whole frame".to_owned())));
+        finish(&services.shard, wrapper, Err(BrokerError::Body("it is not a whole frame".to_owned())));
     }
 }
 
 /// Handles a request locally after it was queued to wait for a master. It is not queued or forwarded to the master
 /// again.
-pub(super) fn take_held(shard: &Rc<Shard>, conn: &Conn, frame: &[u8], origin: Origin) {
-    with_frame(frame, |cmd| take_request(shard, conn, &Request { cmd, frame, origin, retried: false }, |_| false));
+pub(super) fn take_held(services: &'static Services, conn: &Conn, frame: &[u8], origin: Origin) {
+    with_frame(frame, |cmd| take_request(services, conn, &Request { cmd, frame, origin, retried: false }, |_| false));
 }
 
 /// Applies overload, access and role checks on the connection's shard, then routes the request to the shard that
 /// handles it.
-fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>, diverts: impl FnOnce(&Row) -> bool) {
+fn take_request(services: &'static Services, conn: &Conn, req: &Request<'_>, diverts: impl FnOnce(&Row) -> bool) {
+    let shard = &services.shard;
     let (row, rule) = match requests::row_and_rule(req.cmd.code) {
         Some(found) if found.0.fast || !req.origin.fast => found,
         _ => return finish(shard, req, Err(BrokerError::UnknownCode(req.cmd.code))),
@@ -127,7 +124,7 @@ fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>, diverts: impl
         conn.note_refused(req.frame.len());
         return finish(shard, req, Err(refusal));
     }
-    match access::admit(shard, conn, req.cmd, rule) {
+    match access::admit(services.access, conn, req.cmd, rule) {
         Ok(()) => {}
         Err(access::Rejection::ByPolicy(refusal)) => return deny(shard, req, &refusal),
         Err(access::Rejection::Other(refusal)) => return finish(shard, req, Err(refusal)),
@@ -135,16 +132,16 @@ fn take_request(shard: &Rc<Shard>, conn: &Conn, req: &Request<'_>, diverts: impl
     if diverts(row) {
         return;
     }
-    if let Some(refusal) = refused_here(shard, row) {
+    if let Some(refusal) = refused_here(services, row) {
         return finish(shard, req, Err(refusal));
     }
-    if let Some(outcome) = static_topic::take(shard, row, req) {
+    if let Some(outcome) = static_topic::take(services, row, req) {
         return finish(shard, req, outcome);
     }
     if reads_unknown_topic(shard, row, req.cmd) {
-        return route_after_control(shard, row, req);
+        return route_after_control(services, row, req);
     }
-    route(shard, row, req);
+    route(services, row, req);
 }
 
 /// Whether the request's handler reads consume queues or the key index on the shard where it runs. Pulls and pops do
@@ -163,39 +160,42 @@ fn reads_unknown_topic(shard: &Shard, row: &Row, cmd: &Command<'_>) -> bool {
         && cmd.ext.get("topic").is_some_and(|topic| shard.topics.borrow().get(topic).is_none())
 }
 
-fn route_after_control(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
-    let (shard, charge, again) = (shard.clone(), shard.memory.task(req.frame.len()), postponed(row, req, route));
+fn route_after_control(services: &'static Services, row: &'static Row, req: &Request<'_>) {
+    let charge = services.shard.memory.task(req.frame.len());
+    let again = postponed(services, row, req, route);
     spawn_local(async move {
-        shard.barrier_with(0).await;
+        services.shard.barrier_with(0).await;
         drop(charge);
-        again(&shard);
+        again();
     })
     .detach();
 }
 
 /// Copies a request, so that `step` can run on it later.
 fn postponed(
+    services: &'static Services,
     row: &'static Row,
     req: &Request<'_>,
-    step: fn(&Rc<Shard>, &'static Row, &Request<'_>),
-) -> impl FnOnce(&Rc<Shard>) + use<> {
+    step: fn(&'static Services, &'static Row, &Request<'_>),
+) -> impl FnOnce() + use<> {
     let frame = req.frame.to_vec();
     let origin = req.origin;
     let retried = req.retried;
-    move |shard: &Rc<Shard>| {
-        with_frame(&frame, |cmd| step(shard, row, &Request { cmd, frame: &frame, origin, retried }));
-        shard.push_appends();
+    move || {
+        with_frame(&frame, |cmd| step(services, row, &Request { cmd, frame: &frame, origin, retried }));
+        services.shard.push_appends();
     }
 }
 
-fn route(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
+fn route(services: &'static Services, row: &'static Row, req: &Request<'_>) {
+    let shard = &services.shard;
     let home = match row.home {
         Home::Local => shard.id,
         Home::Control => 0,
         Home::Owner => home_of_queue(shard, req.cmd),
     };
     if home == shard.id {
-        handle(shard, row, req);
+        handle(services, row, req);
     } else {
         shard.forward(home, req.frame, req.origin);
     }
@@ -232,20 +232,20 @@ fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerErr
 /// Returns the error for a request that a slave does not serve. Writes, and pulls without `slaveReadEnable`, get the
 /// same remark as from the Apache broker. After a restart in controller mode, a slave also refuses message reads until
 /// the master has confirmed the slave's commit log.
-fn refused_here(shard: &Shard, row: &Row) -> Option<BrokerError> {
-    let config = shard.config.borrow();
+fn refused_here(services: &Services, row: &Row) -> Option<BrokerError> {
+    let config = services.shard.config.borrow();
     let pull = matches!(row.code, code::PULL_MESSAGE | code::LITE_PULL_MESSAGE);
     let lookup = matches!(
         row.code,
         code::PEEK_MESSAGE | code::QUERY_MESSAGE | code::VIEW_MESSAGE_BY_ID | code::CONSUME_MESSAGE_DIRECTLY
     );
-    if (pull || lookup) && awaits_confirmation(shard) {
+    if (pull || lookup) && awaits_confirmation(&services.shard) {
         return Some(BrokerError::Busy(
             "this slave has restarted, and its master has not confirmed its log yet".into(),
         ));
     }
     let pop = matches!(row.code, code::POP_MESSAGE | code::POP_LITE_MESSAGE);
-    if (pull || lookup || pop) && shard.try_get::<Replicas>().is_some_and(Replicas::is_taking_over) {
+    if (pull || lookup || pop) && services.replicas.as_ref().is_some_and(Replicas::is_taking_over) {
         return Some(BrokerError::Busy("this master has just been elected, and too few members have its log".into()));
     }
     let refused = row.lane == Lane::Write || (pull && !config.slave_read);
@@ -263,35 +263,35 @@ fn home_of_queue(shard: &Shard, cmd: &Command<'_>) -> crate::base::placement::Sh
     }
 }
 
-fn handle(shard: &Rc<Shard>, row: &'static Row, req: &Request<'_>) {
-    if reads_locally(row) && !shard.is_caught_up() {
-        return shard.defer_read(req.frame.len(), postponed(row, req, run_handler));
+fn handle(services: &'static Services, row: &'static Row, req: &Request<'_>) {
+    if reads_locally(row) && !services.shard.is_caught_up() {
+        return services.shard.defer_read(req.frame.len(), postponed(services, row, req, run_handler));
     }
-    run_handler(shard, row, req);
+    run_handler(services, row, req);
 }
 
-fn run_handler(shard: &Rc<Shard>, row: &Row, req: &Request<'_>) {
+fn run_handler(services: &'static Services, row: &Row, req: &Request<'_>) {
+    let shard = &services.shard;
     if row.lane != Lane::Write {
         shard.take_quiet_hints();
     }
     match row.handler {
         Handler::Sync(handler) => {
-            let outcome = handler(shard, req);
+            let outcome = handler(services, req);
             finish(shard, req, outcome);
         }
         Handler::Task(handler) => {
-            let shard = shard.clone();
             let origin = req.origin;
             let code = row.code;
             let charge = shard.memory.task(req.frame.len());
-            let task = handler(shard.clone(), Rc::new(req.frame.to_vec()), origin);
+            let task = handler(services, Rc::new(req.frame.to_vec()), origin);
             spawn_unboxed(async move {
                 let since = Instant::now();
                 let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
                 drop(charge);
                 // A lite pop long-polls inside its handler, so its duration is not a processing latency.
                 if code != code::POP_LITE_MESSAGE {
-                    record_latency(&shard, origin, code, response.code, since.elapsed());
+                    record_latency(shard, origin, code, response.code, since.elapsed());
                 }
                 shard.respond_or_refuse(origin, code, response);
             })
@@ -347,27 +347,28 @@ fn count_refusal(shard: &Shard, req: &Request<'_>, response_code: i32) {
 
 /// Handles a request forwarded by another shard. A `Home::Local` request normally runs on its connection's shard, and
 /// comes here only when it needs the control shard, for example to create a missing topic or group.
-pub(super) fn on_forward(shard: &Rc<Shard>, f: Forward) {
+pub(super) fn on_forward(services: &'static Services, f: Forward) {
+    let shard = &services.shard;
     with_frame(&f.frame, |cmd| {
         let req = Request { cmd, frame: &f.frame, origin: f.origin, retried: false };
         match requests::row(cmd.code) {
             Some(row) if row.home == Home::Local => {
-                let outcome = create::make_missing(shard, &req);
+                let outcome = create::make_missing(services, &req);
                 finish(shard, &req, outcome);
             }
-            Some(row) => handle(shard, row, &req),
+            Some(row) => handle(services, row, &req),
             None => finish(shard, &req, Err(BrokerError::UnknownCode(cmd.code))),
         }
     });
     shard.push_appends();
 }
 
-pub(super) fn on_retry(shard: &Rc<Shard>, f: Forward) {
+pub(super) fn on_retry(services: &'static Services, f: Forward) {
     with_frame(&f.frame, |cmd| {
         let req = Request { cmd, frame: &f.frame, origin: f.origin, retried: true };
         if let Some(row) = requests::row(cmd.code) {
-            handle(shard, row, &req);
+            handle(services, row, &req);
         }
     });
-    shard.push_appends();
+    services.shard.push_appends();
 }

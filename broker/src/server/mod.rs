@@ -12,5 +12,4 @@ mod security;
 mod shutdown;
 pub mod start_checks;
 pub mod startup;
-pub(crate) mod state;
 mod succession;

@@ -31,12 +31,12 @@ macro_rules! requests {
         pub const RULES: &[Rule] = &[$(rules::$rule),*];
     };
     (@ sync $handler:path) => { Handler::Sync($handler) };
-    (@ task $handler:path) => { requests!(@spawn |shard, req| $handler(shard, req)) };
-    (@ edit $handler:path) => { requests!(@spawn |shard, req| h::replicated::change(shard, $handler(shard, req))) };
-    (@spawn |$shard:ident, $req:ident| $call:expr) => {
-        Handler::Task(|shard, frame, origin| Box::pin(async move {
+    (@ task $handler:path) => { requests!(@spawn |services, req| $handler(services, req)) };
+    (@ edit $handler:path) => { requests!(@spawn |services, req| h::replicated::change(services, $handler(services, req))) };
+    (@spawn |$services:ident, $req:ident| $call:expr) => {
+        Handler::Task(|services, frame, origin| Box::pin(async move {
             h::with_command(&frame, async |cmd| {
-                let ($shard, $req) = (&shard, &Request { cmd, frame: &frame, origin, retried: false });
+                let ($services, $req) = (services, &Request { cmd, frame: &frame, origin, retried: false });
                 $call.await
             }).await
         }))

@@ -3,14 +3,13 @@ use crate::base::error::BrokerError;
 use crate::base::stop_signal;
 use crate::control;
 use crate::delivery::{delay, pop, timer, transaction};
-use crate::handlers::forwarding::Forwarding;
+use crate::handlers::Services;
 use crate::replication::acting::hand_over;
 use crate::replication::election::last_copies;
 use crate::replication::state::state_log;
 use crate::server::succession::ShutdownContext;
 use crate::shard::Shard;
 use crate::tiering;
-use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
 use std::path::Path;
 use std::rc::Rc;
@@ -24,36 +23,38 @@ use uringmq_store::state::queue_ends;
 /// Shuts down in this order: listeners and requests, the writer, the tier, consume queues and index, metadata tables,
 /// and the clean shutdown marker. In controller mode, connections close last instead, and their requests are forwarded
 /// to the new master until then.
-pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownContext) {
+pub(super) async fn stop(services: &'static Services, root: &Path, departure: &ShutdownContext) {
+    let shard = &services.shard;
     let forwards = shard.config().controller_mode;
-    departure.begin(shard).await;
-    state_log::hand_over(shard).await;
-    shard
-        .run_on_all(move |s| async move {
-            s.stopping.close();
+    departure.begin(services).await;
+    state_log::hand_over(services.state_log).await;
+    services
+        .shards
+        .run_on_all(move |services| async move {
+            services.shard.stopping.close();
             if !forwards {
-                Forwarding::of(&s).ports.close();
+                services.forwarding.ports.close();
             }
-            for queue in s.queues.all_holding() {
-                s.release_held(&queue);
+            for queue in services.shard.queues.all_holding() {
+                services.shard.release_held(&queue);
             }
         })
         .await;
-    hand_over::stop_acting(shard).await;
-    hand_over::save(shard).await;
+    hand_over::stop_acting(services.acting).await;
+    hand_over::save(services.acting).await;
     if forwards {
-        departure.leave_routes(shard).await;
+        departure.leave_routes(services).await;
     } else {
-        control::unregister(shard).await;
+        control::unregister(services.control.local()).await;
         shard.run_on_all(|s| async move { s.conns.for_each(|c| c.close("the broker is stopping")) }).await;
     }
-    if let Err(e) = transaction::ending::close(shard).await {
+    if let Err(e) = transaction::ending::close(services.transactions).await {
         warn!(error = %e, "failed to write op messages; some transactions will be checked again");
     }
-    state_log::close(shard).await;
+    state_log::close(services.state_log).await;
     shard
         .run_on(shard.writer_shard, |s| async move {
-            let writer = s.get::<Writer>();
+            let writer = s.writer();
             writer.stop().await;
             // No consumer reads any more, so also dispatch the records that the slaves have not confirmed. The consume
             // queues and index then cover the whole commit log.
@@ -68,35 +69,35 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
         })
         .await;
     if !forwards {
-        shard.run_on(shard.ha_shard, last_copies::await_slaves).await;
+        services.election.shards.run_on(shard.ha_shard, last_copies::await_slaves).await;
     }
     await_dispatch(shard).await;
     if !departure.stop.should_restart() {
-        tiering::stop::upload_rest(shard).await;
+        tiering::stop::upload_rest(services.tiering).await;
     }
-    delay::log_totals(shard);
-    transaction::log_totals(shard);
-    timer::log_totals(shard);
-    shard.run_on_all(|s| async move { pop::log_totals(&s) }).await;
-    state_log::save(shard).await;
+    delay::log_totals(services.delay);
+    transaction::log_totals(services.transactions);
+    timer::log_totals(services.timers);
+    services.pop.shards.run_on_all(|pop| async move { pop::log_totals(pop) }).await;
+    state_log::save(services.state_log).await;
     shard.clock.stop(PhyOffset(shard.marks.written.load(Ordering::Acquire)));
     let mut clean = true;
     if let Err(e) = write_checkpoint(shard).await {
         error!(error = %e, "failed to flush derived files; the next start will rebuild them");
         clean = false;
     }
-    if let Err(e) = timer::save(shard, true).await {
+    if let Err(e) = timer::save(services.timers, true).await {
         warn!(error = %e, "failed to save timer progress; some timer messages will be redelivered");
     }
-    if let Err(e) = pop::save_orders(shard).await {
+    if let Err(e) = pop::save_orders(services.pop).await {
         warn!(error = %e, "failed to save ordered pop state; some messages may be redelivered");
     }
-    if let Err(e) = pop::lease_file::save(shard).await {
+    if let Err(e) = pop::lease_file::save(services.pop).await {
         warn!(error = %e, "failed to save the table of popped messages; the next start will rebuild it");
     }
     let tables = async {
-        control::save_all(shard).await?;
-        Ok::<(), BrokerError>(delay::save(shard).await?)
+        control::save_all(services.control.local()).await?;
+        Ok::<(), BrokerError>(delay::save(services.delay).await?)
     };
     if let Err(e) = tables.await {
         error!(error = %e, "failed to save metadata tables");
@@ -112,7 +113,7 @@ pub(super) async fn stop(shard: &Rc<Shard>, root: &Path, departure: &ShutdownCon
         }
     }
     if forwards {
-        departure.finish(shard).await;
+        departure.finish(services).await;
     }
     stop_signal::note_done();
     shard.run_on_all(|s| async move { s.gate.close() }).await;

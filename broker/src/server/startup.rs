@@ -6,6 +6,7 @@ mod role;
 mod services;
 mod shard_thread;
 mod shards;
+mod wiring;
 
 use crate::base::clock::Clock;
 use crate::base::findings::Findings;
@@ -80,6 +81,7 @@ struct ShardContext {
     store: StoreConfig,
     opened: Arc<Opened>,
     wires: Wires,
+    directory: wiring::Directory,
     marks: Arc<Marks>,
     clock: Arc<Clock>,
     findings: Arc<Findings>,
@@ -201,6 +203,7 @@ fn try_run(
     let (outcome, outcomes) = flume::unbounded();
     let balancer = balancer(&config, shards, cores.writer as usize);
     let parts = ShardContext {
+        directory: wiring::Directory::new(shards as u16),
         store_host: config.store_host(bound.addr.port()),
         memory_bytes: machine::memory_bytes(),
         on_disk: Arc::new(OnDisk {

@@ -7,19 +7,17 @@
 use crate::base::error::BrokerError;
 use crate::base::poll;
 use crate::base::stop_signal::StopHandle;
-use crate::control::{self, Control, confirm, registration};
+use crate::control::{self, confirm, registration};
 use crate::delivery::pop::Pop;
 use crate::delivery::transaction;
-use crate::handlers::forwarding::{self, Forwarding, HOLD_MAX, Mode, parting, pops};
+use crate::handlers::Services;
+use crate::handlers::forwarding::{self, HOLD_MAX, Mode, parting, pops};
 use crate::handlers::replicas;
 use crate::handlers::request::Request;
 use crate::inherited::{Kind, RestartSockets, Socket};
-use crate::replication::Replication;
-use crate::replication::election::controller::Replicas;
+use crate::replication::election::Election;
 use crate::replication::election::{last_copies, sync_set};
-use crate::shard::Shard;
 use futures_util::future::join_all;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
@@ -43,23 +41,24 @@ const REGISTRATION_MAX: Duration = Duration::from_secs(10);
 
 /// Pauses new requests for the master, and waits, with a timeout, until the SyncStateSet has replicated everything that
 /// earlier requests wrote. Returns the log offset at which those writes end.
-async fn quiesce(shard: &Rc<Shard>) -> u64 {
-    forwarding::set_mode(shard, Mode::Hold).await;
-    let master = shard.clone();
+async fn quiesce(services: &'static Services) -> u64 {
+    let shard = &services.shard;
+    forwarding::set_mode(services, Mode::Hold).await;
     let settled = async move {
-        let shard = &master;
-        pops::finish_all(shard, POPS_MAX).await;
+        pops::finish_all(services, POPS_MAX).await;
         shard.barrier().await;
-        let appended = |s: Rc<Shard>| async move {
-            poll::until(APPENDS_MAX, || s.appends.in_flight_bytes() == 0 && !s.get::<Pop>().is_storing_acks()).await
+        let appended = |pop: &'static Pop| async move {
+            poll::until(APPENDS_MAX, || pop.shard.appends.in_flight_bytes() == 0 && !pop.is_storing_acks()).await
         };
-        shard.run_on_all(appended).await;
+        services.pop.shards.run_on_all(appended).await;
         // Errors are ignored, because the handover is then still as safe as an unplanned failover.
-        let _ = transaction::flush_ops(shard).await;
-        let _ = confirm::confirm(shard).await;
+        let _ = transaction::flush_ops(services.transactions).await;
+        let _ = confirm::confirm(&services.control).await;
         let end = shard.marks.written.load(Ordering::Acquire);
-        let copied = move |s: Rc<Shard>| async move { poll::until(HOLD_MAX, || sync_set::members_have(&s, end)).await };
-        shard.run_on(shard.ha_shard, copied).await;
+        let copied = move |election: &'static Election| async move {
+            poll::until(HOLD_MAX, || sync_set::members_have(election, end)).await
+        };
+        services.election.shards.run_on(shard.ha_shard, copied).await;
         end
     };
     let limit = Duration::from_millis(HAND_OVER_PREPARATION_MS);
@@ -70,71 +69,80 @@ async fn quiesce(shard: &Rc<Shard>) -> u64 {
 
 /// Handles `PREPARE_HAND_OVER`: pauses requests and lets the slaves catch up, because the controller is about to elect
 /// another master.
-pub(super) async fn prepare(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(super) async fn prepare(services: &'static Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     replicas::check_node(shard, req)?;
-    replicas::check_controller_mode(shard)?;
+    replicas::check_controller_mode(services)?;
     if shard.is_slave() {
         return Ok(Response::ok());
     }
     // `quiesce` changes the forwarding mode once.
-    let switch = Forwarding::of(shard).switches.get() + 1;
-    let end = quiesce(shard).await;
-    spawn_local(serve_after(shard.clone(), switch, sleep(ELECTION_MAX))).detach();
-    let holders = shard.run_on(shard.ha_shard, move |s| async move { last_copies::holders(&s, end) }).await;
+    let switch = services.forwarding.switches.get() + 1;
+    let end = quiesce(services).await;
+    spawn_local(serve_after(services, switch, sleep(ELECTION_MAX))).detach();
+    let holders = services
+        .election
+        .shards
+        .run_on(shard.ha_shard, move |election| async move { last_copies::holders(election, end) })
+        .await;
     let holders = Vec::from_iter(holders.iter().flatten().map(i64::to_string));
     Ok(Response::ok().with(HOLDERS, holders.join(",")))
 }
 
 /// Resumes serving after `wait`, unless the forwarding mode has changed again since change number `switch`.
-async fn serve_after(shard: Rc<Shard>, switch: u64, wait: impl Future) {
+async fn serve_after(services: &Services, switch: u64, wait: impl Future) {
     wait.await;
-    if Forwarding::of(&shard).switches.get() == switch {
-        forwarding::set_mode(&shard, Mode::Serve).await;
+    if services.forwarding.switches.get() == switch {
+        forwarding::set_mode(services, Mode::Serve).await;
     }
 }
 
 /// Starts serving on a new master once enough replicas are in sync, or after `HOLD_MAX`. Until then it might have to
 /// refuse writes.
-pub(super) fn begin_serving(shard: &Rc<Shard>) {
-    let master = shard.clone();
+pub(super) fn begin_serving(services: &'static Services) {
     let joined = poll::until(HOLD_MAX, move || {
-        !master.get::<Replicas>().is_taking_over() && !master.config.borrow().too_few(master.marks.in_sync())
+        !services.replicas.as_ref().expect("controller mode").is_taking_over()
+            && !services.shard.config.borrow().too_few(services.shard.marks.in_sync())
     });
     let no_switch_yet = 0;
-    spawn_local(serve_after(shard.clone(), no_switch_yet, joined)).detach();
+    spawn_local(serve_after(services, no_switch_yet, joined)).detach();
 }
 
 /// Starts the control tasks and registration. `former` are inherited NameServer connections, which keep the routes
 /// alive until the broker registers again.
-pub(super) async fn start_control(shard: &Rc<Shard>, former: Vec<Socket>) {
+pub(super) async fn start_control(services: &'static Services, former: Vec<Socket>) {
     // A broker that restarted as a slave registers only once the new master is serving. If a former master registered
     // as a slave earlier, the topic routes would have no master.
-    let waits = shard.is_slave() && !former.is_empty() && shard.config().controller_mode;
-    shard.get::<Control>().registration.former.replace(former.into_iter().map(|socket| socket.fd).collect());
+    let waits = services.shard.is_slave() && !former.is_empty() && services.shard.config().controller_mode;
+    services.control.local().registration.former.replace(former.into_iter().map(|socket| socket.fd).collect());
     if waits {
-        control::start_unregistered(shard)
+        control::start_unregistered(services.control.local())
     } else {
-        control::start(shard).await
+        control::start(services.control.local()).await
     }
-    let shard = shard.clone();
     spawn_local(async move {
         if waits {
-            parting::await_successor(&shard, REGISTRATION_MAX).await;
-            registration::start(&shard);
+            parting::await_successor(services, REGISTRATION_MAX).await;
+            registration::start(services.control.local());
         }
         sleep(REGISTRATION_MAX).await;
-        shard.get::<Control>().registration.former.take();
+        services.control.local().registration.former.take();
     })
     .detach();
 }
 
 /// Whether another member could take over. Without `allAckInSyncStateSet` that includes one that is cut off, since it
 /// would be elected without the last messages.
-async fn has_other_members(shard: &Rc<Shard>) -> bool {
+async fn has_other_members(services: &Services) -> bool {
+    let shard = &services.shard;
     if shard.config().all_in_sync() {
         return shard.marks.in_sync() > 1 && shard.holds_lease();
     }
-    let members = shard.run_on(shard.ha_shard, |s| async move { sync_set::switch(&s).view.borrow().set.len() }).await;
+    let members = services
+        .election
+        .shards
+        .run_on(shard.ha_shard, |election| async move { sync_set::switch(election).view.borrow().set.len() })
+        .await;
     members.is_some_and(|members| members > 1)
 }
 
@@ -149,23 +157,28 @@ pub(super) struct ShutdownContext {
 impl ShutdownContext {
     /// Begins shutdown: pops finish. In controller mode, a master also resigns in favour of an in-sync slave, and
     /// client requests are diverted from the store.
-    pub(crate) async fn begin(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn begin(&self, services: &'static Services) {
+        let shard = &services.shard;
         let forwards = shard.config().controller_mode;
         let is_exiting_master = !shard.is_slave() && !self.stop.should_restart();
-        if forwards && is_exiting_master && has_other_members(shard).await {
+        if forwards && is_exiting_master && has_other_members(services).await {
             info!("handing over to another member of the SyncStateSet");
-            let end = quiesce(shard).await;
-            shard.run_on(shard.ha_shard, move |s| last_copies::keep_only_holders(s, end)).await;
+            let end = quiesce(services).await;
+            services
+                .election
+                .shards
+                .run_on(shard.ha_shard, move |election| last_copies::keep_only_holders(election, end))
+                .await;
             // The last upload to the tier needs this offset, which cannot be computed once the epoch has ended.
-            shard.run_on(shard.ha_shard, |s| async move { s.get::<Replication>().copied_by_all(&s) }).await;
-            uringmq_runtime::timeout(ELECTION_MAX, shard.get::<Replicas>().resign()).await;
+            services.replication.run(|replication| async move { replication.copied_by_all() }).await;
+            uringmq_runtime::timeout(ELECTION_MAX, services.replicas.as_ref().expect("controller mode").resign()).await;
         } else if !forwards || is_exiting_master {
             // No other broker will take the gateway's last requests.
             self.stop_embedded().await;
-            pops::finish_all(shard, POPS_MAX).await;
+            pops::finish_all(services, POPS_MAX).await;
         }
         if forwards {
-            shard.run_on_all(|each| async move { parting::begin(&each) }).await;
+            services.shards.run_on_all(|services| async move { parting::begin(services) }).await;
         }
     }
 
@@ -183,27 +196,27 @@ impl ShutdownContext {
 
     /// Stops NameServer registration. A restarting broker keeps its routes. An exiting master unregisters only after
     /// waiting for its successor to serve.
-    pub(crate) async fn leave_routes(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn leave_routes(&self, services: &Services) {
         if self.stop.should_restart() {
-            let sockets = control::stop_registering(shard).into_iter();
+            let sockets = control::stop_registering(services.control.local()).into_iter();
             return self.keep(sockets.map(|fd| Socket { kind: Kind::NameServer, fd, unread: Vec::new() }));
         }
-        if !shard.is_slave() {
-            parting::await_successor(shard, HOLD_MAX).await;
+        if !services.shard.is_slave() {
+            parting::await_successor(services, HOLD_MAX).await;
         }
-        control::unregister(shard).await;
+        control::unregister(services.control.local()).await;
     }
 
     /// Forwards the remaining requests, then closes the connections or keeps them for the restart. Call after the store
     /// is closed.
-    pub(crate) async fn finish(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn finish(&self, services: &Services) {
         let restarts = self.stop.should_restart();
-        let ids = 0..shard.shards;
-        let flush = move |each: Rc<Shard>| async move { parting::flush(&each, restarts).await };
-        join_all(ids.clone().map(|id| shard.run_on(id, flush))).await;
+        let ids = 0..services.shard.shards;
+        let flush = move |services: &'static Services| async move { parting::flush(services, restarts).await };
+        join_all(ids.clone().map(|id| services.shards.run_on(id, flush))).await;
         self.stop_embedded().await;
-        let finish = move |each: Rc<Shard>| async move { parting::finish(&each, restarts).await };
-        self.keep(join_all(ids.map(|id| shard.run_on(id, finish))).await.into_iter().flatten().flatten());
+        let finish = move |services: &'static Services| async move { parting::finish(services, restarts).await };
+        self.keep(join_all(ids.map(|id| services.shards.run_on(id, finish))).await.into_iter().flatten().flatten());
     }
 
     fn keep(&self, sockets: impl Iterator<Item = Socket>) {

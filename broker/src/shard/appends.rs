@@ -508,7 +508,7 @@ impl Shard {
                 shard.appends.is_push_queued.set(false);
                 shard.push_appends();
             };
-            self.mesh.push(self.id, Msg::Run(Box::new(push)));
+            self.post(self.id, push);
         }
     }
 

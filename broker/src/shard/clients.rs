@@ -1,6 +1,5 @@
 //! Sends error responses, one-way requests and calls to a client from any shard.
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 pub(crate) use crate::shard::origin::Origin;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -53,7 +52,7 @@ impl Shard {
             }
             return;
         }
-        self.mesh.push(to.shard, Msg::Run(Box::new(move |shard| shard.push_oneway(to, code, ext, body))));
+        self.post(to.shard, move |shard| shard.push_oneway(to, code, ext, body));
     }
 
     /// Sends a request to a client connected to any shard, and waits for the response.

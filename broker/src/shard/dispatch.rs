@@ -139,7 +139,7 @@ impl Shard {
     /// Caches log bytes that are written but not yet readable by consumers, so that they can be sent to slaves.
     pub(crate) fn on_written(&self, spans: &[Span]) {
         self.cache(spans);
-        self.events.log_grew(self);
+        self.events().log_grew();
     }
 
     /// Wakes the tasks that wait for new entries, once for all that were added since the last call.
@@ -149,7 +149,7 @@ impl Shard {
             self.timer_wake.set();
         }
         if self.dispatch.watched_grew.replace(false) {
-            self.events.watched_queue_grew(self);
+            self.events().watched_queue_grew();
         }
     }
 
@@ -166,7 +166,7 @@ impl Shard {
         if self.admit_hint(&c) {
             self.take_hint(&c);
         }
-        self.events.log_grew(self);
+        self.events().log_grew();
         self.take_quiet_hints();
     }
 

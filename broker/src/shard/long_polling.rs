@@ -150,7 +150,7 @@ impl Shard {
         for key in &woken {
             let Some(queue) = self.queues.get(*key) else { continue };
             queue.untouch(); // so that its next entry puts it on such a list again
-            self.events.queue_changed(self, &queue);
+            self.events().queue_changed(&queue);
             let all = std::mem::take(&mut *queue.held.borrow_mut());
             for held in all {
                 self.wake_one(&queue, held);

@@ -5,7 +5,6 @@ use crate::base::error::BrokerError;
 use crate::config::memory::MemoryPlan;
 use crate::shard::Shard;
 use crate::shard::clients::Origin;
-use crate::shard::mesh::Msg;
 use crate::shard::unflushed::Unflushed;
 use hashbrown::HashMap;
 use std::cell::RefCell;
@@ -140,7 +139,7 @@ impl Shard {
             })
             .detach();
         };
-        self.mesh.push(origin.conn.shard, Msg::Run(Box::new(there)));
+        self.post(origin.conn.shard, there);
         granted.recv_async().await.map_err(|_| closed())?;
         Ok(Reservation { _here: None, _there: Some(keep) })
     }

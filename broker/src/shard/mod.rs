@@ -7,7 +7,6 @@ pub(crate) mod clients;
 pub(crate) mod clock_file;
 mod cold_pace;
 pub(crate) mod committed;
-pub(crate) mod components;
 pub(crate) mod consume_rate;
 pub(crate) mod dispatch;
 pub(crate) mod events;
@@ -27,6 +26,7 @@ pub(crate) mod queue_info;
 pub(crate) mod queues;
 pub(crate) mod records;
 pub(crate) mod rosters;
+pub(crate) mod sharded;
 pub(crate) mod slow;
 pub(crate) mod sparse_reads;
 pub(crate) mod stages;
@@ -53,8 +53,9 @@ use crate::metadata::snapshot::{FilterTable, GroupTable, Topic, TopicTable};
 use crate::shard::clients::Origin;
 use crate::shard::mesh::{Forward, Mesh, Msg};
 use crate::shard::stages::Stages;
+use crate::writer::Writer;
 use crate::{Index, Io, LogReader};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -121,7 +122,7 @@ impl Marks {
     }
 }
 
-pub struct Shard {
+pub(crate) struct Shard {
     pub(crate) id: ShardId,
     pub(crate) shards: u16,
     /// The shard that has the writer role.
@@ -160,6 +161,8 @@ pub struct Shard {
     pub(crate) lease: Option<Arc<MasterLease>>,
     /// Whether metadata and consumer offsets are replicated as records in the commit log (the state log).
     pub(crate) has_state_log: Cell<bool>,
+    /// Whether other replicas follow that state log. False on a lone master, and on one whose slaves all poll.
+    pub(crate) is_replicated: Cell<bool>,
     /// True while an operator drains the broker, which then refuses new sends. Caches whether the topic `rmq_sys_DRAIN`
     /// exists and is not writable.
     pub(crate) is_draining: Cell<bool>,
@@ -189,11 +192,24 @@ pub struct Shard {
     pub(crate) index: Option<Index>,
     /// An async lock, held while the checkpoint is written. Used only on shard 0.
     pub(crate) checkpoint_turn: AsyncLock,
-    pub(crate) components: components::Components,
-    pub(crate) events: &'static dyn events::ShardEvents,
+    /// The writer role, on one shard only.
+    pub(crate) writer: Option<Writer>,
+    pub(crate) events: OnceCell<&'static dyn events::ShardEvents>,
 }
 
 impl Shard {
+    /// Panics on any shard but the writer's.
+    #[track_caller]
+    pub(crate) fn writer(&self) -> &Writer {
+        self.writer.as_ref().expect("only the writer shard has the writer")
+    }
+    /// Connects the shard to its services. Call before any of its tasks starts.
+    pub(crate) fn set_events(&self, events: &'static dyn events::ShardEvents) {
+        assert!(self.events.set(events).is_ok(), "a shard has one set of services");
+    }
+    pub(crate) fn events(&self) -> &'static dyn events::ShardEvents {
+        *self.events.get().expect("set before the shard's tasks start")
+    }
     pub(crate) fn config(&self) -> Arc<BrokerConfig> {
         self.config.borrow().clone()
     }
@@ -321,6 +337,20 @@ impl Shard {
             spawn_local(job(self.clone())).detach();
         } else {
             self.mesh.push(to, Msg::task(job));
+        }
+    }
+
+    /// Has shard `to` call `job` when it reads its inbox, also if that is this shard.
+    pub(crate) fn post(&self, to: ShardId, job: impl FnOnce(Rc<Shard>) + Send + 'static) {
+        self.mesh.push(to, Msg::Run(Box::new(job)));
+    }
+
+    /// As [`Shard::post`], but a job for this shard is called at once.
+    pub(crate) fn tell(self: &Rc<Self>, to: ShardId, job: impl FnOnce(Rc<Shard>) + Send + 'static) {
+        if to == self.id {
+            job(self.clone());
+        } else {
+            self.post(to, job);
         }
     }
 

@@ -8,7 +8,6 @@ use crate::shard::Shard;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 
@@ -99,13 +98,13 @@ impl Shard {
     /// Runs `work` at once and then after each pause, until shutdown begins. `pause` is called each time, so that a
     /// changed setting takes effect.
     pub(crate) async fn every<E: Display>(
-        self: &Rc<Self>,
+        &self,
         task: Task,
         pause: impl Fn() -> Duration,
-        mut work: impl AsyncFnMut(&Rc<Shard>) -> Result<(), E>,
+        mut work: impl AsyncFnMut() -> Result<(), E>,
     ) {
         while !self.stopping.is_closed() {
-            let outcome = work(self).await;
+            let outcome = work().await;
             self.report(task, &outcome);
             self.sleep(pause()).await;
         }

@@ -6,7 +6,6 @@
 //! records of different queues share a read.
 use crate::metadata::snapshot::Subscription;
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 use crate::shard::pull_messages::PullAsk;
 use crate::shard::queues::Queue;
 use futures_util::future::join_all;
@@ -152,7 +151,7 @@ impl Shard {
         spawn_local(async move {
             let records = look_up(&queue, offsets, &filter).await;
             let _permit = permit;
-            owner.mesh.push(reader, Msg::Run(Box::new(move |shard| shard.start_prefetch(at, records))));
+            owner.post(reader, move |shard| shard.start_prefetch(at, records));
         })
         .detach();
     }

@@ -81,7 +81,7 @@ impl Shard {
             let shard = self.clone();
             let task = self.memory.task(ask.filter.expression.len());
             let serve = async move {
-                shard.events.start_committed(shard.clone()).await;
+                shard.events().start_committed().await;
                 shard.caught_up().await;
                 drop(task);
                 shard.serve_pull(ask);
@@ -95,7 +95,8 @@ impl Shard {
         }
         // Commit before waiting, so that this offset cannot overwrite a later commit.
         self.commit_of(&mut ask);
-        self.defer_read(ask.filter.expression.len(), move |shard| shard.serve_pull(ask));
+        let shard = self.clone();
+        self.defer_read(ask.filter.expression.len(), move || shard.serve_pull(ask));
     }
 
     /// Whether the pull commits its group's first offset, without which the group would start again at the queue's end.
@@ -107,7 +108,7 @@ impl Shard {
 
     fn serve_pull(self: &Rc<Self>, ask: PullAsk) {
         if let Some(to) = self.offsets.take_reset(ask.key, &ask.group.name) {
-            self.events.reset_taken(self, ask.key, &ask.group.name);
+            self.events().reset_taken(ask.key, &ask.group.name);
             let found = ScanResult::nothing(PullStatus::OffsetReset, to);
             return self.answer_pull(&ask, found);
         }
@@ -302,7 +303,7 @@ impl Shard {
         let mut last = None;
         // Only the size limits a tool's response, which saves an export or a redrive most of its round trips.
         let is_tool = &*ask.group.name == uringmq_proto::names::TOOLS_CONSUMER;
-        let acked = self.events.acked_ahead(self, ask.key, &ask.group.name);
+        let acked = self.events().acked_ahead(ask.key, &ask.group.name);
         for (index, e) in entries.iter().enumerate() {
             // A batch record is never split. The first record is returned however many messages it holds.
             let count = messages + e.count as usize;

@@ -186,7 +186,7 @@ impl Shard {
 
     /// Repairs and returns the record that starts at `phy`; `None` if no replica has it intact.
     pub(crate) async fn repaired_record(&self, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
-        self.events.record_damaged(self, phy, bytes).recv_async().await.unwrap_or(Ok(None))
+        self.events().record_damaged(phy, bytes).recv_async().await.unwrap_or(Ok(None))
     }
 
     /// Reads one record; pass 0 for `bytes` if its size is unknown. Returns `None` if it has expired or is damaged, so

@@ -84,7 +84,7 @@ impl Shard {
             self.rosters.drop_deleted(&topics);
         }
         if !gone.is_empty() {
-            self.events.queues_deleted(self, gone.iter().map(|queue| queue.key).collect());
+            self.events().queues_deleted(gone.iter().map(|queue| queue.key).collect());
         }
         if effects.type_changed && self.is_slave() {
             let holding = self.queues.all_holding();
@@ -105,7 +105,7 @@ impl Shard {
             {
                 self.offsets.drop_unknown(&topic.name);
             }
-            self.events.topic_changed(self, change.id, change.topic.as_deref());
+            self.events().topic_changed(change.id, change.topic.as_deref());
         }
     }
 

@@ -34,7 +34,7 @@ pub(crate) async fn tick(shard: Rc<Shard>) {
         shard.take_quiet_hints();
         let now = Instant::now();
         shard.check_held(shard.steady_ms());
-        shard.events.ticked(&shard);
+        shard.events().ticked();
         let dispatched = shard.dispatch.at();
         if dispatched < shard.marks.readable() {
             if dispatched == last_behind_at {
@@ -59,7 +59,7 @@ pub(crate) async fn tick(shard: Rc<Shard>) {
             rested = now;
             shard.queues.all().iter().for_each(|queue| queue.release_if_idle());
             reads = shard.reader.release_if_idle(reads);
-            shard.events.rested(&shard, shard.steady_ms());
+            shard.events().rested(shard.steady_ms());
         }
     }
 }

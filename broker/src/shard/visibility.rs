@@ -6,7 +6,6 @@
 //! one comparison.
 use crate::base::placement::ShardId;
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 use std::rc::Rc;
 use uringmq_runtime::spawn_local;
 
@@ -36,13 +35,13 @@ impl Shard {
 
     /// Runs `read` after [`Shard::caught_up`]. `bytes` is the size of the data that the closure captures, which
     /// counts against the memory ceiling during the wait.
-    pub(crate) fn defer_read(self: &Rc<Self>, bytes: usize, read: impl FnOnce(&Rc<Shard>) + 'static) {
+    pub(crate) fn defer_read(self: &Rc<Self>, bytes: usize, read: impl FnOnce() + 'static) {
         let shard = self.clone();
         let charge = self.memory.task(bytes);
         spawn_local(async move {
             shard.caught_up().await;
             drop(charge);
-            read(&shard);
+            read();
         })
         .detach();
     }
@@ -53,7 +52,7 @@ impl Shard {
         let (me, (done, heard)) = (self.id, flume::bounded(1));
         let reply = move |other: Rc<Shard>| async move {
             other.caught_up().await;
-            other.mesh.push(me, Msg::Run(Box::new(move |_| _ = done.try_send(()))));
+            other.post(me, move |_| _ = done.try_send(()));
         };
         self.run_on(other, reply).await;
         let _ = heard.recv_async().await; // fails only during shutdown

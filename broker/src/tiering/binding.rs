@@ -7,7 +7,7 @@ use crate::base::findings::Level;
 use crate::config::BrokerConfig;
 use crate::control::settings;
 use crate::shard::Shard;
-use std::rc::Rc;
+use crate::tiering::Tiering;
 use std::time::Duration;
 use tracing::warn;
 use uringmq_tier::Tier;
@@ -72,12 +72,13 @@ pub(super) fn objection(config: &BrokerConfig, own: Option<&str>) -> Option<Stri
 
 /// Records a master's tier and its grace period in the group's settings, and reports a replica that lacks that tier.
 /// Runs on shard 0.
-pub(super) async fn watch(shard: Rc<Shard>) {
+pub(super) async fn watch(tiering: &Tiering) {
+    let shard = &tiering.shard;
     while !shard.stopping.is_closed() {
         if !shard.is_slave() {
-            record(&shard).await;
+            record(tiering).await;
         }
-        match find_fault(&shard).await {
+        match find_fault(shard).await {
             Some((level, text)) => shard.findings.set(FINDING, level, text),
             None => shard.findings.clear(FINDING),
         }
@@ -101,7 +102,8 @@ async fn find_fault(shard: &Shard) -> Option<(Level, String)> {
 }
 
 /// Updates the tier and its grace period, the time for which a removal can be undone, in the group's settings.
-async fn record(shard: &Shard) {
+async fn record(tiering: &Tiering) {
+    let shard = &tiering.shard;
     let leave = &shard.config().tier.leave;
     let table = &settings::stored(shard).table;
     let written = shard.tier().filter(|tier| tier.is_writer() && tier.committed_end() > 0);
@@ -115,7 +117,7 @@ async fn record(shard: &Shard) {
         warn!(from = grace.hours, to = setting, "a lower tieredStoreGraceHours applies after the former period");
     }
     if tier != table.tier.as_deref() || has_left_tier != table.has_left_tier || grace != table.tier_grace {
-        settings::change(shard, |stored| {
+        settings::change(tiering.control.local(), |stored| {
             stored.table.tier = tier.map(str::to_owned);
             stored.table.has_left_tier = has_left_tier;
             stored.table.tier_grace = grace;

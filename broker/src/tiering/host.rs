@@ -11,13 +11,13 @@ use crate::base::findings::Level;
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::base::reply;
 use crate::config::GroupIds;
-use crate::control::Control;
 use crate::metadata::generations::Generations;
-use crate::replication::Replication;
 use crate::replication::peers::calls::followed_master;
 use crate::replication::repair::undeleted;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
+use crate::shard::sharded::Instances;
+use crate::tiering::Tiering;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::ops::Range;
@@ -32,6 +32,7 @@ use uringmq_tier::{Clocks, Host, Progress, QueueId, Retention, Snapshot, TierErr
 
 pub(super) struct ShardZero {
     pub inbox: flume::Sender<Msg>,
+    pub instances: Instances<Tiering>,
     pub clock: Arc<Clock>,
     pub group_ids: Arc<GroupIds>,
 }
@@ -40,12 +41,13 @@ impl ShardZero {
     /// Runs `job` on shard 0. Once shutdown has begun, it runs only for the last upload.
     async fn run<T: Send + 'static, Fut: Future<Output = T> + 'static>(
         &self,
-        job: impl FnOnce(Rc<Shard>) -> Fut + Send + 'static,
+        job: impl FnOnce(&'static Tiering) -> Fut + Send + 'static,
     ) -> Result<T, TierError> {
         let (answer, answered) = reply::channel();
+        let instances = self.instances;
         let task = Msg::task(move |shard| async move {
             if !shard.stopping.is_closed() || shard.tier().is_some_and(|tier| tier.is_finishing()) {
-                answer.send(job(shard).await);
+                answer.send(job(instances.on(&shard)).await);
             }
         });
         self.inbox.send_async(task).await.map_err(|_| TierError::Stopping)?;
@@ -57,11 +59,12 @@ fn failed(what: &str, error: impl std::fmt::Display) -> TierError {
     TierError::File(format!("{what}: {error}").into())
 }
 
-async fn progress(shard: Rc<Shard>) -> Progress {
-    let copied = shard.run_on(shard.ha_shard, |there| async move { there.get::<Replication>().copied_by_all(&there) });
+async fn progress(tiering: &Tiering) -> Progress {
+    let shard = &tiering.shard;
+    let copied = tiering.replication.run(|replication| async move { replication.copied_by_all() });
     let copied = copied.await.unwrap_or(0);
     let config = shard.config();
-    let topics_version = shard.get::<Control>().topics.borrow().version().counter;
+    let topics_version = tiering.control.local().topics.borrow().version().counter;
     Progress {
         now_ms: shard.now_ms(),
         log_min: shard.marks.min().0,
@@ -74,51 +77,53 @@ async fn progress(shard: Rc<Shard>) -> Progress {
     }
 }
 
-async fn retentions(shard: Rc<Shard>, topics: Vec<Arc<str>>) -> Vec<Retention> {
+async fn retentions(tiering: &Tiering, topics: Vec<Arc<str>>) -> Vec<Retention> {
     let mut all = Vec::with_capacity(topics.len());
     for (index, topic) in topics.iter().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         // During its deletion, a topic has left the table before it has remains.
-        if retention::of(&shard, topic) == Retention::Unknown {
-            shard.get::<Control>().deletions.over().await;
+        if retention::of(&tiering.shard, topic) == Retention::Unknown {
+            tiering.control.local().deletions.over().await;
         }
-        all.push(retention::of(&shard, topic));
+        all.push(retention::of(&tiering.shard, topic));
     }
     all
 }
 
 /// Whether the replica at `address`, by default this slave's master, writes to this tier. Returns `None` if no replica
 /// of this group responds.
-async fn is_uploading(shard: Rc<Shard>, address: Option<Arc<str>>) -> Option<bool> {
+async fn is_uploading(tiering: &Tiering, address: Option<Arc<str>>) -> Option<bool> {
+    let shard = &tiering.shard;
     const TIMEOUT: Duration = Duration::from_secs(3);
     // A master that knows fewer commits than its slave may have been fenced without noticing.
-    let commit_min = if address.is_none() { status::status(&shard).await.commit } else { 0 };
-    let address = address.or_else(|| Some(followed_master(&shard)?.broker.into()))?;
+    let commit_min = if address.is_none() { status::status(shard).await.commit } else { 0 };
+    let address = address.or_else(|| Some(followed_master(tiering.control.local())?.broker.into()))?;
     let name = &shard.config().broker_name;
     let response =
-        shard.get::<Control>().peers.call(name, &address, (request::GET_TIER_STATUS, &[], &[]), TIMEOUT).await;
+        tiering.control.local().peers.call(name, &address, (request::GET_TIER_STATUS, &[], &[]), TIMEOUT).await;
     let status: TierStatus = serde_json::from_slice(&response.ok()?.body).ok()?;
     Some(status.is_writer && status.commit >= commit_min && status.location == shard.tier()?.place())
 }
 
 /// The table of generations, once no deletion is in progress.
-async fn settled_generations(shard: Rc<Shard>) -> Arc<Generations> {
-    shard.get::<Control>().deletions.over().await;
-    shard.generations.borrow().clone()
+async fn settled_generations(tiering: &Tiering) -> Arc<Generations> {
+    tiering.control.local().deletions.over().await;
+    tiering.shard.generations.borrow().clone()
 }
 
 /// The deleted compaction topics whose files the tier must keep. After an undelete it keeps them for the rest of the
 /// grace period, so that every replica can fetch them, and for as long as this one may lack them.
-async fn deleted_compacted(shard: Rc<Shard>) -> Vec<Generation> {
-    let table = settled_generations(shard.clone()).await;
+async fn deleted_compacted(tiering: &'static Tiering) -> Vec<Generation> {
+    let shard = &tiering.shard;
+    let table = settled_generations(tiering).await;
     let Some(tier) = shard.tier() else { return Vec::new() };
     let is_final = |name: &str, log: &[Range<u64>]| log.last().is_none_or(|part| tier.is_final(name, part.end));
     let deleted = table.all_remains().filter(|(name, of)| of.is_compacted() && !is_final(name, &of.log));
     let mut all = Vec::from_iter(deleted.map(|(name, of)| (name.clone(), of.log.clone())));
     for (name, of) in table.undeleted_compacted() {
-        let is_needed = !is_final(name, &of.log) || undeleted::lacks_files(&shard, name).await;
+        let is_needed = !is_final(name, &of.log) || undeleted::lacks_files(shard, name).await;
         let generation = (name.clone(), of.log.clone());
-        if is_needed && retention::of(&shard, name) != Retention::Hours(0) && !all.contains(&generation) {
+        if is_needed && retention::of(shard, name) != Retention::Hours(0) && !all.contains(&generation) {
             all.push(generation);
         }
     }
@@ -130,13 +135,13 @@ type Generation = (Arc<str>, Vec<Range<u64>>);
 
 /// The deleted topics whose retention cannot be taken from their name, because only one of them and the present topic
 /// is a compaction topic. Each comes with its own retention.
-async fn unlike_predecessors(shard: Rc<Shard>) -> Vec<(Generation, Retention)> {
-    let table = settled_generations(shard.clone()).await;
+async fn unlike_predecessors(tiering: &'static Tiering) -> Vec<(Generation, Retention)> {
+    let table = settled_generations(tiering).await;
     let mut all = Vec::new();
     for (index, (name, remains)) in table.all_remains().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let own = retention::of_config(&shard, name, Some(&remains.config));
-        let differs = (own == Retention::ForRestore) != (retention::of(&shard, name) == Retention::ForRestore);
+        let own = retention::of_config(&tiering.shard, name, Some(&remains.config));
+        let differs = (own == Retention::ForRestore) != (retention::of(&tiering.shard, name) == Retention::ForRestore);
         if differs && own != Retention::Hours(0) {
             all.push(((name.clone(), remains.log.clone()), own));
         }
@@ -150,7 +155,7 @@ impl Host for ShardZero {
     }
 
     fn is_uploading(&self, address: Option<Arc<str>>) -> BoxFuture<'_, bool> {
-        self.run(move |shard| is_uploading(shard, address)).map(|outcome| matches!(outcome, Ok(Some(true)))).boxed()
+        self.run(move |tiering| is_uploading(tiering, address)).map(|outcome| matches!(outcome, Ok(Some(true)))).boxed()
     }
 
     fn progress(&self) -> BoxFuture<'_, Result<Progress, TierError>> {
@@ -158,7 +163,7 @@ impl Host for ShardZero {
     }
 
     fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>, TierError>> {
-        self.run(move |shard| retentions(shard, topics)).boxed()
+        self.run(move |tiering| retentions(tiering, topics)).boxed()
     }
 
     fn cutoff_ms(&self, _now_ms: i64, age_ms: i64) -> i64 {
@@ -171,14 +176,14 @@ impl Host for ShardZero {
     }
 
     fn grace_hours(&self) -> BoxFuture<'_, Result<u32, TierError>> {
-        self.run(|shard| async move { retention::grace_hours(&shard) }).boxed()
+        self.run(|tiering| async move { retention::grace_hours(&tiering.shard) }).boxed()
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<Snapshot, TierError>> {
         async {
             let begun = self.run(snapshot::begin).await?.map_err(|error| failed("save the tables", error))?;
             let tables = snapshot::read_tables(&begun).map_err(|error| failed("read the tables", error))?;
-            let ended = self.run(snapshot::end).await?.ok_or(TierError::Stopping)?;
+            let ended = self.run(|tiering| snapshot::end(tiering.shard.clone())).await?.ok_or(TierError::Stopping)?;
             Ok(snapshot::assemble(begun, tables, ended))
         }
         .boxed()
@@ -213,11 +218,11 @@ impl Host for ShardZero {
     }
 
     fn queue_start(&self, queue: QueueId) -> BoxFuture<'_, Result<Option<u64>, TierError>> {
-        self.run(move |shard| queue_start::of(shard, queue)).map(|start| start?).boxed()
+        self.run(move |tiering| queue_start::of(tiering.shard.clone(), queue)).map(|start| start?).boxed()
     }
 
     fn repair(&self, phy: u64) -> BoxFuture<'_, Result<Option<Vec<u8>>, TierError>> {
-        let read = self.run(move |shard| async move { shard.repaired_record(PhyOffset(phy), 0).await });
+        let read = self.run(move |tiering| async move { tiering.shard.repaired_record(PhyOffset(phy), 0).await });
         read.map(|read| read?.map_err(|error| failed("repair a record", error))).boxed()
     }
 }

@@ -19,3 +19,40 @@ pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod stop;
 mod unsettled;
+
+use crate::control::Control;
+use crate::delivery::delay::Delay;
+use crate::delivery::pop::Pop;
+use crate::delivery::timer::Timers;
+use crate::replication::Replication;
+use crate::replication::election::controller::Replicas;
+use crate::shard::Shard;
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
+use std::rc::Rc;
+
+/// What the broker does for the tier. Runs on shard 0.
+pub(crate) struct Tiering {
+    pub(crate) shard: Rc<Shard>,
+    shards: Sharded<Tiering>,
+    control: Remote<Control>,
+    timers: &'static Timers,
+    delay: &'static Delay,
+    pop: &'static Pop,
+    replication: Remote<Replication>,
+    replicas: Option<Replicas>,
+}
+
+impl Tiering {
+    pub(crate) fn new(
+        shards: Sharded<Tiering>,
+        control: Remote<Control>,
+        timers: &'static Timers,
+        delay: &'static Delay,
+        pop: &'static Pop,
+        replication: Remote<Replication>,
+        replicas: Option<Replicas>,
+    ) -> Self {
+        Tiering { shard: shards.shard().clone(), shards, control, timers, delay, pop, replication, replicas }
+    }
+}

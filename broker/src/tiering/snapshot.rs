@@ -11,12 +11,12 @@ use crate::base::error::BrokerError;
 use crate::config::group::file;
 use crate::config::group::table::Table;
 use crate::control::table_file;
-use crate::control::{Control, persist, settings};
-use crate::delivery::delay::Delay;
+use crate::control::{persist, settings};
 use crate::delivery::pop;
 use crate::delivery::timer::progress::{self as timers, TimerProgress};
 use crate::metadata::generations::Generations;
 use crate::shard::Shard;
+use crate::tiering::Tiering;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -71,14 +71,15 @@ struct ShardQueues {
 
 /// Begins a snapshot: records the progress of timer and delayed messages, and saves the metadata tables to their files.
 /// Runs on shard 0.
-pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
+pub(super) async fn begin(tiering: &Tiering) -> Result<Begun, BrokerError> {
+    let shard = &tiering.shard;
     let log_min = shard.marks.min().0;
-    let control = shard.get::<Control>();
+    let control = tiering.control.local();
     // A damaged queue must not stop the backup.
-    let unsettled = unsettled::collect(&shard).await.ok();
+    let unsettled = unsettled::collect(tiering).await.ok();
     let positions = Positions {
-        timers: timers::current(&shard),
-        delays: shard.get::<Delay>().progress(),
+        timers: timers::current(tiering.timers),
+        delays: tiering.delay.progress(),
         unsettled,
         ..Positions::default()
     };
@@ -87,9 +88,9 @@ pub(super) async fn begin(shard: Rc<Shard>) -> Result<Begun, BrokerError> {
     control.deletions.over().await;
     let generations = shard.generations.borrow().clone();
     control.tables_saved().await?;
-    persist::save_offsets(&shard).await?;
-    pop::save_orders(&shard).await?;
-    let settings = settings::stored(&shard).table.clone();
+    persist::save_offsets(tiering.control.local()).await?;
+    pop::save_orders(tiering.pop).await?;
+    let settings = settings::stored(shard).table.clone();
     Ok(Begun { root: shard.config().store_root.clone(), log_min, positions, generations, settings })
 }
 

@@ -8,9 +8,9 @@ use super::{binding, read_only, restore, retention};
 use crate::base::findings::Level;
 use crate::base::stop_signal::StopHandle;
 use crate::config::BrokerConfig;
-use crate::replication::election::controller::Replicas;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;
+use crate::tiering::Tiering;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use std::ops::Range;
@@ -152,27 +152,28 @@ pub(crate) async fn continue_queues(shard: &Rc<Shard>) {
 
 /// Starts uploading on a master, or polling the manifest on a slave. Call on shard 0 once the services for timer,
 /// delayed and half messages and POP have started.
-pub(crate) fn start(shard: &Rc<Shard>, shard_zero: flume::Sender<Msg>) {
-    spawn_local(binding::watch(shard.clone())).detach();
+pub(crate) fn start(tiering: &'static Tiering, shard_zero: flume::Sender<Msg>) {
+    let shard = &tiering.shard;
+    spawn_local(binding::watch(tiering)).detach();
     if shard.config().tier.is_read_only {
         shard.findings.set("readOnlyStore", Level::Warning, read_only::NOTICE);
     }
     let Some(tier) = shard.tier() else {
-        let shard = shard.clone();
         spawn_local(async move {
-            if let Some(text) = retention::first_warning(&shard).await {
+            if let Some(text) = retention::first_warning(shard).await {
                 warn!("{text}");
             }
         })
         .detach();
         return;
     };
-    let epoch = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.first.epoch.max(0) as u32);
+    let epoch = tiering.replicas.as_ref().map_or(0, |replicas| replicas.first.epoch.max(0) as u32);
     let address = shard.config().broker_addr(shard.store_host.port());
     tier.start(
         if shard.is_slave() { Role::Slave } else { Role::Master { epoch, address } },
         Arc::new(ShardZero {
             inbox: shard_zero,
+            instances: tiering.shards.instances(),
             clock: shard.clock.clone(),
             group_ids: shard.config().group_ids.clone(),
         }),

@@ -1,9 +1,7 @@
 //! Uploads the rest of the commit log and a last snapshot when a master exits.
-use crate::replication::election::controller::Replicas;
-use crate::shard::Shard;
+use crate::tiering::Tiering;
 use crate::writer::sync_log;
 use futures_lite::future;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use uringmq_runtime::sleep;
@@ -17,7 +15,8 @@ const UPLOAD_MAX: Duration = Duration::from_secs(50);
 const AFTER_HAND_OVER_MAX: Duration = Duration::from_secs(2);
 
 /// Call on shard 0, once the commit log is closed and dispatched, and before the tables are saved for the last time.
-pub(crate) async fn upload_rest(shard: &Rc<Shard>) {
+pub(crate) async fn upload_rest(tiering: &Tiering) {
+    let shard = &tiering.shard;
     let Some(tier) = shard.tier() else { return };
     if shard.is_slave() {
         return;
@@ -27,7 +26,7 @@ pub(crate) async fn upload_rest(shard: &Rc<Shard>) {
         warn!(%error, "failed to sync the commit log; its end is not uploaded to the tier");
         return;
     }
-    let has_successor = shard.try_get::<Replicas>().is_some_and(|replicas| replicas.other_master().is_some());
+    let has_successor = tiering.replicas.as_ref().is_some_and(|replicas| replicas.other_master().is_some());
     // The traffic does not depend on the arguments, which describe the log and the time.
     let uploaded_bytes = || tier.status(0, 0, 0).traffic.uploaded_bytes;
     let timed_out = async {

@@ -7,12 +7,12 @@
 use super::retention::is_waiting_topic;
 use crate::base::error::stopping;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::delivery::delay::Delay;
 use crate::delivery::timer::unsettled::UnsettledTimers;
 use crate::delivery::{pop, system_queue, timer};
 use crate::metadata::attributes;
 use crate::shard::Shard;
 use crate::shard::queue_info::{bounds, queue_key};
+use crate::tiering::Tiering;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -60,13 +60,14 @@ struct Progress {
 }
 
 /// Call on shard 0, before the snapshot takes any other progress.
-pub(super) async fn collect(shard: &Rc<Shard>) -> Result<Unsettled, StoreError> {
-    let mut unsettled = Unsettled { timers: timer::unsettled::current(shard), ..Unsettled::default() };
+pub(super) async fn collect(tiering: &Tiering) -> Result<Unsettled, StoreError> {
+    let shard = &tiering.shard;
+    let mut unsettled = Unsettled { timers: timer::unsettled::current(tiering.timers), ..Unsettled::default() };
     let first_op = match queue_key(shard, names::TRANS_OP_HALF_TOPIC, 0) {
         Some(key) => system_queue::stored_progress(shard, key, names::TRANS_CONSUMER).await?,
         None => 0,
     };
-    let delays = shard.get::<Delay>().progress();
+    let delays = tiering.delay.progress();
     let progress = Arc::new(Progress { timers_enqueued: unsettled.timers.enqueued, delays, first_op });
     for id in 0..shard.shards {
         let progress = progress.clone();

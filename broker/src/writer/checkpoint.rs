@@ -6,7 +6,6 @@ use crate::base::placement;
 use crate::shard::periodic::Task;
 use crate::shard::upkeep::{TICK_MS, files_max};
 use crate::shard::{Shard, clock_file};
-use crate::writer::Writer;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -116,7 +115,7 @@ pub(crate) async fn write_checkpoint(shard: &Rc<Shard>) -> Result<(), StoreError
     let ok = written.is_ok();
     shard
         .run_on(shard.writer_shard, move |s| async move {
-            s.get::<Writer>().checkpoint_tried(ok);
+            s.writer().checkpoint_tried(ok);
         })
         .await;
     written

@@ -1,7 +1,7 @@
 //! Completes a batch once it would survive a crash of the process: passes it to replication, makes it visible to
 //! consumers, and acknowledges it.
 use super::marks;
-use super::{PendingBatch, Writer, notify_all};
+use super::{PendingBatch, notify_all};
 use crate::shard::Shard;
 use crate::shard::committed::Committed;
 use crate::shard::mesh::Msg;
@@ -61,7 +61,7 @@ impl Unsynced {
         let mut committed = committed.unwrap_or_else(|| waiting.committed(shard, from, to));
         committed.since = Instant::now();
         if shard.config.borrow().confirms() {
-            let writer = shard.get::<Writer>();
+            let writer = shard.writer();
             writer.unconfirmed.hold(committed);
             waiting.acknowledge(shard, kind, Some(to), |run| run.wait_durable);
             return writer.release(shard);

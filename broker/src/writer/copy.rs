@@ -8,10 +8,9 @@ use crate::Log;
 use crate::config::FlushDiskType;
 use crate::shard::Shard;
 use crate::shard::committed::{Committed, Entry, Span};
-use crate::shard::mesh::Msg;
 use crate::writer::memory::{SharedLog, WriteBehind};
 use crate::writer::unconfirmed::bound;
-use crate::writer::{Writer, await_checkpoint, notify_all, sync};
+use crate::writer::{await_checkpoint, notify_all, sync};
 use pipeline::Pipeline;
 use smallvec::smallvec;
 use std::cell::{Cell, RefCell};
@@ -68,7 +67,7 @@ impl Copier {
     }
 
     fn of(shard: &Shard) -> &Self {
-        let copier = shard.try_get::<Writer>().and_then(|writer| writer.copier.as_ref());
+        let copier = shard.writer.as_ref().and_then(|writer| writer.copier.as_ref());
         copier.expect("chunks are sent only to a slave's writer")
     }
 
@@ -86,7 +85,7 @@ impl Copier {
     /// Like `close`, but first writes out and removes the shared-memory ring.
     pub(super) async fn finish(&self, shard: &Rc<Shard>) {
         let _turn = self.lock.take().await;
-        if let Some(behind) = shard.get::<Writer>().behind.get() {
+        if let Some(behind) = shard.writer().behind.get() {
             behind.close(shard).await;
         }
         self.log.take();
@@ -122,7 +121,7 @@ impl Copier {
         if self.log.borrow().is_none() {
             return Err(StoreError::Poisoned { op: "append while stopping", at: piece.at });
         }
-        let Some(behind) = shard.get::<Writer>().behind.get() else { return Ok(false) };
+        let Some(behind) = shard.writer().behind.get() else { return Ok(false) };
         check_space(shard)?;
         if !behind.await_room(shard, piece.bytes.len()).await? {
             return Ok(false);
@@ -136,7 +135,7 @@ impl Copier {
 }
 
 fn check_space(shard: &Shard) -> Result<(), StoreError> {
-    if shard.get::<Writer>().is_reserve_spent.get() { Err(StoreError::DiskFull) } else { Ok(()) }
+    if shard.writer().is_reserve_spent.get() { Err(StoreError::DiskFull) } else { Ok(()) }
 }
 
 fn is_sync_flush(shard: &Shard) -> bool {
@@ -146,7 +145,7 @@ fn is_sync_flush(shard: &Shard) -> bool {
 /// Publishes an appended chunk to the shards, once it is durable under `SYNC_FLUSH`. If it needs the master's
 /// confirmation, it is held until then.
 async fn announce(shard: &Rc<Shard>, piece: Piece) -> Result<(), StoreError> {
-    let (marks, writer) = (&shard.marks, shard.get::<Writer>());
+    let (marks, writer) = (&shard.marks, shard.writer());
     let to = piece.end();
     let Piece { at: from, bytes, entries, hashes } = piece;
     if is_sync_flush(shard) && marks.durable() < to {
@@ -182,7 +181,7 @@ pub(crate) fn submit(shard: &Rc<Shard>, piece: Piece) -> flume::Receiver<Result<
         }
         spawn_unboxed(async move { Copier::of(&shard).drain(&shard).await }).detach();
     };
-    shard.mesh.push(shard.writer_shard, Msg::Run(Box::new(job)));
+    shard.post(shard.writer_shard, job);
     answer
 }
 

@@ -6,7 +6,6 @@ use crate::shard::Shard;
 use crate::shard::appends::{Appended, Receipt, Refusal};
 use crate::shard::mesh::Msg;
 use crate::shard::slow::Wait;
-use crate::writer::Writer;
 use futures_lite::future;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -111,7 +110,7 @@ pub(crate) fn send(shard: &Shard, acks: Acks) {
 
 /// Releases held acknowledgements when their `slaveTimeout` expires. Runs on the writer shard.
 pub(crate) async fn expire(shard: Rc<Shard>) {
-    let held = &shard.get::<Writer>().held;
+    let held = &shard.writer().held;
     while !shard.gate.is_closed() {
         match held.next_deadline() {
             Some(until) => {

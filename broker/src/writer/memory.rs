@@ -2,7 +2,7 @@
 //! [ring](uringmq_store::commit_log::ring), and [`WriteBehind`] writes them to disk in large chunks. An append group
 //! that starts a segment or is too large bypasses the ring, and is acknowledged after its own disk write.
 use super::commit::announce;
-use super::{PendingBatch, Writer, await_checkpoint, next_offsets, refused_now, sync};
+use super::{PendingBatch, await_checkpoint, next_offsets, refused_now, sync};
 use crate::Log;
 use crate::shard::Shard;
 use crate::shard::stages::Stage;
@@ -41,9 +41,9 @@ impl WriteBehind {
     pub(super) fn start(shard: &Rc<Shard>, log: SharedLog) -> &WriteBehind {
         let (since, awaited) = Default::default();
         let new = WriteBehind { log, since, awaited, wake: Event::default(), writes: Progress::default() };
-        let behind = shard.get::<Writer>().behind.get_or_init(|| new);
+        let behind = shard.writer().behind.get_or_init(|| new);
         let shard = shard.clone();
-        spawn_local(async move { shard.get::<Writer>().behind.get().expect("set above").run(&shard).await }).detach();
+        spawn_local(async move { shard.writer().behind.get().expect("set above").run(&shard).await }).detach();
         behind
     }
 
@@ -101,7 +101,7 @@ impl WriteBehind {
     }
 
     async fn write(&self, shard: &Shard) -> Result<(), StoreError> {
-        let writer = shard.get::<Writer>();
+        let writer = shard.writer();
         if let Some((op, at)) = writer.keeper.poisoned() {
             return Err(StoreError::Poisoned { op, at });
         }
@@ -120,7 +120,7 @@ impl WriteBehind {
     /// Triggers a write, and waits until one completes. Call only while the ring has unwritten data.
     async fn await_write(&self, shard: &Shard) -> Result<(), StoreError> {
         if shard.on_disk.failed.load(Ordering::Acquire) {
-            let (op, at) = shard.get::<Writer>().keeper.poisoned().expect("a failed write of the ring stops the log");
+            let (op, at) = shard.writer().keeper.poisoned().expect("a failed write of the ring stops the log");
             return Err(StoreError::Poisoned { op, at });
         }
         self.awaited.set(true);
@@ -170,7 +170,7 @@ impl WriteBehind {
 /// The writer loop of a master with `asyncFlushAck=MEMORY`. Returns after a stop request, once every append has its
 /// result.
 pub(crate) async fn run(shard: Rc<Shard>, log: Log) {
-    let writer = shard.get::<Writer>();
+    let writer = shard.writer();
     let behind = WriteBehind::start(&shard, Rc::new(RefCell::new(Some(log))));
     loop {
         behind.with_log(|log| acknowledge_arrived(&shard, behind, log));
@@ -193,7 +193,7 @@ pub(crate) async fn run(shard: Rc<Shard>, log: Log) {
 
 /// Moves append groups from the inbox into the ring while they fit, and acknowledges them.
 fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
-    let writer = shard.get::<Writer>();
+    let writer = shard.writer();
     next_offsets::update(shard, writer, log);
     let mut waiting = PendingBatch::new();
     let refused = refused_now(shard);
@@ -212,7 +212,7 @@ fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
 
 /// Writes the inbox's first group directly to disk, bypassing the ring. The ring must be drained or have failed.
 async fn write_alone(shard: &Rc<Shard>, behind: &WriteBehind) {
-    let writer = shard.get::<Writer>();
+    let writer = shard.writer();
     await_checkpoint(shard, writer).await;
     let group = writer.inbox.borrow_mut().pop_front().expect("only this task takes groups");
     let mut waiting = PendingBatch::new();

@@ -27,7 +27,6 @@ use crate::base::placement::ShardId;
 use crate::shard::Shard;
 use crate::shard::appends::{AppendGroup, Receipt, Refusal, Run};
 use crate::shard::committed::{Committed, Entry, Span};
-use crate::shard::components::{Component, Slot};
 use crate::{Keeper, Log};
 use chains::Chains;
 use copy::Copier;
@@ -101,10 +100,6 @@ pub(crate) struct Writer {
     removal: removal::Removal,
     /// The write-behind state. Set only when the shared-memory ring is in use.
     behind: OnceCell<memory::WriteBehind>,
-}
-
-impl Component for Writer {
-    const SLOT: Slot = Slot::Writer;
 }
 
 impl Writer {
@@ -254,7 +249,7 @@ impl PendingBatch {
         self.groups.push(group);
         let group = self.groups.last_mut().expect("just pushed");
         let from = group.from;
-        let chains = &shard.get::<Writer>().chains;
+        let chains = &shard.writer().chains;
         for n in 0..group.runs.len() {
             // A run that may be a resend is diverted to a task, which acknowledges it or returns it to the inbox.
             let dedup = (group.runs[n].is_checked() && refused.is_none()).then(|| Dedup::of(shard));
@@ -341,7 +336,7 @@ impl PendingBatch {
             let covered = mark.load(Ordering::Relaxed);
             assert!(end <= covered, "{kind:?} for records up to {end}, but the log covers only {covered}");
         }
-        if let Some(ops) = shard.try_get::<Writer>().and_then(|w| w.ops.as_ref()) {
+        if let Some(ops) = shard.writer.as_ref().and_then(|w| w.ops.as_ref()) {
             let no_file: Rc<Path> = Path::new("").into();
             for &(g, r, receipt) in &self.placed {
                 let run = &self.groups[g as usize].runs[r as usize];
@@ -351,7 +346,7 @@ impl PendingBatch {
             }
         }
         let acks = self.acks(shard, None, which);
-        match (slaves, shard.try_get::<Writer>()) {
+        match (slaves, shard.writer.as_ref()) {
             (Some(end), Some(writer)) if acks.iter().any(|for_shard| !for_shard.is_empty()) => {
                 writer.held.hold(end.0, acks, Duration::from_millis(shard.config.borrow().slave_timeout_ms));
                 writer.release(shard); // the slaves may have confirmed before the local sync finished
@@ -370,7 +365,7 @@ impl PendingBatch {
         let refusal = Refusal::of(e);
         for &(group, run, _) in &self.placed {
             let group = &self.groups[group as usize];
-            shard.get::<Writer>().chains.record_failure(group.from, group.runs[run as usize].link(), refusal);
+            shard.writer().chains.record_failure(group.from, group.runs[run as usize].link(), refusal);
         }
         held::send(shard, self.acks(shard, Some(refusal), which));
     }
@@ -480,7 +475,7 @@ fn is_state_log(shard: &Shard, key: QueueKey) -> bool {
 
 /// The reason why appends are currently rejected, if any.
 fn refused_now(shard: &Shard) -> Option<Refusal> {
-    if shard.get::<Writer>().is_reserve_spent.get() {
+    if shard.writer().is_reserve_spent.get() {
         return Some(Refusal::DiskFull);
     }
     (shard.config.borrow().too_few(shard.marks.in_sync()) || !shard.holds_lease()).then_some(Refusal::TooFewReplicas)
@@ -489,7 +484,7 @@ fn refused_now(shard: &Shard) -> Option<Refusal> {
 /// The writer loop of a slave. Rejects all local appends, because only the [`Copier`] may add to a slave's log. Runs
 /// until stopped.
 pub(crate) async fn refuse_appends(shard: Rc<Shard>) {
-    let writer = shard.get::<Writer>();
+    let writer = shard.writer();
     while !writer.stopping.get() {
         let mut waiting = PendingBatch::new();
         let groups = std::mem::take(&mut *writer.inbox.borrow_mut());
@@ -526,7 +521,7 @@ async fn await_checkpoint(shard: &Shard, writer: &Writer) {
 
 /// Announces a batch to all shards. A shard that misses the announcement reads the batch from the log.
 fn notify_all(shard: &Shard, committed: Committed) {
-    shard.get::<Writer>().hints.notify_all(shard, committed);
+    shard.writer().hints.notify_all(shard, committed);
 }
 
 /// Syncs everything that was acknowledged before the call. May be called on any shard.
@@ -537,13 +532,13 @@ pub(crate) async fn sync_log(shard: &Rc<Shard>) -> Result<(), StoreError> {
 
 /// Syncs the commit log, and returns its durable offset, which covers everything written before the call.
 async fn sync(shard: &Rc<Shard>) -> Result<PhyOffset, StoreError> {
-    shard.get::<Writer>().drain_ring(shard).await?;
+    shard.writer().drain_ring(shard).await?;
     sync_written(shard).await
 }
 
 /// Syncs the records that are in the log's files, without waiting for those in the ring.
 async fn sync_written(shard: &Shard) -> Result<PhyOffset, StoreError> {
-    let (keeper, watch) = (&shard.get::<Writer>().keeper, &shard.on_disk.watch);
+    let (keeper, watch) = (&shard.writer().keeper, &shard.on_disk.watch);
     // A sync with nothing to do returns at once. Counted as progress, it would hide a write that hangs.
     let _pending = (keeper.written() > keeper.durable()).then(|| watch.begin());
     let durable = keeper.sync().await.inspect_err(|error| {

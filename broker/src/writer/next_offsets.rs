@@ -6,7 +6,6 @@
 use super::Writer;
 use crate::Log;
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -53,15 +52,15 @@ pub(crate) fn retire(shard: &Shard, keys: Vec<QueueKey>) {
         return; // the master assigns the offsets
     }
     let record = move |there: Rc<Shard>| {
-        let writer = there.get::<Writer>();
+        let writer = there.writer();
         let due_ms = there.steady_ms() + KEPT_MS;
         writer.next.deleted.borrow_mut().extend(keys.into_iter().map(|key| (due_ms, key)));
         writer.ready.set();
     };
-    shard.mesh.push(shard.writer_shard, Msg::Run(Box::new(record)));
+    shard.post(shard.writer_shard, record);
 }
 
 /// The number of queues whose next offset this shard keeps.
 pub(crate) fn count(shard: &Shard) -> usize {
-    shard.try_get::<Writer>().map_or(0, |writer| writer.next.count.get())
+    shard.writer.as_ref().map_or(0, |writer| writer.next.count.get())
 }

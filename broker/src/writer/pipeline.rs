@@ -81,7 +81,7 @@ impl Pipeline {
     /// Runs until a stop is requested and every append has its result.
     pub(super) async fn run(mut self) {
         let shard = self.shard.clone();
-        let writer = shard.get::<Writer>();
+        let writer = shard.writer();
         loop {
             self.place_arrived(writer);
             self.start_sync();
@@ -261,7 +261,7 @@ impl Pipeline {
     fn written(&mut self, waiting: PendingBatch, written: Written, (begun, stage): (Instant, Stage)) {
         let shard = &self.shard;
         shard.waited_for_disk(stage, begun);
-        shard.get::<Writer>().grown(shard, written.from, written.to);
+        shard.writer().grown(shard, written.from, written.to);
         if !self.sync_flush {
             announce(shard, waiting, written);
             return;

@@ -5,10 +5,9 @@
 use super::marks;
 use crate::config::BrokerConfig;
 use crate::shard::Shard;
-use crate::writer::Writer;
+use crate::shard::events::{ExpiringSegment, Report};
 use crate::writer::checkpoint::write_checkpoint;
 use crate::writer::compaction;
-use futures_util::future::LocalBoxFuture;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -21,40 +20,11 @@ use uringmq_store::StoreError;
 use uringmq_store::commit_log::retention::{self, Decision, Policy, Situation};
 use uringmq_store::state::checkpoint;
 
-/// What the higher layers do before the oldest segment is deleted. Both run on shard 0.
-#[derive(Clone, Copy)]
-pub(crate) struct Callbacks {
-    /// Whether the replica group lets the segment that ends at this offset go. The flag says that it has not expired.
-    pub permits: fn(Rc<Shard>, PhyOffset, bool) -> LocalBoxFuture<'static, bool>,
-    /// Asks the delivery services to copy their pending messages out of the segment.
-    pub evacuate: fn(Rc<Shard>, ExpiringSegment) -> LocalBoxFuture<'static, Vacated>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ExpiringSegment {
-    /// The commit log offset at which the expiring segment ends.
-    pub end: PhyOffset,
-    /// Whether pending messages may be copied. False while copies make up so much of the log that copying would free
-    /// too little space.
-    pub may_copy: bool,
-    /// The disk is full, so pending messages that cannot be copied are dropped.
-    pub may_drop: bool,
-}
-
-/// A callback that runs on shard 0 after the segment is deleted.
-pub(crate) type Report = Box<dyn FnOnce(&Shard) + Send>;
-
-pub(crate) struct Vacated {
-    pub copied_bytes: u64,
-    /// The callback to run after the deletion, or the reason why the segment must be kept.
-    pub outcome: Result<Report, String>,
-}
-
 /// The state of segment deletion. Lives on the writer shard.
 #[derive(Default)]
 pub(super) struct Removal {
     /// No segment is removed before this is set.
-    callbacks: Cell<Option<Callbacks>>,
+    is_allowed: Cell<bool>,
     /// For each time that pending messages were copied out of an expiring segment: the commit log's end offset
     /// afterwards, and the bytes copied. An entry is dropped once those copies are deleted too.
     copies: RefCell<VecDeque<(PhyOffset, u64)>>,
@@ -74,14 +44,16 @@ impl Removal {
 }
 
 /// Enables segment deletion. Call once the delivery services have loaded their pending messages.
-pub(crate) async fn allow(shard: &Rc<Shard>, callbacks: Callbacks) {
-    let set = move |writer: Rc<Shard>| async move { writer.get::<Writer>().removal.callbacks.set(Some(callbacks)) };
+pub(crate) async fn allow(shard: &Rc<Shard>) {
+    let set = move |writer: Rc<Shard>| async move { writer.writer().removal.is_allowed.set(true) };
     shard.run_on(shard.writer_shard, set).await;
 }
 
 async fn is_permitted(shard: &Rc<Shard>, end: PhyOffset, is_forced: bool) -> bool {
-    let Some(Callbacks { permits, .. }) = shard.get::<Writer>().removal.callbacks.get() else { return false };
-    shard.run_on(0, move |zero| permits(zero, end, is_forced)).await == Some(true)
+    if !shard.writer().removal.is_allowed.get() {
+        return false;
+    }
+    shard.run_on(0, move |zero| zero.events().permits_removal(end, is_forced)).await == Some(true)
 }
 
 /// The number of oldest segments that are beyond the limits of age or size.
@@ -92,8 +64,7 @@ fn count_expired(config: &BrokerConfig, situation: &Situation<'_>) -> usize {
 
 /// Saves what is still needed from the segment that ends at `end`. Returns `None` if the segment must stay.
 async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool) -> Option<Report> {
-    let removal = &shard.get::<Writer>().removal;
-    let evacuate = removal.callbacks.get()?.evacuate;
+    let removal = &shard.writer().removal;
     if shard.tier().is_some_and(|tier| !tier.releases(end.0)) && !(may_drop && shard.config().tier_allows_gaps) {
         debug!(%end, "the oldest segment is kept until the tier has it");
         return None;
@@ -107,7 +78,7 @@ async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool
     let written = || PhyOffset(shard.marks.written.load(Ordering::Relaxed));
     let expiring =
         ExpiringSegment { end, may_copy: removal.copying_pays(shard.marks.min(), written()) || manual, may_drop };
-    let vacated = shard.run_on(0, move |zero| evacuate(zero, expiring)).await?;
+    let vacated = shard.run_on(0, move |zero| zero.events().vacate(expiring)).await?;
     if vacated.copied_bytes > 0 {
         removal.copies.borrow_mut().push_back((written(), vacated.copied_bytes));
     }
@@ -130,7 +101,7 @@ pub(super) async fn remove_oldest(
     situation: &Situation<'_>,
     decision: &Decision,
 ) -> Result<usize, StoreError> {
-    let keeper = &shard.get::<Writer>().keeper;
+    let keeper = &shard.writer().keeper;
     let mut removed = 0;
     // A forced deletion may write one checkpoint, instead of waiting for the next.
     let mut may_write_checkpoint = decision.forced;
@@ -159,7 +130,7 @@ pub(super) async fn remove_oldest(
             info!(%min, forced = decision.forced, "removed the oldest segment");
             removed += 1;
             if let Some(report) = report {
-                shard.run_on(0, move |zero| async move { report(&zero) }).await;
+                shard.run_on(0, move |zero| async move { report(zero) }).await;
             }
             sleep(Duration::from_millis(config.delete_pause_ms)).await;
         } else if may_write_checkpoint {

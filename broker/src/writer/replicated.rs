@@ -1,5 +1,5 @@
 //! Waits until records that are already written meet the conditions for SEND_OK.
-use super::{Writer, sync};
+use super::sync;
 use crate::config::FlushDiskType;
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -41,7 +41,7 @@ async fn wait(shard: Rc<Shard>, end: u64) -> Result<(), Unreplicated> {
             if !config.awaits_slaves(marks.in_sync()) || marks.replicated.load(Ordering::Acquire) >= end {
                 return Ok(());
             }
-            shard.get::<Writer>().releases.changed().await;
+            shard.writer().releases.changed().await;
         }
     };
     shard.timeout(Duration::from_millis(config.slave_timeout_ms), confirmed).await.ok_or(Unreplicated::Timeout)?

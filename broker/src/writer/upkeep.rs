@@ -3,7 +3,6 @@
 mod disks;
 
 use crate::shard::Shard;
-use crate::writer::Writer;
 use crate::writer::removal::remove_oldest;
 use chrono::{Local, TimeZone, Timelike};
 use disks::Disks;
@@ -60,7 +59,7 @@ impl Spacing {
 }
 
 fn writer(shard: &Rc<Shard>) -> &crate::writer::Writer {
-    shard.get::<Writer>()
+    shard.writer()
 }
 
 /// Prepares the next commit log segment, and warms (zeroes) the space ahead of the tail, until shutdown.

@@ -7,10 +7,11 @@ use crate::Io;
 use crate::base::off_shard::run_off_shard;
 use crate::base::pace::OFFSET_ROWS;
 use crate::config::BrokerConfig;
+use crate::control::Control;
 use crate::control::table_file::{self, TableFile};
 use crate::metadata::subscriptions::Terms;
-use crate::shard::Shard;
 use crate::shard::periodic::Task;
+use crate::shard::sharded::Remote;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,9 +70,9 @@ impl MembersFile {
     }
 
     /// Saves the rows if they have changed. Without them, a restart may rebalance the groups.
-    pub(crate) async fn save(&self, shard: &Shard) {
-        let saved = self.table.save(shard, FILE, async { Ok(self.encode().await) }).await;
-        shard.report(SAVE, &saved);
+    pub(crate) async fn save(&self, control: &Remote<Control>) {
+        let saved = self.table.save(control, FILE, async { Ok(self.encode().await) }).await;
+        control.shard.report(SAVE, &saved);
     }
 
     /// Copies the rows a page at a time, so that a large table does not stall the shard. A row that changes meanwhile

@@ -7,14 +7,12 @@ use crate::base::findings::Level;
 use crate::base::sealed_file;
 use crate::config::{BrokerConfig, HostPort, NamesrvAddrs};
 use crate::control::{Control, is_stopping};
-use crate::shard::Shard;
 use futures_lite::future;
 use futures_util::future::join_all;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::time::Duration;
 use thiserror::Error;
 use tracing::{debug, info, warn};
@@ -80,41 +78,42 @@ pub(super) fn is_on(config: &BrokerConfig) -> bool {
     Source::of(config) != Source::Configured
 }
 
-fn state(shard: &Shard) -> &Discovery {
-    &shard.get::<Control>().registration.discovery
+fn state(control: &Control) -> &Discovery {
+    &control.registration.discovery
 }
 
 /// The NameServers in use.
-pub(crate) fn name_servers(shard: &Shard) -> NamesrvAddrs {
-    let config = shard.config();
-    let mut all = if is_on(&config) { state(shard).found.borrow().clone() } else { config.namesrv_addr.0.clone() };
-    all.extend_from_slice(&state(shard).more.borrow());
+pub(crate) fn name_servers(control: &Control) -> NamesrvAddrs {
+    let config = control.shard.config();
+    let mut all = if is_on(&config) { state(control).found.borrow().clone() } else { config.namesrv_addr.0.clone() };
+    all.extend_from_slice(&state(control).more.borrow());
     NamesrvAddrs(all)
 }
 
 /// Starts NameServer discovery unless it is running, and waits for its first lookup. The caller must apply a timeout.
-pub(super) async fn first(shard: &Rc<Shard>) {
-    start(shard);
-    if is_on(&shard.config()) {
-        state(shard).rounds.reached(1).await;
+pub(super) async fn first(control: &'static Control) {
+    start(control);
+    if is_on(&control.shard.config()) {
+        state(control).rounds.reached(1).await;
     }
 }
 
-pub(super) fn start(shard: &Rc<Shard>) {
-    let config = shard.config();
-    if state(shard).is_running.replace(true) {
+pub(super) fn start(control: &'static Control) {
+    let config = control.shard.config();
+    if state(control).is_running.replace(true) {
         return;
     }
     if config.namesrv_by_address_server || config.namesrv_by_dns {
-        spawn_local(run(shard.clone())).detach();
+        spawn_local(run(control)).detach();
     }
     if let Some(path) = &config.more_namesrv_file {
-        spawn_local(follow_file(shard.clone(), path.clone())).detach();
+        spawn_local(follow_file(control, path.clone())).detach();
     }
 }
 
-async fn follow_file(shard: Rc<Shard>, path: PathBuf) {
-    while !is_stopping(&shard) {
+async fn follow_file(control: &'static Control, path: PathBuf) {
+    let shard = &control.shard;
+    while !is_stopping(control) {
         let finding = path.with_file_name(TWO_CLUSTERS);
         match blocking::in_order(move || sealed_file::read::<Option<String>>(&finding)).await.flatten() {
             Some(text) => shard.findings.set(TWO_CLUSTERS, Level::Fault, text),
@@ -123,21 +122,22 @@ async fn follow_file(shard: Rc<Shard>, path: PathBuf) {
         let path = path.clone();
         if let Some(listed) = blocking::in_order(move || sealed_file::read::<Vec<String>>(&path)).await {
             let list = Vec::from_iter(listed.iter().filter_map(|address| address.parse().ok()));
-            let previous = state(&shard).more.replace(list.clone());
+            let previous = state(control).more.replace(list.clone());
             if previous != list {
-                info!(namesrv = name_servers(&shard).show(), "NameServer list updated");
-                super::follow_list(&shard);
+                info!(namesrv = name_servers(control).show(), "NameServer list updated");
+                super::follow_list(control);
             }
         }
         shard.sleep(FILE_PERIOD).await;
     }
 }
 
-async fn run(shard: Rc<Shard>) {
-    let state = state(&shard);
+async fn run(control: &'static Control) {
+    let shard = &control.shard;
+    let state = state(control);
     let mut resolved = HashMap::new();
     let mut failure = None;
-    while !is_stopping(&shard) {
+    while !is_stopping(control) {
         let config = shard.config();
         let mut period = super::resolve_period(&shard.config());
         let (list, mut why) = match Source::of(&config) {
@@ -150,35 +150,35 @@ async fn run(shard: Rc<Shard>) {
         };
         match list.len() {
             0 => {}
-            1..=SERVERS_MAX => adopt(&shard, list),
+            1..=SERVERS_MAX => adopt(control, list),
             count => why = Some(LookupError::TooMany(count)),
         }
-        log_change(&shard, &mut failure, why.map(|error| error.to_string()));
+        log_change(control, &mut failure, why.map(|error| error.to_string()));
         state.rounds.increment();
         let pause = if failure.is_some() { period.min(RETRY) } else { period };
         future::or(shard.sleep(pause), state.changed.wait()).await;
     }
 }
 
-fn adopt(shard: &Rc<Shard>, mut list: Vec<HostPort>) {
+fn adopt(control: &'static Control, mut list: Vec<HostPort>) {
     // Sort before comparing, because resolvers rotate their results.
     list.sort_by(|a, b| (&a.host, a.port).cmp(&(&b.host, b.port)));
     list.dedup();
-    let previous = state(shard).found.replace(list.clone());
-    if previous != list && is_on(&shard.config()) {
+    let previous = state(control).found.replace(list.clone());
+    if previous != list && is_on(&control.shard.config()) {
         info!(namesrv = NamesrvAddrs(list).show(), "NameServer list updated");
-        super::follow_list(shard);
+        super::follow_list(control);
     }
 }
 
 /// Logs a lookup failure or recovery. A repeat of the same failure is logged at debug level only.
-fn log_change(shard: &Shard, last: &mut Option<String>, now: Option<String>) {
+fn log_change(control: &Control, last: &mut Option<String>, now: Option<String>) {
     match &now {
         Some(error) if *last == now => debug!(error, "failed to look up the NameServers"),
         Some(error) => {
             warn!(
                 error,
-                namesrv = name_servers(shard).show(),
+                namesrv = name_servers(control).show(),
                 "failed to look up the NameServers; keeping the last list"
             )
         }

@@ -50,16 +50,15 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    pub(super) fn new(shard: &Shard, names: Option<BTreeSet<Arc<str>>>) -> Self {
-        let control = shard.get::<Control>();
+    pub(super) fn new(control: &Control, names: Option<BTreeSet<Arc<str>>>) -> Self {
         let version = control.topics.borrow().version();
         control.registration.sent_version.set(Some(version));
         Parts { names, version, is_new: true, built: 0, after: None }
     }
 
     /// Returns the next request, or `None` after the last.
-    pub(super) fn next(&mut self, shard: &Shard) -> Option<Payload> {
-        let control = shard.get::<Control>();
+    pub(super) fn next(&mut self, control: &Control) -> Option<Payload> {
+        let shard = &control.shard;
         let config = shard.config();
         let (wrapper, part, mut coverage) = self.next_table(&control.topics.borrow(), &config)?;
         control.registration.aliases.record_topics(&wrapper, part);
@@ -71,7 +70,7 @@ impl Parts {
         let withheld = if shard.is_draining.get() { perm::WRITE } else { 0 };
         let form =
             Form { permission: config.broker_permission as i32 & !withheld, compressed: config.compressed_register };
-        Some(Payload { body: encode(with_mappings(wrapper, shard), form), part, coverage })
+        Some(Payload { body: encode(with_mappings(wrapper, control), form), part, coverage })
     }
 
     fn next_table(&mut self, topics: &Topics, config: &BrokerConfig) -> Option<Page> {
@@ -132,8 +131,8 @@ fn may_lack_topics(shard: &Shard) -> bool {
 }
 
 /// Adds the queue mappings of the static topics in `wrapper`.
-fn with_mappings(mut wrapper: TopicConfigSerializeWrapper, shard: &Shard) -> TopicConfigSerializeWrapper {
-    let (mappings, config) = (shard.get::<Control>().mappings.borrow(), shard.config.borrow());
+fn with_mappings(mut wrapper: TopicConfigSerializeWrapper, control: &Control) -> TopicConfigSerializeWrapper {
+    let (mappings, config) = (control.mappings.borrow(), control.shard.config.borrow());
     let topics = wrapper.topic_config_table.keys();
     let infos = topics.filter_map(|topic| Some((topic.clone(), mappings.info(topic, &config.broker_name)?)));
     wrapper.topic_queue_mapping_info_map = Some(infos.collect());

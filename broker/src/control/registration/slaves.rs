@@ -4,7 +4,6 @@ use super::discovery;
 use super::server::{LinkError, Server};
 use crate::config::HostPort;
 use crate::control::Control;
-use crate::shard::Shard;
 use futures_lite::future;
 use futures_util::future::join_all;
 use std::cell::RefCell;
@@ -25,7 +24,8 @@ const OTHERS_MAX: Duration = Duration::from_millis(200);
 
 /// Returns the ids and addresses of this broker's group; `None` if NameServers are configured but none responds within
 /// `limit`. The time spent here is deducted from startup's wait for the first registration.
-pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<(i64, String)>> {
+pub(crate) async fn find(control: &'static Control, limit: Duration) -> Option<BTreeSet<(i64, String)>> {
+    let shard = &control.shard;
     let config = shard.config();
     let begun = Instant::now();
     if config.namesrv_addr.0.is_empty() && !discovery::is_on(&config) {
@@ -43,8 +43,8 @@ pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<
         Err(error) => debug!(namesrv = %at, error = error.to_string(), "failed to get the slaves from NameServer"),
     };
     let all = async {
-        discovery::first(shard).await;
-        join_all(discovery::name_servers(shard).0.iter().map(&ask_one)).await;
+        discovery::first(control).await;
+        join_all(discovery::name_servers(control).0.iter().map(&ask_one)).await;
     };
     let enough = async {
         responded.wait().await;
@@ -52,7 +52,7 @@ pub(crate) async fn find(shard: &Rc<Shard>, limit: Duration) -> Option<BTreeSet<
     };
     future::or(all, future::or(enough, shard.sleep(limit))).await;
     conns.close_all("the slaves are known");
-    shard.get::<Control>().registration.waited.set(begun.elapsed());
+    control.registration.waited.set(begun.elapsed());
     found.take()
 }
 

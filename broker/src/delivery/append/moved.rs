@@ -4,7 +4,7 @@
 //! Clients of a static topic use *logical* queues. Each is *led* by one broker, which stores its new messages in a
 //! *physical* queue. A waiting message names the physical queue that was current when it was sent.
 use crate::base::error::stopping;
-use crate::control::Control;
+use crate::delivery::append::Copies;
 use crate::delivery::escape;
 use crate::shard::Shard;
 use std::path::PathBuf;
@@ -71,8 +71,8 @@ impl Due {
     }
 
     /// Returns once the leader has acknowledged the message. Call on shard 0.
-    pub(crate) async fn send(&self, shard: &Shard) -> Result<(), StoreError> {
-        let control = shard.try_get::<Control>().ok_or_else(stopping)?;
+    pub(crate) async fn send(&self, copies: &Copies) -> Result<(), StoreError> {
+        let control = copies.control.try_local().ok_or_else(stopping)?;
         let route = control.registration.route_within(&self.topic, ROUTE_AGE_MAX).await;
         let leader = route.as_deref().and_then(|route| leader_of(route, self.logical_queue));
         let (broker, address) = leader.ok_or_else(|| self.failed("it has no master".to_owned()))?;

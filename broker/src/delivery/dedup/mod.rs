@@ -11,12 +11,12 @@ use crate::base::off_shard::run_off_shard;
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control;
 use crate::delivery::append;
+use crate::delivery::append::Copies;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::appends::NewMessage;
 use crate::writer::dedup::{Dedup, Table, Window};
 use futures_lite::future;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -36,33 +36,34 @@ const SCANNED_BYTES_TO_LIST: u64 = 1 << 20;
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Begins to load the table. Call before the broker accepts sends.
-pub(crate) async fn start(shard: &Rc<Shard>) {
-    if shard.is_slave() {
+pub(crate) async fn start(copies: &Copies) {
+    if copies.shard.is_slave() {
         return;
     }
-    let spawn = |writer| async move {
-        spawn_local(run(writer)).detach();
+    let spawn = |copies: &'static Copies| async move {
+        spawn_local(run(copies)).detach();
     };
-    shard.run_on(shard.writer_shard, spawn).await;
+    copies.shards.run_on(copies.shard.writer_shard, spawn).await;
 }
 
-async fn run(shard: Rc<Shard>) {
-    let dedup = Dedup::of(&shard);
+async fn run(copies: &Copies) {
+    let shard = &copies.shard;
+    let dedup = Dedup::of(shard);
     let log_end = shard.marks.readable();
-    dedup.begin_loading(&shard, log_end);
-    let scanned_bytes = load::load(&shard, log_end).await;
-    dedup.end_loading(&shard);
+    dedup.begin_loading(shard, log_end);
+    let scanned_bytes = load::load(shard, log_end).await;
+    dedup.end_loading(shard);
     if scanned_bytes >= SCANNED_BYTES_TO_LIST {
-        write_list(&shard, shard.marks.written.load(Ordering::Acquire)).await;
+        write_list(copies, shard.marks.written.load(Ordering::Acquire)).await;
     }
     let memory = Account::new(shard.appends.memory.pool().clone());
     let mut expired = Instant::now();
     while !shard.stopping.is_closed() {
-        write_lists(&shard).await;
+        write_lists(copies).await;
         if expired.elapsed() >= EXPIRY_PERIOD {
             expired = Instant::now();
-            expire(&shard).await;
-            report::update_finding(&shard).await;
+            expire(copies).await;
+            report::update_finding(shard).await;
         }
         // Set the account to the table's size. Only one of the two calls changes it.
         let bytes = dedup.table.borrow().bytes();
@@ -80,11 +81,12 @@ fn list_topic(shard: &Shard) -> Option<Arc<Topic>> {
     shard.topics.borrow().stored(names::STATE_LOG_TOPIC).cloned()
 }
 
-async fn write_lists(shard: &Rc<Shard>) {
+async fn write_lists(copies: &Copies) {
+    let shard = &copies.shard;
     let table = &Dedup::of(shard).table;
     let written = shard.marks.written.load(Ordering::Acquire);
     while table.borrow().is_list_due(written) && !shard.stopping.is_closed() {
-        if !write_list(shard, written).await {
+        if !write_list(copies, written).await {
             return;
         }
         yield_if_needed().await;
@@ -93,12 +95,13 @@ async fn write_lists(shard: &Rc<Shard>) {
 
 /// Appends the next list of the entries below the log offset `written`. Returns false if its topic cannot be created.
 /// Does not wait for the result: a start scans the range of a list that is missing.
-async fn write_list(shard: &Rc<Shard>, written: u64) -> bool {
+async fn write_list(copies: &Copies, written: u64) -> bool {
+    let shard = &copies.shard;
     let table = &Dedup::of(shard).table;
     if list_topic(shard).is_none() {
         // With `replicateState=false`, the state log has not created it.
         let topic = [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))];
-        shard.run_on(0, |first| async move { control::adopt_topics(&first, topic.into()).await }).await;
+        copies.control.run(|control| async move { control::adopt_topics(control, topic.into()).await }).await;
     }
     let Some(topic) = list_topic(shard) else { return false };
     let bytes_max = LIST_BYTES.min(shard.config.borrow().segment_bytes as usize / 2);
@@ -108,13 +111,14 @@ async fn write_list(shard: &Rc<Shard>, written: u64) -> bool {
         prepared_transaction_offset: LIST_MARK,
         ..NewMessage::own(shard, &topic, "", &body)
     };
-    drop(append::gather(shard, &list));
+    drop(append::gather(copies, &list));
     shard.push_appends();
     true
 }
 
 /// Removes obsolete entries, and frees the table's memory when no topic has a window.
-async fn expire(shard: &Rc<Shard>) {
+async fn expire(copies: &Copies) {
+    let shard = &copies.shard;
     let table = &Dedup::of(shard).table;
     let now_ms = shard.steady_ms();
     let windows = table.borrow().windows.len();
@@ -122,7 +126,7 @@ async fn expire(shard: &Rc<Shard>) {
     for position in (0..windows).rev() {
         while table.borrow_mut().expire(position, now_ms, shard.marks.min().0) {
             yield_to_io().await;
-            write_lists(shard).await;
+            write_lists(copies).await;
         }
         yield_periodically(position, STATISTICS_ROWS).await;
     }

@@ -26,7 +26,8 @@ pub(crate) fn due_ms(shard: &Shard, level: usize, entry: &Entry, store_ms: i64) 
 }
 
 /// Replaces each entry's `tags_code` with its [`due_ms`]. Reads a record only if a former delay could matter.
-pub(super) async fn make_steady(shard: &Shard, level: usize, entries: &mut [Entry]) -> Result<(), StoreError> {
+pub(super) async fn make_steady(delay: &Delay, level: usize, entries: &mut [Entry]) -> Result<(), StoreError> {
+    let shard = &delay.shard;
     let delay_ms = delay_ms(shard, level).unwrap_or(0);
     // No message is due later than one that is sent now.
     let latest_ms = shard.steady_ms().saturating_add(delay_ms);
@@ -35,7 +36,7 @@ pub(super) async fn make_steady(shard: &Shard, level: usize, entries: &mut [Entr
         // This is the true store time if the entry was computed with the present delay.
         let guessed_store_ms = entry.tags_code.saturating_sub(delay_ms);
         let mut found_ms = due_ms(shard, level, entry, guessed_store_ms);
-        let is_from_before_start = || entry.phy.0 < shard.get::<Delay>().started_at.get();
+        let is_from_before_start = || entry.phy.0 < delay.started_at.get();
         if found_ms > latest_ms || (needs_store_time && is_from_before_start()) {
             let stored = shard.stored_record(entry.phy, entry.bytes).await?.unwrap_or_default();
             found_ms = match append::parse(&stored) {

@@ -11,8 +11,10 @@ pub(crate) use done::Item;
 use crate::base::quiet::SharedLogLimiter;
 use crate::control::Control;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 use thiserror::Error;
 use uringmq_base::wake::Event;
@@ -99,8 +101,10 @@ pub(crate) enum EscapeError {
 }
 
 /// The state of the escape bridge. Used on shard 0, except that a master has a copy of `done` on every shard.
-#[derive(Default)]
 pub(crate) struct Escape {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Escape>,
+    control: Remote<Control>,
     pub(crate) acting: Cell<bool>,
     /// Serializes connection attempts, so that concurrent sends share one connection.
     connecting: AsyncLock,
@@ -115,24 +119,38 @@ pub(crate) struct Escape {
     pub news: Event,
 }
 
-impl Component for Escape {
-    const SLOT: Slot = Slot::Escape;
+impl Escape {
+    pub(crate) fn new(shards: Sharded<Escape>, control: Remote<Control>) -> Self {
+        Escape {
+            shard: shards.shard().clone(),
+            shards,
+            control,
+            acting: Default::default(),
+            connecting: Default::default(),
+            failures: Default::default(),
+            under_way: Default::default(),
+            done: Default::default(),
+            file: Default::default(),
+            save_failures: Default::default(),
+            news: Default::default(),
+        }
+    }
 }
 
 /// Whether an acting slave has already sent this item to another master.
-pub(crate) fn was_done(shard: &Shard, item: &Item) -> bool {
-    shard.get::<Escape>().done.borrow().has(item)
+pub(crate) fn was_done(escape: &Escape, item: &Item) -> bool {
+    escape.done.borrow().has(item)
 }
 
 /// Whether this broker runs a master's background tasks, as a master or as an acting slave. Call on shard 0.
-pub(crate) fn is_master_or_acting(shard: &Shard) -> bool {
-    shard.config.borrow().broker_id == 0 || acting(shard)
+pub(crate) fn is_master_or_acting(escape: &Escape) -> bool {
+    escape.shard.config.borrow().broker_id == 0 || acting(escape)
 }
 
 /// Whether this slave is acting for its dead master. False as soon as replication from the master resumes. Call on
 /// shard 0.
-pub(crate) fn acting(shard: &Shard) -> bool {
-    shard.get::<Escape>().acting.get() && !shard.master_is_there()
+pub(crate) fn acting(escape: &Escape) -> bool {
+    escape.acting.get() && !escape.shard.master_is_there()
 }
 
 /// Whether this broker is a slave that is configured to act as master when its master dies.
@@ -180,19 +198,19 @@ pub(crate) fn parsed(bytes: &[u8]) -> Result<Record<'_>, EscapeError> {
 ///
 /// # Errors
 /// Returns an [`EscapeError`] if no master acknowledged the message. The caller should retry later.
-pub(crate) async fn send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
-    let under_way = &shard.get::<Escape>().under_way;
+pub(crate) async fn send(escape: &Escape, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
+    let under_way = &escape.under_way;
     under_way.set(under_way.get() + 1);
-    let sent = try_send(shard, record, topic, form).await;
+    let sent = try_send(escape, record, topic, form).await;
     under_way.set(under_way.get() - 1);
     if sent.is_err() {
-        shard.get::<Escape>().failures.set(shard.get::<Escape>().failures.get().wrapping_add(1));
+        escape.failures.set(escape.failures.get().wrapping_add(1));
     }
     sent
 }
 
-async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
-    let config = shard.config();
+async fn try_send(escape: &Escape, record: &Record<'_>, topic: &str, form: Form<'_>) -> Result<(), EscapeError> {
+    let config = escape.shard.config();
     if !config.remote_escape {
         return Err(EscapeError::Off);
     }
@@ -200,18 +218,18 @@ async fn try_send(shard: &Shard, record: &Record<'_>, topic: &str, form: Form<'_
         Form::Retry(popped) => (popped, Some(0)),
         Form::Due | Form::Half => (topic, None),
     };
-    let route = shard.get::<Control>().registration.route_within(routed, ROUTE_AGE_MAX).await;
+    let route = escape.control.local().registration.route_within(routed, ROUTE_AGE_MAX).await;
     let all = route.map(|route| targets(&route, &config.cluster_name, &config.broker_name)).unwrap_or_default();
-    let store_host = shard.store_host.to_string();
-    let target = pick(&all, topic, &store_host, shard.get::<Escape>().failures.get());
+    let store_host = escape.shard.store_host.to_string();
+    let target = pick(&all, topic, &store_host, escape.failures.get());
     let (broker, addr, queue) = target.ok_or_else(|| EscapeError::NoTarget(routed.to_owned()))?;
     let conn = {
-        let _turn = shard.get::<Escape>().connecting.take().await;
+        let _turn = escape.connecting.take().await;
         // Check after taking the lock: the master may have returned during a long wait.
-        if !acting(shard) {
+        if !acting(escape) {
             return Err(EscapeError::NotActing);
         }
-        let connected = shard.get::<Control>().peers.connect(broker, addr, TIMEOUT).await;
+        let connected = escape.control.local().peers.connect(broker, addr, TIMEOUT).await;
         connected.map_err(|e| EscapeError::Peer(broker.to_string(), e.to_string()))?
     };
     let half = form == Form::Half;

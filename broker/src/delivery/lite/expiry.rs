@@ -5,8 +5,8 @@
 //! new sends to the idle topics, and reports those that it sent to recently. The reported topics are kept. A blocked
 //! send waits on shard 0 until the deletion is over, and then recreates the topic.
 use crate::base::error::{BrokerError, stopping};
-use crate::control::{Control, making};
-use crate::delivery::light_queues::{MINUTE_MS, Sends};
+use crate::control::making;
+use crate::delivery::light_queues::MINUTE_MS;
 use crate::delivery::lite::Lite;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::Topic;
@@ -24,7 +24,7 @@ use uringmq_runtime::spawn_local;
 
 /// Deletes the lite topics that expired on the master. `lives` maps each topic to a commit log offset: messages from
 /// there on belong to a recreated topic of the same name, and are kept. Call on shard 0 of a slave.
-pub(crate) async fn follow(shard: &Rc<Shard>, lives: LiteStartOffsets) {
+pub(crate) async fn follow(lite: &Lite, lives: LiteStartOffsets) {
     // Every shard remembers the offsets, until the log no longer has a record of the deleted topic.
     let next_starts = lives.clone();
     let record = move |s: Rc<Shard>| {
@@ -33,47 +33,45 @@ pub(crate) async fn follow(shard: &Rc<Shard>, lives: LiteStartOffsets) {
         known.extend(next_starts.clone());
         std::future::ready(())
     };
-    shard.run_on_all(record).await;
-    shard.get::<Control>().deletions.over().await;
+    lite.shard.run_on_all(record).await;
+    lite.control.local().deletions.over().await;
     let gone: Vec<Arc<str>> = lives.keys().cloned().collect();
-    end_at_slave(shard, &gone, |queue| lives.get(queue).copied()).await;
+    end_at_slave(lite, &gone, |queue| lives.get(queue).copied()).await;
 }
 
 /// Deletes lite topics that were deleted or expired on the master. `next_life` returns the commit log offset from which
 /// messages belong to a recreated topic of the same name; see [`making::finish_deletion`]. Call on shard 0 of a slave.
-pub(crate) async fn end_at_slave(shard: &Rc<Shard>, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
-    let control = shard.get::<Control>();
+pub(crate) async fn end_at_slave(lite: &Lite, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
+    let control = lite.control.local();
     let deleting = control.deletions.begin();
-    making::record(shard, gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
-    control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), shard.now_ms());
-    control.publish_topics(shard);
-    if let Err(e) = making::finish_deletion(shard, deleting, gone, None, next_life).await {
+    making::record(lite.control.local(), gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
+    control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), lite.shard.now_ms());
+    control.publish_topics();
+    if let Err(e) = making::finish_deletion(lite.control.local(), deleting, gone, None, next_life).await {
         warn!(error = %e, "failed to delete a lite topic that the master has deleted");
     }
 }
 
 /// Starts the tasks that expire clients and lite topics. They run until shutdown begins.
-pub(crate) fn start(shard: &Rc<Shard>) {
-    shard.assert_shard_zero();
-    spawn_local(drop_inactive_clients(shard.clone())).detach();
-    if shard.config().light_queues() {
-        spawn_local(expire_periodically(shard.clone())).detach();
+pub(crate) fn start(lite: &'static Lite) {
+    lite.shard.assert_shard_zero();
+    spawn_local(drop_inactive_clients(lite)).detach();
+    if lite.shard.config().light_queues() {
+        spawn_local(expire_periodically(lite)).detach();
     }
 }
 
-async fn drop_inactive_clients(shard: Rc<Shard>) {
+async fn drop_inactive_clients(lite: &Lite) {
+    let shard = &lite.shard;
     while !shard.stopping.is_closed() {
         let config = shard.config();
-        shard
-            .get::<Lite>()
-            .registry
-            .borrow_mut()
-            .drop_silent(shard.steady_ms().saturating_sub(config.lite_client_expiry_ms));
+        lite.registry.borrow_mut().drop_silent(shard.steady_ms().saturating_sub(config.lite_client_expiry_ms));
         shard.sleep(Duration::from_millis(config.lite_client_check_ms)).await;
     }
 }
 
-async fn expire_periodically(shard: Rc<Shard>) {
+async fn expire_periodically(lite: &Lite) {
+    let shard = &lite.shard;
     // Expire nothing for `minLiteTTl` after startup, because clients could not send or read while the broker was down.
     // The setting may change during this wait.
     let started = std::time::Instant::now();
@@ -86,12 +84,13 @@ async fn expire_periodically(shard: Rc<Shard>) {
         shard.sleep(left.min(Duration::from_millis(config.lite_expiry_check_ms))).await;
     }
     let pause = || Duration::from_millis(shard.config().lite_expiry_check_ms);
-    shard.every(Task::ExpireLiteTopics, pause, expire).await;
+    shard.every(Task::ExpireLiteTopics, pause, async || expire(lite).await).await;
 }
 
 /// Deletes the lite topics that are idle now. A slave does so too, by the records that it has.
-async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
-    let control = shard.get::<Control>();
+async fn expire(lite: &Lite) -> Result<(), BrokerError> {
+    let shard = &lite.shard;
+    let control = lite.control.local();
     shard.take_quiet_hints(); // brings `shard.dispatch`, this shard's position in the log, up to date
     let begun_ms = shard.steady_ms();
     // A slave cannot block its master's sends. A record that arrives after this offset belongs to a recreated topic.
@@ -103,30 +102,34 @@ async fn expire(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     } else {
         begun_ms
     };
-    let mut idle = find_idle(shard, known_ms).await?;
+    let mut idle = find_idle(lite, known_ms).await?;
     // The deletion begins before sends are blocked, so that a blocked send finds it and waits for it. `close_all` runs
     // even without an idle topic, because it also makes the shards forget their old sends.
     let deleting = (!idle.is_empty()).then(|| control.deletions.begin());
-    let used = close_all(shard, idle.iter().map(|queue| queue.id).collect(), begun_ms).await?;
+    let used = close_all(lite, idle.iter().map(|queue| queue.id).collect(), begun_ms).await?;
     let Some(deleting) = deleting else { return Ok(()) };
     idle.retain(|queue| !used.contains(&queue.id) && shard.topics.borrow().by_id(queue.id).is_some());
     let gone: Vec<Arc<str>> = idle.iter().map(|queue| queue.name.clone()).collect();
     let mut purged = Ok(());
     if !gone.is_empty() {
-        purged = making::purge(shard, &deleting, &gone, None, |_| recreated_from, |_| {}).await;
+        purged = making::purge(lite.control.local(), &deleting, &gone, None, |_| recreated_from, |_| {}).await;
         info!(count = gone.len(), "lite topics expired");
     }
     // Unblock all sends, even if the deletion has failed.
-    close_all(shard, HashSet::new(), begun_ms).await?;
+    close_all(lite, HashSet::new(), begun_ms).await?;
     purged
 }
 
-/// Blocks sends to `queues` on every shard, and unblocks all others ([`Sends::close`]). Returns those of `queues` that
+/// Blocks sends to `queues` on every shard, and unblocks all others ([`LightQueues::close`]). Returns those of `queues` that
 /// any shard sent to recently.
-async fn close_all(shard: &Rc<Shard>, queues: HashSet<TopicId>, now_ms: i64) -> Result<HashSet<TopicId>, BrokerError> {
+async fn close_all(lite: &Lite, queues: HashSet<TopicId>, now_ms: i64) -> Result<HashSet<TopicId>, BrokerError> {
     let queues = Arc::new(queues);
-    let used = shard.run_on_all(move |s| std::future::ready(s.get::<Sends>().close(queues.clone(), now_ms))).await;
-    if used.len() == usize::from(shard.shards) {
+    let used = lite
+        .light_queues
+        .shards
+        .run_on_all(move |light_queues| std::future::ready(light_queues.close(queues.clone(), now_ms)))
+        .await;
+    if used.len() == usize::from(lite.shard.shards) {
         Ok(used.into_iter().flatten().collect())
     } else {
         Err(stopping().into())
@@ -134,10 +137,11 @@ async fn close_all(shard: &Rc<Shard>, queues: HashSet<TopicId>, now_ms: i64) -> 
 }
 
 /// Finds the lite topics to expire: those whose last message is too old, and empty ones without subscribers.
-async fn find_idle(shard: &Rc<Shard>, now_ms: i64) -> Result<Vec<Arc<Topic>>, BrokerError> {
+async fn find_idle(lite: &Lite, now_ms: i64) -> Result<Vec<Arc<Topic>>, BrokerError> {
+    let shard = &lite.shard;
     let mut expirable = HashMap::new();
     {
-        let topics = shard.get::<Control>().topics.borrow();
+        let topics = lite.control.local().topics.borrow();
         let ttl_min_ms = shard.config().lite_life_ms_min;
         for parent in topics.all().filter(|topic| attributes::is_lite(&topic.config)) {
             let ttl_ms = i64::from(attributes::lite_minutes(&parent.config)) * MINUTE_MS;
@@ -155,7 +159,7 @@ async fn find_idle(shard: &Rc<Shard>, now_ms: i64) -> Result<Vec<Arc<Topic>>, Br
         let (queue, ttl_ms) = expirable.remove(&key.topic)?;
         let idle = match facts.last_ms {
             Some(last_ms) => now_ms - shard.steady_of(last_ms, unknown_phy) > ttl_ms,
-            None => facts.min == facts.max && shard.get::<Lite>().registry.borrow().subscribers(&queue.name).is_empty(),
+            None => facts.min == facts.max && lite.registry.borrow().subscribers(&queue.name).is_empty(),
         };
         idle.then_some(queue)
     });

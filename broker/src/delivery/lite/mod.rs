@@ -11,15 +11,15 @@ pub(crate) mod waiters;
 
 use crate::base::error::BrokerError;
 use crate::control::{self, Control};
-use crate::delivery::light_queues::Sends;
+use crate::delivery::light_queues::LightQueues;
 use crate::delivery::lite::waiters::Waiters;
 use crate::delivery::pop::Pop;
 use crate::metadata::attributes;
 use crate::metadata::snapshot::{Group, Topic};
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
-use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,55 +30,69 @@ use uringmq_proto::types::QueueKey;
 use uringmq_store::io::turn::AsyncLock;
 
 /// The lite topic state of one shard.
-#[derive(Default)]
 pub(crate) struct Lite {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Lite>,
+    control: Remote<Control>,
+    light_queues: &'static LightQueues,
+    pop: &'static Pop,
     /// All clients' subscriptions. Used on shard 0 only.
     pub registry: RefCell<registry::Registry>,
     /// Long-polling lite pop requests. Used on shard 0 only.
     pub(crate) waiters: Waiters,
     /// Held while subscriptions change, which may take several awaits; shard 0 only.
     pub(crate) subscribing: AsyncLock,
-    /// Keeps a lite topic from expiring while this shard sends to it.
-    pub sends: Sends,
 }
 
-impl Component for Lite {
-    const SLOT: Slot = Slot::Lite;
+impl Lite {
+    pub(crate) fn new(
+        shards: Sharded<Lite>,
+        control: Remote<Control>,
+        light_queues: &'static LightQueues,
+        pop: &'static Pop,
+    ) -> Self {
+        Lite {
+            shard: shards.shard().clone(),
+            shards,
+            control,
+            light_queues,
+            pop,
+            registry: Default::default(),
+            waiters: Default::default(),
+            subscribing: Default::default(),
+        }
+    }
 }
 
 /// If `queue` is a lite topic, notifies shard 0 that its subscribers should check it for messages. At most one
 /// notification per queue is in flight. Call on the queue's owner.
-pub(crate) fn announce(owner: &Shard, queue: &Queue) {
+pub(crate) fn announce(lite: &Lite, queue: &Queue) {
     let Some(in_flight) = &queue.lite_notice else { return };
-    if owner.id == 0 {
-        return notify_subscribers(owner, &queue.topic.name);
+    if lite.shard.id == 0 {
+        return notify_subscribers(lite, &queue.topic.name);
     }
     if !in_flight.swap(true, Ordering::AcqRel) {
         let (in_flight, name) = (in_flight.clone(), queue.topic.name.clone());
-        let notice = move |shard: Rc<Shard>| {
+        let notice = move |lite: &'static Lite| {
             in_flight.store(false, Ordering::Release);
-            notify_subscribers(&shard, &name);
+            notify_subscribers(lite, &name);
         };
-        owner.mesh.push(0, Msg::Run(Box::new(notice)));
+        lite.shards.post(0, notice);
     }
 }
 
-fn notify_subscribers(shard: &Shard, queue: &Arc<str>) {
-    shard.assert_shard_zero();
-    shard
-        .get::<Lite>()
-        .registry
-        .borrow_mut()
-        .announce(queue, |group, client| shard.get::<Lite>().waiters.wake(group, client));
+fn notify_subscribers(lite: &Lite, queue: &Arc<str>) {
+    lite.shard.assert_shard_zero();
+    lite.registry.borrow_mut().announce(queue, |group, client| lite.waiters.wake(group, client));
 }
 
 /// Makes `client`, or every client of the group if `None`, check all its subscribed lite topics for messages again.
 /// Call on shard 0.
-pub(crate) fn look_again(shard: &Shard, parent: &str, group: &str, client: Option<&str>) {
-    if let Some(members) = shard.get::<Lite>().registry.borrow_mut().members_mut(parent, group) {
-        members.look_again(client, shard.get::<Control>().topics.borrow().lites_of(parent).map(|topic| &topic.name));
+pub(crate) fn look_again(lite: &Lite, parent: &str, group: &str, client: Option<&str>) {
+    if let Some(members) = lite.registry.borrow_mut().members_mut(parent, group) {
+        members.look_again(client, lite.control.local().topics.borrow().lites_of(parent).map(|topic| &topic.name));
     }
-    shard.get::<Lite>().waiters.wake(group, None);
+    lite.waiters.wake(group, None);
 }
 
 /// Whether the queue belongs to a lite topic. Call on the queue's owner.
@@ -87,18 +101,18 @@ pub(crate) fn is_lite(owner: &Shard, key: QueueKey) -> bool {
 }
 
 /// Removes a deleted group's lite subscriptions and its in-flight state on lite topics. Call on shard 0.
-pub(crate) async fn forget_group(shard: &Rc<Shard>, group: &str) {
-    shard.assert_shard_zero();
-    shard.get::<Lite>().registry.borrow_mut().retain(|_, known| known != group);
-    shard.get::<Lite>().waiters.wake(group, None);
+pub(crate) async fn forget_group(lite: &Lite, group: &str) {
+    lite.shard.assert_shard_zero();
+    lite.registry.borrow_mut().retain(|_, known| known != group);
+    lite.waiters.wake(group, None);
     let group: Arc<str> = group.into();
-    let forget = move |s: Rc<Shard>| {
-        for queue in s.queues.all().iter().filter(|queue| queue.lite_notice.is_some()) {
-            s.get::<Pop>().orders.forget(queue.key, &group);
+    let forget = move |pop: &'static Pop| {
+        for queue in pop.shard.queues.all().iter().filter(|queue| queue.lite_notice.is_some()) {
+            pop.orders.forget(queue.key, &group);
         }
         async {}
     };
-    shard.run_on_all(forget).await;
+    lite.pop.shards.run_on_all(forget).await;
 }
 
 pub(crate) fn invalid(remark: String) -> BrokerError {
@@ -125,9 +139,9 @@ pub(crate) fn find_parent(shard: &Shard, name: &str) -> Result<Arc<Topic>, Broke
 }
 
 /// Looks up a subscription group, and creates it if automatic creation is allowed. Call on shard 0.
-pub(crate) fn find_group(shard: &Shard, name: &str) -> Result<Arc<Group>, BrokerError> {
-    let known = || shard.groups.borrow().get(name).cloned();
-    let made = || control::ensure_group(shard, name).and_then(|_| known());
+pub(crate) fn find_group(lite: &Lite, name: &str) -> Result<Arc<Group>, BrokerError> {
+    let known = || lite.shard.groups.borrow().get(name).cloned();
+    let made = || control::ensure_group(lite.control.local(), name).and_then(|_| known());
     known().or_else(made).ok_or_else(|| BrokerError::NoGroup(name.into()))
 }
 

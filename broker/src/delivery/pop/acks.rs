@@ -9,7 +9,6 @@ use crate::base::responses;
 use crate::control::confirm::check_receipt;
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::{Pop, log, take, wake};
-use crate::shard::Shard;
 use crate::shard::appends::{Gathered, Receipt};
 use futures_lite::future;
 use hashbrown::HashMap;
@@ -88,8 +87,7 @@ impl Records {
 }
 
 /// Removes the leases of `acked`, and returns the record that will store it.
-pub(super) fn add(owner: &Rc<Shard>, key: QueueKey, mut acked: Acknowledged) -> Rc<Record> {
-    let pop = owner.get::<Pop>();
+pub(super) fn add(pop: &'static Pop, key: QueueKey, mut acked: Acknowledged) -> Rc<Record> {
     for lease in &acked.leases {
         pop.leases.remove(key, lease);
     }
@@ -103,11 +101,11 @@ pub(super) fn add(owner: &Rc<Shard>, key: QueueKey, mut acked: Acknowledged) -> 
     }
     let record = Rc::new(Record::new(acked));
     pop.acks.0.borrow_mut().insert(id.clone(), record.clone());
-    spawn_unboxed(store(owner.clone(), id, record.clone(), previous)).detach();
+    spawn_unboxed(store(pop, id, record.clone(), previous)).detach();
     record
 }
 
-async fn store(owner: Rc<Shard>, id: CheckPointId, record: Rc<Record>, previous: Option<Rc<Record>>) {
+async fn store(pop: &Pop, id: CheckPointId, record: Rc<Record>, previous: Option<Rc<Record>>) {
     // Further acknowledgements join the record during this wait.
     match previous {
         Some(previous) => drop(timeout(LINGER, previous.ended()).await),
@@ -115,8 +113,8 @@ async fn store(owner: Rc<Shard>, id: CheckPointId, record: Rc<Record>, previous:
     }
     let acked = record.open.take().expect("only this task closes the record");
     let (key, ..) = id;
-    let outcome = apply(&owner, key, acked).await.map_err(|error| responses::of_error(&error));
-    let mut records = owner.get::<Pop>().acks.0.borrow_mut();
+    let outcome = apply(pop, key, acked).await.map_err(|error| responses::of_error(&error));
+    let mut records = pop.acks.0.borrow_mut();
     if records.get(&id).is_some_and(|newest| Rc::ptr_eq(newest, &record)) {
         records.remove(&id);
     }
@@ -125,32 +123,31 @@ async fn store(owner: Rc<Shard>, id: CheckPointId, record: Rc<Record>, previous:
     record.waiting.wake_all();
 }
 
-async fn apply(owner: &Shard, key: QueueKey, acked: Acknowledged) -> Result<(), BrokerError> {
+async fn apply(pop: &Pop, key: QueueKey, acked: Acknowledged) -> Result<(), BrokerError> {
     let Acknowledged { grant, offsets, leases } = acked;
-    let pop = owner.get::<Pop>();
-    let receipt = write(owner, &grant, &offsets).await.inspect_err(|_| {
+    let receipt = write(pop, &grant, &offsets).await.inspect_err(|_| {
         for lease in leases {
             pop.leases.put(key, lease);
         }
     })?;
     pop.note_acked(offsets.len());
     // Wake the long polls if this takes the group below its in-flight threshold.
-    let was_full = take::pop_full_to_ms(owner, key, &grant.group).is_some();
+    let was_full = take::pop_full_to_ms(pop, key, &grant.group).is_some();
     pop.in_flight.settle(key, &grant.group, &offsets);
-    if was_full && take::pop_full_to_ms(owner, key, &grant.group).is_none() {
-        wake::notify_queue_changed(owner, key);
+    if was_full && take::pop_full_to_ms(pop, key, &grant.group).is_none() {
+        wake::notify_queue_changed(&pop.shard, key);
     }
-    check_receipt(owner, receipt)
+    check_receipt(&pop.shard, receipt)
 }
 
-async fn write(owner: &Shard, grant: &Grant, offsets: &[i64]) -> Result<Receipt, BrokerError> {
-    let gathered = gather(owner, grant, offsets)?;
-    owner.push_appends_together().await;
+async fn write(pop: &Pop, grant: &Grant, offsets: &[i64]) -> Result<Receipt, BrokerError> {
+    let gathered = gather(pop, grant, offsets)?;
+    pop.shard.push_appends_together().await;
     Ok(gathered.stored().await?)
 }
 
 /// Adds a record for exactly these offsets to the append group. The caller must call `push_appends`.
-pub(super) fn gather(owner: &Shard, grant: &Grant, offsets: &[i64]) -> Result<Gathered, BrokerError> {
-    let delay_ms = grant.route().delay_ms(owner, grant.visible_ms());
-    log::gather_ack_after(owner, grant.revive_queue, &grant.key(), offsets, delay_ms)
+pub(super) fn gather(pop: &Pop, grant: &Grant, offsets: &[i64]) -> Result<Gathered, BrokerError> {
+    let delay_ms = grant.route().delay_ms(&pop.shard, grant.visible_ms());
+    log::gather_ack_after(pop, grant.revive_queue, &grant.key(), offsets, delay_ms)
 }

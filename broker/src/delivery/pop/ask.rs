@@ -119,13 +119,14 @@ impl Job {
     }
 
     /// Builds an empty response without reading any queue.
-    pub(crate) fn nothing(&self, shard: &Shard) -> Response {
-        let attempt = self.ask(shard);
+    pub(crate) fn nothing(&self, pop: &Pop) -> Response {
+        let attempt = self.ask(pop);
         let taken = Taken::default();
         self.response(&attempt, Infos::default(), &taken, false)
     }
 
-    fn ask(&self, shard: &Shard) -> Attempt {
+    fn ask(&self, pop: &Pop) -> Attempt {
+        let shard = &pop.shard;
         let revive_queues = shard.config.borrow().revive_queues;
         Attempt {
             origin: self.origin,
@@ -140,7 +141,7 @@ impl Job {
             invisible_ms: self.invisible_ms,
             revive_queue: match self.mode {
                 Mode::Ordered => ORDER_REVIVE_QUEUE,
-                Mode::Pop | Mode::Peek => shard.get::<Pop>().next_revive_queue(revive_queues),
+                Mode::Pop | Mode::Peek => pop.next_revive_queue(revive_queues),
             },
         }
     }
@@ -244,8 +245,8 @@ impl Job {
     ///
     /// # Errors
     /// Fails if an error prevented taking any message, or if the response cannot be built.
-    pub(crate) async fn run(&self, shard: &Rc<Shard>) -> Result<Outcome, BrokerError> {
-        self.run_with(shard, self.permit_now(shard).await).await
+    pub(crate) async fn run(&self, pop: &Pop) -> Result<Outcome, BrokerError> {
+        self.run_with(pop, self.permit_now(&pop.shard).await).await
     }
 
     /// What the group's rate limit lets this request take without waiting.
@@ -256,13 +257,14 @@ impl Job {
         }
     }
 
-    pub(super) async fn run_with(&self, shard: &Rc<Shard>, mut permit: Permit) -> Result<Outcome, BrokerError> {
+    pub(super) async fn run_with(&self, pop: &Pop, mut permit: Permit) -> Result<Outcome, BrokerError> {
+        let shard = &pop.shard;
         let until_ms = self.until_ms.max(shard.steady_ms() + SCAN_MS);
         loop {
-            let pass = self.take(shard, permit).await?;
-            let may_go_on = || shard.steady_ms() < until_ms && !pause::applies_to(shard, self.origin.conn);
+            let pass = self.take(pop, permit).await?;
+            let may_go_on = || shard.steady_ms() < until_ms && !pause::applies_to(pop, self.origin.conn);
             if !pass.is_scanning || !may_go_on() {
-                return self.answer(shard, pass).await;
+                return self.answer(pop, pass).await;
             }
             permit = pass.permit;
             yield_to_io().await;
@@ -277,7 +279,8 @@ impl Job {
 
     /// Takes messages from the queues without reading their bodies. Unlike the rest of `run`, this step waits neither
     /// for the replicas nor for a slow client. With an empty permit, it only sets a new group's offsets.
-    pub(super) async fn take(&self, shard: &Rc<Shard>, permit: Permit) -> Result<Pass, BrokerError> {
+    pub(super) async fn take(&self, pop: &Pop, permit: Permit) -> Result<Pass, BrokerError> {
+        let shard = &pop.shard;
         let reader = || Reader {
             topic: self.topic.borrow().id,
             group: self.group.name.clone(),
@@ -286,7 +289,7 @@ impl Job {
         };
         let wanted = permit.messages();
         // A pass that cannot take anything must not rotate, or some queues might never come first.
-        let turn = if wanted == 0 { Turn::at(0) } else { shard.get::<Pop>().rotations.next_turn(reader()) };
+        let turn = if wanted == 0 { Turn::at(0) } else { pop.rotations.next_turn(reader()) };
         let ranked = self.by_priority(turn.pop);
         let retry_first = {
             let config = shard.config.borrow();
@@ -294,8 +297,8 @@ impl Job {
             Choice::RetriesFirst.is_made(turn.pop, percent)
         };
         let mut targets = self.targets(shard, turn, retry_first || self.mode == Mode::Ordered);
-        let repeats = self.put_held_first(shard, &mut targets).await;
-        let mut attempt = self.ask(shard);
+        let repeats = self.put_held_first(pop, &mut targets).await;
+        let mut attempt = self.ask(pop);
         // A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. Raise the pop
         // time so that this cannot happen to a new pop, even within the same millisecond.
         for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
@@ -304,15 +307,15 @@ impl Job {
         }
         let attempt = Arc::new(attempt);
         if self.mode != Mode::Peek {
-            handover::note_reader(shard, &self.group.name, &self.topic().name);
+            handover::note_reader(pop, &self.group.name, &self.topic().name);
         }
         // Grouping by owner saves visits, but changes the order of the queues, which these two cases must keep.
         let groups = if ranked || repeats { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
-        let (mut claim, progress) = take_all(shard, &attempt, groups, wanted).await;
+        let (mut claim, progress) = take_all(pop, &attempt, groups, wanted).await;
         let taken = &mut claim.taken;
         let is_full = wanted > 0 && progress.wanted == 0;
         if is_full && taken.parts.iter().all(|part| part.source != Source::Topic) {
-            shard.get::<Pop>().rotations.give_back(&reader());
+            pop.rotations.give_back(&reader());
         }
         let is_scanning = progress.is_scanning && taken.parts.is_empty() && self.mode != Mode::Peek;
         taken.fail_if_empty()?;
@@ -321,15 +324,15 @@ impl Job {
 
     /// Moves the queues that hold a batch under this pop's attempt id to the front, and returns whether there are any.
     /// Otherwise other queues could fill the response, and the batch of the lost response would keep blocking its own.
-    async fn put_held_first(&self, shard: &Rc<Shard>, targets: &mut [Target]) -> bool {
+    async fn put_held_first(&self, pop: &Pop, targets: &mut [Target]) -> bool {
         if self.mode != Mode::Ordered || !self.attempt.as_deref().is_some_and(attempt_id::may_be_held) {
             return false;
         }
         let mut held = Vec::new();
-        for (owner, targets) in by_owner(shard, targets.to_vec()) {
+        for (owner, targets) in by_owner(&pop.shard, targets.to_vec()) {
             let (group, attempt) = (self.group.name.clone(), self.attempt.clone());
-            let found = shard.run_on(owner, move |owner| async move {
-                let next_batch = |key| owner.get::<Pop>().orders.next_batch(key, &group, attempt.as_deref(), 0);
+            let found = pop.shards.run_on(owner, move |pop| async move {
+                let next_batch = |key| pop.orders.next_batch(key, &group, attempt.as_deref(), 0);
                 let keys = targets.iter().map(Target::key);
                 Vec::from_iter(keys.filter(|key| matches!(next_batch(*key), NextBatch::Repeated(_))))
             });
@@ -341,28 +344,28 @@ impl Job {
 
     /// Waits until the replicas have confirmed a pass, and builds its response. Releases the messages that cannot be
     /// sent. Only confirmed messages use up its permit.
-    pub(super) async fn answer(&self, shard: &Rc<Shard>, pass: Pass) -> Result<Outcome, BrokerError> {
+    pub(super) async fn answer(&self, pop: &Pop, pass: Pass) -> Result<Outcome, BrokerError> {
         let Pass { attempt, claim, mut permit, .. } = pass;
-        let Confirmed { mut taken, withheld } = claim.confirm(shard, &attempt).await;
+        let Confirmed { mut taken, withheld } = claim.confirm(pop, &attempt).await;
         permit.spend(taken.count());
         drop(permit);
-        self.release(shard, &attempt, &withheld).await;
+        self.release(pop, &attempt, &withheld).await;
         taken.fail_if_empty()?;
-        let outcome = self.read(shard, &attempt, &taken).await;
-        if outcome.is_err() || shard.conns.get(self.origin.conn).is_none() {
-            self.release(shard, &attempt, &taken.parts).await;
+        let outcome = self.read(&pop.shard, &attempt, &taken).await;
+        if outcome.is_err() || pop.shard.conns.get(self.origin.conn).is_none() {
+            self.release(pop, &attempt, &taken.parts).await;
         }
         outcome
     }
 
-    async fn release(&self, shard: &Rc<Shard>, attempt: &Attempt, parts: &[Part]) {
+    async fn release(&self, pop: &Pop, attempt: &Attempt, parts: &[Part]) {
         if parts.is_empty() {
             return;
         }
-        let targets = self.all_targets(shard);
+        let targets = self.all_targets(&pop.shard);
         let releases = parts.iter().filter_map(|part| {
             let target = targets.iter().find(|target| (target.source, target.queue) == (part.source, part.queue))?;
-            Some(release::part(shard, attempt, target, part))
+            Some(release::part(pop, attempt, target, part))
         });
         join_all(releases).await;
     }
@@ -516,17 +519,17 @@ fn encode_retried(record: &Record<'_>, topic: &str, handle: &str, body: &mut Vec
 /// Takes up to `want` messages from the target queues, visiting their owning shards one after another. No visit waits
 /// for the disk to store its checkpoints.
 async fn take_all(
-    shard: &Rc<Shard>,
+    pop: &Pop,
     attempt: &Arc<Attempt>,
     groups: Vec<(ShardId, Vec<Target>)>,
     want: usize,
 ) -> (Claim, Progress) {
     let mut progress = Progress::wanting(want);
     let mut all = Claim::default();
-    let rests = &shard.get::<Pop>().rests;
-    rests.expire(shard.steady_ms());
+    let rests = &pop.rests;
+    rests.expire(pop.shard.steady_ms());
     for (owner, targets) in groups {
-        let visit = RemainingKey::of(shard, attempt, &targets);
+        let visit = RemainingKey::of(&pop.shard, attempt, &targets);
         // A full response needs only the number of remaining messages, so a recent one saves the visit.
         if progress.wanted == 0
             && let Some(rest) = visit.as_ref().and_then(|visit| rests.get(visit))
@@ -535,7 +538,7 @@ async fn take_all(
             continue;
         }
         let attempt = attempt.clone();
-        let visited = shard.run_on(owner, move |owner| take::take(owner, attempt, targets, progress)).await;
+        let visited = pop.shards.run_on(owner, move |pop| take::take(pop, attempt, targets, progress)).await;
         let Some((claim, further)) = visited else {
             all.taken.failed = Some(stopping().into());
             break;

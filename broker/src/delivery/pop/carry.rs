@@ -24,15 +24,15 @@ use uringmq_store::StoreError;
 const BYTES_ENOUGH: usize = 1 << 20;
 
 /// Copies or counts, as `segment.mode` says, the records in the segment that pops still need. Call on shard 0.
-pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    for owner in 0..shard.shards {
+pub(crate) async fn carry(pop: &Pop, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+    for owner in 0..pop.shard.shards {
         let mut sum = *tally;
-        let carried = shard.run_on(owner, move |owner| async move {
+        let carried = pop.shards.run_on(owner, move |pop| async move {
             // Copy unread retries before in-flight messages. In the other order, a retry that is popped between the two
             // steps would be missed by both.
             let outcome = async {
-                carry_queues(&owner, segment, &mut sum).await?;
-                carry_leases(&owner, segment, &mut sum).await
+                carry_queues(pop, segment, &mut sum).await?;
+                carry_leases(pop, segment, &mut sum).await
             };
             (outcome.await, sum)
         });
@@ -41,22 +41,23 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
         outcome?;
     }
     match segment.mode {
-        Mode::Copy => lease_file::save(shard).await,
+        Mode::Copy => lease_file::save(pop).await,
         Mode::Check | Mode::Drop => Ok(()),
     }
 }
 
 /// Handles this shard's revive queues, and its queues of POP retry topics.
-async fn carry_queues(owner: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    for (row, queue) in owner.queues.all().into_iter().enumerate() {
+async fn carry_queues(pop: &'static Pop, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+    let shard = &pop.shard;
+    for (row, queue) in shard.queues.all().into_iter().enumerate() {
         yield_periodically(row, OFFSET_ROWS).await;
-        if queue.topic.name.starts_with(names::REVIVE_LOG_PREFIX) && timer::is_in_use(owner) {
-            tally.left += carry_check_points(owner, queue.key, segment).await?;
+        if queue.topic.name.starts_with(names::REVIVE_LOG_PREFIX) && timer::is_in_use(shard) {
+            tally.left += carry_check_points(pop, queue.key, segment).await?;
         }
-        for group in retry::popping_groups(owner, &queue.topic.name) {
-            while segment.mode == Mode::Copy && unread(owner, queue.key, group, segment).await? > 0 {
-                match relocate::step(owner, (queue.key, &group.into()), Move::Forward(segment.end), tally).await {
-                    Ok(true) if !owner.stopping.is_closed() => continue,
+        for group in retry::popping_groups(shard, &queue.topic.name) {
+            while segment.mode == Mode::Copy && unread(shard, queue.key, group, segment).await? > 0 {
+                match relocate::step(pop, (queue.key, &group.into()), Move::Forward(segment.end), tally).await {
+                    Ok(true) if !shard.stopping.is_closed() => continue,
                     // Nothing could be moved, for example during a pop. What is left keeps the segment for now.
                     Ok(_) => {}
                     Err(BrokerError::Store(e)) => return Err(e),
@@ -64,7 +65,7 @@ async fn carry_queues(owner: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -
                 }
                 break;
             }
-            tally.left += unread(owner, queue.key, group, segment).await?;
+            tally.left += unread(shard, queue.key, group, segment).await?;
         }
     }
     Ok(())
@@ -72,18 +73,19 @@ async fn carry_queues(owner: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -
 
 /// In copy mode, asks the reader of a revive queue to move its open checkpoints out of the segment, and waits. Returns
 /// the number of records in the segment that the reader still needs.
-async fn carry_check_points(owner: &Rc<Shard>, key: QueueKey, segment: Expiring) -> Result<u64, StoreError> {
-    let carry_before = &owner.get::<Pop>().carry_before;
+async fn carry_check_points(pop: &Pop, key: QueueKey, segment: Expiring) -> Result<u64, StoreError> {
+    let shard = &pop.shard;
+    let carry_before = &pop.carry_before;
     loop {
-        let from = progress::next(owner, key);
-        let left = system_queue::count_expiring(owner, key, from, segment, |_| true).await?;
+        let from = progress::next(shard, key);
+        let left = system_queue::count_expiring(shard, key, from, segment, |_| true).await?;
         if left == 0 || segment.mode != Mode::Copy {
             return Ok(left);
         }
         // The reader (`revive.rs`) polls this cell. It copies the open checkpoints before that log offset, which lets
         // its own offset advance. No record is before 0, so that value ends the request.
         carry_before.set(segment.end.0);
-        let has_moved = wait_until(owner, || progress::next(owner, key) > from).await;
+        let has_moved = wait_until(shard, || progress::next(shard, key) > from).await;
         carry_before.set(0);
         if !has_moved {
             return Ok(left);
@@ -98,33 +100,34 @@ async fn unread(owner: &Rc<Shard>, key: QueueKey, group: &str, segment: Expiring
 }
 
 /// Copies or counts the messages in the segment that have a lease on this shard.
-async fn carry_leases(owner: &Shard, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    let leases = &owner.get::<Pop>().leases;
+async fn carry_leases(pop: &Pop, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+    let shard = &pop.shard;
+    let leases = &pop.leases;
     let mut pages = leases.pages();
     while let Some(page) = pages.next_page().await {
         let mut copies = Vec::new();
         for (key, lease) in page {
-            if !needs_segment(owner, key, &lease, segment.end).await? {
+            if !needs_segment(shard, key, &lease, segment.end).await? {
                 continue;
             }
             if segment.mode != Mode::Copy {
                 tally.left += 1;
                 continue;
             }
-            let Some(bytes) = source::read(owner, key, lease.offset, lease.carried).await? else { continue };
+            let Some(bytes) = source::read(shard, key, lease.offset, lease.carried).await? else { continue };
             // The message may have been acknowledged, or its lease renewed, during the reads.
             let (Some(lease), Some(from)) = (leases.current(key, &lease), source::log_offset(&bytes)) else { continue };
             // The copy's commit log offset, `to`, is unknown until it is stored. When startup replays the copy, it
             // takes `to` from the record's own offset.
             let lease = Lease { carried: Some(Carried { from, to: 0 }), ..lease };
-            let gathered = log::gather_carried(owner, &lease, &bytes)?;
-            owner.push_appends();
+            let gathered = log::gather_carried(pop, &lease, &bytes)?;
+            shard.push_appends();
             copies.push(Pending { key, lease, from, bytes: bytes.len(), gathered });
             if copies.iter().map(|copy| copy.bytes).sum::<usize>() >= BYTES_ENOUGH {
-                await_copies(owner, std::mem::take(&mut copies), tally).await?;
+                await_copies(pop, std::mem::take(&mut copies), tally).await?;
             }
         }
-        await_copies(owner, copies, tally).await?;
+        await_copies(pop, copies, tally).await?;
     }
     Ok(())
 }
@@ -156,8 +159,8 @@ struct Pending {
 }
 
 /// Waits until the copies are stored, and points each lease that still exists to its copy.
-async fn await_copies(owner: &Shard, copies: Vec<Pending>, tally: &mut Tally) -> Result<(), StoreError> {
-    let leases = &owner.get::<Pop>().leases;
+async fn await_copies(pop: &Pop, copies: Vec<Pending>, tally: &mut Tally) -> Result<(), StoreError> {
+    let leases = &pop.leases;
     for Pending { key, lease, from, bytes, gathered } in copies {
         let to = match gathered.stored().await {
             Err(StoreError::TooLarge { .. }) => {

@@ -3,7 +3,6 @@ use crate::delivery::pop::lease::Grant;
 use crate::delivery::pop::{Pop, order_file};
 use crate::metadata::generations::Ended;
 use crate::shard::Shard;
-use std::rc::Rc;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
@@ -16,26 +15,25 @@ pub(super) fn is_void(shard: &Shard, key: QueueKey, grant: &Grant) -> bool {
 
 /// Drops the in-flight state of the ordered and unordered pops that `ended`, a deletion or a backlog skip, invalidates.
 /// Call on shard 0, after every shard has seen the change.
-pub(crate) async fn forget(shard: &Rc<Shard>, ended: &Ended) -> Result<(), StoreError> {
+pub(crate) async fn forget(pop: &Pop, ended: &Ended) -> Result<(), StoreError> {
     let ended = ended.clone();
-    shard.run_on_all(move |owner| forget_own(owner, ended.clone())).await;
-    order_file::save(shard).await
+    pop.shards.run_on_all(move |pop| forget_own(pop, ended.clone())).await;
+    order_file::save(pop).await
 }
 
-async fn forget_own(owner: Rc<Shard>, ended: Ended) {
-    let pop = owner.get::<Pop>();
+async fn forget_own(pop: &Pop, ended: Ended) {
     match &ended {
         // `Orders::export` drops the batches of deleted topics.
         Ended::Topics => {}
         Ended::Group(group) => pop.orders.retain(|_, holder, _| holder != &**group),
         Ended::Skipped { group, topics } => pop.orders.retain(|key, holder, popped_ms| {
             let is_skipped = holder == &**group && topics.contains(&key.topic);
-            !(is_skipped && super::was_moved(&owner, key, holder, popped_ms))
+            !(is_skipped && super::was_moved(&pop.shard, key, holder, popped_ms))
         }),
     }
     let mut pages = pop.leases.pages();
     while let Some(page) = pages.next_page().await {
-        for (key, lease) in page.iter().filter(|(key, lease)| is_void(&owner, *key, &lease.grant)) {
+        for (key, lease) in page.iter().filter(|(key, lease)| is_void(&pop.shard, *key, &lease.grant)) {
             pop.leases.remove(*key, lease);
             pop.in_flight.settle(*key, &lease.grant.group, &[lease.offset]);
         }

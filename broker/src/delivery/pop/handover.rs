@@ -10,7 +10,6 @@ use crate::delivery::pop::Pop;
 use crate::delivery::pop::relocate::{self, Move};
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 use hashbrown::{HashMap, HashSet};
 use indexmap::IndexMap;
 use std::cell::{Cell, RefCell};
@@ -59,12 +58,12 @@ impl Default for Readers {
 }
 
 /// Reports a pop of any topic, or a pull of a retry topic, to shard 0. May be called on any shard.
-pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
+pub(crate) fn note_reader(pop: &Pop, group: &Arc<str>, topic: &Arc<str>) {
     let retries_of = topic.strip_prefix(names::RETRY_PREFIX);
-    if shard.is_slave() || retries_of.is_some_and(|owner| owner != &**group) {
+    if pop.shard.is_slave() || retries_of.is_some_and(|owner| owner != &**group) {
         return;
     }
-    let readers = &shard.get::<Pop>().readers;
+    let readers = &pop.readers;
     let now = Instant::now();
     let is_pull = retries_of.is_some();
     if now - readers.round_began.get() >= ROUND {
@@ -73,8 +72,8 @@ pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
     }
     if readers.reported.borrow_mut().insert((group.clone(), topic.clone())) {
         let (group, topic) = (group.clone(), topic.clone());
-        let report = move |control: Rc<Shard>| {
-            let mut groups = control.get::<Pop>().readers.groups.borrow_mut();
+        let report = move |pop: &'static Pop| {
+            let mut groups = pop.readers.groups.borrow_mut();
             let reads = groups.entry(group).or_default();
             if is_pull {
                 reads.pulled = Some(now);
@@ -82,13 +81,14 @@ pub(crate) fn note_reader(shard: &Shard, group: &Arc<str>, topic: &Arc<str>) {
                 reads.popped.insert(topic, now);
             }
         };
-        shard.mesh.push(0, Msg::Run(Box::new(report)));
+        pop.shards.post(0, report);
     }
 }
 
 /// Periodically moves each active group's retries to the topic that it reads. Runs on shard 0 until shutdown begins.
-pub(crate) async fn run(shard: Rc<Shard>) {
-    let groups = &shard.get::<Pop>().readers.groups;
+pub(crate) async fn run(pop: &Pop) {
+    let shard = &pop.shard;
+    let groups = &pop.readers.groups;
     shard.sleep(INACTIVE_AFTER).await; // give consumers time to reconnect after startup
     while !shard.stopping.is_closed() {
         let count = groups.borrow().len();
@@ -103,8 +103,8 @@ pub(crate) async fn run(shard: Rc<Shard>) {
             };
             if reads.pulled.is_none() && reads.popped.is_empty() {
                 groups.borrow_mut().swap_remove_index(index);
-            } else if let Err(e) = move_retries(&shard, &group, &reads).await
-                && let Some(times) = shard.get::<Pop>().failures.note(shard.now_ms())
+            } else if let Err(e) = move_retries(pop, &group, &reads).await
+                && let Some(times) = pop.failures.note(shard.now_ms())
             {
                 warn!(error = %e, %group, times, "failed to move retries to the retry topic in use; retrying");
             }
@@ -116,7 +116,8 @@ pub(crate) async fn run(shard: Rc<Shard>) {
 
 /// Moves the retries of the group `name` in one direction. `%RETRY%group` serves all of a group's topics, so it is
 /// drained only if the group does not pull at all. A POP retry topic serves one topic, so each is judged by itself.
-async fn move_retries(shard: &Rc<Shard>, name: &Name, reads: &Reads) -> Result<(), BrokerError> {
+async fn move_retries(pop: &Pop, name: &Name, reads: &Reads) -> Result<(), BrokerError> {
+    let shard = &pop.shard;
     let group = shard.groups.borrow().get(name).cloned();
     let (Some(group), Some(pull_retries)) = (group, shard.topic(&names::retry_topic(name))) else { return Ok(()) };
     let subscribed = || group.online.iter().flat_map(|online| online.subscriptions.keys());
@@ -124,18 +125,18 @@ async fn move_retries(shard: &Rc<Shard>, name: &Name, reads: &Reads) -> Result<(
     // A pull consumer subscribes to `%RETRY%group`, which shows it even while its pulls are held.
     let pulls = reads.pulled.as_ref().is_some_and(is_recent) || subscribed().any(|topic| *topic == pull_retries.name);
     if !pulls && reads.popped.values().any(is_recent) {
-        return drain(shard, &pull_retries, name, Move::ToPop).await;
+        return drain(pop, &pull_retries, name, Move::ToPop).await;
     }
     if reads.pulled.is_none() {
         return Ok(()); // nobody would read them in `%RETRY%group` either
     }
-    let started = shard.get::<Pop>().readers.started;
+    let started = pop.readers.started;
     let only_subscribed = subscribed().filter(|topic| !reads.popped.contains_key(*topic));
     for topic in only_subscribed.chain(reads.popped.keys()) {
         // Move the POP retries to `%RETRY%group` once the topic has not been popped for `quiet`. A group whose request
         // mode is POP gets a longer wait, but its retries are moved too, because a client that rebalances by itself
         // pulls even in that mode.
-        let quiet = match control::request_mode(shard, topic, name).0 {
+        let quiet = match control::request_mode(pop.control.local(), topic, name).0 {
             MessageRequestMode::Pop => REMEMBERED_FOR,
             MessageRequestMode::Pull => INACTIVE_AFTER,
         };
@@ -147,7 +148,7 @@ async fn move_retries(shard: &Rc<Shard>, name: &Name, reads: &Reads) -> Result<(
             if let Some(retries) = shard.topic(&names::pop_retry_topic(name, topic, v2))
                 && has_pulled(shard, topic, name).await
             {
-                drain(shard, &retries, name, Move::ToPull).await?;
+                drain(pop, &retries, name, Move::ToPull).await?;
             }
         }
     }
@@ -174,13 +175,13 @@ async fn has_pulled(shard: &Rc<Shard>, topic: &str, group: &Name) -> bool {
 
 /// Moves some of the group's unread messages out of each queue of `retries`. A queue on which the group has a held pull
 /// is in use after all, and is left alone.
-async fn drain(shard: &Rc<Shard>, retries: &Topic, group: &Name, how: Move) -> Result<(), BrokerError> {
+async fn drain(pop: &Pop, retries: &Topic, group: &Name, how: Move) -> Result<(), BrokerError> {
     for key in queues(retries) {
         let group = group.clone();
-        let moved = shard.run_on(shard.owner(key), move |owner| async move {
+        let moved = pop.shards.run_on(pop.shard.owner(key), move |pop| async move {
             for _ in 0..STEPS_MAX {
-                let is_read = has_held_pull(&owner, key, &group) || owner.stopping.is_closed();
-                if is_read || !relocate::step(&owner, (key, &group), how, &mut Tally::default()).await? {
+                let is_read = has_held_pull(&pop.shard, key, &group) || pop.shard.stopping.is_closed();
+                if is_read || !relocate::step(pop, (key, &group), how, &mut Tally::default()).await? {
                     break;
                 }
             }

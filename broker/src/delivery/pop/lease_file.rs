@@ -17,7 +17,6 @@ use crate::shard::periodic::Task;
 use crate::shard::queue_info::{bounds, queue_key};
 use serde::Deserialize;
 use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
@@ -81,35 +80,36 @@ enum Change {
 }
 
 /// Loads the snapshot, replays later records, and distributes the leases to their shards. Call before serving requests.
-pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn load(pop: &Pop) -> Result<(), StoreError> {
+    let shard = &pop.shard;
     let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
     if shard.is_slave() {
         // A slave discards the snapshot, because the master may replace the part of the log that it describes.
         // The flag makes the next save overwrite it.
-        shard.get::<Pop>().leases.dirty.set(stored.log_offset > 0);
+        pop.leases.dirty.set(stored.log_offset > 0);
         return Ok(());
     }
-    let Tail { records, is_complete } = records_from(shard, PhyOffset(stored.log_offset)).await?;
-    shard.get::<Pop>().lease_file.log_offset.set(stored.log_offset.min(shard.marks.readable().0));
+    let Tail { records, is_complete } = records_from(pop, PhyOffset(stored.log_offset)).await?;
+    pop.lease_file.log_offset.set(stored.log_offset.min(shard.marks.readable().0));
     // Every pop from before this start must be dated up to `now_ms`, even if the previous master's clock was ahead.
     let (last_phy, last_store_ms) = shard.dispatch.last();
     let now_ms = shard.steady_ms().max(shard.steady_of(last_store_ms, last_phy));
     let complete_after_ms = if is_complete { stored.complete_after_ms } else { now_ms };
-    let start = move |s: Rc<Shard>| async move {
-        let limit = s.memory.limit_bytes / MEMORY_PARTS / LEASE_BYTES / usize::from(s.shards);
-        s.get::<Pop>().leases.start(limit, complete_after_ms, now_ms);
+    let start = move |pop: &'static Pop| async move {
+        let limit = pop.shard.memory.limit_bytes / MEMORY_PARTS / LEASE_BYTES / usize::from(pop.shard.shards);
+        pop.leases.start(limit, complete_after_ms, now_ms);
     };
-    shard.run_on_all(start).await;
+    pop.shards.run_on_all(start).await;
     // A settled record can end a lease of the snapshot, so none may be skipped if the snapshot has any.
     let unsettled = if stored.leases.is_empty() { unsettled_if_enough(shard, &records, now_ms).await? } else { None };
     let replayed = unsettled.unwrap_or_else(|| records.iter().map(|record| record.entry).collect());
-    apply_on_all(shard, stored.leases.into_iter().map(Change::Begun).collect()).await;
+    apply_on_all(pop, stored.leases.into_iter().map(Change::Begun).collect()).await;
     for chunk in replayed.chunks(CHUNK) {
         let mut changes = Vec::new();
         let collect = |_, record: &Record<'_>| changes.extend(changes_of(shard, record).unwrap_or_default());
         system_queue::visit_records(shard, chunk, collect).await?;
-        apply_on_all(shard, changes).await;
+        apply_on_all(pop, changes).await;
     }
     if !replayed.is_empty() {
         info!(records = replayed.len(), "replayed POP records for the leases");
@@ -151,7 +151,8 @@ fn stands_alone(shard: &Shard, record: &Record<'_>, now_ms: i64) -> bool {
 }
 
 /// Finds the POP records from the commit log offset `from` on, by their queue entries alone.
-async fn records_from(shard: &Rc<Shard>, from: PhyOffset) -> Result<Tail, StoreError> {
+async fn records_from(pop: &Pop, from: PhyOffset) -> Result<Tail, StoreError> {
+    let shard = &pop.shard;
     let has_snapshot = from.0 > 0;
     let limit = if has_snapshot { REPLAYED_MAX } else { REPLAYED_WITHOUT_FILE_MAX };
     let mut records = Vec::new();
@@ -159,7 +160,7 @@ async fn records_from(shard: &Rc<Shard>, from: PhyOffset) -> Result<Tail, StoreE
     // its acknowledgement can be in different ones, and the first must not be replayed without the second.
     let mut floor = from.max(shard.marks.min());
     let timer_queue = queue_key(shard, names::WHEEL_TIMER_TOPIC, 0);
-    let timers = timer::unsettled::current(shard);
+    let timers = timer::unsettled::current(pop.timers);
     for key in timer_queue.into_iter().chain(revive::queue_keys(shard)) {
         let ends = shard
             .run_on(shard.owner(key), move |owner| async move { (bounds(&owner, key), progress::next(&owner, key)) });
@@ -216,18 +217,19 @@ fn changes_of(shard: &Shard, record: &Record<'_>) -> Option<Vec<Change>> {
     })
 }
 
-async fn apply_on_all(shard: &Rc<Shard>, changes: Vec<Change>) {
+async fn apply_on_all(pop: &Pop, changes: Vec<Change>) {
     let changes = Arc::new(changes);
-    let apply_own = move |s: Rc<Shard>| {
-        changes.iter().for_each(|change| apply(&s, change));
+    let apply_own = move |pop: &'static Pop| {
+        changes.iter().for_each(|change| apply(pop, change));
         async {}
     };
-    shard.run_on_all(apply_own).await;
+    pop.shards.run_on_all(apply_own).await;
 }
 
 /// Applies a change if this shard owns its queue. A lease whose topic or group was deleted since its pop is void.
-fn apply(shard: &Shard, change: &Change) {
-    let leases = &shard.get::<Pop>().leases;
+fn apply(pop: &Pop, change: &Change) {
+    let shard = &pop.shard;
+    let leases = &pop.leases;
     let own = |topic: &str, queue| queue_key(shard, topic, queue).filter(|key| shard.owner(*key) == shard.id);
     match change {
         Change::Begun(lease) => {
@@ -249,29 +251,31 @@ fn apply(shard: &Shard, change: &Change) {
 
 /// Writes the file if the leases have changed, or if the commit log has grown: at all while leases exist, or else by
 /// [`OUTDATED_BYTES`].
-pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let saved = &shard.get::<Pop>().lease_file;
-    let has_grown = shard.marks.readable().0 > saved.log_offset.get();
-    let is_due = move |s: Rc<Shard>| async move {
-        let leases = &s.get::<Pop>().leases;
+pub(crate) async fn save(pop: &Pop) -> Result<(), StoreError> {
+    let saved = &pop.lease_file;
+    let has_grown = pop.shard.marks.readable().0 > saved.log_offset.get();
+    let is_due = move |pop: &'static Pop| async move {
+        let leases = &pop.leases;
         leases.dirty.get() || (has_grown && !leases.is_empty())
     };
-    let is_outdated = saved.log_offset.get() > 0 && shard.marks.readable().0 > saved.log_offset.get() + OUTDATED_BYTES;
-    if is_outdated || shard.run_on_all(is_due).await.contains(&true) {
+    let is_outdated =
+        saved.log_offset.get() > 0 && pop.shard.marks.readable().0 > saved.log_offset.get() + OUTDATED_BYTES;
+    if is_outdated || pop.shards.run_on_all(is_due).await.contains(&true) {
         saved.file.mark_changed();
     }
-    saved.file.save(shard, FILE, text(shard)).await.map(drop)
+    saved.file.save(&pop.control, FILE, text(pop)).await.map(drop)
 }
 
 /// Encodes a [`Stored`] snapshot incrementally. Changes made meanwhile lie after the snapshot's log offset, so startup
 /// replays them.
-async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
+async fn text(pop: &Pop) -> Result<Vec<u8>, StoreError> {
+    let shard = &pop.shard;
     let log_offset = if shard.is_slave() { 0 } else { shard.marks.readable().0 };
-    shard.get::<Pop>().lease_file.log_offset.set(log_offset);
+    pop.lease_file.log_offset.set(log_offset);
     let (mut text, mut complete_after_ms) = (format!(r#"{{"logOffset":{log_offset},"leases":["#).into_bytes(), 0);
     for owner in 0..shard.shards {
-        let appended = shard.run_on(owner, move |owner| async move {
-            let leases = &owner.get::<Pop>().leases;
+        let appended = pop.shards.run_on(owner, move |pop| async move {
+            let leases = &pop.leases;
             leases.dirty.set(false);
             let mut pages = leases.pages();
             let mut write = |lease: Lease| {
@@ -294,8 +298,8 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
 }
 
 /// Saves the leases periodically until shutdown begins.
-pub(crate) async fn save_periodically(shard: Rc<Shard>) {
-    shard.every(Task::Save(FILE), || PERIOD, save).await;
+pub(crate) async fn save_periodically(pop: &Pop) {
+    pop.shard.every(Task::Save(FILE), || PERIOD, async || save(pop).await).await;
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! Apache's, checked against 5.5.0. See [`Route`] for how they get there.
 use crate::base::error::{BrokerError, stopping};
 use crate::delivery::append::void_pop::{self, CHECK_POINT_TAG, POPPED_PROPERTY};
+use crate::delivery::pop::Pop;
 use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
 use crate::delivery::{append, system_queue};
 use crate::metadata::snapshot::Topic;
@@ -230,28 +231,23 @@ impl Key {
 
 /// Appends a copy of a checkpoint with unacknowledged messages to its revive queue, so that the original's segment can
 /// be deleted. The caller must call `push_appends`.
-pub(super) fn gather_copy(
-    shard: &Shard,
-    queue: QueueKey,
-    c: &CheckPoint,
-    terms: Terms,
-) -> Result<Gathered, StoreError> {
-    let topic = shard.topics.borrow().by_id(queue.topic).cloned().ok_or_else(stopping)?;
+pub(super) fn gather_copy(pop: &Pop, queue: QueueKey, c: &CheckPoint, terms: Terms) -> Result<Gathered, StoreError> {
+    let topic = pop.shard.topics.borrow().by_id(queue.topic).cloned().ok_or_else(stopping)?;
     let mut text = String::new();
     terms.write(&mut text);
     // This marks the record as a copy; see `queue_of_original`.
     message::push_property(&mut text, prop::TIMER_ROLL_TIMES, "1");
-    message::push_property(&mut text, prop::TIMER_DELIVER_MS, &shard.now_ms().to_string());
+    message::push_property(&mut text, prop::TIMER_DELIVER_MS, &pop.shard.now_ms().to_string());
     message::push_property(&mut text, prop::TAGS, CHECK_POINT_TAG);
-    gather_in(shard, &topic, queue.queue, &text, &fastjson::to_vec(c))
+    gather_in(pop, &topic, queue.queue, &text, &fastjson::to_vec(c))
 }
 
 /// Wraps `stored`, the record of a leased message, in a revive topic record and adds that to the append group.
-pub(super) fn gather_carried(shard: &Shard, lease: &impl Serialize, stored: &[u8]) -> Result<Gathered, StoreError> {
-    let topic = shard.topic(&names::revive_topic(&shard.config().cluster_name)).ok_or_else(stopping)?;
+pub(super) fn gather_carried(pop: &Pop, lease: &impl Serialize, stored: &[u8]) -> Result<Gathered, StoreError> {
+    let topic = pop.shard.topic(&names::revive_topic(&pop.shard.config().cluster_name)).ok_or_else(stopping)?;
     let mut text = lease_property(lease);
     message::push_property(&mut text, prop::TAGS, CARRIED_TAG);
-    gather_in(shard, &topic, 0, &text, stored)
+    gather_in(pop, &topic, 0, &text, stored)
 }
 
 pub(super) fn lease_property(lease: &impl Serialize) -> String {
@@ -266,13 +262,13 @@ pub(super) fn lease_property(lease: &impl Serialize) -> String {
 /// Fails if the revive queue or a name is invalid, the timer service rejects the due time, or the broker is shutting
 /// down.
 pub(super) fn gather_check_point(
-    shard: &Shard,
+    pop: &Pop,
     place: (i32, Route),
     c: &CheckPoint,
     terms: Terms,
     properties: String,
 ) -> Result<Gathered, BrokerError> {
-    Ok(check_point_record(shard, place, c, terms, properties)?.gather(shard)?)
+    Ok(check_point_record(&pop.shard, place, c, terms, properties)?.gather(pop)?)
 }
 
 pub(super) fn check_point_record(
@@ -296,7 +292,7 @@ pub(super) fn check_point_record(
 /// Fails if the revive queue or a name is invalid, the timer service rejects the record, or the broker is shutting
 /// down.
 pub(super) fn gather_ack_after(
-    shard: &Shard,
+    pop: &Pop,
     revive_queue: i32,
     key: &Key,
     offsets: &[i64],
@@ -304,7 +300,7 @@ pub(super) fn gather_ack_after(
 ) -> Result<Gathered, BrokerError> {
     let (body, tag) = key.ack(offsets);
     let id = key.id(body.offset, ACK_TAG);
-    Ok(new_record(shard, revive_queue, tag, &id, delay_ms, fastjson::to_vec(&body), String::new())?.gather(shard)?)
+    Ok(new_record(&pop.shard, revive_queue, tag, &id, delay_ms, fastjson::to_vec(&body), String::new())?.gather(pop)?)
 }
 
 /// A record for a revive queue, addressed to that queue or to the timer service.
@@ -316,8 +312,8 @@ pub(super) struct ReviveRecord {
 }
 
 impl ReviveRecord {
-    fn gather(&self, shard: &Shard) -> Result<Gathered, StoreError> {
-        gather_in(shard, &self.topic, self.queue, &self.properties, &self.body)
+    fn gather(&self, pop: &Pop) -> Result<Gathered, StoreError> {
+        gather_in(pop, &self.topic, self.queue, &self.properties, &self.body)
     }
 
     pub(crate) fn gather_linked(&self, shard: &Shard, link: Link) -> Result<Gathered, StoreError> {
@@ -371,14 +367,8 @@ fn new_record(
     Ok(ReviveRecord { topic, queue, properties: text, body })
 }
 
-fn gather_in(
-    shard: &Shard,
-    topic: &Arc<Topic>,
-    queue: u32,
-    properties: &str,
-    body: &[u8],
-) -> Result<Gathered, StoreError> {
-    append::gather(shard, &durable_message(shard, topic, queue, properties, body))
+fn gather_in(pop: &Pop, topic: &Arc<Topic>, queue: u32, properties: &str, body: &[u8]) -> Result<Gathered, StoreError> {
+    append::gather(pop.copies, &durable_message(&pop.shard, topic, queue, properties, body))
 }
 
 fn durable_message<'a>(

@@ -61,9 +61,14 @@ pub(crate) mod take;
 pub(crate) mod wake;
 
 use crate::base::quiet::SharedLogLimiter;
+use crate::control::Control;
 use crate::control::table_file::TableFile;
+use crate::delivery::append::Copies;
+use crate::delivery::escape::Escape;
+use crate::delivery::timer::Timers;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use in_flight::InFlight;
@@ -82,8 +87,13 @@ pub(crate) use order_file::{load as load_orders, save as save_orders, save_perio
 pub(crate) const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
 
 /// The POP state of one shard.
-#[derive(Default)]
 pub(crate) struct Pop {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Pop>,
+    control: Remote<Control>,
+    escape: &'static Escape,
+    copies: &'static Copies,
+    timers: &'static Timers,
     /// The `(queue, group)` pairs that a pop is reading. The value is true if a long poll must be woken when that read
     /// ends.
     busy: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
@@ -113,8 +123,43 @@ pub(crate) struct Pop {
     revived: Cell<u64>,
 }
 
-impl Component for Pop {
-    const SLOT: Slot = Slot::Pop;
+impl Pop {
+    pub(crate) fn new(
+        shards: Sharded<Pop>,
+        control: Remote<Control>,
+        escape: &'static Escape,
+        copies: &'static Copies,
+        timers: &'static Timers,
+    ) -> Self {
+        Pop {
+            shard: shards.shard().clone(),
+            shards,
+            control,
+            escape,
+            copies,
+            timers,
+            busy: Default::default(),
+            cursors: Default::default(),
+            chain: Default::default(),
+            acks: Default::default(),
+            parked: Default::default(),
+            pause: Default::default(),
+            orders: Default::default(),
+            in_flight: Default::default(),
+            order_file: Default::default(),
+            leases: Default::default(),
+            lease_file: Default::default(),
+            readers: Default::default(),
+            rests: Default::default(),
+            carry_before: Default::default(),
+            rotations: Default::default(),
+            revive_turn: Default::default(),
+            failures: Default::default(),
+            popped: Default::default(),
+            acked: Default::default(),
+            revived: Default::default(),
+        }
+    }
 }
 
 fn count(cell: &Cell<u64>, more: usize) {
@@ -160,13 +205,12 @@ pub(crate) struct Unacked {
 }
 
 /// Returns the group's acknowledgement state on a queue. Call on the queue's owner.
-pub(crate) fn unacked(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Unacked {
-    let pop = shard.get::<Pop>();
+pub(crate) fn unacked(pop: &Pop, key: QueueKey, group: &Arc<str>) -> Unacked {
     let ahead = |offsets: Vec<i64>| {
-        if offsets.is_empty() || shard.offsets.reset_waits(key, group) {
+        if offsets.is_empty() || pop.shard.offsets.reset_waits(key, group) {
             0
         } else {
-            let committed = shard.offsets.get(key, group).unwrap_or(0);
+            let committed = pop.shard.offsets.get(key, group).unwrap_or(0);
             offsets.iter().filter(|offset| **offset >= committed).count() as u64
         }
     };
@@ -180,8 +224,7 @@ pub(crate) fn unacked(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Unacked
 
 /// Whether a popped message is acknowledged. Returns `None` if no lease or ordered pop tracks the message; the caller
 /// must then compare `offset` with the group's consumer offset. Call on the queue's owner.
-pub(crate) fn is_acked(shard: &Shard, key: QueueKey, group: &Arc<str>, offset: i64) -> Option<bool> {
-    let pop = shard.get::<Pop>();
+pub(crate) fn is_acked(pop: &Pop, key: QueueKey, group: &Arc<str>, offset: i64) -> Option<bool> {
     if pop.leases.first_from(key, group, offset) == Some(offset) || pop.orders.unacked(key, group).contains(&offset) {
         return Some(false);
     }
@@ -189,8 +232,8 @@ pub(crate) fn is_acked(shard: &Shard, key: QueueKey, group: &Arc<str>, offset: i
 }
 
 /// Where the group's next pop reads: at its offset, or behind its pops in flight. Call on the queue's owner.
-fn position(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
-    shard.get::<Pop>().cursors.position(&shard.offsets, key, group)
+fn position(pop: &Pop, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+    pop.cursors.position(&pop.shard.offsets, key, group)
 }
 
 /// Whether the group's offset was reset, or the topic or group was deleted, after the pop at `popped_ms`. Such a pop
@@ -202,48 +245,47 @@ fn was_moved(shard: &Shard, key: QueueKey, group: &str, popped_ms: i64) -> bool 
 
 /// A lock guard that lets one pop of a group at a time read a queue.
 pub(crate) struct Busy {
-    shard: Rc<Shard>,
+    pop: &'static Pop,
     held: (QueueKey, Arc<str>),
 }
 
 impl Busy {
     /// Tries to take the lock, and returns `None` if it is held. Call on the queue's owner.
-    fn take(shard: &Rc<Shard>, key: QueueKey, group: &Arc<str>) -> Option<Self> {
+    fn take(pop: &'static Pop, key: QueueKey, group: &Arc<str>) -> Option<Self> {
         let held = (key, group.clone());
-        match shard.get::<Pop>().busy.borrow_mut().entry(held.clone()) {
+        match pop.busy.borrow_mut().entry(held.clone()) {
             Entry::Occupied(_) => None,
             Entry::Vacant(free) => {
                 free.insert(false);
-                Some(Busy { shard: shard.clone(), held })
+                Some(Busy { pop, held })
             }
         }
     }
 
     /// Like `take`, for a reader that goes by the group's offset. Also returns `None` while unordered pops are in
     /// flight.
-    fn take_alone(shard: &Rc<Shard>, key: QueueKey, group: &Arc<str>) -> Option<Self> {
-        if shard.get::<Pop>().cursors.has_pops_in_flight(&shard.offsets, key, group) {
+    fn take_alone(pop: &'static Pop, key: QueueKey, group: &Arc<str>) -> Option<Self> {
+        if pop.cursors.has_pops_in_flight(&pop.shard.offsets, key, group) {
             return None;
         }
-        Busy::take(shard, key, group)
+        Busy::take(pop, key, group)
     }
 }
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        let awaited = self.shard.get::<Pop>().busy.borrow_mut().remove(&self.held);
+        let awaited = self.pop.busy.borrow_mut().remove(&self.held);
         if awaited == Some(true) {
-            wake::notify_queue_changed(&self.shard, self.held.0);
+            wake::notify_queue_changed(&self.pop.shard, self.held.0);
         }
     }
 }
 
 /// Logs this shard's POP totals. Called once at shutdown.
-pub(crate) fn log_totals(shard: &Shard) {
-    let pop = shard.get::<Pop>();
+pub(crate) fn log_totals(pop: &Pop) {
     if pop.popped.get() + pop.acked.get() + pop.revived.get() > 0 {
         info!(
-            shard = shard.id,
+            shard = pop.shard.id,
             popped = pop.popped.get(),
             acked = pop.acked.get(),
             revived = pop.revived.get(),

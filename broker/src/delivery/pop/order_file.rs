@@ -2,9 +2,7 @@
 use crate::base::error::stopping;
 use crate::control::table_file;
 use crate::delivery::pop::Pop;
-use crate::shard::Shard;
 use crate::shard::periodic::Task;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::body::pop::OrderInfoTable;
@@ -18,42 +16,43 @@ const PERIOD: Duration = Duration::from_secs(10);
 const LEVEL: &str = "QUEUE";
 
 /// Reads `consumerOrderInfo.json`, and gives each shard the rows of its queues.
-pub(crate) async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn load(pop: &Pop) -> Result<(), StoreError> {
+    let shard = &pop.shard;
     let parse = |text: &[u8]| fastjson::from_slice::<OrderInfoTable>(text);
     let stored = table_file::load(&shard.io, &shard.config(), FILE, parse).await?;
-    shard.get::<Pop>().order_file.note(shard, FILE).await;
+    pop.order_file.note(shard, FILE).await;
     let Some(stored) = stored.map(Arc::new) else { return Ok(()) };
-    let import = move |s: Rc<Shard>| {
+    let import = move |pop: &'static Pop| {
         let stored = stored.clone();
         async move {
-            let topics = s.topics.borrow().clone();
-            s.get::<Pop>().orders.import(s.id, s.shards, &topics, &stored);
-            s.get::<Pop>().orders.retain(|key, group, pop_ms| !super::was_moved(&s, key, group, pop_ms));
+            let topics = pop.shard.topics.borrow().clone();
+            pop.orders.import(pop.shard.id, pop.shard.shards, &topics, &stored);
+            pop.orders.retain(|key, group, pop_ms| !super::was_moved(&pop.shard, key, group, pop_ms));
         }
     };
-    if shard.run_on_all(import).await.len() < shard.shards as usize {
+    if pop.shards.run_on_all(import).await.len() < shard.shards as usize {
         return Err(stopping());
     }
     Ok(())
 }
 
 /// Writes the file when anything changed since it was last written.
-pub(crate) async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    let file = &shard.get::<Pop>().order_file;
-    let dirty = shard.run_on_all(|s| async move { s.get::<Pop>().orders.dirty() }).await;
+pub(crate) async fn save(pop: &Pop) -> Result<(), StoreError> {
+    let file = &pop.order_file;
+    let dirty = pop.shards.run_on_all(|pop| async move { pop.orders.dirty() }).await;
     if dirty.contains(&true) {
         file.mark_changed();
     }
-    file.save(shard, FILE, text(shard)).await.map(drop)
+    file.save(&pop.control, FILE, text(pop)).await.map(drop)
 }
 
-async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
-    let export = |s: Rc<Shard>| async move {
-        let topics = s.topics.borrow().clone();
-        s.get::<Pop>().orders.export(&topics, s.steady_ms())
+async fn text(pop: &Pop) -> Result<Vec<u8>, StoreError> {
+    let export = |pop: &'static Pop| async move {
+        let topics = pop.shard.topics.borrow().clone();
+        pop.orders.export(&topics, pop.shard.steady_ms())
     };
-    let parts = shard.run_on_all(export).await;
-    if parts.len() < shard.shards as usize {
+    let parts = pop.shards.run_on_all(export).await;
+    if parts.len() < pop.shard.shards as usize {
         return Err(stopping()); // a partial table must not overwrite the file
     }
     let mut table = OrderInfoTable { ordered_consumption_level: LEVEL.to_owned(), ..OrderInfoTable::default() };
@@ -67,6 +66,6 @@ async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
 }
 
 /// Saves the ordered pop state periodically until shutdown begins.
-pub(crate) async fn save_periodically(shard: Rc<Shard>) {
-    shard.every(Task::Save(FILE), || PERIOD, save).await;
+pub(crate) async fn save_periodically(pop: &Pop) {
+    pop.shard.every(Task::Save(FILE), || PERIOD, async || save(pop).await).await;
 }

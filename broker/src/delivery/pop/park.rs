@@ -10,9 +10,7 @@ use crate::base::responses;
 use crate::delivery::pop::ask::{ANY_QUEUE, Job, Outcome, Pass, by_owner};
 use crate::delivery::pop::take::{self, Mode, Target};
 use crate::delivery::pop::{Pop, pause, position};
-use crate::shard::Shard;
 use crate::shard::consume_rate::Demand;
-use crate::shard::mesh::Msg;
 use crate::shard::queues::Queue;
 use futures_lite::future;
 use hashbrown::HashMap;
@@ -50,10 +48,10 @@ impl Waiter {
     }
 
     /// The reply at the long-polling deadline. A pop makes one last attempt, unless pops are paused (`stops`).
-    async fn expired(&self, shard: &Rc<Shard>, stops: bool) -> Reply {
+    async fn expired(&self, pop: &Pop, stops: bool) -> Reply {
         match self {
-            Waiter::Pop(job) if stops || job.refresh(shard).is_err() => Reply::Ready(job.nothing(shard)),
-            Waiter::Pop(job) => match job.take(shard, job.permit_now(shard).await).await {
+            Waiter::Pop(job) if stops || job.refresh(&pop.shard).is_err() => Reply::Ready(job.nothing(pop)),
+            Waiter::Pop(job) => match job.take(pop, job.permit_now(&pop.shard).await).await {
                 Ok(pass) => Reply::Taken(pass),
                 Err(e) => Reply::Ready(refused(&e)),
             },
@@ -120,23 +118,23 @@ impl QueueState {
 }
 
 /// Serves a pop in a new task, and parks it if it finds nothing and may wait.
-pub(crate) fn start(shard: &Rc<Shard>, job: Job, request_bytes: usize) {
+pub(crate) fn start(pop: &'static Pop, job: Job, request_bytes: usize) {
+    let shard = &pop.shard;
     let task = shard.memory.task(request_bytes);
-    let shard = shard.clone();
     spawn_unboxed(async move {
-        let _counted = pause::count_task(&shard);
+        let _counted = pause::count_task(pop);
         let origin = job.origin;
-        let permit = job.permit_now(&shard).await;
+        let permit = job.permit_now(shard).await;
         let lacks_credit = permit.is_empty();
-        let mut outcome = job.run_with(&shard, permit).await;
+        let mut outcome = job.run_with(pop, permit).await;
         drop(task);
         if lacks_credit && outcome.is_ok() && shard.memory.hold(origin.conn, job.bytes()).is_ok() {
-            outcome = Box::pin(run_when_permitted(&shard, &job)).await.unwrap_or(outcome);
+            outcome = Box::pin(run_when_permitted(pop, &job)).await.unwrap_or(outcome);
             shard.memory.release(origin.conn, job.bytes());
         }
         match outcome {
             Ok(outcome) if !outcome.found && job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
-                if !enter(&shard, Rc::new(Waiter::Pop(job))) {
+                if !enter(pop, Rc::new(Waiter::Pop(job))) {
                     shard.respond(origin, Response { code: code::POLLING_FULL, ..outcome.response });
                 }
             }
@@ -149,8 +147,9 @@ pub(crate) fn start(shard: &Rc<Shard>, job: Job, request_bytes: usize) {
 
 /// Waits for credit under the group's rate limit, and pops. Returns `None` if there is nothing to pop, or no credit in
 /// time. No message is taken before the wait, so the wait uses up no invisible time.
-async fn run_when_permitted(shard: &Rc<Shard>, job: &Job) -> Option<Result<Outcome, BrokerError>> {
-    if !can_pop(shard, job).await {
+async fn run_when_permitted(pop: &Pop, job: &Job) -> Option<Result<Outcome, BrokerError>> {
+    let shard = &pop.shard;
+    if !can_pop(pop, job).await {
         return None;
     }
     let demand = Demand {
@@ -159,7 +158,7 @@ async fn run_when_permitted(shard: &Rc<Shard>, job: &Job) -> Option<Result<Outco
         wanted: job.max,
         until_ms: (job.until_ms > 0).then_some(job.until_ms),
     };
-    let must_end = || pause::applies_to(shard, job.origin.conn) || job.refresh(shard).is_err();
+    let must_end = || pause::applies_to(pop, job.origin.conn) || job.refresh(shard).is_err();
     let permit = shard.await_permit(demand, must_end).await;
     if let Err(gone) = job.refresh(shard) {
         return Some(Err(gone));
@@ -167,31 +166,31 @@ async fn run_when_permitted(shard: &Rc<Shard>, job: &Job) -> Option<Result<Outco
     if permit.is_empty() || must_end() {
         return None;
     }
-    Some(job.run_with(shard, permit).await)
+    Some(job.run_with(pop, permit).await)
 }
 
-async fn can_pop(shard: &Rc<Shard>, job: &Job) -> bool {
-    check_all_queues(shard, job, Asker::Pop, None).await.is_some_and(|state| state.available)
+async fn can_pop(pop: &Pop, job: &Job) -> bool {
+    check_all_queues(pop, job, Asker::Pop, None).await.is_some_and(|state| state.available)
 }
 
 /// Serves the requests of a wait list until it is empty, and then removes the list.
-async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
-    let _counted = pause::count_task(&shard);
+async fn serve(pop: &'static Pop, list: Rc<WaitList>) {
+    let _counted = pause::count_task(pop);
     let mut watching = Vec::new();
     // The task alternates between two steps. While `try_first` is set, it serves the first waiter, until an attempt
     // finds nothing. It then registers with the queues' owners, and sleeps unless they report messages.
     let (mut try_first, mut empty_attempts) = (false, 0);
     loop {
-        answer_overdue(&shard, &list).await;
+        answer_overdue(pop, &list).await;
         if list.waiting.borrow().is_empty() {
             break;
         }
         if try_first {
-            try_first = try_one(&shard, &list).await;
+            try_first = try_one(pop, &list).await;
             empty_attempts = if try_first { 0 } else { empty_attempts + 1 };
             continue;
         }
-        let state = watch(&shard, &list, &mut watching).await;
+        let state = watch(pop, &list, &mut watching).await;
         if state.available && empty_attempts < EMPTY_ATTEMPTS_MAX {
             try_first = true;
             continue;
@@ -199,27 +198,27 @@ async fn serve(shard: Rc<Shard>, list: Rc<WaitList>) {
         let pause_ms = if state.available { PAUSE_MS } else { RECHECK_MS };
         let first_ms = list.waiting.borrow().iter().map(|waiter| waiter.job().until_ms).min();
         let next_ms = first_ms.into_iter().chain(state.again_ms).min();
-        let wait_ms = next_ms.map_or(0, |until| until - shard.steady_ms()).clamp(1, pause_ms);
-        future::or(list.woken.wait(), shard.sleep(Duration::from_millis(wait_ms as u64))).await;
+        let wait_ms = next_ms.map_or(0, |until| until - pop.shard.steady_ms()).clamp(1, pause_ms);
+        future::or(list.woken.wait(), pop.shard.sleep(Duration::from_millis(wait_ms as u64))).await;
         (try_first, empty_attempts) = (true, 0);
     }
     // Nothing has awaited since the list was found empty, so no waiter can have joined it.
-    shard.get::<Pop>().parked.lists.borrow_mut().remove(&list.key);
-    unwatch(&shard, &list, &watching);
+    pop.parked.lists.borrow_mut().remove(&list.key);
+    unwatch(pop, &list, &watching);
 }
 
 /// Responds to the waiters whose deadline has passed, or whose pops are paused. Drops those whose connection has
 /// closed.
-async fn answer_overdue(shard: &Rc<Shard>, list: &WaitList) {
-    let now_ms = shard.steady_ms();
-    let stops = |waiter: &Waiter| pause::applies_to(shard, waiter.job().origin.conn);
+async fn answer_overdue(pop: &'static Pop, list: &WaitList) {
+    let now_ms = pop.shard.steady_ms();
+    let stops = |waiter: &Waiter| pause::applies_to(pop, waiter.job().origin.conn);
     let mut overdue = Vec::new();
     {
         let mut waiting = list.waiting.borrow_mut();
         for _ in 0..waiting.len() {
             let Some(waiter) = waiting.pop_front() else { break };
-            if shard.conns.get(waiter.job().origin.conn).is_none() {
-                unpark(shard, waiter.job());
+            if pop.shard.conns.get(waiter.job().origin.conn).is_none() {
+                unpark(pop, waiter.job());
             } else if stops(&waiter) || waiter.job().until_ms <= now_ms {
                 overdue.push(waiter);
             } else {
@@ -228,28 +227,28 @@ async fn answer_overdue(shard: &Rc<Shard>, list: &WaitList) {
         }
     }
     for waiter in overdue {
-        let last = waiter.expired(shard, stops(&waiter)).await;
-        answer_waiter(shard, waiter, last);
+        let last = waiter.expired(pop, stops(&waiter)).await;
+        answer_waiter(pop, waiter, last);
     }
 }
 
 /// Tries to serve the first waiter, and returns whether it left the list or its scan advanced. Only the list's own
 /// task removes waiters, so the first one stays the same across awaits.
-async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
+async fn try_one(pop: &'static Pop, list: &WaitList) -> bool {
     let Some(waiter) = list.waiting.borrow().front().cloned() else { return false };
     let answer = match &*waiter {
-        Waiter::Pop(job) => match job.refresh(shard) {
+        Waiter::Pop(job) => match job.refresh(&pop.shard) {
             Err(e) => Some(Reply::Ready(refused(&e))),
             Ok(()) => {
-                let permit = job.permit_now(shard).await;
+                let permit = job.permit_now(&pop.shard).await;
                 // The pop has messages but no credit, so it waits in a task of its own.
-                if permit.is_empty() && can_pop(shard, job).await {
+                if permit.is_empty() && can_pop(pop, job).await {
                     list.waiting.borrow_mut().pop_front();
-                    unpark(shard, job);
-                    start(shard, job.clone(), 0);
+                    unpark(pop, job);
+                    start(pop, job.clone(), 0);
                     return true;
                 }
-                match job.take(shard, permit).await {
+                match job.take(pop, permit).await {
                     Ok(pass) if pass.is_scanning => {
                         yield_to_io().await;
                         return true;
@@ -259,7 +258,7 @@ async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
                 }
             }
         },
-        Waiter::Notify(job) => match available(shard, job).await {
+        Waiter::Notify(job) => match available(pop, job).await {
             Some(false) => None,
             Some(true) => Some(Reply::Ready(notified(true, false))),
             None => Some(Reply::Ready(notified(false, false))), // shutdown has begun
@@ -267,22 +266,22 @@ async fn try_one(shard: &Rc<Shard>, list: &WaitList) -> bool {
     };
     let Some(reply) = answer else { return false };
     list.waiting.borrow_mut().pop_front();
-    answer_waiter(shard, waiter, reply);
+    answer_waiter(pop, waiter, reply);
     true
 }
 
 /// Checks the wait list's queues, and registers with their owning shards to be woken when they change.
-async fn watch(shard: &Rc<Shard>, list: &Rc<WaitList>, watching: &mut Vec<TopicId>) -> QueueState {
+async fn watch(pop: &Pop, list: &Rc<WaitList>, watching: &mut Vec<TopicId>) -> QueueState {
     let Some(first) = list.waiting.borrow().front().cloned() else { return QueueState::default() };
     let asker = match *first {
         Waiter::Pop(_) => Asker::Pop,
         Waiter::Notify(_) => Asker::Notification,
     };
-    check_all_queues(shard, first.job(), asker, Some((list, watching))).await.unwrap_or_default()
+    check_all_queues(pop, first.job(), asker, Some((list, watching))).await.unwrap_or_default()
 }
 
-fn unwatch(shard: &Shard, list: &Rc<WaitList>, watching: &[TopicId]) {
-    let mut by_topic = shard.get::<Pop>().parked.by_topic.borrow_mut();
+fn unwatch(pop: &Pop, list: &Rc<WaitList>, watching: &[TopicId]) {
+    let mut by_topic = pop.parked.by_topic.borrow_mut();
     for topic in watching {
         if let Some(lists) = by_topic.get_mut(topic) {
             lists.retain(|known| !Rc::ptr_eq(known, list));
@@ -294,42 +293,41 @@ fn unwatch(shard: &Shard, list: &Rc<WaitList>, watching: &[TopicId]) {
 }
 
 /// Whether this request's queues have messages to pop. Returns `None` during shutdown.
-pub(crate) async fn available(shard: &Rc<Shard>, job: &Job) -> Option<bool> {
-    check_all_queues(shard, job, Asker::Notification, None).await.map(|state| state.available)
+pub(crate) async fn available(pop: &Pop, job: &Job) -> Option<bool> {
+    check_all_queues(pop, job, Asker::Notification, None).await.map(|state| state.available)
 }
 
 /// Asks the owners of the request's queues whether they have messages to pop. With `register`, that wait list is
 /// registered to be woken when a queue changes. Returns `None` during shutdown.
 async fn check_all_queues(
-    shard: &Rc<Shard>,
+    pop: &Pop,
     job: &Job,
     asker: Asker,
     register: Option<(&Rc<WaitList>, &mut Vec<TopicId>)>,
 ) -> Option<QueueState> {
+    let shard = &pop.shard;
     let targets = job.all_targets(shard);
     let from = register.is_some().then_some(shard.id);
     if let Some((list, watching)) = register {
         for topic in targets.iter().map(|target| target.topic.id) {
             if !watching.contains(&topic) {
                 watching.push(topic);
-                shard.get::<Pop>().parked.by_topic.borrow_mut().entry(topic).or_default().push(list.clone());
+                pop.parked.by_topic.borrow_mut().entry(topic).or_default().push(list.clone());
             }
         }
     }
     let mut all = QueueState::default();
     for (owner, targets) in by_owner(shard, targets) {
         let (group, mode, attempt) = (job.group.name.clone(), job.mode, job.attempt.clone());
-        let blocked_to = move |owner: &Shard, key| match mode {
-            Mode::Ordered => {
-                owner.get::<Pop>().orders.blocked_to_ms(key, &group, attempt.as_deref(), owner.steady_ms())
-            }
-            Mode::Pop if asker == Asker::Pop => take::pop_full_to_ms(owner, key, &group),
+        let blocked_to = move |pop: &Pop, key| match mode {
+            Mode::Ordered => pop.orders.blocked_to_ms(key, &group, attempt.as_deref(), pop.shard.steady_ms()),
+            Mode::Pop if asker == Asker::Pop => take::pop_full_to_ms(pop, key, &group),
             Mode::Pop | Mode::Peek => None,
         };
         let group = job.group.name.clone();
-        let checked = shard.run_on(owner, move |owner| async move {
-            owner.caught_up().await;
-            check_queues(&owner, &group, &targets, from, blocked_to)
+        let checked = pop.shards.run_on(owner, move |pop| async move {
+            pop.shard.caught_up().await;
+            check_queues(pop, &group, &targets, from, blocked_to)
         });
         all.add(checked.await?);
     }
@@ -339,12 +337,13 @@ async fn check_all_queues(
 /// Checks whether any target queue has messages for the group, and registers the shard `from` to be woken on new
 /// messages. `blocked_to` returns the time until which a queue is blocked. Runs on the queues' owner.
 fn check_queues(
-    shard: &Rc<Shard>,
+    pop: &Pop,
     group: &Arc<str>,
     targets: &[Target],
     from: Option<ShardId>,
-    blocked_to: impl Fn(&Shard, QueueKey) -> Option<i64>,
+    blocked_to: impl Fn(&Pop, QueueKey) -> Option<i64>,
 ) -> QueueState {
+    let shard = &pop.shard;
     let topics = shard.topics.borrow().clone();
     let mut all = QueueState::default();
     for target in targets {
@@ -363,13 +362,13 @@ fn check_queues(
         }
         let min = queue.min() as i64;
         let max = queue.cq.max().0 as i64;
-        let at = position(shard, key, group).unwrap_or(min);
+        let at = position(pop, key, group).unwrap_or(min);
         let reset = shard.offsets.reset_waits(key, group);
-        if !reset && (max <= at || shard.get::<Pop>().wait_if_busy(key, group)) {
+        if !reset && (max <= at || pop.wait_if_busy(key, group)) {
             continue;
         }
         // A reset that waits makes even a blocked queue available, so that a pop picks it up.
-        match blocked_to(shard, key) {
+        match blocked_to(pop, key) {
             Some(again_ms) if !reset => all.add(QueueState { available: false, again_ms: Some(again_ms) }),
             _ => all.available = true,
         }
@@ -379,20 +378,20 @@ fn check_queues(
 
 /// Parks a request for long polling. Returns false if that would exceed the memory ceiling, `maxPopPollingSize` or
 /// `popPollingSize`. The two settings apply per shard.
-pub(crate) fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
-    let parked = &shard.get::<Pop>().parked;
+pub(crate) fn enter(pop: &'static Pop, waiter: Rc<Waiter>) -> bool {
+    let parked = &pop.parked;
     let key: WaitListKey = {
         let job = waiter.job();
         (job.topic().name.clone(), job.group.name.clone(), job.queue_id.max(ANY_QUEUE))
     };
     let (total_max, list_max) = {
-        let config = shard.config.borrow();
+        let config = pop.shard.config.borrow();
         (config.pop_parked_max, config.pop_parked_per_line_max)
     };
     let known = parked.lists.borrow().get(&key).cloned();
     let full = known.as_ref().is_some_and(|list| list.waiting.borrow().len() > list_max);
     let job = waiter.job();
-    if full || parked.total.get() >= total_max || shard.memory.hold(job.origin.conn, job.bytes()).is_err() {
+    if full || parked.total.get() >= total_max || pop.shard.memory.hold(job.origin.conn, job.bytes()).is_err() {
         return false;
     }
     parked.total.set(parked.total.get() + 1);
@@ -403,71 +402,71 @@ pub(crate) fn enter(shard: &Rc<Shard>, waiter: Rc<Waiter>) -> bool {
     }
     let list = Rc::new(WaitList { key: key.clone(), waiting: RefCell::new([waiter].into()), woken: Event::default() });
     parked.lists.borrow_mut().insert(key, list.clone());
-    spawn_local(serve(shard.clone(), list)).detach();
+    spawn_local(serve(pop, list)).detach();
     true
 }
 
 /// The number of requests that are long polling on this shard for a topic, group and queue id.
-pub(crate) fn parked(shard: &Shard, topic: &Arc<str>, group: &str, queue_id: i32) -> usize {
+pub(crate) fn parked(pop: &Pop, topic: &Arc<str>, group: &str, queue_id: i32) -> usize {
     let key = (topic.clone(), Arc::from(group), queue_id.max(ANY_QUEUE));
-    shard.get::<Pop>().parked.lists.borrow().get(&key).map_or(0, |list| list.waiting.borrow().len())
+    pop.parked.lists.borrow().get(&key).map_or(0, |list| list.waiting.borrow().len())
 }
 
 /// Wakes the pops that wait for `queue`, on every shard. Call on the queue's owner.
-pub(crate) fn wake_pollers(shard: &Shard, queue: &Queue) {
+pub(crate) fn wake_pollers(pop: &Pop, queue: &Queue) {
     for to in queue.pollers.take() {
         let topic = queue.key.topic;
-        if to == shard.id {
-            wake_wait_lists(shard, Some(topic));
+        if to == pop.shard.id {
+            wake_wait_lists(pop, Some(topic));
         } else {
-            shard.mesh.push(to, Msg::Run(Box::new(move |shard: Rc<Shard>| wake_wait_lists(&shard, Some(topic)))));
+            pop.shards.post(to, move |pop: &'static Pop| wake_wait_lists(pop, Some(topic)));
         }
     }
 }
 
 /// Wakes this shard's wait lists for `topic`, or all of them if it is `None`.
-pub(crate) fn wake_wait_lists(shard: &Shard, topic: Option<TopicId>) {
+pub(crate) fn wake_wait_lists(pop: &Pop, topic: Option<TopicId>) {
     match topic {
         Some(topic) => {
-            if let Some(lists) = shard.get::<Pop>().parked.by_topic.borrow().get(&topic) {
+            if let Some(lists) = pop.parked.by_topic.borrow().get(&topic) {
                 for list in lists {
                     list.woken.set();
                 }
             }
         }
-        None => shard.get::<Pop>().parked.lists.borrow().values().for_each(|list| list.woken.set()),
+        None => pop.parked.lists.borrow().values().for_each(|list| list.woken.set()),
     }
 }
 
 /// Called when the topic `name` is created or changed. If it may be a POP retry topic, wakes this shard's pops that
 /// wait on the original topic.
-pub(crate) fn wake_for_retry_topic(shard: &Shard, name: &str) {
+pub(crate) fn wake_for_retry_topic(pop: &Pop, name: &str) {
     let Some(rest) = name.strip_prefix(names::RETRY_PREFIX) else { return };
     // The group's name can contain these separators too, so try each.
     for (at, _) in rest.match_indices(['_', '+']) {
-        shard.topic(&rest[at + 1..]).inspect(|retried| wake_wait_lists(shard, Some(retried.id)));
+        pop.shard.topic(&rest[at + 1..]).inspect(|retried| wake_wait_lists(pop, Some(retried.id)));
     }
 }
 
-fn unpark(shard: &Shard, job: &Job) {
-    let total = &shard.get::<Pop>().parked.total;
+fn unpark(pop: &Pop, job: &Job) {
+    let total = &pop.parked.total;
     total.set(total.get() - 1);
-    shard.memory.release(job.origin.conn, job.bytes());
+    pop.shard.memory.release(job.origin.conn, job.bytes());
 }
 
 /// Responds to a waiter. A separate task confirms and reads its messages, so that neither the replicas nor a slow
 /// client block the wait list.
-fn answer_waiter(shard: &Rc<Shard>, waiter: Rc<Waiter>, reply: Reply) {
-    unpark(shard, waiter.job());
+fn answer_waiter(pop: &'static Pop, waiter: Rc<Waiter>, reply: Reply) {
+    let shard = &pop.shard;
+    unpark(pop, waiter.job());
     let pass = match reply {
         Reply::Ready(response) => return shard.respond(waiter.job().origin, response),
         Reply::Taken(pass) => pass,
     };
     let charge = shard.memory.task(waiter.job().bytes());
-    let shard = shard.clone();
     spawn_local(async move {
-        let _counted = pause::count_task(&shard);
-        let outcome = waiter.job().answer(&shard, pass).await;
+        let _counted = pause::count_task(pop);
+        let outcome = waiter.job().answer(pop, pass).await;
         drop(charge);
         shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
     })

@@ -11,11 +11,9 @@ use crate::base::error::{BrokerError, stopping};
 use crate::delivery::pop::cursor::Reservation;
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::{Pop, count, log, wake};
-use crate::shard::Shard;
 use crate::shard::appends::{Link, Receipt, Refusal};
 use crate::shard::traffic::Count;
 use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::spawn_unboxed;
@@ -83,48 +81,47 @@ impl Pending {
 
 /// Adds a checkpoint to the append group, and hides its messages from other pops. A task applies the result, whether or
 /// not the pop waits for it. The caller must call `push_appends`.
-pub(super) fn gather(owner: &Rc<Shard>, popped: Popped) -> Result<Pending, BrokerError> {
+pub(super) fn gather(pop: &'static Pop, popped: Popped) -> Result<Pending, BrokerError> {
+    let shard = &pop.shard;
     let Popped { key, grant, offsets, next, .. } = &popped;
-    let pop = owner.get::<Pop>();
     let link = pop.chain.next_link().map_err(Refusal::to_error)?;
     let check_point = grant.check_point(offsets.iter().copied());
     let place = (grant.revive_queue, grant.route());
-    let record = log::check_point_record(owner, place, &check_point, grant.terms(), String::new())?;
-    let gathered = record.gather_linked(owner, link)?;
+    let record = log::check_point_record(shard, place, &check_point, grant.terms(), String::new())?;
+    let gathered = record.gather_linked(shard, link)?;
     pop.chain.add();
     for offset in offsets {
         pop.leases.put(*key, Lease::new(grant, *offset));
     }
-    if owner.config.borrow().pop_limits_in_flight {
+    if shard.config.borrow().pop_limits_in_flight {
         pop.in_flight.note(*key, &grant.group, grant.visible_ms(), offsets.iter().copied());
     }
-    let reservation = pop.cursors.reserve_to(&owner.offsets, *key, &grant.group, *next);
+    let reservation = pop.cursors.reserve_to(&shard.offsets, *key, &grant.group, *next);
 
     let (sender, receiver) = flume::bounded(1);
-    let owner = owner.clone();
     spawn_unboxed(async move {
         if let Some(outcome) = gathered.outcome().await {
-            let _ = sender.send(settle(&owner, popped, reservation, outcome)); // the pop's shard may have stopped
+            let _ = sender.send(settle(pop, popped, reservation, outcome)); // the pop's shard may have stopped
         }
     })
     .detach();
     Ok(Pending(receiver))
 }
 
-fn settle(owner: &Shard, popped: Popped, reservation: Reservation, outcome: Result<Receipt, Refusal>) -> Verdict {
+fn settle(pop: &Pop, popped: Popped, reservation: Reservation, outcome: Result<Receipt, Refusal>) -> Verdict {
+    let shard = &pop.shard;
     let Popped { key, grant, offsets, count: found, .. } = popped;
-    let pop = owner.get::<Pop>();
     pop.chain.remove(outcome.err());
-    let was_full = pop.cursors.is_full(&owner.offsets, key, &grant.group);
-    pop.cursors.settle(&owner.offsets, reservation, outcome.is_ok());
+    let was_full = pop.cursors.is_full(&shard.offsets, key, &grant.group);
+    pop.cursors.settle(&shard.offsets, reservation, outcome.is_ok());
     // `holds_lease` is about the master's right to acknowledge, not about the leases of messages.
-    let needs_replicas = owner.config.borrow().all_in_sync() || !owner.holds_lease() || owner.stopping.is_closed();
+    let needs_replicas = shard.config.borrow().all_in_sync() || !shard.holds_lease() || shard.stopping.is_closed();
     let verdict = match outcome {
         Ok(receipt) if receipt.replicated || !needs_replicas => {
             count(&pop.popped, offsets.len());
-            owner.count_found(key.topic, Some(&grant.group), found);
+            shard.count_found(key.topic, Some(&grant.group), found);
             if was_full {
-                wake::notify_queue_changed(owner, key);
+                wake::notify_queue_changed(shard, key);
             }
             return Verdict::Deliver;
         }
@@ -137,7 +134,7 @@ fn settle(owner: &Shard, popped: Popped, reservation: Reservation, outcome: Resu
         }
     };
     pop.in_flight.settle(key, &grant.group, &offsets);
-    wake::notify_queue_changed(owner, key);
+    wake::notify_queue_changed(shard, key);
     verdict
 }
 

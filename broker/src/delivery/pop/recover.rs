@@ -2,6 +2,7 @@
 //! what was popped since. Advancing the offsets past those messages keeps them from being popped again.
 use crate::base::error::stopping;
 use crate::control::persist;
+use crate::delivery::pop::Pop;
 use crate::delivery::pop::log::{self, Entry};
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
@@ -25,8 +26,8 @@ type Popped = HashMap<(String, String, u32), i64>;
 
 /// Advances consumer offsets past the messages popped since the last save. Call on shard 0, after every shard has
 /// loaded its queues and offsets.
-pub(crate) async fn restore(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    restore_since(shard, persist::offsets_saved_ms(shard).unwrap_or(0)).await
+pub(crate) async fn restore(pop: &Pop) -> Result<(), StoreError> {
+    restore_since(&pop.shard, persist::offsets_saved_ms(pop.control.local()).unwrap_or(0)).await
 }
 
 /// Like [`restore`], for offsets that were saved, or written to the state log, at the steady time `saved_ms`.

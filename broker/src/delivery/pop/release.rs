@@ -3,9 +3,7 @@
 use crate::delivery::pop::settle::{self, Change, Charge, Handle};
 use crate::delivery::pop::take::{Attempt, Mode, Part, Target};
 use crate::delivery::pop::{Pop, wake};
-use crate::shard::Shard;
 use futures_util::future::join_all;
-use std::rc::Rc;
 use std::sync::Arc;
 use tracing::debug;
 use uringmq_proto::types::QueueKey;
@@ -14,35 +12,35 @@ use uringmq_proto::types::QueueKey;
 const PAUSE_MS: i64 = 1000;
 
 /// Releases the messages that `attempt` took from one queue. May be called on any shard.
-pub(super) async fn part(shard: &Rc<Shard>, attempt: &Attempt, target: &Target, part: &Part) {
+pub(super) async fn part(pop: &Pop, attempt: &Attempt, target: &Target, part: &Part) {
     let key = target.key();
     match attempt.mode {
         Mode::Peek => {}
-        Mode::Ordered => ordered(shard, attempt, key).await,
+        Mode::Ordered => ordered(pop, attempt, key).await,
         Mode::Pop => {
-            let handle = Handle { key, grant: Arc::new(attempt.grant(shard, target, part.start)) };
+            let handle = Handle { key, grant: Arc::new(attempt.grant(&pop.shard, target, part.start)) };
             let offsets = Vec::from_iter(part.offsets());
-            let release = move |owner: Rc<Shard>| async move {
-                join_all(offsets.into_iter().map(|offset| release_lease(&owner, &handle, offset))).await;
+            let release = move |pop: &'static Pop| async move {
+                join_all(offsets.into_iter().map(|offset| release_lease(pop, &handle, offset))).await;
             };
-            shard.run_on(shard.owner(key), release).await;
+            pop.shards.run_on(pop.shard.owner(key), release).await;
         }
     }
 }
 
 /// Releases the batch that an ordered pop took from one queue. May be called on any shard.
-pub(crate) async fn ordered(shard: &Rc<Shard>, attempt: &Attempt, key: QueueKey) {
+pub(crate) async fn ordered(pop: &Pop, attempt: &Attempt, key: QueueKey) {
     let (group, pop_ms) = (attempt.group.name.clone(), attempt.pop_ms);
-    let release = move |owner: Rc<Shard>| async move {
-        owner.get::<Pop>().orders.suspend(key, &group, pop_ms, owner.steady_ms() + PAUSE_MS);
-        wake::notify_queue_changed(&owner, key);
+    let release = move |pop: &'static Pop| async move {
+        pop.orders.suspend(key, &group, pop_ms, pop.shard.steady_ms() + PAUSE_MS);
+        wake::notify_queue_changed(&pop.shard, key);
     };
-    shard.run_on(shard.owner(key), release).await;
+    pop.shards.run_on(pop.shard.owner(key), release).await;
 }
 
-async fn release_lease(owner: &Rc<Shard>, handle: &Handle, offset: i64) {
+async fn release_lease(pop: &Pop, handle: &Handle, offset: i64) {
     let change = Change { offset, invisible_ms: PAUSE_MS, charge: Charge::Waived, renews_ms: None };
-    if let Err(e) = settle::change(owner, handle, change).await {
+    if let Err(e) = settle::change(pop, handle, change).await {
         debug!(error = %e, offset, "failed to release an unsent message; it returns after its invisible time");
     }
 }

@@ -9,9 +9,7 @@ use crate::delivery::append::{self, Edits, NewCopy, Source, To};
 use crate::delivery::carry::Tally;
 use crate::delivery::pop::{Busy, Pop, retry};
 use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
 use crate::shard::addresses::is_address;
-use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::message::{self, prop};
@@ -36,34 +34,35 @@ pub(super) enum Move {
 /// Moves the next batch of retries. Returns false if there are none, a pop is reading or holding the queue, or the
 /// group's offset changed meanwhile.
 pub(super) async fn step(
-    owner: &Rc<Shard>,
+    pop: &'static Pop,
     (key, group): (QueueKey, &Arc<str>),
     how: Move,
     tally: &mut Tally,
 ) -> Result<bool, BrokerError> {
-    let (Some(queue), committed) = (owner.queues.get(key), owner.offsets.get(key, group)) else { return Ok(false) };
+    let shard = &pop.shard;
+    let (Some(queue), committed) = (shard.queues.get(key), shard.offsets.get(key, group)) else { return Ok(false) };
     let from = queue.min().max(committed.unwrap_or(0) as u64);
     let count = queue.cq.max().0.saturating_sub(from).min(MESSAGES_MAX as u64) as usize;
     if count == 0 {
         return Ok(false);
     }
     // This keeps the group's pops out of the queue until the function returns.
-    let Some(_busy) = Busy::take_alone(owner, key, group) else { return Ok(false) };
+    let Some(_busy) = Busy::take_alone(pop, key, group) else { return Ok(false) };
     // An ordered pop advances the offset only on acknowledgement, which would not apply to a copy.
-    if owner.get::<Pop>().orders.blocked_to_ms(key, group, None, owner.steady_ms()).is_some() {
+    if pop.orders.blocked_to_ms(key, group, None, shard.steady_ms()).is_some() {
         return Ok(false);
     }
     let mut entries = Vec::new();
-    owner.entries(&queue, from, count, &mut entries).await?;
+    shard.entries(&queue, from, count, &mut entries).await?;
     if let Move::Forward(end) = how {
         // A message in the tier has a virtual address in place of a log offset. It moves too, because the group's
         // offset must pass it to reach the others.
         entries.retain(|entry| entry.phy < end || is_address(entry.phy));
     }
     // An ordered pop can have acknowledged messages that the group's offset has not passed. They need no copy.
-    let acked = owner.get::<Pop>().orders.acked_ahead(key, group);
+    let acked = pop.orders.acked_ahead(key, group);
     // The group's offset can be reset, or the queue deleted, during any await. The move must then stop.
-    let is_undisturbed = || owner.queues.get(key).is_some() && owner.offsets.get(key, group) == committed;
+    let is_undisturbed = || shard.queues.get(key).is_some() && shard.offsets.get(key, group) == committed;
     let mut next = from;
     let mut read_bytes = 0;
     let mut records = Vec::new();
@@ -76,10 +75,10 @@ pub(super) async fn step(
         if entry.is_hole() || acked.contains(&(entry.base as i64)) {
             continue;
         }
-        let Some(bytes) = owner.stored_message(entry.phy, entry.bytes).await? else { continue };
+        let Some(bytes) = shard.stored_message(entry.phy, entry.bytes).await? else { continue };
         let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
         read_bytes += bytes.len();
-        if let Some((topic, edits)) = destination(owner, &record, group, how).await? {
+        if let Some((topic, edits)) = destination(pop, &record, group, how).await? {
             records.push(bytes);
             destinations.push((topic, edits));
         }
@@ -91,42 +90,44 @@ pub(super) async fn step(
     // the first is gathered, so that one that cannot be prepared leaves no duplicates.
     let mut copies = Vec::with_capacity(records.len());
     for (bytes, (topic, edits)) in records.iter().zip(destinations) {
-        let copy = append::parse(bytes).and_then(|it| NewCopy::new(owner, Source::Queued(it), To::Topic(topic), edits));
+        let copy =
+            append::parse(bytes).and_then(|it| NewCopy::new(pop.copies, Source::Queued(it), To::Topic(topic), edits));
         copies.extend(append::unless_obsolete(copy)?.map(|copy| (bytes.len(), copy.durable(true))));
     }
     let gathered = Vec::from_iter(copies.into_iter().map(|(bytes, copy)| (bytes, copy.gather())));
-    owner.push_appends();
+    shard.push_appends();
     for (bytes, copy) in gathered {
         copy?.stored().await?;
         tally.add_copy(bytes);
     }
     if is_undisturbed() {
-        owner.offsets.set(key, group, next as i64);
+        shard.offsets.set(key, group, next as i64);
     }
     Ok(true)
 }
 
 /// Returns the topic and edits for the copy of a retry, or `None` if the group should not receive the message.
 async fn destination(
-    owner: &Rc<Shard>,
+    pop: &Pop,
     record: &Record<'_>,
     group: &str,
     how: Move,
 ) -> Result<Option<(Arc<Topic>, Edits)>, BrokerError> {
+    let shard = &pop.shard;
     // A topic from which the original one follows. Groups can share a retry topic, and another's retry has none.
     let named_topic = match how {
         Move::ToPop => message::property(record.properties, prop::RETRY_TOPIC),
-        Move::ToPull | Move::Forward(_) => retry::is_for(owner, record, group).then_some(record.topic),
+        Move::ToPull | Move::Forward(_) => retry::is_for(shard, record, group).then_some(record.topic),
     };
     let Some(original) = named_topic.map(|topic| names::retried_topic(group, topic).unwrap_or(topic)) else {
         return Ok(None);
     };
     // `%RETRY%group` outlives the deletion of the original topic, and `NewCopy` checks only the topic of the source.
-    if how == Move::ToPop && append::is_deleted(owner, original, record) {
+    if how == Move::ToPop && append::is_deleted(shard, original, record) {
         return Ok(None);
     }
-    if original.starts_with(names::RETRY_PREFIX) || owner.topic(original).is_none() {
-        if let Some(times) = owner.get::<Pop>().failures.note(owner.now_ms()) {
+    if original.starts_with(names::RETRY_PREFIX) || shard.topic(original).is_none() {
+        if let Some(times) = pop.failures.note(shard.now_ms()) {
             warn!(group, topic = ?original, times, "skipped a retry of a topic that this broker does not have");
         }
         return Ok(None);
@@ -138,10 +139,10 @@ async fn destination(
     let topic = if how == Move::ToPull {
         edits.set_if_it_fits(prop::RETRY_TOPIC, original);
         let name = names::retry_topic(group);
-        owner.topic(&name).ok_or(BrokerError::NoTopic(name))?
+        shard.topic(&name).ok_or(BrokerError::NoTopic(name))?
     } else {
         edits.set_if_it_fits(prop::ORIGIN_GROUP, group);
-        retry::topic(owner, original, group).await?
+        retry::topic(pop, original, group).await?
     };
     edits.keep_if_they_fit(&[prop::FIRST_POP_TIME, prop::ORIGIN_MESSAGE_ID]);
     Ok(Some((topic, edits)))

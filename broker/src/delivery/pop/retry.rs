@@ -5,13 +5,13 @@
 //! fits. Otherwise retries go to the V2 name `%RETRY%a+b_c`. A second matching group may appear later, so readers also
 //! check each message.
 use crate::base::error::{BrokerError, stopping};
-use crate::control::{self, Control};
+use crate::control;
+use crate::delivery::pop::Pop;
 use crate::metadata::attributes;
 use crate::metadata::generations::Generation;
 use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::property_filter::is_foreign_pop_retry;
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
@@ -128,17 +128,18 @@ pub(super) fn name(shard: &Shard, topic: &str, group: &str) -> String {
 
 /// Returns the retry topic (see [`name`]) for the topic `first`, creating it if needed. Also gives the group an offset
 /// on it, so that its lag is counted.
-pub(super) async fn topic(shard: &Rc<Shard>, first: &str, group: &str) -> Result<Arc<Topic>, BrokerError> {
-    queue(shard, (first, 0), group).await.map(|(topic, _)| topic)
+pub(super) async fn topic(pop: &Pop, first: &str, group: &str) -> Result<Arc<Topic>, BrokerError> {
+    queue(pop, (first, 0), group).await.map(|(topic, _)| topic)
 }
 
 /// As [`topic`], with the queue for the retries from one queue of `first`. With `useSeparateRetryQueue`, the retry
 /// topic of a priority topic has the same queues as that topic. Any other has one.
 pub(super) async fn queue(
-    shard: &Rc<Shard>,
+    pop: &Pop,
     (first, popped_queue): (&str, u32),
     group: &str,
 ) -> Result<(Arc<Topic>, u32), BrokerError> {
+    let shard = &pop.shard;
     let origin = shard.topic(names::retried_topic(group, first).unwrap_or(first));
     let queues = match origin {
         Some(origin) if shard.config.borrow().separate_retry_queues && attributes::is_priority(&origin.config) => {
@@ -146,7 +147,7 @@ pub(super) async fn queue(
         }
         _ => 1,
     };
-    let topic = saved_topic(shard, name(shard, first, group), Some(first.to_owned()), queues).await?;
+    let topic = saved_topic(pop, name(shard, first, group), Some(first.to_owned()), queues).await?;
     let key = QueueKey { topic: topic.id, queue: popped_queue.min(queues as u32 - 1) };
     let group = group.to_owned();
     let begun = shard.run_on(shard.owner(key), move |owner| async move {
@@ -159,25 +160,20 @@ pub(super) async fn queue(
 }
 
 /// Returns the group's dead-letter topic, creating it if needed. May be called on any shard.
-pub(crate) async fn dead_letter_topic(shard: &Rc<Shard>, group: &str) -> Result<Arc<Topic>, BrokerError> {
-    saved_topic(shard, names::dlq_topic(group), None, 1).await
+pub(crate) async fn dead_letter_topic(pop: &Pop, group: &str) -> Result<Arc<Topic>, BrokerError> {
+    saved_topic(pop, names::dlq_topic(group), None, 1).await
 }
 
 /// Like [`control::ensure_saved_topic`], but callable on any shard. Creates nothing if the original topic `first` has
 /// been deleted.
-async fn saved_topic(
-    shard: &Rc<Shard>,
-    name: String,
-    first: Option<String>,
-    queues: i32,
-) -> Result<Arc<Topic>, BrokerError> {
-    shard.run_on(0, move |control| create(control, name, first, queues)).await.ok_or_else(stopping)?
+async fn saved_topic(pop: &Pop, name: String, first: Option<String>, queues: i32) -> Result<Arc<Topic>, BrokerError> {
+    pop.shards.run_on(0, move |pop| create(pop, name, first, queues)).await.ok_or_else(stopping)?
 }
 
-async fn create(shard: Rc<Shard>, name: String, first: Option<String>, queues: i32) -> Result<Arc<Topic>, BrokerError> {
-    shard.get::<Control>().deletions.over_for(&name).await;
-    if let Some(first) = first.filter(|first| shard.topic(first).is_none()) {
+async fn create(pop: &Pop, name: String, first: Option<String>, queues: i32) -> Result<Arc<Topic>, BrokerError> {
+    pop.control.local().deletions.over_for(&name).await;
+    if let Some(first) = first.filter(|first| pop.shard.topic(first).is_none()) {
         return Err(BrokerError::NoTopic(first));
     }
-    control::ensure_saved_queues(&shard, &name, queues).await
+    control::ensure_saved_queues(pop.control.local(), &name, queues).await
 }

@@ -54,21 +54,21 @@ const LOOK_BACK_ENTRIES: u64 = 256;
 const RETRY_MS: i64 = 1000;
 
 /// Starts the revive tasks on every shard, if this broker is a master that uses timers. They run until shutdown begins.
-pub(crate) async fn start(shard: &Rc<Shard>) {
-    let config = shard.config();
-    if config.broker_id != 0 || !timer::is_in_use(shard) {
+pub(crate) async fn start(pop: &Pop) {
+    let config = pop.shard.config();
+    if config.broker_id != 0 || !timer::is_in_use(&pop.shard) {
         return;
     }
-    let spawn = |s: Rc<Shard>| async move {
-        spawn_local(copy::sweep_periodically(s.clone())).detach();
-        spawn_local(run(s)).detach();
+    let spawn = |pop: &'static Pop| async move {
+        spawn_local(copy::sweep_periodically(pop)).detach();
+        spawn_local(run(pop)).detach();
     };
-    shard.run_on_all(spawn).await;
+    pop.shards.run_on_all(spawn).await;
 }
 
 /// The reader of one revive queue.
 struct ReviveReader {
-    shard: Rc<Shard>,
+    pop: &'static Pop,
     key: QueueKey,
     queue: i32,
     /// The queue offset of the next entry to read.
@@ -100,41 +100,43 @@ pub(crate) async fn unsettled_queues(shard: &Rc<Shard>) -> u64 {
     count
 }
 
-async fn run(shard: Rc<Shard>) {
+async fn run(pop: &'static Pop) {
+    let shard = &pop.shard;
     let mut readers: Vec<ReviveReader> = Vec::new();
-    let mut unstarted = Vec::from_iter(queue_keys(&shard).into_iter().filter(|key| shard.owner(*key) == shard.id));
+    let mut unstarted = Vec::from_iter(queue_keys(shard).into_iter().filter(|key| shard.owner(*key) == shard.id));
     while !shard.stopping.is_closed() {
         for key in std::mem::take(&mut unstarted) {
-            match ReviveReader::start(&shard, key).await {
+            match ReviveReader::start(pop, key).await {
                 Ok(reader) => readers.push(reader),
                 Err(e) => {
-                    log_failure(&shard, Some(key.queue), &e.into());
+                    log_failure(pop, Some(key.queue), &e.into());
                     unstarted.push(key);
                 }
             }
         }
         // Taken before the round, so that an entry that arrives during the round ends the wait below.
         let seen = shard.dispatch.batches.at();
-        match round(&shard, &mut readers).await {
+        match round(pop, &mut readers).await {
             Ok(()) if readers.iter().all(|reader| reader.table.is_idle()) => {
                 shard.await_entries(seen, system_queue::IDLE_MAX).await;
             }
             Ok(()) => {}
-            Err(e) => log_failure(&shard, None, &e),
+            Err(e) => log_failure(pop, None, &e),
         }
         shard.sleep(ROUND).await;
     }
 }
 
 /// Logs a failure to revive messages, with rate limiting. `queue` is the revive queue that failed, if known.
-fn log_failure(shard: &Shard, queue: Option<u32>, e: &BrokerError) {
-    if let Some(times) = shard.get::<Pop>().failures.note(shard.now_ms()) {
+fn log_failure(pop: &Pop, queue: Option<u32>, e: &BrokerError) {
+    if let Some(times) = pop.failures.note(pop.shard.now_ms()) {
         error!(error = %e, queue, times, "failed to revive popped messages; retrying");
     }
 }
 
 /// Reads each revive queue to its end, and revives the checkpoints that are due.
-async fn round(shard: &Rc<Shard>, readers: &mut [ReviveReader]) -> Result<(), BrokerError> {
+async fn round(pop: &Pop, readers: &mut [ReviveReader]) -> Result<(), BrokerError> {
+    let shard = &pop.shard;
     for reader in readers.iter_mut() {
         let outcome = async {
             reader.read().await?;
@@ -152,7 +154,7 @@ async fn round(shard: &Rc<Shard>, readers: &mut [ReviveReader]) -> Result<(), Br
     }
     // Only a checkpoint that is due by `delivered_to` has had all its acknowledgements delivered. `None` means that the
     // timer service has not caught up since the start.
-    let delivered = shard.run_on(0, |s| async move { timer::delivered_to(&s).await }).await;
+    let delivered = pop.timers.shards.run_on(0, |timers| async move { timer::delivered_to(timers).await }).await;
     let Some(delivered_to) = delivered.ok_or_else(stopping)?? else { return Ok(()) };
     // Wait until everything written so far is in this shard's queues. An acknowledgement that the timer service has
     // delivered may still await replication or dispatch, and missing it would revive an acknowledged message.
@@ -179,11 +181,11 @@ async fn round(shard: &Rc<Shard>, readers: &mut [ReviveReader]) -> Result<(), Br
 impl ReviveReader {
     /// Creates a reader at the revive queue's saved offset. Also loads the keys of the checkpoints processed shortly
     /// before that offset, in order to ignore duplicates of them.
-    async fn start(shard: &Rc<Shard>, key: QueueKey) -> Result<Self, StoreError> {
-        let (min, max) = shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0));
-        let next = progress::next(shard, key);
+    async fn start(pop: &'static Pop, key: QueueKey) -> Result<Self, StoreError> {
+        let (min, max) = pop.shard.queues.get(key).map_or((0, 0), |queue| (queue.cq.min().0, queue.cq.max().0));
+        let next = progress::next(&pop.shard, key);
         let table = Table::default();
-        let mut reader = ReviveReader { shard: shard.clone(), key, queue: key.queue as i32, next, table };
+        let mut reader = ReviveReader { pop, key, queue: key.queue as i32, next, table };
         // A floor of `next` looks back at nothing.
         let floor = if next > min && reader.may_get_repeats().await? { min } else { next };
         let known = reader.look_back(floor).await?;
@@ -197,13 +199,17 @@ impl ReviveReader {
     /// found waiting at the start. And a timer that was delivered before was due by the store time of the last
     /// processed record, give or take the difference between two masters' clocks and slots.
     async fn may_get_repeats(&self) -> Result<bool, StoreError> {
-        let last = log::entries(&self.shard, self.key, self.next - 1..self.next).await?;
+        let last = log::entries(&self.pop.shard, self.key, self.next - 1..self.next).await?;
         let mut to_ms = i64::MAX; // if that record is unreadable, any timer counts
-        let visited = system_queue::visit_records(&self.shard, &last, |index, record| {
-            to_ms = self.shard.steady_of(record.store_timestamp_ms, last[index].phy) + LOOK_BACK_MS;
+        let visited = system_queue::visit_records(&self.pop.shard, &last, |index, record| {
+            to_ms = self.pop.shard.steady_of(record.store_timestamp_ms, last[index].phy) + LOOK_BACK_MS;
         });
         visited.await?;
-        let asked = self.shard.run_on(0, move |zero| async move { timer::may_repeat_before(&zero, to_ms).await });
+        let asked = self
+            .pop
+            .timers
+            .shards
+            .run_on(0, move |timers| async move { timer::may_repeat_before(timers, to_ms).await });
         asked.await.ok_or_else(stopping)
     }
 
@@ -217,9 +223,9 @@ impl ReviveReader {
         while to > floor {
             let from = to.saturating_sub(LOOK_BACK_ENTRIES).max(floor);
             let mut oldest_ms = i64::MAX;
-            let entries = log::entries(&self.shard, self.key, from..to).await?;
-            let visited = system_queue::visit_records(&self.shard, &entries, |index, record| {
-                let stored_ms = self.shard.steady_of(record.store_timestamp_ms, entries[index].phy);
+            let entries = log::entries(&self.pop.shard, self.key, from..to).await?;
+            let visited = system_queue::visit_records(&self.pop.shard, &entries, |index, record| {
+                let stored_ms = self.pop.shard.steady_of(record.store_timestamp_ms, entries[index].phy);
                 oldest_ms = oldest_ms.min(stored_ms);
                 limit_ms = limit_ms.max(Some(stored_ms - LOOK_BACK_MS));
                 // Only checkpoints that came through the timer service can be redelivered. Any other checkpoint
@@ -244,9 +250,9 @@ impl ReviveReader {
 
     /// Reads the revive queue into the table, up to its current end.
     async fn read(&mut self) -> Result<(), StoreError> {
-        let end = bounds(&self.shard, self.key).1;
+        let end = bounds(&self.pop.shard, self.key).1;
         loop {
-            let entries = match system_queue::step(&self.shard, self.key, self.next).await? {
+            let entries = match system_queue::step(&self.pop.shard, self.key, self.next).await? {
                 Step::Entries(entries) if entries.is_empty() => break,
                 Step::Entries(entries) => entries,
                 Step::Outside(corrected) => {
@@ -264,7 +270,7 @@ impl ReviveReader {
             // The revive topic also holds the messages that retention has carried. They mean nothing to the table, so
             // they are not read. `reads` has one item for each other entry.
             let wanted = Vec::from_iter(batch.iter().filter(|entry| !log::is_carried(entry)).copied());
-            let mut reads = system_queue::logged_records_of(&self.shard, &wanted).await.into_iter();
+            let mut reads = system_queue::logged_records_of(&self.pop.shard, &wanted).await.into_iter();
             for entry in batch {
                 if !log::is_carried(entry)
                     && let Some(bytes) = reads.next()
@@ -278,7 +284,7 @@ impl ReviveReader {
             }
             yield_to_io().await;
         }
-        let now_ms = self.shard.steady_ms();
+        let now_ms = self.pop.shard.steady_ms();
         self.table.forget_old_early_acks(now_ms);
         Ok(())
     }
@@ -292,10 +298,10 @@ impl ReviveReader {
         match record {
             Some((Entry::CheckPoint(check_point), record)) => {
                 let position = Position { queue_offset: self.next, log_offset: entry.phy.0, route: Route::of(&record) };
-                let terms = Terms::of(&self.shard, &record, &check_point);
+                let terms = Terms::of(&self.pop.shard, &record, &check_point);
                 self.table.open(position, check_point, terms);
             }
-            Some((Entry::Ack(ack), _)) => self.table.ack(&ack, self.shard.steady_ms()),
+            Some((Entry::Ack(ack), _)) => self.table.ack(&ack, self.pop.shard.steady_ms()),
             None => warn!(queue = self.queue, offset = self.next, "skipped unreadable revive queue entry"),
         }
     }
@@ -304,19 +310,19 @@ impl ReviveReader {
     /// delete, to the end of the revive queue. `carry_before` is the end of that segment, or 0 if there is none.
     async fn carry(&mut self) -> Result<(), StoreError> {
         loop {
-            let mut expiring = self.table.stored_before(self.shard.get::<Pop>().carry_before.get());
+            let mut expiring = self.table.stored_before(self.pop.carry_before.get());
             if expiring.is_empty() {
                 return Ok(());
             }
             // A checkpoint is void if its topic or group was deleted, or its backlog skipped. It needs no copy.
-            let void = expiring.extract_if(.., |(_, c, terms)| void_pop::is_void(&self.shard, c, terms.popped_ms));
+            let void = expiring.extract_if(.., |(_, c, terms)| void_pop::is_void(&self.pop.shard, c, terms.popped_ms));
             for (offset, ..) in void {
                 self.table.close(offset);
             }
             let copies = Vec::from_iter(
-                expiring.iter().map(|(offset, c, terms)| (*offset, log::gather_copy(&self.shard, self.key, c, *terms))),
+                expiring.iter().map(|(offset, c, terms)| (*offset, log::gather_copy(self.pop, self.key, c, *terms))),
             );
-            self.shard.push_appends();
+            self.pop.shard.push_appends();
             for (from, copy) in copies {
                 let stored = copy?.stored().await?;
                 self.table.relocate(
@@ -331,15 +337,16 @@ impl ReviveReader {
     /// is only logged, so that the other queues go on.
     fn finish_step(&self, outcome: Result<(), StoreError>) {
         if let Err(e) = outcome {
-            return log_failure(&self.shard, Some(self.key.queue), &e.into());
+            return log_failure(self.pop, Some(self.key.queue), &e.into());
         }
         let offset = self.table.open.first_key_value().map_or(self.next, |(offset, _)| *offset);
-        progress::commit(&self.shard, self.key, offset);
+        progress::commit(&self.pop.shard, self.key, offset);
     }
 
     /// Revives the checkpoints whose messages are visible again by `now_ms`.
     async fn revive(&mut self, now_ms: i64) {
-        let shard = &self.shard.clone();
+        let shard = &self.pop.shard;
+        let pop = self.pop;
         loop {
             let due = self.table.due(now_ms);
             if due.is_empty() || shard.stopping.is_closed() {
@@ -347,8 +354,8 @@ impl ReviveReader {
             }
             let mut revivals = Vec::new();
             for offset in due {
-                match Revival::prepare(shard, self.table.open[&offset].clone(), self.queue).await {
-                    Ok(Some(revival)) => revivals.push(async move { (offset, revival.run(shard).await) }),
+                match Revival::prepare(pop, self.table.open[&offset].clone(), self.queue).await {
+                    Ok(Some(revival)) => revivals.push(async move { (offset, revival.run(pop).await) }),
                     Ok(None) => self.table.close(offset),
                     Err(e) => self.postpone(offset, &e),
                 }
@@ -366,8 +373,8 @@ impl ReviveReader {
     /// Retries a failed revival later. A transient failure of the tier, such as a slow fetch, is not logged.
     fn postpone(&mut self, offset: u64, e: &BrokerError) {
         if !tier_cause(e).is_some_and(|cause| cause.is_transient()) {
-            log_failure(&self.shard, Some(self.key.queue), e);
+            log_failure(self.pop, Some(self.key.queue), e);
         }
-        self.table.postpone(offset, self.shard.steady_ms() + RETRY_MS);
+        self.table.postpone(offset, self.pop.shard.steady_ms() + RETRY_MS);
     }
 }

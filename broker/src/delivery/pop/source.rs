@@ -7,7 +7,6 @@ use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_from;
 use crate::shard::queues::Queue;
-use std::rc::Rc;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
@@ -63,22 +62,18 @@ pub(crate) fn log_offset(bytes: &[u8]) -> Option<u64> {
 
 /// Finds the message that was stored at `phy`, an offset in a deleted segment. Searches the compacted queues of `topic`
 /// and the copies of leased messages. May be called on any shard.
-pub(crate) async fn find_expired(
-    shard: &Rc<Shard>,
-    topic: Option<&Topic>,
-    phy: u64,
-) -> Result<Option<Vec<u8>>, StoreError> {
+pub(crate) async fn find_expired(pop: &Pop, topic: Option<&Topic>, phy: u64) -> Result<Option<Vec<u8>>, StoreError> {
     let queues = topic.map(|t| (t.id, t.config.read_queue_nums.max(t.config.write_queue_nums).max(0)));
     let (topic, count) = queues.unwrap_or_default();
-    for owner in 0..shard.shards {
-        let found = shard.run_on(owner, move |owner| async move {
-            let own = (0..count as u32).filter_map(|queue| owner.queues.get(QueueKey { topic, queue }));
+    for owner in 0..pop.shard.shards {
+        let found = pop.shards.run_on(owner, move |pop| async move {
+            let own = (0..count as u32).filter_map(|queue| pop.shard.queues.get(QueueKey { topic, queue }));
             for queue in own.filter(|queue| queue.compacted().is_some()) {
-                if let Some(bytes) = search(&owner, &queue, phy).await? {
+                if let Some(bytes) = search(&pop.shard, &queue, phy).await? {
                     return Ok(Some(bytes));
                 }
             }
-            read_carried(&owner, owner.get::<Pop>().leases.carried(phy)).await
+            read_carried(&pop.shard, pop.leases.carried(phy)).await
         });
         if let Some(bytes) = found.await.ok_or_else(stopping)?? {
             return Ok(Some(bytes));

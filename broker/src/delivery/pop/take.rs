@@ -25,7 +25,6 @@ use crate::shard::traffic::Count;
 pub(crate) use claim::{Claim, Confirmed, confirm_locks};
 use start::pop_offset;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::names;
@@ -181,11 +180,12 @@ impl Taken {
 /// Takes messages from the target queues, in the given order, for a response that has got as far as `progress`. Skips a
 /// queue whose messages would exceed the frame size. Call on their owner.
 pub(crate) async fn take(
-    shard: Rc<Shard>,
+    pop: &'static Pop,
     attempt: Arc<Attempt>,
     targets: Vec<Target>,
     mut progress: Progress,
 ) -> (Claim, Progress) {
+    let shard = &pop.shard;
     shard.caught_up().await;
     let is_new = |target: &Target| {
         let is_plain = target.source == Source::Topic && !target.topic.name.starts_with(names::LMQ_PREFIX);
@@ -201,8 +201,8 @@ pub(crate) async fn take(
             shard.offsets.record_pull(target.key(), &attempt.group.name, None, visit);
         }
         let outcome = match progress.wanted {
-            0 => pop_rest(&shard, &attempt, &target).await,
-            _ => take_one(&shard, &attempt, &target, &mut progress, &mut claim).await,
+            0 => pop_rest(pop, &attempt, &target).await,
+            _ => take_one(pop, &attempt, &target, &mut progress, &mut claim).await,
         };
         match outcome {
             Ok(rest) => claim.taken.rest += rest,
@@ -216,7 +216,7 @@ pub(crate) async fn take(
         shard.push_appends();
     }
     if sets_start {
-        persist::save_start(&shard).await;
+        persist::save_start(&pop.control).await;
     }
     (claim, progress)
 }
@@ -244,23 +244,23 @@ fn pull_of(shard: &Shard, attempt: &Attempt, target: &Target, offset: i64, want:
 }
 
 /// The number of messages from the group's position to the end of the queue.
-async fn pop_rest(shard: &Rc<Shard>, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
-    let offset = pop_offset(shard, attempt, target).await?;
-    Ok(remaining(shard, target.key(), offset))
+async fn pop_rest(pop: &Pop, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
+    let offset = pop_offset(pop, attempt, target).await?;
+    Ok(remaining(&pop.shard, target.key(), offset))
 }
 
 /// The time until which the queue is blocked for this ordered pop, or `None` if it is not blocked.
-fn blocked(shard: &Shard, attempt: &Attempt, key: QueueKey) -> Option<i64> {
-    shard.get::<Pop>().orders.blocked_to_ms(key, &attempt.group.name, attempt.attempt.as_deref(), attempt.popped_ms)
+fn blocked(pop: &Pop, attempt: &Attempt, key: QueueKey) -> Option<i64> {
+    pop.orders.blocked_to_ms(key, &attempt.group.name, attempt.attempt.as_deref(), attempt.popped_ms)
 }
 
 /// If the group exceeds `popInflightMessageThreshold` on this queue, returns when its first in-flight message becomes
 /// visible again.
-pub(crate) fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
-    let config = shard.config.borrow();
+pub(crate) fn pop_full_to_ms(pop: &Pop, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+    let config = pop.shard.config.borrow();
     if config.pop_limits_in_flight {
         let limit = usize::try_from(config.pop_in_flight_max).unwrap_or(0);
-        shard.get::<Pop>().in_flight.full_to_ms(key, group, limit, shard.steady_ms())
+        pop.in_flight.full_to_ms(key, group, limit, pop.shard.steady_ms())
     } else {
         None
     }
@@ -268,9 +268,10 @@ pub(crate) fn pop_full_to_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> 
 
 /// The time in ms until an ordered pop can get more messages from this queue, or `None` if the group has consumed them
 /// all.
-pub(crate) fn pop_again_in_ms(shard: &Shard, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+pub(crate) fn pop_again_in_ms(pop: &Pop, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+    let shard = &pop.shard;
     let now_ms = shard.steady_ms();
-    let free_ms = shard.get::<Pop>().orders.blocked_to_ms(key, group, None, now_ms).unwrap_or(now_ms);
+    let free_ms = pop.orders.blocked_to_ms(key, group, None, now_ms).unwrap_or(now_ms);
     (remaining(shard, key, shard.offsets.get(key, group).unwrap_or(0)) > 0).then_some(free_ms - now_ms)
 }
 
@@ -280,40 +281,41 @@ fn remaining(shard: &Shard, key: QueueKey, offset: i64) -> i64 {
 
 /// Takes messages from one queue. Returns the number of messages remaining in it, or 0 if an order lock blocks it.
 async fn take_one(
-    shard: &Rc<Shard>,
+    pop: &'static Pop,
     attempt: &Attempt,
     target: &Target,
     progress: &mut Progress,
     claim: &mut Claim,
 ) -> Result<i64, BrokerError> {
+    let shard = &pop.shard;
     let key = target.key();
     let group = &attempt.group.name;
     let busy = match attempt.mode {
         Mode::Peek => None,
-        Mode::Pop => Busy::take(shard, key, group),
-        Mode::Ordered => Busy::take_alone(shard, key, group),
+        Mode::Pop => Busy::take(pop, key, group),
+        Mode::Ordered => Busy::take_alone(pop, key, group),
     };
     if busy.is_none() && attempt.mode != Mode::Peek {
-        return pop_rest(shard, attempt, target).await;
+        return pop_rest(pop, attempt, target).await;
     }
-    let mut offset = pop_offset(shard, attempt, target).await?;
+    let mut offset = pop_offset(pop, attempt, target).await?;
     if attempt.mode != Mode::Peek {
         if let Some(to) = shard.offsets.take_reset(key, group) {
-            shard.get::<Pop>().orders.forget(key, group);
+            pop.orders.forget(key, group);
             offset = to;
         }
         shard.offsets.record_pull(key, group, None, (attempt.popped_ms, attempt.origin.conn.serial));
     }
     match attempt.mode {
-        Mode::Ordered if blocked(shard, attempt, key).is_some() => return Ok(0),
-        Mode::Pop if pop_full_to_ms(shard, key, group).is_some() => return Ok(remaining(shard, key, offset)),
-        Mode::Pop if shard.get::<Pop>().cursors.is_full(&shard.offsets, key, group) => {
+        Mode::Ordered if blocked(pop, attempt, key).is_some() => return Ok(0),
+        Mode::Pop if pop_full_to_ms(pop, key, group).is_some() => return Ok(remaining(shard, key, offset)),
+        Mode::Pop if pop.cursors.is_full(&shard.offsets, key, group) => {
             return Ok(remaining(shard, key, offset));
         }
         Mode::Pop | Mode::Ordered | Mode::Peek => {}
     }
     let next_batch = match attempt.mode {
-        Mode::Ordered => shard.get::<Pop>().orders.next_batch(key, group, attempt.attempt.as_deref(), offset),
+        Mode::Ordered => pop.orders.next_batch(key, group, attempt.attempt.as_deref(), offset),
         Mode::Pop | Mode::Peek => NextBatch::Any,
     };
     let want = match next_batch {
@@ -325,7 +327,7 @@ async fn take_one(
     // Each round reads once, and records what it has found. Another follows only if the offset was out of range, or if
     // the read has passed nothing but messages that the group must not receive.
     for _ in 0..READS_MAX {
-        let position_before = position(shard, key, group);
+        let position_before = position(pop, key, group);
         offset = align_to_record(shard, key, offset).await?;
         let pull = pull_of(shard, attempt, target, offset, want);
         let mut scan = shard.look(&pull).await?;
@@ -335,7 +337,7 @@ async fn take_one(
         let only_skipped =
             scan.status == PullStatus::NoMatchedMessage && pull.filter.all && pull.by_properties.is_none();
         // The position moves back if an earlier checkpoint fails during the read. Going on would skip its messages.
-        let has_moved = attempt.mode == Mode::Pop && position(shard, key, group) != position_before;
+        let has_moved = attempt.mode == Mode::Pop && position(pop, key, group) != position_before;
         if has_moved || is_outdated(shard, attempt, target) {
             break;
         }
@@ -350,7 +352,7 @@ async fn take_one(
             if progress.bytes > 0 && progress.bytes + bytes_of(&scan.positions) > RECORDS_BYTES_MAX {
                 break;
             }
-            let part = record_taken(shard, attempt, target, start, scan, claim)?;
+            let part = record_taken(pop, attempt, target, start, scan, claim)?;
             let has_failed = part.counts.as_ref().is_some_and(|(_, least)| *least > 0);
             let has_suspect = has_last_attempt || (has_failed && next_batch == NextBatch::Single);
             progress.add(&part, has_suspect);
@@ -367,7 +369,7 @@ async fn take_one(
                 Mode::Ordered if status == PullStatus::Found => drop(shard.offsets.commit(key, group, first_found)),
                 // `record_taken` has moved the cursor.
                 Mode::Pop if status == PullStatus::Found => {}
-                Mode::Pop | Mode::Ordered => shard.get::<Pop>().cursors.skip_to(&shard.offsets, key, group, next),
+                Mode::Pop | Mode::Ordered => pop.cursors.skip_to(&shard.offsets, key, group, next),
             }
         }
         if !reads_again || next == start {
@@ -430,14 +432,15 @@ async fn screen_retries(
 /// Records the found messages as delivered, in a checkpoint or in the ordered pop state, and notes in `claim` what must
 /// be confirmed.
 fn record_taken(
-    shard: &Rc<Shard>,
+    pop: &'static Pop,
     attempt: &Attempt,
     target: &Target,
     start: i64,
     scan: ScanResult,
     claim: &mut Claim,
 ) -> Result<Part, BrokerError> {
-    let (key, group, pop) = (target.key(), &attempt.group.name, shard.get::<Pop>());
+    let shard = &pop.shard;
+    let (key, group) = (target.key(), &attempt.group.name);
     let ScanResult { positions, messages, next, .. } = scan;
     let found = Count::of(messages, bytes_of(&positions));
     let mut part = Part { source: target.source, queue: target.queue, start, positions, messages, counts: None };
@@ -460,7 +463,7 @@ fn record_taken(
             let is_direct = pop.leases.allows_direct(attempt.invisible_ms);
             let grant = Arc::new(Grant { is_direct, ..attempt.grant(shard, target, start) });
             let popped = Popped { key, grant, offsets: part.offsets().collect(), next, count: found };
-            claim.check_points.push(pending::gather(shard, popped)?);
+            claim.check_points.push(pending::gather(pop, popped)?);
         }
     }
     Ok(part)

@@ -9,9 +9,8 @@ use super::near::Near;
 use super::times::{Times, spread_ms, times_of};
 use super::{carried, copied_check, queue_of};
 use crate::config::TIMER_PRECISION_MAX_MS;
+use crate::delivery::timer::Timers;
 use crate::delivery::{append, system_queue};
-use crate::shard::Shard;
-use std::rc::Rc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
@@ -34,11 +33,12 @@ pub(crate) enum Waits {
 /// Calls `each` with the queue offset, entry, record and state of every timer queue record that no later copy has
 /// replaced.
 pub(crate) async fn each(
-    shard: &Rc<Shard>,
+    timers: &Timers,
     mut each: impl FnMut(u64, &Entry, &Record<'_>, Waits),
 ) -> Result<(), StoreError> {
+    let shard = &timers.shard;
     let config = shard.config();
-    let check = copied_check(shard).await?;
+    let check = copied_check(timers).await?;
     // The master had put the queue on its wheel up to the first value, and finished the slots before the second.
     let progress = (check.master_queue_offset, check.read_ms);
     let key = queue_of(shard)?.1;
@@ -48,11 +48,11 @@ pub(crate) async fn each(
     let find_last_replaced = |_, _: &Entry, record: &Record<'_>| {
         last_replaced = last_replaced.max(carried::source_of(record));
     };
-    system_queue::each_record(shard, key, 0, find_last_replaced).await?;
+    system_queue::each_record(timers.escape, key, 0, find_last_replaced).await?;
     // The wall clock may have stepped since a timer for a date was stored, which changes its steady times.
     let skew_ms = shard.skew_ms();
     let present = |times: Times| times.with_skew(skew_ms, config.timer_precision_ms);
-    let walked = system_queue::each_record(shard, key, 0, |offset, entry, record| {
+    let walked = system_queue::each_record(timers.escape, key, 0, |offset, entry, record| {
         if last_replaced.is_some_and(|last| entry.phy <= last) {
             return;
         }

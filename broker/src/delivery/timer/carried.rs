@@ -9,10 +9,8 @@ use super::put::shift_ms;
 use super::{Timers, queue_of};
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::system_queue;
-use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
-use std::rc::Rc;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_proto::{fastjson, message};
@@ -159,13 +157,13 @@ pub(super) fn order_of(record: &Record<'_>) -> u64 {
 }
 
 /// Whether the timer record at `phy` must be ignored, because a copy has replaced it or its segment was deleted.
-pub(super) fn is_replaced(shard: &Shard, phy: PhyOffset) -> bool {
-    phy.0 < shard.get::<Timers>().carried.replaced_to.get() || phy < shard.marks.min()
+pub(super) fn is_replaced(timers: &Timers, phy: PhyOffset) -> bool {
+    phy.0 < timers.carried.replaced_to.get() || phy < timers.shard.marks.min()
 }
 
 /// At startup, restores the offset up to which retention has replaced timers with copies, by rereading the newest copy.
-pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
+pub(super) async fn load(timers: &Timers, log_end: PhyOffset) -> Result<(), StoreError> {
+    let shard = &timers.shard;
     timers.carried.dates_to.set(timers.store().last.map_or(0, |(_, unit)| unit.phy.0 + 1));
     let parse = |text: &[u8]| fastjson::from_slice::<Saved>(text);
     let Some(saved) = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await? else {
@@ -186,8 +184,8 @@ pub(super) async fn load(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), St
 
 /// Saves the queue offset of the newest timer copied out of an expiring segment. Call before saving the timer queue's
 /// progress: a restart reads only the records after that point, and would not see the copy.
-pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
-    let carried = &shard.get::<Timers>().carried;
+pub(super) async fn save(timers: &Timers) -> Result<(), StoreError> {
+    let carried = &timers.carried;
     let text = async {
         Ok(fastjson::to_vec(&Saved {
             newest_copy: carried.newest_copy.get(),
@@ -196,7 +194,7 @@ pub(super) async fn save(shard: &Shard) -> Result<(), StoreError> {
             lag: carried.lag.get(),
         }))
     };
-    carried.file.save(shard, FILE, text).await.map(drop)
+    carried.file.save(&timers.control, FILE, text).await.map(drop)
 }
 
 #[cfg(test)]

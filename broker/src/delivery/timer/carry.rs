@@ -19,10 +19,8 @@ use super::{Timers, copied_check, is_in_use, log_skip, put, queue_of, stops};
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, PendingCopy, To};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::system_queue;
-use crate::shard::Shard;
 use crate::shard::appends::Receipt;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::{SCHEDULE_TOPIC, WHEEL_TIMER_TOPIC};
 use uringmq_proto::record::{self, Found, Record};
@@ -30,14 +28,13 @@ use uringmq_store::StoreError;
 use uringmq_store::timer::timer_log::Unit;
 
 /// Copies or counts, as `segment.mode` says, the timers that wait in the segment.
-pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
-    let Some(store) = timers.store.get() else { return count_on_slave(shard, segment, tally).await };
+pub(crate) async fn carry(timers: &Timers, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+    let Some(store) = timers.store.get() else { return count_on_slave(timers, segment, tally).await };
     let _turn = timers.carried.copying.take().await;
-    let key = queue_of(shard)?.1;
+    let key = queue_of(&timers.shard)?.1;
     // A record that is not on the wheel yet has no unit, so it cannot be copied. It keeps the segment for now.
     let enqueued_to = timers.queue_offset.get();
-    let not_enqueued = system_queue::count_expiring(shard, key, enqueued_to, segment, |_| true).await?;
+    let not_enqueued = system_queue::count_expiring(&timers.shard, key, enqueued_to, segment, |_| true).await?;
     tally.left += not_enqueued;
     if not_enqueued > 0 && segment.mode != Mode::Drop {
         return Ok(());
@@ -53,15 +50,15 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
         from = if has_passed_segment { timer_log_end } else { next };
         units.truncate(in_segment);
         let Some(&(last_position, _)) = units.last() else { continue };
-        units.retain(|(position, unit)| is_on_wheel(shard, *position, unit));
+        units.retain(|(position, unit)| is_on_wheel(timers, *position, unit));
         if segment.mode == Mode::Drop {
-            tally.left += forget(shard, &units);
+            tally.left += forget(timers, &units);
             units.clear();
         }
         let mut rest = units.as_slice();
         while !rest.is_empty() {
             let (batch, later) = rest.split_at(batch_len(rest.iter().map(|(_, unit)| unit.bytes)));
-            if segment.mode == Mode::Check || !try_copy(shard, batch, tally).await? {
+            if segment.mode == Mode::Check || !try_copy(timers, batch, tally).await? {
                 tally.left += rest.len() as u64;
                 return Ok(());
             }
@@ -74,9 +71,9 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
 
 /// Whether the wheel still leads to the unit at this timer log position. A slot leaves the wheel when it is finished.
 /// A later timer can create it again, but the slot's first unit then follows this one.
-fn is_on_wheel(shard: &Shard, position: u64, unit: &Unit) -> bool {
-    let slot = shard.get::<Timers>().store().wheel.get(unit.slot_ms());
-    slot.is_some_and(|slot| slot.first <= position) && !carried::is_replaced(shard, unit.phy)
+fn is_on_wheel(timers: &Timers, position: u64, unit: &Unit) -> bool {
+    let slot = timers.store().wheel.get(unit.slot_ms());
+    slot.is_some_and(|slot| slot.first <= position) && !carried::is_replaced(timers, unit.phy)
 }
 
 /// Takes a timer log unit off the wheel. This also disables all earlier units, so any of them that must still be
@@ -91,15 +88,15 @@ fn retire(timers: &Timers, unit: &Unit) {
 }
 
 /// Drops these timer log units without delivering them, and returns their number.
-fn forget(shard: &Shard, units: &[(u64, Unit)]) -> u64 {
-    let (timers, mut by_hash) = (shard.get::<Timers>(), BTreeMap::<i32, i64>::new());
+fn forget(timers: &Timers, units: &[(u64, Unit)]) -> u64 {
+    let mut by_hash = BTreeMap::<i32, i64>::new();
     for (_, unit) in units {
         retire(timers, unit);
         *by_hash.entry(unit.topic_hash).or_default() += i64::from(!unit.deletes());
     }
     for (hash, count) in by_hash {
         if let Some(topic) = timers.counts.topic_of(hash) {
-            timers.counts.add(&topic, -count, shard.now_ms());
+            timers.counts.add(&topic, -count, timers.shard.now_ms());
         }
     }
     units.len() as u64
@@ -117,10 +114,9 @@ pub(crate) struct Hold<'s> {
 impl<'s> Hold<'s> {
     /// Waits until the start has counted the timers and the previous batch is on the wheel, then pauses deliveries.
     /// Returns `None` if the timer service cannot accept copies now.
-    pub(crate) async fn begin(shard: &'s Shard, from_ms: i64) -> Option<Self> {
-        let timers = shard.get::<Timers>();
-        let enqueues = timers.store.get().is_some() && !shard.config.borrow().timer_stop_enqueue;
-        if !enqueues || !wait_until(shard, || timers.recounted.get() && timers.held_from().is_none()).await {
+    pub(crate) async fn begin(timers: &'s Timers, from_ms: i64) -> Option<Self> {
+        let enqueues = timers.store.get().is_some() && !timers.shard.config.borrow().timer_stop_enqueue;
+        if !enqueues || !wait_until(&timers.shard, || timers.recounted.get() && timers.held_from().is_none()).await {
             return None;
         }
         // The pause lasts until the timer queue is enqueued up to the first value. That offset is not known until the
@@ -154,37 +150,37 @@ struct Source<'r> {
 }
 
 impl<'r> Source<'r> {
-    fn of(shard: &Shard, (position, unit): (u64, Unit), bytes: &'r [u8]) -> Result<Self, &'static str> {
+    fn of(timers: &Timers, (position, unit): (u64, Unit), bytes: &'r [u8]) -> Result<Self, &'static str> {
         let Ok(Found::Record(record)) = record::parse(bytes, false) else { return Err("record is missing or corrupt") };
-        let times = times_of(&record, shard.get::<Timers>().store().wheel.precision_ms())?;
+        let times = times_of(&record, timers.store().wheel.precision_ms())?;
         Ok(Source { position, unit, record, due_ms: if unit.rolls() { unit.slot_ms() } else { times.due_ms } })
     }
 
     /// Whether the timer is still pending. Valid only while its slot is not loading and it is not being delivered.
-    fn still_waits(&self, shard: &Shard) -> bool {
+    fn still_waits(&self, timers: &Timers) -> bool {
         let unit = &self.unit;
-        let near = shard.get::<Timers>().near.borrow();
+        let near = timers.near.borrow();
         // Once a slot is loaded, `near` has each of its messages until that is delivered. A recall that does not roll
         // is no such message, and is needed for as long as its slot is on the wheel.
         let is_deliverable = unit.rolls() || !unit.deletes();
         let is_done = near.has(unit.slot_ms())
             && is_deliverable
             && !near.contains(self.due_ms, carried::order_of(&self.record), unit.phy);
-        !is_done && is_on_wheel(shard, self.position, unit)
+        !is_done && is_on_wheel(timers, self.position, unit)
     }
 
     /// Adds a copy of the timer to the append group. Returns `None` if it is already delivered, or undeliverable.
-    fn gather(&self, shard: &Shard) -> Result<Option<PendingCopy>, StoreError> {
+    fn gather(&self, timers: &Timers) -> Result<Option<PendingCopy>, StoreError> {
         let record = &self.record;
-        if !self.unit.deletes() && stops::was_done(shard, record, self.unit.slot_ms(), self.due_ms) {
+        if !self.unit.deletes() && stops::was_done(timers, record, self.unit.slot_ms(), self.due_ms) {
             return Ok(None);
         }
-        let mut edits = rolled_edits(record, Now::of(shard), shard.get::<Timers>().store().wheel.precision_ms());
+        let mut edits = rolled_edits(record, Now::of(&timers.shard), timers.store().wheel.precision_ms());
         edits.set_if_it_fits(ORDER, &carried::order_of(record).to_string());
         let source = append::Source::Waiting(*record, WHEEL_TIMER_TOPIC);
-        let copy = NewCopy::new(shard, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits);
+        let copy = NewCopy::new(timers.copies, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits);
         if let Err(NotStored::Obsolete(why)) = &copy {
-            log_skip(shard, self.unit.phy, why);
+            log_skip(timers, self.unit.phy, why);
         }
         let link = carried::encode_source(self.unit.phy);
         append::unless_obsolete(copy)?.map(|copy| copy.linked(link).gather()).transpose()
@@ -192,14 +188,14 @@ impl<'r> Source<'r> {
 }
 
 /// Replaces one batch of timers with copies at the end of the log. Returns false if the timer service is not ready.
-async fn try_copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -> Result<bool, StoreError> {
-    let timers = shard.get::<Timers>();
+async fn try_copy(timers: &Timers, units: &[(u64, Unit)], tally: &mut Tally) -> Result<bool, StoreError> {
+    let shard = &timers.shard;
     let records = system_queue::read_in_order(shard, units.iter().map(|(_, unit)| (unit.phy, unit.bytes))).await?;
     let mut sources = Vec::with_capacity(units.len());
     for (&(position, unit), bytes) in units.iter().zip(&records) {
-        match Source::of(shard, (position, unit), bytes) {
+        match Source::of(timers, (position, unit), bytes) {
             Ok(source) => sources.push(source),
-            Err(why) => log_skip(shard, unit.phy, why),
+            Err(why) => log_skip(timers, unit.phy, why),
         }
     }
     let earliest_ms = sources.iter().map(|source| source.due_ms.min(source.unit.slot_ms())).min().unwrap_or(i64::MAX);
@@ -211,7 +207,7 @@ async fn try_copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -
     if !wait_until(shard, is_loaded).await {
         return Ok(false);
     }
-    let Some(mut hold) = Hold::begin(shard, from_ms).await else { return Ok(false) };
+    let Some(mut hold) = Hold::begin(timers, from_ms).await else { return Ok(false) };
     // A batch of deliveries that began before the pause may include these timers. Wait for its end, as `still_waits`
     // requires. Nothing awaits between this check and the last call of that.
     let none_is_firing = || timers.firing.get().is_none_or(|(_, to_ms)| to_ms < from_ms);
@@ -222,8 +218,8 @@ async fn try_copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -
     // ends at the first error, and goes to the writer in a submission of its own.
     shard.push_appends();
     let mut copies = Vec::with_capacity(sources.len());
-    for source in sources.iter().filter(|source| source.still_waits(shard)) {
-        copies.push((source, source.gather(shard)));
+    for source in sources.iter().filter(|source| source.still_waits(timers)) {
+        copies.push((source, source.gather(timers)));
         if matches!(copies.last(), Some((_, Err(_)))) {
             break;
         }
@@ -244,15 +240,15 @@ async fn try_copy(shard: &Rc<Shard>, units: &[(u64, Unit)], tally: &mut Tally) -
 }
 
 /// Adds a record of the schedule topic to the append group, as a timer message for the steady time `due_ms`.
-pub(crate) fn gather_delayed(shard: &Shard, stored: &[u8], due_ms: i64) -> Result<PendingCopy, NotStored> {
-    let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
+pub(crate) fn gather_delayed(timers: &Timers, stored: &[u8], due_ms: i64) -> Result<PendingCopy, NotStored> {
+    let precision_ms = timers.store().wheel.precision_ms();
     // The copy must be durable, because the level's offset moves past the original as soon as the copy is acknowledged.
-    Ok(delayed_as_timer(shard, append::parse(stored)?, due_ms, precision_ms)?.durable(true).gather()?)
+    Ok(delayed_as_timer(timers, append::parse(stored)?, due_ms, precision_ms)?.durable(true).gather()?)
 }
 
 /// Copies a record of the schedule topic to a timer message for the steady time `due_ms`. Runs on any shard.
 pub(crate) fn delayed_as_timer<'a>(
-    shard: &'a Shard,
+    timers: &'a Timers,
     record: Record<'a>,
     due_ms: i64,
     precision_ms: i64,
@@ -264,22 +260,22 @@ pub(crate) fn delayed_as_timer<'a>(
     let times = Times {
         out_ms: put::slot_of(due_ms, precision_ms),
         due_ms,
-        stored_ms: shard.steady_ms(),
+        stored_ms: timers.shard.steady_ms(),
         skew_ms: 0,
         date: None,
     };
     edits.set(LEVEL, &(i64::from(record.queue_id) + 1).to_string());
-    times.write(&mut edits, Now::of(shard), precision_ms);
+    times.write(&mut edits, Now::of(&timers.shard), precision_ms);
     edits.set_if_it_fits(ORDER, &record.phy_offset.to_string());
     edits.keep_if_they_fit(&[prop::ORIGIN_MESSAGE_ID, prop::WAIT]);
     let source = append::Source::Waiting(record, SCHEDULE_TOPIC);
-    NewCopy::new(shard, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits)
+    NewCopy::new(timers.copies, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits)
 }
 
 /// Whether delivering a delayed message that is due at `due_ms` could overtake an earlier one that retention turned
 /// into a timer. False if an operator has stopped the timer service, so that delay levels keep running.
-pub(crate) fn may_be_overtaken(shard: &Shard, due_ms: i64) -> bool {
-    let timers = shard.get::<Timers>();
+pub(crate) fn may_be_overtaken(timers: &Timers, due_ms: i64) -> bool {
+    let shard = &timers.shard;
     let config = shard.config();
     if config.broker_id != 0 || config.timer_stop_enqueue || config.timer_stop_dequeue || !is_in_use(shard) {
         return false;
@@ -296,15 +292,16 @@ pub(crate) fn may_be_overtaken(shard: &Shard, due_ms: i64) -> bool {
 
 /// Counts the pending timers in the segment. A slave has no wheel, so it reads the records and compares them with its
 /// master's progress. Unless the disk is full, it stops at the first pending timer, where the next call resumes.
-async fn count_on_slave(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+async fn count_on_slave(timers: &Timers, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+    let shard = &timers.shard;
     if !is_in_use(shard) {
         return Ok(());
     }
     let config = shard.config();
-    let check = copied_check(shard).await?;
+    let check = copied_check(timers).await?;
     let key = queue_of(shard)?.1;
     // On a slave, this is an offset in the timer queue.
-    let searched_to = &shard.get::<Timers>().carried.searched_to;
+    let searched_to = &timers.carried.searched_to;
     loop {
         let (first, entries) = system_queue::step_below(shard, key, searched_to.get(), segment.end).await?;
         if entries.is_empty() {

@@ -4,7 +4,6 @@
 //! A message is counted from when it is enqueued until its whole wheel slot has been delivered. At startup the messages
 //! on the wheel are recounted by the topic hash in each timer log unit; the saved table supplies the topic names.
 use super::Timers;
-use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use uringmq_proto::body::timer::{TimerMetric, TimerMetrics};
@@ -13,8 +12,8 @@ use uringmq_proto::message;
 
 /// Returns the table to save or to report, which has no deleted topics. Timers that still wait for such a topic stay
 /// counted in memory, because its deletion may be undone.
-pub(crate) fn reported_counts(shard: &Shard) -> TimerMetrics {
-    let timers = shard.get::<Timers>();
+pub(crate) fn reported_counts(timers: &Timers) -> TimerMetrics {
+    let shard = &timers.shard;
     let exists = |topic: &str| shard.topic(topic).is_some();
     timers.counts.drop_unused(exists, shard.now_ms());
     let mut table = timers.metrics();

@@ -26,11 +26,12 @@ pub(super) async fn enqueue_again(shard: &Shard, check: &TimerCheck) -> Result<(
 }
 
 /// Call before the timer files are opened.
-pub(super) async fn discard_if_damaged(shard: &Shard) -> Result<(), StoreError> {
+pub(super) async fn discard_if_damaged(timers: &Timers) -> Result<(), StoreError> {
+    let shard = &timers.shard;
     let path = path(shard, CHECK_FILE);
     let Some(seal) = Seal::read(&shard.io, &path).await? else { return Ok(()) };
     let check = timer_check::read(&shard.io, &path).await?.unwrap_or_default();
-    let logged = shard.get::<Timers>().sampler.inherited.get().map(|progress| progress.check());
+    let logged = timers.sampler.inherited.get().map(|progress| progress.check());
     let is_usable = if seal.covers(&check) {
         files::verify(&shard.io, &files_of(&shard.config()), &check, &seal).await?
     } else {
@@ -48,8 +49,11 @@ pub(super) async fn discard_if_damaged(shard: &Shard) -> Result<(), StoreError> 
 }
 
 /// Reads the timer log, which notices any damage. Calls `pace` with the size of each read.
-pub(crate) async fn scrub(shard: &Shard, pace: impl AsyncFn(u64) -> Result<(), StoreError>) -> Result<(), StoreError> {
-    let Some(store) = shard.get::<Timers>().store.get() else { return Ok(()) };
+pub(crate) async fn scrub(
+    timers: &Timers,
+    pace: impl AsyncFn(u64) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let Some(store) = timers.store.get() else { return Ok(()) };
     let mut at = store.log.first();
     let end = store.log.end();
     while at < end {

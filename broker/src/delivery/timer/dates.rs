@@ -5,20 +5,17 @@
 //! while one for a duration is not. [`super::carried`] notices that.
 use super::{RETRY_MS, Timers, carry, log_failure, sleep};
 use crate::delivery::carry::{Expiring, Mode, Tally};
-use crate::shard::Shard;
-use std::rc::Rc;
 use tracing::info;
 
 /// Makes one attempt if any date is misplaced. Call between two batches of deliveries.
-pub(super) async fn follow_clock(shard: &Rc<Shard>) {
-    let timers = shard.get::<Timers>();
-    timers.carried.observe_skew(shard.skew_ms());
+pub(super) async fn follow_clock(timers: &Timers) {
+    timers.carried.observe_skew(timers.shard.skew_ms());
     let Some(end) = timers.carried.misplaced_to() else { return };
     if !timers.recounted.get() {
         return;
     }
     let mut tally = Tally::default();
-    match carry::carry(shard, Expiring { end, mode: Mode::Copy }, &mut tally).await {
+    match carry::carry(timers, Expiring { end, mode: Mode::Copy }, &mut tally).await {
         Ok(()) if tally.left == 0 => {
             timers.carried.replace_before(end);
             timers.slot.set();
@@ -28,7 +25,7 @@ pub(super) async fn follow_clock(shard: &Rc<Shard>) {
             return;
         }
         Ok(()) => {}
-        Err(e) => log_failure(shard, &e, "failed to reschedule timer messages after a clock step"),
+        Err(e) => log_failure(timers, &e, "failed to reschedule timer messages after a clock step"),
     }
-    sleep(shard, RETRY_MS).await;
+    sleep(&timers.shard, RETRY_MS).await;
 }

@@ -14,7 +14,6 @@ use crate::delivery::delivered::{self, Delivery};
 use crate::delivery::timer::Timers;
 use crate::shard::Shard;
 use crate::shard::measures::Event;
-use std::rc::Rc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
@@ -31,14 +30,14 @@ const CLOCK_CHECK_MS: i64 = 100;
 /// Their delivery then waits for the difference.
 const SMALL_STEP_MS: i64 = 1000;
 
-pub(crate) async fn run(shard: Rc<Shard>) {
+pub(crate) async fn run(timers: &Timers) {
+    let shard = &timers.shard;
     while !shard.stopping.is_closed() {
-        dates::follow_clock(&shard).await;
+        dates::follow_clock(timers).await;
         if shard.config.borrow().timer_stop_dequeue {
-            sleep(&shard, CLOCK_CHECK_MS).await;
+            sleep(shard, CLOCK_CHECK_MS).await;
             continue;
         }
-        let timers = shard.get::<Timers>();
         let now_ms = shard.steady_ms();
         timers.carried.observe_skew(shard.skew_ms());
         let next = timers.near.borrow().next_in_order();
@@ -46,10 +45,10 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         let mut due = timers.near.borrow_mut().take_due(to_ms, BATCH, BATCH_BYTES);
         if due.is_empty() {
             let wait_ms = next.map_or(CLOCK_CHECK_MS, |(due_ms, _)| due_ms.saturating_sub(now_ms));
-            sleep_or(&shard, wait_ms.clamp(1, CLOCK_CHECK_MS), &timers.due).await;
+            sleep_or(shard, wait_ms.clamp(1, CLOCK_CHECK_MS), &timers.due).await;
             continue;
         }
-        for (_, replaced) in due.extract_if(.., |(phy, _)| carried::is_replaced(&shard, *phy)) {
+        for (_, replaced) in due.extract_if(.., |(phy, _)| carried::is_replaced(timers, *phy)) {
             timers.near.borrow_mut().finish(replaced.slot_ms, None);
         }
         if due.is_empty() {
@@ -57,26 +56,26 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         }
         timers.firing.set(next.map(|(from_ms, _)| (from_ms, to_ms)));
         timers.stops.unfinished.set(next);
-        if !deliver(&shard, due).await {
+        if !deliver(timers, due).await {
             return;
         }
         timers.stops.unfinished.set(None);
         timers.firing.set(None);
-        sweep(&shard, super::CurrentSlot::Open);
+        sweep(timers, super::CurrentSlot::Open);
     }
 }
 
 /// Delivers a batch, retrying until every message is stored, recalled or skipped. Returns false if shutdown begins
 /// first.
-async fn deliver(shard: &Rc<Shard>, mut batch: Vec<(PhyOffset, Waiting)>) -> bool {
+async fn deliver(timers: &Timers, mut batch: Vec<(PhyOffset, Waiting)>) -> bool {
     while !batch.is_empty() {
-        let failed = try_deliver(shard, &mut batch).await;
+        let failed = try_deliver(timers, &mut batch).await;
         let Some(e) = failed else { break };
-        if shard.stopping.is_closed() {
+        if timers.shard.stopping.is_closed() {
             return false;
         }
-        log_failure(shard, &e, "failed to store due timer messages");
-        sleep(shard, super::RETRY_MS).await;
+        log_failure(timers, &e, "failed to store due timer messages");
+        sleep(&timers.shard, super::RETRY_MS).await;
     }
     assert!(batch.is_empty(), "a due timer stays undelivered only after an error");
     true
@@ -84,10 +83,11 @@ async fn deliver(shard: &Rc<Shard>, mut batch: Vec<(PhyOffset, Waiting)>) -> boo
 
 /// Makes one attempt to deliver `batch` in order: reads the records that are not in memory, submits the copies to the
 /// writer, and waits for the results. Removes finished messages from `batch`, and returns the first error, if any.
-async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -> Option<StoreError> {
+async fn try_deliver(timers: &Timers, batch: &mut Vec<(PhyOffset, Waiting)>) -> Option<StoreError> {
+    let shard = &timers.shard;
     let reads = records_of(shard, batch).await;
     assert_eq!(reads.len(), batch.len(), "every due timer has a record or a read error");
-    let _delivery = Delivery::begin(shard);
+    let _delivery = Delivery::begin(timers.delivered);
     let mut failed = None;
     let mut due = Vec::with_capacity(batch.len());
     let mut left = Vec::new();
@@ -101,12 +101,12 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
                 continue;
             }
             Ok(None) => {
-                skip(shard, phy, &waiting, None, "record is missing or corrupt");
+                skip(timers, phy, &waiting, None, "record is missing or corrupt");
                 continue;
             }
         };
-        let Some(times) = times_if_pending(shard, phy, &bytes, &waiting) else {
-            delivered::record_finished(shard, phy);
+        let Some(times) = times_if_pending(timers, phy, &bytes, &waiting) else {
+            delivered::record_finished(timers.delivered, phy);
             continue;
         };
         if !waiting.rolls
@@ -123,7 +123,9 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
     }
     let rolls = due.iter().any(|(_, waiting, _)| waiting.rolls);
     let encoder = append::encoder(shard, due.iter().map(|(.., bytes)| &**bytes), rolls);
-    let stored = append::store_batch(shard, encoder, due, |shard, (_, waiting, bytes)| due_copy(shard, bytes, waiting));
+    let stored = append::store_batch(&timers.shards, encoder, due, |timers, (_, waiting, bytes)| {
+        due_copy(timers, bytes, waiting)
+    });
     let copies = match stored.await {
         Ok(copies) => copies,
         Err(stopping) => return Some(stopping),
@@ -131,10 +133,9 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
     for ((phy, waiting, bytes), copy) in copies {
         match copy {
             Ok(append::Stored { receipt, waits_again }) => {
-                delivered::record_finished(shard, phy);
-                let timers = shard.get::<Timers>();
+                delivered::record_finished(timers.delivered, phy);
                 timers.copied_to.set(timers.copied_to.get().max(receipt.phy.0 + 1));
-                count(if waits_again { &timers.rolled } else { &timers.delivered });
+                count(if waits_again { &timers.rolled } else { &timers.fired });
                 let topic = counted(&bytes);
                 if !waits_again {
                     shard.count_timer(Event::TimerDelivered, topic);
@@ -142,8 +143,8 @@ async fn try_deliver(shard: &Rc<Shard>, batch: &mut Vec<(PhyOffset, Waiting)>) -
                 timers.near.borrow_mut().finish(waiting.slot_ms, topic);
             }
             Err(NotStored::Obsolete(why)) => {
-                delivered::record_finished(shard, phy);
-                skip(shard, phy, &waiting, counted(&bytes), why);
+                delivered::record_finished(timers.delivered, phy);
+                skip(timers, phy, &waiting, counted(&bytes), why);
             }
             Err(NotStored::Later(e)) => {
                 failed = failed.or(Some(e));
@@ -169,9 +170,9 @@ async fn records_of(shard: &Shard, batch: &mut [(PhyOffset, Waiting)]) -> Vec<Re
         .collect()
 }
 
-fn skip(shard: &Shard, phy: PhyOffset, waiting: &Waiting, topic: Option<&str>, why: &'static str) {
-    log_skip(shard, phy, why);
-    shard.get::<Timers>().near.borrow_mut().finish(waiting.slot_ms, topic);
+fn skip(timers: &Timers, phy: PhyOffset, waiting: &Waiting, topic: Option<&str>, why: &'static str) {
+    log_skip(timers, phy, why);
+    timers.near.borrow_mut().finish(waiting.slot_ms, topic);
 }
 
 /// The topic whose pending count includes this record. Returns `None` for a rolled recall, since recalls are not
@@ -185,28 +186,27 @@ fn counted(bytes: &[u8]) -> Option<&str> {
 
 /// Returns the times of a message that still has to be delivered. If it was recalled, was already delivered or is not a
 /// valid timer, marks it as finished.
-fn times_if_pending(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> Option<Times> {
+fn times_if_pending(timers: &Timers, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> Option<Times> {
     let give_up = |why| {
-        skip(shard, phy, waiting, counted(bytes), why);
+        skip(timers, phy, waiting, counted(bytes), why);
         None
     };
     let Ok(Found::Record(record)) = record::parse(bytes, false) else {
         return give_up("entry does not point to a record");
     };
     // Verify that this is a timer record: a different record may have been stored at the same commit log offset.
-    let times = match times_of(&record, shard.get::<Timers>().store().wheel.precision_ms()) {
+    let times = match times_of(&record, timers.store().wheel.precision_ms()) {
         Ok(times) => times,
         Err(why) => return give_up(why),
     };
     // A timer that rolls is handled at the start of its earlier slot. Its own due time is still far away.
     let due_ms = if waiting.rolls { waiting.slot_ms } else { times.due_ms };
-    if stops::was_done(shard, &record, waiting.slot_ms, due_ms) {
-        shard.get::<Timers>().near.borrow_mut().finish(waiting.slot_ms, counted(bytes));
+    if stops::was_done(timers, &record, waiting.slot_ms, due_ms) {
+        timers.near.borrow_mut().finish(waiting.slot_ms, counted(bytes));
         return None;
     }
     let property = |name| message::property(record.properties, name).unwrap_or_default();
     let topic = property(prop::REAL_TOPIC);
-    let timers = shard.get::<Timers>();
     let is_recalled =
         !waiting.rolls && timers.near.borrow().is_deleted(waiting.slot_ms, topic, property(prop::UNIQ_KEY));
     if is_recalled {
@@ -219,18 +219,19 @@ fn times_if_pending(shard: &Shard, phy: PhyOffset, bytes: &[u8], waiting: &Waiti
 
 /// Builds the record that follows a due timer: a copy in the timer topic if it rolls or is held, or else the message in
 /// its real topic.
-fn due_copy<'a>(shard: &'a Shard, bytes: &'a [u8], waiting: &Waiting) -> Result<NewCopy<'a>, NotStored> {
+fn due_copy<'a>(timers: &'a Timers, bytes: &'a [u8], waiting: &Waiting) -> Result<NewCopy<'a>, NotStored> {
+    let shard = &timers.shard;
     let record = append::parse(bytes)?;
     let now = Now::of(shard);
     let (to, edits) = if waiting.rolls {
-        let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
+        let precision_ms = timers.store().wheel.precision_ms();
         (To::Wait(names::WHEEL_TIMER_TOPIC, 0), rolled_edits(&record, now, precision_ms))
     } else if let Some(until_ms) = append::held_until(shard, &record) {
         (To::Wait(names::WHEEL_TIMER_TOPIC, 0), held_edits(until_ms, now, shard.config.borrow().timer_precision_ms))
     } else {
         (To::Real, delivered_edits(record.properties, waiting.write_ms + now.skew_ms, now.wall_ms))
     };
-    let copy = NewCopy::new(shard, Source::Waiting(record, names::WHEEL_TIMER_TOPIC), to, edits)?;
+    let copy = NewCopy::new(timers.copies, Source::Waiting(record, names::WHEEL_TIMER_TOPIC), to, edits)?;
     Ok(copy.linked(delivered::link_to(shard, &record)))
 }
 

@@ -12,10 +12,8 @@ use crate::config::BrokerConfig;
 use crate::delivery::carry::batch_len;
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer::Timers;
-use crate::shard::Shard;
 use crate::shard::measures::{Event, Measure};
 use std::collections::HashMap;
-use std::rc::Rc;
 use tracing::warn;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found, Record};
@@ -29,29 +27,29 @@ pub(super) const LATE_MS: i64 = 10_000;
 /// How often the timer queue is polled when no notification arrives.
 const IDLE_MS: i64 = 500;
 
-pub(crate) async fn run(shard: Rc<Shard>) {
+pub(crate) async fn run(timers: &'static Timers) {
+    let shard = &timers.shard;
     while !shard.stopping.is_closed() {
-        let timers = shard.get::<Timers>();
         let stopped = shard.config.borrow().timer_stop_enqueue;
         // The *replay* enqueues what the queue held at the start, and nothing is delivered before it ends. It also ends
         // if an operator has stopped enqueuing. Then nothing is known of the rest, so any timer may still wait.
         if timers.replay_to.get().is_some_and(|end| stopped || timers.queue_offset.get() >= end) {
             timers.replay_to.set(None);
             timers.resumed_from_ms.set(Some(if stopped { i64::MIN } else { first_due_ms(timers) }));
-            recount::start(&shard);
+            recount::start(timers);
             timers.slot.set();
         }
         if stopped {
-            sleep(&shard, IDLE_MS).await;
+            sleep(shard, IDLE_MS).await;
             continue;
         }
-        match step(&shard).await {
+        match step(timers).await {
             Ok(true) => {}
-            Ok(false) => sleep_or(&shard, IDLE_MS, &shard.get::<Timers>().arrived).await,
+            Ok(false) => sleep_or(shard, IDLE_MS, &timers.arrived).await,
             Err(_) if shard.stopping.is_closed() => return,
             Err(e) => {
-                log_failure(&shard, &e, "failed to enqueue timer messages");
-                sleep(&shard, super::RETRY_MS).await;
+                log_failure(timers, &e, "failed to enqueue timer messages");
+                sleep(shard, super::RETRY_MS).await;
             }
         }
     }
@@ -67,8 +65,8 @@ fn first_due_ms(timers: &Timers) -> i64 {
 }
 
 /// Puts the next batch of the timer queue on the wheel. Returns false if the queue has no new entries.
-async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
-    let timers = shard.get::<Timers>();
+async fn step(timers: &Timers) -> Result<bool, StoreError> {
+    let shard = &timers.shard;
     let from = timers.queue_offset.get();
     let fetched = match system_queue::step(shard, queue_of(shard)?.1, from).await? {
         Step::Entries(entries) => entries,
@@ -78,7 +76,7 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
             return Ok(true);
         }
     };
-    let unsettled = unsettled::current(shard);
+    let unsettled = unsettled::current(timers);
     let is_settled = |at: u64, entry: &Entry| !entry.is_hole() && unsettled.is_settled(at, entry.phy);
     let mut rest = fetched.as_slice();
     while !rest.is_empty() {
@@ -89,15 +87,15 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
         let reads = system_queue::records_of(shard, &entries).await;
         // A restart treats the slots before the read time in `timercheck` as delivered, so a timer added to such a slot
         // would be lost. Save a lower read time first. The saved time can be ahead after a clean shutdown.
-        while earliest_slot(shard) < timers.saved.get().read_ms {
-            super::sweep(shard, super::CurrentSlot::Open);
-            super::save(shard, false).await?;
+        while earliest_slot(timers) < timers.saved.get().read_ms {
+            super::sweep(timers, super::CurrentSlot::Open);
+            super::save(timers, false).await?;
         }
-        let mut batch = Batch::new(shard);
+        let mut batch = Batch::new(timers);
         for (entry, bytes) in entries.iter().zip(reads) {
             match bytes? {
                 Some(bytes) => batch.take(entry, &bytes),
-                None => skip_unreadable(shard, entry),
+                None => skip_unreadable(timers, entry),
             }
         }
         batch.write().await?;
@@ -122,21 +120,20 @@ async fn step(shard: &Rc<Shard>) -> Result<bool, StoreError> {
 }
 
 /// Another replica may have the record intact, so it stays unsettled for as long as the timers on the wheel.
-fn skip_unreadable(shard: &Shard, entry: &Entry) {
-    log_skip(shard, entry.phy, "record is missing or corrupt");
+fn skip_unreadable(timers: &Timers, entry: &Entry) {
+    log_skip(timers, entry.phy, "record is missing or corrupt");
     if !entry.is_hole()
-        && let Some(last_ms) = shard.get::<Timers>().store().wheel.last_ms()
+        && let Some(last_ms) = timers.store().wheel.last_ms()
     {
-        unsettled::add(shard, entry.phy, entry.bytes, last_ms);
+        unsettled::add(timers, entry.phy, entry.bytes, last_ms);
     }
 }
 
 /// The time of the earliest wheel slot that accepts new timers. This is normally `read_ms`, the first slot that is not
 /// fully delivered, but at most the slot after the current one.
-fn earliest_slot(shard: &Shard) -> i64 {
-    let timers = shard.get::<Timers>();
+fn earliest_slot(timers: &Timers) -> i64 {
     let precision_ms = timers.store().wheel.precision_ms();
-    timers.read_ms.get().min(floor_ms(shard.steady_ms(), precision_ms).saturating_add(precision_ms))
+    timers.read_ms.get().min(floor_ms(timers.shard.steady_ms(), precision_ms).saturating_add(precision_ms))
 }
 
 /// Chooses the wheel slot for a timer that is enqueued at `write_ms`, and returns whether the timer rolls there. The
@@ -182,7 +179,7 @@ pub(super) fn master_delivered(
 
 /// Timer messages that are written to the timer log and added to the wheel together.
 struct Batch<'s> {
-    shard: &'s Shard,
+    timers: &'s Timers,
     write_ms: i64,
     /// For each slot that the batch touches, the timer log offset of its newest unit.
     ends: HashMap<i64, u64>,
@@ -201,46 +198,46 @@ struct PendingUnit {
 }
 
 impl<'s> Batch<'s> {
-    fn new(shard: &'s Shard) -> Self {
-        let write_ms = floor_ms(shard.steady_ms(), shard.get::<Timers>().store().wheel.precision_ms());
-        Batch { shard, write_ms, ends: HashMap::new(), pending: Vec::new() }
+    fn new(timers: &'s Timers) -> Self {
+        let write_ms = floor_ms(timers.shard.steady_ms(), timers.store().wheel.precision_ms());
+        Batch { timers, write_ms, ends: HashMap::new(), pending: Vec::new() }
     }
 
     /// Appends a unit for this record to the timer log's buffer, unless the timer is invalid, finished or already on
     /// the wheel. `carried` must see those too, so it comes first: it tracks which timers were replaced by copies, and
     /// which are in the wrong slot after a clock step.
     fn take(&mut self, entry: &Entry, bytes: &[u8]) {
-        let timers = self.shard.get::<Timers>();
+        let timers = self.timers;
         let store = timers.store();
         let precision_ms = store.wheel.precision_ms();
         let Ok(Found::Record(record)) = record::parse(bytes, false) else {
-            return log_skip(self.shard, entry.phy, "entry does not point to a record");
+            return log_skip(self.timers, entry.phy, "entry does not point to a record");
         };
         timers.carried.observe(&record);
         let times = match times_of(&record, precision_ms) {
             Ok(times) => times,
-            Err(why) => return log_skip(self.shard, entry.phy, why),
+            Err(why) => return log_skip(self.timers, entry.phy, why),
         };
         timers.carried.observe_lag(times.skew_ms, times.out_ms, timers.saved.get().read_ms);
         if times.date.is_some() {
-            timers.carried.observe_skew(self.shard.skew_ms());
+            timers.carried.observe_skew(self.timers.shard.skew_ms());
             timers.carried.observe_date(entry.phy, times.skew_ms);
         }
         if timers.known.borrow_mut().remove(&entry.phy) {
             return; // already on the wheel since before the restart
         }
-        let window_ms = self.shard.config.borrow().timer_roll_window_slots.saturating_mul(precision_ms);
+        let window_ms = self.timers.shard.config.borrow().timer_roll_window_slots.saturating_mul(precision_ms);
         let out_ms = times.out_ms;
         // The progress from the state log is exact. Without it, there is only the `timercheck` that a slave has copied
         // from its master, in `timers.inherited`. That is zero, and so covers nothing, unless this broker was promoted.
         let was_delivered = match timers.sampler.inherited.get() {
-            Some(_) => timers.was_finished(self.shard, &record, &times),
-            None => master_delivered(&self.shard.config.borrow(), timers.inherited.get(), &record, &times),
+            Some(_) => timers.was_finished(&record, &times),
+            None => master_delivered(&self.timers.shard.config.borrow(), timers.inherited.get(), &record, &times),
         };
         if was_delivered {
             return; // already delivered, according to the previous master's progress
         }
-        let earliest_ms = earliest_slot(self.shard);
+        let earliest_ms = earliest_slot(self.timers);
         let (slot_ms, rolls) = match own_slot(&times, precision_ms, window_ms) {
             // Roll the timer no later than `own_ms`, the slot that replicas compute from its store time. Once the
             // replicated progress passes that slot, a new master would assume that the timer has rolled, and skip it.
@@ -250,7 +247,7 @@ impl<'s> Batch<'s> {
         // After weeks of downtime, the distance to an overdue slot does not fit into a unit.
         let write_ms = if slot_ms - self.write_ms < i32::MIN.into() { slot_ms } else { self.write_ms };
         let Ok(delay_ms) = i32::try_from(slot_ms - write_ms) else {
-            return log_skip(self.shard, entry.phy, "delivery time is too far away");
+            return log_skip(self.timers, entry.phy, "delivery time is too far away");
         };
         assert_eq!(slot_ms % precision_ms, 0, "a timer's slot time is a multiple of the wheel's precision");
         let property = |name| message::property(record.properties, name);
@@ -280,10 +277,10 @@ impl<'s> Batch<'s> {
         let due_ms = if rolls { slot_ms } else { times.due_ms };
         if delete_key.is_none()
             && property(prop::TIMER_ROLL_TIMES).is_none()
-            && let Some(id) = self.shard.topic_id(topic)
+            && let Some(id) = self.timers.shard.topic_id(topic)
         {
             let delay_ms = times.due_ms.saturating_sub(times.stored_ms).max(0);
-            self.shard.measure(Measure::DelaySeconds, id, delay_ms as u64 / 1000);
+            self.timers.shard.measure(Measure::DelaySeconds, id, delay_ms as u64 / 1000);
         }
         let topic = topic.to_owned();
         let delete_key = delete_key.map(str::to_owned);
@@ -293,10 +290,10 @@ impl<'s> Batch<'s> {
 
     /// Writes the units to the timer log, then adds them to the wheel.
     async fn write(self) -> Result<(), StoreError> {
-        let timers = self.shard.get::<Timers>();
+        let timers = self.timers;
         let written = self.write_units().await;
         for pending in self.pending {
-            add_to_wheel(self.shard, pending);
+            add_to_wheel(self.timers, pending);
         }
         timers.writing_from_ms.set(None);
         written
@@ -305,10 +302,10 @@ impl<'s> Batch<'s> {
     /// Retries until the write succeeds or shutdown begins, because the queue offset must not advance past unwritten
     /// units.
     async fn write_units(&self) -> Result<(), StoreError> {
-        while let Err(e) = self.shard.get::<Timers>().store().log.write().await {
-            log_failure(self.shard, &e, "failed to write the timer log");
-            sleep(self.shard, super::RETRY_MS).await;
-            if self.shard.stopping.is_closed() {
+        while let Err(e) = self.timers.store().log.write().await {
+            log_failure(self.timers, &e, "failed to write the timer log");
+            sleep(&self.timers.shard, super::RETRY_MS).await;
+            if self.timers.shard.stopping.is_closed() {
                 return Err(e);
             }
         }
@@ -316,15 +313,15 @@ impl<'s> Batch<'s> {
     }
 }
 
-fn add_to_wheel(shard: &Shard, pending: PendingUnit) {
-    let timers = shard.get::<Timers>();
+fn add_to_wheel(timers: &Timers, pending: PendingUnit) {
+    let shard = &timers.shard;
     let wheel = &timers.store().wheel;
     let unit = pending.unit;
     let is_kept_open = timers.writing_from_ms.get().is_some_and(|from_ms| from_ms <= pending.slot_ms);
     assert!(is_kept_open, "a slot is kept open until its new timers are on the wheel");
     let is_new_slot = wheel.get(pending.slot_ms).is_none();
     wheel.add(pending.slot_ms, pending.at, if unit.deletes() { -1 } else { 1 });
-    unsettled::add(shard, unit.phy, unit.bytes, pending.slot_ms);
+    unsettled::add(timers, unit.phy, unit.bytes, pending.slot_ms);
     count(&timers.enqueued);
     shard.count_timer(Event::TimerEnqueued, Some(&pending.topic));
     if !unit.deletes() {

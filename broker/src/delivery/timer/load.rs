@@ -5,9 +5,7 @@ use super::near::{LEAD_MS, LEAD_MS_MAX, NEAR_MAX, Waiting};
 use super::times::times_of;
 use super::{carried, log_failure, log_skip, sleep, sleep_or};
 use crate::delivery::timer::Timers;
-use crate::shard::Shard;
 use futures_util::future::join_all;
-use std::rc::Rc;
 use tracing::error;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
@@ -22,24 +20,23 @@ const IDLE_MS: i64 = 500;
 /// How often an overdue slot checks whether deliveries have made room in memory for more of its timers.
 const ROOM_CHECK_MS: i64 = 10;
 
-pub(crate) async fn run(shard: Rc<Shard>) {
-    while !shard.stopping.is_closed() {
-        let timers = shard.get::<Timers>();
+pub(crate) async fn run(timers: &Timers) {
+    while !timers.shard.stopping.is_closed() {
         // The slots are not final during the replay at startup, or while dates are moved after a clock step.
         let is_paused = timers.replay_to.get().is_some() || timers.carried.misplaced_to().is_some();
-        let due = if is_paused { None } else { next(&shard) };
+        let due = if is_paused { None } else { next(timers) };
         match due {
-            Some((slot_ms, slot)) => load(&shard, slot_ms, slot).await,
-            None => sleep_or(&shard, IDLE_MS, &timers.slot).await,
+            Some((slot_ms, slot)) => load(timers, slot_ms, slot).await,
+            None => sleep_or(&timers.shard, IDLE_MS, &timers.slot).await,
         }
     }
 }
 
 /// The earliest unloaded slot that should start loading now, with its time.
-fn next(shard: &Shard) -> Option<(i64, Slot)> {
-    let wheel = &shard.get::<Timers>().store().wheel;
-    let near = shard.get::<Timers>().near.borrow();
-    let now_ms = shard.steady_ms();
+fn next(timers: &Timers) -> Option<(i64, Slot)> {
+    let wheel = &timers.store().wheel;
+    let near = timers.near.borrow();
+    let now_ms = timers.shard.steady_ms();
     let mut from = 0;
     loop {
         let (slot_ms, slot) = wheel.next_from(from)?;
@@ -54,17 +51,17 @@ fn next(shard: &Shard) -> Option<(i64, Slot)> {
     }
 }
 
-async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
-    let timers = shard.get::<Timers>();
+async fn load(timers: &Timers, slot_ms: i64, slot: Slot) {
+    let shard = &timers.shard;
     assert!(!timers.near.borrow().has(slot_ms), "a timer slot is loaded only once");
     timers.near.borrow_mut().begin(slot_ms, true);
     let mut chain = Chain { window: Window::default(), next: Some(slot.last) };
     let mut knows_recalls = false;
     loop {
-        let units = chain.take(shard, slot_ms).await;
-        let reads = read_all(shard, &units).await;
+        let units = chain.take(timers, slot_ms).await;
+        let reads = read_all(timers, &units).await;
         if !knows_recalls && reads.iter().flatten().any(|bytes| is_copy(bytes)) {
-            load_recalls(shard, slot_ms, chain.next).await;
+            load_recalls(timers, slot_ms, chain.next).await;
             knows_recalls = true;
         }
         // Shutdown interrupts failing reads, so their results may be incomplete. The slot stays marked as loading, and
@@ -77,9 +74,9 @@ async fn load(shard: &Rc<Shard>, slot_ms: i64, slot: Slot) {
         }
         for (unit, bytes) in units.iter().zip(reads) {
             match bytes {
-                _ if carried::is_replaced(shard, unit.phy) => {}
-                Some(bytes) => add(shard, slot_ms, unit, bytes),
-                None => log_skip(shard, unit.phy, "record is missing or corrupt"),
+                _ if carried::is_replaced(timers, unit.phy) => {}
+                Some(bytes) => add(timers, slot_ms, unit, bytes),
+                None => log_skip(timers, unit.phy, "record is missing or corrupt"),
             }
         }
         timers.due.set();
@@ -106,50 +103,50 @@ fn is_copy(bytes: &[u8]) -> bool {
 /// Loads the recalls among a slot's unread timer log units ahead of the messages. Units are read newest first, so a
 /// recall normally comes before its message. But a message copied out of an expiring segment can be newer than its
 /// recall, and a large slot is delivered while it loads, so the recall could come too late.
-async fn load_recalls(shard: &Shard, slot_ms: i64, next: Option<u64>) {
+async fn load_recalls(timers: &Timers, slot_ms: i64, next: Option<u64>) {
     let mut chain = Chain { window: Window::default(), next };
     loop {
-        let units = chain.take(shard, slot_ms).await;
+        let units = chain.take(timers, slot_ms).await;
         if units.is_empty() {
             return;
         }
         for unit in units.iter().filter(|unit| unit.deletes() && !unit.rolls()) {
-            if let Some(bytes) = read(shard, unit).await {
-                add(shard, slot_ms, unit, bytes);
+            if let Some(bytes) = read(timers, unit).await {
+                add(timers, slot_ms, unit, bytes);
             }
         }
     }
 }
 
-async fn read_all(shard: &Shard, units: &[Unit]) -> Vec<Option<Vec<u8>>> {
-    let reads = shard.stored_records(units.iter().map(|unit| (unit.phy, unit.bytes))).await;
+async fn read_all(timers: &Timers, units: &[Unit]) -> Vec<Option<Vec<u8>>> {
+    let reads = timers.shard.stored_records(units.iter().map(|unit| (unit.phy, unit.bytes))).await;
     match reads.into_iter().collect() {
         Ok(all) => all,
-        Err(_) => join_all(units.iter().map(|unit| read(shard, unit))).await,
+        Err(_) => join_all(units.iter().map(|unit| read(timers, unit))).await,
     }
 }
 
 /// Reads a unit's commit log record, and retries I/O errors until shutdown begins. Returns `None` then, or if the
 /// record is missing or corrupt.
-async fn read(shard: &Shard, unit: &Unit) -> Option<Vec<u8>> {
+async fn read(timers: &Timers, unit: &Unit) -> Option<Vec<u8>> {
+    let shard = &timers.shard;
     while !shard.stopping.is_closed() {
         match shard.stored_record(unit.phy, unit.bytes).await {
             Ok(bytes) => return bytes,
-            Err(e) => log_failure(shard, &e, "failed to read a timer message"),
+            Err(e) => log_failure(timers, &e, "failed to read a timer message"),
         }
         sleep(shard, super::RETRY_MS).await;
     }
     None
 }
 
-fn add(shard: &Shard, slot_ms: i64, unit: &Unit, bytes: Vec<u8>) {
-    let timers = shard.get::<Timers>();
+fn add(timers: &Timers, slot_ms: i64, unit: &Unit, bytes: Vec<u8>) {
     let Ok(Found::Record(record)) = record::parse(&bytes, false) else {
-        return log_skip(shard, unit.phy, "entry does not point to a record");
+        return log_skip(timers, unit.phy, "entry does not point to a record");
     };
     let times = match times_of(&record, timers.store().wheel.precision_ms()) {
         Ok(times) => times,
-        Err(why) => return log_skip(shard, unit.phy, why),
+        Err(why) => return log_skip(timers, unit.phy, why),
     };
     let mut near = timers.near.borrow_mut();
     // A recall that rolls has not reached its timer's slot yet, so it cancels nothing here, and rolls like a timer.
@@ -184,9 +181,9 @@ where
 {
     /// Reads the next batch of units, newest first. Returns an empty list at the end of the chain. Retries I/O errors
     /// until shutdown begins.
-    async fn take(&mut self, shard: &Shard, slot_ms: i64) -> Vec<Unit> {
-        let log = &shard.get::<Timers>().store().log;
-        let precision_ms = shard.get::<Timers>().store().wheel.precision_ms();
+    async fn take(&mut self, timers: &Timers, slot_ms: i64) -> Vec<Unit> {
+        let log = &timers.store().log;
+        let precision_ms = timers.store().wheel.precision_ms();
         // A stored unit's time can be in the middle of its slot: a writer that did not round half of an odd
         // `timerRollWindowSlot` has left such units.
         let is_in_slot = |unit: &Unit| (slot_ms..slot_ms + precision_ms).contains(&unit.slot_ms());
@@ -194,12 +191,12 @@ where
         // Stop at a deleted timer log file: the commit log records of its units are deleted too.
         while let Some(at) = self.next.filter(|at| *at >= log.first())
             && units.len() < READS
-            && !shard.stopping.is_closed()
+            && !timers.shard.stopping.is_closed()
         {
             match log.unit(at, &mut self.window).await {
                 // Retention has copied or deleted this timer. It works in log order, so the older units can be ignored
                 // too.
-                Ok(Some(unit)) if carried::is_replaced(shard, unit.phy) => self.next = None,
+                Ok(Some(unit)) if carried::is_replaced(timers, unit.phy) => self.next = None,
                 // A valid unit belongs to this slot and links backward.
                 Ok(Some(unit)) if is_in_slot(&unit) && unit.prev.is_none_or(|prev| prev < at) => {
                     units.push(unit);
@@ -210,8 +207,8 @@ where
                     self.next = None;
                 }
                 Err(e) => {
-                    log_failure(shard, &e, "failed to read the timer log");
-                    sleep(shard, super::RETRY_MS).await;
+                    log_failure(timers, &e, "failed to read the timer log");
+                    sleep(&timers.shard, super::RETRY_MS).await;
                 }
             }
         }

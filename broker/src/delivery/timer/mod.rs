@@ -48,15 +48,19 @@ use crate::base::error::stopping;
 use crate::base::placement::ShardId;
 use crate::base::quiet::SharedLogLimiter;
 use crate::config::BrokerConfig;
+use crate::control::Control;
 use crate::control::table_file;
 use crate::control::table_file::TableFile;
+use crate::delivery::append::Copies;
 use crate::delivery::carry::wait_until;
+use crate::delivery::delivered::Delivered;
+use crate::delivery::escape::Escape;
 use crate::delivery::system_queue;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
-use crate::shard::mesh::Msg;
 use crate::shard::periodic::Task;
 use crate::shard::queue_info::bounds;
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
 pub(crate) use carried::source_of as carried_from;
 use counts::Counts;
 pub(crate) use counts::reported_counts;
@@ -90,8 +94,13 @@ const SAVE_MS_MAX: i64 = 10_000;
 const RETRY_MS: i64 = 200;
 
 /// The state of the timer service. Lives on shard 0.
-#[derive(Default)]
 pub(crate) struct Timers {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Timers>,
+    control: Remote<Control>,
+    escape: &'static Escape,
+    copies: &'static Copies,
+    delivered: &'static Delivered,
     /// The timer log and wheel. Set when the service starts, which happens only on a master.
     store: OnceCell<TimerStore<Io>>,
     near: RefCell<Near>,
@@ -149,7 +158,7 @@ pub(crate) struct Timers {
     sampled: Cell<(i64, u64, u64)>,
     rates: Cell<(f64, f64)>,
     pub enqueued: Cell<u64>,
-    pub delivered: Cell<u64>,
+    pub fired: Cell<u64>,
     pub cancelled: Cell<u64>,
     pub rolled: Cell<u64>,
     /// The number of undeliverable records that were skipped.
@@ -165,8 +174,65 @@ pub(crate) struct Timers {
     inherited: Cell<(i64, i64)>,
 }
 
-impl Component for Timers {
-    const SLOT: Slot = Slot::Timers;
+impl Timers {
+    pub(crate) fn new(
+        shards: Sharded<Timers>,
+        control: Remote<Control>,
+        escape: &'static Escape,
+        copies: &'static Copies,
+        delivered: &'static Delivered,
+    ) -> Self {
+        Timers {
+            shard: shards.shard().clone(),
+            shards,
+            control,
+            escape,
+            copies,
+            delivered,
+            store: Default::default(),
+            near: Default::default(),
+            counts: Default::default(),
+            recounted: Default::default(),
+            carried: Default::default(),
+            recalls: Default::default(),
+            stops: Default::default(),
+            sampler: Default::default(),
+            unsettled: Default::default(),
+            replay_to: Default::default(),
+            resumed_from_ms: Default::default(),
+            firing: Default::default(),
+            queue_offset: Default::default(),
+            read_ms: Default::default(),
+            writing_from_ms: Default::default(),
+            copied_to: Default::default(),
+            candidate: Default::default(),
+            saved: Default::default(),
+            saved_at_ms: Default::default(),
+            saved_work: Default::default(),
+            metrics_at_ms: Default::default(),
+            metrics_file: Default::default(),
+            saving: Default::default(),
+            walked: Default::default(),
+            known: Default::default(),
+            arrived: Default::default(),
+            due: Default::default(),
+            slot: Default::default(),
+            caught_up: Default::default(),
+            delivered_to: Default::default(),
+            sampled: Default::default(),
+            rates: Default::default(),
+            enqueued: Default::default(),
+            fired: Default::default(),
+            cancelled: Default::default(),
+            rolled: Default::default(),
+            skipped: Default::default(),
+            failures: Default::default(),
+            skips: Default::default(),
+            copied: Default::default(),
+            has_unsaved_copy: Default::default(),
+            inherited: Default::default(),
+        }
+    }
 }
 
 fn count(cell: &Cell<u64>) {
@@ -176,10 +242,7 @@ fn count(cell: &Cell<u64>) {
 impl Timers {
     /// The sum of all activity counters. If it is unchanged, the service has been idle.
     fn work(&self) -> u64 {
-        [&self.enqueued, &self.delivered, &self.cancelled, &self.rolled, &self.skipped]
-            .iter()
-            .map(|cell| cell.get())
-            .sum()
+        [&self.enqueued, &self.fired, &self.cancelled, &self.rolled, &self.skipped].iter().map(|cell| cell.get()).sum()
     }
 
     fn store(&self) -> &TimerStore<Io> {
@@ -272,7 +335,7 @@ impl Timers {
 
     fn sample(&self, now_ms: i64) {
         let (since_ms, enqueued, delivered) = self.sampled.get();
-        let now = (now_ms, self.enqueued.get(), self.delivered.get());
+        let now = (now_ms, self.enqueued.get(), self.fired.get());
         let ms = now_ms - since_ms;
         if (0..SAVE_MS_MAX).contains(&ms) {
             return;
@@ -298,28 +361,28 @@ fn queue_of(shard: &Shard) -> Result<(ShardId, QueueKey), StoreError> {
 const OVERDUE_SLOTS_MAX: usize = 3600;
 
 /// The timer queue, and the offset of its first entry that is not on the wheel yet.
-pub(crate) fn next_to_enqueue(shard: &Shard) -> Option<(QueueKey, u64)> {
-    Some((queue_of(shard).ok()?.1, shard.get::<Timers>().queue_offset.get()))
+pub(crate) fn next_to_enqueue(timers: &Timers) -> Option<(QueueKey, u64)> {
+    Some((queue_of(&timers.shard).ok()?.1, timers.queue_offset.get()))
 }
 
 /// The number of timer queue entries that are not on the wheel yet.
-pub(crate) async fn behind(shard: &Rc<Shard>) -> u64 {
-    let Ok((owner, key)) = queue_of(shard) else { return 0 };
-    let max = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await;
-    max.map_or(0, |max| max.saturating_sub(shard.get::<Timers>().queue_offset.get()))
+pub(crate) async fn behind(timers: &Timers) -> u64 {
+    let Ok((owner, key)) = queue_of(&timers.shard) else { return 0 };
+    let max = timers.shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await;
+    max.map_or(0, |max| max.saturating_sub(timers.queue_offset.get()))
 }
 
 /// Loads the timer files, reconciles them with the commit log, and starts the timer tasks, which run until shutdown
 /// begins. `log_end` is where the commit log ended when the store was opened. Call on shard 0, after every shard has
 /// loaded its queues. Does nothing on a slave, or if timers are not in use.
-pub(crate) async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), StoreError> {
+pub(crate) async fn start(timers: &'static Timers, log_end: PhyOffset) -> Result<(), StoreError> {
+    let shard = &timers.shard;
     shard.assert_shard_zero();
     let config = shard.config();
     if config.broker_id != 0 || !is_in_use(shard) {
         return Ok(());
     }
-    let timers = shard.get::<Timers>();
-    damage::discard_if_damaged(shard).await?;
+    damage::discard_if_damaged(timers).await?;
     let check = timer_check::read(&shard.io, &path(shard, CHECK_FILE)).await?;
     let parse = |text: &[u8]| fastjson::from_slice::<TimerMetrics>(text).map_err(|e| e.to_string());
     match json_table::load(&shard.io, &path(shard, METRICS_FILE), parse).await {
@@ -349,13 +412,13 @@ pub(crate) async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), S
     }
     timers.replay_to.set(Some(u64::MAX)); // until `find_queue_offset` knows the end of the queue
     timers.carried.searched_to.set(timers.store().wheel.first().unwrap_or(timers.store().log.end()));
-    find_queue_offset(shard, &check, last).await?;
-    carried::load(shard, log_end).await?;
-    stops::load(shard, &check).await?;
-    progress::start(shard, &check);
-    unsettled::start(shard);
+    find_queue_offset(timers, &check, last).await?;
+    carried::load(timers, log_end).await?;
+    stops::load(timers, &check).await?;
+    progress::start(timers, &check);
+    unsettled::start(timers);
     // A damaged timer log does not fail the start. It pauses deliveries until a restart replaces it.
-    if let Err(error) = look_back(shard, last).await
+    if let Err(error) = look_back(timers, last).await
         && !timers.is_damaged()
     {
         return Err(error);
@@ -371,10 +434,10 @@ pub(crate) async fn start(shard: &Rc<Shard>, log_end: PhyOffset) -> Result<(), S
     );
     let (_, key) = queue_of(shard)?;
     shard.run_on_all(move |s| async move { s.dispatch.watched.set(Some(key)) }).await;
-    spawn_local(follow::run(shard.clone())).detach();
-    spawn_local(load::run(shard.clone())).detach();
-    spawn_local(fire::run(shard.clone())).detach();
-    spawn_local(save_periodically(shard.clone())).detach();
+    spawn_local(follow::run(timers)).detach();
+    spawn_local(load::run(timers)).detach();
+    spawn_local(fire::run(timers)).detach();
+    spawn_local(save_periodically(timers)).detach();
     Ok(())
 }
 
@@ -405,40 +468,41 @@ pub(crate) async fn cut(io: &Io, files: &TimerFiles, opened: &Opened) -> Result<
 }
 
 /// On a slave, the master's last known timer progress, from memory or from `timercheck`.
-async fn copied_check(shard: &Shard) -> Result<TimerCheck, StoreError> {
-    if shard.get::<Timers>().copied.get() {
-        Ok(shard.get::<Timers>().saved.get())
+async fn copied_check(timers: &Timers) -> Result<TimerCheck, StoreError> {
+    if timers.copied.get() {
+        Ok(timers.saved.get())
     } else {
-        Ok(timer_check::read(&shard.io, &path(shard, CHECK_FILE)).await?.unwrap_or_default())
+        Ok(timer_check::read(&timers.shard.io, &path(&timers.shard, CHECK_FILE)).await?.unwrap_or_default())
     }
 }
 
 /// On a slave, saves the master's timer progress and pending counts, so that a promotion does not repeat the master's
 /// deliveries. Does nothing if the timer service runs on this broker.
-pub(crate) async fn copy(shard: &Shard, theirs: &TimerCheck, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
+pub(crate) async fn copy(
+    timers: &Timers,
+    theirs: &TimerCheck,
+    waiting: Option<TimerMetrics>,
+) -> Result<(), StoreError> {
     if timers.store.get().is_some() {
         return Ok(());
     }
-    copy_unsaved(shard, theirs).await?;
-    save_copied(shard).await?;
-    copy_counts(shard, waiting).await
+    copy_unsaved(timers, theirs).await?;
+    save_copied(timers).await?;
+    copy_counts(timers, waiting).await
 }
 
 /// Adopts and saves the master's counts of pending timers.
-pub(crate) async fn copy_counts(shard: &Shard, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
+pub(crate) async fn copy_counts(timers: &Timers, waiting: Option<TimerMetrics>) -> Result<(), StoreError> {
     if let Some(waiting) = waiting.filter(|waiting| *waiting != timers.counts.table()) {
-        save_metrics(shard, &waiting).await?;
+        save_metrics(timers, &waiting).await?;
         timers.counts.load(waiting);
     }
     Ok(())
 }
 
 /// Adopts the master's timer progress in memory. `save_copied` persists it.
-pub(crate) async fn copy_unsaved(shard: &Shard, theirs: &TimerCheck) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
-    let before = copied_check(shard).await?;
+pub(crate) async fn copy_unsaved(timers: &Timers, theirs: &TimerCheck) -> Result<(), StoreError> {
+    let before = copied_check(timers).await?;
     let next = TimerCheck {
         read_ms: theirs.read_ms,
         master_queue_offset: theirs.master_queue_offset,
@@ -451,25 +515,24 @@ pub(crate) async fn copy_unsaved(shard: &Shard, theirs: &TimerCheck) -> Result<(
     Ok(())
 }
 
-pub(crate) async fn save_copied(shard: &Shard) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
+pub(crate) async fn save_copied(timers: &Timers) -> Result<(), StoreError> {
     if !timers.has_unsaved_copy.take() {
         return Ok(());
     }
-    let saved = timer_check::write(&shard.io, &path(shard, CHECK_FILE), &timers.saved.get()).await;
+    let saved = timer_check::write(&timers.shard.io, &path(&timers.shard, CHECK_FILE), &timers.saved.get()).await;
     saved.inspect_err(|_| timers.has_unsaved_copy.set(true))
 }
 
-async fn save_metrics(shard: &Shard, metrics: &TimerMetrics) -> Result<(), StoreError> {
-    let file = &shard.get::<Timers>().metrics_file;
+async fn save_metrics(timers: &Timers, metrics: &TimerMetrics) -> Result<(), StoreError> {
+    let file = &timers.metrics_file;
     file.mark_changed();
-    file.save(shard, METRICS_FILE, async { Ok(fastjson::to_vec(metrics)) }).await.map(drop)
+    file.save(&timers.control, METRICS_FILE, async { Ok(fastjson::to_vec(metrics)) }).await.map(drop)
 }
 
 /// Sets the timer queue offset at which enqueuing resumes: after the message of the newest timer log unit, but not
 /// beyond the `master_queue_offset` saved in `timercheck`.
-async fn find_queue_offset(shard: &Rc<Shard>, check: &TimerCheck, last: Option<(u64, Unit)>) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
+async fn find_queue_offset(timers: &Timers, check: &TimerCheck, last: Option<(u64, Unit)>) -> Result<(), StoreError> {
+    let shard = &timers.shard;
     let mut after_last = None;
     if let Some((_, unit)) = last {
         let mut bytes = Vec::new();
@@ -500,11 +563,11 @@ async fn find_queue_offset(shard: &Rc<Shard>, check: &TimerCheck, last: Option<(
 
 /// Scans the timer log backward for the messages at or after the resume offset. They are already on the wheel, and are
 /// recorded in `known` so that they are not enqueued twice.
-async fn look_back(shard: &Rc<Shard>, last: Option<(u64, Unit)>) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
+async fn look_back(timers: &Timers, last: Option<(u64, Unit)>) -> Result<(), StoreError> {
     let log = &timers.store().log;
     let mut known = HashSet::new();
-    let ahead = system_queue::step(shard, queue_of(shard)?.1, timers.queue_offset.get()).await?.into_entries();
+    let ahead =
+        system_queue::step(&timers.shard, queue_of(&timers.shard)?.1, timers.queue_offset.get()).await?.into_entries();
     if let Some(first) = ahead.first().map(|entry| entry.phy) {
         let mut window = Window::default();
         let mut next = last;
@@ -530,15 +593,15 @@ async fn sleep_or(shard: &Shard, ms: i64, event: &Event) {
     future::or(sleep(shard, ms), event.wait()).await;
 }
 
-fn log_failure(shard: &Shard, e: &StoreError, what: &'static str) {
-    if let Some(times) = shard.get::<Timers>().failures.note(shard.now_ms()) {
+fn log_failure(timers: &Timers, e: &StoreError, what: &'static str) {
+    if let Some(times) = timers.failures.note(timers.shard.now_ms()) {
         error!(error = %e, times, "{what}; retrying");
     }
 }
 
-fn log_skip(shard: &Shard, phy: PhyOffset, why: &'static str) {
-    count(&shard.get::<Timers>().skipped);
-    if let Some(times) = shard.get::<Timers>().skips.note(shard.now_ms()) {
+fn log_skip(timers: &Timers, phy: PhyOffset, why: &'static str) {
+    count(&timers.skipped);
+    if let Some(times) = timers.skips.note(timers.shard.now_ms()) {
         warn!(%phy, times, why, "skipped timer message");
     }
 }
@@ -552,11 +615,10 @@ enum CurrentSlot {
 }
 
 /// Removes the fully delivered slots from the wheel, and advances `read_ms` past them.
-fn sweep(shard: &Shard, current: CurrentSlot) {
-    let timers = shard.get::<Timers>();
+fn sweep(timers: &Timers, current: CurrentSlot) {
     let wheel = &timers.store().wheel;
-    let now_ms = shard.now_ms();
-    let current_ms = floor_ms(shard.steady_ms(), wheel.precision_ms());
+    let now_ms = timers.shard.now_ms();
+    let current_ms = floor_ms(timers.shard.steady_ms(), wheel.precision_ms());
     let passed = match current {
         CurrentSlot::Open => current_ms,
         CurrentSlot::Closed => current_ms + wheel.precision_ms(),
@@ -573,26 +635,27 @@ fn sweep(shard: &Shard, current: CurrentSlot) {
     timers.read_ms.set(reached);
 }
 
-async fn save_periodically(shard: Rc<Shard>) {
+async fn save_periodically(timers: &Timers) {
+    let shard = &timers.shard;
     while !shard.stopping.is_closed() {
         let period_ms = shard.config.borrow().timer_flush_ms.max(1) as i64;
-        sleep(&shard, period_ms).await;
-        sweep(&shard, CurrentSlot::Open);
-        progress::advance(&shard);
-        unsettled::advance(&shard);
-        shard.get::<Timers>().sample(shard.steady_ms());
-        let saved = save(&shard, false).await;
+        sleep(shard, period_ms).await;
+        sweep(timers, CurrentSlot::Open);
+        progress::advance(timers);
+        unsettled::advance(timers);
+        timers.sample(shard.steady_ms());
+        let saved = save(timers, false).await;
         shard.report(Task::Save(store_files::TIMER_CHECK.name()), &saved);
-        let retired = shard.get::<Timers>().store().log.retire(shard.marks.min()).await;
+        let retired = timers.store().log.retire(shard.marks.min()).await;
         shard.report(Task::RemoveTimerFiles, &retired);
     }
 }
 
 /// Syncs the timer log and wheel, and saves the progress. `last` marks the final save at shutdown, after the commit log
 /// is fully synced.
-pub(crate) async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError> {
+pub(crate) async fn save(timers: &Timers, last: bool) -> Result<(), StoreError> {
+    let shard = &timers.shard;
     shard.assert_shard_zero();
-    let timers = shard.get::<Timers>();
     let Some(store) = timers.store.get() else { return Ok(()) };
     let _turn = timers.saving.take().await;
     let now_ms = shard.steady_ms();
@@ -604,7 +667,7 @@ pub(crate) async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError
         return Ok(());
     }
     if last {
-        sweep(shard, CurrentSlot::Closed);
+        sweep(timers, CurrentSlot::Closed);
     }
     if last || timers.candidate.get().is_none() {
         timers.candidate.set(Some((timers.read_ms.get(), timers.copied_to.get())));
@@ -626,7 +689,7 @@ pub(crate) async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError
     store.log.sync().await?;
     let seal = Seal::of(&store.log, &store.wheel, timers.read_ms.get());
     store.wheel.flush().await?;
-    carried::save(shard).await?;
+    carried::save(timers).await?;
     let changed = (read_ms, queue_offset) != (before.read_ms, before.queue_offset);
     let version = if changed { before.version.next(0, shard.now_ms()) } else { before.version };
     let check = TimerCheck { read_ms, log_at, queue_offset, master_queue_offset: queue_offset, version };
@@ -635,10 +698,10 @@ pub(crate) async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError
     timers.saved_work.set(work);
     timers.saved_at_ms.set(now_ms);
     if last {
-        stops::save(shard, &check).await?;
+        stops::save(timers, &check).await?;
     }
     if last || !(0..SAVE_MS_MAX).contains(&(now_ms - timers.metrics_at_ms.get())) {
-        save_metrics(shard, &reported_counts(shard)).await?;
+        save_metrics(timers, &reported_counts(timers)).await?;
         timers.metrics_at_ms.set(now_ms);
     }
     Ok(())
@@ -648,17 +711,16 @@ pub(crate) async fn save(shard: &Rc<Shard>, last: bool) -> Result<(), StoreError
 /// this before deleting a segment. Otherwise a restart could reread a slot whose recalls were in that segment, and
 /// deliver recalled messages.
 pub(crate) async fn save_after(
-    shard: &Rc<Shard>,
+    timers: &Timers,
     sync: impl Future<Output = Result<(), StoreError>>,
 ) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
     let reached = (timers.read_ms.get(), timers.copied_to.get());
     sync.await?;
     if timers.work() == 0 || timers.saved.get().read_ms >= reached.0 {
         return Ok(());
     }
     timers.candidate.set(Some(reached));
-    save(shard, false).await
+    save(timers, false).await
 }
 
 /// Returns a steady time such that every timer stored and due before it has been delivered, or `None` until one is
@@ -666,9 +728,9 @@ pub(crate) async fn save_after(
 ///
 /// An overdue timer goes into the slot of the current read time, or an earlier one. So if the whole queue was enqueued
 /// at some read time, all overdue timers have been delivered once that slot is finished.
-pub(crate) async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, StoreError> {
+pub(crate) async fn delivered_to(timers: &Timers) -> Result<Option<i64>, StoreError> {
+    let shard = &timers.shard;
     shard.assert_shard_zero();
-    let timers = shard.get::<Timers>();
     if timers.store.get().is_none() {
         return Ok(None);
     }
@@ -678,7 +740,7 @@ pub(crate) async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, Store
         dispatched.then(|| bounds(&owner, key).1)
     });
     let end = end.await.ok_or_else(stopping)?;
-    sweep(shard, CurrentSlot::Open);
+    sweep(timers, CurrentSlot::Open);
     let read_ms = timers.read_ms.get();
     if let Some(before_ms) = timers.caught_up.get().filter(|before_ms| read_ms > *before_ms) {
         timers.delivered_to.set(Some(before_ms));
@@ -693,40 +755,35 @@ pub(crate) async fn delivered_to(shard: &Rc<Shard>) -> Result<Option<i64>, Store
 
 /// Whether the start found a timer waiting in a slot up to the steady time `to_ms`. Only such a timer can have been
 /// delivered by then, and be delivered again. Waits until that is known. Call on shard 0 of a master that uses timers.
-pub(crate) async fn may_repeat_before(shard: &Shard, to_ms: i64) -> bool {
-    let resumed_from_ms = &shard.get::<Timers>().resumed_from_ms;
-    wait_until(shard, || resumed_from_ms.get().is_some()).await;
+pub(crate) async fn may_repeat_before(timers: &Timers, to_ms: i64) -> bool {
+    let resumed_from_ms = &timers.resumed_from_ms;
+    wait_until(&timers.shard, || resumed_from_ms.get().is_some()).await;
     resumed_from_ms.get().is_none_or(|from_ms| from_ms <= to_ms)
 }
 
 /// Logs the timer totals. Called once at shutdown.
-pub(crate) fn log_totals(shard: &Shard) {
-    let t = shard.get::<Timers>();
-    let skew_ms = put::shift_ms(shard.skew_ms());
-    if skew_ms != 0 && t.store.get().is_some() {
+pub(crate) fn log_totals(timers: &Timers) {
+    let skew_ms = put::shift_ms(timers.shard.skew_ms());
+    if skew_ms != 0 && timers.store.get().is_some() {
         warn!(
             skew_ms,
-            waiting = t.waiting(),
+            waiting = timers.waiting(),
             "the clock has stepped; Apache's broker or an older release would shift the timers of this store"
         );
     }
-    if t.enqueued.get() + t.delivered.get() + t.skipped.get() > 0 {
+    if timers.enqueued.get() + timers.fired.get() + timers.skipped.get() > 0 {
         info!(
-            enqueued = t.enqueued.get(),
-            delivered = t.delivered.get(),
-            cancelled = t.cancelled.get(),
-            rolled = t.rolled.get(),
-            skipped = t.skipped.get(),
+            enqueued = timers.enqueued.get(),
+            delivered = timers.fired.get(),
+            cancelled = timers.cancelled.get(),
+            rolled = timers.rolled.get(),
+            skipped = timers.skipped.get(),
             "timer message totals since startup"
         );
     }
 }
 
 /// Notifies the timer service on shard 0 that the timer queue has new entries.
-pub(crate) fn wake(shard: &Shard) {
-    if shard.id == 0 {
-        shard.get::<Timers>().arrived.set();
-    } else {
-        shard.mesh.push(0, Msg::Run(Box::new(|shard: Rc<Shard>| shard.get::<Timers>().arrived.set())));
-    }
+pub(crate) fn wake(timers: &Timers) {
+    timers.shards.tell(0, |timers: &'static Timers| timers.arrived.set());
 }

@@ -5,7 +5,6 @@ use super::damage::enqueue_again;
 use super::follow::{LATE_MS, own_slot};
 use super::times::{Times, times_of};
 use super::{Timers, is_in_use};
-use crate::delivery::delivered::Delivered;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -85,8 +84,8 @@ pub(super) struct Sampler {
 }
 
 /// The progress to replicate, or `None` if the timer service is not running.
-pub(crate) fn current(shard: &Shard) -> Option<TimerProgress> {
-    shard.get::<Timers>().sampler.current.get()
+pub(crate) fn current(timers: &Timers) -> Option<TimerProgress> {
+    timers.sampler.current.get()
 }
 
 fn with_layout(shard: &Shard, progress: TimerProgress) -> TimerProgress {
@@ -97,21 +96,20 @@ fn with_layout(shard: &Shard, progress: TimerProgress) -> TimerProgress {
 
 /// Sets the progress to replicate until `advance` updates it: the one from the state log, or else one derived from
 /// `check`.
-pub(super) fn start(shard: &Shard, check: &TimerCheck) {
-    let sampler = &shard.get::<Timers>().sampler;
+pub(super) fn start(timers: &Timers, check: &TimerCheck) {
+    let sampler = &timers.sampler;
     let saved = TimerProgress {
         enqueued: check.master_queue_offset.max(0) as u64,
         done_ms: check.read_ms.saturating_sub(LATE_MS).max(0),
-        lists_from: Delivered::of(shard).next_list.get(),
+        lists_from: timers.delivered.next_list.get(),
         ..TimerProgress::default()
     };
-    sampler.current.set(sampler.inherited.get().or(Some(with_layout(shard, saved))));
+    sampler.current.set(sampler.inherited.get().or(Some(with_layout(&timers.shard, saved))));
 }
 
 /// Updates the progress to replicate. Takes snapshots of the enqueue offset, and applies each once the slots that it
 /// waits for are delivered. Called periodically, after `sweep`. The progress does not change while the service is idle.
-pub(super) fn advance(shard: &Shard) {
-    let timers = shard.get::<Timers>();
+pub(super) fn advance(timers: &Timers) {
     let sampler = &timers.sampler;
     let wheel = &timers.store().wheel;
     let read_ms = timers.read_ms.get();
@@ -121,8 +119,8 @@ pub(super) fn advance(shard: &Shard) {
     let Some(mut progress) = sampler.current.get() else { return };
     let now = Sample {
         enqueued: timers.queue_offset.get(),
-        until_ms: read_ms.max(floor_ms(shard.steady_ms(), wheel.precision_ms())),
-        lists_from: Delivered::of(shard).next_list.get(),
+        until_ms: read_ms.max(floor_ms(timers.shard.steady_ms(), wheel.precision_ms())),
+        lists_from: timers.delivered.next_list.get(),
         work: timers.work(),
     };
     // Once all slots that a sample waits for are delivered, returns it and puts `next` in its place.
@@ -141,7 +139,8 @@ pub(super) fn advance(shard: &Shard) {
         let worked_ms = sampler.worked_ms.get();
         let was_recently_active = worked_ms == read_ms || progress.done_ms < worked_ms + SETTLE_MS;
         if done.enqueued > 0 && was_recently_active {
-            progress = with_layout(shard, TimerProgress { enqueued: done.enqueued, done_ms: read_ms, ..progress });
+            progress =
+                with_layout(&timers.shard, TimerProgress { enqueued: done.enqueued, done_ms: read_ms, ..progress });
         }
         progress.lists_from = done.lists_from;
     }
@@ -150,19 +149,19 @@ pub(super) fn advance(shard: &Shard) {
 
 /// Adopts the progress from the state log. Call before a master's timer service starts. A promoted slave discards the
 /// wheel of any earlier term as master, because it may count deliveries that were later truncated.
-pub(crate) async fn inherit(shard: &Shard, progress: TimerProgress, is_promoted: bool) -> Result<(), StoreError> {
-    shard.get::<Timers>().sampler.inherited.set(Some(progress));
-    if is_promoted && is_in_use(shard) {
-        enqueue_again(shard, &progress.check()).await?;
+pub(crate) async fn inherit(timers: &Timers, progress: TimerProgress, is_promoted: bool) -> Result<(), StoreError> {
+    timers.sampler.inherited.set(Some(progress));
+    if is_promoted && is_in_use(&timers.shard) {
+        enqueue_again(&timers.shard, &progress.check()).await?;
     }
     Ok(())
 }
 
 impl Timers {
     /// Whether the state log shows that this timer was finished before this broker started.
-    pub(super) fn was_finished(&self, shard: &Shard, record: &Record<'_>, times: &Times) -> bool {
+    pub(super) fn was_finished(&self, record: &Record<'_>, times: &Times) -> bool {
         self.sampler.inherited.get().is_some_and(|progress| {
-            progress.covers(record, times) || Delivered::of(shard).was_finished(PhyOffset(record.phy_offset as u64))
+            progress.covers(record, times) || self.delivered.was_finished(PhyOffset(record.phy_offset as u64))
         })
     }
 }

@@ -220,19 +220,19 @@ pub(crate) fn has_limit(config: &BrokerConfig) -> bool {
 ///
 /// # Errors
 /// Fails if the message's slot is too full to accept it.
-pub(crate) fn check_congestion(shard: &Shard, properties: &str) -> Result<(), BrokerError> {
-    let config = shard.config();
+pub(crate) fn check_congestion(timers: &Timers, properties: &str) -> Result<(), BrokerError> {
+    let config = timers.shard.config();
     let level: i32 = message::property(properties, prop::DELAY).and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     // A message with a delay level does not go to the wheel.
     if level > 0 || !has_limit(&config) {
         return Ok(());
     }
-    let now = Now::of(shard);
+    let now = Now::of(&timers.shard);
     // Other errors are reported later, when the message is stored.
     let Ok(TimerDecision::Waits { out_ms }) = TimerProperties::of(properties).decide(&config, now.wall_ms) else {
         return Ok(());
     };
-    let waiting = shard.get::<Timers>().waiting_at(steady_slot(out_ms, now.skew_ms, config.timer_precision_ms));
+    let waiting = timers.waiting_at(steady_slot(out_ms, now.skew_ms, config.timer_precision_ms));
     if is_congested(waiting, config.timer_congest_each_slot, fastrand::i64(0..1000)) {
         Err(congested())
     } else {

@@ -6,11 +6,9 @@
 //! identifies the timer's slot, and says whether the timer waits for a date or for a duration.
 use super::Timers;
 use super::put::{Now, steady_slot};
-use crate::shard::Shard;
 use crate::shard::appends::{NewMessage, Receipt};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use uringmq_store::StoreError;
 
 #[derive(Default)]
@@ -57,30 +55,30 @@ pub(crate) fn read_handle(handle_ms: i64, now: Now, precision_ms: i64) -> (i64, 
 
 /// Stores a recall between [`begin`] and [`end`], from any shard. Returns `None` if it is too late.
 pub(crate) async fn store(
-    shard: &Rc<Shard>,
+    timers: &Timers,
     recall: NewMessage<'_>,
     slot_ms: i64,
     due_ms: i64,
 ) -> Option<Result<Receipt, StoreError>> {
-    if !shard.run_on(0, move |zero| async move { begin(&zero, slot_ms, due_ms) }).await? {
+    if !timers.shards.run_on(0, move |timers| async move { begin(timers, slot_ms, due_ms) }).await? {
         return None;
     }
     // The check for resends must learn that the timer's id or key is free again.
     let is_checked = true;
-    let gathered = shard.gather_checked(&recall, &[], is_checked);
-    shard.push_appends();
+    let gathered = timers.shard.gather_checked(&recall, &[], is_checked);
+    timers.shard.push_appends();
     let stored = async { gathered?.stored().await }.await;
     let queue_offset = stored.as_ref().ok().map(|receipt| receipt.queue_offset.0);
-    shard.run_on(0, move |zero| async move { end(&zero, slot_ms, queue_offset) }).await;
+    timers.shards.run_on(0, move |timers| async move { end(timers, slot_ms, queue_offset) }).await;
     Some(stored)
 }
 
 /// Pauses the delivery of timers from the slot `slot_ms` on. Call before storing a recall. Returns false, and pauses
 /// nothing, from the steady time `due_ms` on, when the timer may be delivered. Runs on shard 0.
-pub(crate) fn begin(shard: &Shard, slot_ms: i64, due_ms: i64) -> bool {
-    let is_in_time = shard.steady_ms() < due_ms;
+pub(crate) fn begin(timers: &Timers, slot_ms: i64, due_ms: i64) -> bool {
+    let is_in_time = timers.shard.steady_ms() < due_ms;
     if is_in_time {
-        shard.get::<Timers>().recalls.0.borrow_mut().entry(slot_ms).or_default().storing += 1;
+        timers.recalls.0.borrow_mut().entry(slot_ms).or_default().storing += 1;
     }
     is_in_time
 }
@@ -88,8 +86,7 @@ pub(crate) fn begin(shard: &Shard, slot_ms: i64, due_ms: i64) -> bool {
 /// Reports that the append of a recall has ended. Call once after each [`begin`] that returned true. `queue_offset` is
 /// the recall's offset in the timer queue, or `None` if the append failed. For a stored recall, deliveries stay paused
 /// until it is on the wheel.
-pub(crate) fn end(shard: &Shard, slot_ms: i64, queue_offset: Option<u64>) {
-    let timers = shard.get::<Timers>();
+pub(crate) fn end(timers: &Timers, slot_ms: i64, queue_offset: Option<u64>) {
     let mut slots = timers.recalls.0.borrow_mut();
     let pending = slots.get_mut(&slot_ms).filter(|pending| pending.storing > 0);
     let pending = pending.expect("a slot stays paused while its recall is being stored");

@@ -8,7 +8,6 @@ use super::{Timers, carried, unsettled};
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::shard::Shard;
 use std::collections::{BTreeMap, BinaryHeap};
-use std::rc::Rc;
 use tracing::warn;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
@@ -18,18 +17,16 @@ use uringmq_store::timer::timer_log::{Unit, Window};
 use uringmq_store::timer::timer_wheel::Slot;
 
 /// Starts the recount in the background. Call only when every unit of the timer log has been added to the wheel.
-pub(super) fn start(shard: &Rc<Shard>) {
-    let timers = shard.get::<Timers>();
+pub(super) fn start(timers: &'static Timers) {
     let chains = BinaryHeap::from(timers.store().wheel.newest_units());
     let end = timers.store().log.end();
     timers.counts.begin();
-    let shard = shard.clone();
     spawn_local(async move {
-        if let Err(e) = recount(&shard, chains, end).await {
+        if let Err(e) = recount(timers, chains, end).await {
             warn!(error = %e, "failed to read the timer log; pending timer messages are not counted");
         }
         // Set even after an error, because no timer is carried until then.
-        shard.get::<Timers>().recounted.set(true);
+        timers.recounted.set(true);
     })
     .detach();
 }
@@ -39,8 +36,7 @@ type CountsByHash = BTreeMap<i32, (i64, Unit)>;
 
 /// Counts the pending timers before the timer log position `end`. `chains` holds the next unit of each slot. Following
 /// them together reads the log backward once, and skips the parts that have only finished timers.
-async fn recount(shard: &Shard, mut chains: BinaryHeap<u64>, end: u64) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
+async fn recount(timers: &Timers, mut chains: BinaryHeap<u64>, end: u64) -> Result<(), StoreError> {
     let store = timers.store();
     let mut by_hash = CountsByHash::new();
     let mut by_slot = BTreeMap::<i64, i32>::new();
@@ -48,9 +44,9 @@ async fn recount(shard: &Shard, mut chains: BinaryHeap<u64>, end: u64) -> Result
     // Timers are replaced by copies in log order, so the first replaced one ends the walk: all older ones are too.
     while let Some(position) = chains.pop()
         && let Some(unit) = store.log.unit(position, &mut window).await?
-        && !carried::is_replaced(shard, unit.phy)
+        && !carried::is_replaced(timers, unit.phy)
     {
-        if shard.stopping.is_closed() {
+        if timers.shard.stopping.is_closed() {
             return Ok(()); // keep the saved counts, plus the changes since startup
         }
         if unit.slot_ms() < store.read_ms {
@@ -62,15 +58,15 @@ async fn recount(shard: &Shard, mut chains: BinaryHeap<u64>, end: u64) -> Result
         }
         // The later units were enqueued since the start, and `follow.rs` has reported them.
         if position < timers.unsettled.recounted_to.get() {
-            unsettled::add(shard, unit.phy, unit.bytes, unit.slot_ms());
+            unsettled::add(timers, unit.phy, unit.bytes, unit.slot_ms());
         }
         // A link that does not point backward is damaged, and could form a loop.
         chains.extend(unit.prev.filter(|prev| *prev < position));
     }
     timers.unsettled.is_complete.set(true);
     correct_slots(timers, by_slot, end).await;
-    let by_topic = name_topics(shard, by_hash).await;
-    timers.counts.finish(&by_topic, shard.now_ms());
+    let by_topic = name_topics(timers, by_hash).await;
+    timers.counts.finish(&by_topic, timers.shard.now_ms());
     Ok(())
 }
 
@@ -89,12 +85,12 @@ async fn correct_slots(timers: &Timers, by_slot: BTreeMap<i64, i32>, end: u64) {
 
 /// Finds each topic's name in the table of counts, or else in the record of one of its timers. The counts are only
 /// statistics, so a topic whose record cannot be read is left out.
-async fn name_topics(shard: &Shard, by_hash: CountsByHash) -> BTreeMap<String, i64> {
+async fn name_topics(timers: &Timers, by_hash: CountsByHash) -> BTreeMap<String, i64> {
     let mut by_topic = BTreeMap::new();
     for (hash, (count, unit)) in by_hash {
-        let topic = match shard.get::<Timers>().counts.topic_of(hash) {
+        let topic = match timers.counts.topic_of(hash) {
             Some(topic) => Some(topic),
-            None => real_topic(shard, &unit).await,
+            None => real_topic(&timers.shard, &unit).await,
         };
         if let Some(topic) = topic {
             by_topic.insert(topic, count);

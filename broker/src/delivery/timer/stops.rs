@@ -4,7 +4,6 @@ use super::times::times_of;
 use super::{Timers, carried};
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::escape::{self, Item};
-use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use uringmq_proto::fastjson;
@@ -50,35 +49,33 @@ fn identity(check: &TimerCheck) -> [i64; 4] {
 
 /// Whether a timer on the wheel was delivered before this start: by this broker, by the previous master, or by a slave
 /// that acted for this broker.
-pub(super) fn was_done(shard: &Shard, record: &Record<'_>, slot_ms: i64, due_ms: i64) -> bool {
+pub(super) fn was_done(timers: &Timers, record: &Record<'_>, slot_ms: i64, due_ms: i64) -> bool {
     let covers = |stop: &Stop| {
         slot_ms < stop.slot_ms
             && record.queue_offset < stop.queue_offset
             && (due_ms, carried::order_of(record)) < stop.next
     };
-    let timers = shard.get::<Timers>();
     let times = || times_of(record, timers.store().wheel.precision_ms());
     timers.stops.earlier.borrow().iter().any(covers)
-        || (shard.logs_state() && times().is_ok_and(|times| timers.was_finished(shard, record, &times)))
-        || escape::was_done(shard, &Item::Timer(record.queue_offset as u64))
+        || (timers.shard.logs_state() && times().is_ok_and(|times| timers.was_finished(record, &times)))
+        || escape::was_done(timers.escape, &Item::Timer(record.queue_offset as u64))
 }
 
-pub(super) async fn load(shard: &Shard, check: &TimerCheck) -> Result<(), StoreError> {
+pub(super) async fn load(timers: &Timers, check: &TimerCheck) -> Result<(), StoreError> {
     let parse = |text: &[u8]| fastjson::from_slice::<Saved>(text);
-    let saved = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?;
+    let saved = table_file::load_if_readable(&timers.shard.io, &timers.shard.config(), FILE, parse).await?;
     if let Some(saved) = saved.filter(|saved| saved.check == identity(check)) {
-        shard.get::<Timers>().stops.earlier.replace(saved.stops);
+        timers.stops.earlier.replace(saved.stops);
     }
     Ok(())
 }
 
 /// Saves how far delivery got within the partly delivered slots. Call at shutdown, after `check` is saved.
-pub(super) async fn save(shard: &Shard, check: &TimerCheck) -> Result<(), StoreError> {
-    let timers = shard.get::<Timers>();
-    let now_ms = shard.steady_ms();
+pub(super) async fn save(timers: &Timers, check: &TimerCheck) -> Result<(), StoreError> {
+    let now_ms = timers.shard.steady_ms();
     let mut stops = timers.stops.earlier.borrow().clone();
     let next = [timers.stops.unfinished.get(), timers.near.borrow().next_in_order()].into_iter().flatten().min();
-    let are_deliveries_durable = timers.copied_to.get() <= shard.marks.durable().0;
+    let are_deliveries_durable = timers.copied_to.get() <= timers.shard.marks.durable().0;
     if are_deliveries_durable && let Some(next) = next {
         stops.push(Stop { queue_offset: check.queue_offset, slot_ms: timers.loaded_to(now_ms), next });
     }
@@ -87,7 +84,7 @@ pub(super) async fn save(shard: &Shard, check: &TimerCheck) -> Result<(), StoreE
         timers.stops.file.mark_changed();
     }
     let text = async { Ok(fastjson::to_vec(&Saved { check: identity(check), stops })) };
-    timers.stops.file.save(shard, FILE, text).await.map(drop)
+    timers.stops.file.save(&timers.control, FILE, text).await.map(drop)
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 //! The [`Tracker`] covers every other timer with a [`Span`], and periodically sums those up as [`UnsettledTimers`],
 //! which goes into the state log and the tier's snapshots. A span may cover too much, but never too little.
 use super::Timers;
-use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -64,43 +63,40 @@ pub(super) struct Tracker {
 }
 
 /// Where timers may still wait. Call on shard 0, after the state log is replayed.
-pub(crate) fn current(shard: &Shard) -> Arc<UnsettledTimers> {
-    shard.get::<Timers>().unsettled.current.borrow().clone()
+pub(crate) fn current(timers: &Timers) -> Arc<UnsettledTimers> {
+    timers.unsettled.current.borrow().clone()
 }
 
 /// Adopts the value from the state log. Call before a master's timer service starts.
-pub(crate) fn inherit(shard: &Shard, logged: Arc<UnsettledTimers>) {
-    shard.get::<Timers>().unsettled.current.replace(logged);
+pub(crate) fn inherit(timers: &Timers, logged: Arc<UnsettledTimers>) {
+    timers.unsettled.current.replace(logged);
 }
 
 /// Call once the end of the timer queue is known, and before a timer is enqueued.
-pub(super) fn start(shard: &Shard) {
-    let timers = shard.get::<Timers>();
+pub(super) fn start(timers: &Timers) {
     timers.unsettled.recounted_to.set(timers.store().log.end());
     // If damage has shortened the queue, new timers reuse offsets that count as settled.
-    if Some(current(shard).enqueued) > timers.replay_to.get() {
+    if Some(current(timers).enqueued) > timers.replay_to.get() {
         timers.unsettled.current.take();
     }
-    timers.carried.prove_replaced_before(PhyOffset(current(shard).replaced_to));
+    timers.carried.prove_replaced_before(PhyOffset(current(timers).replaced_to));
 }
 
 /// Keeps the timer at `phy` unsettled until its slot is finished.
-pub(super) fn add(shard: &Shard, phy: PhyOffset, bytes: u32, slot_ms: i64) {
-    let timers = shard.get::<Timers>();
+pub(super) fn add(timers: &Timers, phy: PhyOffset, bytes: u32, slot_ms: i64) {
     timers.unsettled.spans.borrow_mut().add(Span::of(phy, bytes, slot_ms), timers.read_ms.get());
 }
 
 /// Updates [`current`]. Call right after `sweep`, when the wheel has no slot before its read time.
-pub(super) fn advance(shard: &Shard) {
-    let timers = shard.get::<Timers>();
+pub(super) fn advance(timers: &Timers) {
     let tracker = &timers.unsettled;
     let replaced_to = timers.carried.proven_to.get();
     tracker.spans.borrow_mut().settle(timers.read_ms.get(), replaced_to);
-    if !tracker.is_complete.get() || shard.steady_ms() < tracker.kept_to_ms.get() {
+    if !tracker.is_complete.get() || timers.shard.steady_ms() < tracker.kept_to_ms.get() {
         return;
     }
     let ranges = tracker.spans.borrow().ranges();
-    tracker.kept_to_ms.set(shard.steady_ms() + ranges.len() as i64 * KEPT_MS_PER_RANGE);
+    tracker.kept_to_ms.set(timers.shard.steady_ms() + ranges.len() as i64 * KEPT_MS_PER_RANGE);
     tracker.current.replace(Arc::new(UnsettledTimers { enqueued: timers.queue_offset.get(), ranges, replaced_to }));
 }
 

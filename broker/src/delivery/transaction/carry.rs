@@ -5,13 +5,11 @@
 //! Runs on shard 0, and advances the same scan of the half queue as the checks do, under their `scan_lock`. An entry is
 //! *claimed* while its commit or rollback is in progress, and *settled* once it has ended or has a newer copy.
 use super::halves::State;
-use super::{HalfMessages, Requeue, flush_ops, half_in, queue_of, requeue};
+use super::{Requeue, Transactions, flush_ops, half_in, queue_of, requeue};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::escape::{self, Item};
 use crate::delivery::system_queue;
-use crate::shard::Shard;
 use futures_util::future::join_all;
-use std::rc::Rc;
 use std::time::Duration;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey};
@@ -22,12 +20,12 @@ const ENTRY_TRIES: u32 = 300;
 const ENTRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Copies or counts, as `segment.mode` says, the half messages that wait in the segment.
-pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    let service = shard.get::<HalfMessages>();
+pub(crate) async fn carry(transactions: &Transactions, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
+    let shard = &transactions.shard;
     let key = queue_of(shard, names::TRANS_HALF_TOPIC)?.2;
     let count = |from| {
         system_queue::count_expiring(shard, key, from, segment, |offset| {
-            service.halves.borrow().state(offset) != State::Settled
+            transactions.halves.borrow().state(offset) != State::Settled
         })
     };
     if shard.config().broker_id != 0 {
@@ -36,36 +34,42 @@ pub(crate) async fn carry(shard: &Rc<Shard>, segment: Expiring, tally: &mut Tall
         tally.left += count(system_queue::stored_progress(shard, key, names::TRANS_CONSUMER).await?).await?;
         return Ok(());
     }
-    let scan_offset = || service.halves.borrow().next();
+    let scan_offset = || transactions.halves.borrow().next();
     if segment.mode == Mode::Copy && count(scan_offset()).await? > 0 {
-        let _turn = service.scan_lock.take().await;
-        while copy_batch(shard, key, segment.end, tally).await? {}
+        let _turn = transactions.scan_lock.take().await;
+        while copy_batch(transactions, key, segment.end, tally).await? {}
         // If a transaction ended while its half message was being copied, an op message must list the copy too.
         // Otherwise a restart would take the copy for a pending transaction.
-        flush_ops(shard).await?;
+        flush_ops(transactions).await?;
     }
     tally.left += count(scan_offset()).await?;
-    service.carried_to.set(segment.end.0);
+    transactions.carried_to.set(segment.end.0);
     Ok(())
 }
 
 /// Copies the open half messages among the next entries before the log offset `end`, and advances the scan past them.
 /// Returns whether to continue with another batch.
-async fn copy_batch(shard: &Rc<Shard>, key: QueueKey, end: PhyOffset, tally: &mut Tally) -> Result<bool, StoreError> {
-    let halves = &shard.get::<HalfMessages>().halves;
+async fn copy_batch(
+    transactions: &Transactions,
+    key: QueueKey,
+    end: PhyOffset,
+    tally: &mut Tally,
+) -> Result<bool, StoreError> {
+    let shard = &transactions.shard;
+    let halves = &transactions.halves;
     let scan_offset = halves.borrow().next();
     let state = |offset| halves.borrow().state(offset);
     let (first, mut entries) = system_queue::step_below(shard, key, scan_offset, end).await?;
     entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
     // A half message whose commit or rollback is in progress is copied too, because that operation may fail.
     // One that an acting slave has sent to another master is not.
-    let waits = |offset| state(offset) != State::Settled && !escape::was_done(shard, &Item::Half(offset));
+    let waits = |offset| state(offset) != State::Settled && !escape::was_done(transactions.escape, &Item::Half(offset));
     let open = (first..).zip(&entries).filter(|(offset, entry)| !entry.is_hole() && waits(*offset));
     let records = system_queue::read_in_order(shard, open.map(|(_, entry)| (entry.phy, entry.bytes))).await?;
     // A transaction can have ended during the reads, so ask again.
     let open = records.iter().filter_map(|bytes| half_in(bytes));
     let open: Vec<_> = open.filter(|half| waits(half.queue_offset as u64)).collect();
-    let copies = join_all(open.iter().map(|half| requeue(shard, half, Requeue::WithoutCheck))).await;
+    let copies = join_all(open.iter().map(|half| requeue(transactions, half, Requeue::WithoutCheck))).await;
     for (half, copy) in open.iter().zip(copies) {
         if copy?.is_some() {
             tally.add_copy(half.bytes);
@@ -82,13 +86,17 @@ async fn copy_batch(shard: &Rc<Shard>, key: QueueKey, end: PhyOffset, tally: &mu
 
 /// The newest copy of the half message with this queue offset, if its record at the log offset `phy` has expired. Both
 /// numbers come from a producer's request to end the transaction.
-pub(crate) async fn copy_of_expired(shard: &Rc<Shard>, offset: i64, phy: i64) -> Result<Option<Vec<u8>>, StoreError> {
-    let service = shard.get::<HalfMessages>();
+pub(crate) async fn copy_of_expired(
+    transactions: &Transactions,
+    offset: i64,
+    phy: i64,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let shard = &transactions.shard;
     let (Ok(offset), Ok(phy)) = (u64::try_from(offset), u64::try_from(phy)) else { return Ok(None) };
     for _ in 0..ENTRY_TRIES {
-        let newest = service.halves.borrow().newest(offset);
+        let newest = transactions.halves.borrow().newest(offset);
         // The segment that was last carried may still exist, but can be deleted at any moment.
-        let has_expired = phy < service.carried_to.get().max(shard.marks.min().0);
+        let has_expired = phy < transactions.carried_to.get().max(shard.marks.min().0);
         if newest == offset || !has_expired {
             break;
         }

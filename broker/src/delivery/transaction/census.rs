@@ -1,12 +1,10 @@
 //! Counts the open transactions of each topic, for a scrape. Only the record of a half message names its topic, so the
 //! topics of the open ones are kept from one census to the next.
-use super::{HalfMessages, first_unchecked, half_in, is_open, queue_of};
+use super::{Transactions, first_unchecked, half_in, is_open, queue_of};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::delivery::system_queue;
-use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use hashbrown::HashMap;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_proto::message::{self, prop};
@@ -17,37 +15,39 @@ const READ_BUDGET: Duration = Duration::from_millis(40);
 
 /// Counts the open transactions by topic. A scrape must not fail, so those whose topic is unknown, after an error or
 /// for lack of time, are counted under an empty name. Call on a master's shard 0.
-pub(crate) async fn open_by_topic(shard: &Rc<Shard>) -> HashMap<Arc<str>, u64> {
+pub(crate) async fn open_by_topic(transactions: &Transactions) -> HashMap<Arc<str>, u64> {
     let mut counts = HashMap::new();
-    let Ok((_, owner, key)) = queue_of(shard, uringmq_proto::names::TRANS_HALF_TOPIC) else { return counts };
-    let end = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await.unwrap_or(0);
-    let service = shard.get::<HalfMessages>();
+    let Ok((_, owner, key)) = queue_of(&transactions.shard, uringmq_proto::names::TRANS_HALF_TOPIC) else {
+        return counts;
+    };
+    let end = transactions.shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await.unwrap_or(0);
     // Both map queue offsets to topics. Only the open ones reach `found`, which replaces `before` at the end.
-    let (before, mut found) = (service.counted.take(), HashMap::new());
+    let (before, mut found) = (transactions.counted.take(), HashMap::new());
     let mut spent = Duration::ZERO;
-    for (step, offset) in (first_unchecked(shard)..end).enumerate() {
+    for (step, offset) in (first_unchecked(transactions)..end).enumerate() {
         yield_periodically(step, STATISTICS_ROWS).await;
-        if !is_open(shard, offset) {
+        if !is_open(transactions, offset) {
             continue;
         }
         let mut topic = before.get(&offset).or_else(|| found.get(&offset)).cloned();
         if topic.is_none() && spent < READ_BUDGET {
             let since = Instant::now();
-            read_topics(shard, key, offset, &mut found).await;
+            read_topics(transactions, key, offset, &mut found).await;
             spent += since.elapsed();
             topic = found.get(&offset).cloned();
         }
         found.extend(topic.clone().map(|topic| (offset, topic)));
         *counts.entry(topic.unwrap_or_default()).or_default() += 1;
     }
-    service.counted.replace(found);
+    transactions.counted.replace(found);
     counts
 }
 
 /// Reads the topics of the open half messages in one step of the queue.
-async fn read_topics(shard: &Rc<Shard>, key: QueueKey, from: u64, found: &mut HashMap<u64, Arc<str>>) {
+async fn read_topics(transactions: &Transactions, key: QueueKey, from: u64, found: &mut HashMap<u64, Arc<str>>) {
+    let shard = &transactions.shard;
     let Ok(step) = system_queue::step(shard, key, from).await else { return };
-    for (offset, entry) in (from..).zip(step.into_entries()).filter(|(offset, _)| is_open(shard, *offset)) {
+    for (offset, entry) in (from..).zip(step.into_entries()).filter(|(offset, _)| is_open(transactions, *offset)) {
         let Ok(Some(bytes)) = shard.stored_record(entry.phy, entry.bytes).await else { continue };
         let name = half_in(&bytes).and_then(|half| message::property(half.properties, prop::REAL_TOPIC));
         found.extend(name.and_then(|name| shard.topic(name)).map(|topic| (offset, topic.name.clone())));

@@ -3,14 +3,12 @@
 //! Only a producer that knows the transaction can answer. So the members of its group are ranked by closeness: the
 //! client that sent it comes first, then those that send to its topic, then the others.
 //! A farther member is asked only if all closer ones are *silent*, which means that they leave checks unanswered.
-use super::{HalfMessages, age_ms, first_offset, number_of};
+use super::{Transactions, age_ms, first_offset, number_of};
 use crate::access;
-use crate::control::Control;
 use crate::metadata::clients::Client;
 use crate::metadata::senders::{Candidate, Member, Transaction, to_ask};
 use crate::shard::Shard;
 use crate::shard::appends::Receipt;
-use std::rc::Rc;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
 use uringmq_proto::held::Contents;
@@ -20,12 +18,13 @@ use uringmq_proto::record::{self, NewRecord, Record};
 use uringmq_remoting::ConnId;
 
 /// The connections to ask about a half message: the closest members of its producer group that may send to its topic.
-fn producers_of(shard: &Shard, half: &Record<'_>) -> Vec<ConnId> {
+fn producers_of(transactions: &Transactions, half: &Record<'_>) -> Vec<ConnId> {
     let property = |name| message::property(half.properties, name).unwrap_or_default();
-    let clients = shard.get::<Control>().clients.borrow();
+    let clients = transactions.control.local().clients.borrow();
     let members = clients.producers(property(prop::PGROUP)).into_iter().flatten();
-    let members = members.filter(|member| access::client_may_send(shard, member.conn, property(prop::REAL_TOPIC)));
-    let Some(topic) = shard.topic(property(prop::REAL_TOPIC)) else {
+    let members =
+        members.filter(|member| access::client_may_send(transactions.access, member.conn, property(prop::REAL_TOPIC)));
+    let Some(topic) = transactions.shard.topic(property(prop::REAL_TOPIC)) else {
         return members.map(|member| member.conn).collect();
     };
     let asked = Transaction {
@@ -34,7 +33,7 @@ fn producers_of(shard: &Shard, half: &Record<'_>) -> Vec<ConnId> {
         born_host: half.born_host,
         sender: property(prop::TRAN_SENDER).parse().ok(),
     };
-    let pass = shard.get::<HalfMessages>().passes.get();
+    let pass = transactions.passes.get();
     let rank = |client: &Client| {
         let member = Member { conn: client.conn, peer: client.peer, client_id: &client.client_id };
         let closeness = clients.senders.closeness(&member, &asked)?;
@@ -47,29 +46,31 @@ fn producers_of(shard: &Shard, half: &Record<'_>) -> Vec<ConnId> {
 /// producer will ever appear for it, so its checks must count toward the limit.
 ///
 /// A message that has missed a check for this reason is remembered for [`stuck::report`](super::stuck::report).
-pub(super) fn lacks_producer(shard: &Shard, half: &Record<'_>) -> bool {
-    if message::property(half.properties, prop::PGROUP).is_none() || !producers_of(shard, half).is_empty() {
+pub(super) fn lacks_producer(transactions: &Transactions, half: &Record<'_>) -> bool {
+    if message::property(half.properties, prop::PGROUP).is_none() || !producers_of(transactions, half).is_empty() {
         return false;
     }
-    let config = shard.config.borrow();
-    if age_ms(shard, half) as u64 >= config.transaction_timeout_ms.saturating_add(config.transaction_check_ms) {
-        shard.get::<HalfMessages>().unanswered.add(half);
+    let config = transactions.shard.config.borrow();
+    if age_ms(&transactions.shard, half) as u64
+        >= config.transaction_timeout_ms.saturating_add(config.transaction_check_ms)
+    {
+        transactions.unanswered.add(half);
     }
     true
 }
 
 /// Sends `CHECK_TRANSACTION_STATE` to one producer of the message's group. The producer replies with an
 /// `END_TRANSACTION` request that names the copy's offsets.
-pub(super) fn send_check(shard: &Rc<Shard>, half: &Record<'_>, properties: &str, copy: &Receipt) {
+pub(super) fn send_check(transactions: &Transactions, half: &Record<'_>, properties: &str, copy: &Receipt) {
+    let shard = &transactions.shard;
     let property = |name| message::property(properties, name);
-    let service = shard.get::<HalfMessages>();
-    let producers = producers_of(shard, half);
+    let producers = producers_of(transactions, half);
     // The producers take turns for each message, and different messages begin with different ones.
     let turn = first_offset(half).wrapping_add(number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0));
     let Some(conn) = producers.get(turn as usize % producers.len().max(1)) else { return };
     let Some(body) = check_request_body(shard, half, properties, copy) else { return };
-    service.checks.set(service.checks.get() + 1);
-    shard.get::<Control>().clients.borrow_mut().senders.asked(*conn, service.passes.get());
+    transactions.checks.set(transactions.checks.get() + 1);
+    transactions.control.local().clients.borrow_mut().senders.asked(*conn, transactions.passes.get());
     let mut offset_id = String::new();
     message::write_offset_id(&mut offset_id, shard.store_host, copy.phy.0);
     let key = property(prop::UNIQ_KEY).unwrap_or_default().to_owned();

@@ -1,7 +1,6 @@
 //! Names the producer groups whose transactions stay open, as findings. Such a transaction waits without a limit.
-use super::HalfMessages;
+use super::Transactions;
 use crate::base::findings::Level;
-use crate::shard::Shard;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use uringmq_proto::message::{self, prop};
@@ -35,23 +34,22 @@ impl Groups {
 }
 
 /// Sets or clears the findings, by what the last pass has found.
-pub(super) fn report(shard: &Shard) {
-    let service = shard.get::<HalfMessages>();
-    let unanswered = service.unanswered.take().map(|groups| {
+pub(super) fn report(transactions: &Transactions) {
+    let unanswered = transactions.unanswered.take().map(|groups| {
         format!(
             "open transactions wait for a producer that can answer their checks, in the producer groups {groups}. Start a \
              producer of the group, and let it send to that topic: a Java producer does not connect before its first send"
         )
     });
-    let undecided = service.undecided.take().map(|groups| {
+    let undecided = transactions.undecided.take().map(|groups| {
         format!(
             "many checks have not decided some transactions of the producer groups {groups}; look at their checkers"
         )
     });
     for (finding, text) in [("transactions", unanswered), ("undecided", undecided)] {
         match text {
-            Some(text) => shard.findings.set(finding, Level::Warning, text),
-            None => shard.findings.clear(finding),
+            Some(text) => transactions.shard.findings.set(finding, Level::Warning, text),
+            None => transactions.shard.findings.clear(finding),
         }
     }
 }

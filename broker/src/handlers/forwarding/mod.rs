@@ -14,11 +14,10 @@ pub(crate) use outage::HOLD_MAX;
 
 use crate::base::error::BrokerError;
 use crate::delivery::pop::pause;
+use crate::handlers::Services;
 use crate::handlers::request::{Answer, Lane, Request, Row};
 use crate::handlers::users::relay;
-use crate::shard::Shard;
 use crate::shard::clients::Origin;
-use crate::shard::components::{Component, Slot};
 use client::{Client, Held};
 use hashbrown::{HashMap, HashSet};
 use outage::Outage;
@@ -47,7 +46,7 @@ pub(crate) enum Mode {
 }
 
 /// A callback that passes a request frame to this broker's own handlers.
-type Intake = fn(&Rc<Shard>, &Conn, &[u8], Origin);
+type Intake = fn(&'static Services, &Conn, &[u8], Origin);
 
 pub(crate) struct Forwarding {
     /// The shutdown signal for the client listeners. It is separate from the shard's other signals, because the
@@ -68,10 +67,6 @@ pub(crate) struct Forwarding {
     tasks: Cell<usize>,
     is_watching: Cell<bool>,
     intake: Intake,
-}
-
-impl Component for Forwarding {
-    const SLOT: Slot = Slot::Forwarding;
 }
 
 impl Forwarding {
@@ -96,10 +91,6 @@ impl Forwarding {
         }
     }
 
-    pub(crate) fn of(shard: &Shard) -> &Self {
-        shard.get()
-    }
-
     fn client(&self, conn: &Rc<Conn>) -> Rc<Client> {
         self.clients.borrow_mut().entry(conn.id()).or_insert_with(|| Rc::new(Client::new(conn.clone()))).clone()
     }
@@ -113,7 +104,8 @@ impl Forwarding {
     }
 
     /// Passes a held request to the local handlers, which refuse it unless this broker is the master.
-    fn serve_here(&self, shard: &Rc<Shard>, client: &Client, held: Held) {
+    fn serve_here(&self, services: &'static Services, client: &Client, held: Held) {
+        let shard = &services.shard;
         // A master that has paused to hand over must acknowledge nothing that its successor could lack.
         let hands_over = self.mode.get() == Mode::Hold && self.switches.get() > 0;
         if self.is_stopping.get() || hands_over {
@@ -122,7 +114,7 @@ impl Forwarding {
             // Java clients of 4.x would not retry a slave's usual `SYSTEM_BUSY`.
             held.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER);
         } else {
-            (self.intake)(shard, &client.conn, &held.frame, held.origin);
+            (self.intake)(services, &client.conn, &held.frame, held.origin);
         }
     }
 
@@ -134,21 +126,28 @@ impl Forwarding {
 }
 
 /// Sets the forwarding mode on all shards. Has no effect during shutdown.
-pub(crate) async fn set_mode(shard: &Rc<Shard>, mode: Mode) {
-    let switch = move |each: Rc<Shard>| async move {
-        let state = Forwarding::of(&each);
+pub(crate) async fn set_mode(services: &Services, mode: Mode) {
+    let switch = move |services: &'static Services| async move {
+        let state = &services.forwarding;
         if !state.is_stopping.get() {
-            pause::set(&each, mode != Mode::Serve);
+            pause::set(services.pop, mode != Mode::Serve);
             state.switch(mode);
         }
     };
-    shard.run_on_all(switch).await;
+    services.shards.run_on_all(switch).await;
 }
 
 /// Intercepts an authorized request that must be forwarded, held or rejected. Returns false if the caller should serve
 /// it. `is_wrapped` means that it arrived in a `FORWARDED_REQUEST`.
-pub(crate) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Request<'_>, is_wrapped: bool) -> bool {
-    let state = Forwarding::of(shard);
+pub(crate) fn diverts(
+    services: &'static Services,
+    conn: &Rc<Conn>,
+    row: &Row,
+    req: &Request<'_>,
+    is_wrapped: bool,
+) -> bool {
+    let shard = &services.shard;
+    let state = &services.forwarding;
     let (serves, is_stopping) = (state.mode.get() == Mode::Serve, state.is_stopping.get());
     if matches!(row.code, request::HEART_BEAT | request::UNREGISTER_CLIENT) {
         state.client(conn).register(shard, req);
@@ -181,7 +180,7 @@ pub(crate) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Reque
     if is_for_master && !conn.is_servers_own() {
         let client = state.client(conn);
         client.queue.borrow_mut().push_back(client.hold(shard, req));
-        task::wake(shard, client);
+        task::wake(services, client);
         return true;
     }
     let is_deferred = is_stopping && !rules::is_served_while_stopping(row.code);
@@ -193,18 +192,19 @@ pub(crate) fn diverts(shard: &Rc<Shard>, conn: &Rc<Conn>, row: &Row, req: &Reque
 }
 
 /// Handles `FORWARD_FOR_CLIENT`: sets this connection's peer address to that of the client for which a slave forwards.
-pub(crate) fn accept_link(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn accept_link(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let address = ForwardForClient::decode(req.cmd)?.client_address.parse();
     let address =
         address.map_err(|_| BrokerError::refused(response::INVALID_PARAMETER, "clientAddress is not IP:PORT"))?;
     crate::handlers::replicas::check_node(shard, req)?;
     let changes_users = req.cmd.ext.get(relay::CHANGES_USERS).is_some();
     if changes_users {
-        relay::expect(shard);
+        relay::expect(services);
     } else {
-        crate::handlers::replicas::check_controller_mode(shard)?;
+        crate::handlers::replicas::check_controller_mode(services)?;
     }
-    let is_paused = shard.config().controller_mode && Forwarding::of(shard).mode.get() != Mode::Serve;
+    let is_paused = shard.config().controller_mode && services.forwarding.mode.get() != Mode::Serve;
     if is_paused || shard.is_slave() {
         // Respond directly so that the refusal is not logged, because a slave retries until the master is serving.
         shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));

@@ -1,7 +1,8 @@
 //! The shutdown steps that close client connections, or pass them to the restarted process after a role change.
 use super::client::Client;
-use super::{Forwarding, Mode, STOPPING, link, task};
+use super::{Mode, STOPPING, link, task};
 use crate::base::poll;
+use crate::handlers::Services;
 use crate::inherited::{Kind, Socket};
 use crate::replication::peers::calls::SyncError;
 use crate::shard::Shard;
@@ -19,8 +20,8 @@ const PROBE: Duration = Duration::from_millis(20);
 const LAST_VERSION_WITHOUT_GO_AWAY: i32 = 475;
 
 /// Starts shutdown on this shard. Afterwards, no new request reaches the store.
-pub(crate) fn begin(shard: &Shard) {
-    let state = Forwarding::of(shard);
+pub(crate) fn begin(services: &Services) {
+    let state = &services.forwarding;
     state.is_stopping.set(true);
     if state.mode.get() != Mode::Forward {
         state.switch(Mode::Forward);
@@ -28,11 +29,17 @@ pub(crate) fn begin(shard: &Shard) {
 }
 
 /// Waits up to `limit` until another broker serves as master, and so has replaced this broker in the routes.
-pub(crate) async fn await_successor(shard: &Shard, limit: Duration) {
+pub(crate) async fn await_successor(services: &Services, limit: Duration) {
     let served = async {
-        while let Some(master) = task::target(shard) {
-            match link::connect_for(shard, &Forwarding::of(shard).links, &master, shard.store_host, Rc::new(NoService))
-                .await
+        while let Some(master) = task::target(services) {
+            match link::connect_for(
+                &services.shard,
+                &services.forwarding.links,
+                &master,
+                services.shard.store_host,
+                Rc::new(NoService),
+            )
+            .await
             {
                 Err(SyncError::Refused { answered: response::GO_AWAY, .. } | SyncError::Call(_)) => sleep(PROBE).await,
                 _ => return,
@@ -44,15 +51,16 @@ pub(crate) async fn await_successor(shard: &Shard, limit: Duration) {
 
 /// Waits briefly until queued client requests have been forwarded to the master. Connections that survive the restart
 /// keep their requests, and are not waited for.
-pub(crate) async fn flush(shard: &Shard, restarts: bool) {
+pub(crate) async fn flush(services: &Services, restarts: bool) {
     let is_done = |client: &Rc<Client>| client.queue.borrow().is_empty() || (restarts && client.conn.is_detachable());
-    let clients = &Forwarding::of(shard).clients;
-    poll::until(link::SETTLE_MAX, || task::target(shard).is_none() || clients.borrow().values().all(is_done)).await;
+    let clients = &services.forwarding.clients;
+    poll::until(link::SETTLE_MAX, || task::target(services).is_none() || clients.borrow().values().all(is_done)).await;
 }
 
 /// Closes or detaches all connections of this shard. Returns the sockets to pass to the restarted process.
-pub(crate) async fn finish(shard: &Shard, restarts: bool) -> Vec<Socket> {
-    let state = Forwarding::of(shard);
+pub(crate) async fn finish(services: &Services, restarts: bool) -> Vec<Socket> {
+    let shard = &services.shard;
+    let state = &services.forwarding;
     state.switch(Mode::Hold);
     poll::until(link::SETTLE_MAX + DRAIN_MAX, || state.clients.borrow().values().all(|it| it.link.borrow().is_none()))
         .await;

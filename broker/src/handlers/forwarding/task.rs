@@ -1,8 +1,8 @@
 //! The per-client task that forwards queued requests to the master.
 use super::client::Client;
 use super::link::Link;
-use super::{Forwarding, HOLD_MAX, Mode, NOT_MASTER, rules};
-use crate::replication::election::controller::Replicas;
+use super::{HOLD_MAX, Mode, NOT_MASTER, rules};
+use crate::handlers::Services;
 use crate::replication::peers::calls::SyncError;
 use crate::shard::Shard;
 use futures_lite::future;
@@ -19,31 +19,31 @@ const RETRY_MAX: Duration = Duration::from_millis(200);
 /// An idle forwarding connection to the master is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
-pub(super) fn wake(shard: &Rc<Shard>, client: Rc<Client>) {
-    let state = Forwarding::of(shard);
+pub(super) fn wake(services: &'static Services, client: Rc<Client>) {
+    let state = &services.forwarding;
     if client.has_task.replace(true) {
         return client.wakeup.set();
     }
     state.tasks.update(|count| count + 1);
     if !state.is_watching.replace(true) {
-        spawn_local(watch_master(shard.clone())).detach();
+        spawn_local(watch_master(services)).detach();
     }
-    spawn_local(run(shard.clone(), client)).detach();
+    spawn_local(run(services, client)).detach();
 }
 
 /// Returns the address of the master to forward to; `None` if there is none or the broker is not forwarding.
-pub(super) fn target(shard: &Shard) -> Option<String> {
-    let master = shard.get::<Replicas>().other_master()?;
-    if Forwarding::of(shard).mode.get() == Mode::Forward { Some(master) } else { None }
+pub(super) fn target(services: &Services) -> Option<String> {
+    let master = services.replicas.as_ref().expect("controller mode").other_master()?;
+    if services.forwarding.mode.get() == Mode::Forward { Some(master) } else { None }
 }
 
 /// Polls for a change of master and wakes all forwarding tasks of this shard, so that they share one timer.
-async fn watch_master(shard: Rc<Shard>) {
-    let state = Forwarding::of(&shard);
-    let mut known = target(&shard);
+async fn watch_master(services: &Services) {
+    let state = &services.forwarding;
+    let mut known = target(services);
     while state.tasks.get() > 0 {
         sleep(RETRY_MIN).await;
-        let current = target(&shard);
+        let current = target(services);
         if known != current {
             known = current;
             state.changes.increment();
@@ -52,17 +52,17 @@ async fn watch_master(shard: Rc<Shard>) {
     state.is_watching.set(false);
 }
 
-async fn run(shard: Rc<Shard>, client: Rc<Client>) {
-    let state = Forwarding::of(&shard);
-    while let Some(waited) = end_waits(&shard, &client) {
-        let master = target(&shard);
+async fn run(services: &'static Services, client: Rc<Client>) {
+    let state = &services.forwarding;
+    while let Some(waited) = end_waits(services, &client) {
+        let master = target(services);
         let next_change = state.changes.at() + 1;
         let changed = || state.changes.reached(next_change);
         match &master {
             Some(master) => {
                 let opening = uringmq_runtime::timeout(
                     HOLD_MAX.saturating_sub(waited),
-                    Link::open(&shard, &state.links, master, &client),
+                    Link::open(&services.shard, &state.links, master, &client),
                 );
                 let abandoned = async {
                     changed().await;
@@ -71,10 +71,10 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
                 match future::or(abandoned, opening).await {
                     Some(Ok(link)) => {
                         state.outage.end();
-                        future::or(changed(), forward(&shard, &client, &link)).await;
-                        link.close(&shard, || target(&shard).as_ref() != Some(master)).await;
+                        future::or(changed(), forward(services, &client, &link)).await;
+                        link.close(&services.shard, || target(services).as_ref() != Some(master)).await;
                     }
-                    failed => record_failure(&shard, master, failed.and_then(Result::err)),
+                    failed => record_failure(services, master, failed.and_then(Result::err)),
                 }
             }
             None if state.mode.get() == Mode::Forward => state.outage.record_failure(None, false, Instant::now()),
@@ -88,21 +88,22 @@ async fn run(shard: Rc<Shard>, client: Rc<Client>) {
 
 /// Takes the queued requests that should no longer wait for a master, and serves or refuses them on this broker.
 /// Returns how long the first remaining request has waited.
-fn end_waits(shard: &Rc<Shard>, client: &Client) -> Option<Duration> {
-    let state = Forwarding::of(shard);
+fn end_waits(services: &'static Services, client: &Client) -> Option<Duration> {
+    let shard = &services.shard;
+    let state = &services.forwarding;
     let now = Instant::now();
     let ends_all = match state.mode.get() {
         Mode::Serve => true,
         Mode::Hold => false,
         Mode::Forward => {
-            !shard.config.borrow().forward_to_master || state.outage.should_fail_fast(target(shard).as_deref(), now)
+            !shard.config.borrow().forward_to_master || state.outage.should_fail_fast(target(services).as_deref(), now)
         }
     };
     drop_abandoned(shard, client);
     let due = client.queue.borrow().iter().take_while(|held| ends_all || now >= held.since + HOLD_MAX).count();
     let due = Vec::from_iter(client.queue.borrow_mut().drain(..due));
     for held in due {
-        state.serve_here(shard, client, held);
+        state.serve_here(services, client, held);
     }
     shard.push_appends();
     client.queue.borrow().front().map(|first| now.saturating_duration_since(first.since))
@@ -122,10 +123,10 @@ fn drop_abandoned(shard: &Shard, client: &Client) {
     }
 }
 
-fn record_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
+fn record_failure(services: &Services, master: &str, error: Option<SyncError>) {
     let is_temporary = |code| matches!(code, response::GO_AWAY | response::SYSTEM_BUSY);
     let is_final = matches!(error, Some(SyncError::Refused { answered, .. }) if !is_temporary(answered));
-    let outage = &Forwarding::of(shard).outage;
+    let outage = &services.forwarding.outage;
     let now = Instant::now();
     outage.record_failure(Some(master), is_final, now);
     if outage.should_fail_fast(Some(master), now) {
@@ -135,10 +136,15 @@ fn record_failure(shard: &Shard, master: &str, error: Option<SyncError>) {
 }
 
 /// Forwards the client's requests until the link fails or goes idle, or the client disconnects.
-async fn forward(shard: &Shard, client: &Client, link: &Link) {
+async fn forward(services: &Services, client: &Client, link: &Link) {
     while link.is_usable() {
-        drop_abandoned(shard, client);
-        shard.get::<Replicas>().forwarded.fetch_add(link.send_queue() as u64, Ordering::Relaxed);
+        drop_abandoned(&services.shard, client);
+        services
+            .replicas
+            .as_ref()
+            .expect("controller mode")
+            .forwarded
+            .fetch_add(link.send_queue() as u64, Ordering::Relaxed);
         if !client.conn.is_open()
             || (uringmq_runtime::timeout(IDLE_MAX, client.wakeup.wait()).await.is_none() && link.is_idle())
         {

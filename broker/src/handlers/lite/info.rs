@@ -1,8 +1,8 @@
 //! The lite topic queries of `mqadmin`, and `TRIGGER_LITE_DISPATCH`. Runs on the control shard.
 use crate::base::error::BrokerError;
-use crate::control::{Control, persist};
-use crate::delivery::lite::{Lite, check_bound, find_group, find_parent, invalid, is_lite, look_again};
-use crate::delivery::pop::Pop;
+use crate::control::persist;
+use crate::delivery::lite::{check_bound, find_group, find_parent, invalid, is_lite, look_again};
+use crate::handlers::Services;
 use crate::handlers::balance::queues_of_route;
 use crate::handlers::client::json_answer;
 use crate::handlers::request::{Answer, Request};
@@ -48,9 +48,9 @@ async fn written(shard: &Rc<Shard>) -> HashSet<Arc<str>> {
     names.await.into_iter().flatten().collect()
 }
 
-fn groups_by_parent(shard: &Shard) -> BTreeMap<String, BTreeSet<String>> {
+fn groups_by_parent(services: &Services) -> BTreeMap<String, BTreeSet<String>> {
     let mut all: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (name, group) in shard.get::<Control>().groups.borrow().all() {
+    for (name, group) in services.control.local().groups.borrow().all() {
         if let Some(parent) = attributes::lite_parent(&group.attributes) {
             all.entry(parent.to_owned()).or_default().insert(name.to_string());
         }
@@ -58,8 +58,8 @@ fn groups_by_parent(shard: &Shard) -> BTreeMap<String, BTreeSet<String>> {
     all
 }
 
-fn parent_of(shard: &Shard, group: &str) -> Result<String, BrokerError> {
-    let parent = attributes::lite_parent(&find_group(shard, group)?.config.attributes).map(str::to_owned);
+fn parent_of(services: &Services, group: &str) -> Result<String, BrokerError> {
+    let parent = attributes::lite_parent(&find_group(services.lite, group)?.config.attributes).map(str::to_owned);
     parent.ok_or_else(|| invalid(format!("group[{group}] has no lite.bind.topic")))
 }
 
@@ -70,21 +70,22 @@ async fn facts(shard: &Rc<Shard>, queue: &str, group: Option<&str>, wanted: Want
 }
 
 /// Handles `GET_BROKER_LITE_INFO`.
-pub(crate) async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Response, BrokerError> {
-    let written = written(shard).await;
-    let offset_table_size = persist::with_offsets_table(shard, |table| table.offset_table.len()).await;
-    let orders = shard.run_on_all(|s| async move { s.get::<Pop>().orders.count(|key| is_lite(&s, key)) });
+pub(crate) async fn broker_info(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
+    let written = written(&services.shard).await;
+    let offset_table_size =
+        persist::with_offsets_table(services.control.local(), |table| table.offset_table.len()).await;
+    let orders = services.pop.shards.run_on_all(|pop| async move { pop.orders.count(|key| is_lite(&pop.shard, key)) });
     let order_info_count = orders.await.into_iter().sum();
-    let (event_map_size, lite_subscription_count) = shard.get::<Lite>().registry.borrow().counts();
-    let topics = shard.get::<Control>().topics.borrow();
+    let (event_map_size, lite_subscription_count) = services.lite.registry.borrow().counts();
+    let topics = services.control.local().topics.borrow();
     let parents = topics.all().filter(|topic| attributes::is_lite(&topic.config));
     Ok(Response::ok().body(fastjson::to_vec(&BrokerLiteInfo {
         cq_table_size: written.len(),
         current_lmq_num: written.iter().filter(|name| names::is_light_queue(name)).count(),
         event_map_size,
-        group_meta: groups_by_parent(shard),
+        group_meta: groups_by_parent(services),
         lite_subscription_count,
-        max_lmq_num: shard.config().lmq_queues_max,
+        max_lmq_num: services.shard.config().lmq_queues_max,
         offset_table_size,
         order_info_count,
         store_type: "default".to_owned(),
@@ -93,12 +94,12 @@ pub(crate) async fn broker_info(shard: &Rc<Shard>, _: &Request<'_>) -> Result<Re
 }
 
 /// Handles `GET_PARENT_TOPIC_INFO`.
-pub(crate) async fn parent_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn parent_info(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = TopicOnly::decode(req.cmd)?;
-    let parent = find_parent(shard, h.topic)?;
-    let written = written(shard).await;
+    let parent = find_parent(&services.shard, h.topic)?;
+    let written = written(&services.shard).await;
     Ok(Response::ok().body(fastjson::to_vec(&ParentTopicInfo {
-        groups: groups_by_parent(shard).remove(h.topic).unwrap_or_default(),
+        groups: groups_by_parent(services).remove(h.topic).unwrap_or_default(),
         lite_topic_count: written.iter().filter_map(|name| names::lite_parts(name)).filter(|p| p.0 == h.topic).count(),
         lmq_num: written.iter().filter(|name| names::is_light_queue(name)).count(),
         topic: h.topic.to_owned(),
@@ -107,31 +108,33 @@ pub(crate) async fn parent_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<
 }
 
 /// Handles `GET_LITE_TOPIC_INFO`.
-pub(crate) async fn topic_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn topic_info(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = GetLiteTopicInfo::decode(req.cmd)?;
     find_parent(shard, h.parent_topic)?;
     let queue = names::lite_queue(h.parent_topic, h.lite_topic);
     let facts = facts(shard, &queue, None, Wanted { last: true, ..Wanted::default() }).await?;
-    let route = shard.get::<Control>().registration.route(h.parent_topic).await;
+    let route = services.control.local().registration.route(h.parent_topic).await;
     let writable = route.map(|route| queues_of_route(h.parent_topic, &route, perm::WRITE)).unwrap_or_default();
     let home = writable.get(sharding::queue_of(h.lite_topic, writable.len()));
     Ok(Response::ok().body(fastjson::to_vec(&LiteTopicInfo {
         lite_topic: h.lite_topic.to_owned(),
         parent_topic: h.parent_topic.to_owned(),
         sharding_to_broker: home.is_none_or(|queue| queue.broker_name == shard.config().broker_name),
-        subscriber: shard.get::<Lite>().registry.borrow().subscribers(&queue),
+        subscriber: services.lite.registry.borrow().subscribers(&queue),
         topic_offset: facts.topic_offset(),
     })))
 }
 
 /// Handles `GET_LITE_CLIENT_INFO`.
-pub(crate) fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn client_info(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
     let h = GetLiteClientInfo::decode(req.cmd)?;
     let most = listed("maxCount", h.max_count)?;
     find_parent(shard, h.parent_topic)?;
-    find_group(shard, h.group)?;
+    find_group(services.lite, h.group)?;
     check_bound(shard, h.group, h.parent_topic)?;
-    let mut registry = shard.get::<Lite>().registry.borrow_mut();
+    let mut registry = services.lite.registry.borrow_mut();
     let client = registry.members_mut(h.parent_topic, h.group).and_then(|members| members.client(h.client_id));
     Ok(json_answer(&LiteClientInfo {
         client_id: h.client_id.to_owned(),
@@ -145,18 +148,18 @@ pub(crate) fn client_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer
 }
 
 /// Handles `GET_LITE_GROUP_INFO`.
-pub(crate) async fn group_info(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn group_info(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetLiteGroupInfo::decode(req.cmd)?;
     let mut info = LiteGroupInfo {
         earliest_unconsumed_timestamp: -1,
         group: h.group.to_owned(),
         lite_topic: h.lite_topic.map(str::to_owned),
-        parent_topic: parent_of(shard, h.group)?,
+        parent_topic: parent_of(services, h.group)?,
         ..LiteGroupInfo::default()
     };
     match h.lite_topic {
-        Some(lite) => add_one_lag(shard, lite, &mut info).await?,
-        None => add_top_lags(shard, listed("topK", h.top_k)?, &mut info).await?,
+        Some(lite) => add_one_lag(&services.shard, lite, &mut info).await?,
+        None => add_top_lags(services, listed("topK", h.top_k)?, &mut info).await?,
     }
     Ok(Response::ok().body(fastjson::to_vec(&info)))
 }
@@ -177,9 +180,10 @@ async fn add_one_lag(shard: &Rc<Shard>, lite: &str, info: &mut LiteGroupInfo) ->
 
 /// Adds the `most` largest lags among the lite topics on which the group has an offset. The ranking by age stays empty
 /// unless `liteLagLatencyCollectEnable` is on.
-async fn add_top_lags(shard: &Rc<Shard>, most: usize, info: &mut LiteGroupInfo) -> Result<(), BrokerError> {
+async fn add_top_lags(services: &Services, most: usize, info: &mut LiteGroupInfo) -> Result<(), BrokerError> {
+    let shard = &services.shard;
     let key_of = |queue: &Arc<Topic>| QueueKey { topic: queue.id, queue: 0 };
-    let keys = shard.get::<Control>().topics.borrow().lites_of(&info.parent_topic).map(key_of).collect();
+    let keys = services.control.local().topics.borrow().lites_of(&info.parent_topic).map(key_of).collect();
     let all = facts_of(shard, keys, Some(&info.group), Wanted { at: true, ..Wanted::default() }).await?;
     let topics = shard.topics.borrow();
     let lags = all.iter().filter_map(|(key, facts)| {
@@ -201,8 +205,8 @@ async fn add_top_lags(shard: &Rc<Shard>, most: usize, info: &mut LiteGroupInfo) 
 }
 
 /// Handles `TRIGGER_LITE_DISPATCH`.
-pub(crate) fn trigger_dispatch(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Answer, BrokerError> {
+pub(crate) fn trigger_dispatch(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let h = TriggerLiteDispatch::decode(req.cmd)?;
-    look_again(shard, &parent_of(shard, h.group)?, h.group, h.client_id);
+    look_again(services.lite, &parent_of(services, h.group)?, h.group, h.client_id);
     Ok(Response::ok().into())
 }

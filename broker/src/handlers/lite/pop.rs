@@ -9,10 +9,11 @@
 use crate::base::error::{BrokerError, stopping};
 use crate::base::responses;
 use crate::delivery::lite::registry::Members;
-use crate::delivery::lite::{Lite, check_bound, find_group, find_parent, invalid};
+use crate::delivery::lite::{check_bound, find_group, find_parent, invalid};
 use crate::delivery::pop::ask::{FOUND, NOTHING, read_part};
 use crate::delivery::pop::take::{self, Attempt, Mode, Progress, Target};
 use crate::delivery::pop::{pause, release};
+use crate::handlers::Services;
 use crate::handlers::pop::{MESSAGES_MAX, deadline_ms, readable};
 use crate::handlers::request::Request;
 use crate::metadata::snapshot::Subscription;
@@ -61,7 +62,7 @@ struct PoppedMessages {
 }
 
 /// Handles `POP_LITE_MESSAGE`.
-pub(crate) async fn pop_lite_message(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn pop_lite_message(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = PopLiteMessage::decode(req.cmd)?;
     let refused = |e| responses::of_error(&e).with("popTime", 0).with("invisibleTime", 0).with("reviveQid", 0);
     if req.frame.len() > REQUEST_BYTES_MAX {
@@ -70,17 +71,18 @@ pub(crate) async fn pop_lite_message(shard: &Rc<Shard>, req: &Request<'_>) -> Re
             req.frame.len()
         ))));
     }
-    Ok(poll(shard, req.origin, &h).await.unwrap_or_else(refused))
+    Ok(poll(services, req.origin, &h).await.unwrap_or_else(refused))
 }
 
 /// Each round checks the request, pops the due queues, and otherwise waits. The loop ends with the first messages, at
 /// the deadline, at a pause, or when the request may not wait.
-async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Response, BrokerError> {
-    let _counted = pause::count_task(shard);
-    let waiters = &shard.get::<Lite>().waiters;
+async fn poll(services: &Services, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
+    let _counted = pause::count_task(services.pop);
+    let waiters = &services.lite.waiters;
     let until_ms = deadline_ms(shard, h.poll_ms);
-    with_members(shard, h, |members| members.hear(h.client_id, shard.steady_ms()));
-    with_members(shard, h, |members| members.repeat(h.client_id, h.attempt_id));
+    with_members(services, h, |members| members.hear(h.client_id, shard.steady_ms()));
+    with_members(services, h, |members| members.repeat(h.client_id, h.attempt_id));
     // A pop that will not wait must see every acknowledged send, so the owners' news must have reached the agenda.
     if h.poll_ms <= 0 {
         shard.hear_from_all().await;
@@ -92,13 +94,16 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         // before each wait, so a pause that comes in between is not missed.
         let broadcasts = waiters.broadcasts();
         // `None` if the connection's shard has stopped.
-        let is_paused =
-            shard.run_on(origin.conn.shard, move |s| async move { pause::applies_to(&s, origin.conn) }).await;
-        let attempt = Arc::new(check(shard, origin, h)?);
+        let is_paused = services
+            .pop
+            .shards
+            .run_on(origin.conn.shard, move |pop| async move { pause::applies_to(pop, origin.conn) })
+            .await;
+        let attempt = Arc::new(check(services, origin, h)?);
         if is_paused != Some(false) {
             return Ok(answer(code::POLLING_TIMEOUT, &attempt, PoppedMessages::default()));
         }
-        let is_due = first_due(shard, h).is_some_and(|due| due <= Instant::now());
+        let is_due = first_due(services, h).is_some_and(|due| due <= Instant::now());
         let group = &attempt.group.name;
         let wanted = h.max_msg_num as usize;
         let has_waited = awaited.is_some();
@@ -118,7 +123,7 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         let (reserved, popped) = match permit.filter(|permit| !permit.is_empty()) {
             Some(permit) => {
                 let reserved = shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?;
-                (Some(reserved), take_due(shard, h, &attempt, permit).await?)
+                (Some(reserved), take_due(services, h, &attempt, permit).await?)
             }
             None => (None, PoppedMessages::default()),
         };
@@ -127,7 +132,7 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
             // A client that has gone will not acknowledge these messages, and they would block their queues.
             if !is_connected(shard, origin).await {
                 for target in &popped.targets {
-                    release::ordered(shard, &attempt, target.key()).await;
+                    release::ordered(services.pop, &attempt, target.key()).await;
                 }
             }
             return Ok(answer(code::SUCCESS, &attempt, popped));
@@ -144,7 +149,7 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
         }
         let longest = Duration::from_millis(left_ms.min(RECHECK_MS) as u64);
         let time =
-            first_due(shard, h).map_or(longest, |due| due.saturating_duration_since(Instant::now()).min(longest));
+            first_due(services, h).map_or(longest, |due| due.saturating_duration_since(Instant::now()).min(longest));
         if waiters.broadcasts() == broadcasts {
             waiters.wait(shard, h, time).await;
         }
@@ -152,8 +157,8 @@ async fn poll(shard: &Rc<Shard>, origin: Origin, h: &PopLiteMessage<'_>) -> Resu
 }
 
 /// When the first queue on the client's agenda is due.
-fn first_due(shard: &Shard, h: &PopLiteMessage<'_>) -> Option<Instant> {
-    with_members(shard, h, |members| members.agenda(h.client_id)?.first_at()).flatten()
+fn first_due(services: &Services, h: &PopLiteMessage<'_>) -> Option<Instant> {
+    with_members(services, h, |members| members.agenda(h.client_id)?.first_at()).flatten()
 }
 
 async fn is_connected(shard: &Rc<Shard>, origin: Origin) -> bool {
@@ -161,8 +166,8 @@ async fn is_connected(shard: &Rc<Shard>, origin: Origin) -> bool {
     open.await == Some(true)
 }
 
-fn with_members<T>(shard: &Shard, h: &PopLiteMessage<'_>, f: impl FnOnce(&mut Members) -> T) -> Option<T> {
-    shard.get::<Lite>().registry.borrow_mut().members_mut(h.topic, h.consumer_group).map(f)
+fn with_members<T>(services: &Services, h: &PopLiteMessage<'_>, f: impl FnOnce(&mut Members) -> T) -> Option<T> {
+    services.lite.registry.borrow_mut().members_mut(h.topic, h.consumer_group).map(f)
 }
 
 fn answer(code: i32, attempt: &Attempt, popped: PoppedMessages) -> Response {
@@ -177,7 +182,8 @@ fn answer(code: i32, attempt: &Attempt, popped: PoppedMessages) -> Response {
 
 /// Validates the request against the current topic and group, and returns the pop parameters for the queues' owner
 /// shards.
-fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Attempt, BrokerError> {
+fn check(services: &Services, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Attempt, BrokerError> {
+    let shard = &services.shard;
     readable(shard, WHAT)?;
     if !(1..=MESSAGES_MAX).contains(&h.max_msg_num) {
         return Err(invalid(format!("maxMsgNum is {}, not 1 to {MESSAGES_MAX}", h.max_msg_num)));
@@ -189,7 +195,7 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Attemp
     if find_parent(shard, h.topic)?.config.perm & perm::READ == 0 {
         return forbidden(format!("topic[{}] may not be read", h.topic));
     }
-    let group = find_group(shard, h.consumer_group)?;
+    let group = find_group(services.lite, h.consumer_group)?;
     if !group.config.consume_enable {
         return forbidden(format!("group[{}] has consumeEnable=false", group.name));
     }
@@ -213,7 +219,7 @@ fn check(shard: &Shard, origin: Origin, h: &PopLiteMessage<'_>) -> Result<Attemp
 /// Pops the client's ready queues until the count or size limit is reached. Only queues that were ready at the start
 /// are used, so none is popped twice.
 async fn take_due(
-    shard: &Rc<Shard>,
+    services: &Services,
     h: &PopLiteMessage<'_>,
     attempt: &Arc<Attempt>,
     mut permit: Permit,
@@ -222,16 +228,16 @@ async fn take_due(
     let begun = Instant::now();
     let mut progress = Progress::wanting(permit.messages());
     while progress.wanted > 0 && all.body.len() < BODY_BYTES_ENOUGH {
-        let due = with_members(shard, h, |members| members.agenda(h.client_id)?.take_before(begun));
+        let due = with_members(services, h, |members| members.agenda(h.client_id)?.take_before(begun));
         let Some(queue) = due.flatten() else { break };
-        let Some(topic) = shard.topic(&queue) else { continue };
+        let Some(topic) = services.shard.topic(&queue) else { continue };
         let target = Target { source: Source::Topic, topic, queue: 0 };
         let attempt = attempt.clone();
         let key = target.key();
-        let taken = shard.run_on(shard.owner(key), move |owner| async move {
+        let taken = services.shards.run_on(services.shard.owner(key), move |services| async move {
             (
-                take_one(&owner, &attempt, target, Progress { is_scanning: false, ..progress }).await,
-                take::pop_again_in_ms(&owner, key, &attempt.group.name),
+                take_one(services, &attempt, target, Progress { is_scanning: false, ..progress }).await,
+                take::pop_again_in_ms(services.pop, key, &attempt.group.name),
             )
         });
         let (popped, again_in_ms) = taken.await.ok_or_else(stopping)?;
@@ -240,8 +246,8 @@ async fn take_due(
             let is_scanning = popped.as_ref().is_ok_and(|(_, progress)| progress.is_scanning);
             let pause_ms = if is_scanning { 0 } else { PAUSE_MS };
             let at = Instant::now() + Duration::from_millis(in_ms.clamp(pause_ms, BLOCKED_MS_MAX) as u64);
-            let wake = |client: Option<&str>| shard.get::<Lite>().waiters.wake(h.consumer_group, client);
-            with_members(shard, h, |members| members.look_at(&queue, at, wake));
+            let wake = |client: Option<&str>| services.lite.waiters.wake(h.consumer_group, client);
+            with_members(services, h, |members| members.look_at(&queue, at, wake));
         }
         match popped {
             Ok((popped, further)) => {
@@ -256,28 +262,28 @@ async fn take_due(
         }
         if progress.is_scanning { yield_to_io().await } else { yield_if_needed().await }
     }
-    take::confirm_locks(shard, attempt, all.targets.iter().map(Target::key).collect()).await?;
+    take::confirm_locks(services.pop, attempt, all.targets.iter().map(Target::key).collect()).await?;
     if let Some(id) = attempt.attempt.as_ref().filter(|id| !id.is_empty() && !all.targets.is_empty()) {
         let queues = all.targets.iter().map(|target| target.topic.name.clone()).collect();
-        with_members(shard, h, |members| members.record_attempt(h.client_id, id, queues));
+        with_members(services, h, |members| members.record_attempt(h.client_id, id, queues));
     }
     Ok(all)
 }
 
 /// Pops messages from one queue and reads their records. Runs on the queue's owner shard. The caller confirms the lock.
 async fn take_one(
-    owner: &Rc<Shard>,
+    services: &Services,
     attempt: &Arc<Attempt>,
     target: Target,
     progress: Progress,
 ) -> Result<(PoppedMessages, Progress), BrokerError> {
-    let (claim, progress) = take::take(owner.clone(), attempt.clone(), vec![target.clone()], progress).await;
+    let (claim, progress) = take::take(services.pop, attempt.clone(), vec![target.clone()], progress).await;
     let taken = claim.taken;
     let mut popped = PoppedMessages::default();
     for part in &taken.parts {
-        let read = read_part(owner, part, &mut popped.body).await;
+        let read = read_part(&services.shard, part, &mut popped.body).await;
         if read.is_err() {
-            release::ordered(owner, attempt, target.key()).await;
+            release::ordered(services.pop, attempt, target.key()).await;
         }
         popped.targets.push(target.clone());
         for (offset, _) in read? {
@@ -286,6 +292,6 @@ async fn take_one(
             popped.counts.push(before.map_or_else(|| "0".to_owned(), |count| format!("0 qo0%{offset} {count}")));
         }
     }
-    owner.count_response_bytes(popped.body.len());
+    services.shard.count_response_bytes(popped.body.len());
     taken.failed.map_or(Ok((popped, progress)), Err)
 }

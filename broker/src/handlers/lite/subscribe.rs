@@ -1,9 +1,10 @@
 //! Handles `LITE_SUBSCRIPTION_CTL`, and sends `NOTIFY_UNSUBSCRIBE_LITE` to a client that loses an exclusive lite topic.
 //! Runs on the control shard.
 use crate::base::error::{BrokerError, stopping};
-use crate::control::{self, Control, confirm};
-use crate::delivery::lite::{Lite, find_group, invalid, look_again, queue_name};
+use crate::control::{self, confirm};
+use crate::delivery::lite::{find_group, invalid, look_again, queue_name};
 use crate::delivery::pop::wake;
+use crate::handlers::Services;
 use crate::handlers::client::body;
 use crate::handlers::request::Request;
 use crate::metadata::attributes::LiteRules;
@@ -27,7 +28,7 @@ type Queues = BTreeSet<Arc<str>>;
 
 /// Handles `LITE_SUBSCRIPTION_CTL`. Applies the changes in order and stops at the first error. A change without a
 /// client, group or topic is skipped.
-pub(crate) async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn change_subscriptions(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let changes: SubscriptionChanges = if req.cmd.body.is_empty() { Default::default() } else { body(req)? };
     if changes.subscription_set.is_empty() {
         return Err(BrokerError::refused(code::ILLEGAL_OPERATION, "the request body has no subscriptionSet"));
@@ -38,18 +39,18 @@ pub(crate) async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -
             changes.subscription_set.len()
         )));
     }
-    let turn = shard.get::<Lite>().subscribing.take().await;
+    let turn = services.lite.subscribing.take().await;
     for change in &changes.subscription_set {
         yield_to_io().await; // each change may scan all groups
         if [&change.client_id, &change.group, &change.topic].iter().any(|name| name.trim().is_empty()) {
             continue;
         }
         match change.action.ok_or_else(|| BrokerError::Body("action is missing".into()))? {
-            Action::PartialAdd => add(shard, change, req.origin.conn).await?,
-            Action::PartialRemove => remove(shard, change).await?,
-            Action::CompleteAdd => replace(shard, change, req.origin.conn)?,
+            Action::PartialAdd => add(services, change, req.origin.conn).await?,
+            Action::PartialRemove => remove(services, change).await?,
+            Action::CompleteAdd => replace(services, change, req.origin.conn)?,
             Action::CompleteRemove => {
-                let mut registry = shard.get::<Lite>().registry.borrow_mut();
+                let mut registry = services.lite.registry.borrow_mut();
                 if let Some(members) = registry.members_mut(&change.topic, &change.group) {
                     members.leave(&change.client_id);
                 }
@@ -61,7 +62,7 @@ pub(crate) async fn change_subscriptions(shard: &Rc<Shard>, req: &Request<'_>) -
     let may_reset_offsets =
         |change: &SubscriptionChange| matches!(change.action, Some(Action::PartialAdd | Action::PartialRemove));
     if changes.subscription_set.iter().any(may_reset_offsets) {
-        confirm::confirm(shard).await?;
+        confirm::confirm(&services.control).await?;
     }
     Ok(Response::ok())
 }
@@ -73,12 +74,12 @@ fn queues_of(change: &SubscriptionChange) -> Result<Queues, BrokerError> {
 
 /// Validates the topic name, the client id and the group's `consumeEnable`. Returns the group's lite subscription
 /// settings.
-fn admit(shard: &Shard, change: &SubscriptionChange) -> Result<LiteRules, BrokerError> {
+fn admit(services: &Services, change: &SubscriptionChange) -> Result<LiteRules, BrokerError> {
     names::check_topic(&change.topic).map_err(|e| invalid(e.to_string()))?;
     if change.client_id.len() > CLIENT_ID_BYTES_MAX {
         return Err(invalid(format!("clientId has {} bytes, limit {CLIENT_ID_BYTES_MAX}", change.client_id.len())));
     }
-    let group = find_group(shard, &change.group).ok().filter(|group| group.config.consume_enable);
+    let group = find_group(services.lite, &change.group).ok().filter(|group| group.config.consume_enable);
     group.map(|group| LiteRules::of(&group.config.attributes)).ok_or_else(|| {
         let remark = format!("group[{}] is unknown or has consumeEnable=false", change.group);
         BrokerError::refused(code::ILLEGAL_OPERATION, remark)
@@ -86,9 +87,9 @@ fn admit(shard: &Shard, change: &SubscriptionChange) -> Result<LiteRules, Broker
 }
 
 /// Fails if the change would raise the number of clients or subscriptions above `maxLiteSubscriptionCount`.
-fn check_quota(shard: &Shard, change: &SubscriptionChange, queues: &Queues) -> Result<(), BrokerError> {
-    let max = shard.config.borrow().lite_subscriptions_max;
-    let mut registry = shard.get::<Lite>().registry.borrow_mut();
+fn check_quota(services: &Services, change: &SubscriptionChange, queues: &Queues) -> Result<(), BrokerError> {
+    let max = services.shard.config.borrow().lite_subscriptions_max;
+    let mut registry = services.lite.registry.borrow_mut();
     let (clients, subscriptions) = registry.counts();
     let client = registry.members_mut(&change.topic, &change.group).and_then(|all| all.client(&change.client_id));
     let more = match (client, change.action) {
@@ -108,8 +109,9 @@ fn check_quota(shard: &Shard, change: &SubscriptionChange, queues: &Queues) -> R
 
 /// Adds subscriptions. Offsets are reset after the previous subscriber is evicted and before the new one is registered,
 /// so that neither pops from the other's offset.
-async fn add(shard: &Rc<Shard>, change: &SubscriptionChange, conn: ConnId) -> Result<(), BrokerError> {
-    let rules = admit(shard, change)?;
+async fn add(services: &Services, change: &SubscriptionChange, conn: ConnId) -> Result<(), BrokerError> {
+    let shard = &services.shard;
+    let rules = admit(services, change)?;
     let queues = queues_of(change)?;
     if rules.wildcard {
         let remark = format!("group[{}] has lite.sub.wildcard: it takes COMPLETE_ADD only", change.group);
@@ -118,81 +120,81 @@ async fn add(shard: &Rc<Shard>, change: &SubscriptionChange, conn: ConnId) -> Re
     if let Some(OffsetOption::Offset(value @ ..0) | OffsetOption::TailN(value @ ..0)) = change.offset_option {
         return Err(invalid(format!("offsetOption's value is {value}, not 0 or more")));
     }
-    check_quota(shard, change, &queues)?;
+    check_quota(services, change, &queues)?;
     let sets_offset = change.offset_option.is_some_and(|option| target(option, None, 0).is_some());
     if sets_offset && shard.config().light_queues() && shard.topic(&change.topic).is_some() {
-        shard.get::<Control>().deletions.over().await;
-        control::create_light_queues(shard, queues.iter().map(|queue| &**queue))?;
+        services.control.local().deletions.over().await;
+        control::create_light_queues(services.control.local(), queues.iter().map(|queue| &**queue))?;
     }
     for queue in &queues {
-        if rules.exclusive && evict(shard, change, queue) && rules.reset_on_eviction {
+        if rules.exclusive && evict(services, change, queue) && rules.reset_on_eviction {
             seek(shard, &change.group, queue, OffsetOption::MIN).await?;
         }
         if let Some(option) = change.offset_option {
             seek(shard, &change.group, queue, option).await?;
         }
     }
-    register(shard, change, conn, &queues, rules);
+    register(services, change, conn, &queues, rules);
     Ok(())
 }
 
-fn replace(shard: &Shard, change: &SubscriptionChange, conn: ConnId) -> Result<(), BrokerError> {
-    let rules = admit(shard, change)?;
+fn replace(services: &Services, change: &SubscriptionChange, conn: ConnId) -> Result<(), BrokerError> {
+    let rules = admit(services, change)?;
     let queues = if rules.wildcard { Queues::new() } else { queues_of(change)? };
-    check_quota(shard, change, &queues)?;
-    shard
-        .get::<Lite>()
+    check_quota(services, change, &queues)?;
+    services
+        .lite
         .registry
         .borrow_mut()
         .members_or_new(&change.topic, &change.group)
         .keep_only(&change.client_id, &queues);
-    register(shard, change, conn, &queues, rules);
+    register(services, change, conn, &queues, rules);
     Ok(())
 }
 
 /// Registers the client and its subscriptions to `queues`, and wakes its waiting pops.
-fn register(shard: &Shard, change: &SubscriptionChange, conn: ConnId, queues: &Queues, rules: LiteRules) {
+fn register(services: &Services, change: &SubscriptionChange, conn: ConnId, queues: &Queues, rules: LiteRules) {
     let id: Arc<str> = change.client_id.as_str().into();
     let wildcard_changed = {
-        let mut registry = shard.get::<Lite>().registry.borrow_mut();
+        let mut registry = services.lite.registry.borrow_mut();
         let members = registry.members_or_new(&change.topic, &change.group);
-        members.join(&id, conn, shard.steady_ms());
+        members.join(&id, conn, services.shard.steady_ms());
         for queue in queues {
             members.add(&id, queue);
         }
         members.set_wildcard(rules.wildcard)
     };
     if wildcard_changed {
-        look_again(shard, &change.topic, &change.group, None);
+        look_again(services.lite, &change.topic, &change.group, None);
     } else {
-        shard.get::<Lite>().waiters.wake(&change.group, Some(&id));
+        services.lite.waiters.wake(&change.group, Some(&id));
     }
 }
 
-async fn remove(shard: &Rc<Shard>, change: &SubscriptionChange) -> Result<(), BrokerError> {
+async fn remove(services: &Services, change: &SubscriptionChange) -> Result<(), BrokerError> {
     let mut queues = queues_of(change)?;
-    match shard.get::<Lite>().registry.borrow_mut().members_mut(&change.topic, &change.group) {
+    match services.lite.registry.borrow_mut().members_mut(&change.topic, &change.group) {
         Some(members) => queues.retain(|queue| members.remove(&change.client_id, queue)),
         None => return Ok(()),
     }
-    if LiteRules::of(&find_group(shard, &change.group)?.config.attributes).reset_on_leaving {
+    if LiteRules::of(&find_group(services.lite, &change.group)?.config.attributes).reset_on_leaving {
         for queue in &queues {
-            seek(shard, &change.group, queue, OffsetOption::MIN).await?;
+            seek(&services.shard, &change.group, queue, OffsetOption::MIN).await?;
         }
     }
     Ok(())
 }
 
 /// Unsubscribes the group's other clients from `queue` and notifies them. Returns whether there were any.
-fn evict(shard: &Shard, change: &SubscriptionChange, queue: &str) -> bool {
-    let mut registry = shard.get::<Lite>().registry.borrow_mut();
+fn evict(services: &Services, change: &SubscriptionChange, queue: &str) -> bool {
+    let mut registry = services.lite.registry.borrow_mut();
     let Some(members) = registry.members_mut(&change.topic, &change.group) else { return false };
     let evicted = members.evict_others(&change.client_id, queue);
     let (_, lite) = names::lite_parts(queue).unwrap_or_default();
     for (id, conn) in &evicted {
         let ext = [("liteTopic", lite), ("consumerGroup", &change.group), ("clientId", id)];
         let ext = ext.map(|(name, value)| (name, Value::from(value.to_owned())));
-        shard.push_oneway(*conn, request::NOTIFY_UNSUBSCRIBE_LITE, ext.into(), Vec::new());
+        services.shard.push_oneway(*conn, request::NOTIFY_UNSUBSCRIBE_LITE, ext.into(), Vec::new());
     }
     !evicted.is_empty()
 }

@@ -153,7 +153,7 @@ fn light_keys(send: &AdmittedSend<'_>, props: &SendProps<'_>) -> Result<Option<L
         return Ok(Some(LightKeys::new()));
     };
     light_queues::check(lights)?;
-    let keys = light_queues::keys(send.shard, send.topics, lights);
+    let keys = light_queues::keys(send.services.light_queues, send.topics, lights);
     // A light queue that is still missing after the control shard tried to create it is an error. A lite topic is
     // exempt: it may have expired in between, so its creation is requested again.
     if keys.is_none() && send.req.retried && names::lite_parts(lights).is_none() {

@@ -68,8 +68,8 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
             stored.remove(SET_ON_HALF_MESSAGES);
             stored.add_real_queue(real_topic, to.real_queue);
             stored.add(prop::TRANSACTION_ID, uniq_key);
-            senders::note(send.shard, send.req.origin.conn, send.requested.topic.id, uniq_key);
-            if let Some(sender) = senders::client_of(send.shard, send.req.origin.conn)
+            senders::note(send.services.transactions, send.req.origin.conn, send.requested.topic.id, uniq_key);
+            if let Some(sender) = senders::client_of(send.services.transactions, send.req.origin.conn)
                 && stored.bytes_with_offsets(to.light_queues.len()) + STAMPS_BYTES_MAX + 2 * SPARE_BYTES
                     <= PROPERTIES_BYTES_MAX
             {
@@ -132,7 +132,7 @@ fn store_recall(
     slot_ms: i64,
     due_ms: i64,
 ) -> Result<(), BrokerError> {
-    let shard = send.shard.clone();
+    let (shard, timers) = (&send.services.shard, send.services.timers);
     let topic = shard.topic(record.topic).ok_or_else(|| BrokerError::NoTopic(record.topic.into()))?;
     // Removing nothing still re-encodes the properties, so that more can be appended.
     let properties = message::without(record.properties, &[]) + record.more_properties;
@@ -155,7 +155,7 @@ fn store_recall(
             properties: &properties,
             wait_durable: true,
         };
-        if let Some(stored) = recalls::store(&shard, recall, slot_ms, due_ms).await {
+        if let Some(stored) = recalls::store(timers, recall, slot_ms, due_ms).await {
             return answer(&shard, pending, stored.map_err(|e| Refusal::of(&e)));
         }
         pending.conn.release(pending.held_bytes);

@@ -8,10 +8,8 @@
 use super::moves::physical_end;
 use crate::base::error::BrokerError;
 use crate::base::findings::Level;
-use crate::control::Control;
+use crate::handlers::Services;
 use crate::metadata::mappings::{Part, PhysicalQueue, is_decided};
-use crate::shard::Shard;
-use std::rc::Rc;
 use std::time::Duration;
 use tracing::info;
 use uringmq_proto::body::mapping::{LogicQueueMappingItem, TopicQueueMappingDetail};
@@ -28,13 +26,14 @@ const WATCH_PERIOD: Duration = Duration::from_secs(5);
 const OFFSET_BLOCK: i64 = 10_000;
 
 /// Runs on shard 0.
-pub(crate) async fn watch_moves(shard: Rc<Shard>) {
+pub(crate) async fn watch_moves(services: &Services) {
+    let shard = &services.shard;
     let mut before = Vec::new();
     while !shard.stopping.is_closed() {
-        let now = undecided_mappings(&shard);
+        let now = undecided_mappings(services);
         let mut failure = None;
         for mapping in now.iter().filter(|mapping| before.contains(*mapping)) {
-            if let Err(error) = advance(&shard, mapping).await {
+            if let Err(error) = advance(services, mapping).await {
                 failure = Some(format!(
                     "the move of static topic {} to this broker was interrupted, so its new messages are not delivered. \
                      The broker finishes it once it can change the old leader's mapping; the last attempt failed: {error}",
@@ -52,40 +51,41 @@ pub(crate) async fn watch_moves(shard: Rc<Shard>) {
 }
 
 /// The mappings in which this broker leads a queue whose start is undecided. A slave leaves them to its master.
-fn undecided_mappings(shard: &Shard) -> Vec<TopicQueueMappingDetail> {
-    if shard.is_slave() {
+fn undecided_mappings(services: &Services) -> Vec<TopicQueueMappingDetail> {
+    if services.shard.is_slave() {
         return Vec::new();
     }
-    let (published, stored) = (shard.mappings.borrow(), shard.get::<Control>().mappings.borrow());
+    let (published, stored) = (services.shard.mappings.borrow(), services.control.local().mappings.borrow());
     let undecided = published.iter().filter(|(_, mapping)| mapping.is_undecided());
     undecided.filter_map(|(topic, _)| stored.get(topic).cloned()).collect()
 }
 
 /// Takes the next step for each undecided queue: stops the old leader's writes, or else decides the start. The second
 /// step waits for the next look, which finds out whether another broker's change has overwritten the first.
-async fn advance(shard: &Rc<Shard>, own: &TopicQueueMappingDetail) -> Result<(), BrokerError> {
-    let (own_name, topic) = (shard.config().broker_name.clone(), own.topic.as_str());
+async fn advance(services: &Services, own: &TopicQueueMappingDetail) -> Result<(), BrokerError> {
+    let (own_name, topic) = (services.shard.config().broker_name.clone(), own.topic.as_str());
     for (&queue, items) in own.hosted_queues.iter() {
         let [.., old, new] = &items[..] else { continue };
         if new.bname != own_name || is_decided(new) {
             continue;
         }
-        let theirs = fetch(shard, &old.bname, topic).await?;
+        let theirs = fetch(services, &old.bname, topic).await?;
         let their_items = theirs.mapping_detail.as_ref().and_then(|mapping| mapping.hosted_queues.get(&queue));
         let their_last = their_items.and_then(|items| items.last());
         let old_still_leads = their_last.is_some_and(|last| last.generation < new.generation);
         if old_still_leads {
             info!(topic, queue, old_leader = old.bname, "stopping the old part of a queue whose move was interrupted");
-            replace_items(shard, &old.bname, theirs, own.epoch, (queue, items.clone())).await?;
+            replace_items(services, &old.bname, theirs, own.epoch, (queue, items.clone())).await?;
             continue;
         }
         let place = PhysicalQueue { queue: old.queue_id as u32, delta: old.delta() };
-        let end = physical_end(shard, topic, &Part { broker: Some(old.bname.clone()), place, end: None }).await?;
+        let end = physical_end(services, topic, &Part { broker: Some(old.bname.clone()), place, end: None }).await?;
         let start = start_after(end.saturating_add(old.delta()));
         let mut decided = items.clone();
         decided[items.len() - 1].logic_offset = start;
         info!(topic, queue, start, "finishing the interrupted move of a queue");
-        replace_items(shard, &own_name, fetch(shard, &own_name, topic).await?, own.epoch, (queue, decided)).await?;
+        replace_items(services, &own_name, fetch(services, &own_name, topic).await?, own.epoch, (queue, decided))
+            .await?;
     }
     Ok(())
 }
@@ -96,15 +96,15 @@ fn start_after(end: i64) -> i64 {
     (end.saturating_add(OFFSET_BLOCK / 2) / OFFSET_BLOCK + 1).saturating_mul(OFFSET_BLOCK)
 }
 
-async fn fetch(shard: &Shard, broker: &str, topic: &str) -> Result<TopicConfigAndMapping, BrokerError> {
+async fn fetch(services: &Services, broker: &str, topic: &str) -> Result<TopicConfigAndMapping, BrokerError> {
     // `lo` stands for logical: it asks for the mapping too.
     let fields = [("topic", topic.into()), ("lo", "true".into())];
-    body::parse(&call(shard, broker, (request::GET_TOPIC_CONFIG, &fields, &[])).await?).map_err(failed)
+    body::parse(&call(services, broker, (request::GET_TOPIC_CONFIG, &fields, &[])).await?).map_err(failed)
 }
 
 /// Changes one logical queue in the topic that [`fetch`] got from `broker`.
 async fn replace_items(
-    shard: &Shard,
+    services: &Services,
     broker: &str,
     TopicConfigAndMapping { mapping_detail, config }: TopicConfigAndMapping,
     epoch: i64,
@@ -119,18 +119,24 @@ async fn replace_items(
     mapping.hosted_queues.insert(queue, items);
     let header = CreateTopic::of(&config);
     let body = fastjson::to_vec(&mapping);
-    call(shard, broker, (request::UPDATE_AND_CREATE_STATIC_TOPIC, &header.ext(), &body)).await?;
+    call(services, broker, (request::UPDATE_AND_CREATE_STATIC_TOPIC, &header.ext(), &body)).await?;
     Ok(())
 }
 
 /// Sends a request to the master of `broker`, and returns the body of a successful response.
 async fn call(
-    shard: &Shard,
+    services: &Services,
     broker: &str,
     request: (i32, &[(&str, Value<'_>)], &[u8]),
 ) -> Result<Vec<u8>, BrokerError> {
-    let timeout = Duration::from_millis(shard.config().forward_timeout_ms);
-    let response = shard.get::<Control>().peers.ask_with_body(shard, broker, request, timeout).await.map_err(failed)?;
+    let timeout = Duration::from_millis(services.shard.config().forward_timeout_ms);
+    let response = services
+        .control
+        .local()
+        .peers
+        .ask_with_body(services.control.local(), broker, request, timeout)
+        .await
+        .map_err(failed)?;
     if response.code != code::SUCCESS {
         return Err(failed(format!("{broker} responded: {}", response.remark.unwrap_or_default())));
     }

@@ -2,10 +2,8 @@
 use super::expired::Unconsumed;
 use super::expiring::{self, Risks};
 use super::traffic_history::TrafficHistory;
-use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
+use crate::handlers::Services;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 use std::time::Instant;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_runtime::spawn_local;
@@ -30,21 +28,18 @@ pub(crate) struct AdminState {
     pub(super) expired: RefCell<Unconsumed>,
 }
 
-impl Component for AdminState {
-    const SLOT: Slot = Slot::Figures;
-}
-
 /// Samples the traffic every 10 s until shutdown, and starts a master's check for expiring messages. Runs on shard 0.
-pub(crate) async fn sample(shard: Rc<Shard>) {
+pub(crate) async fn sample(services: &'static Services) {
+    let shard = &services.shard;
     shard.assert_shard_zero();
     if !shard.is_slave() {
-        spawn_local(expiring::watch(shard.clone())).detach();
+        spawn_local(expiring::watch(services)).detach();
     }
-    shard.get::<AdminState>().started_ms.set(shard.now_ms());
-    let history = shard.get::<TrafficHistory>();
+    services.admin.started_ms.set(shard.now_ms());
+    let history = &services.admin.history;
     while !shard.stopping.is_closed() {
-        history.sample(&shard).await;
-        history.lags.tick(&shard).await;
+        history.sample(shard).await;
+        history.lags.tick(services).await;
         shard.sleep(history.until_next_tick()).await;
     }
 }

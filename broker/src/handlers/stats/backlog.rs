@@ -5,6 +5,7 @@
 //! already are *in flight*.
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::delivery::pop;
+use crate::handlers::Services;
 use crate::metadata::attributes;
 use crate::metadata::generations::Generations;
 use crate::metadata::snapshot::{Group, Topic};
@@ -49,18 +50,19 @@ pub(super) struct Position {
 ///   back to the lag until they are acknowledged.
 /// - Messages above the committed offset can be acknowledged out of order, and are then no lag.
 /// - Groups can share the name of a retry topic. The other groups' messages in it are *foreign*, and no lag either.
-pub(super) async fn position(owner: &Shard, key: QueueKey, group: &Arc<str>) -> Position {
-    let (min, end) = bounds(owner, key);
+pub(super) async fn position(services: &Services, key: QueueKey, group: &Arc<str>) -> Position {
+    let shard = &services.shard;
+    let (min, end) = bounds(shard, key);
     let within = |offset: Option<i64>| (offset.unwrap_or(0) as u64).min(end);
     let committed = match &**group {
         // The broker's own reader of POP checkpoints.
-        pop::REVIVE_GROUP => pop::progress::next(owner, key),
-        _ => within(owner.offsets.get(key, group)),
+        pop::REVIVE_GROUP => pop::progress::next(shard, key),
+        _ => within(shard.offsets.get(key, group)),
     };
-    let pulled = within(pulled_by_member(owner, key, group));
-    let popped = pop::unacked(owner, key, group);
+    let pulled = within(pulled_by_member(shard, key, group));
+    let popped = pop::unacked(services.pop, key, group);
     // If the messages cannot be read, they count for this group.
-    let foreign = pop::retry::count_foreign(owner, key, group, committed.max(min)).await.unwrap_or(0);
+    let foreign = pop::retry::count_foreign(shard, key, group, committed.max(min)).await.unwrap_or(0);
     let committed_or_acked = (committed + popped.acked_ahead).min(end);
     // The messages below `min` have expired, so they are no lag.
     let not_awaited = (committed_or_acked.max(min) + foreign).min(end);

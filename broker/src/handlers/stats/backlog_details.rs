@@ -5,6 +5,7 @@
 //! messages *in flight* are delivered but not consumed, and *ready* ones are not yet delivered.
 use super::backlog::Position;
 use crate::delivery::pop;
+use crate::handlers::Services;
 use crate::metadata::snapshot::Subscription;
 use crate::shard::Shard;
 use crate::shard::queue_info::steady_time_at;
@@ -32,22 +33,23 @@ pub(super) struct Details {
 
 impl Details {
     /// `oldest_ms` is the steady store time of the group's oldest message.
-    pub(crate) async fn add(&mut self, owner: &Shard, row: &Offset, at: &Position, oldest_ms: Option<i64>) {
-        let Some(queue) = owner.queues.get(row.key) else { return };
+    pub(crate) async fn add(&mut self, services: &Services, row: &Offset, at: &Position, oldest_ms: Option<i64>) {
+        let shard = &services.shard;
+        let Some(queue) = shard.queues.get(row.key) else { return };
         let end = queue.cq.max().0;
         if at.consumed >= end {
             return;
         }
         let mut details = BacklogDetails::default();
         if self.sampling < BUDGET
-            && let Some(filter) = tag_filter(owner, &row.group, &queue.topic.name)
+            && let Some(filter) = tag_filter(shard, &row.group, &queue.topic.name)
         {
             let since = Instant::now();
-            details.unwanted_ready = unwanted(owner, &queue, &filter, at.delivered..end).await;
+            details.unwanted_ready = unwanted(shard, &queue, &filter, at.delivered..end).await;
             // A pop has only matching messages in flight.
-            let popped = pop::unacked(owner, row.key, &row.group);
+            let popped = pop::unacked(services.pop, row.key, &row.group);
             if popped.below + popped.ordered == 0 {
-                details.unwanted_in_flight = unwanted(owner, &queue, &filter, at.consumed..at.delivered).await;
+                details.unwanted_in_flight = unwanted(shard, &queue, &filter, at.consumed..at.delivered).await;
             }
             self.sampling += since.elapsed();
         }
@@ -58,10 +60,10 @@ impl Details {
             stored_ms = oldest_ms;
         } else if first_ready < end && self.reading < BUDGET {
             let since = Instant::now();
-            stored_ms = steady_time_at(owner, &queue, first_ready).await.ok().flatten();
+            stored_ms = steady_time_at(shard, &queue, first_ready).await.ok().flatten();
             self.reading += since.elapsed();
         }
-        details.ready_age_ms = stored_ms.map(|stored_ms| (owner.steady_ms() - stored_ms).max(0) as u64);
+        details.ready_age_ms = stored_ms.map(|stored_ms| (shard.steady_ms() - stored_ms).max(0) as u64);
         self.rows.push((row.group.clone(), queue.topic.name.clone(), details));
     }
 }

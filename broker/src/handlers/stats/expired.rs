@@ -1,8 +1,8 @@
 //! Counts and logs the messages that retention removes before a group has consumed them. Runs only on a master, because
 //! a slave's offsets lag and each replica would count the same loss.
-use super::AdminState;
 use super::backlog::{first_from, topic_at_risk};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::handlers::Services;
 use crate::shard::Shard;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -97,14 +97,14 @@ fn counted_as(name: Arc<str>) -> Arc<str> {
 
 /// Logs and counts lost messages. Call on shard 0 after they are deleted. The largest losses come first, because
 /// repeated log lines are rate-limited.
-pub(crate) fn report_expired(shard: &Shard, lost: Unconsumed) {
-    shard.assert_shard_zero();
+pub(crate) fn report_expired(services: &Services, lost: Unconsumed) {
+    services.shard.assert_shard_zero();
     let mut losses = Vec::from_iter(&lost.0);
     losses.sort_by_key(|(_, messages)| Reverse(**messages));
     for ((topic, group), &messages) in losses {
         warn!(%group, %topic, messages, "retention removed unconsumed messages");
     }
-    let mut expired = shard.get::<AdminState>().expired.borrow_mut();
-    expired.drop_deleted(shard);
+    let mut expired = services.admin.expired.borrow_mut();
+    expired.drop_deleted(&services.shard);
     expired.absorb(lost);
 }

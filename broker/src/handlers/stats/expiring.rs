@@ -3,10 +3,10 @@
 //!
 //! Each check first predicts which segments will go in that time (`forecast.rs`). Each shard then compares those with
 //! the groups' offsets in its queues. The result is logged, and kept for the metrics and `doctor`.
-use super::AdminState;
 use super::backlog::{first_from, topic_at_risk};
 use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::handlers::Services;
 use crate::shard::Shard;
 use crate::shard::periodic::Task;
 use crate::shard::queue_info::entry_at;
@@ -77,8 +77,8 @@ impl Risks {
 }
 
 /// Describes the earliest expected loss of unconsumed messages, for the runtime info. Must run on shard 0.
-pub(crate) fn unconsumed_expiry(shard: &Shard) -> Option<String> {
-    let all = shard.get::<AdminState>().expiring.borrow().first();
+pub(crate) fn unconsumed_expiry(services: &Services) -> Option<String> {
+    let all = services.admin.expiring.borrow().first();
     let ((topic, group), Risk { removal, messages }) = all.first()?;
     let minutes = removal.in_ms / 60_000;
     let cause = removal.cause.name();
@@ -90,14 +90,15 @@ pub(crate) fn unconsumed_expiry(shard: &Shard) -> Option<String> {
 }
 
 /// Periodically checks for unconsumed messages that are about to expire, until shutdown.
-pub(super) async fn watch(shard: Rc<Shard>) {
+pub(super) async fn watch(services: &Services) {
+    let shard = &services.shard;
     let mut growth = Growth::default();
     let mut warned = HashMap::new();
     let pause = || Duration::from_millis(shard.config().clean_interval_ms.max(100).saturating_mul(INTERVALS));
-    let publish_risks = async |shard: &Rc<Shard>| {
+    let publish_risks = async || {
         check(shard, &mut growth).await.map(|risks| {
             warn_of(&risks, &mut warned);
-            shard.get::<AdminState>().expiring.replace(risks);
+            services.admin.expiring.replace(risks);
         })
     };
     shard.every(Task::CheckExpiringMessages, pause, publish_risks).await;

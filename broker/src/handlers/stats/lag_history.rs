@@ -2,11 +2,11 @@
 //! memory only.
 use super::backlog;
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::handlers::Services;
 use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_monitor::report::Scope;
 use uringmq_proto::types::QueueKey;
@@ -65,13 +65,13 @@ impl Sample {
 
 impl LagHistory {
     /// Called every 10 s.
-    pub(crate) async fn tick(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn tick(&self, services: &Services) {
         if let Some(left) = self.ticks_to_skip.get().checked_sub(1) {
             self.ticks_to_skip.set(left);
             return;
         }
-        let mut sum = Sample { at_ms: shard.steady_ms(), ..Sample::default() };
-        for part in shard.run_on_all(sample_of).await {
+        let mut sum = Sample { at_ms: services.shard.steady_ms(), ..Sample::default() };
+        for part in services.shards.run_on_all(sample_of).await {
             sum.is_partial |= part.is_partial;
             sum.offsets += part.offsets;
             // Every shard visits the same topics.
@@ -93,21 +93,22 @@ impl LagHistory {
 }
 
 /// The lags in one shard's queues.
-async fn sample_of(owner: Rc<Shard>) -> Sample {
+async fn sample_of(services: &Services) -> Sample {
     let mut sample = Sample::default();
-    add_stored_offsets(&owner, &mut sample).await;
-    add_implied_offsets(&owner, &mut sample).await;
+    add_stored_offsets(services, &mut sample).await;
+    add_implied_offsets(&services.shard, &mut sample).await;
     sample
 }
 
-async fn add_stored_offsets(owner: &Shard, sample: &mut Sample) {
+async fn add_stored_offsets(services: &Services, sample: &mut Sample) {
+    let shard = &services.shard;
     for index in 0.. {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let Some((row, _)) = owner.offsets.metrics_row(index) else { break };
+        let Some((row, _)) = shard.offsets.metrics_row(index) else { break };
         sample.offsets += 1;
-        if row.committed.is_some() && backlog::topic_consumed(owner, row.key, &row.group).is_some() {
-            let consumed = backlog::position(owner, row.key, &row.group).await.consumed;
-            sample.add_queue(owner, row.key, row.group, consumed);
+        if row.committed.is_some() && backlog::topic_consumed(shard, row.key, &row.group).is_some() {
+            let consumed = backlog::position(services, row.key, &row.group).await.consumed;
+            sample.add_queue(shard, row.key, row.group, consumed);
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Collects the conflicts between the members of consumer groups, for reports and metrics. Runs on shard 0.
-use crate::control::Control;
+use crate::handlers::Services;
 use crate::handlers::untaken_resets;
 use crate::shard::Shard;
 use crate::shard::rosters::Skipped;
@@ -13,12 +13,13 @@ const LISTED_MAX: usize = 100;
 
 /// Returns the present conflicts. The report on a single group adds its skipped messages, its untaken resets, and
 /// its rate limit if that is reached.
-pub(super) async fn conflicts(shard: &Rc<Shard>, scope: &Scope) -> Vec<Conflict> {
-    let present = &shard.get::<Control>().members.conflicts;
+pub(super) async fn conflicts(services: &Services, scope: &Scope) -> Vec<Conflict> {
+    let shard = &services.shard;
+    let present = &services.control.local().members.conflicts;
     let name = match scope {
         Scope::Node | Scope::All => return present.first(LISTED_MAX),
         Scope::Topic(topic) => {
-            let clients = shard.get::<Control>().clients.borrow();
+            let clients = services.control.local().clients.borrow();
             let mut found = present.first(LISTED_MAX);
             found.retain(|it| clients.group(&it.group).is_some_and(|group| group.subscriptions.contains_key(topic)));
             return found;
@@ -27,7 +28,7 @@ pub(super) async fn conflicts(shard: &Rc<Shard>, scope: &Scope) -> Vec<Conflict>
     };
     let mut found = Vec::from_iter(reached_limit(shard, name));
     found.extend(present.of(name));
-    found.extend(untaken_resets::conflicts(shard, &name.into()).await);
+    found.extend(untaken_resets::conflicts(services, &name.into()).await);
     for ((group, topic), messages) in skipped(shard).await.into_iter().filter(|((group, _), _)| **group == *name) {
         let broker = &shard.config().broker_name;
         let text = format!(
@@ -48,8 +49,8 @@ fn reached_limit(shard: &Shard, group: &str) -> Option<Conflict> {
     Some(found)
 }
 
-pub(super) async fn add_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
-    for conflict in conflicts(shard, &Scope::All).await {
+pub(super) async fn add_metrics(services: &Services, out: &mut Metrics) {
+    for conflict in conflicts(services, &Scope::All).await {
         let cause = match conflict.kind {
             Kind::ClientId => "client_id",
             Kind::Refused => "refused",
@@ -57,7 +58,7 @@ pub(super) async fn add_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
         };
         out.add(m::MEMBER_CONFLICTS, &[&conflict.group, cause], 1.0);
     }
-    for ((group, topic), messages) in skipped(shard).await {
+    for ((group, topic), messages) in skipped(&services.shard).await {
         out.add(m::SKIPPED, &[&topic, &group], messages as f64);
     }
 }

@@ -1,14 +1,10 @@
 //! Serves the HTTP server's health and metrics queries on shard 0. The HTTP thread combines the shards' data and
 //! encodes it.
-use super::traffic_history::TrafficHistory;
-use super::{AdminState, broker_addr, members, report, waiting_metrics};
-use crate::access::Access;
+use super::{broker_addr, members, report, waiting_metrics};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::control::Control;
 use crate::control::registration::discovery;
 use crate::delivery::{carry, dedup, transaction};
-use crate::replication::election::controller::Replicas;
-use crate::replication::repair::healing::Healing;
+use crate::handlers::Services;
 use crate::shard::traffic::RequestOutcome;
 use crate::shard::{Shard, stages};
 use crate::writer::next_offsets;
@@ -29,63 +25,66 @@ use uringmq_runtime::{spawn_local, yield_to_io};
 const US_PER_MS: f64 = 1e3;
 const US_PER_S: f64 = 1e6;
 
-pub(crate) async fn answer(shard: Rc<Shard>) {
+pub(crate) async fn answer(services: &'static Services) {
+    let shard = &services.shard;
     let watch = shard.config().monitor.watch.clone();
     // Linux connects the unspecified address to this host.
     watch.socket.get_or_init(|| (shard.config().listen_addr().ip(), shard.store_host.port()).into());
     loop {
         // Use one task per query, so that a health check never waits behind a scrape. The HTTP server limits
         // concurrency.
-        spawn_local(answer_one(shard.clone(), watch.next().await)).detach();
+        spawn_local(answer_one(services, watch.next().await)).detach();
     }
 }
 
-async fn answer_one(shard: Rc<Shard>, question: Question) {
+async fn answer_one(services: &Services, question: Question) {
+    let shard = &services.shard;
     shard.barrier().await;
     let config = shard.config();
     if shard.on_disk.watch.has_failed() {
         config.monitor.watch.halt(report::WRITES_STOPPED);
     }
     let own = BrokerData {
-        broker_addrs: [(config.broker_id, broker_addr(&shard))].into_iter().collect(),
+        broker_addrs: [(config.broker_id, broker_addr(shard))].into_iter().collect(),
         broker_name: config.broker_name.clone(),
         cluster: config.cluster_name.clone(),
         ..BrokerData::default()
     };
-    let namesrv = discovery::name_servers(&shard).show();
+    let namesrv = discovery::name_servers(services.control.local()).show();
     let mut server_status = ServerStatus {
-        unready: report::unready(&shard),
+        unready: report::unready(services),
         transport: config.transport.clone(),
-        broker: Some(Broker { own, namesrv, users: shard.get::<Access>().keeper.clone() }),
+        broker: Some(Broker { own, namesrv, users: services.access.keeper.clone() }),
         metrics: Metrics::of_node(&config.cluster_name, "broker", &config.broker_name),
         survey: None,
     };
     if question.wants_metrics {
-        let _turn = shard.get::<TrafficHistory>().surveying.take().await;
-        server_status.survey = Some(report::gather(&shard, &Scope::All, Some(&mut server_status.metrics)).await);
-        shard.get::<TrafficHistory>().by_topic.add_metrics(&shard, &mut server_status.metrics).await;
-        waiting_metrics::add_metrics(&shard, &mut server_status.metrics).await;
-        add_broker_metrics(&shard, &mut server_status.metrics).await;
-        shard.get::<AdminState>().expiring.borrow().add_metrics(&mut server_status.metrics);
-        shard.get::<AdminState>().expired.borrow_mut().add_metrics(&shard, &mut server_status.metrics);
-        Healing::of(&shard).add_metrics(&mut server_status.metrics);
+        let _turn = services.admin.history.surveying.take().await;
+        server_status.survey = Some(report::gather(services, &Scope::All, Some(&mut server_status.metrics)).await);
+        services.admin.history.by_topic.add_metrics(shard, &mut server_status.metrics).await;
+        waiting_metrics::add_metrics(services, &mut server_status.metrics).await;
+        add_broker_metrics(services, &mut server_status.metrics).await;
+        services.admin.expiring.borrow().add_metrics(&mut server_status.metrics);
+        services.admin.expired.borrow_mut().add_metrics(shard, &mut server_status.metrics);
+        services.repair.healing().add_metrics(&mut server_status.metrics);
         shard.findings.add_metrics(&mut server_status.metrics);
-        carry::add_metrics(&shard, &mut server_status.metrics);
-        crate::tiering::status::add_metrics(&shard, &mut server_status.metrics);
-        members::add_metrics(&shard, &mut server_status.metrics).await;
-        dedup::report::add_metrics(&shard, &mut server_status.metrics).await;
-        add_table_rows(&shard, &mut server_status.metrics).await;
-        add_histograms(&shard, &mut server_status.metrics).await;
-        add_producers(&shard, &mut server_status.metrics).await;
+        carry::add_metrics(shard, &mut server_status.metrics);
+        crate::tiering::status::add_metrics(shard, &mut server_status.metrics);
+        members::add_metrics(services, &mut server_status.metrics).await;
+        dedup::report::add_metrics(shard, &mut server_status.metrics).await;
+        add_table_rows(services, &mut server_status.metrics).await;
+        add_histograms(services, &mut server_status.metrics).await;
+        add_producers(services, &mut server_status.metrics).await;
     }
     question.answer(server_status);
 }
 
-async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
+async fn add_broker_metrics(services: &Services, out: &mut Metrics) {
+    let shard = &services.shard;
     let marks = &shard.marks;
     let undispatched =
         shard.run_on_all(|each| async move { each.marks.readable().0.saturating_sub(each.dispatch.at().0) }).await;
-    let failed = shard.get::<TrafficHistory>().totals().put_failed;
+    let failed = services.admin.history.totals().put_failed;
     let earliest_ms = report::earliest_ms(shard).await;
     let written = marks.written.load(Ordering::Acquire);
     for (metric, value) in [
@@ -94,8 +93,8 @@ async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
         (m::PERMISSION, shard.config.borrow().broker_permission.into()),
         (m::SEND_FAILURES, failed),
         (m::DRAINING, shard.is_draining.get().into()),
-        (m::FORWARDED, shard.try_get::<Replicas>().map_or(0, |replicas| replicas.forwarded.load(Ordering::Relaxed))),
-        (m::DISCARDED, transaction::discarded(shard)),
+        (m::FORWARDED, services.replicas.as_ref().map_or(0, |replicas| replicas.forwarded.load(Ordering::Relaxed))),
+        (m::DISCARDED, transaction::discarded(services.transactions)),
         (m::LOG_SIZE, written.saturating_sub(marks.min().0)),
         (m::UNFLUSHED, written.saturating_sub(marks.durable().0)),
         (m::UNDISPATCHED, undispatched.into_iter().max().unwrap_or(0)),
@@ -120,13 +119,13 @@ async fn add_broker_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
 }
 
 /// Adds the sizes of the tables that grow with the names that clients use.
-async fn add_table_rows(shard: &Rc<Shard>, out: &mut Metrics) {
+async fn add_table_rows(services: &Services, out: &mut Metrics) {
     let count =
         |each: Rc<Shard>| async move { (each.offsets.count(), each.offsets.group_count(), next_offsets::count(&each)) };
-    let of_shards = shard.run_on_all(count).await;
+    let of_shards = services.shard.run_on_all(count).await;
     for (table, rows) in [
-        ("topics", shard.topic_ids.borrow().len()),
-        ("series", shard.get::<TrafficHistory>().series_count()),
+        ("topics", services.shard.topic_ids.borrow().len()),
+        ("series", services.admin.history.series_count()),
         ("consumer_offsets", of_shards.iter().map(|(offsets, ..)| offsets).sum()),
         ("offset_groups", of_shards.iter().map(|(_, groups, _)| groups).sum()),
         ("next_offsets", of_shards.iter().map(|(.., queues)| queues).sum()),
@@ -135,8 +134,8 @@ async fn add_table_rows(shard: &Rc<Shard>, out: &mut Metrics) {
     }
 }
 
-async fn add_histograms(shard: &Rc<Shard>, out: &mut Metrics) {
-    let distributions = shard.get::<TrafficHistory>().distributions.borrow().clone();
+async fn add_histograms(services: &Services, out: &mut Metrics) {
+    let distributions = services.admin.history.distributions.borrow().clone();
     add_request(RequestOutcome::of_send(response::SUCCESS, false), &distributions.sends, out);
     for (outcome, times) in &distributions.others {
         add_request(*outcome, times, out);
@@ -145,7 +144,7 @@ async fn add_histograms(shard: &Rc<Shard>, out: &mut Metrics) {
     for (source, count) in ["tail_cache", "block_cache", "page_cache", "disk"].into_iter().zip(distributions.reads) {
         out.add(m::READS, &[source], count as f64);
     }
-    for (name, times) in stages::gathered(shard, false).await {
+    for (name, times) in stages::gathered(&services.shard, false).await {
         yield_to_io().await;
         let mut buckets = Buckets::STAGES;
         for step in times.iter_recorded() {
@@ -184,8 +183,8 @@ fn add_updates(requests: &[(RequestOutcome, Buckets)], out: &mut Metrics) {
     }
 }
 
-async fn add_producers(shard: &Shard, out: &mut Metrics) {
-    let clients = &shard.get::<Control>().clients;
+async fn add_producers(services: &Services, out: &mut Metrics) {
+    let clients = &services.control.local().clients;
     // A connection counts once, even if it is in several producer groups.
     let mut counted = HashSet::new();
     let mut kinds = HashMap::<_, u64>::new();

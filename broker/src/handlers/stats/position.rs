@@ -3,11 +3,10 @@
 use super::backlog;
 use crate::base::error::BrokerError;
 use crate::delivery::pop::{self, source};
+use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::metadata::ranges;
-use crate::shard::Shard;
 use crate::shard::queue_info::queue_key;
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
@@ -18,17 +17,18 @@ use uringmq_proto::types::QueueKey;
 
 /// Handles `GET_GROUP_POSITION` on the queue's owner. With `offset`, the response has that message's `state`. Otherwise
 /// it has `oldestOffset`, and `oldestId` if the group has a lag.
-pub(crate) async fn group_position(owner: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn group_position(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    let shard = &services.shard;
     let h = GetGroupPosition::decode(req.cmd)?;
     ranges::check("queueId", h.queue_id, 0..=i64::from(i32::MAX))?;
-    let key = queue_key(owner, h.topic, h.queue_id).filter(|key| owner.owner(*key) == owner.id);
+    let key = queue_key(shard, h.topic, h.queue_id).filter(|key| shard.owner(*key) == shard.id);
     let key = key.ok_or_else(|| BrokerError::NoTopic(h.topic.to_owned()))?;
     let group = Arc::from(h.consumer_group);
     if let Some(offset) = h.offset {
-        return Ok(Response::ok().with("state", state_of(owner, key, &group, offset)));
+        return Ok(Response::ok().with("state", state_of(services, key, &group, offset)));
     }
-    let oldest = backlog::position(owner, key, &group).await.oldest;
-    let bytes = source::read_from_queue(owner, key, oldest as i64).await?.unwrap_or_default();
+    let oldest = backlog::position(services, key, &group).await.oldest;
+    let bytes = source::read_from_queue(shard, key, oldest as i64).await?.unwrap_or_default();
     let mut response = Response::ok().with("oldestOffset", oldest);
     if let Ok(Found::Record(record)) = record::parse(&bytes, false) {
         let mut id = message::property(record.properties, prop::UNIQ_KEY).unwrap_or_default().to_owned();
@@ -42,13 +42,13 @@ pub(crate) async fn group_position(owner: &Rc<Shard>, req: &Request<'_>) -> Resu
 
 /// Returns the state of the message at `offset` for the group: `waiting`, `inFlight` or `passed`. `passed` means that
 /// the group will not get the message from this queue again; it may have become a retry.
-fn state_of(owner: &Shard, key: QueueKey, group: &Arc<str>, offset: i64) -> &'static str {
+fn state_of(services: &Services, key: QueueKey, group: &Arc<str>, offset: i64) -> &'static str {
     let is_before = |end: Option<i64>| end.is_some_and(|end| offset < end);
-    match pop::is_acked(owner, key, group, offset) {
+    match pop::is_acked(services.pop, key, group, offset) {
         Some(false) => "inFlight",
         Some(true) => "passed",
-        None if is_before(owner.offsets.get(key, group)) => "passed",
-        None if is_before(backlog::pulled_by_member(owner, key, group)) => "inFlight",
+        None if is_before(services.shard.offsets.get(key, group)) => "passed",
+        None if is_before(backlog::pulled_by_member(&services.shard, key, group)) => "inFlight",
         None => "waiting",
     }
 }

@@ -3,13 +3,12 @@
 //!
 //! The shards copy their rows into a [`Survey`] (`survey.rs`). Joining those into a report costs more as the tables
 //! grow, so another thread does that. A user without rights on the cluster gets only a part (`visible.rs`).
-use super::traffic_history::TrafficHistory;
 use super::visible::{Sums, Visible};
-use super::{AdminState, broker_addr, members, survey};
+use super::{broker_addr, members, survey};
 use crate::base::error::BrokerError;
 use crate::base::machine;
 use crate::base::off_shard::run_off_shard_with;
-use crate::control::Control;
+use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::replication::Replication;
 use crate::replication::election::controller::Replicas;
@@ -18,7 +17,6 @@ use crate::shard::{Shard, stages};
 use hdrhistogram::{Counter, Histogram};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use uringmq_config::settings::ConfigValue;
 use uringmq_config::settings::listed::Settings;
@@ -37,7 +35,7 @@ use uringmq_store::io::Io as _;
 const RESPONSE_BYTES: usize = 4 << 20;
 
 /// Handles `GET_BROKER_REPORT` on shard 0.
-pub(crate) async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn report(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = GetBrokerReport::decode(req.cmd)?;
     let scope = match (h.consumer_group, h.topic) {
         _ if h.node_only => Scope::Node,
@@ -46,16 +44,16 @@ pub(crate) async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
         (None, None) => Scope::All,
     };
     let sender = req.sender();
-    let sees_all = sender.check(shard, |judge| judge.inspection()).is_ok();
-    let _reserved = shard.reserve_response(req.origin, RESPONSE_BYTES).await?;
-    let _turn = shard.get::<TrafficHistory>().surveying.take().await;
-    let mut survey = gather(shard, &scope, None).await;
+    let sees_all = sender.check(services.access, |judge| judge.inspection()).is_ok();
+    let _reserved = services.shard.reserve_response(req.origin, RESPONSE_BYTES).await?;
+    let _turn = services.admin.history.surveying.take().await;
+    let mut survey = gather(services, &scope, None).await;
     if scope == Scope::Node {
-        add_details(shard, &mut survey.report.node).await;
+        add_details(services, &mut survey.report.node).await;
     }
     let rows = survey.rows();
-    let mut conflicts = members::conflicts(shard, &scope).await;
-    let visible = if sees_all { None } else { Some(Visible::in_survey(shard, &sender, &survey).await) };
+    let mut conflicts = members::conflicts(services, &scope).await;
+    let visible = if sees_all { None } else { Some(Visible::in_survey(services, &sender, &survey).await) };
     if let Some(visible) = &visible {
         conflicts = conflicts.into_iter().filter_map(|conflict| visible.conflict(conflict)).collect();
     }
@@ -71,12 +69,13 @@ pub(crate) async fn report(shard: &Rc<Shard>, req: &Request<'_>) -> Result<Respo
 
 /// Collects the data for a report from all shards. Must run on shard 0. A *scrape* is a request for the metrics, to
 /// which this adds the details of backlogs.
-pub(super) async fn gather(shard: &Rc<Shard>, scope: &Scope, scrape: Option<&mut Metrics>) -> Survey {
-    let history = shard.get::<TrafficHistory>();
+pub(super) async fn gather(services: &Services, scope: &Scope, scrape: Option<&mut Metrics>) -> Survey {
+    let shard = &services.shard;
+    let history = &services.admin.history;
     let config = shard.config();
     history.collect(shard).await;
-    let mut survey = survey::take(shard, scope, scrape).await;
-    let status = |there: Rc<Shard>| async move { there.get::<Replication>().status(&there) };
+    let mut survey = survey::take(services, scope, scrape).await;
+    let status = |replication: &'static Replication| async move { replication.status() };
     let mut node = Node {
         cluster: config.cluster_name.clone(),
         name: config.broker_name.clone(),
@@ -84,12 +83,12 @@ pub(super) async fn gather(shard: &Rc<Shard>, scope: &Scope, scrape: Option<&mut
         address: broker_addr(shard),
         role: config.role.show(),
         version: concat!("UringMQ ", env!("CARGO_PKG_VERSION")).to_owned(),
-        start_time: shard.get::<AdminState>().started_ms.get(),
+        start_time: services.admin.started_ms.get(),
         sent: history.traffic(&Series::Sent),
         delivered: history.traffic(&Series::Delivered),
         cores: shard.run_on_all(|each| async move { core(&each) }).await,
-        replication: shard.run_on(shard.ha_shard, status).await.unwrap_or_default(),
-        unready: unready(shard),
+        replication: services.replication.run(status).await.unwrap_or_default(),
+        unready: unready(services),
         ..Node::default()
     };
     let log_dirs = config.log_dirs();
@@ -118,13 +117,14 @@ fn core(shard: &Shard) -> Core {
     }
 }
 
-async fn add_details(shard: &Rc<Shard>, node: &mut Node) {
+async fn add_details(services: &Services, node: &mut Node) {
+    let shard = &services.shard;
     fn latency<T: Counter>(name: &str, times: &Histogram<T>, units_per_us: f64) -> Latency {
         let micros = [0.5, 0.99, 0.999, 1.0].map(|quantile| times.value_at_quantile(quantile) as f64 / units_per_us);
         Latency { name: name.to_owned(), count: times.len(), micros }
     }
     // Send times are in microseconds, and those of the stages in nanoseconds.
-    node.latencies.push(latency("send", &shard.get::<TrafficHistory>().send_times(), 1.0));
+    node.latencies.push(latency("send", &services.admin.history.send_times(), 1.0));
     node.latencies.extend(stages::gathered(shard, false).await.iter().map(|(name, times)| latency(name, times, 1e3)));
     node.open_files_limit = machine::limit(libc::RLIMIT_NOFILE).ok().map(|limit| limit.rlim_cur);
     node.ignored_keys = shard.config().unhonoured(shard.shards.into());
@@ -133,16 +133,17 @@ async fn add_details(shard: &Rc<Shard>, node: &mut Node) {
 pub(crate) const WRITES_STOPPED: &str = "the commit log's disk has failed, and writes are stopped until a restart";
 
 /// Returns the reason why the broker is not ready for clients, or `None` if it is ready. Must run on shard 0.
-pub(crate) fn unready(shard: &Shard) -> Option<String> {
-    let why = match shard.get::<Control>().registration.up() {
+pub(crate) fn unready(services: &Services) -> Option<String> {
+    let shard = &services.shard;
+    let why = match services.control.local().registration.up() {
         _ if shard.stopping.is_closed() => "the broker is stopping",
         _ if shard.on_disk.watch.has_failed() => WRITES_STOPPED,
         (0, 1..) => "no NameServer has taken the broker's registration",
         _ if shard.is_slave() && !shard.master_is_there() => "the slave is not connected to its master",
-        _ if is_catching_up(shard) => "the slave is not in the SyncStateSet, or is still catching up",
-        _ if shard.try_get::<Replicas>().is_some_and(Replicas::is_taking_over) => "the master has not taken over yet",
+        _ if is_catching_up(services) => "the slave is not in the SyncStateSet, or is still catching up",
+        _ if services.replicas.as_ref().is_some_and(Replicas::is_taking_over) => "the master has not taken over yet",
         _ if !shard.holds_lease() => "the master's lease has ended",
-        _ if shard.try_get::<Replicas>().is_some_and(Replicas::is_isolated) => "the broker cannot reach its group",
+        _ if services.replicas.as_ref().is_some_and(Replicas::is_isolated) => "the broker cannot reach its group",
         _ if shard.on_disk.watch.is_stalled(shard.config().disk_stall_timeout_ms) => {
             "the commit log's disk has stalled"
         }
@@ -153,9 +154,9 @@ pub(crate) fn unready(shard: &Shard) -> Option<String> {
 
 /// Whether this slave is not yet in sync, in controller mode. An `asyncLearner` is exempt, because it never joins the
 /// SyncStateSet.
-fn is_catching_up(shard: &Shard) -> bool {
-    let Some(replicas) = shard.try_get::<Replicas>() else { return false };
-    shard.is_slave() && !shard.config().learner && !replicas.is_in_sync.load(Ordering::Relaxed)
+fn is_catching_up(services: &Services) -> bool {
+    let Some(replicas) = services.replicas.as_ref() else { return false };
+    services.shard.is_slave() && !services.shard.config().learner && !replicas.is_in_sync.load(Ordering::Relaxed)
 }
 
 /// The store time of the log's first message.

@@ -7,15 +7,13 @@
 use super::backlog;
 use super::backlog_details::Details;
 use super::lite_lags::{self, LiteLags};
-use super::traffic_history::TrafficHistory;
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::control::Control;
+use crate::handlers::Services;
 use crate::metadata::clients;
 use crate::metadata::snapshot::{Group, Topic};
 use crate::shard::Shard;
 use crate::shard::queue_info::steady_time_at;
 use crate::shard::traffic::Series;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_monitor::metrics::Metrics;
@@ -33,9 +31,10 @@ const LAG_AGE_BUDGET: Duration = Duration::from_millis(40);
 
 /// Collects the topic, group and offset rows in `scope`. Call on shard 0, after [`TrafficHistory::collect`]. Light
 /// queues are omitted, because there may be millions. For a `scrape`, also adds the details of the backlogs to it.
-pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope, mut scrape: Option<&mut Metrics>) -> Survey {
+pub(super) async fn take(services: &Services, scope: &Scope, mut scrape: Option<&mut Metrics>) -> Survey {
+    let shard = &services.shard;
     let mut survey = Survey::default();
-    let history = shard.get::<TrafficHistory>();
+    let history = &services.admin.history;
     if *scope == Scope::Node {
         return survey;
     }
@@ -72,13 +71,13 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope, mut scrape: Option<&m
     for (index, group) in groups.by_name.values().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         if scope.has_group(&group.name) {
-            add_group(shard, group, &mut survey);
+            add_group(services, group, &mut survey);
         }
     }
     let asked = scope.clone();
     let mut lites = LiteLags::default();
     let is_scrape = scrape.is_some();
-    let of_shards = shard.run_on_all(move |owner| shard_rows(owner, asked.clone(), is_scrape)).await;
+    let of_shards = services.shards.run_on_all(move |services| shard_rows(services, asked.clone(), is_scrape)).await;
     for (shard_rows, of_shard, details) in of_shards {
         survey.shards.push(shard_rows);
         if let Some(metrics) = &mut scrape {
@@ -97,13 +96,13 @@ pub(super) async fn take(shard: &Rc<Shard>, scope: &Scope, mut scrape: Option<&m
         let rows = survey.shards.iter().flat_map(|shard_rows| &shard_rows.bounds);
         for (index, (key, ..)) in rows.enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
-            survey.locks.extend(lock_on(shard, group, *key));
+            survey.locks.extend(lock_on(services, group, *key));
         }
     }
     survey
 }
 
-fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
+fn add_group(services: &Services, group: &Group, survey: &mut Survey) {
     let mut row = report::Group {
         name: group.name.clone(),
         is_system: names::is_system_group(&group.name),
@@ -111,7 +110,7 @@ fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
         forbidden_topics: group.forbidden.clone(),
         ..report::Group::default()
     };
-    if let Some(online) = shard.get::<Control>().clients.borrow().group(&group.name) {
+    if let Some(online) = services.control.local().clients.borrow().group(&group.name) {
         let mode = match (online.model, online.consume_type) {
             (MessageModel::Broadcasting, _) => "broadcast",
             (_, ConsumeType::Passively) => "push",
@@ -128,14 +127,15 @@ fn add_group(shard: &Shard, group: &Group, survey: &mut Survey) {
         }));
         (row.mode, row.member_count) = (mode.to_owned(), row.members.len());
         let topics = online.subscriptions.keys().filter(|name| !backlog::is_lite_parent(group, name));
-        let topics = topics.filter_map(|name| shard.topic(name));
+        let topics = topics.filter_map(|name| services.shard.topic(name));
         survey.subscribed.extend(topics.map(|topic| (group.name.clone(), topic.id)));
     }
     survey.report.groups.push(row);
 }
 
-fn lock_on(shard: &Shard, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)> {
-    let locks = shard.get::<Control>().locks.borrow();
+fn lock_on(services: &Services, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)> {
+    let shard = &services.shard;
+    let locks = services.control.local().locks.borrow();
     let now_ms = shard.steady_ms();
     let topic = shard.topics.borrow().by_id(key.topic)?.name.to_string();
     let queue =
@@ -145,48 +145,49 @@ fn lock_on(shard: &Shard, group: &str, key: QueueKey) -> Option<(QueueKey, Lock)
 
 /// Copies the bounds of this shard's queues, and the groups' offsets in them. The offsets in lite topics are only added
 /// up, in the [`LiteLags`].
-async fn shard_rows(owner: Rc<Shard>, scope: Scope, is_scrape: bool) -> (ShardRows, LiteLags, Details) {
-    owner.caught_up().await;
+async fn shard_rows(services: &Services, scope: Scope, is_scrape: bool) -> (ShardRows, LiteLags, Details) {
+    let shard = &services.shard;
+    shard.caught_up().await;
     let mut shard_rows = ShardRows::default();
     let mut steps = 0;
     let mut lites = LiteLags::default();
-    for (index, topic) in owner.each_topic().enumerate() {
+    for (index, topic) in shard.each_topic().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        if !backlog::is_reported(&owner, &topic, &scope) {
+        if !backlog::is_reported(shard, &topic, &scope) {
             continue;
         }
-        for key in backlog::own_queues(&owner, &topic) {
+        for key in backlog::own_queues(shard, &topic) {
             yield_periodically(steps, STATISTICS_ROWS).await;
             steps += 1;
-            shard_rows.bounds.extend(owner.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
+            shard_rows.bounds.extend(shard.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
         }
-        shard_rows.offsets.extend(backlog::implied_offsets(&owner, &topic, &scope, &mut steps).await);
+        shard_rows.offsets.extend(backlog::implied_offsets(shard, &topic, &scope, &mut steps).await);
     }
     let mut read_time = Duration::ZERO;
     let mut details = Details::default();
     for index in 0.. {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let Some((mut row, cached_offset)) = owner.offsets.metrics_row(index) else { break };
+        let Some((mut row, cached_offset)) = shard.offsets.metrics_row(index) else { break };
         let has_topic = |topic: &Arc<Topic>| backlog::is_surveyed(&scope, &topic.name);
-        let lite_parent = lite_lags::parent_of(&owner, &row, &scope);
-        let is_wanted = lite_parent.is_some() || owner.topics.borrow().by_id(row.key.topic).is_some_and(has_topic);
+        let lite_parent = lite_lags::parent_of(shard, &row, &scope);
+        let is_wanted = lite_parent.is_some() || shard.topics.borrow().by_id(row.key.topic).is_some_and(has_topic);
         if is_wanted && scope.has_group(&row.group) {
             // The stored offsets overlook pops and expired messages, so the report gets the computed position.
-            let position = backlog::position(&owner, row.key, &row.group).await;
+            let position = backlog::position(services, row.key, &row.group).await;
             if row.committed.is_some() {
                 row.committed = Some(position.consumed);
             }
             row.pulled = position.delivered;
-            let stored_ms = oldest_ms(&owner, &row, position.oldest, cached_offset, &mut read_time).await;
+            let stored_ms = oldest_ms(shard, &row, position.oldest, cached_offset, &mut read_time).await;
             if is_scrape && lite_parent.is_none() {
-                details.add(&owner, &row, &position, stored_ms).await;
+                details.add(services, &row, &position, stored_ms).await;
             }
             // The report subtracts these steady times from the wall clock.
-            let skew_ms = owner.skew_ms();
+            let skew_ms = shard.skew_ms();
             row.oldest_ms = stored_ms.map(|steady_ms| steady_ms + skew_ms);
             row.last_pull = row.last_pull.map(|(steady_ms, serial)| (steady_ms + skew_ms, serial));
             match lite_parent {
-                Some(parent) => lites.add_queue(&owner, parent, row, &position),
+                Some(parent) => lites.add_queue(shard, parent, row, &position),
                 None => shard_rows.offsets.push(row),
             }
         }

@@ -4,8 +4,8 @@ use super::by_topic::ByTopic;
 use super::lag_history::LagHistory;
 use super::samples::{Sample, Samples};
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
+use crate::handlers::Services;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 use crate::shard::measures::SERIES_MAX;
 use crate::shard::traffic::{Count, Counted, Counters, Distributions, Series, Totals, empty_histogram};
 use hashbrown::DefaultHashBuilder;
@@ -122,10 +122,6 @@ pub(crate) struct TrafficHistory {
     collecting: AsyncLock,
     /// An async lock, held while a report is built, so that only one copy of the tables is in memory.
     pub surveying: AsyncLock,
-}
-
-impl Component for TrafficHistory {
-    const SLOT: Slot = Slot::History;
 }
 
 impl Default for TrafficHistory {
@@ -304,18 +300,18 @@ fn is_kept(shard: &Shard, series: &Series) -> bool {
 }
 
 /// Collects the traffic of all shards and returns its totals. Callable on any shard.
-pub(crate) async fn totals(shard: &Rc<Shard>) -> Totals {
-    let collected = shard.run_on(0, |first| async move {
-        let history = first.get::<TrafficHistory>();
-        history.collect(&first).await;
+pub(crate) async fn totals(services: &Services) -> Totals {
+    let collected = services.shards.run_on(0, |services| async move {
+        let history = &services.admin.history;
+        history.collect(&services.shard).await;
         history.totals()
     });
     collected.await.unwrap_or_default()
 }
 
 /// Returns messages per second over the minute before the last collection. Callable on any shard.
-pub(crate) async fn rate(shard: &Rc<Shard>, series: Series) -> f64 {
-    let minute = shard.run_on(0, |first| async move { first.get::<TrafficHistory>().within(&series, MINUTE) });
+pub(crate) async fn rate(services: &Services, series: Series) -> f64 {
+    let minute = services.shards.run_on(0, |services| async move { services.admin.history.within(&series, MINUTE) });
     minute.await.flatten().map_or(0.0, |(count, seconds)| count.messages as f64 / seconds)
 }
 

@@ -12,8 +12,7 @@
 //! A topic is *hidden* if the user has no right on it. No part of the response may name a hidden topic.
 use crate::access::Sender;
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::control::Control;
-use crate::shard::Shard;
+use crate::handlers::Services;
 use std::collections::HashSet;
 use std::sync::Arc;
 use uringmq_monitor::conflicts::{Conflict, Kind};
@@ -42,22 +41,22 @@ pub(super) enum Sums {
 
 impl Visible {
     /// Must run on shard 0, which has the members of the groups.
-    pub(crate) async fn in_survey(shard: &Shard, sender: &Sender, survey: &Survey) -> Self {
+    pub(crate) async fn in_survey(services: &Services, sender: &Sender, survey: &Survey) -> Self {
         let mut visible = Visible::default();
         for (index, (_, topic)) in survey.topics.iter().enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
-            if sees_topic(shard, sender, &topic.name) {
+            if sees_topic(services, sender, &topic.name) {
                 visible.topics.insert(topic.name.clone());
             }
         }
         // Groups need no join, so the survey has them in their final form already.
         for (index, group) in survey.report.groups.iter().enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
-            if !sees_group(shard, sender, &group.name) {
+            if !sees_group(services, sender, &group.name) {
                 continue;
             }
             visible.groups.insert(group.name.clone());
-            if !sees_subscriptions(shard, sender, group) {
+            if !sees_subscriptions(services, sender, group) {
                 visible.groups_with_hidden_topics.insert(group.name.clone());
             }
         }
@@ -120,20 +119,20 @@ impl Visible {
 }
 
 /// Either of the two rights is enough, here and in [`sees_group`].
-fn sees_topic(shard: &Shard, sender: &Sender, topic: &str) -> bool {
-    sender.check(shard, |judge| judge.topic(topic, Actions::SUB | Actions::GET)).is_ok()
+fn sees_topic(services: &Services, sender: &Sender, topic: &str) -> bool {
+    sender.check(services.access, |judge| judge.topic(topic, Actions::SUB | Actions::GET)).is_ok()
 }
 
-fn sees_group(shard: &Shard, sender: &Sender, group: &str) -> bool {
-    sender.check(shard, |judge| judge.group(group, Actions::SUB | Actions::GET)).is_ok()
+fn sees_group(services: &Services, sender: &Sender, group: &str) -> bool {
+    sender.check(services.access, |judge| judge.group(group, Actions::SUB | Actions::GET)).is_ok()
 }
 
 /// Whether the members of the `surveyed` group subscribe to no hidden topic.
 ///
 /// The survey has a member's subscriptions only as a text for display. So this checks the topics of the members as they
 /// are now. They may have changed since the survey, so it then requires each surveyed text to be one of theirs.
-fn sees_subscriptions(shard: &Shard, sender: &Sender, surveyed: &Group) -> bool {
-    let clients = shard.get::<Control>().clients.borrow();
+fn sees_subscriptions(services: &Services, sender: &Sender, surveyed: &Group) -> bool {
+    let clients = services.control.local().clients.borrow();
     let present_members = clients.group(&surveyed.name).into_iter().flat_map(|online| online.subscribers());
     let mut visible_texts = HashSet::new();
     for terms in present_members.map(|member| &member.subscriptions.terms) {
@@ -141,7 +140,7 @@ fn sees_subscriptions(shard: &Shard, sender: &Sender, surveyed: &Group) -> bool 
         if visible_texts.contains(&terms.text) {
             continue;
         }
-        if !terms.filters.keys().all(|topic| sees_topic(shard, sender, topic)) {
+        if !terms.filters.keys().all(|topic| sees_topic(services, sender, topic)) {
             return false;
         }
         visible_texts.insert(terms.text.clone());

@@ -1,24 +1,26 @@
 //! The metrics of what waits in a broker: requests, open transactions, timers and the checkpoints of pops.
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::delivery::pop::{progress, revive};
-use crate::delivery::timer::{self, Timers};
+use crate::delivery::timer;
 use crate::delivery::transaction::census;
+use crate::handlers::Services;
 use crate::shard::Shard;
 use crate::shard::queue_info::{bounds, steady_time_at};
 use std::rc::Rc;
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::types::QueueKey;
 
-pub(super) async fn add_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
+pub(super) async fn add_metrics(services: &Services, out: &mut Metrics) {
+    let shard = &services.shard;
     let waiting = shard.run_on_all(|each| async move { (each.waiting_appends(), each.mesh.unread(each.id)) }).await;
     out.add(m::WAITING_REQUESTS, &["send"], waiting.iter().map(|(sends, _)| sends).sum::<usize>() as f64);
     out.add(m::WAITING_REQUESTS, &["shard"], waiting.iter().map(|(_, unread)| unread).sum::<usize>() as f64);
-    add_timers(shard, out).await;
+    add_timers(services, out).await;
     // Only a master ends transactions and revives messages.
     if shard.is_slave() {
         return;
     }
-    for (topic, open) in census::open_by_topic(shard).await {
+    for (topic, open) in census::open_by_topic(services.transactions).await {
         out.add(m::HALF_MESSAGES, &[&topic], open as f64);
     }
     for key in revive::queue_keys(shard) {
@@ -28,8 +30,9 @@ pub(super) async fn add_metrics(shard: &Rc<Shard>, out: &mut Metrics) {
     }
 }
 
-async fn add_timers(shard: &Rc<Shard>, out: &mut Metrics) {
-    let timers = shard.get::<Timers>();
+async fn add_timers(services: &Services, out: &mut Metrics) {
+    let shard = &services.shard;
+    let timers = services.timers;
     let mut of_deleted_topics = 0;
     for (index, (topic, timer)) in timers.metrics().timing_count.into_iter().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
@@ -43,7 +46,7 @@ async fn add_timers(shard: &Rc<Shard>, out: &mut Metrics) {
     out.set(m::TIMERS, of_deleted_topics as f64);
     out.set(m::TIMERS_DUE, timers.overdue(shard.steady_ms()) as f64);
     out.set(m::TIMERS_LATE, timers.read_behind_s(shard.now_ms()).max(0) as f64);
-    let (lag, age_ms) = match timer::next_to_enqueue(shard) {
+    let (lag, age_ms) = match timer::next_to_enqueue(services.timers) {
         Some((key, next)) => backlog(shard, key, move |_| next).await,
         None => (0, 0),
     };

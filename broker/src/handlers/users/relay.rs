@@ -1,13 +1,10 @@
 //! Passes a change of users or policies from a slave to its master, whose table is the only one that counts. The
 //! client's frame travels unchanged, so the master checks the client's own signature and address.
 use crate::base::error::BrokerError;
-use crate::control::Control;
+use crate::handlers::Services;
 use crate::handlers::request::Request;
-use crate::handlers::stats::AdminState;
-use crate::replication::election::controller::Replicas;
 use crate::replication::peers::calls::{self, SyncError};
 use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::{request, response};
@@ -25,29 +22,28 @@ const RELAY_MAX: Duration = Duration::from_secs(10);
 const REPEATS_FOR: Duration = Duration::from_secs(30);
 
 /// On the master, on any shard: notes that a slave is about to relay a change.
-pub(crate) fn expect(shard: &Rc<Shard>) {
-    let note = |control: Rc<Shard>| control.get::<AdminState>().users_relayed.set(Some(Instant::now()));
-    if shard.id == 0 { note(shard.clone()) } else { shard.mesh.push(0, Msg::Run(Box::new(note))) }
+pub(crate) fn expect(services: &Services) {
+    services.shards.tell(0, |services| services.admin.users_relayed.set(Some(Instant::now())));
 }
 
 /// Whether a change that is already in effect succeeds: see [`REPEATS_FOR`].
-pub(super) fn may_repeat(shard: &Shard) -> bool {
-    shard.is_slave() || shard.get::<AdminState>().users_relayed.get().is_some_and(|at| at.elapsed() < REPEATS_FOR)
+pub(super) fn may_repeat(services: &Services) -> bool {
+    services.shard.is_slave() || services.admin.users_relayed.get().is_some_and(|at| at.elapsed() < REPEATS_FOR)
 }
 
 /// Returns the master's response; `None` if it is Apache's broker, which takes no relayed change.
-pub(super) async fn to_master(shard: &Shard, req: &Request<'_>) -> Result<Option<Response>, BrokerError> {
+pub(super) async fn to_master(services: &Services, req: &Request<'_>) -> Result<Option<Response>, BrokerError> {
     let unavailable = |why: &str| {
         let remark = format!("this broker is a slave, and its master has not confirmed the change: {why}");
         BrokerError::refused(response::SLAVE_NOT_AVAILABLE, remark)
     };
-    let master = match shard.try_get::<Replicas>() {
+    let master = match services.replicas.as_ref() {
         Some(replicas) => replicas.other_master(),
-        None => shard.get::<Control>().registration.master().map(|master| master.broker),
+        None => services.control.local().registration.master().map(|master| master.broker),
     };
     let master = master.ok_or_else(|| unavailable("no master is known"))?;
     let conns = Rc::new(Conns::default());
-    let relayed = timeout(RELAY_MAX, send(shard, &conns, &master, req)).await;
+    let relayed = timeout(RELAY_MAX, send(&services.shard, &conns, &master, req)).await;
     conns.close_all("asked");
     let relayed = relayed.ok_or_else(|| unavailable("no response"))?;
     let Some(answer) = relayed.map_err(|error| unavailable(&error.to_string()))? else { return Ok(None) };

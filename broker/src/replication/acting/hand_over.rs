@@ -4,10 +4,11 @@
 //! Runs on shard 0.
 use crate::base::poll;
 use crate::control::peers::PeerError;
-use crate::control::{Control, table_file};
-use crate::delivery::delay::{self, Delay};
+use crate::control::table_file;
+use crate::delivery::delay;
+use crate::delivery::escape::TIMEOUT;
 use crate::delivery::escape::done::Done;
-use crate::delivery::escape::{Escape, TIMEOUT};
+use crate::replication::acting::Acting;
 use crate::replication::peers::agree;
 use crate::replication::peers::calls::{self, SyncError};
 use crate::shard::Shard;
@@ -90,15 +91,15 @@ impl Report {
     }
 
     /// Builds the JSON report of the work that this slave did while acting as master.
-    async fn text(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
+    async fn text(acting: &Acting) -> Result<Vec<u8>, StoreError> {
         let mut levels = BTreeMap::new();
-        let done = shard.get::<Escape>().done.borrow().clone();
-        for (level, offset) in shard.get::<Delay>().progress() {
+        let done = acting.escape.done.borrow().clone();
+        for (level, offset) in acting.delay.progress() {
             // Clamp to the end of the level's local queue. The report must describe only this slave's log, but a delay
             // offset copied from the master may be ahead of that log.
-            levels.insert(level, offset.min(delay::bounds_of(shard, level as usize).await?.1));
+            levels.insert(level, offset.min(delay::bounds_of(&acting.shard, level as usize).await?.1));
         }
-        let report = Report { last: last_anchor(shard).await?, levels, done };
+        let report = Report { last: last_anchor(&acting.shard).await?, levels, done };
         Ok(serde_json::to_vec(&report).expect("serializable"))
     }
 
@@ -114,31 +115,32 @@ impl Report {
 }
 
 /// Persists the work that this slave did for its master, so that it survives a restart. Does nothing if unchanged.
-pub(crate) async fn save(shard: &Rc<Shard>) {
-    let escape = shard.get::<Escape>();
-    if let Err(e) = escape.file.save(shard, FILE, Report::text(shard)).await
-        && let Some(times) = escape.save_failures.note(shard.now_ms())
+pub(crate) async fn save(acting: &Acting) {
+    let escape = acting.escape;
+    if let Err(e) = escape.file.save(&acting.control, FILE, Report::text(acting)).await
+        && let Some(times) = escape.save_failures.note(acting.shard.now_ms())
     {
         warn!(error = %e, times, "failed to save the hand-over record; messages may be redelivered after a restart");
     }
 }
 
 /// Stops acting as master until the next check of the group's members, and waits briefly for in-flight sends.
-pub(crate) async fn stop_acting(shard: &Shard) {
-    crate::replication::acting::set_acting(shard, false);
-    poll::until(SETTLE_MAX, || shard.get::<Escape>().under_way.get() == 0).await;
+pub(crate) async fn stop_acting(acting: &Acting) {
+    crate::replication::acting::set_acting(acting, false);
+    poll::until(SETTLE_MAX, || acting.escape.under_way.get() == 0).await;
 }
 
 /// Returns this slave's hand-over report for its master. The slave stops acting first, so that the report is complete.
-pub(crate) async fn give(shard: &Rc<Shard>) -> Result<Vec<u8>, StoreError> {
-    stop_acting(shard).await;
-    Report::text(shard).await
+pub(crate) async fn give(acting: &Acting) -> Result<Vec<u8>, StoreError> {
+    stop_acting(acting).await;
+    Report::text(acting).await
 }
 
 /// Loads the work done in a master's place: by this broker before it restarted and, on a master, by its slaves.
 /// Afterwards every shard can query it ([`crate::delivery::escape::was_done`]). Returns the offset that the slaves
 /// reached in each delay level. Call it after the broker has registered and before its services start.
-pub(crate) async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreError> {
+pub(crate) async fn take(acting: &Acting) -> Result<BTreeMap<u32, u64>, StoreError> {
+    let shard = &acting.shard;
     let config = shard.config();
     let mut levels = BTreeMap::new();
     let mut done = Done::default();
@@ -150,8 +152,8 @@ pub(crate) async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreE
     {
         done.merge(own.done);
     }
-    let slaves = if shard.is_slave() { BTreeSet::new() } else { slaves(shard).await };
-    let reports = join_all(slaves.iter().map(|addr| fetch_report(shard, addr))).await;
+    let slaves = if shard.is_slave() { BTreeSet::new() } else { slaves(acting).await };
+    let reports = join_all(slaves.iter().map(|addr| fetch_report(acting, addr))).await;
     for (addr, report) in slaves.iter().zip(reports) {
         match report {
             Ok(report) if report.last.is_none() => {}
@@ -172,14 +174,14 @@ pub(crate) async fn take(shard: &Rc<Shard>) -> Result<BTreeMap<u32, u64>, StoreE
             }
         }
     }
-    shard.run_on_all(move |s| future::ready(s.get::<Escape>().done.replace(done.clone()))).await;
+    acting.escape.shards.run_on_all(move |escape| future::ready(escape.done.replace(done.clone()))).await;
     Ok(levels)
 }
 
 /// Returns the addresses of this master's slaves, merged from all NameServers that respond.
-async fn slaves(shard: &Shard) -> BTreeSet<String> {
-    let config = shard.config();
-    let registration = &shard.get::<Control>().registration;
+async fn slaves(acting: &Acting) -> BTreeSet<String> {
+    let config = acting.shard.config();
+    let registration = &acting.control.local().registration;
     poll::until(REPORT_TIMEOUT, || !matches!(registration.up(), (0, 1..))).await;
     let groups = registration.groups(&config.cluster_name, &config.broker_name).await;
     if groups.is_empty() {
@@ -188,11 +190,11 @@ async fn slaves(shard: &Shard) -> BTreeSet<String> {
     groups.into_iter().flat_map(|group| group.broker_addrs.0).filter(|(id, _)| *id > 0).map(|(_, addr)| addr).collect()
 }
 
-async fn fetch_report(shard: &Shard, addr: &str) -> Result<Report, ReportError> {
+async fn fetch_report(acting: &Acting, addr: &str) -> Result<Report, ReportError> {
     let asked = async {
-        let conn = shard.get::<Control>().peers.connect(&shard.config().broker_name, addr, TIMEOUT).await?;
+        let conn = acting.control.local().peers.connect(&acting.shard.config().broker_name, addr, TIMEOUT).await?;
         let answer = calls::call(&conn, request::GET_ALL_DELAY_OFFSET, &[(FIELD, true.into())]).await;
         Report::parse(&answer?.body)
     };
-    shard.timeout(REPORT_TIMEOUT, asked).await.ok_or(ReportError::Timeout)?
+    acting.shard.timeout(REPORT_TIMEOUT, asked).await.ok_or(ReportError::Timeout)?
 }

@@ -7,8 +7,14 @@ pub(crate) mod pending_work;
 pub(crate) mod pre_online;
 
 use crate::control::Control;
+use crate::delivery::delay::Delay;
 use crate::delivery::escape::Escape;
+use crate::delivery::pop::Pop;
+use crate::delivery::timer::Timers;
+use crate::delivery::transaction::Transactions;
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
+use crate::shard::sharded::Remote;
 use futures_lite::future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,10 +22,38 @@ use tracing::info;
 use uringmq_proto::body::route::BrokerMemberGroup;
 use uringmq_runtime::spawn_local;
 
+/// A slave that acts for its master, and the master that takes the work back. Runs on shard 0.
+pub(crate) struct Acting {
+    pub(crate) shard: Rc<Shard>,
+    control: Remote<Control>,
+    escape: &'static Escape,
+    transactions: &'static Transactions,
+    timers: &'static Timers,
+    delay: &'static Delay,
+    pop: &'static Pop,
+    repair: &'static Repair,
+}
+
+impl Acting {
+    pub(crate) fn new(
+        shard: Rc<Shard>,
+        control: Remote<Control>,
+        escape: &'static Escape,
+        transactions: &'static Transactions,
+        timers: &'static Timers,
+        delay: &'static Delay,
+        pop: &'static Pop,
+        repair: &'static Repair,
+    ) -> Self {
+        Acting { shard, control, escape, transactions, timers, delay, pop, repair }
+    }
+}
+
 /// Polls the group's live members, and acts as master while this slave has the smallest broker id. Runs until shutdown
 /// begins, on shard 0 of a slave that may act as master.
-pub(crate) async fn follow(shard: Rc<Shard>) {
-    spawn_local(pending_work::run(shard.clone())).detach();
+pub(crate) async fn follow(acting: &'static Acting) {
+    let shard = &acting.shard;
+    spawn_local(pending_work::run(acting)).detach();
     while !shard.stopping.is_closed() {
         let (cluster, name, id) = {
             let config = shard.config.borrow();
@@ -28,16 +62,16 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
         let groups = if shard.master_is_there() {
             Vec::new()
         } else {
-            shard.get::<Control>().registration.groups(&cluster, &name).await
+            acting.control.local().registration.groups(&cluster, &name).await
         };
-        set_acting(&shard, is_smallest(&groups, id));
+        set_acting(acting, is_smallest(&groups, id));
         let period = Duration::from_millis(shard.config().member_group_period_ms.max(1));
-        future::or(shard.sleep(period), shard.get::<Escape>().news.wait()).await;
+        future::or(shard.sleep(period), acting.escape.news.wait()).await;
     }
 }
 
-fn set_acting(shard: &Shard, acts: bool) {
-    match (shard.get::<Escape>().acting.replace(acts), acts) {
+fn set_acting(acting: &Acting, acts: bool) {
+    match (acting.escape.acting.replace(acts), acts) {
         (false, true) => info!("no master is alive; this slave is acting as master"),
         (true, false) => info!("this slave is no longer acting as master"),
         _ => {}

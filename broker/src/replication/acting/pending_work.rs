@@ -8,17 +8,16 @@ use super::hand_over;
 use crate::base::quiet::SharedLogLimiter;
 use crate::delivery::append::real_topic;
 use crate::delivery::escape::done::{self, Done, Item};
-use crate::delivery::escape::{AT_ONCE, Escape, EscapeError, Form, acting, parsed, read, send};
+use crate::delivery::escape::{self, AT_ONCE, EscapeError, Form, parsed, read, send};
 use crate::delivery::pop::revive::Open;
 use crate::delivery::pop::revive::acting::Unsettled;
 use crate::delivery::timer::acting as timers;
 use crate::delivery::timer::acting::{Recalls, Waits};
 use crate::delivery::transaction;
-use crate::shard::Shard;
+use crate::replication::acting::Acting;
 use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use uringmq_proto::names;
@@ -79,7 +78,8 @@ impl PendingJobs {
 }
 
 /// Processes the master's pending work whenever this slave acts as master, until shutdown begins.
-pub(super) async fn run(shard: Rc<Shard>) {
+pub(super) async fn run(acting: &Acting) {
+    let shard = &acting.shard;
     while !shard.stopping.is_closed() {
         shard.sleep(POLL_INTERVAL).await;
         let end = shard.marks.readable();
@@ -87,7 +87,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
         // The list of pending jobs is valid only while the log is unchanged: new records from a master may end a
         // transaction or acknowledge a message. A clock step moves the timers that wait for a date.
         let is_valid = || {
-            acting(&shard)
+            escape::acting(acting.escape)
                 && shard.config().remote_escape
                 && shard.marks.readable() == end
                 && shard.skew_ms() == skew_ms
@@ -100,8 +100,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
         if are_queues_behind {
             continue;
         }
-        match list_jobs(&shard).await {
-            Ok(pending) => ActingPeriod::new(&shard).work(pending, is_valid).await,
+        match list_jobs(acting).await {
+            Ok(pending) => ActingPeriod::new(acting).work(pending, is_valid).await,
             Err(e) if is_valid() => {
                 warn!(error = %e, "failed to read the master's pending work; retrying");
                 shard.sleep(RETRY).await;
@@ -113,26 +113,27 @@ pub(super) async fn run(shard: Rc<Shard>) {
 
 /// Lists the work that the master left pending and this slave has not done yet. Also drops items that are no longer
 /// pending from the record of completed work.
-async fn list_jobs(shard: &Rc<Shard>) -> Result<PendingJobs, StoreError> {
+async fn list_jobs(acting: &Acting) -> Result<PendingJobs, StoreError> {
     let mut pending = PendingJobs::default();
     let mut done = Done::default();
-    let mut add = |due_ms, job: Job| match job.item().filter(|item| crate::delivery::escape::was_done(shard, item)) {
-        Some(item) => done.add(item),
-        None => pending.add(due_ms, job),
-    };
-    transaction::each_open(shard, |at, entry| add(0, Job::Half(at, *entry))).await?;
-    if crate::delivery::timer::is_in_use(shard) {
-        let mut pops = Unsettled::begin(shard).await?;
-        timers::each(shard, |at, entry, record, waits| match waits {
+    let mut add =
+        |due_ms, job: Job| match job.item().filter(|item| crate::delivery::escape::was_done(acting.escape, item)) {
+            Some(item) => done.add(item),
+            None => pending.add(due_ms, job),
+        };
+    transaction::each_open(acting.transactions, |at, entry| add(0, Job::Half(at, *entry))).await?;
+    if crate::delivery::timer::is_in_use(&acting.shard) {
+        let mut pops = Unsettled::begin(acting.pop).await?;
+        timers::each(acting.timers, |at, entry, record, waits| match waits {
             _ if pops.is_for(record) => pops.take_timer(record, waits != Waits::No),
             Waits::No => {}
             Waits::Message { due_ms } => add(due_ms, Job::Timer(at, *entry)),
             Waits::Recall { due_ms } => add(due_ms, Job::Recall(*entry)),
         })
         .await?;
-        pops.finish(shard).await?.for_each(|open| add(open.visible_ms(), Job::Pop(Box::new(open))));
+        pops.finish(acting.pop).await?.for_each(|open| add(open.visible_ms(), Job::Pop(Box::new(open))));
     }
-    *shard.get::<Escape>().done.borrow_mut() = done;
+    *acting.escape.done.borrow_mut() = done;
     info!(
         open = pending.added,
         taken = pending.jobs.len(),
@@ -145,21 +146,21 @@ async fn list_jobs(shard: &Rc<Shard>) -> Result<PendingJobs, StoreError> {
 
 /// One uninterrupted period in which this slave acts as master.
 struct ActingPeriod<'s> {
-    shard: &'s Rc<Shard>,
+    acting: &'s Acting,
     recalls: RefCell<Recalls>,
     failures: SharedLogLimiter,
 }
 
 impl<'s> ActingPeriod<'s> {
-    fn new(shard: &'s Rc<Shard>) -> Self {
-        let recalls = RefCell::new(Recalls::new(shard.config().timer_precision_ms, shard.skew_ms()));
-        ActingPeriod { shard, recalls, failures: SharedLogLimiter::default() }
+    fn new(acting: &'s Acting) -> Self {
+        let recalls = RefCell::new(Recalls::new(acting.shard.config().timer_precision_ms, acting.shard.skew_ms()));
+        ActingPeriod { acting, recalls, failures: SharedLogLimiter::default() }
     }
 
     async fn work(&self, mut pending: PendingJobs, is_valid: impl Fn() -> bool) {
         let mut saved = Instant::now();
         while is_valid() {
-            if !pending.jobs.is_empty() && self.shard.get::<Escape>().done.borrow().is_full() {
+            if !pending.jobs.is_empty() && self.acting.escape.done.borrow().is_full() {
                 let left = pending.jobs.len();
                 let limit_bytes = done::BYTES_MAX;
                 warn!(left, limit_bytes, "hand-over record is full; leaving the remaining work for the master");
@@ -168,14 +169,14 @@ impl<'s> ActingPeriod<'s> {
             if self.round(&mut pending).await {
                 yield_if_needed().await;
             } else {
-                self.shard.sleep(POLL_INTERVAL).await;
+                self.acting.shard.sleep(POLL_INTERVAL).await;
             }
             if saved.elapsed() >= SAVE_INTERVAL {
-                hand_over::save(self.shard).await;
+                hand_over::save(self.acting).await;
                 saved = Instant::now();
             }
         }
-        hand_over::save(self.shard).await;
+        hand_over::save(self.acting).await;
     }
 
     /// Attempts a batch of due jobs. Returns whether any of them finished.
@@ -186,7 +187,7 @@ impl<'s> ActingPeriod<'s> {
             self.recalls.borrow_mut().forget_before(*due_ms);
         }
         for _ in 0..AT_ONCE {
-            let Some((due_ms, mut job)) = pending.take(self.shard.steady_ms()) else { break };
+            let Some((due_ms, mut job)) = pending.take(self.acting.shard.steady_ms()) else { break };
             if !matches!(job, Job::Recall(_)) {
                 batch.push(job);
             } else if self.attempt(&mut job).await {
@@ -201,7 +202,7 @@ impl<'s> ActingPeriod<'s> {
         for (job, done) in batch.into_iter().zip(outcomes) {
             any_finished |= done;
             if !done {
-                pending.add(self.shard.steady_ms() + RETRY.as_millis() as i64, job);
+                pending.add(self.acting.shard.steady_ms() + RETRY.as_millis() as i64, job);
             }
         }
         any_finished
@@ -211,12 +212,12 @@ impl<'s> ActingPeriod<'s> {
     async fn attempt(&self, job: &mut Job) -> bool {
         let Err(e) = self.execute(job).await else {
             if let Some(item) = job.item() {
-                self.shard.get::<Escape>().done.borrow_mut().add(item);
-                self.shard.get::<Escape>().file.mark_changed();
+                self.acting.escape.done.borrow_mut().add(item);
+                self.acting.escape.file.mark_changed();
             }
             return true;
         };
-        if let Some(times) = self.failures.note(self.shard.now_ms()) {
+        if let Some(times) = self.failures.note(self.acting.shard.now_ms()) {
             warn!(item = ?job.item(), error = %e, times, "failed to forward a message to another master");
         }
         // Give up on an unreadable or malformed message, and leave it to the master. A retry could deliver a recalled
@@ -227,16 +228,19 @@ impl<'s> ActingPeriod<'s> {
 
     async fn execute(&self, job: &mut Job) -> Result<(), EscapeError> {
         let (entry, waits_in, form) = match job {
-            Job::Pop(open) => return open.escape(self.shard).await,
+            Job::Pop(open) => return open.escape(self.acting.pop).await,
             Job::Timer(_, entry) | Job::Recall(entry) => (*entry, names::WHEEL_TIMER_TOPIC, Form::Due),
             Job::Half(_, entry) => (*entry, names::TRANS_HALF_TOPIC, Form::Half),
         };
-        let bytes = read(self.shard, &entry).await?;
+        let bytes = read(&self.acting.shard, &entry).await?;
         let record = parsed(&bytes)?;
         match job {
             Job::Recall(_) => self.recalls.borrow_mut().note(&record),
             Job::Timer(..) if self.recalls.borrow().is_recalled(&record) => {}
-            _ => send(self.shard, &record, real_topic(&record, waits_in).map_err(EscapeError::Odd)?, form).await?,
+            _ => {
+                send(self.acting.escape, &record, real_topic(&record, waits_in).map_err(EscapeError::Odd)?, form)
+                    .await?
+            }
         }
         Ok(())
     }

@@ -8,9 +8,10 @@ use crate::control::peers::PeerError;
 use crate::control::registration::{Master, slaves};
 use crate::control::resets::Recent;
 use crate::control::slave_commits::{self, Basis, Commit};
-use crate::control::{Control, REGISTRATION_WAIT_MAX, persist};
+use crate::control::{REGISTRATION_WAIT_MAX, persist};
 use crate::delivery::pop::REVIVE_GROUP;
 use crate::delivery::pop::progress::REVIVE_NEXT_GROUP;
+use crate::replication::acting::Acting;
 use crate::replication::acting::hand_over::FIELD;
 use crate::replication::peers::agree::{Bounds, MasterLogClient};
 use crate::replication::peers::calls::{self, SyncError};
@@ -70,18 +71,21 @@ struct Accepted {
 
 /// Merges the slaves' consumer offsets into this master's. A failure of that is only logged, because it just causes
 /// redelivery. Fails if the group's master runs at another address, as when this store is a copy of its.
-pub(crate) async fn meet_replicas(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn meet_replicas(acting: &Acting) -> Result<(), StoreError> {
+    let shard = &acting.shard;
     let config = shard.config();
     if shard.is_slave() || config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {
         return Ok(());
     }
     let expects_slaves = config.total_replicas > 1 || config.in_sync_replicas > 1 || config.slave_acting_master;
-    let Some(found) = slaves::find(shard, if expects_slaves { REPLY_WAIT } else { REGISTRATION_WAIT_MAX }).await else {
+    let Some(found) =
+        slaves::find(acting.control.local(), if expects_slaves { REPLY_WAIT } else { REGISTRATION_WAIT_MAX }).await
+    else {
         warn!("no NameServer returned the slave list; starting without the consumer offsets of any slave");
         return Ok(());
     };
     let masters = found.iter().filter(|(id, _)| *id == 0).map(|(_, addr)| addr.clone());
-    if let Some(what) = rivals::ask(shard, masters.collect()).await {
+    if let Some(what) = rivals::ask(acting.repair, masters.collect()).await {
         return Err(StoreError::Refused { path: config.store_root.clone(), what });
     }
     // The NameServers may still list this address from a time when it was a slave's.
@@ -90,36 +94,37 @@ pub(crate) async fn meet_replicas(shard: &Rc<Shard>) -> Result<(), StoreError> {
         .filter(|(id, addr)| *id > 0 && !shard.has_address(addr))
         .map(|(_, broker)| Master { ha: String::new(), broker });
     let slaves = Vec::from_iter(slaves);
-    for (slave, fetched) in slaves.iter().zip(join_all(slaves.iter().map(|slave| fetch(shard, slave))).await) {
+    for (slave, fetched) in slaves.iter().zip(join_all(slaves.iter().map(|slave| fetch(acting, slave))).await) {
         let addr = &slave.broker;
-        match async { take(shard, fetched?).await }.await {
+        match async { take(acting, fetched?).await }.await {
             Ok(taken) => info!(addr, taken, "took consumer offsets from a slave"),
             Err(why) => warn!(addr, %why, "failed to take a slave's consumer offsets; messages may be consumed again"),
         }
     }
     if !slaves.is_empty()
-        && let Err(error) = persist::save_offsets(shard).await
+        && let Err(error) = persist::save_offsets(acting.control.local()).await
     {
         warn!(%error, "failed to save the consumer offsets of the slaves; retrying");
     }
     Ok(())
 }
 
-async fn fetch<'a>(shard: &'a Rc<Shard>, at: &'a Master) -> Result<Fetched<'a>, SlaveOffsetsError> {
+async fn fetch<'a>(acting: &'a Acting, at: &'a Master) -> Result<Fetched<'a>, SlaveOffsetsError> {
     let reached = async {
-        let slave = MasterLogClient::connect(shard, at).await?;
+        let slave = MasterLogClient::connect(&acting.shard, at).await?;
         let log = slave.bounds().await?;
         Ok((
             log,
             slave,
-            shard.get::<Control>().peers.connect(&shard.config().broker_name, &at.broker, REPLY_WAIT).await?,
+            acting.control.local().peers.connect(&acting.shard.config().broker_name, &at.broker, REPLY_WAIT).await?,
         ))
     };
-    let (log, slave, conn) = shard.timeout(REPLY_WAIT, reached).await.unwrap_or(Err(SlaveOffsetsError::Silent))?;
+    let (log, slave, conn) =
+        acting.shard.timeout(REPLY_WAIT, reached).await.unwrap_or(Err(SlaveOffsetsError::Silent))?;
     let code = request::GET_ALL_CONSUMER_OFFSET;
     let ext = [(FIELD, true.into()), (COMPRESSED, true.into())];
     let answer = calls::call(&conn, code, &ext).await?;
-    let stored = stored_offsets_version(shard);
+    let stored = stored_offsets_version(acting.control.local());
     let commits = run_off_shard(usize::MAX, move || commits_of(answer, stored)).await;
     Ok(Fetched { slave, conn, log, commits: Arc::new(commits?) })
 }
@@ -145,9 +150,10 @@ fn commits_of(answer: OwnedCommand, stored: DataVersion) -> Result<Vec<Commit>, 
 }
 
 /// Validates and applies one slave's offsets. Returns the number of changed offsets.
-async fn take(shard: &Rc<Shard>, fetched: Fetched<'_>) -> Result<usize, SlaveOffsetsError> {
+async fn take(acting: &Acting, fetched: Fetched<'_>) -> Result<usize, SlaveOffsetsError> {
+    let shard = &acting.shard;
     let Fetched { slave, conn, log, commits } = fetched;
-    let resets = shard.get::<Control>().resets.recent();
+    let resets = acting.control.local().resets.recent();
     let parts = shard.run_on_all(move |owner| select(owner, commits.clone(), resets.clone(), log)).await;
     let mut accepted = Vec::from_iter(parts.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten());
     // The slave's offsets are valid here only if both logs hold the same messages. Comparing the newest consumed

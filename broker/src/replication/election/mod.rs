@@ -8,3 +8,31 @@ pub(crate) mod probe;
 pub(crate) mod qualify;
 pub(crate) mod replica_state;
 pub(crate) mod sync_set;
+
+use crate::control::Control;
+use crate::replication::Replication;
+use crate::replication::election::controller::Replicas;
+use crate::shard::Shard;
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
+use std::rc::Rc;
+
+/// Keeps the epochs and the SyncStateSet, and qualifies a slave to join it. Every shard has an instance.
+pub(crate) struct Election {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<Election>,
+    control: Remote<Control>,
+    replication: Remote<Replication>,
+    replicas: Option<Replicas>,
+}
+
+impl Election {
+    pub(crate) fn new(
+        shards: Sharded<Election>,
+        control: Remote<Control>,
+        replication: Remote<Replication>,
+        replicas: Option<Replicas>,
+    ) -> Self {
+        Election { shard: shards.shard().clone(), shards, control, replication, replicas }
+    }
+}

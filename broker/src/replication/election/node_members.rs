@@ -1,11 +1,9 @@
 //! Follows the members of a node's group, which its parent process saves in `node.json`. Runs on shard 0.
-use super::controller::Replicas;
 use crate::base::sealed_file;
 use crate::config::{BrokerConfig, HostPort};
 use crate::control::{registration, settings};
-use crate::shard::Shard;
+use crate::replication::election::Election;
 use serde::Deserialize;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
@@ -28,16 +26,16 @@ struct GroupPart {
     members: Option<NodeMembers>,
 }
 
-pub(crate) fn start(shard: &Rc<Shard>) {
+pub(crate) fn start(election: &'static Election) {
+    let shard = &election.shard;
     // Only the broker of a node has this file, in the same directory as `node.json`.
     let Some(beside) = shard.config().more_namesrv_file.clone() else { return };
-    let shard = shard.clone();
     let follow = async move {
         while !shard.stopping.is_closed() {
             let path = beside.with_file_name(store_files::NODE_CARD.name());
             let file = blocking::in_order(move || sealed_file::read::<NodeFile>(&path)).await;
             if let Some(members) = file.and_then(|file| file.group.members) {
-                apply(&shard, &members);
+                apply(election, &members);
             }
             shard.sleep(PERIOD).await;
         }
@@ -45,10 +43,10 @@ pub(crate) fn start(shard: &Rc<Shard>) {
     spawn_local(follow).detach();
 }
 
-fn apply(shard: &Rc<Shard>, members: &NodeMembers) {
+fn apply(election: &Election, members: &NodeMembers) {
     let hosts = members.hosts();
     let at = |port| Vec::from_iter(hosts.iter().map(|host| HostPort { host: host.clone(), port }));
-    let old = shard.config();
+    let old = election.shard.config();
     let total_replicas = if old.counts_nodes { members.voters.len() } else { old.total_replicas };
     if old.namesrv_addr.0 != at(NAMESRV_PORT) || old.total_replicas != total_replicas {
         info!(hosts = hosts.join(","), total_replicas, "the group's nodes have changed");
@@ -56,14 +54,16 @@ fn apply(shard: &Rc<Shard>, members: &NodeMembers) {
         new.namesrv_addr.0 = at(NAMESRV_PORT);
         new.controller_addr.0 = at(CONTROLLER_PORT);
         new.total_replicas = total_replicas;
-        settings::publish(shard, &new);
-        registration::reload(shard);
+        settings::publish(&election.shard, &new);
+        registration::reload(election.control.local());
         // A repair must not wait for the answer of a removed replica. The next change of the SyncStateSet raises this
         // again.
-        if let Some(replicas) = shard.try_get::<Replicas>() {
+        if let Some(replicas) = election.replicas.as_ref() {
             replicas.members_max.fetch_min(hosts.len(), Ordering::Relaxed);
         }
     }
     // Nor must an edit of the group's settings wait for its consent.
-    settings::change(shard, |stored| stored.others.retain(|other| !members.former.contains(host_of(&other.address))));
+    settings::change(election.control.local(), |stored| {
+        stored.others.retain(|other| !members.former.contains(host_of(&other.address)))
+    });
 }

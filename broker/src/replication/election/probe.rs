@@ -1,10 +1,9 @@
 //! Probes this broker's NameServers and controllers for `doctor`, whose own host or user may not be admitted to them.
 //! Each probe opens a connection of its own, because a kept one can outlive its server unnoticed.
-use super::controller::Replicas;
 use crate::config::HostPort;
 use crate::control::registration::discovery;
+use crate::replication::election::Election;
 use crate::replication::peers::calls::{SyncError, call_within, connect_unchecked};
-use crate::shard::Shard;
 use futures_util::future::{join, join_all};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,7 +25,7 @@ const ACCESS_KEYS: [&str; 3] = ["authenticationEnabled", "bindAddress", "nodeAdd
 const LEADER: &str = "controllerLeaderAddress";
 
 struct Prober<'a> {
-    shard: &'a Shard,
+    election: &'a Election,
     conns: Rc<Conns>,
 }
 
@@ -52,9 +51,9 @@ impl Probed {
 }
 
 /// Runs on shard 0.
-pub(crate) async fn servers(shard: &Shard) -> ProbedServers {
-    let prober = Prober { shard, conns: Rc::default() };
-    let listed = discovery::name_servers(shard).0;
+pub(crate) async fn servers(election: &Election) -> ProbedServers {
+    let prober = Prober { election, conns: Rc::default() };
+    let listed = discovery::name_servers(election.control.local()).0;
     let name_servers = join_all(listed.iter().map(|at| prober.name_server(at.to_string())));
     let (name_servers, controllers) = join(name_servers, prober.controllers()).await;
     let mut found = ProbedServers::default();
@@ -64,7 +63,7 @@ pub(crate) async fn servers(shard: &Shard) -> ProbedServers {
         found.leader = Some(leader.server.address.clone());
         found.groups = groups.replicas_info_table;
     }
-    found.are_nodes = !shard.config().node_keys.is_empty();
+    found.are_nodes = !election.shard.config().node_keys.is_empty();
     found.name_servers = name_servers;
     found.controllers = controllers.into_iter().map(|controller| controller.server).collect();
     prober.conns.close_all("the probe has ended");
@@ -73,7 +72,7 @@ pub(crate) async fn servers(shard: &Shard) -> ProbedServers {
 
 impl Prober<'_> {
     async fn connect(&self, address: &str) -> Result<Rc<Conn>, SyncError> {
-        connect_unchecked(self.shard, &self.conns, address, Rc::new(NoService)).await
+        connect_unchecked(&self.election.shard, &self.conns, address, Rc::new(NoService)).await
     }
 
     async fn probe(&self, address: String, code: i32, config_code: i32) -> Probed {
@@ -94,7 +93,7 @@ impl Prober<'_> {
         let Probed { mut server, response } =
             self.probe(address, request::GET_BROKER_CLUSTER_INFO, request::GET_NAMESRV_CONFIG).await;
         let info: ClusterInfo = response.and_then(|it| fastjson::from_slice(&it.body).ok()).unwrap_or_default();
-        let group = info.broker_addr_table.get(&self.shard.config().broker_name);
+        let group = info.broker_addr_table.get(&self.election.shard.config().broker_name);
         server.replicas = group.map_or(0, |group| group.broker_addrs.len());
         server
     }
@@ -110,7 +109,7 @@ impl Prober<'_> {
 
     /// Probes the members that the controllers list, since `controllerAddr` may lack some and name removed ones.
     async fn controllers(&self) -> Vec<Probed> {
-        let Some(replicas) = self.shard.try_get::<Replicas>() else { return Vec::new() };
+        let Some(replicas) = self.election.replicas.as_ref() else { return Vec::new() };
         let known = replicas.controllers.load_full();
         let mut probed = join_all(known.iter().map(|at| self.controller(at.to_string()))).await;
         let informed = probed.iter().filter(|it| it.field(LEADER).is_some()).max_by_key(|it| it.leads());
@@ -127,7 +126,7 @@ impl Prober<'_> {
     }
 
     async fn groups(&self, leader: &str) -> Option<BrokerReplicasInfo> {
-        let config = self.shard.config();
+        let config = self.election.shard.config();
         let ext = [(ALL_OF_CLUSTER, config.cluster_name.as_str().into())];
         let names = fastjson::to_vec(&[&config.broker_name]);
         let conn = self.connect(leader).await.ok()?;

@@ -5,11 +5,9 @@
 //!
 //! Shard 0 copies the metadata, and the replication shard waits for it by a *ticket*: it raises `copies_wanted`, and
 //! shard 0 raises `copies_saved` to the value that it had read before its copy began. So no earlier copy can count.
-use crate::control::Control;
+use crate::replication::election::Election;
 use crate::replication::election::sync_set::switch;
-use crate::shard::Shard;
 use crate::writer::sync_log;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
@@ -18,15 +16,16 @@ use uringmq_runtime::sleep;
 const POLL: Duration = Duration::from_millis(10);
 
 /// On the replication shard: resolves when this slave could replace a master whose log ended at `master_end`.
-pub(crate) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
-    let switch = switch(shard);
+pub(crate) async fn until_able_to_lead(election: &Election, master_end: u64) {
+    let shard = &election.shard;
+    let switch = switch(election);
     while shard.marks.written.load(Ordering::Acquire) < master_end || switch.replica_state.get().lacks_older_data {
         sleep(POLL).await;
     }
     // Have `tables.rs` sync and save all metadata now. It wakes on `new_topic`, and calls `copy_saved`.
     let ticket = switch.copies_wanted.get() + 1;
     switch.copies_wanted.set(ticket);
-    shard.run_on(0, |s| async move { s.get::<Control>().new_topic.set() }).await;
+    election.control.run(|control| async move { control.new_topic.set() }).await;
     switch.copies_saved.reached(ticket).await;
     // Check `lacks_older_data` again: the metadata sync may have restored a deleted topic, whose data from before this
     // log must then be copied too. Also sync the log to disk, so that a power cut cannot shorten it after `unverified`
@@ -40,49 +39,55 @@ pub(crate) async fn until_able_to_lead(shard: &Rc<Shard>, master_end: u64) {
     while shard.findings.missing().is_some() {
         sleep(POLL).await;
     }
-    switch.observe_log(shard);
+    switch.observe_log(election);
     switch.replicas.look();
     info!("this replica has the master's log and tables, and may join the SyncStateSet");
 }
 
 /// Before a slave joins the SyncStateSet, it requests that all metadata be synced from the master and saved. Returns
 /// the sequence number of that request if one is pending. Pass it to `copy_saved` when the sync is done.
-pub(crate) async fn wanted_copy(shard: &Rc<Shard>) -> Option<u64> {
-    if !shard.config().controller_mode {
+pub(crate) async fn wanted_copy(election: &Election) -> Option<u64> {
+    if !election.shard.config().controller_mode {
         return None;
     }
-    let wanted = |s: Rc<Shard>| async move {
-        let ticket = switch(&s).copies_wanted.get();
-        (ticket > switch(&s).copies_saved.at()).then_some(ticket)
+    let wanted = |election: &'static Election| async move {
+        let ticket = switch(election).copies_wanted.get();
+        (ticket > switch(election).copies_saved.at()).then_some(ticket)
     };
-    shard.run_on(shard.ha_shard, wanted).await?
+    election.shards.run_on(election.shard.ha_shard, wanted).await?
 }
 
-pub(crate) async fn copy_saved(shard: &Rc<Shard>, ticket: u64) {
-    shard.run_on(shard.ha_shard, move |s| async move { switch(&s).copies_saved.raise(ticket) }).await;
+pub(crate) async fn copy_saved(election: &Election, ticket: u64) {
+    election
+        .shards
+        .run_on(election.shard.ha_shard, move |election| async move { switch(election).copies_saved.raise(ticket) })
+        .await;
 }
 
 /// Whether this slave must still copy the data that predates its log (queue end offsets and compacted messages) before
 /// it may join the SyncStateSet. [`older_data_copied`] ends the wait.
-pub(crate) async fn awaits_older_data(shard: &Rc<Shard>) -> bool {
-    let lacks = |s: Rc<Shard>| async move { switch(&s).replica_state.get().lacks_older_data };
-    let config = shard.config();
-    config.controller_mode && !config.learner && shard.run_on(shard.ha_shard, lacks).await == Some(true)
+pub(crate) async fn awaits_older_data(election: &Election) -> bool {
+    let lacks = |election: &'static Election| async move { switch(election).replica_state.get().lacks_older_data };
+    let config = election.shard.config();
+    config.controller_mode
+        && !config.learner
+        && election.shards.run_on(election.shard.ha_shard, lacks).await == Some(true)
 }
 
-pub(crate) async fn older_data_copied(shard: &Rc<Shard>) {
-    let clear = |s: Rc<Shard>| async move {
-        switch(&s).replica_state.change(|replica_state| replica_state.lacks_older_data = false)
+pub(crate) async fn older_data_copied(election: &Election) {
+    let clear = |election: &'static Election| async move {
+        switch(election).replica_state.change(|replica_state| replica_state.lacks_older_data = false)
     };
-    shard.run_on(shard.ha_shard, clear).await;
+    election.shards.run_on(election.shard.ha_shard, clear).await;
 }
 
 /// Records that this slave has rebuilt queues from its log, so they lack the data that predates the log.
-pub(crate) async fn older_data_lost(shard: &Rc<Shard>) {
+pub(crate) async fn older_data_lost(election: &Election) {
+    let shard = &election.shard;
     if shard.config().controller_mode && shard.is_slave() {
-        let set = |s: Rc<Shard>| async move {
-            switch(&s).replica_state.change(|replica_state| replica_state.lacks_older_data = true)
+        let set = |election: &'static Election| async move {
+            switch(election).replica_state.change(|replica_state| replica_state.lacks_older_data = true)
         };
-        shard.run_on(shard.ha_shard, set).await;
+        election.shards.run_on(shard.ha_shard, set).await;
     }
 }

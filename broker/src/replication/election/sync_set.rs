@@ -25,6 +25,7 @@ use crate::base::poll;
 use crate::config::BrokerConfig;
 use crate::control::registration;
 use crate::replication::Replication;
+use crate::replication::election::Election;
 use crate::replication::election::controller::last_master::LastMaster;
 use crate::replication::election::controller::{AlterError, Replicas, View};
 use crate::replication::election::epoch_file;
@@ -203,14 +204,15 @@ impl ControllerModeState {
     }
 
     /// Updates the replica state and the heartbeat fields from the log's current offsets.
-    pub(super) fn observe_log(&self, shard: &Shard) {
+    pub(super) fn observe_log(&self, election: &Election) {
+        let shard = &election.shard;
         let readable = shard.marks.readable().0;
         let is_confirmed = readable <= unconfirmed::bound(shard) && !self.replicas.is_taking_over();
         if shard.config.borrow().all_in_sync() && is_confirmed {
             self.replica_state.change(|replica_state| replica_state.set_confirmed(&self.epochs.borrow(), readable));
         }
         self.replicas.told.set_log_of(self.replica_state.get(), shard.marks.written.load(Ordering::Acquire), readable);
-        standing::publish(shard);
+        standing::publish(election);
     }
 
     pub(crate) fn set_qualified(&self, has_qualified: bool) {
@@ -299,7 +301,8 @@ impl ControllerModeState {
         shard.marks.in_sync.store(count as u64, Ordering::Relaxed);
     }
 
-    fn apply_view(&self, shard: &Shard, received: View) {
+    fn apply_view(&self, election: &Election, received: View) {
+        let shard = &election.shard;
         let before = self.view.borrow().master.clone();
         if !self.view.borrow_mut().renew(received) {
             return;
@@ -310,7 +313,7 @@ impl ControllerModeState {
         self.publish_in_sync();
         self.count_in_sync(shard);
         if !shard.is_slave() && view.master.as_ref().is_some_and(|master| master.id == self.replicas.id) {
-            registration::report_members(shard, view.set.clone());
+            registration::report_members(&election.control, view.set.clone());
         }
         if before != view.master && view.master.is_some() && shard.is_slave() {
             self.master_changed.set();
@@ -319,14 +322,15 @@ impl ControllerModeState {
 }
 
 /// Periodically refreshes the heartbeat fields and the master's lease, until the broker stops.
-pub(crate) async fn refresh_periodically(shard: Rc<Shard>) {
-    spawn_local(save_replica_state(shard.clone())).detach();
+pub(crate) async fn refresh_periodically(election: &'static Election) {
+    let shard = &election.shard;
+    spawn_local(save_replica_state(election)).detach();
     let mut held_lease = true;
     while !shard.gate.is_closed() {
-        switch(&shard).observe_log(&shard);
-        switch(&shard).renew_lease(&shard);
-        switch(&shard).poll_membership(&shard);
-        switch(&shard).replicas.replicas_min.store(shard.config.borrow().min_in_sync_replicas, Ordering::Relaxed);
+        switch(election).observe_log(election);
+        switch(election).renew_lease(shard);
+        switch(election).poll_membership(shard);
+        switch(election).replicas.replicas_min.store(shard.config.borrow().min_in_sync_replicas, Ordering::Relaxed);
         let holds_lease = shard.holds_lease();
         if held_lease && !holds_lease {
             warn!("this master's lease has ended; it acknowledges nothing");
@@ -339,18 +343,19 @@ pub(crate) async fn refresh_periodically(shard: Rc<Shard>) {
 }
 
 /// Saves the replica state and the last master at startup, periodically, and when shutdown begins.
-async fn save_replica_state(shard: Rc<Shard>) {
+async fn save_replica_state(election: &Election) {
+    let shard = &election.shard;
     let mut saved_master = None;
     loop {
         let is_last = shard.stopping.is_closed();
-        switch(&shard).observe_log(&shard);
-        let mut saved = switch(&shard).replica_state.save(&shard).await;
-        let master = LastMaster::of(&switch(&shard).view.borrow(), switch(&shard).replicas.id, shard.address());
+        switch(election).observe_log(election);
+        let mut saved = switch(election).replica_state.save(shard).await;
+        let master = LastMaster::of(&switch(election).view.borrow(), switch(election).replicas.id, shard.address());
         if saved.is_ok()
             && let Some(master) = master
             && saved_master.as_ref() != Some(&master)
         {
-            saved = master.save(&shard).await;
+            saved = master.save(shard).await;
             saved_master = saved.is_ok().then_some(master);
         }
         if is_last {
@@ -365,40 +370,42 @@ async fn save_replica_state(shard: Rc<Shard>) {
 }
 
 /// Applies the views that the agent receives from the controller, until shutdown begins.
-pub(crate) async fn watch(shard: Rc<Shard>) {
-    switch(&shard).count_in_sync(&shard);
-    replication(&shard).update_replicated(&shard); // lets a master that is the only member acknowledge at once
-    let views = switch(&shard).replicas.views.clone();
+pub(crate) async fn watch(election: &Election) {
+    let shard = &election.shard;
+    switch(election).count_in_sync(shard);
+    replication(election).update_replicated(); // lets a master that is the only member acknowledge at once
+    let views = switch(election).replicas.views.clone();
     while !shard.stopping.is_closed() {
         let view = future::or(async { views.recv_async().await.ok() }, async {
             shard.stopping.closed().await;
             None
         });
         let Some(view) = view.await else { return };
-        switch(&shard).apply_view(&shard, view);
-        replication(&shard).update_replicated(&shard);
+        switch(election).apply_view(election, view);
+        replication(election).update_replicated();
     }
 }
 
 /// On a master: takes over, then periodically removes lagging members from the SyncStateSet, and drops expired epochs.
-pub(crate) async fn check(shard: Rc<Shard>) {
+pub(crate) async fn check(election: &'static Election) {
+    let shard = &election.shard;
     let period = Duration::from_millis(shard.config().check_sync_state_set_ms);
-    take_over::run(&shard).await;
-    spawn_local(watch_delays(shard.clone())).detach();
-    spawn_local(resign_if_cut_off(shard.clone())).detach();
+    take_over::run(election).await;
+    spawn_local(watch_delays(election)).detach();
+    spawn_local(resign_if_cut_off(election)).detach();
     while !shard.stopping.is_closed() {
-        future::or(shard.sleep(period), switch(&shard).departed.wait()).await;
-        poll::until(period, || !switch(&shard).altering.get()).await;
-        switch(&shard).count_in_sync(&shard);
-        let late = switch(&shard).leaving(&shard, 0);
-        if !late.is_empty() && !shard.stopping.is_closed() && switch(&shard).try_begin_change() {
-            let is_removed = propose_removal(&shard, late).await;
-            switch(&shard).altering.set(false);
+        future::or(shard.sleep(period), switch(election).departed.wait()).await;
+        poll::until(period, || !switch(election).altering.get()).await;
+        switch(election).count_in_sync(shard);
+        let late = switch(election).leaving(shard, 0);
+        if !late.is_empty() && !shard.stopping.is_closed() && switch(election).try_begin_change() {
+            let is_removed = propose_removal(election, late).await;
+            switch(election).altering.set(false);
             if !is_removed {
                 shard.sleep(REMOVAL_RETRY).await;
             }
         }
-        trim_epochs(&shard).await;
+        trim_epochs(election).await;
     }
 }
 
@@ -408,37 +415,39 @@ fn delay_limit(config: &BrokerConfig) -> Duration {
 }
 
 /// Has members removed that keep acknowledgements waiting, early enough for the waiting sends to succeed.
-async fn watch_delays(shard: Rc<Shard>) {
-    let switch = switch(&shard);
+async fn watch_delays(election: &'static Election) {
+    let shard = &election.shard;
+    let switch = switch(election);
     while !shard.stopping.is_closed() {
         shard.sleep(delays::SAMPLE).await;
         let config = shard.config();
         let mut awaited = switch.joining.borrow().counted(&switch.view.borrow().set, switch.replicas.id);
         // Acknowledgements wait for single members only with `allAckInSyncStateSet`.
-        awaited.retain(|id| config.all_in_sync() && (config.shrink_on_disconnect || ack_of(&shard, *id).is_some()));
+        awaited.retain(|id| config.all_in_sync() && (config.shrink_on_disconnect || ack_of(election, *id).is_some()));
         let written = shard.marks.written.load(Ordering::Acquire);
-        switch.delays.borrow_mut().sample(&awaited, |id| ack_of(&shard, id), written, delay_limit(&config));
+        switch.delays.borrow_mut().sample(&awaited, |id| ack_of(election, id), written, delay_limit(&config));
         if awaited.iter().any(|id| switch.delays.borrow().is_slow(*id)) {
             switch.departed.set();
             switch.reported.set(); // ends the wait for a joining replica
         }
-        consider_all(&shard);
+        consider_all(election);
     }
 }
 
 /// Offers to resign while too few members follow this master, because the others may still reach each other. Requires
 /// `allAckInSyncStateSet`, since only then do they have every acknowledged message.
-async fn resign_if_cut_off(shard: Rc<Shard>) {
+async fn resign_if_cut_off(election: &Election) {
+    let shard = &election.shard;
     let mut seconds = 0;
     while !shard.stopping.is_closed() {
         let config = shard.config();
-        let members = switch(&shard).view.borrow().set.len() as u32;
-        let following = shard.marks.in_sync().min(members - switch(&shard).stalled_members(delay_limit(&config)));
+        let members = switch(election).view.borrow().set.len() as u32;
+        let following = shard.marks.in_sync().min(members - switch(election).stalled_members(delay_limit(&config)));
         let is_cut_off = config.all_in_sync() && config.too_few(following) && !config.too_few(members);
         seconds = if is_cut_off { seconds + 1 } else { 0 };
         if seconds > CUT_OFF_SECONDS {
             warn!("too few members of the SyncStateSet follow this master; offering to resign");
-            switch(&shard).replicas.resign().await;
+            switch(election).replicas.resign().await;
             seconds = 0;
         }
         shard.sleep(Duration::from_secs(1)).await;
@@ -446,21 +455,21 @@ async fn resign_if_cut_off(shard: Rc<Shard>) {
 }
 
 /// Whether every connected member has the log up to `end`.
-pub(crate) fn members_have(shard: &Shard, end: u64) -> bool {
-    switch(shard).view.borrow().set.iter().all(|id| ack_of(shard, *id).is_none_or(|acked| acked >= end))
+pub(crate) fn members_have(election: &Election, end: u64) -> bool {
+    switch(election).view.borrow().set.iter().all(|id| ack_of(election, *id).is_none_or(|acked| acked >= end))
 }
 
 /// Asks the controller to remove the members `late`, however few remain. Waits for a change that is in progress.
-pub(super) async fn leave(shard: &Rc<Shard>, late: BTreeSet<i64>) {
-    if poll::until(JOIN_WAIT, || switch(shard).try_begin_change()).await {
-        propose_removal(shard, late).await;
-        switch(shard).altering.set(false);
+pub(super) async fn leave(election: &Election, late: BTreeSet<i64>) {
+    if poll::until(JOIN_WAIT, || switch(election).try_begin_change()).await {
+        propose_removal(election, late).await;
+        switch(election).altering.set(false);
     }
 }
 
 /// Returns whether the controller has removed the members `late`.
-async fn propose_removal(shard: &Rc<Shard>, late: BTreeSet<i64>) -> bool {
-    let switch = switch(shard);
+async fn propose_removal(election: &Election, late: BTreeSet<i64>) -> bool {
+    let switch = switch(election);
     let without = switch.change(|set| set - &late);
     // Acknowledgements keep waiting for the lagging members until the controller approves.
     match switch.replicas.alter(without).await {
@@ -471,8 +480,8 @@ async fn propose_removal(shard: &Rc<Shard>, late: BTreeSet<i64>) -> bool {
             if is_removed {
                 info!(?late, set = ?view.set, "removed lagging replicas from the SyncStateSet");
             }
-            switch.apply_view(shard, view);
-            replication(shard).update_replicated(shard);
+            switch.apply_view(election, view);
+            replication(election).update_replicated();
             is_removed
         }
         Err(e) => {
@@ -483,14 +492,15 @@ async fn propose_removal(shard: &Rc<Shard>, late: BTreeSet<i64>) -> bool {
 }
 
 /// Considers the replicas whose last report came at a time when they could not join.
-fn consider_all(shard: &Rc<Shard>) {
-    let slaves = replication(shard).slaves.borrow().clone();
-    slaves.iter().filter(|slave| slave.next.get().is_some()).for_each(|slave| consider(shard, slave));
+fn consider_all(election: &'static Election) {
+    let slaves = replication(election).slaves.borrow().clone();
+    slaves.iter().filter(|slave| slave.next.get().is_some()).for_each(|slave| consider(election, slave));
 }
 
 /// Handles a replica's offset report: if it has caught up and is not a member, starts adding it to the SyncStateSet.
-pub(crate) fn consider(shard: &Rc<Shard>, slave: &Slave) {
-    let switch = switch(shard);
+pub(crate) fn consider(election: &'static Election, slave: &Slave) {
+    let shard = &election.shard;
+    let switch = switch(election);
     let Some(id) = slave.replica.get() else { return };
     let is_member = switch.view.borrow().set.contains(&id);
     // A lagging member that could not be removed may have caught up.
@@ -498,7 +508,7 @@ pub(crate) fn consider(shard: &Rc<Shard>, slave: &Slave) {
         switch.count_in_sync(shard);
     }
     if !slave.learner.get() && switch.qualifying.borrow_mut().remove(&id) {
-        standing::publish(shard);
+        standing::publish(election);
     }
     if slave.learner.get() || is_member || switch.altering.get() {
         return;
@@ -512,10 +522,9 @@ pub(crate) fn consider(shard: &Rc<Shard>, slave: &Slave) {
         return;
     }
     switch.altering.set(true);
-    let shard = shard.clone();
     spawn_local(async move {
-        join(&shard, id).await;
-        let switch = self::switch(&shard);
+        join(election, id).await;
+        let switch = self::switch(election);
         switch.altering.set(false);
     })
     .detach();
@@ -523,23 +532,24 @@ pub(crate) fn consider(shard: &Rc<Shard>, slave: &Slave) {
 
 /// Adds a replica in three steps: acknowledgements begin to wait for it, it catches up with those that did not, and the
 /// controller is asked. So it is never a member without every acknowledged message. The caller has set `altering`.
-async fn join(shard: &Rc<Shard>, id: i64) {
-    let switch = switch(shard);
+async fn join(election: &Election, id: i64) {
+    let shard = &election.shard;
+    let switch = switch(election);
     switch.joining.borrow_mut().begin(id);
     switch.renew_lease(shard);
-    replication(shard).update_replicated(shard);
+    replication(election).update_replicated();
     // Read the log's end on the writer's shard. Every later acknowledgement waits for the joining replica too, so the
     // replica has all acknowledged messages once it reaches this offset.
     let floor = shard.run_on(shard.writer_shard, |s| async move { s.marks.written.load(Ordering::Acquire) });
     let Some(floor) = floor.await else { return };
     let has_all = async {
-        while ack_of(shard, id).is_some_and(|acked| acked < floor) {
+        while ack_of(election, id).is_some_and(|acked| acked < floor) {
             if switch.delays.borrow().is_slow(id) {
                 return false;
             }
             switch.reported.wait().await;
         }
-        ack_of(shard, id).is_some()
+        ack_of(election, id).is_some()
     };
     let has_all = timeout(JOIN_WAIT, has_all).await.unwrap_or(false);
     // A newer set that settles an earlier proposal of this replica also ends the wait for it. Messages beyond `floor`
@@ -548,7 +558,7 @@ async fn join(shard: &Rc<Shard>, id: i64) {
     if !has_all || !is_awaited() {
         switch.joining.borrow_mut().give_up(id);
         debug!(id, "a replica fell behind before it was proposed for the SyncStateSet");
-        replication(shard).update_replicated(shard);
+        replication(election).update_replicated();
         return;
     }
     let late = switch.leaving(shard, 1);
@@ -561,12 +571,12 @@ async fn join(shard: &Rc<Shard>, id: i64) {
                 info!(id, set = ?view.set, "added a caught-up replica to the SyncStateSet");
             }
             switch.joining.borrow_mut().answered(id);
-            switch.apply_view(shard, view);
+            switch.apply_view(election, view);
         }
         Err(AlterError::NotMade(e)) => {
             warn!(id, error = e, "failed to add a caught-up replica to the SyncStateSet");
             switch.joining.borrow_mut().answered(id);
-            replication(shard).update_replicated(shard);
+            replication(election).update_replicated();
             sleep(JOIN_WAIT).await;
         }
         // The replica may still become a member. Acknowledgements wait for it until a newer set shows the outcome, and
@@ -577,27 +587,27 @@ async fn join(shard: &Rc<Shard>, id: i64) {
         }
         Err(AlterError::Stopping) => return,
     }
-    replication(shard).update_replicated(shard);
+    replication(election).update_replicated();
 }
 
 /// The offset up to which a replica has this log; `None` if it is not connected.
-pub(super) fn ack_of(shard: &Shard, id: i64) -> Option<u64> {
-    let slaves = replication(shard).slaves.borrow();
-    slaves.iter().filter(|slave| slave.replica.get() == Some(id)).map(|slave| slave.confirmed(shard)).max()
+pub(super) fn ack_of(election: &Election, id: i64) -> Option<u64> {
+    let slaves = replication(election).slaves.borrow();
+    slaves.iter().filter(|slave| slave.replica.get() == Some(id)).map(|slave| slave.confirmed(&election.shard)).max()
 }
 
 /// Drops the epochs whose data retention has deleted, and saves the epoch file.
-async fn trim_epochs(shard: &Rc<Shard>) {
-    switch(shard).edit_epochs(|epochs| epochs.trim(shard.marks.min().0));
-    if let Err(e) = switch(shard).save_epochs(shard).await {
+async fn trim_epochs(election: &Election) {
+    switch(election).edit_epochs(|epochs| epochs.trim(election.shard.marks.min().0));
+    if let Err(e) = switch(election).save_epochs(&election.shard).await {
         warn!(error = %e, "failed to save the epoch file");
     }
 }
 
-fn replication(shard: &Shard) -> &Replication {
-    shard.get::<Replication>()
+fn replication(election: &Election) -> &Replication {
+    election.replication.local()
 }
 
-pub(crate) fn switch(shard: &Shard) -> &ControllerModeState {
-    replication(shard).switch.as_ref().expect("in controller mode")
+pub(crate) fn switch(election: &Election) -> &ControllerModeState {
+    replication(election).switch.as_ref().expect("in controller mode")
 }

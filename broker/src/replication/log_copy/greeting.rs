@@ -5,10 +5,9 @@
 //!
 //! A master with users insists on the greeting, unless TLS or an address list protects the port. It adds a *challenge*,
 //! which the slave signs as a super user in a [`Proof`], and then sends a line that admits the slave.
-use crate::access::Access;
 use crate::base::findings::Level;
 use crate::control::identity::OwnGroup;
-use crate::replication::Replication;
+use crate::replication::log_copy::LogCopy;
 use crate::replication::peers::connected_slave::Slave;
 use crate::replication::peers::link::Link;
 use crate::shard::Shard;
@@ -59,15 +58,15 @@ async fn write_line(link: &Link, value: &impl Serialize) -> io::Result<()> {
 }
 
 /// On a master: whether the slave at `peer` must log in.
-pub(super) fn needs_login(shard: &Shard, peer: IpAddr) -> bool {
-    let users = &shard.get::<Access>().keeper;
+pub(super) fn needs_login(log_copy: &LogCopy, peer: IpAddr) -> bool {
+    let users = &log_copy.access.keeper;
     users.needs_login()
-        && shard.config().transport.is_open_to_nodes(Purpose::Replication)
+        && log_copy.shard.config().transport.is_open_to_nodes(Purpose::Replication)
         && !users.table().caller(None, peer).is_super()
 }
 
 /// On a master: greets a new connection, and fails unless it comes from a super user.
-pub(super) async fn log_in(shard: &Shard, link: &Link) -> io::Result<()> {
+pub(super) async fn log_in(log_copy: &LogCopy, link: &Link) -> io::Result<()> {
     let mut query = [0; QUERY.len()];
     let mut got = 0;
     while got < query.len() {
@@ -79,10 +78,10 @@ pub(super) async fn log_in(shard: &Shard, link: &Link) -> io::Result<()> {
         ));
     }
     let challenge = RandomId::generate();
-    write_line(link, &own_greeting(shard, Some(challenge))).await?;
-    let proof: Proof = read_line(shard, link).await?;
+    write_line(link, &own_greeting(&log_copy.shard, Some(challenge))).await?;
+    let proof: Proof = read_line(&log_copy.shard, link).await?;
     let is_signed = |user: &Credentials| user.signed_text(&signed_text(challenge), &proof.signature);
-    let table = Arc::clone(&shard.get::<Access>().keeper.table());
+    let table = Arc::clone(&log_copy.access.keeper.table());
     if !table.identify_by(Some(&proof.user), link.peer.ip(), is_signed).is_ok_and(|caller| caller.is_super()) {
         return Err(io::Error::other(NOT_ADMITTED));
     }
@@ -150,12 +149,12 @@ pub(super) async fn respond(shard: &Shard, slave: &Slave, received: &[u8]) -> io
 }
 
 /// Refuses the report of a slave that has not greeted, if one that has is connected with the same broker id.
-pub(super) fn check_report(shard: &Shard, slave: &Slave) -> io::Result<()> {
+pub(super) fn check_report(log_copy: &LogCopy, slave: &Slave) -> io::Result<()> {
     if slave.has_greeted.get() {
         return Ok(());
     }
     let Some(id) = slave.replica.get() else { return Ok(()) };
-    let slaves = shard.get::<Replication>().slaves.borrow();
+    let slaves = log_copy.replication.local().slaves.borrow();
     match slaves.iter().find(|other| other.has_greeted.get() && other.replica.get() == Some(id)) {
         Some(holder) => Err(io::Error::other(format!("broker id {id} belongs to the slave at {}", holder.link.peer))),
         None => Ok(()),
@@ -163,17 +162,17 @@ pub(super) fn check_report(shard: &Shard, slave: &Slave) -> io::Result<()> {
 }
 
 /// Names the connected slaves that have not greeted.
-pub(super) fn update_finding(shard: &Shard) {
-    let slaves = shard.get::<Replication>().slaves.borrow();
+pub(super) fn update_finding(log_copy: &LogCopy) {
+    let slaves = log_copy.replication.local().slaves.borrow();
     let unknown = slaves.iter().filter(|slave| slave.next.get().is_some() && !slave.has_greeted.get());
     let hosts = Vec::from_iter(unknown.map(|slave| slave.link.peer.ip().to_string())).join(", ");
     if hosts.is_empty() {
-        shard.findings.clear(FINDING);
+        log_copy.shard.findings.clear(FINDING);
         return;
     }
     let text = format!(
         "the slaves at {hosts} do not check which group they follow, yet their acknowledgements count; run UringMQ there, \
          and give them the master's innerClientAuthenticationCredentials if it has any"
     );
-    shard.findings.set(FINDING, Level::Warning, text);
+    log_copy.shard.findings.set(FINDING, Level::Warning, text);
 }

@@ -16,6 +16,7 @@
 //! `switch` is the state of controller mode, named after Apache's auto-switch HA protocol, and `None` outside it.
 use crate::replication::Replication;
 use crate::replication::election::sync_set::{self, ControllerModeState};
+use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::backlog::Backlog;
 use crate::replication::log_copy::greeting;
 use crate::replication::log_copy::pace::Pace;
@@ -76,14 +77,14 @@ enum AdmitError {
 }
 
 /// The gate that ends replication. Without a controller, slaves still get the records that a shutdown writes.
-fn closing(shard: &Shard) -> &Rc<Gate> {
-    if replication(shard).switch.is_some() { &shard.stopping } else { &shard.gate }
+fn closing(log_copy: &LogCopy) -> &Rc<Gate> {
+    if replication(log_copy).switch.is_some() { &log_copy.shard.stopping } else { &log_copy.shard.gate }
 }
 
 /// Accepts slaves on the HA port until the broker stops. A connection that ends before its first byte is only a probe of
 /// the port, and is not logged. A slave closes every connection.
-pub(crate) async fn serve(shard: Rc<Shard>, bound: Bound) {
-    let mut accepting = Accepting::new(bound, closing(&shard).clone());
+pub(crate) async fn serve(log_copy: &'static LogCopy, bound: Bound) {
+    let mut accepting = Accepting::new(bound, closing(log_copy).clone());
     let refusals = Rc::new(RefCell::new(RefusalLog::default()));
     let pending = Rc::default();
     while let Some(stream) = accepting.accept().await {
@@ -91,16 +92,15 @@ pub(crate) async fn serve(shard: Rc<Shard>, bound: Bound) {
             Ok(link) => link,
             Err(_) => continue, // the peer has already disconnected
         };
-        if shard.is_slave() {
+        if log_copy.shard.is_slave() {
             continue;
         }
-        let shard = shard.clone();
         let refusals = refusals.clone();
         let pending = Rc::clone(&pending);
         let peer = link.peer;
         spawn_local(async move {
-            match admit(&shard, link, &pending).await {
-                Ok(slave) => run(shard, slave).await,
+            match admit(log_copy, link, &pending).await {
+                Ok(slave) => run(log_copy, slave).await,
                 Err(AdmitError::Handshake(error) | AdmitError::Login(error))
                     if error.kind() == io::ErrorKind::UnexpectedEof => {}
                 Err(why) => {
@@ -115,8 +115,8 @@ pub(crate) async fn serve(shard: Rc<Shard>, bound: Bound) {
 
 /// Checks a new connection's address and the connection limits, and performs the handshakes. `pending` has the peer
 /// address of each handshake in progress, so that one host cannot take all slots.
-async fn admit(shard: &Shard, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Result<Slave, AdmitError> {
-    let transport = shard.config().transport.clone();
+async fn admit(log_copy: &LogCopy, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Result<Slave, AdmitError> {
+    let transport = log_copy.shard.config().transport.clone();
     let host = link.peer.ip();
     transport.check_address(host)?;
     let of_host = pending.borrow().iter().filter(|other| **other == host).count();
@@ -124,46 +124,47 @@ async fn admit(shard: &Shard, link: Link, pending: &RefCell<Vec<IpAddr>>) -> Res
         return Err(AdmitError::TooManyHandshakes);
     }
     pending.borrow_mut().push(host);
-    let secured = secure(shard, link).await;
+    let secured = secure(log_copy, link).await;
     let place = pending.borrow().iter().position(|other| *other == host);
     pending.borrow_mut().swap_remove(place.expect("added above"));
     let slave = secured?;
-    if replication(shard).slaves.borrow().len() < SLAVES_MAX { Ok(slave) } else { Err(AdmitError::TooManySlaves) }
+    if replication(log_copy).slaves.borrow().len() < SLAVES_MAX { Ok(slave) } else { Err(AdmitError::TooManySlaves) }
 }
 
 /// Performs the TLS handshake or the login, if this master needs one.
-async fn secure(shard: &Shard, link: Link) -> Result<Slave, AdmitError> {
-    let transport = shard.config().transport.clone();
+async fn secure(log_copy: &LogCopy, link: Link) -> Result<Slave, AdmitError> {
+    let transport = log_copy.shard.config().transport.clone();
     let slave = Slave::new(link.secure_as_master(&transport).await.map_err(AdmitError::Handshake)?);
-    if greeting::needs_login(shard, slave.link.peer.ip()) {
-        let outcome = timeout(HANDSHAKE_MAX, greeting::log_in(shard, &slave.link)).await;
+    if greeting::needs_login(log_copy, slave.link.peer.ip()) {
+        let outcome = timeout(HANDSHAKE_MAX, greeting::log_in(log_copy, &slave.link)).await;
         outcome.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())).map_err(AdmitError::Login)?;
         slave.has_greeted.set(true);
     }
     Ok(slave)
 }
 
-fn replication(shard: &Shard) -> &Replication {
-    shard.get::<Replication>()
+fn replication(log_copy: &LogCopy) -> &Replication {
+    log_copy.replication.local()
 }
 
-async fn run(shard: Rc<Shard>, slave: Slave) {
+async fn run(log_copy: &LogCopy, slave: Slave) {
     let slave = Rc::new(slave);
     let peer = slave.link.peer;
     let has_spoken = Cell::new(false);
-    replication(&shard).add_slave(&shard, slave.clone());
-    let ended = future::or(future::or(read_reports(&shard, &slave, &has_spoken), send_log(&shard, &slave)), async {
-        closing(&shard).closed().await;
-        Ok(())
-    });
+    replication(log_copy).add_slave(slave.clone());
+    let ended =
+        future::or(future::or(read_reports(log_copy, &slave, &has_spoken), send_log(log_copy, &slave)), async {
+            closing(log_copy).closed().await;
+            Ok(())
+        });
     let ended = ended.await;
-    replication(&shard).remove_slave(&shard, &slave);
-    greeting::update_finding(&shard);
+    replication(log_copy).remove_slave(&slave);
+    greeting::update_finding(log_copy);
     // The log could not be read somewhere after the slave's last report. Without a repair, the next connection would
     // fail at the same place.
     if matches!(ended, Err(Disconnect::Store(_))) {
-        let at = slave.acked.get().max(shard.marks.min().0);
-        shard.run_on(0, move |s| healing::repair_from(s, at)).await;
+        let at = slave.acked.get().max(log_copy.shard.marks.min().0);
+        log_copy.repair.shards.run_on(0, move |repair| healing::repair_from(repair, at)).await;
     }
     match ended {
         Err(Disconnect::Socket(_)) if !has_spoken.get() => {}
@@ -200,7 +201,8 @@ enum Disconnect {
 }
 
 /// Reads the slave's handshake and offset reports until the connection fails or times out.
-async fn read_reports(shard: &Rc<Shard>, slave: &Slave, has_spoken: &Cell<bool>) -> Result<(), Disconnect> {
+async fn read_reports(log_copy: &LogCopy, slave: &Slave, has_spoken: &Cell<bool>) -> Result<(), Disconnect> {
+    let shard = &log_copy.shard;
     let limit = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = [0; REPORTS_BYTES];
     // The number of bytes at the start of `buffer` that are read, but not yet consumed.
@@ -217,7 +219,7 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave, has_spoken: &Cell<bool>)
         if greeting::respond(shard, slave, &buffer[..kept]).await? {
             kept = 0;
         }
-        if let Some(switch) = &replication(shard).switch
+        if let Some(switch) = &replication(log_copy).switch
             && slave.next.get().is_none()
         {
             let taken = shake_hands(shard, switch, slave, &buffer[..kept]).await?;
@@ -227,22 +229,22 @@ async fn read_reports(shard: &Rc<Shard>, slave: &Slave, has_spoken: &Cell<bool>)
                 continue;
             }
         }
-        let (newest, taken) = match replication(shard).switch {
+        let (newest, taken) = match replication(log_copy).switch {
             Some(_) => ha_switch::take_reports(&buffer[..kept])?,
             None => ha::take_reports(&buffer[..kept])?,
         };
         buffer.copy_within(taken..kept, 0);
         kept -= taken;
         if let Some(reported) = newest {
-            take_report(shard, slave, reported)?;
+            take_report(log_copy, slave, reported)?;
         }
     }
 }
 
 /// Handles a slave's report that its log ends at `reported`.
-fn take_report(shard: &Rc<Shard>, slave: &Slave, reported: u64) -> Result<(), Disconnect> {
-    greeting::check_report(shard, slave)?;
-    let written = shard.marks.written.load(Ordering::Acquire);
+fn take_report(log_copy: &LogCopy, slave: &Slave, reported: u64) -> Result<(), Disconnect> {
+    greeting::check_report(log_copy, slave)?;
+    let written = log_copy.shard.marks.written.load(Ordering::Acquire);
     // Before anything is sent, a slave may have any part of this log from an earlier connection.
     let sent = slave.next.get().unwrap_or(written);
     if reported > sent {
@@ -250,31 +252,31 @@ fn take_report(shard: &Rc<Shard>, slave: &Slave, reported: u64) -> Result<(), Di
     }
     slave.acked.set(reported);
     if slave.next.get().is_none() {
-        start_sending(shard, slave, reported, written);
+        start_sending(log_copy, slave, reported, written);
     }
-    if let (Some(switch), Some(id)) = (&replication(shard).switch, slave.replica.get()) {
+    if let (Some(switch), Some(id)) = (&replication(log_copy).switch, slave.replica.get()) {
         switch.note_report(id, slave.caught_up(reported, written));
     }
     // Release the sends that waited for this report.
-    replication(shard).update_replicated(shard);
-    if replication(shard).switch.is_some() {
-        sync_set::consider(shard, slave);
+    replication(log_copy).update_replicated();
+    if replication(log_copy).switch.is_some() {
+        sync_set::consider(log_copy.election, slave);
     }
     Ok(())
 }
 
 /// Chooses where to start from the slave's first report, and wakes [`send_log`].
-fn start_sending(shard: &Rc<Shard>, slave: &Slave, reported: u64, written: u64) {
+fn start_sending(log_copy: &LogCopy, slave: &Slave, reported: u64, written: u64) {
     // In controller mode an empty slave gets the whole log, unless it has `syncFromLastFile`.
-    let start = if replication(shard).switch.is_some() && !slave.from_last_file.get() && reported == 0 {
-        shard.marks.min().0
+    let start = if replication(log_copy).switch.is_some() && !slave.from_last_file.get() && reported == 0 {
+        log_copy.shard.marks.min().0
     } else {
-        start_of(reported, written, shard.config().segment_bytes)
+        start_of(reported, written, log_copy.shard.config().segment_bytes)
     };
     info!(peer = %slave.link.peer, asked = reported, start, written, "replicating to slave");
     slave.brought.set(reported);
     slave.next.set(Some(start));
-    greeting::update_finding(shard);
+    greeting::update_finding(log_copy);
     slave.bell.set();
 }
 
@@ -314,7 +316,8 @@ fn start_of(asked: u64, written: u64, segment_bytes: u64) -> u64 {
 }
 
 /// Streams the log to the slave from its start offset, and sends heartbeats while there is no new data.
-async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
+async fn send_log(log_copy: &LogCopy, slave: &Slave) -> Result<(), Disconnect> {
+    let shard = &log_copy.shard;
     let config = shard.config();
     let mut backlog = Backlog::new(shard);
     let mut out = Vec::with_capacity(OUT_BYTES + config.ha_transfer_bytes + HEAD_BYTES);
@@ -333,22 +336,22 @@ async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
         if at < min {
             return Err(Disconnect::Behind { at, min });
         }
-        let next = gather(shard, &mut backlog, at, written, &mut out).await?;
+        let next = gather(log_copy, &mut backlog, at, written, &mut out).await?;
         assert!(next == at || (at..=written).contains(&next), "a slave is sent only written bytes, in order");
         if out.is_empty() {
             let heartbeat = shard.config.borrow().ha_heartbeat();
             let quiet = last_write.elapsed();
             // A slave's consumers wait for the confirm offset, which only a frame's header carries. So a higher one
             // brings the next heartbeat forward.
-            let more_confirmed = replication(shard).switch.is_some() && confirm_of(shard) > confirm_sent;
+            let more_confirmed = replication(log_copy).switch.is_some() && confirm_of(log_copy) > confirm_sent;
             let is_heartbeat_due = quiet >= heartbeat || (more_confirmed && quiet >= POLL_INTERVAL);
             if !is_heartbeat_due {
                 timeout(POLL_INTERVAL.min(heartbeat - quiet), slave.bell.wait()).await;
                 continue;
             }
-            heads(shard).push(&mut out, at, 0); // a heartbeat is a frame without a body
+            heads(log_copy).push(&mut out, at, 0); // a heartbeat is a frame without a body
         }
-        confirm_sent = confirm_of(shard);
+        confirm_sent = confirm_of(log_copy);
         slave.next.set(Some(next));
         slave.link.write_all(&out).await?;
         slave.sent.add(out.len());
@@ -368,17 +371,18 @@ async fn send_log(shard: &Rc<Shard>, slave: &Slave) -> Result<(), Disconnect> {
 /// Fills `out` with frames from log offset `at`, up to `written` or the size of one socket write. Returns the next
 /// offset to send.
 async fn gather(
-    shard: &Rc<Shard>,
+    log_copy: &LogCopy,
     backlog: &mut Backlog,
     at: u64,
     written: u64,
     out: &mut Vec<u8>,
 ) -> Result<u64, StoreError> {
+    let shard = &log_copy.shard;
     let (segment_bytes, body_max) = {
         let config = shard.config.borrow();
         (config.segment_bytes, config.ha_transfer_bytes)
     };
-    let frames = Frames { segment_bytes, body_max, written, heads: heads(shard) };
+    let frames = Frames { segment_bytes, body_max, written, heads: heads(log_copy) };
     // The tail cache has served the read if it gave any bytes, or if there are none to send.
     let from_tail = |tail: &TailCache| Some(frames.of_tail(tail, at, out)).filter(|next| *next > at || at == written);
     let on_disk = match shard.locate(PhyOffset(at), PhyOffset(written), from_tail).await? {
@@ -398,18 +402,19 @@ async fn gather(
 /// Returns the *confirm offset*, up to which slaves may let consumers read: the replicated offset with
 /// `allAckInSyncStateSet`, otherwise the end of the log. An elected master confirms nothing until it has taken over,
 /// because until then another member may be elected in its place (`sync_set/take_over.rs`).
-fn confirm_of(shard: &Shard) -> u64 {
+fn confirm_of(log_copy: &LogCopy) -> u64 {
+    let shard = &log_copy.shard;
     let written = shard.marks.written.load(Ordering::Acquire);
     match shard.config.borrow().all_in_sync() {
-        true if sync_set::switch(shard).replicas.is_taking_over() => 0,
+        true if sync_set::switch(log_copy.election).replicas.is_taking_over() => 0,
         true => shard.marks.replicated.load(Ordering::Acquire).min(written),
         false => written,
     }
 }
 
-fn heads(shard: &Shard) -> HeadFormat {
-    match &replication(shard).switch {
-        Some(switch) => HeadFormat::Switch { epochs: switch.epochs.borrow().clone(), confirm: confirm_of(shard) },
+fn heads(log_copy: &LogCopy) -> HeadFormat {
+    match &replication(log_copy).switch {
+        Some(switch) => HeadFormat::Switch { epochs: switch.epochs.borrow().clone(), confirm: confirm_of(log_copy) },
         None => HeadFormat::Plain,
     }
 }

@@ -12,11 +12,11 @@ mod intake;
 mod known_master;
 
 use crate::base::findings::Level;
+use crate::control::identity;
 use crate::control::registration::Master;
-use crate::control::{Control, identity};
-use crate::replication::Replication;
 use crate::replication::election::sync_set::ControllerModeState;
 use crate::replication::election::{own_writes, qualify};
+use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::truncate;
 use crate::replication::peers::agree::{self, Disagreement};
 use crate::replication::peers::calls;
@@ -25,7 +25,6 @@ use crate::replication::peers::link::Link;
 use crate::replication::repair::healing::{self, fresh_start};
 use crate::replication::repair::whole_log::peers::first_offset;
 use crate::shard::Shard;
-use crate::writer::Writer;
 use futures_lite::future;
 use intake::{Intake, append_and_report, receive, report};
 use known_master::KnownMaster;
@@ -100,21 +99,22 @@ impl Ended {
 }
 
 /// Replicates from the master, reconnecting as needed, until shutdown begins.
-pub(crate) async fn follow(shard: Rc<Shard>) {
+pub(crate) async fn follow(log_copy: &LogCopy) {
+    let shard = &log_copy.shard;
     let mut last_error = String::new();
     let mut last_master = String::new();
     // When the master last changed, or replication last ended with a new error.
     let mut last_change = Instant::now();
     while !shard.stopping.is_closed() {
-        if let Some(master) = master_name(&shard).await {
-            let ended = future::or(follow_master(&shard, &master), async {
-                future::or(shard.stopping.closed(), another_master(&shard)).await;
+        if let Some(master) = master_name(log_copy).await {
+            let ended = future::or(follow_master(log_copy, &master), async {
+                future::or(shard.stopping.closed(), another_master(log_copy)).await;
                 Err(if shard.stopping.is_closed() { Ended::Stopping } else { Ended::AnotherMaster })
             });
             let ended = ended.await.err();
-            update_finding(&shard, ended.as_ref());
+            update_finding(shard, ended.as_ref());
             let error = ended.map(|e| e.to_string()).unwrap_or_default();
-            *following(&shard).master.borrow_mut() = None;
+            *following(log_copy).master.borrow_mut() = None;
             let has_followed = shard.marks.following.swap(0, Ordering::Relaxed) != 0;
             if master != last_master || (has_followed && error != last_error) {
                 last_master.clone_from(&master);
@@ -128,12 +128,13 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
             }
             last_error = error;
         }
-        if shard.try_get::<Replication>().is_some_and(|replication| replication.stop.requested()) {
+        if log_copy.replication.try_local().is_some_and(|replication| replication.stop.requested()) {
             return; // the log must not change once a shutdown or a truncation is scheduled
         }
         // The pause grows with the time for which nothing has changed.
-        let pause = if switch(&shard).is_some() { (last_change.elapsed() / 4).clamp(RETRY_MIN, RETRY) } else { RETRY };
-        future::or(shard.sleep(pause), another_master(&shard)).await;
+        let pause =
+            if switch(log_copy).is_some() { (last_change.elapsed() / 4).clamp(RETRY_MIN, RETRY) } else { RETRY };
+        future::or(shard.sleep(pause), another_master(log_copy)).await;
     }
 }
 
@@ -156,17 +157,17 @@ fn update_finding(shard: &Shard, ended: Option<&Ended>) {
     }
 }
 
-fn following(shard: &Shard) -> &Following {
-    &shard.get::<Replication>().following
+fn following(log_copy: &LogCopy) -> &Following {
+    &log_copy.replication.local().following
 }
 
-fn switch(shard: &Shard) -> Option<&ControllerModeState> {
-    shard.get::<Replication>().switch.as_ref()
+fn switch(log_copy: &LogCopy) -> Option<&ControllerModeState> {
+    log_copy.replication.local().switch.as_ref()
 }
 
 /// Resolves when the controller names a different master, and never without a controller.
-async fn another_master(shard: &Shard) {
-    match switch(shard) {
+async fn another_master(log_copy: &LogCopy) {
+    match switch(log_copy) {
         Some(switch) => switch.master_changed.wait().await,
         None => future::pending().await,
     }
@@ -174,24 +175,24 @@ async fn another_master(shard: &Shard) {
 
 /// Returns the master's HA address. In controller mode returns its broker address instead, where the HA address can be
 /// queried.
-async fn master_name(shard: &Rc<Shard>) -> Option<String> {
-    match switch(shard) {
+async fn master_name(log_copy: &LogCopy) -> Option<String> {
+    match switch(log_copy) {
         Some(switch) => {
             let view = switch.view.borrow();
             let other = view.master.as_ref().filter(|master| master.id != switch.replicas.id);
             other.map(|master| master.address.clone())
         }
-        None => master_address(shard).await,
+        None => master_address(log_copy).await,
     }
 }
 
 /// Returns `haMasterAddress` if set, or else the HA address that a NameServer returned at registration.
-async fn master_address(shard: &Rc<Shard>) -> Option<String> {
-    let configured = shard.config().ha_master_address.clone();
+async fn master_address(log_copy: &LogCopy) -> Option<String> {
+    let configured = log_copy.shard.config().ha_master_address.clone();
     if !configured.is_empty() {
         return Some(configured);
     }
-    shard.run_on(0, |s| async move { s.get::<Control>().registration.master_ha_address() }).await?
+    log_copy.control.run(|control| async move { control.registration.master_ha_address() }).await?
 }
 
 /// What a connection to the master is for.
@@ -213,8 +214,9 @@ struct HandshakeOutcome {
 
 /// Exchanges handshakes in controller mode. If the tail of this log has diverged from the master's, the broker restarts
 /// to truncate it. `end` is the end offset of this log.
-async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, phase: Phase) -> Result<HandshakeOutcome, Ended> {
-    let Some(switch) = switch(shard) else { return Ok(HandshakeOutcome::default()) };
+async fn shake_hands(log_copy: &LogCopy, link: &Link, end: u64, phase: Phase) -> Result<HandshakeOutcome, Ended> {
+    let shard = &log_copy.shard;
+    let Some(switch) = switch(log_copy) else { return Ok(HandshakeOutcome::default()) };
     // Persist that this replica started empty before any data arrives. Otherwise, after a restart, it would not know
     // that it still lacks the data that predates its log.
     if end == 0 {
@@ -244,7 +246,7 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, phase: Phase) -> 
     // Check whether the master has already deleted the bytes that this slave needs next. Only whole segments expire, so
     // that is possible only if the master's log ends in a later segment.
     if end > 0 && end / config.segment_bytes < reply.end / config.segment_bytes {
-        start_afresh_if_behind(shard, end).await?;
+        start_afresh_if_behind(log_copy, end).await?;
     }
     if end == 0 {
         return Ok(HandshakeOutcome { logs_agree: true, master_end: reply.end });
@@ -256,7 +258,7 @@ async fn shake_hands(shard: &Rc<Shard>, link: &Link, end: u64, phase: Phase) -> 
     let common_end = epochs.common_prefix_end(end, &reply.epochs, reply.end).ok_or(Ended::NoCommonEpoch)?;
     if common_end < end {
         let why = format!("the master's epochs match this commit log only up to {common_end}, not {end}");
-        let new_end = truncate::cut_at(shard, end, common_end, &why).await?;
+        let new_end = truncate::cut_at(log_copy, end, common_end, &why).await?;
         // The end stays if the logs have no whole record in common.
         return Err(if new_end < end { Ended::Truncate(new_end) } else { Ended::NoCommonEpoch });
     }
@@ -276,78 +278,81 @@ async fn read_reply(link: &Link, silence_max: Duration) -> Result<Reply, Ended> 
     }
 }
 
-async fn start_afresh_if_behind(shard: &Rc<Shard>, own: u64) -> Result<(), Ended> {
-    let broker = master_broker(shard).await.ok_or(Ended::Stopping)?;
-    let bounds = async { agree::MasterLogClient::connect(shard, &broker).await?.bounds().await };
+async fn start_afresh_if_behind(log_copy: &LogCopy, own: u64) -> Result<(), Ended> {
+    let broker = master_broker(log_copy).await.ok_or(Ended::Stopping)?;
+    let bounds = async { agree::MasterLogClient::connect(&log_copy.shard, &broker).await?.bounds().await };
     let master = bounds.await.map_err(Disagreement::from)?.min;
     if own < master {
-        fresh_start::order(shard, own).await?;
+        fresh_start::order(log_copy.repair, own).await?;
         return Err(Ended::FreshStart { own, master });
     }
     Ok(())
 }
 
-async fn master_broker(shard: &Rc<Shard>) -> Option<Master> {
-    shard.run_on(0, |s| async move { s.get::<Control>().registration.master() }).await?
+async fn master_broker(log_copy: &LogCopy) -> Option<Master> {
+    log_copy.control.run(|control| async move { control.registration.master() }).await?
 }
 
-async fn follow_master(shard: &Rc<Shard>, name: &str) -> Result<(), Ended> {
-    let master = KnownMaster::identify(shard, name).await?;
-    if !shard.config().learner
-        && let Some(switch) = switch(shard)
+async fn follow_master(log_copy: &LogCopy, name: &str) -> Result<(), Ended> {
+    let master = KnownMaster::identify(log_copy, name).await?;
+    if !log_copy.shard.config().learner
+        && let Some(switch) = switch(log_copy)
     {
         switch.set_qualified(false);
-        follow_once(shard, &master, Phase::Qualifying).await?;
+        follow_once(log_copy, &master, Phase::Qualifying).await?;
         switch.set_qualified(true);
     }
-    follow_once(shard, &master, Phase::Following).await
+    follow_once(log_copy, &master, Phase::Following).await
 }
 
 /// Replicates over one connection. Returns `Ok` only when [`Phase::Qualifying`] is over.
-async fn follow_once(shard: &Rc<Shard>, master: &KnownMaster, phase: Phase) -> Result<(), Ended> {
+async fn follow_once(log_copy: &LogCopy, master: &KnownMaster, phase: Phase) -> Result<(), Ended> {
+    let shard = &log_copy.shard;
     let mut link = master.open_link(shard).await?;
     let end = own_log_end(shard).await?;
-    let handshake = shake_hands(shard, &link, end, phase).await?;
+    let handshake = shake_hands(log_copy, &link, end, phase).await?;
     // The logs are compared through the master's broker port, if that is known.
-    let broker = master.addresses(shard).await;
+    let broker = master.addresses(log_copy).await;
     if !handshake.logs_agree
         && let Some(broker) = broker
     {
         let comparing_since = Instant::now();
-        if let Err(mismatch) = agree::check(shard, &broker, end).await {
-            return Err(truncate::settle(shard, &broker, end, mismatch).await.into());
+        if let Err(mismatch) = agree::check(&log_copy.shard, &broker, end).await {
+            return Err(truncate::settle(log_copy, &broker, end, mismatch).await.into());
         }
         own_writes::forget(&shard.io, &shard.config().store_root).await;
         if comparing_since.elapsed() > SILENCE_MAX {
             link = master.open_link(shard).await?;
-            shake_hands(shard, &link, end, phase).await?;
+            shake_hands(log_copy, &link, end, phase).await?;
         }
     }
     shard.findings.clear(FINDING);
     info!(master = master.ha_address, end, "replicating from master");
-    *following(shard).master.borrow_mut() = Some(master.ha_address.clone());
+    *following(log_copy).master.borrow_mut() = Some(master.ha_address.clone());
     // `known` holds the bytes of the log before `from` that the master will not send.
     let (from, known) = match end {
-        0 => first_offset(shard, master.addresses(shard).await).await,
+        0 => first_offset(log_copy.repair, master.addresses(log_copy).await).await,
         _ => (end, &[][..]),
     };
     let intake = Intake::new(from, known);
-    report(shard, &link, &intake).await?;
+    report(log_copy, &link, &intake).await?;
     shard.marks.following.store(1, Ordering::Relaxed);
     // This future only sets the flag. `append_and_report` then ends the connection, between two of its steps.
     let qualified = async {
         if phase == Phase::Qualifying {
-            qualify::until_able_to_lead(shard, handshake.master_end).await;
+            qualify::until_able_to_lead(log_copy.election, handshake.master_end).await;
             intake.set_qualified();
         }
         future::pending().await
     };
-    let ended =
-        future::or(qualified, future::or(receive(shard, &link, &intake), append_and_report(shard, &link, &intake)))
-            .await;
+    let ended = future::or(
+        qualified,
+        future::or(receive(log_copy, &link, &intake), append_and_report(log_copy, &link, &intake)),
+    )
+    .await;
     drop(link);
     if let Err(Ended::Store(StoreError::Corrupt { at, .. })) = ended {
-        shard.run_on(0, move |s| healing::ask_master(s, at)).await;
+        log_copy.repair.shards.run_on(0, move |repair| healing::ask_master(repair, at)).await;
     }
     ended
 }
@@ -355,7 +360,7 @@ async fn follow_once(shard: &Rc<Shard>, master: &KnownMaster, phase: Phase) -> R
 /// Returns the end of this log, once the writer has appended the pieces of any earlier connection.
 async fn own_log_end(shard: &Rc<Shard>) -> Result<u64, Ended> {
     let end = shard.run_on(shard.writer_shard, |s| async move {
-        let writer = s.get::<Writer>();
+        let writer = s.writer();
         let end = writer.copier.as_ref().expect("a slave has a copier").end().await;
         // Write the in-memory records first, because the comparison with the master's log reads the files. If that
         // write fails, the first append reports the error.

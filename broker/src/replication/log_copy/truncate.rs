@@ -14,7 +14,7 @@
 //! A log that shares no record with the master's belongs to another broker and is left untouched.
 use crate::LogReader;
 use crate::control::registration::Master;
-use crate::replication::Replication;
+use crate::replication::log_copy::LogCopy;
 use crate::replication::peers::agree::{Bounds, CURE, Disagreement, MasterLogClient};
 use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
@@ -78,12 +78,12 @@ struct Divergence {
 /// Handles a mismatch between the master's log and this one, which ends at `own_end`. If truncation resolves it and is
 /// allowed, orders the truncation and requests a restart. Always returns the error to report, which is `Settled` if the
 /// mismatch was one that a truncation could resolve.
-pub(crate) async fn settle(shard: &Rc<Shard>, master: &Master, own_end: u64, found: Disagreement) -> Disagreement {
+pub(crate) async fn settle(log_copy: &LogCopy, master: &Master, own_end: u64, found: Disagreement) -> Disagreement {
     if !diverges(&found) {
         return found;
     }
-    let bytes_max = shard.config().slave_truncate_bytes_max;
-    let truncation = &shard.get::<Replication>().truncation;
+    let bytes_max = log_copy.shard.config().slave_truncate_bytes_max;
+    let truncation = &log_copy.replication.local().truncation;
     let mismatch = std::mem::discriminant(&found);
     if let Some(cached) = &*truncation.last_search.borrow()
         && (cached.mismatch, cached.own_end, cached.bytes_max) == (mismatch, own_end, bytes_max)
@@ -91,7 +91,7 @@ pub(crate) async fn settle(shard: &Rc<Shard>, master: &Master, own_end: u64, fou
     {
         return Disagreement::Settled(cached.verdict.clone());
     }
-    let verdict = match search_and_order(shard, master, own_end, bytes_max, &found).await {
+    let verdict = match search_and_order(log_copy, master, own_end, bytes_max, &found).await {
         Ok(verdict) => verdict,
         Err(e) => return Disagreement::Settled(format!("{found}; failed to find where the logs diverge: {e}")),
     };
@@ -106,14 +106,15 @@ fn diverges(found: &Disagreement) -> bool {
 
 /// Returns the verdict for the operator: that the broker restarts to truncate its log, or why it does not.
 async fn search_and_order(
-    shard: &Rc<Shard>,
+    log_copy: &LogCopy,
     master: &Master,
     own_end: u64,
     bytes_max: u64,
     found: &Disagreement,
 ) -> Result<String, Disagreement> {
-    let Some(divergence) =
-        LocalLog::new(shard, own_end).compare(&MasterLogClient::connect(shard, master).await?).await?
+    let Some(divergence) = LocalLog::new(&log_copy.shard, own_end)
+        .compare(&MasterLogClient::connect(&log_copy.shard, master).await?)
+        .await?
     else {
         return Ok(format!("{found}; no record in this log matches the master's; {CURE}"));
     };
@@ -132,7 +133,7 @@ async fn search_and_order(
              up instead, set it to {bytes} or more, or {CURE}"
         ));
     }
-    order_and_restart(shard, own_end, divergence, found.to_string()).await?;
+    order_and_restart(log_copy, own_end, divergence, found.to_string()).await?;
     Ok(format!("{found}; restarting to truncate the commit log at {new_end}"))
 }
 
@@ -142,8 +143,9 @@ async fn search_and_order(
 ///
 /// # Errors
 /// Returns `Settled` if confirmed records would be removed and `slaveTruncateBytesMax` does not allow that.
-pub(crate) async fn cut_at(shard: &Rc<Shard>, own_end: u64, common_end: u64, why: &str) -> Result<u64, Disagreement> {
-    let replication = shard.get::<Replication>();
+pub(crate) async fn cut_at(log_copy: &LogCopy, own_end: u64, common_end: u64, why: &str) -> Result<u64, Disagreement> {
+    let shard = &log_copy.shard;
+    let replication = log_copy.replication.local();
     let bytes_max = shard.config().slave_truncate_bytes_max;
     let refusal = || {
         Disagreement::Settled(format!(
@@ -167,17 +169,18 @@ pub(crate) async fn cut_at(shard: &Rc<Shard>, own_end: u64, common_end: u64, why
         replication.truncation.last_refused.set(Some(this_cut));
         return Err(refusal());
     }
-    order_and_restart(shard, own_end, divergence, why.to_owned()).await?;
+    order_and_restart(log_copy, own_end, divergence, why.to_owned()).await?;
     Ok(divergence.new_end)
 }
 
 /// Saves the bytes to be removed, then the order, and then requests the restart. So no truncation lacks its copy.
 async fn order_and_restart(
-    shard: &Rc<Shard>,
+    log_copy: &LogCopy,
     own_end: u64,
     divergence: Divergence,
     why: String,
 ) -> Result<(), StoreError> {
+    let shard = &log_copy.shard;
     let Divergence { last_kept, new_end, removed_records: records, first_removed } = divergence;
     let root = shard.config().store_root.clone();
     let log = LocalLog::new(shard, own_end);
@@ -202,7 +205,7 @@ async fn order_and_restart(
         why = order.why,
         "truncating this slave's commit log; restarting the broker"
     );
-    shard.get::<Replication>().stop.request_restart();
+    log_copy.replication.local().stop.request_restart();
     Ok(())
 }
 

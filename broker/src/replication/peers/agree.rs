@@ -3,6 +3,7 @@
 //! is missing. Before connecting, the slave therefore queries the master's broker port for the extent of its log
 //! (GET_BROKER_RUNTIME_INFO) and for the slave's last record (VIEW_MESSAGE_BY_ID). If the logs disagree,
 //! [`crate::replication::log_copy::truncate`] decides what to do.
+use crate::control::Control;
 use crate::control::registration::Master;
 use crate::replication::peers::calls::{self, SyncError};
 use crate::shard::Shard;
@@ -42,7 +43,7 @@ pub(crate) const CURE: &str = "stop this slave, move its store away and start it
 
 /// A connection to the master's broker port, for queries about its commit log.
 pub(crate) struct MasterLogClient<'a> {
-    shard: &'a Rc<Shard>,
+    shard: &'a Shard,
     master: &'a Master,
     conns: Rc<Conns>,
     conn: RefCell<Rc<Conn>>,
@@ -57,16 +58,16 @@ pub(crate) struct Bounds {
 }
 
 impl<'a> MasterLogClient<'a> {
-    pub(crate) async fn connect(shard: &'a Rc<Shard>, master: &'a Master) -> Result<Self, SyncError> {
+    pub(crate) async fn connect(shard: &'a Shard, master: &'a Master) -> Result<Self, SyncError> {
         Self::open(shard, master, true).await
     }
 
     /// Connects to a broker that may belong to another group.
-    pub(super) async fn connect_unchecked(shard: &'a Rc<Shard>, master: &'a Master) -> Result<Self, SyncError> {
+    pub(super) async fn connect_unchecked(shard: &'a Shard, master: &'a Master) -> Result<Self, SyncError> {
         Self::open(shard, master, false).await
     }
 
-    async fn open(shard: &'a Rc<Shard>, master: &'a Master, checks_group: bool) -> Result<Self, SyncError> {
+    async fn open(shard: &'a Shard, master: &'a Master, checks_group: bool) -> Result<Self, SyncError> {
         let conns = Rc::new(Conns::default());
         let conn = RefCell::new(connect(shard, &conns, master, checks_group).await?);
         Ok(MasterLogClient { shard, master, conns, conn, checks_group })
@@ -78,8 +79,8 @@ impl<'a> MasterLogClient<'a> {
 
     /// Runs `work`, failing its requests once this slave no longer replicates from the master. See
     /// [`calls::while_followed`].
-    pub(crate) async fn while_followed<T>(&self, work: impl Future<Output = T>) -> T {
-        calls::while_followed(self.shard, self.master, &self.conns, work).await
+    pub(crate) async fn while_followed<T>(&self, control: &Control, work: impl Future<Output = T>) -> T {
+        calls::while_followed(control, self.master, &self.conns, work).await
     }
 
     /// Queries the bounds of the master's commit log with `GET_BROKER_RUNTIME_INFO`.
@@ -160,7 +161,7 @@ impl Drop for MasterLogClient<'_> {
 }
 
 /// Checks that the master can continue this slave's log, which ends at offset `own`. An empty log always passes.
-pub(crate) async fn check(shard: &Rc<Shard>, master: &Master, own: u64) -> Result<(), Disagreement> {
+pub(crate) async fn check(shard: &Shard, master: &Master, own: u64) -> Result<(), Disagreement> {
     if own == 0 {
         return Ok(());
     }

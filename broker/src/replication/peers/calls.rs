@@ -133,15 +133,15 @@ pub(super) fn not_dialed(error: DialError) -> SyncError {
 }
 
 /// On shard 0: the master whose log this slave is copying.
-pub(crate) fn followed_master(shard: &Shard) -> Option<Master> {
-    let master = shard.get::<Control>().registration.master();
-    if shard.master_is_there() { master } else { None }
+pub(crate) fn followed_master(control: &Control) -> Option<Master> {
+    let master = control.registration.master();
+    if control.shard.master_is_there() { master } else { None }
 }
 
 /// Runs `work` to completion, but fails its requests on `conns` once this slave stops replicating from `master`.
 /// Requests to a dead master therefore do not delay syncing from the new master. Runs on shard 0.
 pub(crate) async fn while_followed<T>(
-    shard: &Shard,
+    control: &Control,
     master: &Master,
     conns: &Conns,
     work: impl Future<Output = T>,
@@ -149,7 +149,7 @@ pub(crate) async fn while_followed<T>(
     let watch = async {
         loop {
             sleep(MASTER_CHECK_INTERVAL).await;
-            if followed_master(shard).as_ref() != Some(master) {
+            if followed_master(control).as_ref() != Some(master) {
                 conns.close_all("the master is no longer followed");
             }
         }

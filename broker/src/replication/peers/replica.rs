@@ -9,7 +9,6 @@ use crate::config::BrokerConfig;
 use crate::control::Control;
 use crate::control::dial::Dialer;
 use crate::control::identity::OwnGroup;
-use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 use std::time::Duration;
@@ -71,9 +70,9 @@ pub(crate) struct Replica {
 
 impl Replica {
     /// Uses the connection that shard 0 keeps to `address`, or opens it.
-    pub(crate) async fn connect(shard: &Shard, address: &str, timeout: Duration) -> Result<Self, SyncError> {
-        let config = shard.config();
-        let connected = shard.get::<Control>().peers.connect(&config.broker_name, address, timeout).await;
+    pub(crate) async fn connect(control: &Control, address: &str, timeout: Duration) -> Result<Self, SyncError> {
+        let config = control.shard.config();
+        let connected = control.peers.connect(&config.broker_name, address, timeout).await;
         let conn = connected.map_err(|error| SyncError::Address(error.to_string()))?;
         Ok(Self::over(conn, &config, address, timeout))
     }

@@ -6,6 +6,7 @@ use crate::control::registration::Master;
 use crate::metadata::attributes;
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::peers::calls::{self, CopyError, SyncError};
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
 use hashbrown::HashSet;
 use std::ops::Range;
@@ -24,11 +25,8 @@ use uringmq_store::derived::compaction::Draft;
 
 /// Copies the compacted messages of each queue not yet in `complete`, and adds the queue to that set. A failed queue
 /// does not stop the others. Runs on shard 0.
-pub(crate) async fn copy(
-    shard: &Rc<Shard>,
-    master: &Master,
-    complete: &mut HashSet<QueueKey>,
-) -> Result<(), CopyError> {
+pub(crate) async fn copy(repair: &Repair, master: &Master, complete: &mut HashSet<QueueKey>) -> Result<(), CopyError> {
+    let shard = &repair.shard;
     complete.retain(|key| shard.topics.borrow().by_id(key.topic).is_some());
     let mut outcome = Ok(());
     for (key, topic) in queues(shard).await {
@@ -36,8 +34,9 @@ pub(crate) async fn copy(
             continue;
         }
         let (master, name) = (master.clone(), topic.clone());
-        let filled =
-            shard.run_on(shard.owner(key), move |owner| async move { fill(&owner, &master, key, &name).await });
+        let filled = repair
+            .shards
+            .run_on(shard.owner(key), move |repair| async move { fill(repair, &master, key, &name).await });
         match filled.await.ok_or_else(stopping)? {
             Ok(()) => _ = complete.insert(key),
             Err(error) => outcome = Err(CopyError::Compacted { topic, queue: key.queue, source: Box::new(error) }),
@@ -61,13 +60,14 @@ async fn queues(shard: &Shard) -> Vec<(QueueKey, Arc<str>)> {
 
 /// Pulls the compacted messages that one queue lacks from the master. Runs on the queue's owner shard. The queue's end
 /// offset is already known, even if the log has none of its messages.
-async fn fill(shard: &Rc<Shard>, master: &Master, key: QueueKey, topic: &str) -> Result<(), CopyError> {
+async fn fill(repair: &Repair, master: &Master, key: QueueKey, topic: &str) -> Result<(), CopyError> {
+    let shard = &repair.shard;
     let Some(queue) = shard.queues.get_or_make(key, &shard.topics.borrow()) else { return Ok(()) };
     let kept = shard.queues.compacted_store(&queue);
     if kept.gap_below(queue.cq.min().0).is_none() {
         return Ok(());
     }
-    let client = MasterLogClient::connect(shard, master).await?;
+    let client = MasterLogClient::connect(&repair.shard, master).await?;
     let source = Source { conn: client.conn(), topic, queue: key.queue };
     while let Some(gap) = kept.gap_below(queue.cq.min().0) {
         let mut draft = kept.draft(gap.start).await?;
@@ -81,13 +81,13 @@ async fn fill(shard: &Rc<Shard>, master: &Master, key: QueueKey, topic: &str) ->
 
 /// Pulls all messages at `offsets` of a queue from the master into `draft`.
 pub(super) async fn pull_all(
-    shard: &Rc<Shard>,
+    repair: &Repair,
     master: &Master,
     (topic, queue): (&str, u32),
     offsets: &Range<u64>,
     draft: &mut Draft<Io>,
 ) -> Result<(), CopyError> {
-    let client = MasterLogClient::connect(shard, master).await?;
+    let client = MasterLogClient::connect(&repair.shard, master).await?;
     Source { conn: client.conn(), topic, queue }.pull_into(draft, offsets, |_| false).await.map(drop)
 }
 

@@ -6,9 +6,9 @@ use super::healing::{self, copies};
 use super::whole_log;
 use crate::base::error::BrokerError;
 use crate::replication::peers::replica::{ALL_ADDRESSES, CHUNK_BYTES, GROUP, OWN_ADDRESS, SAME, STATUS, group_of};
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
 use std::ops::Range;
-use std::rc::Rc;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{Command, Response};
 use uringmq_proto::headers::admin::ReadCommitLog;
@@ -46,41 +46,43 @@ impl<'a> LogRead<'a> {
     }
 
     /// Returns the response if this is a slave's announcement of its address.
-    pub(crate) fn take_announcement(&self, shard: &Shard) -> Result<Option<Response>, BrokerError> {
+    pub(crate) fn take_announcement(&self, repair: &Repair) -> Result<Option<Response>, BrokerError> {
         let Some(address) = self.announced else { return Ok(None) };
-        Ok(Some(Response::ok().with(ALL_ADDRESSES, healing::take_announcement(shard, address)?.join(";"))))
+        Ok(Some(Response::ok().with(ALL_ADDRESSES, healing::take_announcement(repair, address)?.join(";"))))
     }
 
-    pub(crate) async fn repair_if_asked(&self, shard: &Rc<Shard>) {
+    pub(crate) async fn repair_if_asked(&self, repair: &'static Repair) {
         if self.header.repair {
-            healing::repair_from(shard.clone(), self.wanted.start).await;
+            healing::repair_from(repair, self.wanted.start).await;
         }
     }
 
     /// The body may end early: at the end of the segment or of the log, or before an unreadable block.
-    pub(crate) async fn respond(&self, shard: &Rc<Shard>) -> Result<Response, BrokerError> {
-        if self.names_group { self.fetch(shard).await } else { self.compare(shard).await }
+    pub(crate) async fn respond(&self, repair: &Repair) -> Result<Response, BrokerError> {
+        if self.names_group { self.fetch(repair).await } else { self.compare(repair).await }
     }
 
-    async fn fetch(&self, shard: &Rc<Shard>) -> Result<Response, BrokerError> {
+    async fn fetch(&self, repair: &Repair) -> Result<Response, BrokerError> {
+        let shard = &repair.shard;
         // A starting master has no lineage, because no slave follows it yet. It compares the logs itself.
         if self.header.lineage.is_some() {
-            self.check_lineage(shard).await?;
+            self.check_lineage(repair).await?;
         }
-        if !whole_log::is_running(shard) {
+        if !whole_log::is_running(repair) {
             return Err(BrokerError::refused(response::SLAVE_NOT_AVAILABLE, "this replica is still starting"));
         }
         if self.wanted.is_empty() {
-            let status = whole_log::peers::own_status(shard).await;
+            let status = whole_log::peers::own_status(repair).await;
             return Ok(Response::ok().with(STATUS, serde_json::to_string(&status).expect("serializable")));
         }
         let Some(range) = self.stored_part(shard, shard.files_end().0) else { return Ok(Response::ok()) };
         Ok(Response::ok().body(whole_log::files(shard).read(range.start, (range.end - range.start) as usize).await?))
     }
 
-    async fn compare(&self, shard: &Rc<Shard>) -> Result<Response, BrokerError> {
+    async fn compare(&self, repair: &Repair) -> Result<Response, BrokerError> {
+        let shard = &repair.shard;
         let Some(range) = self.stored_part(shard, shard.settled_end().0) else { return Ok(Response::ok()) };
-        self.check_lineage(shard).await?;
+        self.check_lineage(repair).await?;
         let (mut bytes, unreadable) = copies::patcher(shard).read(range.clone()).await?;
         let length = (self.wanted.end - self.wanted.start) as usize;
         bytes.truncate(unreadable.first().map_or(length, |block| block.saturating_sub(range.start) as usize));
@@ -95,8 +97,8 @@ impl<'a> LogRead<'a> {
         (shard.marks.min().0..to).contains(&from).then_some(from..to)
     }
 
-    async fn check_lineage(&self, shard: &Rc<Shard>) -> Result<(), BrokerError> {
-        if copies::lineage(shard).await.is_none_or(|own| self.header.lineage != Some(&own)) {
+    async fn check_lineage(&self, repair: &Repair) -> Result<(), BrokerError> {
+        if copies::lineage(repair).await.is_none_or(|own| self.header.lineage != Some(&own)) {
             let remark = "lineage names another master than this replica's";
             return Err(BrokerError::refused(response::SLAVE_NOT_AVAILABLE, remark));
         }

@@ -6,6 +6,7 @@ use crate::base::error::stopping;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::deletions_file;
 use crate::metadata::snapshot::Topic;
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
 use hashbrown::HashSet;
@@ -24,18 +25,18 @@ const POLL: Duration = Duration::from_millis(2);
 /// Empties the queues whose messages all predate the last deletion of their topic. `begins` returns the commit log
 /// offset of that deletion. Returns the topic of each emptied queue.
 pub(crate) async fn empty_queues(
-    shard: &Rc<Shard>,
+    repair: &Repair,
     begins: impl Fn(&str) -> u64 + Clone + Send + 'static,
 ) -> Result<Vec<Arc<Topic>>, StoreError> {
-    let found = visit_outdated(shard, begins.clone(), Visit::Find).await?;
+    let found = visit_outdated(&repair.shard, begins.clone(), Visit::Find).await?;
     if found.is_empty() {
         return Ok(found);
     }
     let names: Arc<HashSet<_>> = Arc::new(found.iter().map(|topic| topic.name.clone()).collect());
     // The queues go even if this fails, because a full disk must not keep deleted messages readable.
-    let recorded = deletions_file::record(shard, names.iter().map(|name| &**name), &begins).await;
+    let recorded = deletions_file::record(repair.control.local(), names.iter().map(|name| &**name), &begins).await;
     let of_recorded = move |topic: &str| if names.contains(topic) { begins(topic) } else { 0 };
-    let emptied = visit_outdated(shard, of_recorded, Visit::Empty).await?;
+    let emptied = visit_outdated(&repair.shard, of_recorded, Visit::Empty).await?;
     info!(queues = emptied.len(), "emptied queues of topics that the master has deleted");
     recorded.map(|()| emptied)
 }

@@ -5,6 +5,7 @@
 use super::outdated;
 use crate::base::error::stopping;
 use crate::control::deletions_file;
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_at;
 use std::rc::Rc;
@@ -13,12 +14,13 @@ use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreError;
 
 /// Call at the start, before the writer gets the queues' next offsets.
-pub(crate) async fn start(shard: &Rc<Shard>) -> Result<(), StoreError> {
+pub(crate) async fn start(repair: &Repair) -> Result<(), StoreError> {
+    let shard = &repair.shard;
     let table = shard.generations.borrow().clone();
     let mut commit = 0;
     for (name, _) in table.deleted_topics().filter(|(name, _)| shard.topic(name).is_some()) {
         commit = table.undeleted(&name).map_or(commit, |undeleted| undeleted.commit.max(commit));
-        continue_queues(shard, &name).await?;
+        continue_queues(repair, &name).await?;
     }
     // With an older manifest, a new master would move consumers past the messages that were brought back.
     if let Some(tier) = shard.tier()
@@ -30,7 +32,8 @@ pub(crate) async fn start(shard: &Rc<Shard>) -> Result<(), StoreError> {
 }
 
 /// Does nothing for other topics. Can be repeated.
-pub(crate) async fn continue_queues(shard: &Rc<Shard>, name: &str) -> Result<(), StoreError> {
+pub(crate) async fn continue_queues(repair: &Repair, name: &str) -> Result<(), StoreError> {
+    let shard = &repair.shard;
     let Some(undeleted) = shard.generations.borrow().undeleted(name).cloned() else { return Ok(()) };
     if undeleted.at < shard.marks.min().0 {
         return Ok(()); // an empty queue may have had later messages
@@ -53,7 +56,7 @@ pub(crate) async fn continue_queues(shard: &Rc<Shard>, name: &str) -> Result<(),
         is_rebuilding |= begun.await.ok_or_else(stopping)??;
     }
     if is_rebuilding {
-        deletions_file::record(shard, [name].into_iter(), |_| from.0).await?;
+        deletions_file::record(repair.control.local(), [name].into_iter(), |_| from.0).await?;
         outdated::await_dispatch(shard).await?;
     }
     Ok(())

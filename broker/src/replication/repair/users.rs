@@ -1,12 +1,10 @@
 //! Copies the master's users and policies to a slave, by the requests that mqadmin uses. A broker that has lost its
 //! own copies them from any replica. Runs on shard 0.
 use super::healing::copies;
-use crate::access::Access;
 use crate::access::upkeep::with_keeper;
 use crate::base::findings::Level;
-use crate::control::Control;
 use crate::replication::peers::calls::{self, SyncError, call};
-use crate::shard::Shard;
+use crate::replication::repair::Repair;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -27,8 +25,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const PEER_WAIT: Duration = Duration::from_secs(60);
 
 /// Reports what the start found in the files of users. If they are lost, first waits for the users of another replica.
-pub(crate) async fn restore(shard: Rc<Shard>) {
-    let keeper = &shard.get::<Access>().keeper;
+pub(crate) async fn restore(repair: &Repair) {
+    let shard = &repair.shard;
+    let keeper = &repair.access.keeper;
     let begun = Instant::now();
     if shard.is_slave() {
         keeper.follow_master();
@@ -40,7 +39,7 @@ pub(crate) async fn restore(shard: Rc<Shard>) {
         shard.findings.set(FINDING, if begun.elapsed() < PEER_WAIT { Level::Incomplete } else { Level::Fault }, text);
         // A slave gets its master's users when it joins.
         if !shard.is_slave() {
-            copy_from_peers(&shard).await;
+            copy_from_peers(repair).await;
         }
         shard.sleep(PEER_PAUSE).await;
     }
@@ -53,19 +52,19 @@ pub(crate) async fn restore(shard: Rc<Shard>) {
 }
 
 /// Copies the users of the replica whose table changed last.
-async fn copy_from_peers(shard: &Rc<Shard>) {
+async fn copy_from_peers(repair: &Repair) {
     let conns = Rc::new(Conns::default());
     let ask = async |address: &String| {
-        let conn = calls::connect(shard, &conns, address).await.ok()?;
+        let conn = calls::connect(&repair.shard, &conns, address).await.ok()?;
         let users = calls::call_within(&conn, request::AUTH_LIST_USER, &[], PEER_TIMEOUT).await.ok()?;
         Some((revision_of(&users), conn))
     };
-    let peers = copies::peers(shard).await;
+    let peers = copies::peers(repair).await;
     let offers = join_all(peers.iter().map(ask)).await.into_iter().flatten();
     if let Some((_, conn)) = offers.max_by_key(|(revision, _)| *revision)
-        && copy(shard, &conn, NO_VERSION).await.is_ok()
+        && copy(repair, &conn, NO_VERSION).await.is_ok()
     {
-        shard.get::<Control>().log_queue.users_changed.set(true);
+        repair.control.local().log_queue.users_changed.set(true);
     }
     conns.close_all("asked");
 }
@@ -87,19 +86,19 @@ pub(super) async fn take_if_newer(keeper: &AclStore, slave: &Conn) -> Result<(),
 
 /// Copies and saves the users and policies. A slave must do so before it stores a state log record that announces their
 /// change. If the master refuses, the slave continues with its own.
-pub(crate) async fn fetch(shard: Rc<Shard>) -> Result<(), SyncError> {
-    let Some(master) = calls::followed_master(&shard) else { return Ok(()) };
+pub(crate) async fn fetch(repair: &Repair) -> Result<(), SyncError> {
+    let Some(master) = calls::followed_master(repair.control.local()) else { return Ok(()) };
     let conns = Rc::new(Conns::default());
     let copied = async {
-        let conn = calls::connect(&shard, &conns, &master.broker).await?;
+        let conn = calls::connect(&repair.shard, &conns, &master.broker).await?;
         for _ in 0..TRIES {
-            if copy(&shard, &conn, NO_VERSION).await?.as_deref() != Some(NO_VERSION) {
+            if copy(repair, &conn, NO_VERSION).await?.as_deref() != Some(NO_VERSION) {
                 return Ok(());
             }
         }
         Err(SyncError::Unsteady(request::AUTH_LIST_USER))
     };
-    let outcome = calls::while_followed(&shard, &master, &conns, copied).await;
+    let outcome = calls::while_followed(repair.control.local(), &master, &conns, copied).await;
     conns.close_all("asked");
     match outcome {
         Err(error @ SyncError::Refused { answered, .. }) if answered != response::SYSTEM_BUSY => {
@@ -116,7 +115,7 @@ pub(crate) fn warn_of_failure(error: &SyncError) {
 
 /// Copies the users and policies unless the master's version is `known`. Returns the master's version, `None` if it
 /// reports none, or [`NO_VERSION`] if it changed during the copy.
-pub(crate) async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<Option<String>, SyncError> {
+pub(crate) async fn copy(repair: &Repair, conn: &Conn, known: &str) -> Result<Option<String>, SyncError> {
     let code = request::AUTH_LIST_USER;
     let users = call(conn, code, &[(VERSION_FIELD, known.into())]).await?;
     let version = users.get(VERSION_FIELD).map(str::to_owned);
@@ -127,7 +126,7 @@ pub(crate) async fn copy(shard: &Rc<Shard>, conn: &Conn, known: &str) -> Result<
     if acls.get(VERSION_FIELD) != version.as_deref() {
         return Ok(Some(NO_VERSION.to_owned())); // the version changed between the requests; the caller retries
     }
-    let copied = with_keeper(shard, move |keeper| keeper.copy_responses(&users, &acls)).await;
+    let copied = with_keeper(repair.access, move |keeper| keeper.copy_responses(&users, &acls)).await;
     copied.map(|()| version).map_err(|error| match error {
         AclError::MasterHidesPasswords => {
             SyncError::Refused { code, answered: response::NO_PERMISSION, remark: error.to_string() }

@@ -16,11 +16,10 @@ use crate::control::registration::Master;
 use crate::control::settings;
 use crate::replication::peers::calls::followed_master;
 use crate::replication::repair::healing::copies::peers;
-use crate::shard::Shard;
+use crate::replication::state::TableSync;
 use futures_util::future::join_all;
 use report::{Report, own_member};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use uringmq_runtime::spawn_local;
@@ -33,11 +32,12 @@ const ABSENCE_MS_MAX: i64 = 24 * 3_600_000;
 
 /// Puts the group's values in force, and starts polling. Call it after the replay of the state log, and before a master
 /// begins to write it.
-pub(crate) async fn start(shard: &Rc<Shard>) {
+pub(crate) async fn start(table_sync: &'static TableSync) {
+    let shard = &table_sync.shard;
     let config = shard.config();
     if !shard.is_slave() {
-        let own = own_member(shard);
-        settings::change(shard, |stored| {
+        let own = own_member(table_sync);
+        settings::change(table_sync.control.local(), |stored| {
             stored.others.retain(|other| !other.is(&own) && !shard.has_address(&other.address));
             stored.table.complete(&stored.own.values(), &own.address);
             stored.table.run_with_delays(&config.delay_levels.ms, shard.marks.written.load(Ordering::Acquire));
@@ -45,17 +45,20 @@ pub(crate) async fn start(shard: &Rc<Shard>) {
     }
     // In controller mode the role was not known when the values were read.
     settings::publish(shard, &config);
-    settle(shard).await;
+    settle(table_sync).await;
     shard.barrier().await;
-    spawn_local(poll(shard.clone())).detach();
+    spawn_local(poll(table_sync)).detach();
 }
 
 /// Applies the edits that count on a master, saves the settings, and updates the findings.
-async fn settle(shard: &Shard) {
+async fn settle(table_sync: &TableSync) {
+    let shard = &table_sync.shard;
     let mut waiting = Vec::new();
     if !shard.is_slave() {
-        let own = own_member(shard);
-        waiting = settings::change(shard, |it| members::settle(&mut it.table, &GROUP_KEYS, &own, &it.others));
+        let own = own_member(table_sync);
+        waiting = settings::change(table_sync.control.local(), |it| {
+            members::settle(&mut it.table, &GROUP_KEYS, &own, &it.others)
+        });
     }
     settings::save(shard).await;
     findings::update(shard, waiting);
@@ -68,22 +71,26 @@ struct Links {
     slaves: u64,
 }
 
-async fn poll(shard: Rc<Shard>) {
-    let links = || Links { master: followed_master(&shard), slaves: shard.marks.slaves.load(Ordering::Relaxed) };
+async fn poll(table_sync: &TableSync) {
+    let shard = &table_sync.shard;
+    let links = || Links {
+        master: followed_master(table_sync.control.local()),
+        slaves: shard.marks.slaves.load(Ordering::Relaxed),
+    };
     let mut absent_since = BTreeMap::new();
     while !shard.stopping.is_closed() {
         let polled = links();
         if !shard.is_slave() {
-            let present = if polled.slaves > 0 { peers(&shard).await } else { Vec::new() };
-            join_all(present.iter().map(|address| poll_member(&shard, address))).await;
-            forget_absent(&shard, &present, &mut absent_since);
+            let present = if polled.slaves > 0 { peers(table_sync.repair).await } else { Vec::new() };
+            join_all(present.iter().map(|address| poll_member(table_sync, address))).await;
+            forget_absent(table_sync, &present, &mut absent_since);
         } else if let Some(master) = &polled.master {
-            poll_master(&shard, &master.broker).await;
+            poll_master(table_sync, &master.broker).await;
         }
         if shard.stopping.is_closed() {
             return;
         }
-        settle(&shard).await;
+        settle(table_sync).await;
         let ended = Instant::now();
         while ended.elapsed() < PERIOD && links() == polled && !shard.stopping.is_closed() {
             shard.sleep(TICK).await;
@@ -91,9 +98,9 @@ async fn poll(shard: Rc<Shard>) {
     }
 }
 
-async fn poll_member(shard: &Shard, address: &str) {
-    let report = Report::fetch(shard, address).await;
-    settings::change(shard, |stored| match report {
+async fn poll_member(table_sync: &TableSync, address: &str) {
+    let report = Report::fetch(table_sync, address).await;
+    settings::change(table_sync.control.local(), |stored| match report {
         Some(report) if report.is_learner => stored.others.retain(|other| !other.is(&report.member)),
         Some(report) => {
             stored.others.retain(|other| other.address != report.store_host);
@@ -104,10 +111,10 @@ async fn poll_member(shard: &Shard, address: &str) {
     });
 }
 
-fn forget_absent(shard: &Shard, present: &[String], absent_since: &mut BTreeMap<String, i64>) {
-    let now_ms = shard.steady_ms();
+fn forget_absent(table_sync: &TableSync, present: &[String], absent_since: &mut BTreeMap<String, i64>) {
+    let now_ms = table_sync.shard.steady_ms();
     let before = std::mem::take(absent_since);
-    settings::change(shard, |stored| {
+    settings::change(table_sync.control.local(), |stored| {
         for other in stored.others.iter().filter(|other| !present.contains(&other.address)) {
             absent_since.insert(other.address.clone(), before.get(&other.address).copied().unwrap_or(now_ms));
         }
@@ -115,15 +122,15 @@ fn forget_absent(shard: &Shard, present: &[String], absent_since: &mut BTreeMap<
     });
 }
 
-async fn poll_master(shard: &Shard, address: &str) {
-    let Some(report) = Report::fetch(shard, address).await else { return };
-    if followed_master(shard).is_none_or(|master| master.broker != address) {
+async fn poll_master(table_sync: &TableSync, address: &str) {
+    let Some(report) = Report::fetch(table_sync, address).await else { return };
+    if followed_master(table_sync.control.local()).is_none_or(|master| master.broker != address) {
         return;
     }
-    let own = own_member(shard);
-    settings::change(shard, |stored| {
+    let own = own_member(table_sync);
+    settings::change(table_sync.control.local(), |stored| {
         if let Some(table) = report.table {
-            if !shard.has_state_log.get() || table.version > stored.table.version {
+            if !table_sync.shard.has_state_log.get() || table.version > stored.table.version {
                 stored.table = table;
             }
             stored.others = report.others;

@@ -8,11 +8,10 @@ use crate::replication::election::qualify;
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::peers::calls::{self, CopyError};
 use crate::replication::repair::{compacted, whole_log};
+use crate::replication::state::TableSync;
 use crate::replication::state::queue_ends;
-use crate::shard::Shard;
 use crate::shard::periodic::Task;
 use hashbrown::HashSet;
-use std::rc::Rc;
 use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::types::QueueKey;
@@ -30,30 +29,36 @@ struct Copied {
 }
 
 /// Copies any missing older data once per `PERIOD`, until shutdown begins.
-pub(super) async fn follow(shard: Rc<Shard>) {
+pub(super) async fn follow(table_sync: &TableSync) {
     let mut copied = Copied::default();
-    let copy_from_master = async |shard: &Rc<Shard>| match calls::followed_master(shard) {
-        Some(master) => copy(shard, &master, &mut copied).await,
+    let copy_from_master = async || match calls::followed_master(table_sync.control.local()) {
+        Some(master) => copy(table_sync, &master, &mut copied).await,
         None => Ok(()),
     };
-    shard.every(Task::CopyOlderData, || PERIOD, copy_from_master).await;
+    table_sync.shard.every(Task::CopyOlderData, || PERIOD, copy_from_master).await;
 }
 
-async fn copy(shard: &Rc<Shard>, master: &Master, copied: &mut Copied) -> Result<(), CopyError> {
+async fn copy(table_sync: &TableSync, master: &Master, copied: &mut Copied) -> Result<(), CopyError> {
+    let shard = &table_sync.shard;
     if !copied.has_queue_ends {
-        let client = MasterLogClient::connect(shard, master).await?;
-        client.while_followed(queue_ends::copy(shard, &client, &mut copied.has_begun_queue_ends)).await?;
+        let client = MasterLogClient::connect(&table_sync.shard, master).await?;
+        client
+            .while_followed(
+                table_sync.control.local(),
+                queue_ends::copy(table_sync, &client, &mut copied.has_begun_queue_ends),
+            )
+            .await?;
         copied.has_queue_ends = true;
     }
-    compacted::copy(shard, master, &mut copied.compacted).await?;
-    if !qualify::awaits_older_data(shard).await {
+    compacted::copy(table_sync.repair, master, &mut copied.compacted).await?;
+    if !qualify::awaits_older_data(table_sync.election).await {
         return Ok(());
     }
     let own = shard.marks.min().0;
     let stays_short = shard.config().sync_from_last_file;
     let has_all_it_can_get = !stays_short && whole_log::is_settled(shard);
-    if has_all_it_can_get || own <= log_start_of(shard, master).await? {
-        qualify::older_data_copied(shard).await;
+    if has_all_it_can_get || own <= log_start_of(table_sync, master).await? {
+        qualify::older_data_copied(table_sync.election).await;
     } else if stays_short && !copied.has_warned_of_short_log {
         copied.has_warned_of_short_log = true;
         warn!(
@@ -64,7 +69,7 @@ async fn copy(shard: &Rc<Shard>, master: &Master, copied: &mut Copied) -> Result
     Ok(())
 }
 
-async fn log_start_of(shard: &Rc<Shard>, master: &Master) -> Result<u64, CopyError> {
-    let client = MasterLogClient::connect(shard, master).await?;
+async fn log_start_of(table_sync: &TableSync, master: &Master) -> Result<u64, CopyError> {
+    let client = MasterLogClient::connect(&table_sync.shard, master).await?;
     Ok(client.bounds().await?.min)
 }

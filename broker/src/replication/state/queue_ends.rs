@@ -6,9 +6,9 @@ use crate::control::restore_light_queues;
 use crate::metadata::topics::queues_of;
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::peers::calls::{self, CopyError, SyncError};
+use crate::replication::state::TableSync;
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
-use crate::writer::Writer;
 use crate::writer::checkpoint::write_checkpoint;
 use futures_util::future::join_all;
 use std::rc::Rc;
@@ -30,10 +30,11 @@ const POLL: Duration = Duration::from_millis(10);
 /// Copies the missing end offsets from the master. They are durable when this returns. `has_begun` tells a retry that
 /// some may be in memory only.
 pub(super) async fn copy(
-    shard: &Rc<Shard>,
+    table_sync: &TableSync,
     master: &MasterLogClient<'_>,
     has_begun: &mut bool,
 ) -> Result<(), CopyError> {
+    let shard = &table_sync.shard;
     // If this log is empty, wait for data first. Only then is its start offset known, and a log that starts at 0 lacks
     // nothing.
     if shard.marks.written.load(Ordering::Acquire) == 0 {
@@ -44,7 +45,7 @@ pub(super) async fn copy(
     }
     let conn = master.conn();
     if shard.config().light_queues() {
-        add_light_queues(shard, &conn).await?;
+        add_light_queues(table_sync, &conn).await?;
     }
     let mut ends = Vec::new();
     for keys in all_queues(shard).await.chunks(AT_ONCE) {
@@ -62,7 +63,7 @@ pub(super) async fn copy(
     // master has confirmed all dispatched records.
     let release = move |s: Rc<Shard>| async move {
         while s.marks.readable() < log_end && !s.stopping.is_closed() {
-            s.get::<Writer>().unconfirmed.release(&s, u64::MAX);
+            s.writer().unconfirmed.release(&s, u64::MAX);
             sleep(POLL).await;
         }
     };
@@ -93,13 +94,13 @@ async fn await_log(shard: &Shard, master: &MasterLogClient<'_>) -> Result<PhyOff
 
 /// Creates the light queues named in the master's consumer offsets. No table lists light queues, and only those with
 /// consumers need their end offsets.
-async fn add_light_queues(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
+async fn add_light_queues(table_sync: &TableSync, conn: &Conn) -> Result<(), SyncError> {
     let (offsets, _) = calls::offsets(conn, calls::TIMEOUT).await?;
     for (index, (name, ..)) in offsets.rows().enumerate() {
         yield_periodically(index, AT_ONCE).await;
-        restore_light_queues(shard, names::split_topic_group(name).map(|(topic, _)| topic));
+        restore_light_queues(table_sync.control.local(), names::split_topic_group(name).map(|(topic, _)| topic));
     }
-    shard.barrier().await;
+    table_sync.shard.barrier().await;
     Ok(())
 }
 

@@ -1,13 +1,12 @@
 //! Keeps a slave connected to its master's broker port, and chooses how its tables follow the master's: by the state
 //! log, or by polling if the master has none. Runs on shard 0.
-use crate::control::Control;
 use crate::replication::election::qualify;
 use crate::replication::peers::calls::connect;
 use crate::replication::peers::calls::{CopyError, followed_master, while_followed};
+use crate::replication::state::TableSync;
 use crate::replication::state::older_data;
 use crate::replication::state::polling::Polled;
 use crate::replication::state::state_log::join::Session;
-use crate::shard::Shard;
 use futures_lite::future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,11 +30,11 @@ struct Source {
 
 impl Source {
     /// Syncs once. A `ticket` is a request of [`qualify`] to copy and save all tables.
-    async fn round(&mut self, shard: &Rc<Shard>, ticket: Option<u64>) -> Result<(), CopyError> {
+    async fn round(&mut self, table_sync: &TableSync, ticket: Option<u64>) -> Result<(), CopyError> {
         if self.polled.is_none() || self.session.may_ask_again() {
             let was_polling = self.polled.is_some();
-            let followed = self.session.round(shard, &self.conn, ticket).await;
-            if Session::is_joined(shard) {
+            let followed = self.session.round(table_sync.state_log, &self.conn, ticket).await;
+            if Session::is_joined(table_sync.state_log) {
                 self.polled = None;
             }
             if followed? {
@@ -45,23 +44,24 @@ impl Source {
                 info!(master = self.address, "polling the master's tables; a failover can undo their latest changes");
             }
         }
-        self.polled.get_or_insert_default().round(shard, &self.conn, ticket).await
+        self.polled.get_or_insert_default().round(table_sync, &self.conn, ticket).await
     }
 }
 
 /// Syncs metadata from the current master until shutdown begins.
-pub(crate) async fn follow(shard: Rc<Shard>) {
+pub(crate) async fn follow(table_sync: &'static TableSync) {
+    let shard = &table_sync.shard;
     let conns = Rc::new(Conns::default());
     let mut source = None::<Source>;
     let mut failing = false;
-    let mut older_data = Some(older_data::follow(shard.clone()));
+    let mut older_data = Some(older_data::follow(table_sync));
     while !shard.stopping.is_closed() {
         // Check for a pending request for a full metadata sync before looking up the master. In the other order, a sync
         // from the previous master could complete a request that was made after a failover.
-        let ticket = qualify::wanted_copy(&shard).await;
+        let ticket = qualify::wanted_copy(table_sync.election).await;
         // Sync only while the log is replicating: the metadata of a master with an incompatible log would delete topics
         // here.
-        let master = followed_master(&shard);
+        let master = followed_master(table_sync.control.local());
         let pause = if master.is_some() { SYNC_PAUSE } else { MASTER_POLL };
         if let Some(master) = master {
             if source.take_if(|source| source.address != master.broker || !source.conn.is_open()).is_some() {
@@ -70,12 +70,12 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
             let round = async {
                 if source.is_none() {
                     let address = master.broker.clone();
-                    let conn = connect(&shard, &conns, &master.broker).await?;
+                    let conn = connect(shard, &conns, &master.broker).await?;
                     source = Some(Source { address, conn, session: Session::default(), polled: None });
                 }
-                source.as_mut().expect("set above").round(&shard, ticket).await
+                source.as_mut().expect("set above").round(table_sync, ticket).await
             };
-            let outcome = while_followed(&shard, &master, &conns, round).await;
+            let outcome = while_followed(table_sync.control.local(), &master, &conns, round).await;
             let polled = source.as_ref().and_then(|source| source.polled.as_ref());
             // The copy of older data starts once, when the master's topics are known.
             let has_topics = outcome.is_ok() || polled.is_some_and(Polled::has_topics);
@@ -92,8 +92,8 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
         }
         let woken = async {
             // Wake early if the log names a topic that the master is just creating, or if a full sync is requested.
-            shard.get::<Control>().new_topic.wait().await;
-            if qualify::wanted_copy(&shard).await.is_none_or(|wanted| Some(wanted) == ticket) {
+            table_sync.control.local().new_topic.wait().await;
+            if qualify::wanted_copy(table_sync.election).await.is_none_or(|wanted| Some(wanted) == ticket) {
                 sleep(MASTER_POLL).await;
             }
         };

@@ -2,7 +2,7 @@
 //! says what it needs from those before it.
 use super::{EmbeddedServer, ShardContext};
 use crate::access;
-use crate::control::{self, Control};
+use crate::control;
 use crate::delivery::dedup;
 use crate::delivery::delay;
 use crate::delivery::escape;
@@ -10,13 +10,14 @@ use crate::delivery::lite;
 use crate::delivery::pop;
 use crate::delivery::timer;
 use crate::delivery::transaction;
-use crate::handlers::forwarding::Forwarding;
+use crate::handlers::Services;
 use crate::handlers::{remains, static_topic, stats, undelete};
 use crate::inherited::{Kind, Socket};
 use crate::replication::acting::pre_online;
 use crate::replication::acting::{self, hand_over};
 use crate::replication::election::node_members;
 use crate::replication::election::own_writes;
+use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::slave;
 use crate::replication::repair::derived;
 use crate::replication::repair::healing;
@@ -31,7 +32,7 @@ use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use crate::tiering::start as tiering;
 use crate::writer::checkpoint::{checkpoint_periodically, inventory};
-use crate::writer::{Writer, compaction};
+use crate::writer::compaction;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
@@ -43,7 +44,7 @@ use uringmq_store::StoreError;
 use uringmq_store::recovery::cut;
 
 pub(super) async fn start_services(
-    shard: &Rc<Shard>,
+    services: &'static Services,
     parts: &ShardContext,
     bound: Bound,
     fast: Option<Bound>,
@@ -53,27 +54,28 @@ pub(super) async fn start_services(
     let addr = bound.addr;
     let (name_servers, clients) = inherited.into_iter().partition(|socket| socket.kind == Kind::NameServer);
     let after_recovery = store_reads::total_bytes();
-    load(shard, parts).await?;
+    load(services, parts).await?;
     let after_load = store_reads::total_bytes();
-    replay(shard, parts).await?;
+    replay(services, parts).await?;
     info!(after_recovery, after_load, after_replay = store_reads::total_bytes(), "bytes read by this start");
-    prepare(shard, embedded_server).await?;
-    listen(shard, parts, bound, fast, name_servers).await;
-    deliver(shard, parts).await?;
-    maintain(shard, parts).await;
-    serve(shard, parts, clients).await;
+    prepare(services, embedded_server).await?;
+    listen(services, parts, bound, fast, name_servers).await;
+    deliver(services, parts).await?;
+    maintain(services, parts).await;
+    serve(services, parts, clients).await;
     Ok(addr)
 }
 
 /// Gives the shards their topics and queues, and then the saved state that refers to those.
-async fn load(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError> {
+async fn load(services: &Services, parts: &ShardContext) -> Result<(), RunError> {
+    let shard = &services.shard;
     if let Some((replicas, _)) = &parts.replicas
         && !shard.is_slave()
     {
-        shard.get::<Control>().topics.borrow_mut().begin_epoch(replicas.first.epoch, shard.now_ms());
+        services.control.local().topics.borrow_mut().begin_epoch(replicas.first.epoch, shard.now_ms());
         own_writes::forget(&shard.io, &parts.store.root).await;
     }
-    shard.get::<Control>().publish(shard);
+    services.control.local().publish();
     let topics = shard.topics.borrow().clone();
     let opened = parts.opened.clone();
     shard
@@ -87,122 +89,129 @@ async fn load(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError> {
         .await;
     inventory::load(shard, &parts.opened.report).await;
     compaction::load(shard).await?;
-    control::load_offsets(shard).await?;
-    pop::load_orders(shard).await?;
+    control::load_offsets(services.control.local()).await?;
+    pop::load_orders(services.pop).await?;
     Ok(())
 }
 
 /// Brings the loaded state up to the end of the commit log, because the files may be older than the log.
-async fn replay(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError> {
-    let logged_ms = state_log::recover(shard, &parts.opened).await?;
-    group_settings::start(shard).await;
-    node_members::start(shard);
+async fn replay(services: &Services, parts: &ShardContext) -> Result<(), RunError> {
+    let shard = &services.shard;
+    let logged_ms = state_log::recover(services.state_log, &parts.opened).await?;
+    group_settings::start(services.table_sync).await;
+    node_members::start(services.election);
 
     // These two move the ends of queues, so they come before the writer learns the ends.
-    undeleted::start(shard).await?;
+    undeleted::start(services.repair).await?;
     tiering::continue_queues(shard).await;
     set_next_offsets(shard).await;
 
-    pop::lease_file::load(shard).await?;
+    pop::lease_file::load(services.pop).await?;
     if let Some(cut) = &parts.opened.report.ordered_cut {
-        finish_truncation(shard, &parts.store.root).await?;
+        finish_truncation(services, &parts.store.root).await?;
         info!(at = cut.at, bytes = cut.end - cut.at, records = cut.records, kept = ?cut.kept, "commit log truncated");
     } else if shard.findings.level(healing::LOST_END).is_some() {
-        finish_truncation(shard, &parts.store.root).await?;
+        finish_truncation(services, &parts.store.root).await?;
     }
 
     // Consumer offsets must pass the messages that were popped after the offsets were last recorded.
     match logged_ms {
         Some(logged_ms) => pop::recover::restore_since(shard, logged_ms).await?,
-        None if !parts.opened.clean => pop::recover::restore(shard).await?,
+        None if !parts.opened.clean => pop::recover::restore(services.pop).await?,
         None => {}
     }
-    transaction::load(shard).await?;
+    transaction::load(services.transactions).await?;
     Ok(())
 }
 
 /// Does what must precede a client's first change: a master takes its slaves' offsets, begins its state log, and loads
 /// the table of recent sends. It needs the replayed state, and a writer that knows the queues' ends.
-async fn prepare(shard: &Rc<Shard>, embedded_server: Option<EmbeddedServer>) -> Result<(), RunError> {
+async fn prepare(services: &Services, embedded_server: Option<EmbeddedServer>) -> Result<(), RunError> {
     // The embedded NameServer comes first, because the broker asks NameServers for its replicas.
     if let Some(embedded_server) = embedded_server {
-        embedded_server(shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
+        embedded_server(services.shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
     }
-    pre_online::meet_replicas(shard).await?;
-    state_log::begin(shard).await?;
-    dedup::start(shard).await;
+    pre_online::meet_replicas(services.acting).await?;
+    state_log::begin(services.state_log).await?;
+    dedup::start(services.copies).await;
     Ok(())
 }
 
 /// Accepts connections, and only then registers with the NameServers, which send clients here.
-async fn listen(shard: &Rc<Shard>, parts: &ShardContext, main: Bound, fast: Option<Bound>, name_servers: Vec<Socket>) {
-    let ports = &Forwarding::of(shard).ports;
+async fn listen(
+    services: &'static Services,
+    parts: &ShardContext,
+    main: Bound,
+    fast: Option<Bound>,
+    name_servers: Vec<Socket>,
+) {
+    let ports = &services.forwarding.ports;
     spawn_local(listener::accept(main, parts.balancer.clone(), ports.clone())).detach();
     if let Some(fast) = fast {
         spawn_local(listener::accept(fast, parts.fast_spread.clone(), ports.clone())).detach();
     }
-    spawn_local(access::upkeep::watch_files(shard.clone())).detach();
-    succession::start_control(shard, name_servers).await;
+    spawn_local(access::upkeep::watch_files(services.access)).detach();
+    succession::start_control(services, name_servers).await;
 }
 
 /// Starts the services that deliver waiting messages, and a slave's replication. They follow the registration, because
 /// a master first asks its slaves what they have delivered in its place.
-async fn deliver(shard: &Rc<Shard>, parts: &ShardContext) -> Result<(), RunError> {
-    let levels = hand_over::take(shard).await?;
-    transaction::start_checks(shard);
-    delay::start(shard, &levels).await?;
-    if shard.is_slave() {
-        follow_master(shard).await;
+async fn deliver(services: &Services, parts: &ShardContext) -> Result<(), RunError> {
+    let levels = hand_over::take(services.acting).await?;
+    transaction::start_checks(services.transactions);
+    delay::start(services.delay, &levels).await?;
+    if services.shard.is_slave() {
+        follow_master(services).await;
     }
-    timer::start(shard, parts.opened.end).await?;
-    pop::revive::start(shard).await;
+    timer::start(services.timers, parts.opened.end).await?;
+    pop::revive::start(services.pop).await;
     // The state log carries the progress of the services above.
-    state_log::start(shard);
+    state_log::start(services.state_log);
     Ok(())
 }
 
-async fn follow_master(shard: &Rc<Shard>) {
-    let copy_log = |s: Rc<Shard>| async move { drop(spawn_local(slave::follow(s)).detach()) };
-    shard.run_on(shard.ha_shard, copy_log).await;
-    spawn_local(tables::follow(shard.clone())).detach();
-    spawn_local(state_log::left_over_ids::release_periodically(shard.clone())).detach();
-    if escape::may_act(shard) {
-        spawn_local(acting::follow(shard.clone())).detach();
+async fn follow_master(services: &Services) {
+    let copy_log = |log_copy: &'static LogCopy| async move { drop(spawn_local(slave::follow(log_copy)).detach()) };
+    services.log_copy.shards.run_on(services.shard.ha_shard, copy_log).await;
+    spawn_local(tables::follow(services.table_sync)).detach();
+    spawn_local(state_log::left_over_ids::release_periodically(services.state_log)).detach();
+    if escape::may_act(&services.shard) {
+        spawn_local(acting::follow(services.acting)).detach();
     }
 }
 
 /// Starts expiry, the tier, periodic saves, repairs and statistics. The delivery services must run, because expiry asks
 /// them to store again what waits in a segment.
-async fn maintain(shard: &Rc<Shard>, parts: &ShardContext) {
-    spawn_local(undelete::resume(shard.clone())).detach();
-    spawn_local(remains::forget_periodically(shard.clone())).detach();
-    spawn_local(static_topic::watch_moves(shard.clone())).detach();
-    lite::expiry::start(shard);
-    expiry::start(shard).await;
-    tiering::start(shard, parts.wires.sender(0));
+async fn maintain(services: &'static Services, parts: &ShardContext) {
+    spawn_local(undelete::resume(services)).detach();
+    spawn_local(remains::forget_periodically(services)).detach();
+    spawn_local(static_topic::watch_moves(services)).detach();
+    lite::expiry::start(services.lite);
+    expiry::start(services).await;
+    tiering::start(services.tiering, parts.wires.sender(0));
 
-    spawn_local(delay::save_periodically(shard.clone())).detach();
-    spawn_local(pop::save_orders_periodically(shard.clone())).detach();
-    spawn_local(pop::lease_file::save_periodically(shard.clone())).detach();
-    spawn_local(pop::handover::run(shard.clone())).detach();
+    spawn_local(delay::save_periodically(services.delay)).detach();
+    spawn_local(pop::save_orders_periodically(services.pop)).detach();
+    spawn_local(pop::lease_file::save_periodically(services.pop)).detach();
+    spawn_local(pop::handover::run(services.pop)).detach();
 
-    healing::adopt(shard, &parts.opened);
-    spawn_local(healing::run(shard.clone())).detach();
-    spawn_local(derived::run(shard.clone())).detach();
+    healing::adopt(services.repair, &parts.opened);
+    spawn_local(healing::run(services.repair)).detach();
+    spawn_local(derived::run(services.repair)).detach();
 
-    spawn_local(stats::sample(shard.clone())).detach();
-    spawn_local(stats::metrics::answer(shard.clone())).detach();
+    spawn_local(stats::sample(services)).detach();
+    spawn_local(stats::metrics::answer(services)).detach();
 }
 
 /// Resumes the connections that were kept through a change of role, and lets health checks and checkpoints begin. This
 /// comes last, because those clients send their next request at once and expect every service.
-async fn serve(shard: &Rc<Shard>, parts: &ShardContext, clients: Vec<Socket>) {
+async fn serve(services: &'static Services, parts: &ShardContext, clients: Vec<Socket>) {
     resume(parts, clients).await;
-    if parts.replicas.is_some() && !shard.is_slave() {
-        succession::begin_serving(shard);
+    if parts.replicas.is_some() && !services.shard.is_slave() {
+        succession::begin_serving(services);
     }
     parts.config.monitor.watch.start();
-    spawn_local(checkpoint_periodically(shard.clone())).detach();
+    spawn_local(checkpoint_periodically(services.shard.clone())).detach();
 }
 
 async fn resume(parts: &ShardContext, clients: Vec<Socket>) {
@@ -215,14 +224,14 @@ async fn resume(parts: &ShardContext, clients: Vec<Socket>) {
 
 /// Completes a truncation of the log. A consumer offset beyond its queue's end would skip the next messages, so it is
 /// lowered to the end, as a pull at that offset would be.
-async fn finish_truncation(shard: &Rc<Shard>, root: &Path) -> Result<(), StoreError> {
-    let lowered = shard.run_on_all(|s| async move { s.offsets.lower_to(|key| bounds(&s, key).1) }).await;
+async fn finish_truncation(services: &Services, root: &Path) -> Result<(), StoreError> {
+    let lowered = services.shard.run_on_all(|s| async move { s.offsets.lower_to(|key| bounds(&s, key).1) }).await;
     let lowered: usize = lowered.into_iter().sum();
     if lowered > 0 {
         warn!(lowered, "consumer offsets beyond the end of their queues were corrected");
     }
-    control::persist::save_offsets(shard).await?;
-    cut::done(&shard.io, root).await
+    control::persist::save_offsets(services.control.local()).await?;
+    cut::done(&services.shard.io, root).await
 }
 
 /// Gives the writer the next offset of every queue.
@@ -232,7 +241,7 @@ async fn set_next_offsets(shard: &Rc<Shard>) {
         .await;
     shard
         .run_on(shard.writer_shard, move |s| async move {
-            let writer = s.get::<Writer>();
+            let writer = s.writer();
             writer.set_next(next.into_iter().flatten().collect());
         })
         .await;

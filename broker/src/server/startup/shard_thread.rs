@@ -1,20 +1,16 @@
 //! The main function of a shard's thread: builds the shard, spawns its tasks and serves until shutdown.
 use super::services::start_services;
-use super::{ShardContext, ShardZeroContext};
-use crate::access::Access;
+use super::{ShardContext, ShardZeroContext, wiring};
 use crate::base::placement::{self, ShardId};
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
-use crate::control::Control;
-use crate::handlers::forwarding::{Forwarding, Mode};
-use crate::replication::Replication;
-use crate::replication::election::sync_set::{self, ControllerModeState};
+use crate::handlers::Services;
+use crate::replication::election::sync_set;
 use crate::replication::log_copy::master;
 use crate::server::embedded;
 use crate::server::error::{OpenError, RunError};
 use crate::server::inbox::{self, watch_flushes};
-use crate::server::intake::{self, BrokerService};
+use crate::server::intake::BrokerService;
 use crate::server::shutdown;
-use crate::server::state::{self, Roles};
 use crate::shard::appends::Appends;
 use crate::shard::memory::Memory;
 use crate::shard::mesh::Mesh;
@@ -46,18 +42,18 @@ const STOP_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn run_shard(id: ShardId, parts: ShardContext, first: Option<ShardZeroContext>, ha: Option<Bound>) {
     let outcome = parts.outcome.clone();
     match start_shard(id, &parts).await {
-        Ok(shard) => {
+        Ok(services) => {
             if let Some(ha) = ha {
-                spawn_local(master::serve(shard.clone(), ha)).detach();
+                spawn_local(master::serve(services.log_copy, ha)).detach();
             }
             if id == parts.ha_shard && parts.replicas.is_some() {
-                spawn_local(sync_set::watch(shard.clone())).detach();
-                spawn_local(sync_set::refresh_periodically(shard.clone())).detach();
-                if !shard.is_slave() {
-                    spawn_local(sync_set::check(shard.clone())).detach();
+                spawn_local(sync_set::watch(services.election)).detach();
+                spawn_local(sync_set::refresh_periodically(services.election)).detach();
+                if !services.shard.is_slave() {
+                    spawn_local(sync_set::check(services.election)).detach();
                 }
             }
-            serve(shard, parts, first).await;
+            serve(services, parts, first).await;
         }
         Err(error) => {
             let _ = outcome
@@ -66,7 +62,7 @@ pub(super) async fn run_shard(id: ShardId, parts: ShardContext, first: Option<Sh
     }
 }
 
-async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, OpenError> {
+async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<&'static Services, OpenError> {
     let io = Io::new();
     let config = &parts.config;
     let opened = &parts.opened;
@@ -106,26 +102,8 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
     } else {
         None
     };
-    let control = match id {
-        0 => {
-            let mut control = Control::load(&io, config, &opened.queues).await?;
-            control.peers.use_findings(parts.findings.clone());
-            Some(control)
-        }
-        _ => None,
-    };
-    let switch = || parts.replicas.clone().map(|(replicas, epochs)| ControllerModeState::new(replicas, epochs));
-    let roles = Roles {
-        writer,
-        control,
-        replication: (id == parts.ha_shard).then(|| Replication::new(parts.stop.clone(), switch())),
-        replicas: parts.replicas.as_ref().map(|(replicas, _)| replicas.clone()),
-    };
     let dispatch = shard::dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms);
-    let mode = if config.role == BrokerRole::Slave { Mode::Forward } else { Mode::Hold };
-    let forwarding = Forwarding::new(mode, parts.pools.conns(), intake::take_held);
     let stopping = Gate::new();
-    let components = state::components(roles, Access::new(parts.users.clone()), forwarding);
     let generations = Rc::<RefCell<_>>::default();
     let tiering = parts.tier.clone().map(|tier| Tiering { tier, generations: generations.clone() });
     let shard = Rc::new(Shard {
@@ -160,6 +138,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
             _ => None,
         },
         has_state_log: false.into(),
+        is_replicated: false.into(),
         is_draining: false.into(),
         on_disk: parts.on_disk.clone(),
         timer_wake: Default::default(),
@@ -177,16 +156,18 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<Rc<Shard>, Ope
         traffic: Default::default(),
         stages: Stages::default(),
         slow: Default::default(),
-        components,
-        events: &inbox::Events,
+        writer,
+        events: Default::default(),
         index,
         checkpoint_turn: Default::default(),
         io,
     });
     shard.conns.secure(&config.transport);
     shard.reader.trim(opened.min);
-    spawn_roles(&shard, log, config);
-    Ok(shard)
+    let services = wiring::build(&shard, parts).await?;
+    shard.set_events(services);
+    spawn_roles(services, log, config);
+    Ok(services)
 }
 
 async fn open_index(io: &Io, parts: &ShardContext) -> Result<Index, StoreError> {
@@ -213,17 +194,16 @@ async fn remove_index(io: &Io, config: &BrokerConfig) -> Result<(), StoreError> 
     failure.map_or(Ok(()), |source| Err(StoreError::File { op: "empty", path: dir, source }))
 }
 
-fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
-    let receiving = shard.clone();
+fn spawn_roles(services: &'static Services, log: Option<Log>, config: &BrokerConfig) {
+    let shard = &services.shard;
     spawn_local(async move {
         loop {
-            receiving.mesh.receive(|msg| inbox::handle(&receiving, msg)).await;
+            shard.mesh.receive(|msg| inbox::handle(services, msg)).await;
         }
     })
     .detach();
     for to in (0..shard.shards).filter(|to| *to != shard.id) {
-        let sending = shard.clone();
-        spawn_local(async move { sending.mesh.run_outbox(to).await }).detach();
+        spawn_local(async move { shard.mesh.run_outbox(to).await }).detach();
     }
     let background = Background::create();
     background.spawn(shard::upkeep::tick(shard.clone()));
@@ -232,7 +212,7 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
     if sync_flush {
         spawn_local(watch_flushes(shard.clone())).detach();
     }
-    if shard.try_get::<Writer>().is_none() {
+    if shard.writer.as_ref().is_none() {
         return;
     }
     match log {
@@ -246,7 +226,7 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
         }
         None => {
             if config.uses_ring()
-                && let Some(copier) = &shard.get::<Writer>().copier
+                && let Some(copier) = &shard.writer().copier
             {
                 copier.use_ring(shard);
             }
@@ -261,9 +241,10 @@ fn spawn_roles(shard: &Rc<Shard>, log: Option<Log>, config: &BrokerConfig) {
 }
 
 /// Serves requests until shutdown. Shard 0 also starts the services and runs the shutdown sequence.
-async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroContext>) {
+async fn serve(services: &'static Services, parts: ShardContext, first: Option<ShardZeroContext>) {
+    let shard = &services.shard;
     for (balancer, fast) in [(parts.balancer.clone(), false), (parts.fast_spread.clone(), true)] {
-        let service = Rc::new(BrokerService { shard: shard.clone(), fast });
+        let service = Rc::new(BrokerService { services, fast });
         let limits = Limits { idle_ms: parts.config.idle_seconds.saturating_mul(1000), ..Limits::default() };
         spawn_local(listener::serve(
             balancer,
@@ -271,7 +252,7 @@ async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroCon
             shard.conns.clone(),
             service,
             limits,
-            Forwarding::of(&shard).ports.clone(),
+            services.forwarding.ports.clone(),
         ))
         .detach();
     }
@@ -280,10 +261,10 @@ async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroCon
         shard.gate.closed().await;
         return;
     };
-    clock_file::save(&shard).await;
-    let opened = match (start_services(&shard, &parts, bound, fast, connections, beside).await, embedded) {
+    clock_file::save(shard).await;
+    let opened = match (start_services(services, &parts, bound, fast, connections, beside).await, embedded) {
         (Ok(addr), Some((embedded, host))) => {
-            embedded::start_embedded_service(&shard, embedded, host).await.map(|()| addr)
+            embedded::start_embedded_service(services, embedded, host).await.map(|()| addr)
         }
         (opened, _) => opened,
     };
@@ -299,7 +280,7 @@ async fn serve(shard: Rc<Shard>, parts: ShardContext, first: Option<ShardZeroCon
         }
     }
     parts.stop.wait().await;
-    if timeout(STOP_MAX, shutdown::stop(&shard, &parts.store.root, &departure)).await.is_none() {
+    if timeout(STOP_MAX, shutdown::stop(services, &parts.store.root, &departure)).await.is_none() {
         warn!("graceful shutdown timed out; the next start will run recovery");
         std::process::exit(1);
     }

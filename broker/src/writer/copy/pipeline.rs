@@ -11,7 +11,7 @@
 use super::{Copier, Job, Piece, check_space, is_sync_flush};
 use crate::Log;
 use crate::shard::Shard;
-use crate::writer::{Writer, marks};
+use crate::writer::marks;
 use futures_lite::future;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -67,7 +67,7 @@ impl<'a> Pipeline<'a> {
     /// Takes a further chunk from the inbox. With a shared-memory ring (`behind`) it takes none, because the [`Copier`]
     /// must offer each chunk to the ring first, after this pipeline has ended.
     fn next_job(&self) -> Option<Job> {
-        if self.shard.get::<Writer>().behind.get().is_some() { None } else { self.copier.next_job() }
+        if self.shard.writer().behind.get().is_some() { None } else { self.copier.next_job() }
     }
 
     async fn place(&mut self, job: Job) {
@@ -165,7 +165,7 @@ impl<'a> Pipeline<'a> {
         if durable {
             marks::advance_durable(&shard.marks, to);
         }
-        shard.get::<Writer>().grown(shard, from, to);
+        shard.writer().grown(shard, from, to);
         while self.placed.front().is_some_and(|job| job.piece.end() <= to) {
             self.placed.pop_front().expect("checked above").finish(shard, Ok(())).await;
         }

@@ -54,7 +54,7 @@ pub(crate) struct Dedup {
 
 impl Dedup {
     pub(crate) fn of(shard: &Shard) -> &Self {
-        &shard.get::<Writer>().dedup
+        &shard.writer().dedup
     }
 
     /// Creates an empty table for a log that ends at `log_end`. Checked sends wait until [`Dedup::end_loading`].
@@ -73,7 +73,7 @@ impl Dedup {
         let parked = self.parked.take().unwrap_or_default();
         // Each goes to the front of the writer's inbox, so the last goes first.
         for send in parked.into_iter().rev() {
-            shard.get::<Writer>().take_first(send);
+            shard.writer().take_first(send);
         }
     }
 
@@ -169,7 +169,7 @@ fn prefetch_runs(table: &Table, group: &AppendGroup, n: usize) {
 
 /// Call on every shard when a topic was created, changed or deleted.
 pub(crate) fn follow_topic(shard: &Shard, id: TopicId) {
-    let Some(Writer { dedup, .. }) = shard.try_get::<Writer>() else { return };
+    let Some(Writer { dedup, .. }) = shard.writer.as_ref() else { return };
     let mut table = dedup.table.borrow_mut();
     if table.capacity > 0 {
         let topics = shard.topics.borrow();

@@ -11,7 +11,6 @@ use crate::shard::Shard;
 use crate::shard::appends::resends::{First, Original};
 use crate::shard::appends::{AppendGroup, Appended, Receipt, Refusal};
 use crate::shard::mesh::Msg;
-use crate::writer::Writer;
 use crate::writer::replicated::{Unreplicated, await_replicated};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -57,14 +56,14 @@ impl Resend {
         }
         if duplicates > 0 {
             let report = move |sender: Rc<Shard>| sender.appends.record_originals(run, originals, duplicate_bytes);
-            shard.mesh.push(rest.from, Msg::Run(Box::new(report)));
+            shard.post(rest.from, report);
         }
         match outcome {
             Some(outcome) => {
                 let appended = Appended { sent: Instant::now(), acks: vec![(run.token, outcome)] };
                 shard.mesh.push(rest.from, Msg::Appended(Box::new(appended)));
             }
-            None => shard.get::<Writer>().take_first(rest),
+            None => shard.writer().take_first(rest),
         }
     }
 
@@ -153,7 +152,7 @@ fn is_current(shard: &Shard, entry: &Entry, first: &Record<'_>) -> bool {
 
 /// Waits until the first message meets the conditions under which a new one would be acknowledged.
 async fn confirm(shard: &Rc<Shard>, first: &First) -> Result<Receipt, Refusal> {
-    let keeper = &shard.get::<Writer>().keeper;
+    let keeper = &shard.writer().keeper;
     let confirmed = await_replicated(shard, first.end).await;
     if confirmed.is_ok() {
         let is_over = || keeper.poisoned().is_some() || shard.stopping.is_closed();

@@ -47,14 +47,16 @@ pub(crate) struct Unsettled {
 
 impl Unsettled {
     /// Starts the search by reading the unprocessed records of the revive queues.
-    pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<Self, StoreError> {
+    pub(crate) async fn begin(pop: &Pop) -> Result<Self, StoreError> {
+        let shard = &pop.shard;
         let revive_topic = names::revive_topic(&shard.config().cluster_name);
         let mut found =
             Unsettled { revive_topic, table: Table::default(), records: 0, left_out: 0, skew_ms: shard.skew_ms() };
         for key in queue_keys(shard) {
             let from = shard.run_on(shard.owner(key), move |owner| async move { progress::next(&owner, key) });
             let from = from.await.ok_or_else(stopping)?;
-            system_queue::each_record(shard, key, from, |_, _, record| found.take(record, CheckPoints::Open)).await?;
+            system_queue::each_record(pop.escape, key, from, |_, _, record| found.take(record, CheckPoints::Open))
+                .await?;
         }
         Ok(found)
     }
@@ -94,13 +96,14 @@ impl Unsettled {
     }
 
     /// Applies all acknowledgements in the revive queues, and returns the checkpoints that remain open.
-    pub(crate) async fn finish(mut self, shard: &Rc<Shard>) -> Result<impl Iterator<Item = Open>, StoreError> {
+    pub(crate) async fn finish(mut self, pop: &Pop) -> Result<impl Iterator<Item = Open>, StoreError> {
         if self.left_out > 0 {
             warn!(left_out = self.left_out, limit = OPEN_MAX, "too many pop checkpoints; leaving some for the master");
         }
-        for key in queue_keys(shard) {
+        for key in queue_keys(&pop.shard) {
             if !self.table.open.is_empty() {
-                system_queue::each_record(shard, key, 0, |_, _, record| self.take(record, CheckPoints::Ignore)).await?;
+                system_queue::each_record(pop.escape, key, 0, |_, _, record| self.take(record, CheckPoints::Ignore))
+                    .await?;
             }
         }
         Ok(self.table.open.into_values())
@@ -112,7 +115,8 @@ impl Open {
     ///
     /// # Errors
     /// Fails if a message cannot be read or sent. The next call resumes at that message.
-    pub(crate) async fn escape(&mut self, shard: &Rc<Shard>) -> Result<(), EscapeError> {
+    pub(crate) async fn escape(&mut self, pop: &Pop) -> Result<(), EscapeError> {
+        let shard = &pop.shard;
         let key = self.queue(shard).ok_or(EscapeError::Odd("topic or group is unknown on this slave"))?;
         let c = &self.check_point;
         let retry = retry::name(shard, &c.topic, &c.group);
@@ -125,8 +129,8 @@ impl Open {
             let record = escape::parsed(&bytes)?;
             let properties = &retry_edits(&record, self).apply(record.properties);
             let reconsume_times = retry_count(&record, self);
-            escape::send(shard, &Record { properties, reconsume_times, ..record }, &retry, form).await?;
-            count(&shard.get::<Pop>().revived, 1);
+            escape::send(pop.escape, &Record { properties, reconsume_times, ..record }, &retry, form).await?;
+            count(&pop.revived, 1);
             self.left.remove(0);
         }
         Ok(())

@@ -12,9 +12,7 @@ use crate::delivery::pop::lease::Lease;
 use crate::delivery::pop::{Pop, count, log, retry, source};
 use crate::delivery::{escape, timer};
 use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
 use crate::shard::measures::Event;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::names;
@@ -44,31 +42,32 @@ pub(super) struct Revival {
 impl Revival {
     /// Creates the retry topic if needed. Returns `None` if the messages need no retry, for example because their topic
     /// was deleted.
-    pub(crate) async fn prepare(shard: &Rc<Shard>, open: Open, revive_queue: i32) -> Result<Option<Self>, BrokerError> {
-        let Some(key) = open.queue(shard) else { return Ok(None) };
-        let retry = if escape::was_done(shard, &open.item()) {
+    pub(crate) async fn prepare(pop: &Pop, open: Open, revive_queue: i32) -> Result<Option<Self>, BrokerError> {
+        let Some(key) = open.queue(&pop.shard) else { return Ok(None) };
+        let retry = if escape::was_done(pop.escape, &open.item()) {
             None
         } else {
-            Some(retry::queue(shard, (&open.check_point.topic, key.queue), &open.check_point.group).await?)
+            Some(retry::queue(pop, (&open.check_point.topic, key.queue), &open.check_point.group).await?)
         };
         Ok(Some(Revival { open, revive_queue, key, retry }))
     }
 
     /// Stores the retries and an acknowledgement of the checkpoint, and waits for the writer. May be called on any
     /// shard.
-    pub(crate) async fn run(self, shard: &Rc<Shard>) -> Result<(), BrokerError> {
-        shard.run_on(shard.owner(self.key), move |owner| self.store(owner)).await.ok_or_else(stopping)?
+    pub(crate) async fn run(self, pop: &Pop) -> Result<(), BrokerError> {
+        pop.shards.run_on(pop.shard.owner(self.key), move |pop| self.store(pop)).await.ok_or_else(stopping)?
     }
 
-    async fn store(self, owner: Rc<Shard>) -> Result<(), BrokerError> {
-        let (Revival { open, key, .. }, pop) = (&self, owner.get::<Pop>());
+    async fn store(self, pop: &Pop) -> Result<(), BrokerError> {
+        let shard = &pop.shard;
+        let Revival { open, key, .. } = &self;
         let c = &open.check_point;
         let group = open.check_point.group.as_str().into();
         let lease = |offset| pop.leases.of_check_point(*key, &group, offset, c.pop_ms);
         let mut messages = Vec::with_capacity(open.left.len());
         for offset in open.left.iter().copied() {
-            let read = source::read(&owner, *key, offset, lease(offset).and_then(|lease| lease.carried));
-            let bytes = if source::is_tiered(&owner, *key, offset) {
+            let read = source::read(shard, *key, offset, lease(offset).and_then(|lease| lease.carried));
+            let bytes = if source::is_tiered(shard, *key, offset) {
                 timeout(TIER_WAIT, Box::pin(read)).await.ok_or_else(still_fetching)??
             } else {
                 read.await?
@@ -77,12 +76,12 @@ impl Revival {
         }
         // The topic or group can have been deleted during the reads. From here on, nothing awaits until the leases are
         // removed, so no acknowledgement or renewal can come between the checks and the retries.
-        if open.queue(&owner) != Some(*key) {
+        if open.queue(shard) != Some(*key) {
             return Ok(());
         }
         // The deletion of a group drops all its leases, but a setting can ask for its messages to be revived.
         let are_leases_complete =
-            pop.leases.has_tracked(open.terms.popped_ms) && owner.groups.borrow().get(&c.group).is_some();
+            pop.leases.has_tracked(open.terms.popped_ms) && shard.groups.borrow().get(&c.group).is_some();
         if are_leases_complete {
             // A message without a lease was acknowledged, or got a new invisible time, since the revive queue was read.
             messages.retain(|(offset, _)| lease(*offset).is_some());
@@ -95,19 +94,19 @@ impl Revival {
             let (Some((topic, queue)), Ok(Found::Record(record))) = (&self.retry, record::parse(bytes, false)) else {
                 continue;
             };
-            let source = Record { reconsume_times: retry_count(&record, open), born_host: owner.store_host, ..record };
+            let source = Record { reconsume_times: retry_count(&record, open), born_host: shard.store_host, ..record };
             let edits = retry_edits(&record, open);
-            let copy = NewCopy::new(&owner, Source::Queued(source), To::Queue(topic.clone(), *queue), edits);
+            let copy = NewCopy::new(pop.copies, Source::Queued(source), To::Queue(topic.clone(), *queue), edits);
             retries.extend(append::unless_obsolete(copy)?);
         }
         let mut gathered =
             retries.into_iter().map(|copy| copy.durable(true).gather()).collect::<Result<Vec<_>, _>>()?;
         let copies = gathered.len();
         // The acknowledgement follows the retries in the log, so a crash can repeat a retry but cannot lose one.
-        let delay_ms = log::Route::Direct.delay_ms(&owner, open.visible_ms());
-        let ack = log::gather_ack_after(&owner, self.revive_queue, &open.key, &open.left, delay_ms)?;
+        let delay_ms = log::Route::Direct.delay_ms(shard, open.visible_ms());
+        let ack = log::gather_ack_after(pop, self.revive_queue, &open.key, &open.left, delay_ms)?;
         gathered.push(PendingCopy::Here(ack));
-        owner.push_appends();
+        shard.push_appends();
         let stored = async {
             for one in gathered {
                 one.stored().await?;
@@ -117,10 +116,10 @@ impl Revival {
         pop.leases.revive(*key, open.left.iter().filter_map(|offset| lease(*offset)), stored).await?;
         count(&pop.revived, copies);
         // As for send-backs, repeated failures are counted under the original topic.
-        if let Some(first) = owner.topic(names::retried_topic(&c.group, &c.topic).unwrap_or(&c.topic)) {
-            owner.count_event(Event::PopRetry, first.id, Some(&group), copies);
+        if let Some(first) = shard.topic(names::retried_topic(&c.group, &c.topic).unwrap_or(&c.topic)) {
+            shard.count_event(Event::PopRetry, first.id, Some(&group), copies);
             for (_, bytes) in &messages {
-                owner.count_sent_back(first.id, &group, bytes.len());
+                shard.count_sent_back(first.id, &group, bytes.len());
             }
         }
         Ok(())
@@ -129,27 +128,28 @@ impl Revival {
 
 /// Periodically ends overdue leases whose checkpoints never reached the revive reader, because another broker revived
 /// them or they were dropped on a full disk.
-pub(super) async fn sweep_periodically(owner: Rc<Shard>) {
+pub(super) async fn sweep_periodically(pop: &Pop) {
     // The timer service had delivered everything due by this time one period ago. The readers of the revive queues have
     // had that period to revive the messages in the usual way.
     let mut delivered_to_ms = None;
-    while !owner.stopping.is_closed() {
+    while !pop.shard.stopping.is_closed() {
         if let Some(due_ms) = delivered_to_ms.take()
-            && let Err(e) = sweep(&owner, due_ms).await
+            && let Err(e) = sweep(pop, due_ms).await
         {
-            log_failure(&owner, None, &e);
+            log_failure(pop, None, &e);
         }
-        if !owner.get::<Pop>().leases.is_empty() {
-            let asked = owner.run_on(0, |s| async move { timer::delivered_to(&s).await.ok().flatten() });
+        if !pop.leases.is_empty() {
+            let asked =
+                pop.timers.shards.run_on(0, |timers| async move { timer::delivered_to(timers).await.ok().flatten() });
             delivered_to_ms = asked.await.flatten();
         }
-        owner.sleep(SWEEP_PERIOD).await;
+        pop.shard.sleep(SWEEP_PERIOD).await;
     }
 }
 
-async fn sweep(owner: &Rc<Shard>, due_ms: i64) -> Result<(), BrokerError> {
-    let leases = &owner.get::<Pop>().leases;
-    let due_ms = due_ms.min(owner.steady_ms());
+async fn sweep(pop: &Pop, due_ms: i64) -> Result<(), BrokerError> {
+    let leases = &pop.leases;
+    let due_ms = due_ms.min(pop.shard.steady_ms());
     let mut pages = leases.pages();
     while let Some(page) = pages.next_page().await {
         for (key, lease) in page.iter().filter(|(_, lease)| lease.grant.visible_ms() < due_ms) {
@@ -163,8 +163,8 @@ async fn sweep(owner: &Rc<Shard>, due_ms: i64) -> Result<(), BrokerError> {
             // the missing lease would be taken for an acknowledgement, or only the lease locates the copy that
             // retention has made of the message. Otherwise just drop the lease.
             let needs_lease = leases.has_tracked(grant.popped_ms()) || lease.carried.is_some();
-            if needs_lease && let Some(revival) = Revival::prepare(owner, open, grant.revive_queue).await? {
-                revival.run(owner).await?;
+            if needs_lease && let Some(revival) = Revival::prepare(pop, open, grant.revive_queue).await? {
+                revival.run(pop).await?;
             } else {
                 leases.remove(*key, lease);
             }

@@ -5,8 +5,6 @@ use crate::base::error::BrokerError;
 use crate::control::confirm::confirm;
 use crate::delivery::pop::pending::{Pending, Verdict};
 use crate::delivery::pop::{Pop, wake};
-use crate::shard::Shard;
-use std::rc::Rc;
 use uringmq_proto::types::QueueKey;
 
 #[derive(Default)]
@@ -35,9 +33,9 @@ impl Claim {
         self.locked.extend(more.locked);
     }
 
-    pub(crate) async fn confirm(self, shard: &Rc<Shard>, attempt: &Attempt) -> Confirmed {
+    pub(crate) async fn confirm(self, pop: &Pop, attempt: &Attempt) -> Confirmed {
         let Claim { mut taken, check_points, locked } = self;
-        if let Err(error) = confirm_locks(shard, attempt, locked).await {
+        if let Err(error) = confirm_locks(pop, attempt, locked).await {
             taken.parts = Vec::new();
             taken.failed = Some(error);
         }
@@ -57,22 +55,18 @@ impl Claim {
 
 /// Replicates the locks of an ordered pop, and unlocks the queues if that fails. Without the locks, a new master could
 /// deliver the batches to a second consumer.
-pub(crate) async fn confirm_locks(
-    shard: &Rc<Shard>,
-    attempt: &Attempt,
-    locked: Vec<QueueKey>,
-) -> Result<(), BrokerError> {
+pub(crate) async fn confirm_locks(pop: &Pop, attempt: &Attempt, locked: Vec<QueueKey>) -> Result<(), BrokerError> {
     if locked.is_empty() {
         return Ok(());
     }
-    let Err(error) = confirm(shard).await else { return Ok(()) };
+    let Err(error) = confirm(&pop.control).await else { return Ok(()) };
     for key in locked {
         let (group, pop_ms, popped_ms) = (attempt.group.name.clone(), attempt.pop_ms, attempt.popped_ms);
-        let unlock = move |owner: Rc<Shard>| async move {
-            owner.get::<Pop>().orders.suspend(key, &group, pop_ms, popped_ms);
-            wake::notify_queue_changed(&owner, key);
+        let unlock = move |pop: &'static Pop| async move {
+            pop.orders.suspend(key, &group, pop_ms, popped_ms);
+            wake::notify_queue_changed(&pop.shard, key);
         };
-        shard.run_on(shard.owner(key), unlock).await;
+        pop.shards.run_on(pop.shard.owner(key), unlock).await;
     }
     Err(error)
 }

@@ -1,6 +1,7 @@
 //! Decides where a group's pops begin in a queue. Runs on the queue's owner.
 use super::{Attempt, Mode, Target};
 use crate::base::error::BrokerError;
+use crate::delivery::pop::Pop;
 use crate::delivery::pop::position;
 use crate::shard::Shard;
 use crate::shard::time_search::offset_at_creation;
@@ -11,17 +12,17 @@ use uringmq_store::StoreError;
 /// Returns where the pop reads. The group's first pop stores an initial offset for every queue that it covers, even if
 /// it takes nothing there. Otherwise the initial offset would follow the end of the queue, and skip messages sent
 /// meanwhile.
-pub(super) async fn pop_offset(shard: &Shard, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
+pub(super) async fn pop_offset(pop: &Pop, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
     let key = target.key();
     let group = &attempt.group.name;
-    if let Some(offset) = position(shard, key, group) {
+    if let Some(offset) = position(pop, key, group) {
         return Ok(offset);
     }
-    let start = start_offset(shard, attempt, target).await?;
+    let start = start_offset(&pop.shard, attempt, target).await?;
     // Another pop or a reset may have stored an offset during the read.
-    let stored = position(shard, key, group);
+    let stored = position(pop, key, group);
     if stored.is_none() && attempt.mode != Mode::Peek {
-        shard.offsets.set(key, group, start);
+        pop.shard.offsets.set(key, group, start);
     }
     Ok(stored.unwrap_or(start))
 }

@@ -25,7 +25,6 @@ use crate::base::lease::MasterLease;
 use crate::config::BrokerConfig;
 use crate::config::HostPort;
 use crate::replication::election::replica_state::ReplicaState;
-use crate::shard::components::{Component, Slot};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -172,10 +171,6 @@ pub(crate) struct Replicas {
     /// The group's current master. The agent updates it until the shards have stopped.
     master: Arc<ArcSwapOption<Master>>,
     resignations: flume::Sender<flume::Sender<()>>,
-}
-
-impl Component for Replicas {
-    const SLOT: Slot = Slot::Replicas;
 }
 
 impl Replicas {

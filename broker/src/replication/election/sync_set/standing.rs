@@ -5,7 +5,7 @@
 //! most of the time. An unfit master asks for *relief*, which is the election of a fit member.
 use super::switch;
 use crate::base::findings::Level;
-use crate::shard::Shard;
+use crate::replication::election::Election;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,8 +44,9 @@ impl Fitness {
 }
 
 /// Updates the standing, and has a change sent at once. Call it several times a second.
-pub(super) fn publish(shard: &Shard) {
-    let switch = switch(shard);
+pub(super) fn publish(election: &Election) {
+    let shard = &election.shard;
+    let switch = switch(election);
     let now = Instant::now();
     let (replicas, fitness) = (&switch.replicas, &switch.fitness);
     let stutters = fitness.stutters(now);

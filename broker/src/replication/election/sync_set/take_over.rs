@@ -9,9 +9,8 @@
 //! began. `replicas.look()` has the controller polled at once, which also updates `replicas.dead`.
 use super::{CUT_OFF_SECONDS, ack_of, propose_removal, replication, standing, switch};
 use crate::base::poll;
-use crate::shard::Shard;
+use crate::replication::election::Election;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
@@ -25,8 +24,9 @@ const RELIEF_MAX: Duration = Duration::from_secs(5);
 const NEEDED_MEMBERS_WAIT: Duration = Duration::from_secs(10);
 
 /// Returns when this master has taken over, or shutdown begins.
-pub(super) async fn run(shard: &Rc<Shard>) {
-    let switch = switch(shard);
+pub(super) async fn run(election: &'static Election) {
+    let shard = &election.shard;
+    let switch = switch(election);
     let config = shard.config();
     if !switch.replicas.is_taking_over() {
         return;
@@ -35,16 +35,16 @@ pub(super) async fn run(shard: &Rc<Shard>) {
     switch.altering.set(true);
     let mut unfollowed_since = None;
     loop {
-        let is_ready = poll::until(LOOK_INTERVAL, || config.monitor.watch.has_started() && can_serve(shard)).await;
+        let is_ready = poll::until(LOOK_INTERVAL, || config.monitor.watch.has_started() && can_serve(election)).await;
         if shard.stopping.is_closed() || switch.view.borrow().epoch != switch.replicas.first.epoch {
             switch.altering.set(false);
             return;
         }
-        let absent = absent_members(shard);
-        if is_ready && (absent.is_empty() || propose_removal(shard, absent).await) {
+        let absent = absent_members(election);
+        if is_ready && (absent.is_empty() || propose_removal(election, absent).await) {
             break;
         }
-        resign_if_unfollowed(shard, &mut unfollowed_since).await;
+        resign_if_unfollowed(election, &mut unfollowed_since).await;
         switch.replicas.look();
         if is_ready {
             shard.sleep(LOOK_INTERVAL).await;
@@ -53,28 +53,28 @@ pub(super) async fn run(shard: &Rc<Shard>) {
     switch.altering.set(false);
     switch.replicas.taking_over.store(false, Ordering::Release);
     switch.count_in_sync(shard);
-    replication(shard).update_replicated(shard);
-    standing::publish(shard);
+    replication(election).update_replicated();
+    standing::publish(election);
     info!(set = ?switch.view.borrow().set, "took over as master");
-    super::consider_all(shard);
+    super::consider_all(election);
 }
 
 /// Whether enough replicas follow for sends to succeed, or no other member is left that could do better.
-fn can_serve(shard: &Shard) -> bool {
-    let switch = switch(shard);
-    let config = shard.config.borrow();
-    let absent = absent_members(shard);
+fn can_serve(election: &Election) -> bool {
+    let switch = switch(election);
+    let config = election.shard.config.borrow();
+    let absent = absent_members(election);
     let members = &switch.view.borrow().set;
     let dead = switch.replicas.dead.load();
     let has_successor = members.iter().any(|id| *id != switch.replicas.id && !dead.contains(id));
-    let is_incomplete = shard.findings.missing().is_some();
+    let is_incomplete = election.shard.findings.missing().is_some();
     if has_successor && is_incomplete && switch.started.elapsed() < RELIEF_MAX {
         return false;
     }
-    let slaves = replication(shard).slaves.borrow();
+    let slaves = replication(election).slaves.borrow();
     let candidates = slaves.iter().filter(|slave| !slave.learner.get()).filter_map(|slave| slave.replica.get());
     let mut copies = members - &absent;
-    copies.extend(candidates.filter(|id| follows(shard, *id)));
+    copies.extend(candidates.filter(|id| follows(election, *id)));
     let awaited = if config.all_in_sync() { 1 } else { config.in_sync_replicas };
     if copies.len() >= config.min_in_sync_replicas.max(awaited) as usize {
         return true;
@@ -88,11 +88,11 @@ fn can_serve(shard: &Shard) -> bool {
 
 /// Offers to resign if members run but none connects, as when this broker's replication port is closed. The controller
 /// waits much longer for a winner, because it cannot tell that from a slow start.
-async fn resign_if_unfollowed(shard: &Shard, since: &mut Option<Instant>) {
-    let switch = switch(shard);
-    let config = shard.config();
+async fn resign_if_unfollowed(election: &Election, since: &mut Option<Instant>) {
+    let switch = switch(election);
+    let config = election.shard.config();
     let runs_elsewhere = !switch.replicas.reach.responding().is_disjoint(&switch.view.borrow().set);
-    let has_slave = replication(shard).slaves.borrow().iter().any(|slave| slave.replica.get().is_some());
+    let has_slave = replication(election).slaves.borrow().iter().any(|slave| slave.replica.get().is_some());
     if !config.all_in_sync() || !config.monitor.watch.has_started() || !runs_elsewhere || has_slave {
         *since = None;
         return;
@@ -105,13 +105,13 @@ async fn resign_if_unfollowed(shard: &Shard, since: &mut Option<Instant>) {
     }
 }
 
-fn absent_members(shard: &Shard) -> BTreeSet<i64> {
-    let mut members = switch(shard).view.borrow().set.clone();
-    members.retain(|id| *id != switch(shard).replicas.id && !follows(shard, *id));
+fn absent_members(election: &Election) -> BTreeSet<i64> {
+    let mut members = switch(election).view.borrow().set.clone();
+    members.retain(|id| *id != switch(election).replicas.id && !follows(election, *id));
     members
 }
 
 /// Whether a replica is connected, and has all that this master brought into its epoch.
-fn follows(shard: &Shard, id: i64) -> bool {
-    ack_of(shard, id).is_some_and(|acked| acked >= switch(shard).epoch_start())
+fn follows(election: &Election, id: i64) -> bool {
+    ack_of(election, id).is_some_and(|acked| acked >= switch(election).epoch_start())
 }

@@ -10,17 +10,15 @@ use super::{Ended, following, switch};
 use crate::control;
 use crate::delivery::light_queues::admit;
 use crate::delivery::lite::expiry;
+use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::piece::{Known, Needs, Received, Rules};
 use crate::replication::peers::link::Link;
 use crate::replication::repair::users;
-use crate::replication::state::state_log::id_watch::IdWatch;
-use crate::shard::Shard;
 use crate::writer::copy;
 use frames::{Frames, Protocol};
 use futures_lite::future;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
@@ -85,10 +83,10 @@ impl Intake {
     }
 }
 
-pub(super) async fn report(shard: &Shard, link: &Link, intake: &Intake) -> Result<(), Ended> {
+pub(super) async fn report(log_copy: &LogCopy, link: &Link, intake: &Intake) -> Result<(), Ended> {
     intake.last_report.set(Instant::now());
-    following(shard).last_write_ms.set(shard.now_ms());
-    match switch(shard) {
+    following(log_copy).last_write_ms.set(log_copy.shard.now_ms());
+    match switch(log_copy) {
         Some(_) => link.write_all(&ha_switch::report(intake.end.get())).await?,
         None => link.write_all(&intake.end.get().to_be_bytes()).await?,
     }
@@ -96,10 +94,11 @@ pub(super) async fn report(shard: &Shard, link: &Link, intake: &Intake) -> Resul
 }
 
 /// Reads frames from the socket into `intake`, and validates their records.
-pub(super) async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
+pub(super) async fn receive(log_copy: &LogCopy, link: &Link, intake: &Intake) -> Result<(), Ended> {
+    let shard = &log_copy.shard;
     let limit = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = vec![0; READ_BYTES];
-    let protocol = match switch(shard) {
+    let protocol = match switch(log_copy) {
         Some(switch) => Protocol::Switch { last_epoch: switch.epochs.borrow().last() },
         None => Protocol::Plain,
     };
@@ -113,10 +112,10 @@ pub(super) async fn receive(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> 
             continue;
         };
         let got = timeout(limit, link.read(&mut buffer[..room])).await.ok_or(Ended::Silent(limit))??;
-        following(shard).last_read_ms.set(shard.now_ms());
-        following(shard).received.add(got);
+        following(log_copy).last_read_ms.set(shard.now_ms());
+        following(log_copy).received.add(got);
         frames.take(&buffer[..got], intake)?;
-        check(shard, intake).await?;
+        check(log_copy, intake).await?;
         intake.filled.set();
     }
 }
@@ -135,9 +134,10 @@ fn room_to_read(received: &Received, batch_bytes: usize) -> Option<usize> {
 
 /// Validates the newly completed records, and builds their queue entries. An entry needs its topic's id. So if the
 /// first check lists topics that this slave must register, it accepts nothing, and a second follows the registration.
-async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
+async fn check(log_copy: &LogCopy, intake: &Intake) -> Result<(), Ended> {
+    let shard = &log_copy.shard;
     let Some(end) = intake.next.get() else { return Ok(()) };
-    let ids = IdWatch::of(shard);
+    let ids = log_copy.state_log.id_watch();
     ids.record_received(end);
     let check = |met: Option<&Needs>| {
         let (config, topics) = (shard.config.borrow(), shard.topics.borrow());
@@ -145,7 +145,7 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
             topic: &|name| {
                 let topic = topics.stored(name)?;
                 // Each `admit` is false if the topic may be losing its id, by a deletion or by a lite topic's expiry.
-                Some(Known { id: topic.id, stays: ids.admit(topic.id) && admit(shard, topic) })
+                Some(Known { id: topic.id, stays: ids.admit(topic.id) && admit(log_copy.light_queues, topic) })
             },
             delay_levels_ms: shard.appends.delay_levels_ms(),
             light_queues: config.light_queues(),
@@ -160,17 +160,21 @@ async fn check(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
     }
     let asked = needs.clone();
     // Use a detached task, because this future is cancelled when the connection ends.
-    shard.run_on(0, move |s| spawn_local(register_topics(s, asked)).detach()).await.ok_or(Ended::Stopping)?;
+    log_copy
+        .shards
+        .run_on(0, move |log_copy| spawn_local(register_topics(log_copy, asked)).detach())
+        .await
+        .ok_or(Ended::Stopping)?;
     check(Some(&needs))?;
     Ok(())
 }
 
 /// Deletes the old queues of lite topics that the master has recreated, and registers unknown topics. Runs on shard 0.
-async fn register_topics(shard: Rc<Shard>, needs: Needs) {
+async fn register_topics(log_copy: &LogCopy, needs: Needs) {
     if !needs.lives.is_empty() {
-        expiry::follow(&shard, needs.lives).await;
+        expiry::follow(log_copy.lite, needs.lives).await;
     }
-    control::adopt_topics(&shard, needs.topics).await;
+    control::adopt_topics(log_copy.control.local(), needs.topics).await;
 }
 
 /// A piece that the writer is appending.
@@ -190,14 +194,14 @@ fn may_go_ahead(received: &Received, appending_bytes: u64, batch_bytes: usize) -
 
 /// Passes validated records to the writer, and reports each new end offset to the master. Repeats the report as a
 /// heartbeat while idle.
-pub(super) async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &Intake) -> Result<(), Ended> {
-    let batch_bytes = shard.config().batch_bytes_max;
+pub(super) async fn append_and_report(log_copy: &LogCopy, link: &Link, intake: &Intake) -> Result<(), Ended> {
+    let batch_bytes = log_copy.shard.config().batch_bytes_max;
     let mut appending = VecDeque::<Appending>::new();
     // The first piece goes alone. If it failed, an empty log would start at a later one.
     let mut has_appended = false;
     let mut last_heartbeat = None;
     loop {
-        apply_frame_metadata(shard, intake).await?;
+        apply_frame_metadata(log_copy, intake).await?;
         if !intake.new_epochs.borrow().is_empty() {
             continue; // another epoch arrived while the previous one was being saved
         }
@@ -211,11 +215,11 @@ pub(super) async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &I
             received.has_piece() && (appending.is_empty() || goes_ahead)
         };
         if is_due {
-            appending.push_back(submit_piece(shard, intake).await?);
+            appending.push_back(submit_piece(log_copy, intake).await?);
             continue;
         }
         let Some(oldest) = appending.front() else {
-            wait_while_idle(shard, link, intake, &mut last_heartbeat).await?;
+            wait_while_idle(log_copy, link, intake, &mut last_heartbeat).await?;
             continue;
         };
         let more_data = async {
@@ -230,13 +234,14 @@ pub(super) async fn append_and_report(shard: &Rc<Shard>, link: &Link, intake: &I
         appending.pop_front();
         has_appended = true;
         intake.end.set(end.0);
-        report(shard, link, intake).await?;
+        report(log_copy, link, intake).await?;
     }
 }
 
 /// Controller mode: saves the new epochs and publishes the confirm offset from the received frame headers.
-async fn apply_frame_metadata(shard: &Rc<Shard>, intake: &Intake) -> Result<(), Ended> {
-    let Some(switch) = switch(shard) else { return Ok(()) };
+async fn apply_frame_metadata(log_copy: &LogCopy, intake: &Intake) -> Result<(), Ended> {
+    let shard = &log_copy.shard;
+    let Some(switch) = switch(log_copy) else { return Ok(()) };
     for entry in intake.new_epochs.take() {
         switch.edit_epochs(|epochs| {
             assert!(epochs.last().is_none_or(|last| last.epoch < entry.epoch), "a slave's epoch only grows");
@@ -253,7 +258,8 @@ async fn apply_frame_metadata(shard: &Rc<Shard>, intake: &Intake) -> Result<(), 
     Ok(())
 }
 
-async fn submit_piece(shard: &Rc<Shard>, intake: &Intake) -> Result<Appending, Ended> {
+async fn submit_piece(log_copy: &LogCopy, intake: &Intake) -> Result<Appending, Ended> {
+    let shard = &log_copy.shard;
     let next = intake.next.get().expect("received bytes have a log offset");
     let spare = || shard.appends.buffer(shard.config.borrow().batch_bytes_max);
     let piece = intake.received.borrow_mut().take(next, spare);
@@ -262,7 +268,7 @@ async fn submit_piece(shard: &Rc<Shard>, intake: &Intake) -> Result<Appending, E
     // that record tells the master that this slave has the change.
     if names_users && shard.config().security.authentication {
         // Use a detached task, because this future is cancelled when the connection ends.
-        let fetched = shard.run_on(0, |s| spawn_local(users::fetch(s)).detach());
+        let fetched = log_copy.repair.shards.run_on(0, |repair| spawn_local(users::fetch(repair)).detach());
         fetched.await.flatten().ok_or(Ended::Stopping)?.map_err(Ended::Users)?;
     }
     let appending =
@@ -282,12 +288,12 @@ struct AtHeartbeat {
 
 /// Waits for data, or sends a heartbeat if one is due.
 async fn wait_while_idle(
-    shard: &Shard,
+    log_copy: &LogCopy,
     link: &Link,
     intake: &Intake,
     last_heartbeat: &mut Option<AtHeartbeat>,
 ) -> Result<(), Ended> {
-    let heartbeat = shard.config.borrow().ha_heartbeat();
+    let heartbeat = log_copy.shard.config.borrow().ha_heartbeat();
     let quiet = intake.last_report.get().elapsed();
     if quiet < heartbeat {
         timeout(heartbeat - quiet, intake.filled.wait()).await;
@@ -296,7 +302,7 @@ async fn wait_while_idle(
     // A master that sends only heartbeats has sent all its records in full. If the last record is still incomplete, its
     // size field is corrupt.
     let next = intake.next.get();
-    let read_ms = following(shard).last_read_ms.get();
+    let read_ms = following(log_copy).last_read_ms.get();
     let incomplete_bytes = intake.received.borrow().bytes.len() as u64;
     let got_only_heartbeats = last_heartbeat.is_some_and(|last| last.next == next && last.read_ms != read_ms);
     *last_heartbeat = Some(AtHeartbeat { next, read_ms });
@@ -307,7 +313,7 @@ async fn wait_while_idle(
         let at = PhyOffset(next - incomplete_bytes);
         return Err(StoreError::Corrupt { at, what: "its size exceeds the master's log" }.into());
     }
-    report(shard, link, intake).await
+    report(log_copy, link, intake).await
 }
 
 #[cfg(test)]

@@ -2,9 +2,9 @@
 //! `greeting.rs`). The log comes from its *HA port*, and all other requests go to its *broker port*.
 use super::{Ended, master_broker, switch};
 use crate::config::HostPort;
-use crate::control::Control;
 use crate::control::registration::Master;
 use crate::control::registration::resolve::look_up;
+use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::greeting;
 use crate::replication::peers::link::Link;
 use crate::replication::peers::{calls, master_identity};
@@ -26,17 +26,17 @@ pub(super) struct KnownMaster {
 impl KnownMaster {
     /// `name` is the master's broker address in controller mode, and otherwise its HA address. Fails if the master
     /// belongs to another group.
-    pub(crate) async fn identify(shard: &Rc<Shard>, name: &str) -> Result<Self, Ended> {
-        let named = ask_group(shard, name).await?;
+    pub(crate) async fn identify(log_copy: &LogCopy, name: &str) -> Result<Self, Ended> {
+        let named = ask_group(log_copy, name).await?;
         if let Some((address, group)) = &named {
-            master_identity::check(shard, address, group).await?;
+            master_identity::check(&log_copy.shard, address, group).await?;
         }
         let (broker_address, group) = named.unzip();
-        master_identity::report_accepted(shard, group.as_ref());
+        master_identity::report_accepted(&log_copy.shard, group.as_ref());
         // A master that has a group id also knows the greeting.
         let greets = group.is_some_and(|group| group.id.is_some());
-        let ha_address = match switch(shard) {
-            Some(_) => ha_address(shard, name).await?,
+        let ha_address = match switch(log_copy) {
+            Some(_) => ha_address(log_copy, name).await?,
             None => name.to_owned(),
         };
         Ok(KnownMaster { ha_address, broker_address, greets })
@@ -54,36 +54,37 @@ impl KnownMaster {
 
     /// Both addresses: as the NameServers have reported them, or else as the master has named them itself. `None` only
     /// with `haMasterAddress`, for a master without the greeting, until a NameServer has responded.
-    pub(crate) async fn addresses(&self, shard: &Rc<Shard>) -> Option<Master> {
+    pub(crate) async fn addresses(&self, log_copy: &LogCopy) -> Option<Master> {
         let named_by_itself = || Some(Master { ha: self.ha_address.clone(), broker: self.broker_address.clone()? });
-        master_broker(shard).await.or_else(named_by_itself)
+        master_broker(log_copy).await.or_else(named_by_itself)
     }
 }
 
 /// Returns the address of the master's broker port, and the group that it names, or `None` if either is unknown.
 /// If `master` is `haMasterAddress`, the HA port itself is asked first, because the
 /// NameServers may know another master or none.
-async fn ask_group(shard: &Rc<Shard>, master: &str) -> Result<Option<(String, GroupIdentity)>, Ended> {
-    if switch(shard).is_none()
+async fn ask_group(log_copy: &LogCopy, master: &str) -> Result<Option<(String, GroupIdentity)>, Ended> {
+    let shard = &log_copy.shard;
+    if switch(log_copy).is_none()
         && !shard.config().ha_master_address.is_empty()
         && let Some(greeting) = greeting::probe(shard, connect(shard, master).await?).await?
     {
         return Ok(Some((greeting.address, greeting.group)));
     }
-    let address = match switch(shard) {
+    let address = match switch(log_copy) {
         Some(_) => Some(master.to_owned()),
-        None => master_broker(shard).await.map(|named| named.broker),
+        None => master_broker(log_copy).await.map(|named| named.broker),
     };
     let Some(address) = address else { return Ok(None) };
-    Ok(master_identity::ask(shard, &address).await?.map(|group| (address, group)))
+    Ok(master_identity::ask(&log_copy.shard, &address).await?.map(|group| (address, group)))
 }
 
 /// Queries the HA address of the broker at `master` (`EXCHANGE_BROKER_HA_INFO`), and makes that broker the source for
 /// metadata sync.
-async fn ha_address(shard: &Rc<Shard>, master: &str) -> Result<String, Ended> {
+async fn ha_address(log_copy: &LogCopy, master: &str) -> Result<String, Ended> {
     let conns = Rc::new(Conns::default());
     let asked = async {
-        let conn = calls::connect(shard, &conns, master).await?;
+        let conn = calls::connect(&log_copy.shard, &conns, master).await?;
         calls::call(&conn, request::EXCHANGE_BROKER_HA_INFO, &[]).await
     };
     let asked = asked.await;
@@ -93,8 +94,9 @@ async fn ha_address(shard: &Rc<Shard>, master: &str) -> Result<String, Ended> {
     let ha = answer.get("masterHaAddress").filter(|text| !text.is_empty());
     let ha = ha.ok_or_else(|| no_address("no masterHaAddress; it may not be the master yet".into()))?.to_owned();
     let named = Master { ha: ha.clone(), broker: master.to_owned() };
-    shard
-        .run_on(0, |s| async move { s.get::<Control>().registration.set_master(named) })
+    log_copy
+        .control
+        .run(|control| async move { control.registration.set_master(named) })
         .await
         .ok_or(Ended::Stopping)?;
     Ok(ha)

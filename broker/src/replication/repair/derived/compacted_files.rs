@@ -9,11 +9,12 @@ use super::from_tier;
 use crate::base::error::{BrokerError, stopping, tier_failed};
 use crate::base::findings::Level;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
+use crate::control::confirm;
 use crate::control::registration::Master;
-use crate::control::{Control, confirm};
 use crate::metadata::generations::remains::Undeleted;
 use crate::replication::peers::calls::{self, CopyError};
 use crate::replication::peers::replica::CHUNK_BYTES;
+use crate::replication::repair::Repair;
 use crate::replication::repair::compacted::{add_records, pull_all};
 use crate::replication::repair::healing::copies;
 use crate::shard::Shard;
@@ -59,20 +60,21 @@ enum Fetched {
 }
 
 /// Tries to replace every file that is known to be damaged. The damage has been known for `waited`.
-pub(super) async fn repair(shard: &Rc<Shard>, waited: Duration) {
+pub(super) async fn repair(repair: &Repair, waited: Duration) {
+    let shard = &repair.shard;
     let exhausted = from_tier::fetch_all(shard).await;
-    let addresses = copies::peers(shard).await;
+    let addresses = copies::peers(repair).await;
     let is_alone = addresses.is_empty() && !confirm::is_replicated(shard);
     // A slave waits for its peers however long that takes.
     let gives_up = !shard.is_slave() && (is_alone || waited > WAIT_MAX);
     let sources = Sources {
-        refusals_needed: if gives_up { 0 } else { copies::expected_peers(shard).max(addresses.len()) },
+        refusals_needed: if gives_up { 0 } else { copies::expected_peers(repair).max(addresses.len()) },
         addresses,
         exhausted,
-        lineage: copies::lineage(shard).await,
-        master: if shard.is_slave() { calls::followed_master(shard) } else { None },
+        lineage: copies::lineage(repair).await,
+        master: if shard.is_slave() { calls::followed_master(repair.control.local()) } else { None },
     };
-    let are_done = shard.run_on_all(move |owner| repair_own(owner, sources.clone())).await;
+    let are_done = repair.shards.run_on_all(move |repair| repair_own(repair, sources.clone())).await;
     report_losses(shard).await;
     if are_done.into_iter().all(|is_done| is_done) {
         shard.findings.clear(Shard::COMPACTED_FILES);
@@ -89,12 +91,13 @@ async fn compacted_queues(shard: &Shard) -> Vec<Rc<Queue>> {
 }
 
 /// Returns whether the shard has no damaged file left.
-async fn repair_own(shard: Rc<Shard>, sources: Sources) -> bool {
-    let queues = compacted_queues(&shard).await;
+async fn repair_own(repair: &Repair, sources: Sources) -> bool {
+    let shard = &repair.shard;
+    let queues = compacted_queues(shard).await;
     for queue in &queues {
         let store = shard.queues.compacted_store(queue);
         while let Some(offsets) = store.damaged() {
-            if let Err(error) = replace(&shard, queue, &offsets, &sources).await {
+            if let Err(error) = replace(repair, queue, &offsets, &sources).await {
                 debug!(topic = %queue.topic.name, queue = queue.key.queue, %error, "failed to repair a compacted file");
             }
             if store.damaged() == Some(offsets) {
@@ -107,7 +110,8 @@ async fn repair_own(shard: Rc<Shard>, sources: Sources) -> bool {
 }
 
 /// Replaces the file for `offsets`, unless that has to wait for a replica or the tier.
-async fn replace(shard: &Rc<Shard>, queue: &Queue, offsets: &Range<u64>, sources: &Sources) -> Result<(), CopyError> {
+async fn replace(repair: &Repair, queue: &Queue, offsets: &Range<u64>, sources: &Sources) -> Result<(), CopyError> {
+    let shard = &repair.shard;
     let store = shard.queues.compacted_store(queue);
     let topic = &queue.topic.name;
     let id = queue.key.queue;
@@ -119,7 +123,7 @@ async fn replace(shard: &Rc<Shard>, queue: &Queue, offsets: &Range<u64>, sources
     let mut refusals = 0;
     for address in &sources.addresses {
         let mut draft = store.replacement(offsets).await?;
-        match fetch(shard, queue, offsets, sources, address, &mut draft).await? {
+        match fetch(repair, queue, offsets, sources, address, &mut draft).await? {
             Fetched::All => {
                 store.replace_damaged(offsets, draft).await?;
                 warn!(%topic, queue = id, ?offsets, address, "fetched a damaged or missing compacted file");
@@ -175,7 +179,7 @@ async fn fetch_backup(shard: &Shard, queue: &Queue, offsets: &Range<u64>) -> Res
 
 /// Fills `draft` with the messages that the replica at `address` has at `offsets`.
 async fn fetch(
-    shard: &Rc<Shard>,
+    repair: &Repair,
     queue: &Queue,
     offsets: &Range<u64>,
     sources: &Sources,
@@ -187,12 +191,12 @@ async fn fetch(
         let asked = (queue.topic.name.clone(), queue.key.queue, at..offsets.end);
         let to = address.to_owned();
         let lineage = sources.lineage.clone();
-        let answer = shard.run_on(0, move |zero| async move { call(&zero, &to, &lineage?, asked).await });
+        let answer = repair.shards.run_on(0, move |repair| async move { call(repair, &to, &lineage?, asked).await });
         let Some(answer) = answer.await.flatten() else { return Ok(Fetched::Unavailable) };
         match (answer.code, &sources.master) {
             (response::SUCCESS, _) => add_records(draft, offsets, code, &answer.body).await?,
             (response::REQUEST_CODE_NOT_SUPPORTED, Some(master)) if master.broker == address => {
-                pull_all(shard, master, (&queue.topic.name, queue.key.queue), offsets, draft).await?;
+                pull_all(repair, master, (&queue.topic.name, queue.key.queue), offsets, draft).await?;
                 break;
             }
             (response::REQUEST_CODE_NOT_SUPPORTED | response::QUERY_NOT_FOUND, _) => return Ok(Fetched::Lacking),
@@ -204,7 +208,7 @@ async fn fetch(
 }
 
 async fn call(
-    shard: &Shard,
+    repair: &Repair,
     address: &str,
     lineage: &str,
     (topic, queue, offsets): (Arc<str>, u32, Range<u64>),
@@ -212,16 +216,17 @@ async fn call(
     let (offset, end_offset) = (offsets.start as i64, offsets.end as i64);
     let header = ReadCompacted { topic: &topic, queue_id: queue as i32, offset, end_offset, lineage };
     let asked = (request::READ_COMPACTED, &header.ext()[..], &[][..]);
-    shard.get::<Control>().peers.call(&shard.config().broker_name, address, asked, calls::TIMEOUT).await.ok()
+    repair.control.local().peers.call(&repair.shard.config().broker_name, address, asked, calls::TIMEOUT).await.ok()
 }
 
 /// Handles `READ_COMPACTED`. Unlike a pull, it never passes over messages that this replica lacks.
-pub(crate) async fn read_for_peer(shard: &Rc<Shard>, asked: &ReadCompacted<'_>) -> Result<Response, BrokerError> {
+pub(crate) async fn read_for_peer(repair: &Repair, asked: &ReadCompacted<'_>) -> Result<Response, BrokerError> {
+    let shard = &repair.shard;
     if asked.queue_id < 0 || !(0..asked.end_offset).contains(&asked.offset) {
         let remark = "queueId and offset must be 0 or more, and endOffset more than offset";
         return Err(BrokerError::refused(response::INVALID_PARAMETER, remark));
     }
-    if copies::lineage(shard).await.is_none_or(|own| own != asked.lineage) {
+    if copies::lineage(repair).await.is_none_or(|own| own != asked.lineage) {
         let remark = "lineage names another master than this replica's";
         return Err(BrokerError::refused(response::SLAVE_NOT_AVAILABLE, remark));
     }

@@ -10,10 +10,8 @@ mod scrub;
 pub(crate) use compacted_files::read_for_peer;
 
 use crate::base::findings::Level;
-use crate::delivery::timer::Timers;
-use crate::replication::Replication;
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::error;
 use uringmq_runtime::spawn_local;
@@ -21,19 +19,20 @@ use uringmq_runtime::spawn_local;
 const POLL: Duration = Duration::from_millis(500);
 
 /// Repairs the damage that reads and scrubs report, until shutdown begins.
-pub(crate) async fn run(shard: Rc<Shard>) {
-    spawn_local(scrub::run(shard.clone())).detach();
-    compacted_files::report_losses(&shard).await;
+pub(crate) async fn run(repair: &'static Repair) {
+    let shard = &repair.shard;
+    spawn_local(scrub::run(repair)).detach();
+    compacted_files::report_losses(shard).await;
     // When no compacted file was last known to be damaged.
     let mut complete_at = Instant::now();
     while !shard.stopping.is_closed() {
-        if shard.get::<Timers>().is_damaged() {
+        if repair.timers.is_damaged() {
             error!("the timer log is damaged; restarting to rebuild it from the commit log");
-            shard.run_on(shard.ha_shard, |s| async move { s.get::<Replication>().stop.request_restart() }).await;
+            repair.replication.run(|replication| async move { replication.stop.request_restart() }).await;
             return;
         }
         match shard.findings.level(Shard::COMPACTED_FILES) {
-            Some(Level::Incomplete) => compacted_files::repair(&shard, complete_at.elapsed()).await,
+            Some(Level::Incomplete) => compacted_files::repair(repair, complete_at.elapsed()).await,
             _ => complete_at = Instant::now(),
         }
         shard.sleep(POLL).await;

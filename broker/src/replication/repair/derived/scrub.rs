@@ -4,6 +4,7 @@ use crate::base::error::stopping;
 use crate::base::findings::DERIVED_SCRUB;
 use crate::base::findings::Level;
 use crate::delivery::timer;
+use crate::replication::repair::Repair;
 use crate::replication::repair::scrub_schedule::{self, SLEEP_MAX};
 use crate::shard::Shard;
 use crate::shard::queues::Queue;
@@ -14,20 +15,21 @@ use uringmq_store::StoreError;
 use uringmq_store::io::ALIGN;
 
 /// Scrubs periodically until shutdown begins. It does not wait for the commit log's scrub, which can take days.
-pub(super) async fn run(shard: Rc<Shard>) {
-    scrub_schedule::repeat(&shard, async || {
-        let is_on = rate(&shard).is_some();
+pub(super) async fn run(repair: &Repair) {
+    scrub_schedule::repeat(&repair.shard, async || {
+        let is_on = rate(&repair.shard).is_some();
         if is_on {
-            pass(&shard).await;
+            pass(repair).await;
         }
         is_on
     })
     .await;
 }
 
-async fn pass(shard: &Rc<Shard>) {
+async fn pass(repair: &Repair) {
+    let shard = &repair.shard;
     let mut outcomes = shard.run_on_all(scrub_shard).await;
-    outcomes.push(timer::damage::scrub(shard, async |bytes| pace(shard, bytes).await).await);
+    outcomes.push(timer::damage::scrub(repair.timers, async |bytes| pace(shard, bytes).await).await);
     compacted_files::report_losses(shard).await;
     match outcomes.into_iter().find_map(Result::err) {
         _ if rate(shard).is_none() => {}

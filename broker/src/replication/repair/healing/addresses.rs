@@ -2,10 +2,9 @@
 //! return, so that replicas find each other while the NameServers are down. Runs on shard 0.
 use crate::base::error::BrokerError;
 use crate::config::{HostPort, check_host};
-use crate::control::Control;
 use crate::replication::peers::calls;
 use crate::replication::peers::replica::OWN_ADDRESS;
-use crate::shard::Shard;
+use crate::replication::repair::Repair;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -42,12 +41,13 @@ impl Addresses {
         announced.iter().filter(|(_, at)| at.elapsed() < ANNOUNCED_TTL).map(|(it, _)| it.clone()).collect()
     }
 
-    pub(crate) async fn all(&self, shard: &Shard) -> Vec<String> {
+    pub(crate) async fn all(&self, repair: &Repair) -> Vec<String> {
+        let shard = &repair.shard;
         let mut all = BTreeSet::from_iter(self.announced());
-        all.extend(calls::followed_master(shard).map(|master| master.broker));
+        all.extend(calls::followed_master(repair.control.local()).map(|master| master.broker));
         let config = shard.config();
         let limit = if all.is_empty() { calls::TIMEOUT } else { NAMESRV_WAIT };
-        let lookup = shard.get::<Control>().registration.replicas_of(&config.broker_name);
+        let lookup = repair.control.local().registration.replicas_of(&config.broker_name);
         if let Some(listed) = shard.timeout(limit, lookup).await.flatten() {
             self.listed.replace(listed.into_values().collect());
         }

@@ -1,14 +1,13 @@
 //! Finds the other replicas, and fetches their copies of a part of the log.
-use super::{Healing, addresses};
+use super::addresses;
 use crate::Io;
 use crate::base::error::BrokerError;
 use crate::replication::Replication;
-use crate::replication::election::controller::Replicas;
 use crate::replication::peers::calls::{self, SyncError};
 use crate::replication::peers::replica::{CHUNK_BYTES, Replica};
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
 use futures_util::future::join_all;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::debug;
@@ -32,55 +31,61 @@ pub(in crate::replication) fn segment_end(shard: &Shard, at: u64) -> u64 {
 
 /// Returns `address/epoch` of the master whose log this log is known to match. Replicas exchange bytes only if their
 /// values are equal. The epoch is 0 without a controller. `None` on a slave that follows no master, and at shutdown.
-pub(in crate::replication) async fn lineage(shard: &Rc<Shard>) -> Option<String> {
-    let master = if shard.is_slave() { calls::followed_master(shard)?.broker } else { shard.address() };
-    let epoch =
-        |s: Rc<Shard>| async move { s.get::<Replication>().switch.as_ref().map_or(0, |it| it.view.borrow().epoch) };
-    Some(format!("{master}/{}", shard.run_on(shard.ha_shard, epoch).await?))
+pub(in crate::replication) async fn lineage(repair: &Repair) -> Option<String> {
+    let shard = &repair.shard;
+    let master =
+        if shard.is_slave() { calls::followed_master(repair.control.local())?.broker } else { shard.address() };
+    let epoch = |replication: &'static Replication| async move {
+        replication.switch.as_ref().map_or(0, |it| it.view.borrow().epoch)
+    };
+    Some(format!("{master}/{}", repair.replication.run(epoch).await?))
 }
 
 /// The other replicas' addresses. Call on shard 0.
-pub(in crate::replication) async fn peers(shard: &Shard) -> Vec<String> {
-    Healing::of(shard).addresses.all(shard).await
+pub(in crate::replication) async fn peers(repair: &Repair) -> Vec<String> {
+    repair.healing().addresses.all(repair).await
 }
 
 /// Returns how many other replicas should respond, at least 1. The NameServers' list of replicas is not enough, because
 /// a replica that is missing from it may only be restarting. So this goes by `totalReplicas`, or by the largest
 /// SyncStateSet seen (`members_max`) if that is more.
-pub(in crate::replication) fn expected_peers(shard: &Shard) -> usize {
-    let members = shard.try_get::<Replicas>().map_or(0, |replicas| replicas.members_max.load(Ordering::Relaxed));
-    let replicas = members.max(shard.config().total_replicas);
+pub(in crate::replication) fn expected_peers(repair: &Repair) -> usize {
+    let members = repair.replicas.as_ref().map_or(0, |replicas| replicas.members_max.load(Ordering::Relaxed));
+    let replicas = members.max(repair.shard.config().total_replicas);
     replicas.saturating_sub(1).max(1)
 }
 
 /// Records the address that a slave has announced, and returns all such addresses.
-pub(in crate::replication) fn take_announcement(shard: &Shard, address: &str) -> Result<Vec<String>, BrokerError> {
-    let known = &Healing::of(shard).addresses;
+pub(in crate::replication) fn take_announcement(repair: &Repair, address: &str) -> Result<Vec<String>, BrokerError> {
+    let known = &repair.healing().addresses;
     known.add(address)?;
     Ok(known.announced())
 }
 
 /// Announces this slave to each master that it follows, until shutdown begins.
-pub(super) async fn announce_periodically(shard: Rc<Shard>) {
+pub(super) async fn announce_periodically(repair: &Repair) {
+    let shard = &repair.shard;
     while !shard.stopping.is_closed() {
-        let master = calls::followed_master(&shard).map(|master| master.broker);
+        let master = calls::followed_master(repair.control.local()).map(|master| master.broker);
         let pause = match &master {
-            Some(master) if announce(&shard, master).await.is_err_and(|error| error.is_unsupported()) => {
+            Some(master) if announce(repair, master).await.is_err_and(|error| error.is_unsupported()) => {
                 UNSUPPORTED_PAUSE
             }
             _ => addresses::ANNOUNCE_PERIOD,
         };
         let since = Instant::now();
-        let is_same = || calls::followed_master(&shard).map(|master| master.broker) == master;
+        let is_same = || calls::followed_master(repair.control.local()).map(|master| master.broker) == master;
         while since.elapsed() < pause && is_same() && !shard.stopping.is_closed() {
             shard.sleep(MASTER_POLL).await;
         }
     }
 }
 
-async fn announce(shard: &Shard, master: &str) -> Result<(), SyncError> {
-    for address in Replica::connect(shard, master, TIMEOUT).await?.announce(&shard.address()).await? {
-        Healing::of(shard).addresses.add(&address).map_err(|error| SyncError::Address(error.to_string()))?;
+async fn announce(repair: &Repair, master: &str) -> Result<(), SyncError> {
+    for address in
+        Replica::connect(repair.control.local(), master, TIMEOUT).await?.announce(&repair.shard.address()).await?
+    {
+        repair.healing().addresses.add(&address).map_err(|error| SyncError::Address(error.to_string()))?;
     }
     Ok(())
 }
@@ -88,18 +93,19 @@ async fn announce(shard: &Shard, master: &str) -> Result<(), SyncError> {
 /// Fetches each peer's copy of the bytes `own`, which start at log offset `from`. `None` marks a peer that is
 /// unavailable but may have a copy later. A copy is shorter than `own`, or empty, if the peer has no more to give: its
 /// log lacks the range, or it is an Apache broker, which does not know the request.
-pub(super) async fn fetch(shard: &Rc<Shard>, from: u64, own: &[u8]) -> Vec<Option<Vec<u8>>> {
-    let lineage = lineage(shard).await;
-    let peers = peers(shard).await;
+pub(super) async fn fetch(repair: &Repair, from: u64, own: &[u8]) -> Vec<Option<Vec<u8>>> {
+    let lineage = lineage(repair).await;
+    let peers = peers(repair).await;
     let of_peer = async |address: &String| {
-        let fetched = fetch_one(shard, address, lineage.as_deref()?, from, own).await;
+        let fetched = fetch_one(repair, address, lineage.as_deref()?, from, own).await;
         fetched.inspect_err(|error| debug!(address, %error, "READ_COMMIT_LOG failed")).ok()
     };
     join_all(peers.iter().map(of_peer)).await
 }
 
-async fn fetch_one(shard: &Shard, address: &str, lineage: &str, from: u64, own: &[u8]) -> Result<Vec<u8>, SyncError> {
-    let replica = Replica::connect(shard, address, TIMEOUT).await?.with_lineage(Some(lineage.to_owned()));
+async fn fetch_one(repair: &Repair, address: &str, lineage: &str, from: u64, own: &[u8]) -> Result<Vec<u8>, SyncError> {
+    let replica =
+        Replica::connect(repair.control.local(), address, TIMEOUT).await?.with_lineage(Some(lineage.to_owned()));
     let mut copy = Vec::new();
     for chunk in own.chunks(CHUNK_BYTES) {
         let bytes = match replica.copy_of(from + copy.len() as u64, chunk).await {

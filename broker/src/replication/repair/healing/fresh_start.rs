@@ -8,7 +8,7 @@
 //! offset of the log, and restarts. [`carry_out`] then moves the log, and removes the order last, so that a start after
 //! a crash repeats the steps.
 use crate::config::BrokerConfig;
-use crate::replication::Replication;
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -23,9 +23,9 @@ use uringmq_store::store_files::{self, FRESH_START, Follows, Format, StoreFile};
 const PREFIX: &str = "0-set-aside-";
 
 /// Saves the order for a log that ends at `end`, and requests a restart. Runs on the replication shard.
-pub(in crate::replication) async fn order(shard: &Shard, end: u64) -> Result<(), StoreError> {
-    write_order(&shard.io, &shard.config(), end).await?;
-    shard.get::<Replication>().stop.request_restart();
+pub(in crate::replication) async fn order(repair: &Repair, end: u64) -> Result<(), StoreError> {
+    write_order(&repair.shard.io, &repair.shard.config(), end).await?;
+    repair.replication.local().stop.request_restart();
     Ok(())
 }
 

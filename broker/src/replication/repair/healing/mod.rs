@@ -18,8 +18,6 @@ pub(super) use copies::take_announcement;
 pub(crate) use repair::{ask_master, record, repair_from};
 pub(crate) use upkeep::{LOST_END, adopt, report_lost_end, run};
 
-use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 use std::cell::{Cell, OnceCell};
 use std::time::Instant;
 use uringmq_monitor::metrics::{Metrics, names};
@@ -47,16 +45,7 @@ pub(crate) struct Healing {
     logs_set_aside: Cell<u64>,
 }
 
-impl Component for Healing {
-    const SLOT: Slot = Slot::Healing;
-}
-
 impl Healing {
-    pub(crate) fn of(shard: &Shard) -> &Self {
-        shard.assert_shard_zero();
-        shard.get()
-    }
-
     pub(crate) fn add_metrics(&self, out: &mut Metrics) {
         out.set(names::REPAIRED, self.repaired.get() as f64);
         out.set(names::UNREPAIRED, self.damage.total.get() as f64);

@@ -8,18 +8,17 @@
 //! - [`repair_from`], when a slave cannot get past a record of this master.
 //! - `scrub.rs`, which walks the whole log from time to time.
 //! - `upkeep.rs`, which tries the listed damage again every few seconds.
+use super::copies;
 use super::reconcile::{Reconciled, Window};
-use super::{Healing, copies};
 use crate::Io;
 use crate::base::findings::Level;
 use crate::base::off_shard::run_off_shard;
-use crate::control::{Control, confirm};
+use crate::control::confirm;
 use crate::replication::peers::calls;
 use crate::replication::peers::replica::Replica;
-use crate::shard::Shard;
+use crate::replication::repair::Repair;
 use std::io::ErrorKind;
 use std::ops::Range;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use uringmq_proto::record;
@@ -92,9 +91,10 @@ struct Compared {
 ///
 /// # Errors
 /// Fails if `first` is outside the settled log, or if this broker's disk fails. A peer's failure is no error.
-pub(super) async fn window(shard: &Rc<Shard>, first: u64, start: Start, bytes: usize) -> Result<Outcome, StoreError> {
+pub(super) async fn window(repair: &Repair, first: u64, start: Start, bytes: usize) -> Result<Outcome, StoreError> {
+    let shard = &repair.shard;
     // Neighbouring records share a block, so two repairs at once could undo each other's writes.
-    let _lock = Healing::of(shard).repair_lock.take().await;
+    let _lock = repair.healing().repair_lock.take().await;
     let files = copies::patcher(shard);
     let segment_end = copies::segment_end(shard, first);
     let limit = segment_end.min(shard.settled_end().0);
@@ -104,7 +104,7 @@ pub(super) async fn window(shard: &Rc<Shard>, first: u64, start: Start, bytes: u
         return Err(StoreError::OutOfRange(PhyOffset(first)));
     }
     let Compared { window, stored, mut replaced_blocks, mut result, have_all_responded } =
-        compare(shard, &files, first..limit, segment_end, bytes).await?;
+        compare(repair, &files, first..limit, segment_end, bytes).await?;
 
     let changed = changed_blocks(&window, &stored, &replaced_blocks);
     files.write(&changed).await?;
@@ -128,7 +128,7 @@ pub(super) async fn window(shard: &Rc<Shard>, first: u64, start: Start, bytes: u
 
     // Damage that is listed at a claimed offset must stay listed, because the step above may just have dismissed it.
     let checked_from = if start == Start::Known { first } else { first + 1 };
-    report(shard, checked_from, &result, &replaced_blocks);
+    report(repair, checked_from, &result, &replaced_blocks);
     let intact = first..result.unrepaired.iter().copied().min().unwrap_or(result.next);
     Ok(Outcome { window, next: result.next, unsealed: result.unsealed, have_all_responded, intact })
 }
@@ -138,7 +138,7 @@ pub(super) async fn window(shard: &Rc<Shard>, first: u64, start: Start, bytes: u
 /// If the first record is larger, starts again with that record's size. `Reconciled::wants` always reaches beyond the
 /// window and never beyond `range`, so the window grows each time, and the loop ends.
 async fn compare(
-    shard: &Rc<Shard>,
+    repair: &Repair,
     files: &Patcher<Io>,
     range: Range<u64>,
     segment_end: u64,
@@ -149,13 +149,13 @@ async fn compare(
     loop {
         let to = (first + bytes as u64).next_multiple_of(ALIGN as u64).min(limit);
         let (stored, unreadable_blocks) = files.read(from..to).await?;
-        let responses = copies::fetch(shard, from, &stored).await;
-        let have_all_responded = have_all_responded(shard, &responses);
+        let responses = copies::fetch(repair, from, &stored).await;
+        let have_all_responded = have_all_responded(repair, &responses);
         if have_all_responded {
-            Healing::of(shard).peer_wait.reset();
+            repair.healing().peer_wait.reset();
         }
         let others = responses.into_iter().flatten().collect();
-        let verifies_prop_crc = shard.config().verify_prop_crc;
+        let verifies_prop_crc = repair.shard.config().verify_prop_crc;
         let mut window = Window { from, segment_end, limit, verifies_prop_crc, own: stored.clone(), others };
         let mut replaced_blocks = unreadable_blocks;
         replaced_blocks.retain(|block| replace_block(&mut window, *block));
@@ -174,8 +174,8 @@ async fn compare(
 /// Whether no replica is left that could have a better copy. `responses` has an element for each peer whose address is
 /// known, and `None` if it did not respond. A stopped replica's address is soon forgotten, so the responses must also
 /// be as many as the group should have peers.
-fn have_all_responded(shard: &Shard, responses: &[Option<Vec<u8>>]) -> bool {
-    responses.iter().all(Option::is_some) && responses.len() >= copies::expected_peers(shard)
+fn have_all_responded(repair: &Repair, responses: &[Option<Vec<u8>>]) -> bool {
+    responses.iter().all(Option::is_some) && responses.len() >= copies::expected_peers(repair)
 }
 
 /// Counts a record as unrepaired if a part of its correction lies in a partial last block, which [`changed_blocks`]
@@ -217,11 +217,11 @@ fn replace_block(window: &mut Window, block: u64) -> bool {
 
 /// Replaces the listed damage from `checked_from` to the end of the window, and counts and logs the repairs. Each
 /// repaired record and each replaced block counts as one repaired place.
-fn report(shard: &Shard, checked_from: u64, result: &Reconciled, replaced_blocks: &[u64]) {
-    let healing = Healing::of(shard);
+fn report(repair: &Repair, checked_from: u64, result: &Reconciled, replaced_blocks: &[u64]) {
+    let healing = repair.healing();
     let places = result.repaired.len() + replaced_blocks.len();
     healing.repaired.update(|count| count + places as u64);
-    healing.damage.replace(&shard.findings, checked_from..result.next, &result.unrepaired);
+    healing.damage.replace(&repair.shard.findings, checked_from..result.next, &result.unrepaired);
     if let Some(first) = result.repaired.first().or(replaced_blocks.first()) {
         warn!(first, places, "repaired the commit log from other replicas; check this disk");
     }
@@ -232,8 +232,9 @@ fn report(shard: &Shard, checked_from: u64, result: &Reconciled, replaced_blocks
 /// `None` makes the reader skip the record, so a consumer loses that message. An error makes the read fail, so that it
 /// is tried again. While a replica that may have the record is silent, reads therefore fail, but only for a minute
 /// (`peer_wait.rs`), because the damage blocks the consumers of its queue.
-pub(crate) async fn record(shard: &Rc<Shard>, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
-    let healing = Healing::of(shard);
+pub(crate) async fn record(repair: &Repair, phy: PhyOffset, bytes: u32) -> Result<Option<Vec<u8>>, StoreError> {
+    let shard = &repair.shard;
+    let healing = repair.healing();
     let known_size = (bytes > 0).then_some(bytes as usize);
     // A caller that knows the size has it from an entry that points to the record. A bare offset may be a client's.
     let start = if known_size.is_some() { Start::Known } else { Start::Claimed };
@@ -243,14 +244,14 @@ pub(crate) async fn record(shard: &Rc<Shard>, phy: PhyOffset, bytes: u32) -> Res
             healing.damage.add(&shard.findings, &[phy.0]);
         }
     };
-    if !await_start(shard).await {
+    if !await_start(repair).await {
         list_damage();
         return Ok(None);
     }
     // A broker without replicas has nobody to wait for, so it skips at once what it cannot read.
-    let is_alone = !confirm::is_replicated(shard) && copies::peers(shard).await.is_empty();
+    let is_alone = !confirm::is_replicated(shard) && copies::peers(repair).await.is_empty();
     let window_bytes = known_size.map_or(ALIGN, |size| size.clamp(ALIGN, WINDOW_BYTES));
-    let outcome = match window(shard, phy.0, start, window_bytes).await {
+    let outcome = match window(repair, phy.0, start, window_bytes).await {
         Ok(outcome) => outcome,
         // The record has expired, which is no damage.
         Err(_) if phy < shard.marks.min() => return Ok(None),
@@ -278,10 +279,10 @@ pub(crate) async fn record(shard: &Rc<Shard>, phy: PhyOffset, bytes: u32) -> Res
 
 /// Returns whether repairs are possible, which they are from the start's phase `maintain` on. Clients and timers begin
 /// to read shortly before that, so on a broker with replicas their reads wait. They share one `START_WAIT`.
-async fn await_start(shard: &Shard) -> bool {
-    let healing = Healing::of(shard);
+async fn await_start(repair: &Repair) -> bool {
+    let healing = repair.healing();
     let since = *healing.first_wait.get_or_init(Instant::now);
-    while !healing.is_running.get() && confirm::is_replicated(shard) && since.elapsed() < START_WAIT {
+    while !healing.is_running.get() && confirm::is_replicated(&repair.shard) && since.elapsed() < START_WAIT {
         sleep(START_POLL).await;
     }
     healing.is_running.get()
@@ -289,12 +290,12 @@ async fn await_start(shard: &Shard) -> bool {
 
 /// Repairs up to `REPAIR_BYTES_MAX` of this master's log, when a slave cannot get past the log offset `from`. Stops
 /// early if no peer responds, since there is then nothing to repair from.
-pub(crate) async fn repair_from(shard: Rc<Shard>, from: u64) {
+pub(crate) async fn repair_from(repair: &Repair, from: u64) {
     let mut next = from;
-    while next < from.saturating_add(REPAIR_BYTES_MAX).min(shard.settled_end().0) {
+    while next < from.saturating_add(REPAIR_BYTES_MAX).min(repair.shard.settled_end().0) {
         // Every start is only claimed. The first comes from the slave. A later one is where the previous window ended,
         // which is inside a record if that window ended in damage.
-        match window(&shard, next, Start::Claimed, WINDOW_BYTES).await {
+        match window(repair, next, Start::Claimed, WINDOW_BYTES).await {
             Ok(outcome) if outcome.has_any_responded() => next = outcome.next,
             Ok(_) => return,
             Err(error) => {
@@ -306,9 +307,9 @@ pub(crate) async fn repair_from(shard: Rc<Shard>, from: u64) {
 }
 
 /// Asks the master to repair its log at `at`, after this slave received a damaged record.
-pub(crate) async fn ask_master(shard: Rc<Shard>, at: PhyOffset) {
-    let Some(master) = shard.get::<Control>().registration.master() else { return };
-    let previous = Healing::of(&shard).refused.replace(Some(at));
+pub(crate) async fn ask_master(repair: &Repair, at: PhyOffset) {
+    let Some(master) = repair.control.local().registration.master() else { return };
+    let previous = repair.healing().refused.replace(Some(at));
     // The second refusal of a record shows that the first repair has not helped. `upkeep.rs` clears the finding once
     // this log has grown past the record.
     if previous == Some(at) {
@@ -317,9 +318,10 @@ pub(crate) async fn ask_master(shard: Rc<Shard>, at: PhyOffset) {
              mappedFileSizeCommitLog, start any stopped replica, or restore that segment on the master",
             master.broker
         );
-        shard.findings.set(REFUSED_RECORD, Level::Fault, text);
+        repair.shard.findings.set(REFUSED_RECORD, Level::Fault, text);
     }
-    let asked = async { Replica::connect(&shard, &master.broker, calls::TIMEOUT).await?.repair(at).await };
+    let asked =
+        async { Replica::connect(repair.control.local(), &master.broker, calls::TIMEOUT).await?.repair(at).await };
     if let Err(error) = asked.await {
         debug!(master = master.broker, %error, "failed to ask the master for a repair");
     }

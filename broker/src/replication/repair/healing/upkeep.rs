@@ -1,9 +1,8 @@
 //! Starts the background tasks of repairs, and retries the places that could not be repaired.
 use super::repair::{self, REFUSED_RECORD, Start, WINDOW_BYTES};
-use super::{Healing, copies, fresh_start, scrub};
+use super::{copies, fresh_start, scrub};
 use crate::base::findings::{Findings, Level};
-use crate::shard::Shard;
-use std::rc::Rc;
+use crate::replication::repair::Repair;
 use std::time::Duration;
 use tracing::debug;
 use uringmq_runtime::spawn_local;
@@ -14,9 +13,10 @@ const RETRY_PERIOD: Duration = Duration::from_secs(5);
 const PLACES_PER_RETRY: usize = 8;
 
 /// Takes over the damage that recovery has met.
-pub(crate) fn adopt(shard: &Shard, opened: &Opened) {
+pub(crate) fn adopt(repair: &Repair, opened: &Opened) {
+    let shard = &repair.shard;
     let damaged = Vec::from_iter(opened.report.damaged.iter().map(|(from, _)| *from));
-    Healing::of(shard).damage.add(&shard.findings, &damaged);
+    repair.healing().damage.add(&shard.findings, &damaged);
     // A clean stop leaves no interrupted write. A slave fetches the end of its log again.
     if opened.clean
         && !shard.is_slave()
@@ -35,18 +35,19 @@ pub(crate) fn report_lost_end(findings: &Findings, at: u64) {
 }
 
 /// Runs until shutdown begins.
-pub(crate) async fn run(shard: Rc<Shard>) {
-    let healing = Healing::of(&shard);
+pub(crate) async fn run(repair: &'static Repair) {
+    let shard = &repair.shard;
+    let healing = repair.healing();
     healing.is_running.set(true);
     if shard.is_slave() {
-        spawn_local(copies::announce_periodically(shard.clone())).detach();
+        spawn_local(copies::announce_periodically(repair)).detach();
     }
-    spawn_local(scrub::run(shard.clone())).detach();
-    healing.logs_set_aside.set(fresh_start::count(&shard).await);
+    spawn_local(scrub::run(repair)).detach();
+    healing.logs_set_aside.set(fresh_start::count(shard).await);
     while !shard.stopping.is_closed() {
         healing.damage.expire(&shard.findings, shard.marks.min().0);
         for at in healing.damage.sample(PLACES_PER_RETRY) {
-            if let Err(error) = repair::window(&shard, at, Start::Known, WINDOW_BYTES).await {
+            if let Err(error) = repair::window(repair, at, Start::Known, WINDOW_BYTES).await {
                 debug!(at, %error, "failed to repair the commit log");
             }
         }

@@ -21,8 +21,8 @@ mod watch;
 pub(crate) use watch::start;
 
 use crate::base::findings::Level;
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 use extent::Extent;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -59,16 +59,7 @@ pub(crate) struct WholeLog {
     apache_conns: RefCell<Vec<Rc<Conn>>>,
 }
 
-impl Component for WholeLog {
-    const SLOT: Slot = Slot::WholeLog;
-}
-
 impl WholeLog {
-    fn of(shard: &Shard) -> &Self {
-        shard.assert_shard_zero();
-        shard.get()
-    }
-
     /// The start of the first segment that retention is not deleting.
     fn first(&self, shard: &Shard) -> u64 {
         shard.marks.min().0.max(self.released.get())
@@ -90,8 +81,8 @@ pub(crate) fn is_settled(shard: &Shard) -> bool {
     matches!(shard.findings.level(FINDING), Some(Level::Fine | Level::Fault))
 }
 
-pub(super) fn is_running(shard: &Shard) -> bool {
-    WholeLog::of(shard).is_running.get()
+pub(super) fn is_running(repair: &Repair) -> bool {
+    repair.whole_log().is_running.get()
 }
 
 pub(super) fn files(shard: &Shard) -> Files {

@@ -1,14 +1,13 @@
 //! What replicas report to each other about their logs: the [`Status`] in a response to `READ_COMMIT_LOG`. Of a peer
 //! without it, only the bounds of the log are known.
-use super::WholeLog;
 use super::space::Disks;
 use crate::config::BrokerConfig;
 use crate::control::registration::Master;
 use crate::replication::peers::agree::{Bounds, MasterLogClient};
 use crate::replication::peers::calls;
 use crate::replication::peers::replica::{Replica, Status};
+use crate::replication::repair::Repair;
 use crate::replication::repair::healing::copies;
-use crate::shard::Shard;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -38,17 +37,17 @@ pub(super) struct Poll {
 }
 
 /// Asks the other replicas about their logs, and records who they are and what has expired.
-pub(super) async fn poll(shard: &Rc<Shard>) -> Poll {
-    let own_end = shard.settled_end().0;
-    let mut addresses = copies::peers(shard).await;
-    addresses.extend(calls::followed_master(shard).map(|master| master.broker));
+pub(super) async fn poll(repair: &Repair) -> Poll {
+    let own_end = repair.shard.settled_end().0;
+    let mut addresses = copies::peers(repair).await;
+    addresses.extend(calls::followed_master(repair.control.local()).map(|master| master.broker));
     addresses.sort();
     addresses.dedup();
-    let lineage = copies::lineage(shard).await;
-    let ask_one = async |address: &String| ask(shard, address, Some(lineage.clone()?)).await;
+    let lineage = copies::lineage(repair).await;
+    let ask_one = async |address: &String| ask(repair, address, Some(lineage.clone()?)).await;
     let peers = Vec::from_iter(join_all(addresses.iter().map(ask_one)).await.into_iter().flatten());
 
-    let state = WholeLog::of(shard);
+    let state = repair.whole_log();
     let mut extent = state.extent.borrow_mut();
     for peer in &peers {
         extent.expire(peer.status.expired);
@@ -64,9 +63,9 @@ pub(super) async fn poll(shard: &Rc<Shard>) -> Poll {
 }
 
 /// Returns `None` if the replica does not respond, or has another `lineage`.
-pub(super) async fn ask(shard: &Rc<Shard>, address: &str, lineage: Option<String>) -> Option<Peer> {
-    let replica = Replica::connect(shard, address, TIMEOUT).await.ok()?.with_lineage(lineage);
-    let apache_conns = &WholeLog::of(shard).apache_conns;
+pub(super) async fn ask(repair: &Repair, address: &str, lineage: Option<String>) -> Option<Peer> {
+    let replica = Replica::connect(repair.control.local(), address, TIMEOUT).await.ok()?.with_lineage(lineage);
+    let apache_conns = &repair.whole_log().apache_conns;
     apache_conns.borrow_mut().retain(|conn| conn.is_open());
     let mut is_apache = apache_conns.borrow().iter().any(|conn| Rc::ptr_eq(conn, &replica.conn));
     if !is_apache {
@@ -80,26 +79,26 @@ pub(super) async fn ask(shard: &Rc<Shard>, address: &str, lineage: Option<String
             Err(_) => return None,
         }
     }
-    let log = bounds(shard, &Master { ha: String::new(), broker: address.to_owned() }).await?;
+    let log = bounds(repair, &Master { ha: String::new(), broker: address.to_owned() }).await?;
     let status = Status { min: log.min, end: log.max, start: log.min, ..Status::default() };
     Some(Peer { replica, status, serves_segments: !is_apache })
 }
 
-pub(super) async fn bounds(shard: &Rc<Shard>, of: &Master) -> Option<Bounds> {
-    MasterLogClient::connect(shard, of).await.ok()?.bounds().await.ok()
+pub(super) async fn bounds(repair: &Repair, of: &Master) -> Option<Bounds> {
+    MasterLogClient::connect(&repair.shard, of).await.ok()?.bounds().await.ok()
 }
 
 /// The offset that an empty slave reports first, and the bytes before it that the master will not send.
 ///
 /// Without a controller, a master responds to 0 with its last segment. So the slave asks for the start of the master's
 /// log instead, or for 1 if that is 0. The first byte of a record below 16 MiB is zero.
-pub(in crate::replication) async fn first_offset(shard: &Rc<Shard>, master: Option<Master>) -> (u64, &'static [u8]) {
-    let config = shard.config();
+pub(in crate::replication) async fn first_offset(repair: &Repair, master: Option<Master>) -> (u64, &'static [u8]) {
+    let config = repair.shard.config();
     if config.controller_mode || config.sync_from_last_file {
         return (0, &[]);
     }
     let Some(master) = master else { return (0, &[]) };
-    match bounds(shard, &master).await {
+    match bounds(repair, &master).await {
         Some(log) if log.min > 0 && log.min.is_multiple_of(config.segment_bytes) => (log.min, &[]),
         Some(log) if log.min == 0 && log.max >= config.segment_bytes && has_small_records(&config) => (1, &[0]),
         _ => (0, &[]),
@@ -110,9 +109,10 @@ fn has_small_records(config: &BrokerConfig) -> bool {
     config.to_store_config().record_bytes_max < 1 << 24
 }
 
-pub(in crate::replication) async fn own_status(shard: &Shard) -> Status {
+pub(in crate::replication) async fn own_status(repair: &Repair) -> Status {
+    let shard = &repair.shard;
     let has_room = Disks::measure(shard).await.room() > 0;
-    let extent = WholeLog::of(shard).extent.borrow();
+    let extent = repair.whole_log().extent.borrow();
     Status {
         min: shard.marks.min().0,
         end: shard.files_end().0,

@@ -5,10 +5,8 @@
 //!
 //! Expiry calls [`permits`] for each segment, and [`release`] just before it deletes one. A replica with its *own
 //! retention* expires its log by its own configuration, not the group's, and does not wait for its master.
-use super::{WholeLog, peers};
-use crate::control::Control;
-use crate::shard::Shard;
-use std::rc::Rc;
+use super::peers;
+use crate::replication::repair::Repair;
 use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::types::PhyOffset;
@@ -17,39 +15,40 @@ use uringmq_proto::types::PhyOffset;
 const HAND_OVER_MAX: Duration = Duration::from_secs(60);
 
 /// Whether the segment that ends at `end` may go. `is_forced` says that only a lack of space selects it.
-pub(crate) async fn permits(shard: Rc<Shard>, end: PhyOffset, is_forced: bool) -> bool {
-    let state = WholeLog::of(&shard);
+pub(crate) async fn permits(repair: &Repair, end: PhyOffset, is_forced: bool) -> bool {
+    let shard = &repair.shard;
+    let state = repair.whole_log();
     state.is_kept_by_slaves.set(false);
     if state.is_fetching.get() {
         return false;
     }
     if shard.is_slave() {
-        return shard.config().has_own_retention() || is_deleted_by_master(&shard, end.0).await;
+        return shard.config().has_own_retention() || is_deleted_by_master(repair, end.0).await;
     }
     let is_alone = state.extent.borrow().peers.is_empty() && shard.marks.in_sync() <= 1;
-    !is_forced || is_alone || permits_force(&shard, end.0).await
+    !is_forced || is_alone || permits_force(repair, end.0).await
 }
 
-async fn is_deleted_by_master(shard: &Rc<Shard>, end: u64) -> bool {
-    if end <= WholeLog::of(shard).extent.borrow().expired {
+async fn is_deleted_by_master(repair: &Repair, end: u64) -> bool {
+    if end <= repair.whole_log().extent.borrow().expired {
         return true;
     }
-    let Some(master) = shard.get::<Control>().registration.master() else {
+    let Some(master) = repair.control.local().registration.master() else {
         // A slave with only `haMasterAddress` can never ask.
-        let config = shard.config();
+        let config = repair.shard.config();
         return !config.controller_mode && config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server;
     };
-    peers::bounds(shard, &master).await.is_some_and(|log| log.min >= end)
+    peers::bounds(repair, &master).await.is_some_and(|log| log.min >= end)
 }
 
 /// If a second replica is short of space too, the disks limit the group's retention. Otherwise the fault is this
 /// master's, and it deletes only if the others cannot take over: there is no controller, too few of them are complete,
 /// or none has within `HAND_OVER_MAX`. A peer that has only just fallen silent (`poll.awaited`) counts as one that
 /// keeps the segment and can take over.
-async fn permits_force(shard: &Rc<Shard>, end: u64) -> bool {
-    let poll = peers::poll(shard).await;
-    let state = WholeLog::of(shard);
-    let config = shard.config();
+async fn permits_force(repair: &Repair, end: u64) -> bool {
+    let poll = peers::poll(repair).await;
+    let state = repair.whole_log();
+    let config = repair.shard.config();
     let members = || poll.peers.iter().map(|peer| peer.status).filter(|status| !status.has_own_retention);
     if end <= state.extent.borrow().expired || members().any(|status| !status.has_room) {
         return true;
@@ -61,22 +60,22 @@ async fn permits_force(shard: &Rc<Shard>, end: u64) -> bool {
 }
 
 /// Records that the permitted segment is deleted next. Returns false if it must stay, because a fetch has begun since.
-pub(crate) async fn release(shard: &Shard, end: PhyOffset) -> bool {
-    let state = WholeLog::of(shard);
+pub(crate) async fn release(repair: &Repair, end: PhyOffset) -> bool {
+    let state = repair.whole_log();
     if state.is_fetching.get() {
         return false;
     }
     state.released.set(end.0);
     {
         let mut extent = state.extent.borrow_mut();
-        if shard.config().has_own_retention() {
+        if repair.shard.config().has_own_retention() {
             extent.start = end.0;
         } else if !state.is_kept_by_slaves.get() {
             // The peers adopt this offset, so it must not pass a segment that the slaves are to keep.
             extent.expire(end.0);
         }
     }
-    if let Err(error) = state.save(shard).await {
+    if let Err(error) = state.save(&repair.shard).await {
         warn!(%error, "failed to save the extent of the commit log; retrying");
     }
     true

@@ -1,10 +1,8 @@
 //! Finds a second master of a group that has no controller, such as one that returns after its slave was promoted.
-use super::WholeLog;
 use super::peers::{self, Peer};
 use crate::base::findings::Level;
-use crate::shard::Shard;
+use crate::replication::repair::Repair;
 use futures_util::future::join_all;
-use std::rc::Rc;
 use std::time::Duration;
 
 const FINDING: &str = "twoMasters";
@@ -22,17 +20,18 @@ pub(super) fn objection(peers: &[Peer]) -> Option<String> {
 }
 
 /// The [`objection`] of the replicas at these addresses.
-pub(in crate::replication) async fn ask(shard: &Rc<Shard>, mut addresses: Vec<String>) -> Option<String> {
-    addresses.retain(|address| !shard.has_address(address));
-    let asked = join_all(addresses.iter().map(|address| peers::ask(shard, address, None))).await;
+pub(in crate::replication) async fn ask(repair: &Repair, mut addresses: Vec<String>) -> Option<String> {
+    addresses.retain(|address| !repair.shard.has_address(address));
+    let asked = join_all(addresses.iter().map(|address| peers::ask(repair, address, None))).await;
     objection(&Vec::from_iter(asked.into_iter().flatten()))
 }
 
 /// Runs on shard 0 of such a master, until shutdown begins.
-pub(super) async fn watch(shard: Rc<Shard>) {
+pub(super) async fn watch(repair: &Repair) {
+    let shard = &repair.shard;
     while !shard.stopping.is_closed() {
-        let addresses = WholeLog::of(&shard).extent.borrow().peers.clone();
-        match ask(&shard, addresses).await {
+        let addresses = repair.whole_log().extent.borrow().peers.clone();
+        match ask(repair, addresses).await {
             Some(text) => shard.findings.set(FINDING, Level::Fault, text),
             None => shard.findings.clear(FINDING),
         }

@@ -3,7 +3,8 @@
 //!
 //! The *active* segment is the one that is being appended to. The writer keeps its file open and would notice nothing,
 //! so the survey opens it by its name, and looks for recent records.
-use super::{Files, WholeLog};
+use super::Files;
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_proto::types::PhyOffset;
@@ -30,8 +31,9 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(crate) async fn round(&mut self, shard: &Shard, files: &Files) -> Result<(), StoreError> {
-        let state = WholeLog::of(shard);
+    pub(crate) async fn round(&mut self, repair: &Repair, files: &Files) -> Result<(), StoreError> {
+        let shard = &repair.shard;
+        let state = repair.whole_log();
         let first = state.first(shard);
         let active = files.start_of(shard.settled_end().0);
         let count = if self.examined.is_empty() { usize::MAX } else { SEGMENTS_PER_ROUND };

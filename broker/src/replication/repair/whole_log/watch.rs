@@ -20,13 +20,11 @@ use super::survey::Survey;
 use super::{FINDING, Files, LOSS_FINDING, WholeLog, files};
 use crate::base::findings::Level;
 use crate::control::deletions_file;
-use crate::replication::Replication;
 use crate::replication::peers::calls;
-use crate::shard::Shard;
+use crate::replication::repair::Repair;
 use crate::shard::periodic::Task;
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -40,24 +38,26 @@ const SHORT_PERIOD: Duration = Duration::from_millis(250);
 const POLL_PERIOD: Duration = Duration::from_secs(10);
 
 /// Call it before retention may delete a segment.
-pub(crate) async fn start(shard: &Rc<Shard>) {
-    let state = WholeLog::of(shard);
+pub(crate) async fn start(repair: &'static Repair) {
+    let shard = &repair.shard;
+    let state = repair.whole_log();
     let config = shard.config();
     let stored = Extent::load(&shard.io, &config).await.filter(|extent| extent.start <= shard.settled_end().0);
     state.saved.replace(stored.clone().unwrap_or_default());
     state.extent.replace(stored.unwrap_or_else(|| Extent::new(&config, shard.marks.min().0)));
     state.is_running.set(true);
-    spawn_local(run(shard.clone())).detach();
+    spawn_local(run(repair)).detach();
     if !config.controller_mode && !shard.is_slave() {
-        spawn_local(super::rivals::watch(shard.clone())).detach();
+        spawn_local(super::rivals::watch(repair)).detach();
     }
 }
 
-async fn run(shard: Rc<Shard>) {
+async fn run(repair: &Repair) {
+    let shard = &repair.shard;
     let mut watch = Watch {
-        shard: &shard,
-        state: WholeLog::of(&shard),
-        files: files(&shard),
+        repair,
+        state: repair.whole_log(),
+        files: files(shard),
         survey: Survey::default(),
         source_choice: SourceChoice::default(),
         polled: None,
@@ -69,7 +69,7 @@ async fn run(shard: Rc<Shard>) {
         shard.report(Task::CompleteLog, &outcome);
         if watch.needs_restart {
             warn!("restarting to complete the commit log and its queues");
-            shard.run_on(shard.ha_shard, |s| async move { s.get::<Replication>().stop.request_restart() }).await;
+            repair.replication.run(|replication| async move { replication.stop.request_restart() }).await;
             return;
         }
         watch.state.is_fetching.set(false);
@@ -79,7 +79,7 @@ async fn run(shard: Rc<Shard>) {
 }
 
 struct Watch<'a> {
-    shard: &'a Rc<Shard>,
+    repair: &'a Repair,
     state: &'a WholeLog,
     files: Files,
     survey: Survey,
@@ -93,10 +93,10 @@ struct Watch<'a> {
 
 impl Watch<'_> {
     async fn round(&mut self) -> Result<(), StoreError> {
-        let shard = self.shard;
+        let shard = &self.repair.shard;
         let is_full = shard.marks.disk_full.load(Ordering::Relaxed) != 0;
         self.state.full_since.update(|since| is_full.then(|| since.unwrap_or_else(Instant::now)));
-        self.survey.round(shard, &self.files).await?;
+        self.survey.round(self.repair, &self.files).await?;
         let poll = if self.is_poll_due() { self.poll().await } else { Poll::default() };
         self.update_extent(&poll);
         if self.has_peers() {
@@ -137,12 +137,12 @@ impl Watch<'_> {
     }
 
     fn awaits_master(&self) -> bool {
-        self.shard.is_slave() && !self.knows_master
+        self.repair.shard.is_slave() && !self.knows_master
     }
 
     fn is_poll_due(&self) -> bool {
-        let slaves = self.shard.marks.slaves.load(Ordering::Relaxed) as usize;
-        let is_connected = slaves > 0 || calls::followed_master(self.shard).is_some();
+        let slaves = self.repair.shard.marks.slaves.load(Ordering::Relaxed) as usize;
+        let is_connected = slaves > 0 || calls::followed_master(self.repair.control.local()).is_some();
         let has_news = self.awaits_master() || slaves > self.state.extent.borrow().peers.len();
         let is_stale = self.polled.is_none_or(|polled| polled.elapsed() >= POLL_PERIOD);
         (is_connected && (has_news || is_stale)) || (self.has_peers() && self.lack().is_some())
@@ -150,15 +150,15 @@ impl Watch<'_> {
 
     async fn poll(&mut self) -> Poll {
         self.polled = Some(Instant::now());
-        peers::poll(self.shard).await
+        peers::poll(self.repair).await
     }
 
     fn update_extent(&mut self, poll: &Poll) {
-        let shard = self.shard;
+        let shard = &self.repair.shard;
         let mut extent = self.state.extent.borrow_mut();
         let first = self.state.first(shard);
         let end = shard.files_end().0;
-        let followed = calls::followed_master(shard).map(|master| master.broker);
+        let followed = calls::followed_master(self.repair.control.local()).map(|master| master.broker);
         let master =
             poll.peers.iter().find(|peer| Some(&peer.replica.address) == followed.as_ref()).map(|peer| peer.status);
         if let Some(master) = master {
@@ -187,18 +187,18 @@ impl Watch<'_> {
     /// The incomplete segments that have not expired.
     fn holes(&self) -> BTreeSet<u64> {
         let extent = self.state.extent.borrow();
-        let from = extent.start.max(self.state.first(self.shard));
+        let from = extent.start.max(self.state.first(&self.repair.shard));
         let all = self.survey.holes.iter().chain(&extent.suspect).chain(&self.survey.broken_active);
         all.copied().filter(|start| *start >= from).collect()
     }
 
     fn lack(&self) -> Option<String> {
-        self.state.extent.borrow().describe_lack(self.shard.marks.min().0, &self.holes())
+        self.state.extent.borrow().describe_lack(self.repair.shard.marks.min().0, &self.holes())
     }
 
     fn report_whole(&self) {
-        let shard = self.shard;
-        let min = self.shard.marks.min();
+        let shard = &self.repair.shard;
+        let min = self.repair.shard.marks.min();
         let text = format!("the commit log has every segment from {min} on");
         if self.awaits_master() && min.0 > 0 && !shard.config().has_own_retention() {
             let remedy = "this slave needs a NameServer and its master to compare them";
@@ -218,7 +218,7 @@ impl Watch<'_> {
             Outcome::Fetched | Outcome::Later => (Level::Incomplete, "fetching them from a replica that has them"),
             Outcome::NoRoom => {
                 // Consumers of an incomplete master wait for it, and without a controller nobody replaces it.
-                let has_successor = self.shard.is_slave() || self.shard.config().controller_mode;
+                let has_successor = self.repair.shard.is_slave() || self.repair.shard.config().controller_mode;
                 let level = if has_successor { Level::Incomplete } else { Level::Fault };
                 (level, "free disk space, so that they can be fetched")
             }
@@ -229,16 +229,16 @@ impl Watch<'_> {
                 (Level::Fault, "no running replica has them; start one that does, or restore the files and restart")
             }
         };
-        self.shard.findings.set(FINDING, level, format!("{lack}; {remedy}"));
+        self.repair.shard.findings.set(FINDING, level, format!("{lack}; {remedy}"));
     }
 
     /// The writer has the lost file open, so only a restart helps. That file may be the only copy until a peer has
     /// caught up.
     async fn reopen(&mut self, poll: &Poll, start: u64) -> Result<Outcome, StoreError> {
         self.state.extent.borrow_mut().suspect = Some(start);
-        self.state.save(self.shard).await?;
+        self.state.save(&self.repair.shard).await?;
         // An Apache broker serves no segments, but as a master it sends the end of the log again by replication.
-        let can_supply = |peer: &&peers::Peer| peer.serves_segments || self.shard.is_slave();
+        let can_supply = |peer: &&peers::Peer| peer.serves_segments || self.repair.shard.is_slave();
         self.needs_restart = poll.peers.iter().filter(can_supply).any(|peer| peer.status.end >= poll.own_end);
         Ok(if poll.awaited > 0 || poll.peers.iter().any(|peer| can_supply(&peer)) {
             Outcome::Later
@@ -249,7 +249,7 @@ impl Watch<'_> {
 
     /// Tries to fetch each hole. One that nobody has is made blank if it is empty, so that readers can pass it.
     async fn fill_holes(&mut self, poll: &Poll) -> Result<Outcome, StoreError> {
-        let shard = self.shard;
+        let shard = &self.repair.shard;
         let mut worst = Outcome::Fetched;
         for start in self.holes() {
             self.files.restore_length(start, shard.config().retention_policy().space_limits()).await?;
@@ -277,7 +277,7 @@ impl Watch<'_> {
 
     /// Fetches the segments before the first, newest first, so that the files never have a gap.
     async fn fetch_older(&mut self, poll: &Poll) -> Result<Outcome, StoreError> {
-        let shard = self.shard;
+        let shard = &self.repair.shard;
         let segment_bytes = self.files.segment_bytes();
         let wanted = self.state.extent.borrow().start;
         let min = shard.marks.min().0;
@@ -304,7 +304,7 @@ impl Watch<'_> {
             return Ok(Outcome::Later); // retention is deleting the first segment
         }
         if offered < min {
-            save_deletions_in(shard, offered..min).await?;
+            save_deletions_in(self.repair, offered..min).await?;
         }
         let mut outcome = Ok(Outcome::Fetched);
         for index in (wanted / segment_bytes..min / segment_bytes).rev() {
@@ -317,19 +317,21 @@ impl Watch<'_> {
         if self.files.has_data_at(min - segment_bytes).await? {
             self.needs_restart = true;
             // The generations table may have gained deletions meanwhile.
-            save_deletions_in(shard, offered..min).await?;
+            save_deletions_in(self.repair, offered..min).await?;
         }
         outcome
     }
 }
 
 /// Tells recovery of the topics that were deleted in this part of the log, so that their messages do not return.
-async fn save_deletions_in(shard: &Shard, log: Range<u64>) -> Result<(), StoreError> {
-    let generations = shard.generations.borrow().clone();
+async fn save_deletions_in(repair: &Repair, log: Range<u64>) -> Result<(), StoreError> {
+    let generations = repair.shard.generations.borrow().clone();
     let deleted = Vec::from_iter(generations.deleted_topics().filter(|(_, at)| *at > log.start && *at <= log.end));
     if deleted.is_empty() {
         return Ok(());
     }
-    deletions_file::record(shard, deleted.iter().map(|(topic, _)| &**topic), |topic| generations.queue_begins(topic))
-        .await
+    deletions_file::record(repair.control.local(), deleted.iter().map(|(topic, _)| &**topic), |topic| {
+        generations.queue_begins(topic)
+    })
+    .await
 }

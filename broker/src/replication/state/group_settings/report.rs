@@ -2,9 +2,8 @@
 use crate::config::group::members::Member;
 use crate::config::group::table::Table;
 use crate::config::{BrokerConfig, GROUP_KEYS};
-use crate::control::{Control, settings};
-use crate::replication::election::controller::Replicas;
-use crate::shard::Shard;
+use crate::control::settings;
+use crate::replication::state::TableSync;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,17 +32,19 @@ pub(super) struct Report {
     pub is_apache: bool,
 }
 
-pub(super) fn own_member(shard: &Shard) -> Member {
-    let id = shard.try_get::<Replicas>().map(|replicas| replicas.id);
+pub(super) fn own_member(table_sync: &TableSync) -> Member {
+    let shard = &table_sync.shard;
+    let id = table_sync.replicas.as_ref().map(|replicas| replicas.id);
     shard.config().as_member(&settings::stored(shard).own, shard.address(), id)
 }
 
-pub(crate) fn respond(shard: &Shard) -> Response {
+pub(crate) fn respond(table_sync: &TableSync) -> Response {
+    let shard = &table_sync.shard;
     let config = shard.config();
     let stored = settings::stored(shard);
     let report = Report {
         broker_name: config.broker_name.clone(),
-        member: own_member(shard),
+        member: own_member(table_sync),
         store_host: shard.store_host.to_string(),
         is_learner: config.learner,
         table: Some(stored.table.clone()),
@@ -55,11 +56,11 @@ pub(crate) fn respond(shard: &Shard) -> Response {
 
 impl Report {
     /// Returns `None` unless a broker of this group responds.
-    pub(crate) async fn fetch(shard: &Shard, address: &str) -> Option<Report> {
-        let name = shard.config().broker_name.clone();
+    pub(crate) async fn fetch(table_sync: &TableSync, address: &str) -> Option<Report> {
+        let name = table_sync.shard.config().broker_name.clone();
         let fields = [(FIELD, true.into())];
         let asked = (request::GET_BROKER_CONFIG, &fields[..], &[][..]);
-        let answer = shard.get::<Control>().peers.call(&name, address, asked, TIMEOUT).await.ok()?;
+        let answer = table_sync.control.local().peers.call(&name, address, asked, TIMEOUT).await.ok()?;
         if answer.code != response::SUCCESS {
             return None;
         }

@@ -5,10 +5,11 @@
 //! generations table).
 use crate::base::off_shard::run_off_shard;
 use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::control::{Control, generations};
+use crate::control::generations;
 use crate::metadata::generations::Generation;
 use crate::replication::peers::calls::{CopyError, SyncError, call_within, decompressed_body};
 use crate::replication::repair::outdated;
+use crate::replication::state::TableSync;
 use crate::shard::Shard;
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -37,8 +38,8 @@ pub(super) struct Deletions {
 impl Deletions {
     /// Adds the local topics that the master has never listed to `table`, which was fetched from the master, so that
     /// applying it does not delete them.
-    pub(super) fn keep_topics(&mut self, shard: &Shard, table: &mut TopicConfigSerializeWrapper) {
-        let control = shard.get::<Control>();
+    pub(super) fn keep_topics(&mut self, table_sync: &TableSync, table: &mut TopicConfigSerializeWrapper) {
+        let control = table_sync.control.local();
         let (own, mappings) = (control.topics.borrow(), control.mappings.borrow());
         let kept = self.topics.get_or_insert_with(|| own.all().map(|topic| topic.name.clone()).collect());
         kept.retain(|name| !table.topic_config_table.contains_key(&**name));
@@ -52,8 +53,8 @@ impl Deletions {
 
     /// Adds the local groups that the master has never listed to `table`, which was fetched from the master, so that
     /// applying it does not delete them.
-    pub(super) fn keep_groups(&mut self, shard: &Shard, table: &mut SubscriptionGroupWrapper) {
-        let own = shard.get::<Control>().groups.borrow();
+    pub(super) fn keep_groups(&mut self, table_sync: &TableSync, table: &mut SubscriptionGroupWrapper) {
+        let own = table_sync.control.local().groups.borrow();
         let kept = self.groups.get_or_insert_with(|| own.after(None).map(|(name, _)| name.clone()).collect());
         kept.retain(|name| !table.subscription_group_table.contains_key(&**name));
         let rows = own.wrapper(kept.iter().filter_map(|name| own.all().get_key_value(name)));
@@ -78,11 +79,12 @@ impl Deletions {
     /// The next sync of topics and groups then removes that name.
     pub(super) async fn copy_generations(
         &mut self,
-        shard: &Rc<Shard>,
+        table_sync: &TableSync,
         conn: &Conn,
         version: i64,
         timeout: Duration,
     ) -> Result<bool, CopyError> {
+        let shard = &table_sync.shard;
         // Fetch at least once per connection. Equal versions do not prove equal contents across brokers, because all
         // tables that were converted from `deletedTopics.json` have the same version.
         let is_known = self.has_generations && shard.generations.borrow().version() == version;
@@ -90,14 +92,14 @@ impl Deletions {
             let code = request::GET_ALL_CONSUMER_OFFSET;
             let answer = call_within(conn, code, &[(generations::FIELD, true.into())], timeout).await?;
             let parse = move || generations::parse(&decompressed_body(code, answer)?).map_err(SyncError::body(code));
-            generations::copy(shard, run_off_shard(usize::MAX, parse).await?).await;
+            generations::copy(table_sync.control.local(), run_off_shard(usize::MAX, parse).await?).await;
             (self.has_generations, self.are_queues_current) = (true, false);
         }
         let table = shard.generations.borrow().clone();
         if table.count() > 0 && !self.are_queues_current {
             let is_final = has_passed_deletions(shard).await;
             let shared = table.clone();
-            outdated::empty_queues(shard, move |topic| shared.topic(topic).phy).await?;
+            outdated::empty_queues(table_sync.repair, move |topic| shared.topic(topic).phy).await?;
             self.are_queues_current = is_final;
         }
         let before = self.kept().count();

@@ -8,8 +8,8 @@ mod deletions;
 mod users;
 
 use crate::base::off_shard::run_off_shard;
-use crate::control::{Control, generations, making, persist};
-use crate::delivery::delay::{self, Delay};
+use crate::control::{generations, making, persist};
+use crate::delivery::delay;
 use crate::delivery::lite::expiry;
 use crate::delivery::timer;
 use crate::metadata::error::DecodeError;
@@ -17,6 +17,7 @@ use crate::metadata::{groups, modes, topics};
 use crate::replication::election::qualify;
 use crate::replication::peers::calls::{self, CopyError, SyncError, TIMEOUT, ask, call, call_within};
 use crate::replication::peers::master_clock;
+use crate::replication::state::TableSync;
 use crate::replication::state::forward;
 use crate::shard::Shard;
 use deletions::Deletions;
@@ -81,8 +82,13 @@ impl Backoff {
 type Versions = [DataVersion; 2];
 
 impl Polled {
-    pub(super) async fn round(&mut self, shard: &Rc<Shard>, conn: &Conn, ticket: Option<u64>) -> Result<(), CopyError> {
-        let outcome = copy(shard, conn, self, ticket).await;
+    pub(super) async fn round(
+        &mut self,
+        table_sync: &TableSync,
+        conn: &Conn,
+        ticket: Option<u64>,
+    ) -> Result<(), CopyError> {
+        let outcome = copy(table_sync, conn, self, ticket).await;
         if let Err(CopyError::Master(error)) = &outcome {
             self.backoff.record(error);
         }
@@ -96,29 +102,30 @@ impl Polled {
 
 /// Copies topics and groups, and the other tables when they are due. A `ticket` means that this slave waits to join the
 /// SyncStateSet; all tables are then copied and saved.
-async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<u64>) -> Result<(), CopyError> {
+async fn copy(table_sync: &TableSync, conn: &Conn, seen: &mut Polled, ticket: Option<u64>) -> Result<(), CopyError> {
+    let shard = &table_sync.shard;
     let period = Duration::from_millis(shard.config().slave_tables_period_ms);
     let due = ticket.is_some() || seen.all.is_none_or(|at| at.elapsed() >= period);
     // Record the log's end and the next topic id before querying the master. Its response may not reflect later
     // messages and topics, so deletions must not affect them.
     let stored = PhyOffset(shard.marks.written.load(Ordering::Acquire));
-    let new_ids = shard.get::<Control>().topics.borrow().next_id();
-    seen.users.renew(shard, conn, due).await;
+    let new_ids = table_sync.control.local().topics.borrow().next_id();
+    seen.users.renew(table_sync, conn, due).await;
     if due || !seen.unpaged {
-        copy_versioned(shard, conn, seen, stored).await?;
+        copy_versioned(table_sync, conn, seen, stored).await?;
     }
     if due {
-        delete_orphans(shard, new_ids, stored).await;
+        delete_orphans(table_sync, new_ids, stored).await;
         let timeout = seen.backoff.scale(TIMEOUT);
         let sent_ms = shard.steady_ms();
         let (mut offsets, mut header) = calls::offsets(conn, timeout).await?;
         master_clock::follow(shard, &header, sent_ms).await;
         if let Some(version) = header.get(generations::FIELD).and_then(|text| text.parse().ok())
-            && seen.deletions.copy_generations(shard, conn, version, timeout).await?
+            && seen.deletions.copy_generations(table_sync, conn, version, timeout).await?
         {
             // Forget the versions, so that both tables are applied again, now without the deleted names.
             (seen.topics, seen.groups) = (None, None);
-            copy_versioned(shard, conn, seen, stored).await?;
+            copy_versioned(table_sync, conn, seen, stored).await?;
         }
         seen.deletions.warn_of_kept();
         // Fetch the consumer offsets again if the record of deletions (`generations`) has changed since they were
@@ -127,37 +134,42 @@ async fn copy(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, ticket: Option<
         if header.get(generations::FIELD).is_some_and(|then| then != version) {
             (offsets, header) = calls::offsets(conn, timeout).await?;
         }
-        copy_progress(shard, conn, offsets, header.get(forward::HAS_RESETS).is_some()).await?;
+        copy_progress(table_sync, conn, offsets, header.get(forward::HAS_RESETS).is_some()).await?;
         seen.all = Some(Instant::now());
     }
     if let Some(ticket) = ticket {
-        save(shard).await?;
-        qualify::copy_saved(shard, ticket).await;
+        save(table_sync).await?;
+        qualify::copy_saved(table_sync.election, ticket).await;
     }
     Ok(())
 }
 
 /// Makes the copied tables durable, which otherwise happens in the background.
-async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
-    shard.get::<Control>().tables_saved().await?;
-    persist::save_offsets(shard).await?;
-    Ok(delay::save(shard).await?)
+async fn save(table_sync: &TableSync) -> Result<(), CopyError> {
+    table_sync.control.local().tables_saved().await?;
+    persist::save_offsets(table_sync.control.local()).await?;
+    Ok(delay::save(table_sync.delay).await?)
 }
 
-async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, stored: PhyOffset) -> Result<(), SyncError> {
+async fn copy_versioned(
+    table_sync: &TableSync,
+    conn: &Conn,
+    seen: &mut Polled,
+    stored: PhyOffset,
+) -> Result<(), SyncError> {
     let timeout = seen.backoff.scale(TIMEOUT);
     if let Some(mut table) = fetch::<TopicConfigSerializeWrapper>(conn, seen.topics, &mut seen.unpaged, timeout).await?
     {
         seen.topics = Some(table.versions());
-        seen.deletions.keep_topics(shard, &mut table);
-        copy_topics(shard, table, stored).await;
+        seen.deletions.keep_topics(table_sync, &mut table);
+        copy_topics(table_sync, table, stored).await;
     }
     if let Some(mut table) = fetch::<SubscriptionGroupWrapper>(conn, seen.groups, &mut seen.unpaged, timeout).await? {
         seen.groups = Some(table.versions());
-        seen.deletions.keep_groups(shard, &mut table);
-        let changed = shard.get::<Control>().groups.borrow_mut().copy(table);
+        seen.deletions.keep_groups(table_sync, &mut table);
+        let changed = table_sync.control.local().groups.borrow_mut().copy(table);
         if !changed.is_empty() {
-            shard.get::<Control>().groups_changed(shard, &changed);
+            table_sync.control.local().groups_changed(&changed);
         }
     }
     Ok(())
@@ -165,30 +177,31 @@ async fn copy_versioned(shard: &Rc<Shard>, conn: &Conn, seen: &mut Polled, store
 
 /// Copies the consumer offsets, delay offsets, timer progress and message request modes.
 async fn copy_progress(
-    shard: &Rc<Shard>,
+    table_sync: &TableSync,
     conn: &Conn,
     offsets: ConsumerOffsetTable,
     has_resets: bool,
 ) -> Result<(), SyncError> {
+    let shard = &table_sync.shard;
     let forwarded = forward::commit_at_master(shard, conn, &offsets, has_resets).await?;
     copy_offsets(shard, offsets).await;
     forward::settle(shard, forwarded).await;
     let delays: DelayOffsetTable = ask(conn, request::GET_ALL_DELAY_OFFSET, &[]).await?;
-    shard.get::<Delay>().copy(&delays);
-    copy_timers(shard, conn).await?;
+    table_sync.delay.copy(&delays);
+    copy_timers(table_sync, conn).await?;
     let answer = call(conn, request::GET_ALL_MESSAGE_REQUEST_MODE, &[]).await?;
     let code = request::GET_ALL_MESSAGE_REQUEST_MODE;
     let table = modes::decode_file(&answer.body).map_err(SyncError::body(code))?;
-    let changed = shard.get::<Control>().modes.borrow_mut().copy(table);
+    let changed = table_sync.control.local().modes.borrow_mut().copy(table);
     if changed {
-        shard.get::<Control>().modes_copied();
+        table_sync.control.local().modes_copied();
     }
     Ok(())
 }
 
 /// Copies the master's timer checkpoint and its counts of pending timers. A master without timers refuses the request,
 /// which is not an error.
-async fn copy_timers(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
+async fn copy_timers(table_sync: &TableSync, conn: &Conn) -> Result<(), SyncError> {
     let answer = match call(conn, request::GET_TIMER_CHECK_POINT, &[]).await {
         Err(error) if error.is_answer() => return Ok(()),
         answer => answer?,
@@ -198,7 +211,7 @@ async fn copy_timers(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
         return Err(SyncError::Body { code, why: format!("{} bytes, not {CHECK_BYTES}", answer.body.len()) });
     }
     let waiting = calls::timer_counts(conn).await?;
-    let copied = timer::copy(shard, &TimerCheck::decode(&answer.body), waiting).await;
+    let copied = timer::copy(table_sync.timers, &TimerCheck::decode(&answer.body), waiting).await;
     copied.map_err(|e| SyncError::Body { code, why: format!("failed to save it: {e}") })
 }
 
@@ -324,12 +337,12 @@ pub(crate) async fn groups(conn: &Conn) -> Result<SubscriptionGroupWrapper, Sync
 }
 
 /// Applies the master's topics and static topic mappings. `stored` is where this log ended when they were requested.
-async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, stored: PhyOffset) {
-    let control = shard.get::<Control>();
+async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrapper, stored: PhyOffset) {
+    let control = table_sync.control.local();
     let mappings = table.mapping_data_version.zip(table.topic_queue_mapping_detail_map.take());
     let deleting = control.deletions.begin();
     let missing = control.topics.borrow().missing_from(&table);
-    making::record(shard, &missing, |_| stored.0).await;
+    making::record(table_sync.control.local(), &missing, |_| stored.0).await;
     let (changed, deleted) = control.topics.borrow_mut().copy(table);
     if !changed.is_empty() || !deleted.is_empty() {
         info!(changed = changed.len(), ?deleted, "synced topics from master");
@@ -337,18 +350,21 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
     if !deleted.is_empty() {
         // Remove the deleted topics' static mappings explicitly. If only this slave still had a topic, the master's
         // mapping version does not change, so the copy below would not remove its mapping.
-        control.mappings.borrow_mut().remove(deleted.iter().map(|name| &**name), shard.now_ms());
-        let change = control.topics_removed(shard, &[&deleted[..], &changed[..]].concat());
-        if let Err(e) = making::finish_deletion(shard, deleting, &deleted, Some(change), |_| Some(stored)).await {
+        control.mappings.borrow_mut().remove(deleted.iter().map(|name| &**name), table_sync.shard.now_ms());
+        let change = control.topics_removed(&[&deleted[..], &changed[..]].concat());
+        if let Err(e) =
+            making::finish_deletion(table_sync.control.local(), deleting, &deleted, Some(change), |_| Some(stored))
+                .await
+        {
             warn!(error = %e, "failed to save topics synced from master");
         }
     } else if !changed.is_empty() {
-        let _ = control.topics_changed(shard, &changed);
+        let _ = control.topics_changed(&changed);
     }
     // A master without static topics, such as Apache 4.9, sends no mapping version.
     let Some((version, mappings)) = mappings else { return };
     if control.mappings.borrow_mut().copy(version, mappings)
-        && let Err(e) = control.mappings_changed(shard).await
+        && let Err(e) = control.mappings_changed().await
     {
         warn!(error = %e, "failed to save static topic mappings synced from master");
     }
@@ -357,10 +373,10 @@ async fn copy_topics(shard: &Rc<Shard>, mut table: TopicConfigSerializeWrapper, 
 /// Deletes the lite topics whose parent topic appeared in the log but is missing from the master's topic table. This
 /// slave never had the parent's configuration, so comparing tables cannot reveal the deletion. `new_ids` and `stored`
 /// are the next topic id and the log's end from before the table was fetched; newer topics and messages are kept.
-async fn delete_orphans(shard: &Rc<Shard>, new_ids: TopicId, stored: PhyOffset) {
-    let orphans = shard.get::<Control>().topics.borrow().orphans(new_ids);
+async fn delete_orphans(table_sync: &TableSync, new_ids: TopicId, stored: PhyOffset) {
+    let orphans = table_sync.control.local().topics.borrow().orphans(new_ids);
     if !orphans.is_empty() {
-        expiry::end_at_slave(shard, &orphans, |_| Some(stored)).await;
+        expiry::end_at_slave(table_sync.lite, &orphans, |_| Some(stored)).await;
     }
 }
 

@@ -1,7 +1,6 @@
 //! Polls the master's users and policies.
 use crate::replication::repair::users::{copy, warn_of_failure};
-use crate::shard::Shard;
-use std::rc::Rc;
+use crate::replication::state::TableSync;
 use uringmq_remoting::connection::Conn;
 
 #[derive(Default)]
@@ -15,13 +14,13 @@ pub(super) struct Copied {
 impl Copied {
     /// Copies the users and policies if they have changed. `is_due` forces a copy, which overwrites local changes. A
     /// failure is logged once, and does not block the other tables.
-    pub(super) async fn renew(&mut self, shard: &Rc<Shard>, conn: &Conn, is_due: bool) {
-        if !shard.config.borrow().security.authentication || !(is_due || self.version.is_some()) {
+    pub(super) async fn renew(&mut self, table_sync: &TableSync, conn: &Conn, is_due: bool) {
+        if !table_sync.shard.config.borrow().security.authentication || !(is_due || self.version.is_some()) {
             return;
         }
         let last_version = self.version.take().unwrap_or_default();
         let known = if is_due { String::new() } else { last_version };
-        let copied = copy(shard, conn, &known).await;
+        let copied = copy(table_sync.repair, conn, &known).await;
         if !self.is_failing
             && let Err(error) = &copied
         {

@@ -2,7 +2,7 @@
 //! locks.
 use super::entry::{Entry, GroupRow, Lines, LockRow, ModeRow, TopicRow};
 use crate::control::Control;
-use crate::shard::Shard;
+use crate::replication::state::state_log::StateLog;
 use std::sync::Arc;
 
 pub(super) fn track_changes(control: &Control) {
@@ -39,9 +39,9 @@ pub(super) async fn collect(control: &Control, lines: &mut Lines) {
     lines.push_rows(locks.map(|key| (key.clone(), control.locks.borrow().logged(&key))), Entry::Locks).await;
 }
 
-pub(super) fn apply_topics(shard: &Shard, rows: Vec<TopicRow>) {
-    let control = shard.get::<Control>();
-    let now_ms = shard.now_ms();
+pub(super) fn apply_topics(state_log: &StateLog, rows: Vec<TopicRow>) {
+    let control = state_log.control.local();
+    let now_ms = state_log.shard.now_ms();
     let (mut changed, mut has_remapped) = (Vec::new(), false);
     for (config, mapping) in rows {
         let name = Arc::<str>::from(config.topic_name.as_str());
@@ -54,27 +54,27 @@ pub(super) fn apply_topics(shard: &Shard, rows: Vec<TopicRow>) {
         has_remapped |= is_remapped;
     }
     if has_remapped {
-        control.mappings_copied(shard);
+        control.mappings_copied();
     }
     if !changed.is_empty() {
-        let _ = control.topics_changed(shard, &changed);
+        let _ = control.topics_changed(&changed);
     }
 }
 
-pub(super) fn apply_groups(shard: &Shard, rows: impl IntoIterator<Item = GroupRow>) {
-    let control = shard.get::<Control>();
-    let now_ms = shard.now_ms();
+pub(super) fn apply_groups(state_log: &StateLog, rows: impl IntoIterator<Item = GroupRow>) {
+    let control = state_log.control.local();
+    let now_ms = state_log.shard.now_ms();
     let apply = |(name, config, unreadable): GroupRow| {
         control.groups.borrow_mut().apply(&name, config, &unreadable, now_ms).then_some(name)
     };
     let changed: Vec<_> = rows.into_iter().filter_map(apply).collect();
     if !changed.is_empty() {
-        control.groups_changed(shard, &changed);
+        control.groups_changed(&changed);
     }
 }
 
-pub(super) fn apply_modes(shard: &Shard, rows: impl IntoIterator<Item = ModeRow>) {
-    let control = shard.get::<Control>();
+pub(super) fn apply_modes(state_log: &StateLog, rows: impl IntoIterator<Item = ModeRow>) {
+    let control = state_log.control.local();
     for (key, mode) in rows {
         if control.modes.borrow_mut().apply(&key, mode) {
             control.modes_copied();
@@ -82,8 +82,9 @@ pub(super) fn apply_modes(shard: &Shard, rows: impl IntoIterator<Item = ModeRow>
     }
 }
 
-pub(super) fn apply_locks(shard: &Shard, rows: impl IntoIterator<Item = LockRow>) {
-    let mut locks = shard.get::<Control>().locks.borrow_mut();
+pub(super) fn apply_locks(state_log: &StateLog, rows: impl IntoIterator<Item = LockRow>) {
+    let shard = &state_log.shard;
+    let mut locks = state_log.control.local().locks.borrow_mut();
     let now_ms = shard.steady_ms();
     // With `lockInStrictMode`, a majority of slaves can grant a lock while their master is down. Keep such a lock.
     let votes = shard.config().lock_in_strict_mode && !shard.config().controller_mode;

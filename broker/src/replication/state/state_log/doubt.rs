@@ -7,7 +7,6 @@ use super::StateLog;
 use crate::base::findings::{self, Level};
 use crate::replication::peers::calls::SyncError;
 use crate::shard::Shard;
-use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) const FINDING: &str = findings::TABLES;
@@ -15,40 +14,40 @@ const POLLING: &str = "stateLog";
 /// How long a master with doubtful tables expects a complete member to replace it.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(60);
 
-pub(super) fn exists(shard: &Shard) -> bool {
-    StateLog::of(shard).position.borrow().doubt.is_some()
+pub(super) fn exists(state_log: &StateLog) -> bool {
+    state_log.position.borrow().doubt.is_some()
 }
 
 /// Reports the doubt about the tables, if there is one.
-pub(super) fn report(shard: &Shard) {
-    let can_heal = shard.is_slave() || shard.config().controller_mode;
-    report_as(shard, if can_heal { Level::Incomplete } else { Level::Fault });
+pub(super) fn report(state_log: &StateLog) {
+    let can_heal = state_log.shard.is_slave() || state_log.shard.config().controller_mode;
+    report_as(state_log, if can_heal { Level::Incomplete } else { Level::Fault });
 }
 
 /// Turns the finding into a fault if this master has not been replaced in time.
-pub(super) async fn report_if_lasting(shard: Rc<Shard>) {
-    shard.sleep(SUCCESSOR_WAIT).await;
-    if !shard.stopping.is_closed() {
-        report_as(&shard, Level::Fault);
+pub(super) async fn report_if_lasting(state_log: &StateLog) {
+    state_log.shard.sleep(SUCCESSOR_WAIT).await;
+    if !state_log.shard.stopping.is_closed() {
+        report_as(state_log, Level::Fault);
     }
 }
 
-fn report_as(shard: &Shard, level: Level) {
-    let Some(why) = StateLog::of(shard).position.borrow().doubt.clone() else { return };
-    let remedy = if shard.is_slave() {
+fn report_as(state_log: &StateLog, level: Level) {
+    let Some(why) = state_log.position.borrow().doubt.clone() else { return };
+    let remedy = if state_log.shard.is_slave() {
         "this slave waits for a snapshot from its master"
     } else {
         "this master's log cannot restore the tables; make another replica the master, restart once the log is \
          repaired, or accept the tables by one start with replicateState=false"
     };
-    shard.findings.set(FINDING, level, format!("{why}; {remedy}"));
+    state_log.shard.findings.set(FINDING, level, format!("{why}; {remedy}"));
 }
 
 /// Ends the doubt, because the group's state replaces the tables.
-pub(super) fn settle(shard: &Shard) {
-    if let Some(why) = StateLog::of(shard).position.borrow_mut().doubt.take() {
+pub(super) fn settle(state_log: &StateLog) {
+    if let Some(why) = state_log.position.borrow_mut().doubt.take() {
         let text = format!("{why}; restored the group's tables, which change only by admin commands at the master");
-        shard.findings.set(FINDING, Level::Warning, text);
+        state_log.shard.findings.set(FINDING, Level::Warning, text);
     }
 }
 

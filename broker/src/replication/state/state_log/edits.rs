@@ -4,13 +4,12 @@
 //! Offsets are saved later, so the log's newer rows still apply to them, as they do to all other tables.
 use super::entry::{Entry, TopicRow};
 use super::{StateLog, control_rows};
-use crate::control::{Control, stamps};
-use crate::shard::Shard;
+use crate::control::stamps;
 
 /// Returns the entries to apply in place of `entry`, whose record has the queue offset `at`.
-pub(super) fn around(shard: &Shard, entry: Entry, at: u64) -> Vec<Entry> {
-    let position = StateLog::of(shard).position.borrow();
-    let control = shard.get::<Control>();
+pub(super) fn around(state_log: &StateLog, entry: Entry, at: u64) -> Vec<Entry> {
+    let position = state_log.position.borrow();
+    let control = state_log.control.local();
     // The start that found the edit set `valid_from` to the end of the state log.
     let predates_edit = position.valid_from.is_some_and(|from| at < from);
     let is_edited = |file| predates_edit && position.edited.contains(file);

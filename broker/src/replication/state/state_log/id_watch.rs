@@ -3,8 +3,6 @@
 //!
 //! Shard 0 calls [`IdWatch::watch`] with the ids that it wants to release, and later [`IdWatch::close`]. The link calls
 //! [`IdWatch::admit`] for each record. So an id is either used by the link or released, but never both.
-use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
 use hashbrown::HashSet;
 use std::cell::{Cell, RefCell};
 use uringmq_proto::types::TopicId;
@@ -17,16 +15,7 @@ pub(crate) struct IdWatch {
     is_closed: Cell<bool>,
 }
 
-impl Component for IdWatch {
-    const SLOT: Slot = Slot::IdWatch;
-}
-
 impl IdWatch {
-    pub(crate) fn of(shard: &Shard) -> &Self {
-        assert_eq!(shard.id, shard.ha_shard, "only the replication shard may use this state");
-        shard.get()
-    }
-
     pub(crate) fn record_received(&self, end: u64) {
         self.received_to.set(self.received_to.get().max(end));
     }

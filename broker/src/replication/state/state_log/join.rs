@@ -10,14 +10,13 @@
 use super::position::{self, Position};
 use super::{StateLog, doubt, reader};
 use crate::base::error::{BrokerError, stopping};
-use crate::control::{Control, confirm, slave_commits};
-use crate::delivery::timer::{self, Timers};
+use crate::control::{confirm, slave_commits};
+use crate::delivery::timer;
 use crate::replication::election::qualify;
 use crate::replication::peers::calls::{self, CopyError, SyncError};
 use crate::replication::peers::master_clock;
 use crate::replication::state::forward;
 use crate::shard::Shard;
-use crate::writer::Writer;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -42,35 +41,35 @@ const POLL: Duration = Duration::from_millis(5);
 const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 
 /// Handles `FOLLOW_STATE_LOG` on the master. From the first request on, changes wait for the replicas.
-pub(crate) async fn serve(shard: &Rc<Shard>, request: &Command<'_>) -> Result<Response, BrokerError> {
-    let state = StateLog::of(shard);
-    let queue = &shard.get::<Control>().log_queue;
+pub(crate) async fn serve(state_log: &StateLog, request: &Command<'_>) -> Result<Response, BrokerError> {
+    let shard = &state_log.shard;
+    let queue = &state_log.control.local().log_queue;
     if !shard.config().replicate_state {
         return Err(BrokerError::refused(code::REQUEST_CODE_NOT_SUPPORTED, "replicateState is off on this broker"));
     }
     if shard.is_slave() {
         return Err(BrokerError::Busy("[REJECTREQUEST]this broker is not the master".into()));
     }
-    while !state.has_services.get() && !shard.stopping.is_closed() {
+    while !state_log.has_services.get() && !shard.stopping.is_closed() {
         shard.sleep(POLL).await;
     }
     // Make the slave fetch the users and policies again, by logging that they have changed. It may have passed an
     // earlier such record at a time when it could not fetch them.
     queue.users_changed.update(|changed| changed || shard.config().security.authentication);
-    let is_first = std::mem::take(&mut state.position.borrow_mut().is_alone);
+    let is_first = std::mem::take(&mut state_log.position.borrow_mut().is_alone);
     if is_first || request.ext.get(WANTS_SNAPSHOT) == Some("true") {
         queue.wants_snapshot.set(true);
     }
     confirm::set_replicated(shard, true).await;
     queue.flush().await;
-    let is_saved = position::is_saved_as_followed(shard) || position::save(shard).await.is_ok();
+    let is_saved = position::is_saved_as_followed(state_log) || position::save(state_log).await.is_ok();
     let is_writable = is_saved && queue.is_running.get() && !queue.is_failing.get();
-    let next = match state.position.borrow().next {
+    let next = match state_log.position.borrow().next {
         Some(next) if is_writable => next,
         _ => return Err(BrokerError::Busy("[REJECTREQUEST]the state log cannot be written".into())),
     };
     let response = master_clock::add_to(shard, Response::ok());
-    Ok(response.with(SNAPSHOT, state.last_snapshot.get()).with(NEXT, next).with(LOG_END, queue.logged_to.get()))
+    Ok(response.with(SNAPSHOT, state_log.last_snapshot.get()).with(NEXT, next).with(LOG_END, queue.logged_to.get()))
 }
 
 /// A slave's state for one connection to its master's broker port.
@@ -100,56 +99,56 @@ impl Session {
     }
 
     /// Whether the slave may have begun to apply the state log. It must not poll then.
-    pub(crate) fn is_joined(shard: &Shard) -> bool {
-        StateLog::of(shard).position.borrow().next.is_some()
+    pub(crate) fn is_joined(state_log: &StateLog) -> bool {
+        state_log.position.borrow().next.is_some()
     }
 
     /// Runs one sync round, which fetches a snapshot if the slave needs one. With a `ticket` (the slave waits to join
     /// the SyncStateSet), also catches up and saves the metadata. Returns false if the state log is not in use.
     pub(crate) async fn round(
         &mut self,
-        shard: &Rc<Shard>,
+        state_log: &StateLog,
         conn: &Conn,
         ticket: Option<u64>,
     ) -> Result<bool, CopyError> {
-        let state = StateLog::of(shard);
-        let config = shard.config();
+        let config = state_log.shard.config();
         let is_joining = self.checked.is_none() || ticket.is_some();
-        let is_new = state.position.borrow().next.is_none();
-        if is_joining && !self.join(shard, conn, is_new).await? {
+        let is_new = state_log.position.borrow().next.is_none();
+        if is_joining && !self.join(state_log, conn, is_new).await? {
             return Ok(false);
         }
         let is_due = self.checked.is_none_or(|at| at.elapsed() >= Duration::from_millis(config.slave_tables_period_ms));
         if is_due {
-            forward_commits(shard, conn).await?;
-            state.position.borrow_mut().needs_snapshot |= state.has_local_change.take();
+            forward_commits(state_log, conn).await?;
+            state_log.position.borrow_mut().needs_snapshot |= state_log.has_local_change.take();
         }
-        let needs_snapshot = || state.position.borrow().needs_snapshot;
+        let needs_snapshot = || state_log.position.borrow().needs_snapshot;
         if needs_snapshot() {
             let wants_snapshot = true;
-            let offer = synchronize(shard, conn, wants_snapshot).await?;
+            let offer = synchronize(state_log, conn, wants_snapshot).await?;
             // Applying a whole snapshot clears the need.
             if !matches!(offer, Offer::Followed) || needs_snapshot() {
                 return Err(SyncError::body(FOLLOW_STATE_LOG)("the snapshot did not arrive whole").into());
             }
         }
         if is_joining {
-            position::save(shard).await?;
+            position::save(state_log).await?;
         }
         if is_due {
-            self.copy_timer_counts(shard, conn).await?;
+            self.copy_timer_counts(state_log, conn).await?;
             self.checked = Some(Instant::now());
         }
         if let Some(ticket) = ticket {
-            qualify::copy_saved(shard, ticket).await;
+            qualify::copy_saved(state_log.election, ticket).await;
         }
         Ok(true)
     }
 
     /// Returns false, and leaves the state log, if the master does not offer it.
-    async fn join(&mut self, shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Result<bool, CopyError> {
+    async fn join(&mut self, state_log: &StateLog, conn: &Conn, wants_snapshot: bool) -> Result<bool, CopyError> {
+        let shard = &state_log.shard;
         let is_wanted = shard.config().replicate_state;
-        let offer = if is_wanted { synchronize(shard, conn, wants_snapshot).await? } else { Offer::NoStateLog };
+        let offer = if is_wanted { synchronize(state_log, conn, wants_snapshot).await? } else { Offer::NoStateLog };
         let was_refused = self.refused.is_some();
         match &offer {
             Offer::Followed => doubt::report_following(shard),
@@ -159,8 +158,8 @@ impl Session {
         self.refused = matches!(offer, Offer::Refused(_)).then(Instant::now);
         let is_followed = matches!(offer, Offer::Followed);
         // A repeated refusal finds nothing to leave.
-        if !is_followed && (!was_refused || Self::is_joined(shard)) {
-            leave(shard).await?;
+        if !is_followed && (!was_refused || Self::is_joined(state_log)) {
+            leave(state_log).await?;
             self.checked = None;
         }
         Ok(is_followed)
@@ -168,10 +167,10 @@ impl Session {
 
     /// Polls the master's counts of pending timers. They are not in the state log, because only operators see them and
     /// a new master recounts.
-    async fn copy_timer_counts(&mut self, shard: &Shard, conn: &Conn) -> Result<(), CopyError> {
-        let progress = shard.get::<Timers>().check();
+    async fn copy_timer_counts(&mut self, state_log: &StateLog, conn: &Conn) -> Result<(), CopyError> {
+        let progress = state_log.timers.check();
         if progress != self.counted {
-            timer::copy_counts(shard, calls::timer_counts(conn).await?).await?;
+            timer::copy_counts(state_log.timers, calls::timer_counts(conn).await?).await?;
             self.counted = progress;
         }
         Ok(())
@@ -179,8 +178,9 @@ impl Session {
 }
 
 /// Sends `FOLLOW_STATE_LOG`, and applies the state log up to the master's current end.
-async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Result<Offer, CopyError> {
-    let own = StateLog::of(shard).position.borrow().next;
+async fn synchronize(state_log: &StateLog, conn: &Conn, wants_snapshot: bool) -> Result<Offer, CopyError> {
+    let shard = &state_log.shard;
+    let own = state_log.position.borrow().next;
     let sent_ms = shard.steady_ms();
     let response = match calls::call(conn, FOLLOW_STATE_LOG, &[(WANTS_SNAPSHOT, wants_snapshot.into())]).await {
         Err(SyncError::Refused { answered: code::REQUEST_CODE_NOT_SUPPORTED, .. }) => return Ok(Offer::NoStateLog),
@@ -193,23 +193,22 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
     let snapshot = calls::offset_field(&response, FOLLOW_STATE_LOG, SNAPSHOT)?;
     let next = calls::offset_field(&response, FOLLOW_STATE_LOG, NEXT)?;
     let log_end = calls::offset_field(&response, FOLLOW_STATE_LOG, LOG_END)?;
-    let state = StateLog::of(shard);
     // Start from the master's latest snapshot if this slave has no state log offset yet, or is ahead of the master. It
     // can be ahead if the master lost the state log's queue files and restarted the queue offsets.
     if own.is_none_or(|own| own > next) {
-        let _turn = state.reader.lock.take().await;
-        state.reader.seek(Some(snapshot));
+        let _turn = state_log.reader.lock.take().await;
+        state_log.reader.seek(Some(snapshot));
         position::set_in_use(shard, true).await;
         confirm::set_replicated(shard, true).await;
-        let mut position = state.position.borrow_mut();
+        let mut position = state_log.position.borrow_mut();
         position.next = Some(snapshot);
         position.needs_snapshot = true;
         position.valid_from = Some(snapshot);
     }
     let mut received_since = None;
     loop {
-        reader::catch_up(shard).await?;
-        if state.reader.next.get().is_some_and(|read_to| read_to >= next) {
+        reader::catch_up(state_log).await?;
+        if state_log.reader.next.get().is_some_and(|read_to| read_to >= next) {
             return Ok(Offer::Followed);
         }
         if !conn.is_open() || shard.stopping.is_closed() {
@@ -220,7 +219,7 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
         if shard.marks.written.load(Ordering::Acquire) >= log_end
             && received_since.get_or_insert_with(Instant::now).elapsed() > CONFIRM_WAIT
         {
-            let release = |s: Rc<Shard>| async move { s.get::<Writer>().unconfirmed.release(&s, u64::MAX) };
+            let release = |s: Rc<Shard>| async move { s.writer().unconfirmed.release(&s, u64::MAX) };
             shard.run_on(shard.writer_shard, release).await.ok_or_else(stopping)?;
         }
         shard.sleep(POLL).await;
@@ -229,9 +228,10 @@ async fn synchronize(shard: &Rc<Shard>, conn: &Conn, wants_snapshot: bool) -> Re
 
 /// Forwards the offsets committed at this slave to the master. A snapshot then corrects the offsets that the master did
 /// not accept.
-async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError> {
+async fn forward_commits(state_log: &StateLog, conn: &Conn) -> Result<(), SyncError> {
+    let shard = &state_log.shard;
     if slave_commits::are_recorded(shard) && !slave_commits::gather(shard).await.is_empty() {
-        StateLog::of(shard).record_local_change();
+        state_log.record_local_change();
         let (offsets, header) = calls::offsets(conn, calls::TIMEOUT).await?;
         let taken = forward::commit_at_master(shard, conn, &offsets, header.get(forward::HAS_RESETS).is_some()).await?;
         forward::settle(shard, taken).await;
@@ -241,14 +241,15 @@ async fn forward_commits(shard: &Rc<Shard>, conn: &Conn) -> Result<(), SyncError
 
 /// Stops following the state log, and clears the saved replay position. The slave polls the metadata from here on, so a
 /// later replay from that position would apply stale values.
-async fn leave(shard: &Rc<Shard>) -> Result<(), CopyError> {
-    let reader = &StateLog::of(shard).reader;
-    reader::catch_up(shard).await?;
+async fn leave(state_log: &StateLog) -> Result<(), CopyError> {
+    let shard = &state_log.shard;
+    let reader = &state_log.reader;
+    reader::catch_up(state_log).await?;
     let _turn = reader.lock.take().await;
     reader.seek(None);
-    doubt::settle(shard);
+    doubt::settle(state_log);
     position::set_in_use(shard, false).await;
     confirm::set_replicated(shard, false).await;
-    shard.get::<Control>().locks.borrow_mut().own_copies(shard.steady_ms());
-    Ok(position::amend(shard, |position| *position = Position::default()).await?)
+    state_log.control.local().locks.borrow_mut().own_copies(shard.steady_ms());
+    Ok(position::amend(state_log, |position| *position = Position::default()).await?)
 }

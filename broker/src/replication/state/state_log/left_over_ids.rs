@@ -5,9 +5,7 @@
 //! first. It is released if everything received before has been dispatched, it has neither messages nor offsets, and
 //! the link has not used it since.
 use super::StateLog;
-use super::id_watch::IdWatch;
 use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::control::Control;
 use crate::shard::Shard;
 use hashbrown::HashSet;
 use std::rc::Rc;
@@ -19,24 +17,25 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The most ids that one round releases.
 const ROUND_IDS: usize = 1024;
 
-pub(crate) async fn release_periodically(shard: Rc<Shard>) {
-    while !shard.stopping.is_closed() {
+pub(crate) async fn release_periodically(state_log: &StateLog) {
+    while !state_log.shard.stopping.is_closed() {
         let ids: HashSet<_> =
-            shard.get::<Control>().topics.borrow().left_over.iter().copied().take(ROUND_IDS).collect();
-        if !ids.is_empty() && release(&shard, ids).await.is_none() {
+            state_log.control.local().topics.borrow().left_over.iter().copied().take(ROUND_IDS).collect();
+        if !ids.is_empty() && release(state_log, ids).await.is_none() {
             return;
         }
-        shard.sleep(PAUSE).await;
+        state_log.shard.sleep(PAUSE).await;
     }
 }
 
 /// Returns `None` if the broker is stopping.
-async fn release(shard: &Rc<Shard>, ids: HashSet<TopicId>) -> Option<()> {
-    let control = shard.get::<Control>();
-    let end = watch(shard, ids.clone()).await?.max(shard.marks.written.load(Ordering::Acquire));
+async fn release(state_log: &StateLog, ids: HashSet<TopicId>) -> Option<()> {
+    let shard = &state_log.shard;
+    let control = state_log.control.local();
+    let end = watch(state_log, ids.clone()).await?.max(shard.marks.written.load(Ordering::Acquire));
     // The lock keeps the state log from adding offsets to these topics, and from rebuilding their queues.
     let _turn = loop {
-        let turn = StateLog::of(shard).reader.lock.take().await;
+        let turn = state_log.reader.lock.take().await;
         if !shard.run_on_all(move |each| async move { each.dispatch.at().0 < end }).await.contains(&true) {
             break turn;
         }
@@ -54,16 +53,16 @@ async fn release(shard: &Rc<Shard>, ids: HashSet<TopicId>) -> Option<()> {
     }
     // A link that is refused an id waits for this guard, and then gets a new one.
     let _deleting = control.deletions.begin();
-    for id in shard.run_on(shard.ha_shard, |link| async move { IdWatch::of(&link).close() }).await? {
+    for id in state_log.shards.run_on(shard.ha_shard, |state_log| async move { state_log.id_watch().close() }).await? {
         control.topics.borrow_mut().release(id);
     }
-    control.publish_topics(shard);
+    control.publish_topics();
     shard.await_queue_removal().await;
-    watch(shard, HashSet::new()).await.map(drop)
+    watch(state_log, HashSet::new()).await.map(drop)
 }
 
-async fn watch(shard: &Rc<Shard>, ids: HashSet<TopicId>) -> Option<u64> {
-    shard.run_on(shard.ha_shard, |link| async move { IdWatch::of(&link).watch(ids) }).await
+async fn watch(state_log: &StateLog, ids: HashSet<TopicId>) -> Option<u64> {
+    state_log.shards.run_on(state_log.shard.ha_shard, |state_log| async move { state_log.id_watch().watch(ids) }).await
 }
 
 /// Returns those of `ids` that have messages or consumer offsets on this shard.

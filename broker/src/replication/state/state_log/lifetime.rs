@@ -16,9 +16,7 @@ use super::position::{self, Position};
 use super::{StateLog, control_rows, deletion, doubt, entry, logger, progress, queue_rows, reader, verify};
 use crate::base::error::stopping;
 use crate::base::findings::Level;
-use crate::control::{Control, confirm, generations, persist, stamps};
-use crate::delivery::delay::Delay;
-use crate::delivery::delivered::Delivered;
+use crate::control::{confirm, generations, persist, stamps};
 use crate::replication::repair::{outdated, users};
 use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
@@ -37,10 +35,10 @@ const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 
 /// Replays the state log over the loaded metadata. If a master has replayed it after a promotion or a crash, returns
 /// the steady time of the last record, since changes after that time may be lost. Otherwise returns `None`.
-pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option<i64>, StoreError> {
-    let state = StateLog::of(shard);
-    let loaded = position::load(shard).await?;
-    unless_full(deletion::finish_unlogged(shard).await)?;
+pub(crate) async fn recover(state_log: &StateLog, opened: &Opened) -> Result<Option<i64>, StoreError> {
+    let shard = &state_log.shard;
+    let loaded = position::load(state_log).await?;
+    unless_full(deletion::finish_unlogged(state_log).await)?;
     let (first, end) = match entry::queue(shard) {
         Some(key) => shard
             .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) })
@@ -48,10 +46,10 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
             .ok_or_else(stopping)?,
         None => (0, 0),
     };
-    state.opened_end.set(opened.end.0);
-    Delivered::of(shard).next_list.set(end);
+    state_log.opened_end.set(opened.end.0);
+    state_log.delivered.next_list.set(end);
     let corrected = match &loaded {
-        Some(loaded) => verify::corrected(shard, loaded, first..end, opened.clean).await?,
+        Some(loaded) => verify::corrected(state_log, loaded, first..end, opened.clean).await?,
         None => None,
     };
     let is_corrected = corrected.is_some();
@@ -66,7 +64,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
             logged_ms: shard.steady_ms(),
             is_master: true,
             is_alone: true,
-            doubt: verify::doubt_at_first_use(shard, opened.end.0),
+            doubt: verify::doubt_at_first_use(state_log, opened.end.0),
             ..Position::default()
         };
     }
@@ -78,7 +76,7 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
         _ => {
             let has_own_changes = stored.has_own_changes || stored.next.is_some();
             let unused = Position { has_own_changes, ..Position::default() };
-            amend_unless_full(shard, |position| position.clone_from(&unused)).await?;
+            amend_unless_full(state_log, |position| position.clone_from(&unused)).await?;
             return Ok(None);
         }
     };
@@ -86,33 +84,33 @@ pub(crate) async fn recover(shard: &Rc<Shard>, opened: &Opened) -> Result<Option
     let resumed = resume(shard, opened, stored, next, end);
     // The file needs new stamps unless those that it has were found to hold.
     if is_corrected || starts_at_end || loaded.stamps.is_none() {
-        unless_full(position::reset(shard, resumed.clone()).await)?;
+        unless_full(position::reset(state_log, resumed.clone()).await)?;
     } else {
-        amend_unless_full(shard, |position| position.clone_from(&resumed)).await?;
+        amend_unless_full(state_log, |position| position.clone_from(&resumed)).await?;
     }
     position::set_in_use(shard, true).await;
     confirm::set_replicated(shard, !resumed.is_alone).await;
-    control_rows::apply_locks(shard, loaded.locks.iter().cloned());
-    state.reader.seek(resumed.next);
-    let replayed = reader::catch_up(shard).await;
-    state.position.borrow_mut().edited.clear();
-    doubt::report(shard);
-    if replayed.is_ok() && !doubt::exists(shard) {
-        unless_full(deletion::restore_file(shard).await)?;
+    control_rows::apply_locks(state_log, loaded.locks.iter().cloned());
+    state_log.reader.seek(resumed.next);
+    let replayed = reader::catch_up(state_log).await;
+    state_log.position.borrow_mut().edited.clear();
+    doubt::report(state_log);
+    if replayed.is_ok() && !doubt::exists(state_log) {
+        unless_full(deletion::restore_file(state_log).await)?;
     }
     if shard.is_slave() {
         return Ok(None); // on a slave, the reader task retries a failed replay
     }
     replayed?;
-    state.reader.seek(None);
-    control_rows::track_changes(shard.get::<Control>());
-    queue_rows::track_changes(shard).await;
-    take_over(shard, &resumed).await?;
+    state_log.reader.seek(None);
+    control_rows::track_changes(state_log.control.local());
+    queue_rows::track_changes(state_log).await;
+    take_over(state_log, &resumed).await?;
     let was_interrupted = !was_master || !opened.clean;
     if !was_interrupted || starts_at_end {
         return Ok(None);
     }
-    Ok(Some(state.position.borrow().logged_ms))
+    Ok(Some(state_log.position.borrow().logged_ms))
 }
 
 /// Adapts the `stored` position, which is at the queue offset `next`, to this start's role and to a state log that ends
@@ -139,8 +137,8 @@ fn resume(shard: &Shard, opened: &Opened, mut stored: Position, next: u64, end: 
 }
 
 /// Like `position::amend`, but ignores a full disk so that startup continues. The next save writes the change.
-async fn amend_unless_full(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
-    unless_full(position::amend(shard, edit).await)
+async fn amend_unless_full(state_log: &StateLog, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
+    unless_full(position::amend(state_log, edit).await)
 }
 
 fn unless_full(saved: Result<(), StoreError>) -> Result<(), StoreError> {
@@ -149,13 +147,13 @@ fn unless_full(saved: Result<(), StoreError>) -> Result<(), StoreError> {
 
 /// Prepares a starting master after the state log replay. Interrupted topic deletions are undone if it was promoted
 /// from slave, and finished otherwise. Then restores the progress of delayed messages, timers and transactions.
-async fn take_over(shard: &Rc<Shard>, before_replay: &Position) -> Result<(), StoreError> {
+async fn take_over(state_log: &StateLog, before_replay: &Position) -> Result<(), StoreError> {
     let is_promoted = !before_replay.is_master;
-    let Position { deleting, remains, progress, .. } = StateLog::of(shard).position.borrow().clone();
+    let Position { deleting, remains, progress, .. } = state_log.position.borrow().clone();
     if is_promoted {
-        deletion::undo(shard).await?;
+        deletion::undo(state_log).await?;
     } else if !deleting.is_empty() {
-        deletion::finish(shard, Vec::from_iter(deleting), remains).await?;
+        deletion::finish(state_log, Vec::from_iter(deleting), remains).await?;
     }
     // The queues of a topic that was unknown until the replay may have the wrong type (plain or batch). Rebuild them.
     let rebuild = |owner: Rc<Shard>| async move {
@@ -163,110 +161,111 @@ async fn take_over(shard: &Rc<Shard>, before_replay: &Position) -> Result<(), St
             owner.dispatch_again();
         }
     };
-    shard.run_on_all(rebuild).await;
-    outdated::await_dispatch(shard).await?;
-    generations::follow_clock(shard).await;
+    state_log.shard.run_on_all(rebuild).await;
+    outdated::await_dispatch(&state_log.shard).await?;
+    generations::follow_clock(state_log.control.local()).await;
     if let Some(progress) = progress {
         let has_advanced = before_replay.progress.as_ref().is_none_or(|saved| saved.delays != progress.delays);
         // An operator's edit of the delay offsets stays, unless the replay has found later progress.
         if has_advanced || !before_replay.edited.contains(stamps::DELAYS) {
-            shard.get::<Delay>().copy_levels(&progress.delays);
+            state_log.delay.copy_levels(&progress.delays);
         }
-        progress::inherit(shard, &progress, is_promoted).await?;
+        progress::inherit(state_log, &progress, is_promoted).await?;
     }
     Ok(())
 }
 
 /// Makes a master log its changes. Call it once the writer knows the queues' end offsets, and before any client is
 /// served.
-pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<(), StoreError> {
-    if !shard.logs_state() {
+pub(crate) async fn begin(state_log: &'static StateLog) -> Result<(), StoreError> {
+    if !state_log.shard.logs_state() {
         return Ok(());
     }
     // Lock renewals are not logged, so every known lock gets a full expiry time.
-    shard.get::<Control>().locks.borrow_mut().own_copies(shard.steady_ms());
-    let Position { is_alone, deleting, .. } = StateLog::of(shard).position.borrow().clone();
+    state_log.control.local().locks.borrow_mut().own_copies(state_log.shard.steady_ms());
+    let Position { is_alone, deleting, .. } = state_log.position.borrow().clone();
     // Without slaves, only the deletions that `take_over` has finished are missing from both the files and the log.
     // Doubtful tables must not replace those of the slaves.
-    let wants_snapshot = (!is_alone && !doubt::exists(shard)) || !deleting.is_empty();
-    shard.get::<Control>().log_queue.wants_snapshot.set(wants_snapshot);
-    logger::start(shard).await;
+    let wants_snapshot = (!is_alone && !doubt::exists(state_log)) || !deleting.is_empty();
+    state_log.control.local().log_queue.wants_snapshot.set(wants_snapshot);
+    logger::start(state_log).await;
     let lead = |position: &mut Position| {
         position.is_master = true;
         position.deleting.clear();
         position.remains.clear();
     };
-    amend_unless_full(shard, lead).await?;
-    if !persist::offsets_follow_state_log(shard) {
+    amend_unless_full(state_log, lead).await?;
+    if !persist::offsets_follow_state_log(state_log.control.local()) {
         // The next start replays the log only if the offsets file has the mark.
-        persist::save_and_report(shard).await;
+        persist::save_and_report(state_log.control.local()).await;
     }
     Ok(())
 }
 
 /// Starts the periodic save and, on a slave, the reader. Call it once the delivery services have started.
-pub(crate) fn start(shard: &Rc<Shard>) {
-    StateLog::of(shard).has_services.set(true);
-    shard.get::<Control>().log_queue.wake();
-    if shard.is_slave() {
-        spawn_local(reader::follow(shard.clone())).detach();
-    } else if doubt::exists(shard) {
-        spawn_local(doubt::report_if_lasting(shard.clone())).detach();
+pub(crate) fn start(state_log: &'static StateLog) {
+    state_log.has_services.set(true);
+    state_log.control.local().log_queue.wake();
+    if state_log.shard.is_slave() {
+        spawn_local(reader::follow(state_log)).detach();
+    } else if doubt::exists(state_log) {
+        spawn_local(doubt::report_if_lasting(state_log)).detach();
     }
-    spawn_local(users::restore(shard.clone())).detach();
-    spawn_local(save_periodically(shard.clone())).detach();
+    spawn_local(users::restore(state_log.repair)).detach();
+    spawn_local(save_periodically(state_log)).detach();
 }
 
-async fn save_periodically(shard: Rc<Shard>) {
+async fn save_periodically(state_log: &StateLog) {
+    let shard = &state_log.shard;
     loop {
         shard.sleep(Duration::from_millis(shard.config().flush_consumer_offset_ms.max(1))).await;
         if shard.stopping.is_closed() {
             return;
         }
         if shard.has_state_log.get() {
-            save(&shard).await;
+            save(state_log).await;
         }
     }
 }
 
 /// Applies all readable records and saves the metadata, so that the next startup does not need those records.
-pub(crate) async fn save(shard: &Rc<Shard>) {
+pub(crate) async fn save(state_log: &StateLog) {
     let saved = async {
-        reader::catch_up(shard).await?;
-        position::save(shard).await
+        reader::catch_up(state_log).await?;
+        position::save(state_log).await
     };
     let Err(error) = saved.await else {
-        shard.findings.clear(UNSAVED);
+        state_log.shard.findings.clear(UNSAVED);
         return;
     };
     let remedy = "check the disk and the store's config directory; a restart replaces lost files";
-    shard.findings.set(
+    state_log.shard.findings.set(
         UNSAVED,
         Level::Fault,
         format!("failed to save the position in the state log: {error}; {remedy}"),
     );
-    persist::save_and_report(shard).await;
+    persist::save_and_report(state_log.control.local()).await;
 }
 
 /// Ensures that no replay undoes the changes that a master has saved in its files. That would happen if the log had an
 /// earlier value of a row, but lost the latest in a power cut or had no space for it. Call it after `confirm`.
-pub(crate) async fn make_durable(shard: &Rc<Shard>) {
-    let is_failing = shard.get::<Control>().log_queue.is_failing.get();
-    if shard.logs_state() && (is_failing || sync_log(shard).await.is_err()) {
-        save(shard).await;
+pub(crate) async fn make_durable(state_log: &StateLog) {
+    let is_failing = state_log.control.local().log_queue.is_failing.get();
+    if state_log.shard.logs_state() && (is_failing || sync_log(&state_log.shard).await.is_err()) {
+        save(state_log).await;
     }
 }
 
 /// Waits briefly for the last changes to be replicated. Call it before a stopping master disconnects its slaves.
-pub(crate) async fn hand_over(shard: &Rc<Shard>) {
-    if shard.marks.slaves.load(Ordering::Relaxed) > 0 {
-        shard.timeout(HAND_OVER_MAX, confirm::confirm(shard)).await;
+pub(crate) async fn hand_over(state_log: &StateLog) {
+    if state_log.shard.marks.slaves.load(Ordering::Relaxed) > 0 {
+        state_log.shard.timeout(HAND_OVER_MAX, confirm::confirm(&state_log.control)).await;
     }
 }
 
 /// Flushes the pending changes and stops logging. Call it before the writer stops.
-pub(crate) async fn close(shard: &Shard) {
-    let queue = &shard.get::<Control>().log_queue;
+pub(crate) async fn close(state_log: &StateLog) {
+    let queue = &state_log.control.local().log_queue;
     queue.flush().await;
     queue.is_running.set(false);
     queue.served.raise(u64::MAX); // ends every wait for the logger

@@ -9,13 +9,10 @@ use crate::base::clock::LogSteps;
 use crate::base::error::stopping;
 use crate::base::off_shard::run_off_shard;
 use crate::base::quiet::SharedLogLimiter;
+use crate::control;
 use crate::control::confirm::StateEvent;
-use crate::control::{self, Control};
 use crate::delivery::append;
-use crate::delivery::delivered::Delivered;
 use crate::metadata::generations::Generations;
-use crate::shard::Shard;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::error;
@@ -30,20 +27,24 @@ const COALESCE: Duration = Duration::from_millis(80);
 const TICK: Duration = Duration::from_millis(250);
 
 /// Starts the task, and waits until it has logged the changes so far.
-pub(super) async fn start(shard: &Rc<Shard>) {
-    let queue = &shard.get::<Control>().log_queue;
-    control::adopt_topics(shard, [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))].into()).await;
+pub(super) async fn start(state_log: &'static StateLog) {
+    let queue = &state_log.control.local().log_queue;
+    control::adopt_topics(
+        state_log.control.local(),
+        [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))].into(),
+    )
+    .await;
     queue.is_running.set(true);
-    shard.run_on_all(|owner| async move { drop(spawn_local(watch_offsets(owner)).detach()) }).await;
-    spawn_local(run(shard.clone())).detach();
+    state_log.shards.run_on_all(|state_log| async move { drop(spawn_local(watch_offsets(state_log)).detach()) }).await;
+    spawn_local(run(state_log)).detach();
     queue.flush().await;
 }
 
-async fn watch_offsets(owner: Rc<Shard>) {
-    while !owner.stopping.is_closed() {
-        owner.offsets.changed.wait().await;
+async fn watch_offsets(state_log: &StateLog) {
+    while !state_log.shard.stopping.is_closed() {
+        state_log.shard.offsets.changed.wait().await;
         sleep(COALESCE).await;
-        owner.run_on(0, |first| async move { first.get::<Control>().log_queue.wake() }).await;
+        state_log.control.run(|control| async move { control.log_queue.wake() }).await;
     }
 }
 
@@ -64,24 +65,24 @@ struct Logged {
     clock_steps: Option<LogSteps>,
 }
 
-async fn run(shard: Rc<Shard>) {
-    let queue = &shard.get::<Control>().log_queue;
+async fn run(state_log: &StateLog) {
+    let queue = &state_log.control.local().log_queue;
     let failures = SharedLogLimiter::default();
     let mut round = Round::default();
-    let progress = StateLog::of(&shard).position.borrow().progress.clone();
-    let mut last = Logged { progress, clock_steps: shard.clock.steps_to_log() };
+    let progress = state_log.position.borrow().progress.clone();
+    let mut last = Logged { progress, clock_steps: state_log.shard.clock.steps_to_log() };
     while queue.is_running.get() {
         let ticket = queue.wanted.get();
         let written = async {
             // First retry the entries left by a failed write, to preserve the order.
-            write(&shard, &mut round).await?;
+            write(state_log, &mut round).await?;
             let was_woken = ticket > queue.served.at() || queue.is_failing.get();
-            round = collect(&shard, was_woken, &mut last).await;
-            write(&shard, &mut round).await
+            round = collect(state_log, was_woken, &mut last).await;
+            write(state_log, &mut round).await
         };
         let written = written.await;
         if let Err(error) = &written
-            && let Some(times) = failures.note(shard.now_ms())
+            && let Some(times) = failures.note(state_log.shard.now_ms())
         {
             error!(%error, times, "failed to write the state log; retrying");
         }
@@ -94,14 +95,15 @@ async fn run(shard: Rc<Shard>) {
 /// Collects all changes that are not yet in the state log. Reads deletions first, then consumer offsets, then topics,
 /// but writes the offsets after the topics. An offset therefore always follows any earlier deletion or creation of its
 /// topic in the log. The queues' owners are asked for their rows only for a snapshot, or if `was_woken`.
-async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round {
-    let control = shard.get::<Control>();
+async fn collect(state_log: &StateLog, was_woken: bool, last: &mut Logged) -> Round {
+    let shard = &state_log.shard;
+    let control = state_log.control.local();
     let mut lines = Lines::default();
     let queue = &control.log_queue;
     // Records without rows matter only to slaves.
-    let is_followed = !StateLog::of(shard).position.borrow().is_alone;
-    let is_complete = !doubt::exists(shard);
-    let is_snapshot = queue.wants_snapshot.take() || (is_followed && is_complete && is_snapshot_outdated(shard));
+    let is_followed = !state_log.position.borrow().is_alone;
+    let is_complete = !doubt::exists(state_log);
+    let is_snapshot = queue.wants_snapshot.take() || (is_followed && is_complete && is_snapshot_outdated(state_log));
     let events = queue.events.take();
     let names_users = (queue.users_changed.take() || is_snapshot) && is_followed;
     let wants_record = queue.wants_record.take() && is_followed;
@@ -126,10 +128,10 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round
         });
         lines = encode.await;
         control_rows::track_all(control);
-        queue_rows::track_all(shard).await;
+        queue_rows::track_all(state_log).await;
         last.progress = None;
     }
-    let of_owners = if was_woken || is_snapshot { queue_rows::collect(shard).await } else { Vec::new() };
+    let of_owners = if was_woken || is_snapshot { queue_rows::collect(state_log).await } else { Vec::new() };
     if let Some(table) = control::settings::take_unlogged(shard, is_snapshot) {
         lines.push(&Entry::Settings(table));
     }
@@ -138,8 +140,8 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round
         lines.append(part);
     }
     let mut progress = None;
-    if StateLog::of(shard).has_services.get() {
-        progress = progress::collect(shard, last.progress.as_ref(), &mut lines).await;
+    if state_log.has_services.get() {
+        progress = progress::collect(state_log, last.progress.as_ref(), &mut lines).await;
         last.progress = progress.clone().or(last.progress.take());
     }
     if is_snapshot {
@@ -152,39 +154,38 @@ async fn collect(shard: &Rc<Shard>, was_woken: bool, last: &mut Logged) -> Round
     Round { lines, progress, begins_snapshot: is_snapshot, snapshot: None }
 }
 
-fn is_snapshot_outdated(shard: &Shard) -> bool {
-    let state = StateLog::of(shard);
-    let next = state.position.borrow().next.unwrap_or(0);
-    state.written_snapshot.get().is_some_and(|written| written.is_outdated(shard, next))
+fn is_snapshot_outdated(state_log: &StateLog) -> bool {
+    let next = state_log.position.borrow().next.unwrap_or(0);
+    state_log.written_snapshot.get().is_some_and(|written| written.is_outdated(&state_log.shard, next))
 }
 
 /// Appends the round's entries one record at a time, so that no record is stored after a failed one.
-async fn write(shard: &Shard, round: &mut Round) -> Result<(), StoreError> {
-    let state = StateLog::of(shard);
+async fn write(state_log: &StateLog, round: &mut Round) -> Result<(), StoreError> {
+    let shard = &state_log.shard;
     let lines = &mut round.lines;
     while !lines.is_empty() {
         let topic = shard.topics.borrow().stored(names::STATE_LOG_TOPIC).cloned().ok_or_else(stopping)?;
         let body = lines.next_body(shard.config().segment_bytes);
-        let receipt = append::store(shard, lines.message(shard, &topic, &body)).await?;
+        let receipt = append::store(state_log.copies, lines.message(shard, &topic, &body)).await?;
         lines.advance(body.len());
         if std::mem::take(&mut round.begins_snapshot) {
-            state.last_snapshot.set(receipt.queue_offset.0);
+            state_log.last_snapshot.set(receipt.queue_offset.0);
             round.snapshot = Some(Written { phy: receipt.phy.0, bytes: 0, next: 0, steady_ms: shard.steady_ms() });
         }
         if let Some(snapshot) = &mut round.snapshot {
             snapshot.bytes += body.len() as u64;
             snapshot.next = receipt.queue_offset.0 + 1;
-            state.written_snapshot.set(Some(*snapshot));
+            state_log.written_snapshot.set(Some(*snapshot));
         }
         if lines.is_empty() {
-            let mut position = state.position.borrow_mut();
+            let mut position = state_log.position.borrow_mut();
             let next = receipt.queue_offset.0 + 1;
             position.next = Some(next);
             position.is_master = true;
             position.logged_ms = shard.steady_of(receipt.store_timestamp_ms, receipt.phy);
             position.progress = round.progress.take().or(position.progress.take());
-            Delivered::of(shard).next_list.set(next);
-            shard.get::<Control>().log_queue.logged_to.set(shard.marks.written.load(Ordering::Acquire));
+            state_log.delivered.next_list.set(next);
+            state_log.control.local().log_queue.logged_to.set(shard.marks.written.load(Ordering::Acquire));
         }
     }
     Ok(())

@@ -50,12 +50,37 @@ pub(crate) use deletion::with_intent;
 pub(crate) use entry::names_users;
 pub(crate) use lifetime::{begin, close, hand_over, make_durable, recover, save, start};
 
+use crate::control::Control;
+use crate::delivery::append::Copies;
+use crate::delivery::delay::Delay;
+use crate::delivery::delivered::Delivered;
+use crate::delivery::lite::Lite;
+use crate::delivery::pop::Pop;
+use crate::delivery::timer::Timers;
+use crate::delivery::transaction::Transactions;
+use crate::replication::election::Election;
+use crate::replication::repair::Repair;
 use crate::shard::Shard;
-use crate::shard::components::{Component, Slot};
+use crate::shard::sharded::Remote;
+use crate::shard::sharded::Sharded;
+use id_watch::IdWatch;
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
-#[derive(Default)]
 pub(crate) struct StateLog {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) shards: Sharded<StateLog>,
+    control: Remote<Control>,
+    copies: &'static Copies,
+    delivered: &'static Delivered,
+    transactions: &'static Transactions,
+    timers: &'static Timers,
+    delay: &'static Delay,
+    pop: &'static Pop,
+    lite: &'static Lite,
+    election: &'static Election,
+    repair: &'static Repair,
+    id_watch: IdWatch,
     position: RefCell<position::Position>,
     file: position::PositionFile,
     reader: reader::Reader,
@@ -71,14 +96,48 @@ pub(crate) struct StateLog {
     has_local_change: Cell<bool>,
 }
 
-impl Component for StateLog {
-    const SLOT: Slot = Slot::StateLog;
-}
-
 impl StateLog {
-    pub(crate) fn of(shard: &Shard) -> &Self {
-        shard.assert_shard_zero();
-        shard.get()
+    pub(crate) fn new(
+        shards: Sharded<StateLog>,
+        control: Remote<Control>,
+        copies: &'static Copies,
+        delivered: &'static Delivered,
+        transactions: &'static Transactions,
+        timers: &'static Timers,
+        delay: &'static Delay,
+        pop: &'static Pop,
+        lite: &'static Lite,
+        election: &'static Election,
+        repair: &'static Repair,
+    ) -> Self {
+        StateLog {
+            shard: shards.shard().clone(),
+            shards,
+            control,
+            copies,
+            delivered,
+            transactions,
+            timers,
+            delay,
+            pop,
+            lite,
+            election,
+            repair,
+            id_watch: Default::default(),
+            position: Default::default(),
+            file: Default::default(),
+            reader: Default::default(),
+            opened_end: Default::default(),
+            has_services: Default::default(),
+            last_snapshot: Default::default(),
+            written_snapshot: Default::default(),
+            has_local_change: Default::default(),
+        }
+    }
+
+    pub(crate) fn id_watch(&self) -> &IdWatch {
+        assert_eq!(self.shard.id, self.shard.ha_shard, "only the replication shard may use this state");
+        &self.id_watch
     }
 
     /// Records that a request changed this slave's metadata. The master's values replace the change within

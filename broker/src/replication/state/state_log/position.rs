@@ -6,7 +6,7 @@ use crate::base::off_shard::run_off_shard;
 use crate::base::pace::yield_periodically;
 use crate::control::stamps::{POSITION as FILE, Stamps};
 use crate::control::table_file::{self, TableFile};
-use crate::control::{Control, generations, persist};
+use crate::control::{generations, persist};
 use crate::delivery::{delay, pop, timer};
 use crate::metadata::generations::remains::Remains;
 use crate::replication::peers::calls::CopyError;
@@ -72,73 +72,78 @@ pub(super) struct PositionFile {
 
 /// Loads the saved position and queue locks. Returns `None` if the state log is off, or if a broker without it, such
 /// as Apache's, has since changed the metadata.
-pub(super) async fn load(shard: &Shard) -> Result<Option<Stored>, StoreError> {
+pub(super) async fn load(state_log: &StateLog) -> Result<Option<Stored>, StoreError> {
+    let shard = &state_log.shard;
     let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
     let mut stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
-    let counts = shard.config().replicate_state && !persist::offsets_outdate_state_log(shard);
+    let counts = shard.config().replicate_state && !persist::offsets_outdate_state_log(state_log.control.local());
     if !counts {
         stored.locks = Arc::default();
     }
-    StateLog::of(shard).file.saved.replace(stored.clone());
+    state_log.file.saved.replace(stored.clone());
     Ok(counts.then_some(stored))
 }
 
 /// Saves all metadata tables, and then the state log's replay position. The position is captured first, so that a
 /// restart never skips a record that the saved tables lack.
-pub(super) async fn save(shard: &Rc<Shard>) -> Result<(), CopyError> {
-    let state = StateLog::of(shard);
-    let control = shard.get::<Control>();
-    let _turn = state.file.saving.take().await;
-    let position = state.position.borrow().clone();
-    if position == state.file.saved.borrow().position {
+pub(super) async fn save(state_log: &StateLog) -> Result<(), CopyError> {
+    let control = state_log.control.local();
+    let _turn = state_log.file.saving.take().await;
+    let position = state_log.position.borrow().clone();
+    if position == state_log.file.saved.borrow().position {
         // Offsets also change without a record: at a slave, or while the log has no space.
-        return Ok(persist::save_offsets(shard).await?);
+        return Ok(persist::save_offsets(state_log.control.local()).await?);
     }
-    sync_log(shard).await?;
+    sync_log(&state_log.shard).await?;
     let counters = [control.topics.borrow().version(), control.groups.borrow().version()].map(|it| Some(it.counter));
     control.tables_saved().await?;
-    persist::save_offsets(shard).await?;
-    pop::save_orders(shard).await?;
-    delay::save(shard).await?;
-    timer::save_copied(shard).await?;
+    persist::save_offsets(state_log.control.local()).await?;
+    pop::save_orders(state_log.pop).await?;
+    delay::save(state_log.delay).await?;
+    timer::save_copied(state_log.timers).await?;
     let keys = control.locks.borrow().keys();
     let mut locks = Vec::new();
     for (index, key) in keys.into_iter().enumerate() {
         yield_periodically(index, PAGE_ROWS).await;
         locks.push((key.clone(), control.locks.borrow().logged(&key)));
     }
-    let stamps = control.files.stamps(counters, generations::journaled(shard));
-    Ok(write(shard, Stored { position, locks: Arc::new(locks), stamps: Some(stamps) }).await?)
+    let stamps = control.files.stamps(counters, generations::journaled(state_log.control.local()));
+    Ok(write(state_log, Stored { position, locks: Arc::new(locks), stamps: Some(stamps) }).await?)
 }
 
 /// Sets and saves the position of a starting broker, as one that holds for the table files that it has found.
-pub(super) async fn reset(shard: &Shard, position: Position) -> Result<(), StoreError> {
-    let state = StateLog::of(shard);
-    let files = &shard.get::<Control>().files;
-    state.position.replace(position.clone());
-    let locks = state.file.saved.borrow().locks.clone();
-    write(shard, Stored { position, locks, stamps: Some(files.stamps(files.loaded, generations::journaled(shard))) })
-        .await
+pub(super) async fn reset(state_log: &StateLog, position: Position) -> Result<(), StoreError> {
+    let files = &state_log.control.local().files;
+    state_log.position.replace(position.clone());
+    let locks = state_log.file.saved.borrow().locks.clone();
+    write(
+        state_log,
+        Stored {
+            position,
+            locks,
+            stamps: Some(files.stamps(files.loaded, generations::journaled(state_log.control.local()))),
+        },
+    )
+    .await
 }
 
 /// Edits the state log's replay position in memory and in its file. The metadata tables are not saved, so `edit` must
 /// not advance the position: a restart would skip records that the saved tables lack.
-pub(super) async fn amend(shard: &Shard, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
-    let state = StateLog::of(shard);
-    let _turn = state.file.saving.take().await;
-    edit(&mut state.position.borrow_mut());
-    let mut stored = state.file.saved.borrow().clone();
+pub(super) async fn amend(state_log: &StateLog, edit: impl Fn(&mut Position)) -> Result<(), StoreError> {
+    let _turn = state_log.file.saving.take().await;
+    edit(&mut state_log.position.borrow_mut());
+    let mut stored = state_log.file.saved.borrow().clone();
     edit(&mut stored.position);
-    let is_saved = stored.position == state.file.saved.borrow().position;
-    if is_saved { Ok(()) } else { write(shard, stored).await }
+    let is_saved = stored.position == state_log.file.saved.borrow().position;
+    if is_saved { Ok(()) } else { write(state_log, stored).await }
 }
 
-async fn write(shard: &Shard, stored: Stored) -> Result<(), StoreError> {
-    let file = &StateLog::of(shard).file;
+async fn write(state_log: &StateLog, stored: Stored) -> Result<(), StoreError> {
+    let file = &state_log.file;
     let copy = stored.clone();
     let text = run_off_shard(stored.locks.len(), move || Ok(serde_json::to_vec(&copy).expect("serializable")));
     file.table.mark_changed();
-    file.table.save(shard, FILE, text).await?;
+    file.table.save(&state_log.control, FILE, text).await?;
     file.saved.replace(stored);
     Ok(())
 }
@@ -152,12 +157,12 @@ pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
 }
 
 /// The position as the file has it, even if it does not count.
-pub(super) fn saved(shard: &Shard) -> Position {
-    StateLog::of(shard).file.saved.borrow().position.clone()
+pub(super) fn saved(state_log: &StateLog) -> Position {
+    state_log.file.saved.borrow().position.clone()
 }
 
 /// Whether the file says that a slave follows this master, so that it waits for its slaves after a restart too.
-pub(super) fn is_saved_as_followed(shard: &Shard) -> bool {
-    let saved = &StateLog::of(shard).file.saved.borrow().position;
+pub(super) fn is_saved_as_followed(state_log: &StateLog) -> bool {
+    let saved = &state_log.file.saved.borrow().position;
     saved.next.is_some() && !saved.is_alone
 }

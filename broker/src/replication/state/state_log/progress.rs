@@ -5,13 +5,12 @@
 //! *unlisted*, and are found by a scan of the commit log. *Unsettled* are the ranges of the log in which timers wait.
 use super::entry::{self, Decoder, Entry, Lines, Progress};
 use crate::delivery::carry::batch_len;
-use crate::delivery::delay::Delay;
-use crate::delivery::delivered::{self, Delivered, Finished};
+use crate::delivery::delivered::{self, Finished};
 use crate::delivery::timer::progress::{self as timers, TimerProgress};
 use crate::delivery::timer::unsettled;
 use crate::delivery::{system_queue, transaction};
+use crate::replication::state::state_log::StateLog;
 use crate::shard::Shard;
-use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::message::sys_flag;
@@ -25,13 +24,14 @@ const SCAN_BYTES: u64 = 4 << 20;
 
 /// Appends to `lines` the timer, delayed and half messages that were completed since the last call, and then the
 /// progress of their services. Returns that progress, or `None` if nothing needs to be logged since `last`.
-pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut Lines) -> Option<Progress> {
-    let (Finished { records, halves }, listed_to) = Delivered::of(shard).take_unlogged(shard);
-    let delays = shard.get::<Delay>().progress();
-    let timers = timers::current(shard);
-    let unsettled = unsettled::current(shard);
+pub(super) async fn collect(state_log: &StateLog, last: Option<&Progress>, lines: &mut Lines) -> Option<Progress> {
+    let (Finished { records, halves }, listed_to) = state_log.delivered.take_unlogged();
+    let delays = state_log.delay.progress();
+    let timers = timers::current(state_log.timers);
+    let unsettled = unsettled::current(state_log.timers);
     let is_unsettled_logged = last.is_some_and(|last| last.unsettled == unsettled);
-    let lists_from = transaction::lists_from(shard).min(timers.map_or(u64::MAX, |timers| timers.lists_from));
+    let lists_from =
+        transaction::lists_from(state_log.transactions).min(timers.map_or(u64::MAX, |timers| timers.lists_from));
     let is_known = |last: &Progress| {
         let check = |timers: Option<TimerProgress>| timers.map(|timers| timers.check());
         is_unsettled_logged
@@ -58,18 +58,19 @@ pub(super) async fn collect(shard: &Shard, last: Option<&Progress>, lines: &mut 
 
 /// Restores the logged progress of timers and transactions, and the finished deliveries. Call it before a master's
 /// delivery services start.
-pub(super) async fn inherit(shard: &Rc<Shard>, progress: &Progress, is_promoted: bool) -> Result<(), StoreError> {
+pub(super) async fn inherit(state_log: &StateLog, progress: &Progress, is_promoted: bool) -> Result<(), StoreError> {
     if let Some(of_timers) = progress.timers {
-        timers::inherit(shard, of_timers, is_promoted).await?;
-        unsettled::inherit(shard, progress.unsettled.clone());
+        timers::inherit(state_log.timers, of_timers, is_promoted).await?;
+        unsettled::inherit(state_log.timers, progress.unsettled.clone());
     }
-    transaction::set_lists_from(shard, progress.lists_from);
-    inherit_lists(shard, progress.lists_from).await?;
-    Delivered::of(shard).inherit_unlisted(find_unlisted(shard, PhyOffset(progress.listed_to)).await?);
+    transaction::set_lists_from(state_log.transactions, progress.lists_from);
+    inherit_lists(state_log, progress.lists_from).await?;
+    state_log.delivered.inherit_unlisted(find_unlisted(&state_log.shard, PhyOffset(progress.listed_to)).await?);
     Ok(())
 }
 
-async fn inherit_lists(shard: &Rc<Shard>, mut from: u64) -> Result<(), StoreError> {
+async fn inherit_lists(state_log: &StateLog, mut from: u64) -> Result<(), StoreError> {
+    let shard = &state_log.shard;
     let Some(key) = entry::queue(shard) else { return Ok(()) };
     let mut decoder = Decoder::default();
     loop {
@@ -84,7 +85,7 @@ async fn inherit_lists(shard: &Rc<Shard>, mut from: u64) -> Result<(), StoreErro
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
             for entry in decoder.decode(&record).await {
                 if let Entry::Finished(finished) = entry {
-                    Delivered::of(shard).inherit(&finished);
+                    state_log.delivered.inherit(&finished);
                 }
             }
         }

@@ -6,63 +6,65 @@ use super::entry::{Entry, Lines, PAGE_ROWS, QueueRow};
 use crate::base::pace::yield_periodically;
 use crate::control;
 use crate::delivery::pop::Pop;
+use crate::replication::state::state_log::StateLog;
 use crate::shard::Shard;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::derived::consume_queue::QueueType;
 
-pub(super) async fn track_changes(shard: &Rc<Shard>) {
-    let track = |owner: Rc<Shard>| async move {
-        owner.offsets.track_changes();
-        owner.get::<Pop>().orders.unlogged.borrow_mut().track([]);
+pub(super) async fn track_changes(state_log: &StateLog) {
+    let track = |pop: &'static Pop| async move {
+        pop.shard.offsets.track_changes();
+        pop.orders.unlogged.borrow_mut().track([]);
     };
-    shard.run_on_all(track).await;
+    state_log.pop.shards.run_on_all(track).await;
 }
 
-pub(super) async fn track_all(shard: &Rc<Shard>) {
-    let track = |owner: Rc<Shard>| async move {
-        owner.offsets.track_all();
-        owner.get::<Pop>().orders.track_all();
+pub(super) async fn track_all(state_log: &StateLog) {
+    let track = |pop: &'static Pop| async move {
+        pop.shard.offsets.track_all();
+        pop.orders.track_all();
     };
-    shard.run_on_all(track).await;
+    state_log.pop.shards.run_on_all(track).await;
 }
 
 /// Returns each shard's changed consumer offsets and ordered pop state, encoded as state log entries.
-pub(super) async fn collect(shard: &Rc<Shard>) -> Vec<Lines> {
-    shard.run_on_all_at_once(collect_own).await
+pub(super) async fn collect(state_log: &StateLog) -> Vec<Lines> {
+    state_log.shards.run_on_all_at_once(collect_own).await
 }
 
-async fn collect_own(owner: Rc<Shard>) -> Lines {
+async fn collect_own(state_log: &StateLog) -> Lines {
+    let shard = &state_log.shard;
     fn row<V>(owner: &Shard, key: QueueKey, value: Option<V>, group: Arc<str>) -> Option<QueueRow<V>> {
         Some((owner.topics.borrow().by_id(key.topic)?.name.clone(), key.queue, group, value))
     }
     let mut lines = Lines::default();
-    let offsets = &owner.offsets;
-    let orders = &owner.get::<Pop>().orders;
-    let rows = offsets.take_unlogged().filter_map(|(key, group)| row(&owner, key, offsets.logged(key, &group), group));
+    let offsets = &shard.offsets;
+    let orders = &state_log.pop.orders;
+    let rows = offsets.take_unlogged().filter_map(|(key, group)| row(shard, key, offsets.logged(key, &group), group));
     lines.push_rows(rows, Entry::Offsets).await;
     let changed = orders.unlogged.borrow_mut().take().into_iter();
-    let rows = changed.filter_map(|(key, group)| row(&owner, key, orders.logged(key, &group), group));
+    let rows = changed.filter_map(|(key, group)| row(shard, key, orders.logged(key, &group), group));
     lines.push_rows(rows, Entry::OrderedPops).await;
     lines
 }
 
 /// Runs `set` for each row on the owner of its queue.
 pub(super) async fn apply<V: Send + 'static>(
-    shard: &Rc<Shard>,
+    state_log: &StateLog,
     rows: Vec<QueueRow<V>>,
-    set: fn(&Shard, QueueKey, &Arc<str>, Option<V>),
+    set: fn(&Pop, QueueKey, &Arc<str>, Option<V>),
 ) {
+    let shard = &state_log.shard;
     // Register unknown topics, so that their rows are not dropped. A light queue (LMQ) is not in the replicated topic
     // table, and can have consumer offsets before its first message arrives.
     let unknown =
         rows.iter().filter(|(topic, .., value)| value.is_some() && shard.topics.borrow().stored(topic).is_none());
     let unknown: BTreeMap<_, _> = unknown.map(|(topic, ..)| (topic.to_string(), (1, QueueType::Plain))).collect();
     if !unknown.is_empty() {
-        control::adopt_topics(shard, unknown).await;
+        control::adopt_topics(state_log.control.local(), unknown).await;
     }
     let mut by_owner = BTreeMap::<_, Vec<_>>::new();
     for (topic, queue, group, value) in rows {
@@ -71,9 +73,9 @@ pub(super) async fn apply<V: Send + 'static>(
         }
     }
     let jobs = by_owner.into_iter().map(|(owner, rows)| {
-        shard.run_on(owner, move |owner| async move {
+        state_log.pop.shards.run_on(owner, move |pop| async move {
             for (key, group, value) in rows {
-                set(&owner, key, &group, value);
+                set(pop, key, &group, value);
             }
         })
     });
@@ -82,14 +84,15 @@ pub(super) async fn apply<V: Send + 'static>(
 
 /// Removes the local state that the master's snapshot did not contain. Ordered pop state is always removed, and a
 /// consumer offset only if `is_gone(topic, group)` is true.
-pub(super) async fn remove_unlogged(owner: &Shard, is_gone: impl Fn(&str, &str) -> bool) {
-    for (index, (key, group)) in owner.offsets.finish_tracking().enumerate() {
+pub(super) async fn remove_unlogged(state_log: &StateLog, is_gone: impl Fn(&str, &str) -> bool) {
+    let shard = &state_log.shard;
+    for (index, (key, group)) in shard.offsets.finish_tracking().enumerate() {
         yield_periodically(index, PAGE_ROWS).await;
-        if owner.topics.borrow().by_id(key.topic).is_some_and(|topic| is_gone(&topic.name, &group)) {
-            owner.offsets.apply(key, &group, None);
+        if shard.topics.borrow().by_id(key.topic).is_some_and(|topic| is_gone(&topic.name, &group)) {
+            shard.offsets.apply(key, &group, None);
         }
     }
-    let orders = &owner.get::<Pop>().orders;
+    let orders = &state_log.pop.orders;
     let unlogged = orders.unlogged.borrow_mut().finish();
     unlogged.iter().for_each(|(key, group)| orders.forget(*key, group));
 }

@@ -12,7 +12,7 @@
 //! of a former master do.
 use super::{StateLog, control_rows, deletion, doubt, position, queue_rows};
 use crate::base::off_shard::run_off_shard;
-use crate::control::{Control, generations, making};
+use crate::control::{generations, making};
 use crate::metadata::generations::{Generation, Generations};
 use crate::replication::repair::outdated;
 use crate::shard::Shard;
@@ -43,42 +43,43 @@ impl MasterTables {
 
 /// Adopts the master's `table` of deletions. Those that only this broker has made are recorded, so that [`end`] can
 /// undo them.
-pub(super) async fn begin(shard: &Rc<Shard>, table: Generations) -> Result<(), StoreError> {
+pub(super) async fn begin(state_log: &StateLog, table: Generations) -> Result<(), StoreError> {
+    let shard = &state_log.shard;
     let own = shard.generations.borrow().clone();
     let log_min = shard.marks.min();
     let (undone, table) = run_off_shard(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
-    if shard.is_slave() && StateLog::of(shard).position.borrow().has_own_changes {
+    if shard.is_slave() && state_log.position.borrow().has_own_changes {
         // `deletion::undo` rebuilds only the queues whose removal is recorded.
-        making::record(shard, &undone, |name| shard.generations.borrow().topic(name).phy).await;
-        position::amend(shard, |position| position.deleting.extend(undone.iter().cloned())).await?;
+        making::record(state_log.control.local(), &undone, |name| shard.generations.borrow().topic(name).phy).await;
+        position::amend(state_log, |position| position.deleting.extend(undone.iter().cloned())).await?;
     }
-    generations::copy(shard, table).await;
+    generations::copy(state_log.control.local(), table).await;
     let table = shard.generations.borrow().clone();
-    deletion::empty_queues(shard, move |topic| table.queue_begins(topic)).await?;
-    control_rows::track_all(shard.get::<Control>());
-    queue_rows::track_all(shard).await;
+    deletion::empty_queues(state_log, move |topic| table.queue_begins(topic)).await?;
+    control_rows::track_all(state_log.control.local());
+    queue_rows::track_all(state_log).await;
     Ok(())
 }
 
 /// Finishes applying a snapshot. `is_current` means that it arrived after this broker's startup, and so is newer than
 /// all the broker's unlogged changes.
-pub(super) async fn end(shard: &Rc<Shard>, is_current: bool, master: MasterTables) -> Result<(), StoreError> {
-    let position = &StateLog::of(shard).position;
+pub(super) async fn end(state_log: &StateLog, is_current: bool, master: MasterTables) -> Result<(), StoreError> {
+    let position = &state_log.position;
     let must_undo = is_current && position.borrow().has_own_changes;
     let is_sound = master != MasterTables::Doubtful;
-    let is_rebuild = is_sound && doubt::exists(shard);
-    let is_mirror = is_current && master == MasterTables::Complete && shard.config().controller_mode;
+    let is_rebuild = is_sound && doubt::exists(state_log);
+    let is_mirror = is_current && master == MasterTables::Complete && state_log.shard.config().controller_mode;
     let is_absence_enough = is_rebuild || is_mirror || (is_sound && must_undo);
-    remove_missing(shard, is_absence_enough).await;
+    remove_missing(state_log, is_absence_enough).await;
     if is_rebuild {
-        shard.offsets.drop_all_unknown();
+        state_log.shard.offsets.drop_all_unknown();
     }
     // A slave can get nothing better than its master's tables.
     if is_sound || is_current {
-        doubt::settle(shard);
+        doubt::settle(state_log);
     }
     if must_undo {
-        deletion::undo(shard).await?;
+        deletion::undo(state_log).await?;
     }
     let mut position = position.borrow_mut();
     // A snapshot from before this start may be older than the broker's own changes, so another is then still needed.
@@ -91,8 +92,9 @@ pub(super) async fn end(shard: &Rc<Shard>, is_current: bool, master: MasterTable
     Ok(())
 }
 
-async fn remove_missing(shard: &Rc<Shard>, removes_all: bool) {
-    let control = shard.get::<Control>();
+async fn remove_missing(state_log: &StateLog, removes_all: bool) {
+    let shard = &state_log.shard;
+    let control = state_log.control.local();
     let table = shard.generations.borrow().clone();
     let was_deleted = |generation| generation != Generation::default();
 
@@ -100,11 +102,11 @@ async fn remove_missing(shard: &Rc<Shard>, removes_all: bool) {
     topics.retain(|name| shard.topic(name).is_some() && !control.topics.borrow().is_system(name));
     let in_use = with_messages(shard, &topics).await;
     let gone = topics.extract_if(|name| !in_use.contains(name) && (removes_all || was_deleted(table.topic(name))));
-    deletion::unlist(shard, &gone.collect::<Vec<_>>()).await;
+    deletion::unlist(state_log, &gone.collect::<Vec<_>>()).await;
 
     let mut groups = control.groups.borrow_mut().unlogged.finish();
     let gone = groups.extract_if(|name| removes_all || was_deleted(table.group(name)));
-    control_rows::apply_groups(shard, gone.map(|name| (name, None, Vec::new())));
+    control_rows::apply_groups(state_log, gone.map(|name| (name, None, Vec::new())));
     outdated::warn_of_kept(topics.iter().chain(&groups));
 
     let kept = Arc::new(topics);
@@ -112,14 +114,14 @@ async fn remove_missing(shard: &Rc<Shard>, removes_all: bool) {
         !kept.contains(topic) && (removes_all || was_deleted(table.topic(topic)) || was_deleted(table.group(group)))
     };
     let modes = control.modes.borrow_mut().unlogged.finish().into_iter();
-    control_rows::apply_modes(shard, modes.filter(|(topic, group)| is_gone(topic, group)).map(|key| (key, None)));
+    control_rows::apply_modes(state_log, modes.filter(|(topic, group)| is_gone(topic, group)).map(|key| (key, None)));
     let locks = control.locks.borrow_mut().unlogged.finish();
-    control_rows::apply_locks(shard, locks.into_iter().map(|key| (key, None)));
-    let remove = move |owner: Rc<Shard>| {
+    control_rows::apply_locks(state_log, locks.into_iter().map(|key| (key, None)));
+    let remove = move |state_log: &'static StateLog| {
         let is_gone = is_gone.clone();
-        async move { queue_rows::remove_unlogged(&owner, is_gone).await }
+        async move { queue_rows::remove_unlogged(state_log, is_gone).await }
     };
-    shard.run_on_all(remove).await;
+    state_log.shards.run_on_all(remove).await;
 }
 
 async fn with_messages(shard: &Rc<Shard>, topics: &HashSet<Arc<str>>) -> HashSet<Arc<str>> {

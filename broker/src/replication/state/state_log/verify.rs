@@ -13,12 +13,12 @@ use super::doubt::FINDING;
 use super::position::{Position, Stored};
 use super::renewal;
 use crate::base::findings::Level;
+use crate::control::persist;
 use crate::control::stamps::{self, Difference};
-use crate::control::{Control, persist};
+use crate::replication::state::state_log::StateLog;
 use crate::shard::Shard;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::rc::Rc;
 use uringmq_store::StoreError;
 use uringmq_store::state::json_table::Condition;
 
@@ -27,13 +27,14 @@ type Differences = BTreeMap<&'static str, Difference>;
 /// Returns the position that replaces the stored one, or `None` if that holds. `queue` has the offsets of the state
 /// log's records.
 pub(super) async fn corrected(
-    shard: &Rc<Shard>,
+    state_log: &StateLog,
     stored: &Stored,
     queue: Range<u64>,
     was_clean: bool,
 ) -> Result<Option<Position>, StoreError> {
+    let shard = &state_log.shard;
     let mut position = stored.position.clone();
-    let mut differences = differences(shard, stored, queue.end > 0);
+    let mut differences = differences(state_log, stored, queue.end > 0);
     // A clean stop saves the position at the end, so an earlier one comes from a backup of the whole directory.
     if position.is_alone && was_clean && position.next.is_none_or(|next| next < queue.end) {
         differences.entry(stamps::POSITION).or_insert(Difference::Edited);
@@ -57,7 +58,7 @@ pub(super) async fn corrected(
         // All of `config/` was lost, so no table is newer than the records.
         if is_unknown
             && position.next.is_none()
-            && lacks_topics(shard)
+            && lacks_topics(state_log)
             && !shard.is_slave()
             && !shard.config().controller_mode
         {
@@ -82,23 +83,23 @@ pub(super) async fn corrected(
 
 /// An elected master that begins the state log has no stamps to check. If it has messages but lacks a table that every
 /// start creates, its snapshots must not remove the members' rows.
-pub(super) fn doubt_at_first_use(shard: &Shard, log_end: u64) -> Option<String> {
-    if lacks_topics(shard) && log_end > 0 && shard.config().controller_mode {
+pub(super) fn doubt_at_first_use(state_log: &StateLog, log_end: u64) -> Option<String> {
+    if lacks_topics(state_log) && log_end > 0 && state_log.shard.config().controller_mode {
         return Some("config/topics.json was lost".to_owned());
     }
     None
 }
 
-fn lacks_topics(shard: &Shard) -> bool {
-    shard.get::<Control>().files.at_start(stamps::TOPICS) == Condition::Absent
+fn lacks_topics(state_log: &StateLog) -> bool {
+    state_log.control.local().files.at_start(stamps::TOPICS) == Condition::Absent
 }
 
 /// The files that differ from their stamps, which are also marked as stale. Without a position, only its own file
 /// counts.
-fn differences(shard: &Shard, stored: &Stored, has_records: bool) -> Differences {
-    let files = &shard.get::<Control>().files;
+fn differences(state_log: &StateLog, stored: &Stored, has_records: bool) -> Differences {
+    let files = &state_log.control.local().files;
     let mut found = files.differences(stored.stamps.as_ref());
-    found.remove(persist::other_offsets_file(&shard.config()));
+    found.remove(persist::other_offsets_file(&state_log.shard.config()));
     files.stale.borrow_mut().extend(found.keys());
     if stored.position.next.is_none() {
         found.clear();
