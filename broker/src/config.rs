@@ -26,7 +26,7 @@ pub(crate) mod rates;
 mod risks;
 mod rules;
 mod system_properties;
-mod tier;
+pub(crate) mod tier;
 
 /// The maximum number of queues per topic. It is limited because routes, pops and statistics list every queue.
 pub(crate) const QUEUES_MAX: i64 = 65_536;
@@ -56,6 +56,7 @@ pub(crate) use values::{AsyncFlushAck, BrokerRole, CpuSet, FlushDiskType, HostPo
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_config::properties;
 use uringmq_config::settings::file;
 use uringmq_config::settings::listed::{ByCores, Fault, Listed, Settings};
@@ -64,8 +65,8 @@ use uringmq_config::settings::refused::Refused;
 use uringmq_config::settings::update::{Changes, Update};
 use uringmq_proto::frame::{FRAME_BYTES_MAX, HEADER_ROOM_BYTES, LARGE_FRAME_BYTES_MAX};
 use uringmq_proto::message::{self, prop};
-use uringmq_store::commit_log::dirs::LogDirs;
-use uringmq_store::{Extensions, store_files};
+use uringmq_proto::store_files;
+use uringmq_store::Extensions;
 
 /// The keys that the `-m` flag prints.
 const IMPORTANT: [&str; 15] = [
@@ -424,49 +425,6 @@ impl BrokerConfig {
     /// The directories of the commit log.
     pub fn log_dirs(&self) -> LogDirs {
         LogDirs::parse(&self.commit_log_dir, &self.read_only_log_dirs)
-    }
-
-    pub fn to_store_config(&self) -> uringmq_store::StoreConfig {
-        // The last 8 bytes of a commit log segment are reserved for the end-of-file marker.
-        let record_bytes_room = usize::try_from(self.segment_bytes - 8).unwrap_or(usize::MAX);
-        // Handlers limit new messages by `maxMessageSize`, which may change at any time. The store also reads and
-        // re-appends old messages (delayed, timer, half, retried), so its limit must cover any earlier setting.
-        uringmq_store::StoreConfig {
-            root: self.store_root.clone(),
-            log_dirs: self.log_dirs(),
-            segment_bytes: self.segment_bytes,
-            queue_file_bytes: self.queue_file_bytes,
-            batch_file_bytes: self.batch_file_bytes,
-            extension_file_bytes: self.extension_file_bytes,
-            extensions: if self.extended { Extensions::Write } else { Extensions::None },
-            topic_forms: Default::default(),
-            light_queues: self.light_queues(),
-            index_enabled: self.index_enabled,
-            index_slots: self.index_slots,
-            index_items: self.index_items,
-            delay_levels_ms: self.delay_levels.ms.clone(),
-            record_bytes_max: LARGE_FRAME_BYTES_MAX.min(record_bytes_room),
-            batch_bytes_max: self.batch_bytes_max,
-            warm_ahead_bytes: self.warm_ahead_bytes,
-            read_cache_bytes: self.read_cache_bytes,
-        }
-    }
-
-    /// The policy for deleting commit log segments. Call this again after a run-time update.
-    pub fn retention_policy(&self) -> uringmq_store::commit_log::retention::Policy {
-        uringmq_store::commit_log::retention::Policy {
-            reserved_ms: i64::from(self.file_reserved_hours) * 3_600_000,
-            hours: self.delete_when.0.clone(),
-            max_used_percent: self.disk_max_used_percent,
-            force_percent: self.disk_force_percent,
-            full_percent: self.disk_full_percent,
-            early_percent: self.disk_early_percent,
-            force_free_bytes: self.disk_force_free_bytes,
-            full_free_bytes: self.disk_full_free_bytes,
-            log_bytes_max: self.log_bytes_max,
-            force_enabled: self.clean_forcibly,
-            files_max: self.delete_files_max,
-        }
     }
 }
 

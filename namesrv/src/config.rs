@@ -4,10 +4,10 @@ use crate::route_table::Rules;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use uringmq_config::io_backend::IoBackend;
 use uringmq_config::listed_config;
 use uringmq_config::settings::listed::{Settings, home_for};
 use uringmq_monitor::MonitorConfig;
-use uringmq_runtime::IoBackend;
 use uringmq_security::binding::BindAddress;
 use uringmq_security::{SecurityConfig, Transport};
 

@@ -42,6 +42,7 @@ use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::listener::{self, ConnectionBalancer};
 use uringmq_remoting::stop::Gate;
 use uringmq_remoting::{Limits, Service};
+use uringmq_runtime::Selection;
 use uringmq_runtime::{Executor, Semaphore, blocking, spawn_local, timeout};
 use uringmq_security::Transport;
 use uringmq_security::tls::TlsError;
@@ -407,7 +408,7 @@ pub fn run(
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     ready: Box<dyn FnOnce(SocketAddr) + Send>,
 ) -> i32 {
-    let selection = match config.io_backend.select(1) {
+    let selection = match Selection::new(config.io_backend, 1) {
         Ok(selection) => selection,
         Err(why) => return failed(&why.refusal()),
     };

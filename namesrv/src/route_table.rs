@@ -27,7 +27,7 @@ use uringmq_proto::body::register::{Coverage, Part, RegisterBrokerBody};
 use uringmq_proto::body::route::{BrokerData, QueueData, TopicRouteData};
 use uringmq_proto::body::topic::{DataVersion, TopicConfig};
 use uringmq_proto::names::perm;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 
 /// The heartbeat timeout for a broker that does not specify one in its registration.
 pub(crate) const BROKER_EXPIRY_MS: i64 = 120_000;

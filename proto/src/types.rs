@@ -42,3 +42,10 @@ impl std::ops::Add<u64> for QueueOffset {
         QueueOffset(self.0 + count)
     }
 }
+
+/// Identifies a connection across shards. `serial` is never reused within a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ConnId {
+    pub shard: u16,
+    pub serial: u64,
+}

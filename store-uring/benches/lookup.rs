@@ -3,9 +3,10 @@
 //! works.
 use std::path::PathBuf;
 use std::time::Instant;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_runtime::Executor;
-use uringmq_store::derived::consume_queue::{Appended, ConsumeQueue, Entry};
+use uringmq_store::derived::consume_queue::{Appended, ConsumeQueue};
 use uringmq_store::io::glommio::GlommioIo;
 
 const ENTRIES: u64 = 300_000;

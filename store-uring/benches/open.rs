@@ -7,13 +7,14 @@
 //! log it read. `cargo test --benches` runs a small version.
 use std::path::PathBuf;
 use std::time::Instant;
+use uringmq_config::log_dirs::LogDirs;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, NewRecord};
 use uringmq_proto::types::{QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::Executor;
 use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::Appender;
-use uringmq_store::commit_log::dirs::LogDirs;
-use uringmq_store::derived::consume_queue::{ConsumeQueue, Entry};
+use uringmq_store::derived::consume_queue::ConsumeQueue;
 use uringmq_store::derived::dispatch;
 use uringmq_store::derived::index::Index;
 use uringmq_store::io::glommio::GlommioIo;

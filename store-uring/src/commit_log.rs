@@ -10,7 +10,6 @@
 //!   the disk, and a write that would overlap a range being warmed waits for it.
 //! - At most one closed segment is unsynced (two during a roll). Opening the log syncs that far back.
 pub(crate) mod batch;
-pub mod dirs;
 mod flight;
 mod keeper;
 pub mod known_dirs;

@@ -3,7 +3,6 @@
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
-pub mod store_files;
 
 pub mod io;
 
@@ -17,12 +16,14 @@ pub mod timer;
 
 pub mod recovery;
 
-use crate::commit_log::dirs::LogDirs;
-use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, QueueType, extension};
+use crate::derived::consume_queue::{ConsumeQueue, extension};
 use io::Io;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use thiserror::Error;
+use uringmq_config::log_dirs::LogDirs;
+use uringmq_proto::queue_entry::{Bounds, Entry, QueueType};
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 
 #[derive(Debug, Error)]
@@ -116,7 +117,7 @@ pub struct StoreConfig {
     pub queue_file_bytes: u64,
     /// `mapperFileSizeBatchConsumeQueue`, rounded up to a multiple of 46.
     pub batch_file_bytes: u64,
-    /// `mappedFileSizeConsumeQueueExt`. Must be at least [`extension::EXTENSION_FILE_BYTES_MIN`] if extensions are
+    /// `mappedFileSizeConsumeQueueExt`. Must be at least [`EXTENSION_FILE_BYTES_MIN`] if extensions are
     /// written.
     pub extension_file_bytes: u64,
     pub extensions: Extensions,

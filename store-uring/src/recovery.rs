@@ -25,7 +25,7 @@ pub mod refill;
 mod renumbered;
 mod several_dirs;
 
-use crate::derived::consume_queue::{Bounds, ConsumeQueue, Entry, QueueType};
+use crate::derived::consume_queue::ConsumeQueue;
 use crate::derived::dispatch;
 use crate::derived::index::{Index, IndexDamage};
 use crate::io::Io;
@@ -39,6 +39,7 @@ use crate::state::checkpoint::{self, Checkpoint};
 use crate::state::deleted_topics::{self, Deleted};
 use crate::{StoreConfig, StoreError};
 use hashbrown::HashMap;
+use uringmq_proto::queue_entry::{Bounds, Entry, QueueType};
 use uringmq_proto::types::PhyOffset;
 
 /// Log bytes scanned between flushes of rebuilt entries.

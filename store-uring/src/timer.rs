@@ -17,8 +17,9 @@ use crate::timer::seal::Seal;
 use crate::timer::timer_check::TimerCheck;
 use crate::timer::timer_log::{TimerLog, UNIT_BYTES, Unit};
 use crate::timer::timer_wheel::{Pages, SLOTS_TOTAL, Wheel, each_slot};
-use crate::{StoreError, file_failed, store_files};
+use crate::{StoreError, file_failed};
 use std::path::{Path, PathBuf};
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 
 /// Safety margin, in slots. After a long downtime, timer processing resumes at most the wheel's span minus this margin

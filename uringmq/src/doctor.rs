@@ -5,8 +5,10 @@ use uringmq_admin::cluster::health::Check;
 use uringmq_broker::config::{BrokerConfig, Machine};
 use uringmq_broker::server::start_checks::{self, StartError};
 use uringmq_broker::server::startup;
+use uringmq_config::io_backend::IoBackend;
 use uringmq_monitor::host;
-use uringmq_runtime::{Backend, IoBackend};
+use uringmq_runtime::Backend;
+use uringmq_runtime::Selection;
 use uringmq_store::commit_log::known_dirs;
 
 pub(crate) fn check_file(file: &Path) -> Vec<Check> {
@@ -40,7 +42,7 @@ pub(crate) fn check_file(file: &Path) -> Vec<Check> {
 
 fn of_backend(choice: IoBackend, shards: usize) -> Vec<Check> {
     const SUBJECT: &str = "io_uring";
-    let selection = match choice.select(shards) {
+    let selection = match Selection::new(choice, shards) {
         Ok(selection) => selection,
         Err(why) => return vec![Check::fail(SUBJECT, why.refusal(), "")],
     };

@@ -7,7 +7,7 @@ use uringmq_broker::config::{BrokerConfig, HostPort};
 use uringmq_broker::server::embedded::{EmbeddedService, Host};
 use uringmq_gateway::{Broker, Settings};
 use uringmq_monitor::Watch;
-use uringmq_store::store_files;
+use uringmq_proto::store_files;
 
 /// What happens if the gRPC port cannot be bound.
 #[derive(Clone, Copy, PartialEq)]

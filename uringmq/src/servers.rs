@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use uringmq_broker::base::descriptors;
 use uringmq_broker::base::stop_signal::StopHandle;
+use uringmq_broker::base::store_settings::StoreSettings;
 use uringmq_broker::config::{BrokerConfig, HostPort, Machine};
 use uringmq_broker::server::startup::EmbeddedServer;
 use uringmq_broker::server::{kept_config, start_checks};
@@ -23,9 +24,8 @@ use uringmq_config::settings::reader::{self, Loaded, Reader};
 use uringmq_config::settings::{ConfigError, ValueSource, file};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
-use uringmq_net::resolve;
+use uringmq_proto::store_files;
 use uringmq_security::config::LocalBroker;
-use uringmq_store::store_files;
 
 /// The configuration of `standalone` if no file is given: all data in one directory, and a NameServer on the default
 /// port.
@@ -147,7 +147,7 @@ pub(crate) fn this_program() -> Command {
     let mut arguments = std::env::args_os();
     let mut command = Command::new("/proc/self/exe");
     command.arg0(arguments.next().unwrap_or_else(|| "uringmq".into())).args(arguments);
-    command.env(resolve::VARIABLE, resolve::known_addresses());
+    command.env(uringmq_resolve::VARIABLE, uringmq_resolve::known_addresses());
     command
 }
 

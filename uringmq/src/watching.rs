@@ -7,8 +7,8 @@ use uringmq_broker::base::stop_signal::{self, StopHandle};
 use uringmq_broker::config::BrokerConfig;
 use uringmq_console::{Password, Settings};
 use uringmq_monitor::{MonitorConfig, Watch, logs};
+use uringmq_proto::store_files;
 use uringmq_security::SecurityConfig;
-use uringmq_store::store_files;
 
 /// Sets up logging, and logs the configuration warnings.
 pub(crate) fn start_log(config: &MonitorConfig, warnings: &[String]) {

@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 use uringmq_remoting::connection::Conn;
 use uringmq_security::acl::{AclStore, Actions, Caller, User};
 use uringmq_security::signature::ACCESS_KEY;

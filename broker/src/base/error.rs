@@ -1,4 +1,5 @@
 //! The errors that a request handler can return. `responses.rs` maps them to response codes.
+use crate::base::refusal::Refusal;
 use std::borrow::Cow;
 use std::path::PathBuf;
 use thiserror::Error;
@@ -31,6 +32,12 @@ pub enum BrokerError {
     /// A rejection with an explicit response code and remark.
     #[error("{remark}")]
     Refused { code: i32, remark: Cow<'static, str> },
+}
+
+impl From<Refusal> for BrokerError {
+    fn from(Refusal { code, remark }: Refusal) -> Self {
+        BrokerError::Refused { code, remark }
+    }
 }
 
 impl BrokerError {

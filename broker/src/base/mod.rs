@@ -11,10 +11,12 @@ pub(crate) mod pace;
 pub(crate) mod placement;
 pub(crate) mod poll;
 pub(crate) mod quiet;
+pub mod refusal;
 pub(crate) mod reply;
 pub(crate) mod responses;
 pub mod sealed_file;
 pub mod stop_signal;
+pub mod store_settings;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod unlogged;

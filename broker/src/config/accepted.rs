@@ -6,7 +6,7 @@ use uringmq_config::settings::refused::Refused;
 
 /// Unsupported settings that stop startup, because ignoring them would lose replicas or hide stored data.
 pub(crate) const REFUSED: &[Refused] = &[
-    Refused::unless("configManagerVersion", "v1", uringmq_store::state::rocksdb_tables::ADVICE),
+    Refused::unless("configManagerVersion", "v1", uringmq_proto::store_files::ROCKSDB_ADVICE),
     Refused::when(
         "enableDLegerCommitLog",
         "true",

@@ -1,9 +1,10 @@
 //! The I/O back end and write mode that were selected at startup, from `ioBackend` and what the machine supports.
-use uringmq_runtime::Selection;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IoMode {
-    pub selection: Selection,
+    pub uses_epoll: bool,
+    /// The cause and the remedy, if `auto` fell back to epoll.
+    pub epoll_warning: Option<String>,
     /// A warning for each filesystem of the store that has no direct I/O.
     pub buffered: Vec<String>,
 }
@@ -11,6 +12,6 @@ pub(crate) struct IoMode {
 impl IoMode {
     /// Returns a warning, with cause and remedy, for each fallback to epoll or to buffered writes.
     pub(crate) fn fallbacks(&self) -> impl Iterator<Item = String> {
-        self.selection.fallback_warning().into_iter().chain(self.buffered.iter().cloned())
+        self.epoll_warning.iter().chain(&self.buffered).cloned()
     }
 }

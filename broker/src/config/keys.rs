@@ -13,13 +13,13 @@ use arc_swap::ArcSwap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use uringmq_base::memory::CONNECTIONS_DEFAULT_MAX;
+use uringmq_config::io_backend::IoBackend;
 use uringmq_config::listed_config;
 use uringmq_config::settings::key::Limit;
 use uringmq_config::settings::update::Pending;
 use uringmq_monitor::{ConsoleConfig, MonitorConfig};
 use uringmq_proto::{frame, ha};
-use uringmq_remoting::listener::CONNECTIONS_DEFAULT_MAX;
-use uringmq_runtime::IoBackend;
 use uringmq_security::binding::BindAddress;
 use uringmq_security::{AclConfig, SecurityConfig, Transport};
 

@@ -89,7 +89,7 @@ fn is_global(ip: IpAddr) -> bool {
 /// The first IPv4 address of a name or literal, else its first address.
 #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 fn resolve(host: &str) -> io::Result<IpAddr> {
-    let found = futures_lite::future::block_on(uringmq_net::resolve::look_up(host, 0))?;
+    let found = futures_lite::future::block_on(uringmq_resolve::look_up(host, 0))?;
     Ok(found.iter().find(|address| address.is_ipv4()).unwrap_or(&found[0]).ip())
 }
 

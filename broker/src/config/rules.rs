@@ -3,8 +3,10 @@ use super::{AsyncFlushAck, BrokerConfig, BrokerRole, FlushDiskType, HostPort, Ma
 use std::path::Path;
 use uringmq_config::settings::listed::Fault;
 use uringmq_filter::bloom::Bloom;
+use uringmq_proto::queue_extension::EXTENSION_FILE_BYTES_MIN;
+use uringmq_proto::queue_extension::MAP_BYTES_MAX;
+use uringmq_proto::store_files;
 use uringmq_store::derived::consume_queue::extension;
-use uringmq_store::store_files;
 
 /// The maximum file size. Apache's formats keep file offsets in a Java `int`.
 const FILE_BYTES_MAX: u64 = i32::MAX as u64;
@@ -157,15 +159,15 @@ impl BrokerConfig {
         let Some(bloom) = Bloom::new(self.filter_groups, self.filter_error_percent) else {
             return Err(("expectConsumerNumUseFilter", "is 0 or too large for a filter bitmap".to_owned()));
         };
-        let range = extension::EXTENSION_FILE_BYTES_MIN..=FILE_BYTES_MAX;
+        let range = EXTENSION_FILE_BYTES_MIN..=FILE_BYTES_MAX;
         if self.extended && !range.contains(&self.extension_file_bytes) {
             let least = range.start();
             let most = range.end();
             return Err(("mappedFileSizeConsumeQueueExt", format!("must be from {least} to {most}")));
         }
-        if self.extended && bloom.map_bytes() > extension::MAP_BYTES_MAX {
+        if self.extended && bloom.map_bytes() > MAP_BYTES_MAX {
             let bytes = bloom.map_bytes();
-            let most = extension::MAP_BYTES_MAX;
+            let most = MAP_BYTES_MAX;
             let why = format!("needs a bitmap of {bytes} bytes per message; an extension unit holds at most {most}");
             return Err(("expectConsumerNumUseFilter", why));
         }

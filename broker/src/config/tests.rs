@@ -57,13 +57,6 @@ fn defaults_are_safe_and_follow_the_machine() {
     assert_eq!(config.store_root, Path::new("/home/mq/store"));
     assert_eq!(config.commit_log_dir, Path::new("/home/mq/store/commitlog"));
     assert_eq!(config.shard_count(4), 4);
-    let store = config.to_store_config();
-    assert_eq!((store.segment_bytes, store.queue_file_bytes), (1 << 30, 6_000_000));
-    assert_eq!(store.record_bytes_max, 256 << 20);
-    assert_eq!(store.delay_levels_ms.len(), 18);
-    let policy = config.retention_policy();
-    assert_eq!((policy.reserved_ms, policy.hours), (72 * 3_600_000, vec![4]));
-    assert_eq!((policy.max_used_percent, policy.force_percent, policy.full_percent), (75, 85, 90));
 }
 
 #[test]
@@ -308,12 +301,10 @@ fn sizes_and_ratios() {
     let config = load("mappedFileSizeCommitLog=1048576\nmappedFileSizeConsumeQueue=1001\nbatchBytesMax=5000");
     // Sizes are rounded up: 1001 to whole queue entries of 20 bytes, and 5000 to whole pages of 4096.
     assert_eq!((config.segment_bytes, config.queue_file_bytes, config.batch_bytes_max), (1 << 20, 1020, 8192));
-    // The last 8 bytes of a segment are reserved for its end marker.
-    assert_eq!(config.to_store_config().record_bytes_max, (1 << 20) - 8);
     let text = "diskMaxUsedSpaceRatio=99\ndiskSpaceCleanForciblyRatio=1\ndiskSpaceWarningLevelRatio=95";
-    let policy = load(text).retention_policy();
+    let config = load(text);
     // Each ratio is clamped to its range, with a warning: 10 to 95, 30 to 85, and 35 to 90.
-    assert_eq!((policy.max_used_percent, policy.force_percent, policy.full_percent), (95, 30, 90));
+    assert_eq!((config.disk_max_used_percent, config.disk_force_percent, config.disk_full_percent), (95, 30, 90));
     assert_eq!(warnings(text).len(), 3);
     for text in [
         "storePathRootDir=/d\nstorePathCommitLog=/d/",
@@ -391,10 +382,10 @@ fn run_time_update_is_whole_or_nothing() {
 
 #[test]
 fn commit_log_directories_are_a_list_with_commas() {
-    let dirs = load("storePathCommitLog=/a,/b,/a/,/c\nreadOnlyCommitLogStorePaths=/b,/d").to_store_config().log_dirs;
+    let dirs = load("storePathCommitLog=/a,/b,/a/,/c\nreadOnlyCommitLogStorePaths=/b,/d").log_dirs();
     assert_eq!(dirs.writable(), [Path::new("/a"), Path::new("/c")]);
     assert_eq!(dirs.read_only(), [Path::new("/b"), Path::new("/d")]);
-    assert_eq!(load("storePathCommitLog=/a,").to_store_config().log_dirs.all(), [Path::new("/a")]);
+    assert_eq!(load("storePathCommitLog=/a,").log_dirs().all(), [Path::new("/a")]);
     let warns =
         |text: &str| warnings(text).iter().any(|warning| warning.contains("ignores readOnlyCommitLogStorePaths"));
     // The Apache broker reads the read-only directories only if `storePathCommitLog` has a comma. A trailing comma adds

@@ -4,10 +4,9 @@ use super::{BrokerConfig, NamesrvAddrs};
 use std::time::Duration;
 use uringmq_config::listed_config;
 use uringmq_config::settings::listed::Fault;
+use uringmq_config::tier_url::{Location, check_endpoint};
 use uringmq_security::config::Secret;
-use uringmq_tier::{Access, Location, Settings, check_endpoint};
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+use uringmq_tier::{Access, Settings};
 
 listed_config! {
     /// The location of tiered storage.
@@ -48,25 +47,5 @@ impl TierConfig {
             }
         }
         Ok(())
-    }
-}
-
-impl BrokerConfig {
-    /// Returns `None` if tiered storage is off.
-    pub(crate) fn tier_settings(&self, memory_bytes: usize) -> Option<Settings> {
-        let TierConfig { url, endpoint, access_key, secret_key, .. } = self.tier.clone();
-        Some(Settings {
-            location: Location::parse(&url).ok()?,
-            access: Access { endpoint, access_key, secret_key: secret_key.expose().to_owned() },
-            cluster: self.cluster_name.clone(),
-            broker: self.broker_name.clone(),
-            store_root: self.store_root.clone(),
-            log_dirs: self.log_dirs().all().to_vec(),
-            segment_bytes: self.segment_bytes,
-            reads_direct: self.io.buffered.is_empty(),
-            indexes_keys: self.index_enabled,
-            memory_bytes,
-            request_timeout: REQUEST_TIMEOUT,
-        })
     }
 }

@@ -16,9 +16,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_proto::store_files;
+use uringmq_store::StoreError;
 use uringmq_store::derived::inventory;
 use uringmq_store::state::deleted_topics;
-use uringmq_store::{StoreError, store_files};
 
 /// The offset of a topic without a recorded deletion. No record lies before it.
 const NEVER: u64 = 0;

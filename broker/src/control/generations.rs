@@ -15,12 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tracing::warn;
 use uringmq_proto::names;
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
+use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::state::deleted_topics;
 use uringmq_store::state::journal::rows::{Rows, Versioned};
-use uringmq_store::{StoreError, store_files};
 
 const FILE: &str = store_files::GENERATIONS.name();
 /// A UringMQ-only header field of `GET_ALL_CONSUMER_OFFSET`. In a request, it selects the generations table (the record

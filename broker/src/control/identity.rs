@@ -17,11 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_config::properties;
+use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::body::identity::{GroupIdentity, RandomId};
 use uringmq_proto::codes::{request, response};
+use uringmq_proto::store_files::GROUP_ID;
 use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_store::StoreError;
-use uringmq_store::store_files::GROUP_ID;
 
 pub(crate) const FINDING: &str = "groupIdentity";
 pub(crate) const FILE: &str = GROUP_ID.name();

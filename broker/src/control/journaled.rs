@@ -20,11 +20,12 @@ use std::cell::Cell;
 use std::time::Instant;
 use tracing::{error, info, warn};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::patch::Patch;
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::fastjson;
 use uringmq_runtime::{Task, spawn_local, timeout};
 use uringmq_store::StoreError;
-use uringmq_store::state::journal::{self, Journal, JournalPosition, Journaled, Patch, Replayed};
+use uringmq_store::state::journal::{self, Journal, JournalPosition, Journaled, Replayed};
 
 /// A table with up to this many entries is rewritten on each save instead of journaled, because the disk syncs dominate
 /// the cost either way.

@@ -20,10 +20,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_base::memory::Charge;
 use uringmq_base::wake::Progress;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, TopicId};
-use uringmq_remoting::memory::Charge;
 
 /// How long the queues of a deleted topic wait for the slaves to confirm the deletion. If a failover undoes it later,
 /// they are rebuilt from the log.
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
     use crate::shard::clients::Origin;
     use futures_lite::future::{block_on, poll_once};
-    use uringmq_remoting::ConnId;
+    use uringmq_proto::types::ConnId;
 
     fn request(opaque: i32) -> Forward {
         let origin = Origin {

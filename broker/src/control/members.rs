@@ -33,7 +33,7 @@ use uringmq_base::wake::Event;
 use uringmq_proto::body::heartbeat::MessageModel;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 use uringmq_runtime::{Timer, spawn_local};
 use uringmq_store::StoreError;
 

@@ -65,10 +65,10 @@ use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::names::RETRY_PREFIX;
 use uringmq_proto::names::{self, BootNames};
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_runtime::{spawn_local, timeout};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::recovery::open::QueueState;
@@ -746,8 +746,8 @@ async fn keep_filters(control: &Control) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use uringmq_proto::queue_entry::Bounds;
     use uringmq_proto::types::QueueOffset;
-    use uringmq_store::derived::consume_queue::Bounds;
 
     #[test]
     fn topics_on_disk_have_as_many_queues_as_their_highest_id_says() {

@@ -8,8 +8,9 @@ use crate::shard::offsets::PendingReset;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_proto::store_files;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::{StoreError, store_files};
+use uringmq_store::StoreError;
 
 const FILE: &str = store_files::PENDING_RESETS.name();
 

@@ -8,8 +8,8 @@ use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use uringmq_proto::body::bulk::{CLAIM_GRANTED, CLAIM_RENEWED};
+use uringmq_proto::types::ConnId;
 use uringmq_proto::types::TopicId;
-use uringmq_remoting::ConnId;
 
 /// A claim that is not renewed for this long can be taken over, as when its client's host has failed.
 const CLAIM_MS: i64 = 60_000;

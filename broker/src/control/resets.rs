@@ -7,7 +7,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use uringmq_store::{StoreError, store_files};
+use uringmq_proto::store_files;
+use uringmq_store::StoreError;
 
 const FILE: &str = store_files::OFFSET_RESETS.name();
 /// How long a reset is kept while a slave is connected. An Apache slave copies offsets every 60 s.

@@ -18,12 +18,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_proto::body::patch::Patch;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::state::journal::rows::{Rows, Versioned, version_of};
-use uringmq_store::state::journal::{self, Journal, Patch};
+use uringmq_store::state::journal::{self, Journal};
 
 /// A table with up to this many rows fits into a few disk blocks, and gets no journal.
 const SMALL_ROWS: usize = 64;

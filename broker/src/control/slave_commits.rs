@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_proto::store_files;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::{StoreError, store_files};
+use uringmq_store::StoreError;
 
 const FILE: &str = store_files::SLAVE_COMMITS.name();
 

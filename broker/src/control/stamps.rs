@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use uringmq_proto::store_files::{self, Follows, StoreFile};
 use uringmq_store::StoreError;
 use uringmq_store::state::json_table::{self, Condition, Stamp};
-use uringmq_store::store_files::{self, Follows, StoreFile};
 
 pub(crate) const TOPICS: &str = store_files::TOPICS.name();
 pub(crate) const MAPPINGS: &str = store_files::MAPPINGS.name();

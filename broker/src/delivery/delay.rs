@@ -12,6 +12,7 @@
 //! due.
 pub(crate) mod carry;
 pub(crate) mod due;
+mod offsets;
 
 use crate::base::error::stopping;
 use crate::base::placement::ShardId;
@@ -31,6 +32,7 @@ use crate::shard::periodic::Task;
 use crate::shard::sharded::Remote;
 use crate::shard::sharded::Sharded;
 use futures_util::future::join_all;
+use offsets::{LevelOffsets, Progress};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -41,11 +43,12 @@ use tracing::{error, info, warn};
 use uringmq_proto::body::offset::DelayOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::message::prop;
+use uringmq_proto::queue_entry::Entry;
+use uringmq_proto::store_files;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::spawn_local;
-use uringmq_store::derived::consume_queue::Entry;
-use uringmq_store::{StoreError, store_files};
+use uringmq_store::StoreError;
 
 /// The limits of one delivery batch of a level. The first message is always included, whatever its size.
 const BATCH_ENTRIES: usize = 128;
@@ -78,10 +81,7 @@ pub(crate) struct Delay {
     copies: &'static Copies,
     delivered: &'static Delivered,
     timers: &'static Timers,
-    /// Indexed by level - 1. Empty until loaded.
-    levels: RefCell<Vec<Progress>>,
-    version: Cell<DataVersion>,
-    updates: Cell<u64>,
+    offsets: RefCell<LevelOffsets>,
     file: TableFile,
     /// Undeliverable entries skipped since startup.
     skipped: Cell<u64>,
@@ -113,9 +113,7 @@ impl Delay {
             copies,
             delivered,
             timers,
-            levels: Default::default(),
-            version: Default::default(),
-            updates: Default::default(),
+            offsets: Default::default(),
             file: Default::default(),
             skipped: Default::default(),
             fired: Default::default(),
@@ -125,20 +123,10 @@ impl Delay {
             started_at: Default::default(),
         }
     }
-}
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Progress {
-    offset: u64,
-    /// The level has a saved offset, or has advanced since startup. Only such levels are reported to operators.
-    used: bool,
-}
-
-impl Delay {
     /// Returns `(level, next offset)` for each level used so far.
     pub(crate) fn progress(&self) -> Vec<(u32, u64)> {
-        let levels = self.levels.borrow();
-        levels.iter().zip(1..).filter(|(level, _)| level.used).map(|(level, number)| (number, level.offset)).collect()
+        self.offsets.borrow().used()
     }
 
     /// The number of undeliverable entries skipped since startup.
@@ -153,59 +141,39 @@ impl Delay {
 
     /// Whether [`start`] has loaded the levels' offsets.
     pub(crate) fn is_loaded(&self) -> bool {
-        !self.levels.borrow().is_empty()
+        self.level_count() > 0
     }
 
     pub(crate) fn level_count(&self) -> u32 {
-        self.levels.borrow().len() as u32
+        self.offsets.borrow().count() as u32
     }
 
     pub(crate) fn offset(&self, level: usize) -> u64 {
-        self.levels.borrow()[level - 1].offset
+        self.offsets.borrow().offset(level)
     }
 
     fn advance(&self, level: usize, offset: u64, version_step: u64, now_ms: i64) {
-        self.levels.borrow_mut()[level - 1] = Progress { offset, used: true };
+        self.offsets.borrow_mut().advance(level, offset, version_step, now_ms);
         self.file.mark_changed();
-        self.updates.set(self.updates.get() + 1);
-        if self.updates.get().is_multiple_of(version_step.max(1)) {
-            self.version.set(self.version.get().next(0, now_ms));
-        }
     }
 
     /// On a slave, adopts the master's delay offsets. The next periodic save persists them.
     pub(crate) fn copy(&self, table: &DelayOffsetTable) {
-        let mut levels = self.levels.borrow_mut();
-        for (level, now) in (1..).zip(levels.iter_mut()) {
-            let offset = table.offset_table.get(&level).and_then(|offset| u64::try_from(*offset).ok());
-            let copied = Progress { offset: offset.unwrap_or(0), used: offset.is_some() };
-            if *now != copied {
-                *now = copied;
-                self.file.mark_changed();
-            }
+        if self.offsets.borrow_mut().copy(table) {
+            self.file.mark_changed();
         }
-        self.version.set(table.data_version);
     }
 
     /// Adopts `(level, offset)` pairs from the state log. May be called before `start`.
     pub(crate) fn copy_levels(&self, levels: &[(u32, u64)]) {
-        let table = self.table_of(levels);
+        let table = self.offsets.borrow().table_of(levels);
         if self.is_loaded() { self.copy(&table) } else { *self.logged.borrow_mut() = Some(table) }
-    }
-
-    fn table(&self) -> DelayOffsetTable {
-        self.table_of(&self.progress())
-    }
-
-    fn table_of(&self, levels: &[(u32, u64)]) -> DelayOffsetTable {
-        let offset_table = levels.iter().map(|&(level, offset)| (level as i32, offset as i64)).collect();
-        DelayOffsetTable { data_version: self.version.get(), offset_table }
     }
 }
 
 /// The delay offsets as JSON, for `delayOffset.json` and the `GET_ALL_DELAY_OFFSET` response.
 pub(crate) fn table_text(delay: &Delay) -> Vec<u8> {
-    fastjson::to_vec_pretty(&delay.table())
+    fastjson::to_vec_pretty(&delay.offsets.borrow().table())
 }
 
 const FILE: &str = store_files::DELAY_OFFSETS.name();
@@ -214,7 +182,7 @@ const FILE: &str = store_files::DELAY_OFFSETS.name();
 /// nothing until [`start`] has read the file.
 pub(crate) async fn save(delay: &Delay) -> Result<(), StoreError> {
     delay.shard.assert_shard_zero();
-    if delay.levels.borrow().is_empty() {
+    if !delay.is_loaded() {
         return Ok(());
     }
     delay.file.save(&delay.control, FILE, async { Ok(table_text(delay)) }).await.map(drop)
@@ -261,8 +229,7 @@ pub(crate) async fn start(delay: &'static Delay, handed_over: &BTreeMap<u32, u64
         }
         levels.push(Progress { offset, used: found.is_some() });
     }
-    delay.version.set(stored.data_version);
-    *delay.levels.borrow_mut() = levels;
+    delay.offsets.replace(LevelOffsets::new(levels, stored.data_version));
     if config.broker_id != 0 && !escape::may_act(shard) {
         return Ok(());
     }
@@ -694,20 +661,5 @@ mod tests {
         let before = "TAGS\u{1}a\u{2}DELAY\u{1}99\u{2}TIMER_DELAY_SEC\u{1}5\u{2}";
         assert_eq!(edits.apply(before), "TAGS\u{1}a\u{2}DELAY\u{1}18\u{2}");
         assert_eq!(set_level(&mut Edits::removing(&[]), 3, 18), 2);
-    }
-
-    #[test]
-    fn progress_lists_used_levels_and_advances_the_data_version() {
-        let delay = Delay::default();
-        *delay.levels.borrow_mut() = vec![Progress::default(); 3];
-        delay.advance(2, 7, 2, 1000);
-        assert_eq!(delay.progress(), [(2, 7)]);
-        assert_eq!(delay.version.get().counter, 0);
-        delay.advance(2, 8, 2, 1001);
-        assert_eq!((delay.version.get().counter, delay.version.get().timestamp), (1, 1001));
-        let text = table_text(&delay);
-        let back: DelayOffsetTable = fastjson::from_slice(&text).expect("table_text writes valid JSON");
-        assert_eq!(back, delay.table());
-        assert_eq!(back.offset_table.get(&2), Some(&8));
     }
 }

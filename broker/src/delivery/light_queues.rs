@@ -136,26 +136,28 @@ pub(super) fn keys_for(
 /// The unit of `lite.topic.expiration`, and therefore the shortest lifetime of a lite topic.
 pub(crate) const MINUTE_MS: i64 = 60_000;
 
-/// Tracks one shard's recent sends to lite topics, so that a topic does not expire during a send.
+/// Finds and creates the light queues of a message. Every shard has an instance.
 pub(crate) struct LightQueues {
     pub(crate) shard: Rc<Shard>,
     pub(crate) shards: Sharded<LightQueues>,
     control: Remote<Control>,
-    last_ms: RefCell<HashMap<TopicId, i64>>,
-    closed: RefCell<Arc<HashSet<TopicId>>>,
+    pub(super) sends: RecentSends,
 }
 
 impl LightQueues {
     pub(crate) fn new(shards: Sharded<LightQueues>, control: Remote<Control>) -> Self {
-        LightQueues {
-            shard: shards.shard().clone(),
-            shards,
-            control,
-            last_ms: Default::default(),
-            closed: Default::default(),
-        }
+        LightQueues { shard: shards.shard().clone(), shards, control, sends: RecentSends::default() }
     }
+}
 
+/// One shard's recent sends to lite topics, so that a topic does not expire during a send.
+#[derive(Default)]
+pub(super) struct RecentSends {
+    last_ms: RefCell<HashMap<TopicId, i64>>,
+    closed: RefCell<Arc<HashSet<TopicId>>>,
+}
+
+impl RecentSends {
     /// Records a send to `queue`. Returns false if the queue is closed because it is about to expire.
     fn admit(&self, queue: TopicId, now_ms: i64) -> bool {
         self.last_ms.borrow_mut().insert(queue, now_ms);
@@ -176,7 +178,7 @@ impl LightQueues {
 /// Whether a message may be stored in this queue now; false for a lite topic that is about to expire. Also records the
 /// send, which keeps a lite topic from expiring.
 pub(crate) fn admit(light_queues: &LightQueues, queue: &Topic) -> bool {
-    names::lite_parts(&queue.name).is_none() || light_queues.admit(queue.id, light_queues.shard.steady_ms())
+    names::lite_parts(&queue.name).is_none() || light_queues.sends.admit(queue.id, light_queues.shard.steady_ms())
 }
 
 #[cfg(test)]
@@ -199,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_recent_send_prevents_expiry_and_a_closed_queue_blocks_sends() {
-        let (sends, [old, fresh, other]) = (LightQueues::default(), [1, 2, 3].map(TopicId));
+        let (sends, [old, fresh, other]) = (RecentSends::default(), [1, 2, 3].map(TopicId));
         assert!(sends.admit(old, 0) && sends.admit(fresh, 1) && sends.admit(other, 1));
         assert_eq!(sends.close(Arc::new([old, fresh].into()), MINUTE_MS), [fresh]);
         assert!(!sends.admit(old, MINUTE_MS) && sends.admit(other, MINUTE_MS));

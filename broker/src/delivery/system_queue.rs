@@ -7,11 +7,11 @@ use crate::shard::Shard;
 use crate::shard::queue_info::bounds;
 use std::ops::Range;
 use std::rc::Rc;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_runtime::{yield_if_needed, yield_to_io};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::derived::dispatch;
 
 /// The consumer offset of a system group, clamped to the queue's bounds. Defaults to the queue's minimum offset.

@@ -68,12 +68,12 @@ use tracing::{error, info, warn};
 use uringmq_base::wake::Event;
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::types::ConnId;
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
-use uringmq_remoting::ConnId;
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::io::turn::AsyncLock;
 
 /// The tag of every op message.

@@ -2,6 +2,7 @@
 
 use crate::base::error::{BrokerError, stopping};
 use crate::base::machine;
+use crate::base::store_settings::StoreSettings;
 use crate::control::making;
 use crate::delivery::delay;
 use crate::delivery::escape;
@@ -29,6 +30,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::ResetMasterFlushOffset;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::Backend;
 use uringmq_store::commit_log::places;
 use uringmq_store::io::{Io as _, Space};
 
@@ -151,7 +153,7 @@ fn add_process(table: &mut Table, services: &Services) {
     if !config.node_keys.is_empty() {
         put(table, IS_NODE, true);
     }
-    put(table, "ioBackend", config.io.selection.backend.name());
+    put(table, "ioBackend", Backend::current().name());
     for (index, warning) in config.io.fallbacks().enumerate() {
         put(table, &format!("ioFallback.{index}"), warning);
     }

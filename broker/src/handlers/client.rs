@@ -94,7 +94,7 @@ pub(crate) fn heart_beat(services: &'static Services, req: &Request<'_>) -> Resu
         let allowed = ranges::check_group_count(&shard.config.borrow(), clients.producer_group_count(), is_new.into());
         match allowed.and_then(|()| ranges::check_length("groupName", name)) {
             Ok(()) => clients.register_producer(&beat, name, now_ms),
-            Err(e) => changes.refused = Some(e),
+            Err(e) => changes.refused = Some(e.into()),
         }
     }
     if !data.producer_data_set.is_empty() {
@@ -156,7 +156,7 @@ fn ensure_retry_topic(
             }
         }
         Ok(Err(e)) => warn!(group = consumer.group_name, error = %e, "failed to create retry topic"),
-        Err(e) => changes.refused = Some(e),
+        Err(e) => changes.refused = Some(e.into()),
     }
 }
 

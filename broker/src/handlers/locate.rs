@@ -18,12 +18,12 @@ use uringmq_proto::body::bulk::{Locate, Located};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::topic::TopicOnly;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_proto::{body, message, names};
 use uringmq_runtime::yield_if_needed;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::QueueType;
 
 const KEYS_MAX: i64 = 256;
 /// The most index entries that one request follows. Its keys share them equally.

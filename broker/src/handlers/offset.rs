@@ -175,7 +175,7 @@ pub(crate) fn update_consumer_offset(services: &'static Services, req: &Request<
 /// Validates a committed offset. Negative values pass, because clients commit -1 for a queue that they have not read
 /// yet.
 fn check_commit(offset: i64) -> Result<(), BrokerError> {
-    ranges::check("commitOffset", offset.max(0), 0..=ranges::OFFSET_MAX)
+    Ok(ranges::check("commitOffset", offset.max(0), 0..=ranges::OFFSET_MAX)?)
 }
 
 /// Responds once the commit is replicated and, with `must_save`, saved. A request translated for a static topic
@@ -209,7 +209,7 @@ fn check_queue(shard: &Shard, key: QueueKey) -> Result<(), BrokerError> {
     if i64::from(key.queue) < count.into() || bounds(shard, key).1 > 0 {
         Ok(())
     } else {
-        ranges::check("queueId", key.queue, 0..=i64::from(count) - 1)
+        Ok(ranges::check("queueId", key.queue, 0..=i64::from(count) - 1)?)
     }
 }
 

@@ -24,8 +24,8 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pull::{PullMessage, pull_flag};
 use uringmq_proto::message;
 use uringmq_proto::names::{self, perm};
+use uringmq_proto::types::ConnId;
 use uringmq_proto::types::{QueueKey, TopicId};
-use uringmq_remoting::ConnId;
 
 /// The maximum long-polling time. It is limited because a held pull stays after its connection closes. Clients request
 /// 15 to 20 s.

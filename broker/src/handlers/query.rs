@@ -28,11 +28,11 @@ use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
 use uringmq_proto::headers::topic::QueryConsumeQueue;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_security::acl::Actions;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_tier::{KeyQuery, Tier};
 
 /// The maximum total size of the messages in one response, well below the frame limit. One message is returned whatever

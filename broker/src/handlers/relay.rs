@@ -19,9 +19,9 @@ use uringmq_proto::command::{OwnedCommand, Response, Value};
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::{GetConsumerStatus, ResetConsumerOffset};
 use uringmq_proto::headers::client::{ConsumeMessageDirectly, GetConsumerRunningInfo};
+use uringmq_proto::types::ConnId;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, message};
-use uringmq_remoting::ConnId;
 use uringmq_remoting::connection::CallError;
 use uringmq_security::acl::Actions;
 

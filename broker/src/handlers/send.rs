@@ -26,7 +26,7 @@ use uringmq_proto::headers::Header;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_store::derived::consume_queue::QueueType;
+use uringmq_proto::queue_entry::QueueType;
 
 /// A send whose topic, queue and body size have been checked. The body is not empty, so neither is a batch.
 struct AdmittedSend<'a> {

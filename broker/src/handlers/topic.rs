@@ -84,7 +84,7 @@ fn check_all(services: &Services, req: &Request<'_>, wanted: &[TopicConfig]) -> 
         }
     }
     let queues = wanted.iter().map(|config| (config.topic_name.as_str(), queues_of(config)));
-    ranges::check_topic_count(&shard.config(), &topics, queues)
+    Ok(ranges::check_topic_count(&shard.config(), &topics, queues)?)
 }
 
 /// Handles `DELETE_TOPIC_IN_BROKER`. Succeeds even if the topic does not exist. Responds once the table is saved and no

@@ -13,11 +13,11 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::admin::GetWaitingMessages;
 use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_proto::message::{self, prop};
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{names, recall};
 use uringmq_runtime::yield_to_io;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// One request stops scanning after `SCANNED_MAX` queue entries or `READ_BYTES_MAX` bytes, and returns a cursor.
 const SCANNED_MAX: usize = 4096;

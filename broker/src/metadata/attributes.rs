@@ -7,7 +7,7 @@ use uringmq_proto::body::topic::{
     DEDUP_BY, DEDUP_BY_KEY, DEDUP_WINDOW, DEDUP_WINDOW_S_MAX, QUEUE_TYPE, QUEUE_TYPE_BATCH, ROUTE_ALIASES, TopicConfig,
 };
 use uringmq_proto::names::{self, perm};
-use uringmq_store::derived::consume_queue::QueueType;
+use uringmq_proto::queue_entry::QueueType;
 
 /// Topic or group attributes. Keys have a `+` or `-` prefix in a change request, and none when stored.
 pub type Attributes = BTreeMap<String, String>;

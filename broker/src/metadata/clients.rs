@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::Arc;
+use uringmq_base::memory::Account;
 use uringmq_proto::body::heartbeat::{ConsumerData, MessageModel};
 use uringmq_proto::body::stats::{Connection, ProducerInfo};
 use uringmq_proto::command::language_name;
-use uringmq_remoting::ConnId;
-use uringmq_remoting::memory::Account;
+use uringmq_proto::types::ConnId;
 
 /// One client connection's membership in a producer or consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -250,9 +250,9 @@ impl Clients {
 mod tests {
     use super::*;
     use crate::metadata::subscriptions::filter_of;
+    use uringmq_base::memory::Pool;
     use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, SubscriptionData};
     use uringmq_proto::message;
-    use uringmq_remoting::memory::Pool;
 
     fn conn(serial: u64) -> ConnId {
         ConnId { shard: (serial % 2) as u16, serial }

@@ -8,10 +8,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 use thiserror::Error;
 use uringmq_proto::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
+use uringmq_proto::body::patch::Patch;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
-use uringmq_store::state::journal::Patch;
 
 /// The bit in `forbiddenTable` that denies reading.
 const FORBID_READ: i32 = 1 << 2;

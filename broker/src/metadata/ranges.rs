@@ -1,6 +1,6 @@
 //! Limits on the numbers and names that a request may store. Tables already on disk are not checked against these
 //! limits, so existing data still loads.
-use crate::base::error::BrokerError;
+use crate::base::refusal::Refusal;
 use crate::config::{BrokerConfig, QUEUES_MAX};
 use crate::metadata::topics::{Topics, queues_of};
 use std::ops::RangeInclusive;
@@ -17,16 +17,16 @@ const LOCKS_MAX: u64 = 1_000_000;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Refuses a number outside its range.
-pub(crate) fn check(field: &str, value: impl Into<i64>, range: RangeInclusive<i64>) -> Result<(), BrokerError> {
+pub(crate) fn check(field: &str, value: impl Into<i64>, range: RangeInclusive<i64>) -> Result<(), Refusal> {
     let value = value.into();
     if range.contains(&value) {
         return Ok(());
     }
     let remark = format!("{field} is illegal: {value}; it must be from {} to {}", range.start(), range.end());
-    Err(BrokerError::refused(code::INVALID_PARAMETER, remark))
+    Err(Refusal::new(code::INVALID_PARAMETER, remark))
 }
 
-pub(crate) fn check_topic(topic: &TopicConfig) -> Result<(), BrokerError> {
+pub(crate) fn check_topic(topic: &TopicConfig) -> Result<(), Refusal> {
     check("readQueueNums", topic.read_queue_nums, 0..=QUEUES_MAX)?;
     check("writeQueueNums", topic.write_queue_nums, 0..=QUEUES_MAX)?;
     check("perm", topic.perm, 0..=15)
@@ -34,7 +34,7 @@ pub(crate) fn check_topic(topic: &TopicConfig) -> Result<(), BrokerError> {
 
 /// Refuses a name longer than `maxTopicLength`. Retry topics, dead-letter topics and light queues have their own
 /// limits.
-pub(crate) fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), BrokerError> {
+pub(crate) fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), Refusal> {
     let is_derived = name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
     let is_light = config.light_queues() && names::is_light_queue(name);
     if is_derived || is_light || name.len() <= config.topic_bytes_max {
@@ -42,36 +42,33 @@ pub(crate) fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), B
     }
     let remark =
         format!("The specified topic is longer than topic max length {} (maxTopicLength)", config.topic_bytes_max);
-    Err(BrokerError::refused(code::INVALID_PARAMETER, remark))
+    Err(Refusal::new(code::INVALID_PARAMETER, remark))
 }
 
-pub(crate) fn check_length(field: &str, name: &str) -> Result<(), BrokerError> {
+pub(crate) fn check_length(field: &str, name: &str) -> Result<(), Refusal> {
     check(&format!("the length of {field}"), name.len() as i64, 0..=NAME_BYTES_MAX as i64)
 }
 
 /// Fails if adding `more` entries gives a `total` above `most`. Changes that add nothing pass, even if the table is
 /// already over its limit.
-fn check_count(what: &str, (total, more): (u64, u64), (most, key): (u64, &str)) -> Result<(), BrokerError> {
+fn check_count(what: &str, (total, more): (u64, u64), (most, key): (u64, &str)) -> Result<(), Refusal> {
     if more == 0 || total <= most {
         return Ok(());
     }
-    Err(BrokerError::refused(
-        code::SYSTEM_ERROR,
-        format!("too many {what}: {total} would exceed the limit of {most}{key}"),
-    ))
+    Err(Refusal::new(code::SYSTEM_ERROR, format!("too many {what}: {total} would exceed the limit of {most}{key}")))
 }
 
-pub(crate) fn check_lock_count((total, new): (usize, usize)) -> Result<(), BrokerError> {
+pub(crate) fn check_lock_count((total, new): (usize, usize)) -> Result<(), Refusal> {
     check_count("queue locks", (total as u64, new as u64), (LOCKS_MAX, ""))
 }
 
 /// Fails if adding `new` groups to the existing `count` would exceed `maxGroups`.
-pub(crate) fn check_group_count(config: &BrokerConfig, count: usize, new: usize) -> Result<(), BrokerError> {
+pub(crate) fn check_group_count(config: &BrokerConfig, count: usize, new: usize) -> Result<(), Refusal> {
     check_count("groups", ((count + new) as u64, new as u64), (config.groups_max as u64, " (maxGroups)"))
 }
 
 /// Fails if adding `more` queues would exceed `maxQueues`.
-pub(crate) fn check_queue_count(config: &BrokerConfig, topics: &Topics, more: u64) -> Result<(), BrokerError> {
+pub(crate) fn check_queue_count(config: &BrokerConfig, topics: &Topics, more: u64) -> Result<(), Refusal> {
     check_count("queues", (topics.queue_count() + more, more), (config.queues_max, " (maxQueues)"))
 }
 
@@ -80,7 +77,7 @@ pub(crate) fn check_topic_count<'a>(
     config: &BrokerConfig,
     topics: &Topics,
     wanted: impl IntoIterator<Item = (&'a str, u64)>,
-) -> Result<(), BrokerError> {
+) -> Result<(), Refusal> {
     let (mut new, mut more) = (0, 0);
     for (name, queues) in wanted {
         let before = topics.get(name).map(|topic| queues_of(&topic.config));
@@ -91,7 +88,7 @@ pub(crate) fn check_topic_count<'a>(
     check_queue_count(config, topics, more)
 }
 
-pub(crate) fn check_group(group: &SubscriptionGroupConfig) -> Result<(), BrokerError> {
+pub(crate) fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Refusal> {
     check("retryQueueNums", group.retry_queue_nums, 0..=QUEUES_MAX)?;
     check("retryMaxTimes", group.retry_max_times, -1..=ANY_INT)?;
     check("consumeTimeoutMinute", group.consume_timeout_minute, 0..=ANY_INT)?;

@@ -14,7 +14,7 @@ use crate::metadata::subscriptions::{Subscribed, Subscriptions, Terms, normal_fo
 use hashbrown::{HashMap, HashSet};
 use std::sync::Arc;
 use uringmq_proto::names::RETRY_PREFIX;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 
 /// The most distinct subscriptions against which a skipped message is tested.
 const RIVALS_MAX: usize = 16;

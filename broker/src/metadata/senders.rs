@@ -6,8 +6,8 @@
 use hashbrown::{HashMap, HashSet};
 use std::net::SocketAddr;
 use uringmq_proto::message;
+use uringmq_proto::types::ConnId;
 use uringmq_proto::types::TopicId;
-use uringmq_remoting::ConnId;
 
 /// A connection with more topics counts as sending to any.
 const TOPICS_EACH_MAX: usize = 32;

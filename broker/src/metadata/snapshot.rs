@@ -8,8 +8,8 @@ use uringmq_proto::body::filter::ConsumerFilterData;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::heartbeat::ConsumeFromWhere;
 use uringmq_proto::body::topic::TopicConfig;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::TopicId;
-use uringmq_store::derived::consume_queue::QueueType;
 
 /// An immutable snapshot of one topic, shared by all shards.
 #[derive(Debug)]

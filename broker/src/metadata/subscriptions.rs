@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_base::memory::{Charge, Pool};
 use uringmq_filter::{Expression, TEXT_BYTES_MAX};
 use uringmq_proto::body::heartbeat::{
     ConsumerData, EXPRESSION_SQL92, EXPRESSION_TAG, MessageModel, SUB_ALL, SubscriptionData,
 };
 use uringmq_proto::message;
 use uringmq_proto::names::RETRY_PREFIX;
-use uringmq_remoting::memory::{Charge, Pool};
 
 /// The estimated memory of a member without subscriptions.
 const MEMBER_BYTES: usize = 768;

@@ -14,15 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use thiserror::Error;
+use uringmq_proto::body::patch::Patch;
 use uringmq_proto::body::topic::{
     DataVersion, QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig, TopicConfigSerializeWrapper, TopicFilterType,
 };
 use uringmq_proto::codes::response as code;
 use uringmq_proto::fastjson;
 use uringmq_proto::names::{self, BootTopic, perm};
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::TopicId;
-use uringmq_store::derived::consume_queue::QueueType;
-use uringmq_store::state::journal::Patch;
 
 /// The `topicSysFlag` bit for a topic whose subscribers use RocketMQ's `unitMode`.
 pub(crate) const UNIT_SUB: i32 = 2;

@@ -138,7 +138,7 @@ async fn has_copies_of_master(services: &Services, end: PhyOffset) -> bool {
     if !shard.master_is_there() {
         return false;
     }
-    let bounds = async { MasterLogClient::connect(services.control.local(), &master).await?.bounds().await };
+    let bounds = async { MasterLogClient::connect(&services.shard, &master).await?.bounds().await };
     match bounds.await {
         Ok(log) => log.min >= end.0 && wait_until(shard, || shard.marks.readable().0 >= log.max).await,
         Err(error) => {

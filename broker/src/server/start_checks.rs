@@ -11,13 +11,15 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 use thiserror::Error;
 use uringmq_base::private;
+use uringmq_config::io_backend::IoBackend;
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_monitor::host;
-use uringmq_runtime::{IoBackend, limits};
-use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_proto::store_files;
+use uringmq_runtime::limits;
+use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::known_dirs;
 use uringmq_store::io::direct::{self, MemoryFilesystem};
 use uringmq_store::state::lock::StoreLock;
-use uringmq_store::{StoreConfig, store_files};
 
 /// The open-file limit below which startup warns. A busy broker needs this many for connections, segments and queue
 /// files.

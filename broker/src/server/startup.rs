@@ -12,6 +12,7 @@ use crate::base::clock::Clock;
 use crate::base::findings::Findings;
 use crate::base::placement::{self, ShardId};
 use crate::base::stop_signal::StopHandle;
+use crate::base::store_settings::StoreSettings;
 use crate::base::{descriptors, machine};
 use crate::config::{BrokerConfig, BrokerRole, IoMode};
 use crate::control::identity;
@@ -42,10 +43,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::epochs::Epochs;
+use uringmq_proto::store_files;
 use uringmq_remoting::listener::{self, Bound, ConnectionBalancer};
 use uringmq_remoting::local::LocalConnector;
 use uringmq_remoting::stop::Gate;
+use uringmq_runtime::Backend;
 use uringmq_runtime::locked_memory::{self, Reserve};
 use uringmq_runtime::{Executor, Selection};
 use uringmq_security::acl::AclStore;
@@ -53,7 +57,7 @@ use uringmq_store::commit_log::late_writes;
 use uringmq_store::io::blocks;
 use uringmq_store::recovery::open::Opened;
 use uringmq_store::state::lock::StoreLock;
-use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig, store_files};
+use uringmq_store::{EXTENSION_DIR, Extensions, StoreConfig};
 use uringmq_tier::Tier;
 
 const RING_DEPTH: usize = 256;
@@ -259,7 +263,8 @@ fn close_inherited(ports: &mut Ports, connections: &mut Vec<Socket>) {
 fn lock_store(config: &mut BrokerConfig, selection: Selection) -> Result<(StoreLock, Arc<AclStore>), RunError> {
     let log_dirs = config.log_dirs();
     let (checked, buffered) = start_checks::prepare_store(config.io_backend, &config.store_root, &log_dirs)?;
-    config.io = Arc::new(IoMode { selection, buffered });
+    let uses_epoll = selection.backend == Backend::Epoll;
+    config.io = Arc::new(IoMode { uses_epoll, epoll_warning: selection.fallback_warning(), buffered });
     config.io.fallbacks().chain(checked.warnings).for_each(|text| warn!("{text}"));
     let mut lock = checked.lock;
     if let Err(e) = lock.guard_all(log_dirs.all()) {
@@ -315,7 +320,8 @@ impl ShardContext {
 }
 
 fn executor(config: &BrokerConfig, name: &str) -> Executor {
-    let executor = Executor::new(config.io.selection.backend, name);
+    let backend = if config.io.uses_epoll { Backend::Epoll } else { Backend::IoUring };
+    let executor = Executor::new(backend, name);
     executor.rings(RING_DEPTH, locked_memory::IO_MEMORY_BYTES).pool_cpus(&config.cpu_set.0)
 }
 

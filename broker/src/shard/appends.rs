@@ -26,14 +26,14 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uringmq_base::memory::{Account, Pool};
 use uringmq_proto::codes::response;
 use uringmq_proto::message::{self, prop};
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Checksums, EncodeError, NewRecord, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_remoting::connection::Conn;
-use uringmq_remoting::memory::{Account, Pool};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::derived::dispatch;
 use uringmq_store::io::ALIGN;
 

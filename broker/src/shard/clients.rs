@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{OwnedCommand, Response, Value};
 use uringmq_proto::refusal_log::{RefusalLog, is_question};
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 use uringmq_remoting::connection::CallError;
 
 /// The line to log about the response to the request `code`, if it is a refusal and this shard's rate allows one.

@@ -10,9 +10,10 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_proto::store_files::CLOCK;
 use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
-use uringmq_store::store_files::CLOCK;
+use uringmq_store::state::small_file::SmallFile;
 
 #[derive(Default)]
 pub(crate) struct ClockFile {

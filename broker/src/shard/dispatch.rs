@@ -24,11 +24,12 @@ use tracing::{debug, error, info, warn};
 use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::{BATCH_COUNT_MAX, Entry as QueueEntry, QueueType};
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::{spawn_local, yield_to_io};
+use uringmq_store::derived::consume_queue::Appended;
 use uringmq_store::derived::consume_queue::extension::Unit;
-use uringmq_store::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Entry as QueueEntry, QueueType};
 use uringmq_store::derived::dispatch;
 
 /// Bytes read at a time while catching up.

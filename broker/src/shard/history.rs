@@ -10,9 +10,9 @@ use crate::shard::Shard;
 use crate::shard::addresses::{address, parts};
 use crate::shard::queues::Queue;
 use tracing::error;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 
 impl Shard {
     /// The finding about damaged compacted files. Their repair runs while it is `Incomplete`.

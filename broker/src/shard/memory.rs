@@ -11,9 +11,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use uringmq_remoting::ConnId;
+use uringmq_base::memory::{Account, Charge, Pool};
+use uringmq_proto::types::ConnId;
 use uringmq_remoting::connection::{Conns, Reserved};
-use uringmq_remoting::memory::{Account, Charge, Pool};
 use uringmq_runtime::{Semaphore, sleep, spawn_local};
 
 /// The estimated memory of a request's task, excluding the request frame.

@@ -14,9 +14,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use uringmq_base::memory::Pool;
 use uringmq_base::wake::Event;
 use uringmq_proto::command::Response;
-use uringmq_remoting::memory::Pool;
 use uringmq_runtime::{spawn_local, yield_to_io};
 
 /// The capacity of each shard's inbox. Further messages wait in the sender's outbox, which stays small because each

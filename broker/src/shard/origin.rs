@@ -1,6 +1,6 @@
 //! Identifies the sender of a request.
 use std::net::SocketAddr;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 
 /// What any shard needs to respond to a request.
 #[derive(Clone, Copy, Debug)]

@@ -16,10 +16,10 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use uringmq_base::wake::Progress;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_runtime::{Semaphore, sleep, spawn_local};
 use uringmq_store::commit_log::log_reader::Extent;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::io::ALIGN;
 
 const STEP_ENTRIES_MAX: u64 = 256;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use tracing::error;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::is_retry_topic_of;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// The most bytes that one pull reads from the log in search of matches. It then responds with the offset reached.
 const COLD_BYTES: usize = 8 << 20;

@@ -20,11 +20,11 @@ use tracing::error;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value};
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::Reserved;
 use uringmq_runtime::{Semaphore, spawn_local, spawn_unboxed};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_tier::TierError;
 
 /// The most entries that one filtered pull scans: Apache's `maxFilterMessageSize` of 16000 bytes, at 20 bytes per

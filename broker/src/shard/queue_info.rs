@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_proto::body::stats::TopicOffset;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_runtime::{timeout, yield_if_needed};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// Statistics wait this long in total for store times from the tier, and then leave them out.
 const TIER_TIME: Duration = Duration::from_secs(1);

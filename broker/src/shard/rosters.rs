@@ -20,9 +20,9 @@ use tracing::warn;
 use uringmq_proto::body::heartbeat::EXPRESSION_TAG;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry;
+use uringmq_proto::types::ConnId;
 use uringmq_proto::types::QueueKey;
-use uringmq_remoting::ConnId;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// The most pairs of group and topic with a count of their own. The others are counted under [`OTHERS`].
 const PAIRS_MAX: usize = 500;

@@ -3,9 +3,9 @@ use crate::base::error::tier_failed;
 use crate::shard::Shard;
 use crate::shard::addresses::is_address;
 use crate::shard::queues::Queue;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_tier::{Batch, Tier, TierError};
 
 /// A queue remembers the positions of this many reads from the tier, so that several groups can each continue without a

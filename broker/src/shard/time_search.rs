@@ -5,9 +5,9 @@ use crate::shard::Shard;
 use crate::shard::queue_info::{entry_from, steady_time_at, store_time_at};
 use crate::shard::queues::Queue;
 use uringmq_proto::headers::HeaderError;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::QueueType;
 
 /// The `boundaryType` of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use crate::shard::Shard;
 use std::cell::Cell;
 use std::sync::Arc;
-use uringmq_remoting::memory::{Account, Pool};
-use uringmq_store::derived::consume_queue::Entry;
+use uringmq_base::memory::{Account, Pool};
+use uringmq_proto::queue_entry::Entry;
 
 /// A queue's buffer doubles as it grows, so up to half of it is empty.
 const ENTRY_BYTES: usize = 2 * size_of::<Entry>();

@@ -4,7 +4,8 @@
 use crate::config::{BrokerConfig, BrokerRole};
 use std::io;
 use std::path::Path;
-use uringmq_store::store_files::{COMMIT_LOG, READ_ONLY};
+use uringmq_config::store_file::ReadBlocking;
+use uringmq_proto::store_files::{COMMIT_LOG, READ_ONLY};
 
 pub(super) const NOTICE: &str = "this store is from `store restore --read-only`: it never writes to the tier, has no \
      controller or master, and registers only with readOnlyNamesrvAddr or the NameServer of `standalone`";

@@ -14,6 +14,7 @@ mod tables;
 mod waiting;
 
 use super::read_only;
+use crate::base::store_settings::StoreSettings;
 use crate::base::{machine, sealed_file};
 use crate::config::BrokerConfig;
 use crate::control::{identity, table_file};
@@ -25,11 +26,12 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tables::Tables;
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_proto::body::identity::RandomId;
-use uringmq_store::commit_log::dirs::LogDirs;
+use uringmq_proto::store_files;
+use uringmq_store::StoreError;
 use uringmq_store::derived::compaction;
 use uringmq_store::state::lock;
-use uringmq_store::{StoreError, store_files};
 use uringmq_tier::{Backup, Loss, Tier, TierError};
 use waiting::Waiting;
 

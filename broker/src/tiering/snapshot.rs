@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use uringmq_store::store_files::{self, Backup};
+use uringmq_proto::store_files::{self, Backup};
 use uringmq_tier::{QueueId, Snapshot};
 
 pub(super) const OFFSETS: [&str; 2] = [store_files::OFFSETS.name(), store_files::LIGHT_OFFSETS.name()];

@@ -7,6 +7,7 @@ use super::host::ShardZero;
 use super::{binding, read_only, restore, retention};
 use crate::base::findings::Level;
 use crate::base::stop_signal::StopHandle;
+use crate::base::store_settings::StoreSettings;
 use crate::config::BrokerConfig;
 use crate::shard::Shard;
 use crate::shard::mesh::Msg;

@@ -10,11 +10,11 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, error, info};
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
 use uringmq_store::derived::{self, Synced};
-use uringmq_store::store_files;
 
 /// A checkpoint is due after this many dispatched bytes (or one segment, if that is less), or after
 /// `CHECKPOINT_PERIOD`. Checkpoints are spaced out because each rewrites most pages of the index's hash slots.

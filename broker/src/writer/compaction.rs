@@ -8,11 +8,11 @@ use crate::{CompactionStore, Io};
 use std::path::Path;
 use std::rc::Rc;
 use tracing::{error, info, warn};
+use uringmq_proto::queue_entry::{Entry, QueueType};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_runtime::{yield_if_needed, yield_to_io};
 use uringmq_store::StoreError;
 use uringmq_store::derived::compaction::{self, Draft};
-use uringmq_store::derived::consume_queue::{Entry, QueueType};
 
 /// The number of entries copied between two yields.
 const STEP_ENTRIES: usize = 64;

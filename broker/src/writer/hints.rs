@@ -7,7 +7,7 @@ use crate::shard::mesh::{Mesh, Msg, QUIET_HINTS_MAX};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use uringmq_remoting::memory::{Account, Charge};
+use uringmq_base::memory::{Account, Charge};
 
 /// A shard with this many unprocessed inter-shard messages is not notified of further written batches. It catches up by
 /// reading the commit log.
@@ -116,8 +116,8 @@ mod tests {
     use futures_lite::future::block_on;
     use smallvec::smallvec;
     use std::time::Instant;
+    use uringmq_base::memory::Pool;
     use uringmq_proto::types::PhyOffset;
-    use uringmq_remoting::memory::Pool;
 
     #[test]
     fn batches_that_wait_for_a_stalled_shard_are_charged_and_bounded() {

@@ -3,6 +3,7 @@
 //! A *pending* message is one that waits, such as a timer. A deletion is *forced* if the disk's usage demands it, and
 //! *manual* if an operator has asked for it. `upkeep.rs` calls [`remove_oldest`] on the writer shard.
 use super::marks;
+use crate::base::store_settings::StoreSettings;
 use crate::config::BrokerConfig;
 use crate::shard::Shard;
 use crate::shard::events::{ExpiringSegment, Report};

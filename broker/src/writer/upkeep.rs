@@ -2,6 +2,7 @@
 //! and retention.
 mod disks;
 
+use crate::base::store_settings::StoreSettings;
 use crate::shard::Shard;
 use crate::writer::removal::remove_oldest;
 use chrono::{Local, TimeZone, Timelike};

@@ -3,7 +3,7 @@ use super::fault::{Outcome, refuse};
 use crate::api::Code;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use uringmq_remoting::memory::Pool;
+use uringmq_base::memory::Pool;
 
 /// A memory budget limited to half of one of the broker's pools, so that gRPC clients cannot starve remoting clients.
 pub(crate) struct Budget {

@@ -2,8 +2,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use uringmq_base::memory::Pool;
 use uringmq_remoting::local::LocalConnector;
-use uringmq_remoting::memory::Pool;
 use uringmq_security::Transport;
 use uringmq_security::acl::AclStore;
 

@@ -3,6 +3,7 @@
 pub mod atomic_file;
 pub mod kept_files;
 pub mod log_limiter;
+pub mod memory;
 pub mod private;
 pub mod store_reads;
 pub mod text_file;

@@ -1,11 +1,11 @@
 //! The remoting client for threads that may block. It must not run on a shard.
-use crate::client::{Addresses, CallError, Exchange, Framing, Request};
-use crate::resolve;
+use crate::client::{CallError, Exchange, Framing, Request};
 use futures_lite::future::{block_on, ready};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 use uringmq_proto::command::OwnedCommand;
+use uringmq_resolve::addresses::Addresses;
 use uringmq_security::Transport;
 use uringmq_security::tls::Purpose;
 use uringmq_security::tls::blocking::Stream;
@@ -30,7 +30,7 @@ pub fn connect(server: impl ToSocketAddrs, transport: &Transport, timeouts: Time
 
 /// As [`connect`], for a server's peer at `HOST:PORT`, whose last addresses are used while the resolver fails.
 pub fn connect_peer(address: &str, transport: &Transport, timeouts: Timeouts) -> io::Result<Stream> {
-    connect(&*block_on(resolve::look_up_address(address))?, transport, timeouts)
+    connect(&*block_on(uringmq_resolve::look_up_address(address))?, transport, timeouts)
 }
 
 /// A connection that carries one request, or one list of requests, at a time.

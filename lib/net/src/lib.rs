@@ -6,8 +6,6 @@
 #[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))] // `client` also runs on shards.
 pub mod client;
 
-pub mod resolve;
-
 pub mod listen;
 
 pub mod blocking;

@@ -10,7 +10,6 @@ pub mod connection;
 pub mod greeting;
 pub mod listener;
 pub mod local;
-pub mod memory;
 mod party;
 pub mod stop;
 
@@ -19,13 +18,6 @@ use std::rc::Rc;
 use tracing::debug;
 use uringmq_proto::command::Command;
 use uringmq_proto::frame::FRAME_BYTES_MAX;
-
-/// Identifies a connection across shards. `serial` is never reused within a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct ConnId {
-    pub shard: u16,
-    pub serial: u64,
-}
 
 /// A server's connection callbacks, with one instance per shard. All calls are synchronous and run on the shard that
 /// owns the socket. Work that must wait has to be spawned or sent elsewhere.

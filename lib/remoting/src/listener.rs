@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
+use uringmq_base::memory::CONNECTIONS_DEFAULT_MAX;
 use uringmq_net::listen;
 use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_runtime::net::{Accepted, Listener, Stream};
@@ -34,9 +35,6 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_millis(200);
 static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
 static CONNECTIONS_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static CONFIGURED_MAX: AtomicUsize = AtomicUsize::new(CONNECTIONS_DEFAULT_MAX);
-
-/// The default of `maxConnections`. It applies even if the open-file limit would allow more.
-pub const CONNECTIONS_DEFAULT_MAX: usize = 100_000;
 
 /// Sets the connection limit that follows from the open-file limit. Excess connections are closed immediately, so that
 /// their clients can try another server and the process can still open files.

@@ -25,7 +25,7 @@ pub use executor::{Executor, ExecutorThread};
 pub use glommio::sync::Semaphore;
 pub use probe::Unavailable;
 pub(crate) use probe::check_io_uring;
-pub use selection::{IoBackend, Selection, configure_tools};
+pub use selection::{Selection, configure_tools};
 pub use task::{Background, JoinHandle, Task, spawn_local, spawn_unboxed};
 pub use timer::{Timer, sleep, timeout, yield_if_needed, yield_to_io};
 

@@ -15,11 +15,12 @@ use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
+use uringmq_config::io_backend::IoBackend;
 
 const LONG: Duration = Duration::from_secs(60);
 
 fn backends() -> impl Iterator<Item = Backend> {
-    let io_uring = IoBackend::IoUring.select(1).map(|selection| selection.backend);
+    let io_uring = Selection::new(IoBackend::IoUring, 1).map(|selection| selection.backend);
     if io_uring.is_err() {
         let line = "\nskip  part of uringmq-runtime: io_uring is unavailable [machine]\n";
         std::io::stderr().write_all(line.as_bytes()).unwrap();
@@ -226,7 +227,7 @@ fn under_a_seccomp_filter_auto_falls_back_and_io_uring_refuses() {
     ] {
         let selecting = std::thread::spawn(move || {
             forbid(call, errno);
-            [IoBackend::Auto, IoBackend::IoUring, IoBackend::Epoll].map(|choice| choice.select(1))
+            [IoBackend::Auto, IoBackend::IoUring, IoBackend::Epoll].map(|choice| Selection::new(choice, 1))
         });
         let [auto, io_uring, epoll] = selecting.join().unwrap();
         let (auto, why) = (auto.unwrap(), io_uring.unwrap_err());

@@ -2,7 +2,8 @@
 //! the traffic statistics.
 use crate::error::{Malformed, Result, TierError, blocking};
 use crate::host::Settings;
-use crate::location::{Access, Client, Location};
+use crate::location::connect;
+use crate::location::{Access, Client};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -18,6 +19,7 @@ use tokio::sync::{Notify, OnceCell};
 use tokio::time::timeout;
 use tracing::warn;
 use uringmq_base::private;
+use uringmq_config::tier_url::Location;
 use uringmq_proto::body::tier::TierTraffic;
 
 /// The slowest link carries this many bytes within `Bucket::timeout`.
@@ -126,7 +128,7 @@ impl Bucket {
             let directory = self.directory.clone();
             blocking(move || {
                 close_to_others(directory.as_deref());
-                location.connect(&access).map(Arc::new)
+                connect(&location, &access).map(Arc::new)
             })
             .await?
         };

@@ -11,10 +11,10 @@ use crate::format::section::{self, Decode};
 use crate::format::summary::{RowPage, Summary};
 use crate::format::table::{Page, Table};
 use crate::host::Snapshot;
-use crate::location::{Location, check_endpoint};
 use crate::manifest::change::Commit;
 use crate::manifest::state::State;
 use crate::replica::decode_saved_state;
+use uringmq_config::tier_url::{Location, check_endpoint};
 
 /// The raw payloads of the sections in `objects`, for use as the fuzzer's seed inputs.
 pub fn payloads(mut objects: &[u8]) -> Vec<Vec<u8>> {

@@ -1,12 +1,13 @@
 //! The settings and callbacks that the broker supplies to tiered storage.
 use crate::error::Result;
 use crate::format::row::QueueId;
-use crate::location::{Access, Location};
+use crate::location::Access;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
+use uringmq_config::tier_url::Location;
 use uringmq_proto::body::identity::RandomId;
 
 /// The kind of fault that [`Host::report`] gets while objects cannot be deleted.

@@ -2,6 +2,7 @@
 use crate::error::blocking;
 use crate::host::Settings;
 use crate::location::Access;
+use crate::location::connect;
 use crate::tier::Tier;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ impl Tier {
                 if let Some(new) = new.filter(|new| *new != access) {
                     access = new.clone();
                     let location = location.clone();
-                    let client = blocking(move || location.connect(&new)).await.and_then(|client| client);
+                    let client = blocking(move || connect(&location, &new)).await.and_then(|client| client);
                     match client.map(|client| replica.bucket().reconnect(client)) {
                         Ok(()) => info!("the tier uses the changed objectStoreAccessKey and objectStoreSecretKey"),
                         Err(error) => warn!(%error, "cannot use the changed objectStoreAccessKey"),

@@ -60,7 +60,7 @@ pub use error::TierError;
 pub use format::row::{QueueId, Row};
 pub use grace::Undeletion;
 pub use host::{Clocks, DELETIONS_FAULT, ERASURE_FAULT, Host, Progress, Retention, Role, Settings, Snapshot};
-pub use location::{Access, Location, check_endpoint};
+pub use location::Access;
 pub use loss::Loss;
 pub use read::lookup::KeyQuery;
 pub use read::replay::{Batch, Cursor};

@@ -7,22 +7,12 @@ use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, Retry
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_config::tier_url::{Location, parse_endpoint};
 use url::Url;
 
-const FORMS: &str = "must be s3://BUCKET/PREFIX?region=REGION or file:///DIRECTORY";
 /// The services that reject `If-None-Match`, each as its host name suffix and its own header for forbidding overwrites.
 const OVERWRITE_HEADERS: [(&str, &str); 2] =
     [(".aliyuncs.com", "x-oss-forbid-overwrite"), (".myqcloud.com", "x-cos-forbid-overwrite")];
-
-/// A parsed `tieredStoreUrl`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Location(Backend);
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Backend {
-    Directory(PathBuf),
-    S3 { bucket: String, prefix: String, region: Option<String>, uses_instance_credentials: bool },
-}
 
 /// How to reach an S3 service. Empty values fall back to the `AWS_*` environment variables.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -47,115 +37,34 @@ impl Client {
     }
 }
 
-impl Location {
-    /// # Errors
-    /// Returns a message that describes a valid URL. It never quotes `text`, which could hold a password.
-    pub fn parse(text: &str) -> std::result::Result<Self, String> {
-        let url = Url::parse(text).map_err(|_| FORMS)?;
-        if !url.username().is_empty() || url.password().is_some() {
-            return Err("must not hold credentials; set objectStoreAccessKey and objectStoreSecretKey".into());
+/// Blocks, but sends no request.
+pub(crate) fn connect(location: &Location, access: &Access) -> Result<Client> {
+    let wrong = |why: String| TierError::Misconfigured(format!("tieredStoreUrl {location}: {why}").into());
+    match location {
+        Location::Directory(dir) => {
+            let away = |why: String| TierError::Unavailable(format!("tieredStoreUrl {location}: {why}").into());
+            std::fs::create_dir_all(dir).map_err(|e| away(format!("cannot create the directory: {e}")))?;
+            let store = LocalFileSystem::new_with_prefix(dir).map_err(|e| away(e.to_string()))?;
+            Ok(Client::plain(Arc::new(store.with_fsync(true))))
         }
-        match (url.scheme(), url.host_str()) {
-            ("file", None) if text.starts_with("file:/") && url.query().is_none() && url.fragment().is_none() => {
-                Ok(Location(Backend::Directory(url.to_file_path().map_err(|()| FORMS)?)))
+        Location::S3 { bucket, region, uses_instance_credentials, .. } => {
+            // This fails only if another part of the process has installed a provider already.
+            #[allow(deprecated, reason = "docs/internals/dependencies.md says why ring is used")]
+            let _ = rustls::crypto::ring::default_provider().install_default();
+            let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
+            if let Some(region) = region {
+                builder = builder.with_region(region);
             }
-            ("s3", Some(_)) if url.port().is_some() => {
-                Err("names a bucket, not a server; set the server's address in objectStoreEndpoint".into())
-            }
-            ("s3", Some(bucket)) if url.fragment().is_none() => Self::of_s3(&url, bucket),
-            _ => Err(FORMS.into()),
+            let builder = with_credentials(builder, access, *uses_instance_credentials).map_err(wrong)?;
+            let (builder, forbids_overwrites) = with_endpoint(builder, access, bucket).map_err(wrong)?;
+            let build = |builder: AmazonS3Builder| -> Result<Arc<dyn ObjectStore>> {
+                Ok(Arc::new(builder.build().map_err(|e| wrong(e.to_string()))?))
+            };
+            let is_virtual = builder.get_config_value(&Key::VirtualHostedStyleRequest).as_deref() == Some("true");
+            let by_path = is_virtual.then(|| build(builder.clone().with_virtual_hosted_style_request(false)));
+            Ok(Client { store: build(builder)?, by_path: by_path.transpose()?, forbids_overwrites })
         }
     }
-
-    fn of_s3(url: &Url, bucket: &str) -> std::result::Result<Self, String> {
-        let is_name =
-            |name: &str| !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
-        if !is_name(bucket) {
-            return Err("needs a bucket name of letters, digits, '-', '.' and '_'".into());
-        }
-        let (mut region, mut uses_instance_credentials) = (None, false);
-        for (name, value) in url.query_pairs() {
-            match (&*name, &*value) {
-                ("region", value) if is_name(value) => region = Some(value.to_owned()),
-                ("credentials", "instance") => uses_instance_credentials = true,
-                _ => return Err("takes only the options region=REGION and credentials=instance".into()),
-            }
-        }
-        let prefix = object_store::path::Path::from_url_path(url.path())
-            .map_err(|_| "needs a prefix without empty parts or control characters")?;
-        Ok(Location(Backend::S3 {
-            bucket: bucket.to_owned(),
-            prefix: prefix.into(),
-            region,
-            uses_instance_credentials,
-        }))
-    }
-
-    /// The directory of a `file://` URL, and the prefix of all objects' names.
-    pub(crate) fn root(&self) -> (Option<&PathBuf>, &str) {
-        match &self.0 {
-            Backend::Directory(dir) => (Some(dir), ""),
-            Backend::S3 { prefix, .. } => (None, prefix),
-        }
-    }
-
-    /// Blocks, but sends no request.
-    pub(crate) fn connect(&self, access: &Access) -> Result<Client> {
-        let wrong = |why: String| TierError::Misconfigured(format!("tieredStoreUrl {self}: {why}").into());
-        match &self.0 {
-            Backend::Directory(dir) => {
-                let away = |why: String| TierError::Unavailable(format!("tieredStoreUrl {self}: {why}").into());
-                std::fs::create_dir_all(dir).map_err(|e| away(format!("cannot create the directory: {e}")))?;
-                let store = LocalFileSystem::new_with_prefix(dir).map_err(|e| away(e.to_string()))?;
-                Ok(Client::plain(Arc::new(store.with_fsync(true))))
-            }
-            Backend::S3 { bucket, region, uses_instance_credentials, .. } => {
-                // This fails only if another part of the process has installed a provider already.
-                #[allow(deprecated, reason = "docs/internals/dependencies.md says why ring is used")]
-                let _ = rustls::crypto::ring::default_provider().install_default();
-                let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
-                if let Some(region) = region {
-                    builder = builder.with_region(region);
-                }
-                let builder = with_credentials(builder, access, *uses_instance_credentials).map_err(wrong)?;
-                let (builder, forbids_overwrites) = with_endpoint(builder, access, bucket).map_err(wrong)?;
-                let build = |builder: AmazonS3Builder| -> Result<Arc<dyn ObjectStore>> {
-                    Ok(Arc::new(builder.build().map_err(|e| wrong(e.to_string()))?))
-                };
-                let is_virtual = builder.get_config_value(&Key::VirtualHostedStyleRequest).as_deref() == Some("true");
-                let by_path = is_virtual.then(|| build(builder.clone().with_virtual_hosted_style_request(false)));
-                Ok(Client { store: build(builder)?, by_path: by_path.transpose()?, forbids_overwrites })
-            }
-        }
-    }
-}
-
-/// Shows the location without its options, which do not change where the objects are.
-impl std::fmt::Display for Location {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match &self.0 {
-            Backend::Directory(dir) => write!(f, "file://{}", dir.components().collect::<PathBuf>().display()),
-            Backend::S3 { bucket, prefix, .. } => write!(f, "s3://{bucket}/{prefix}"),
-        }
-    }
-}
-
-/// Checks the value of `objectStoreEndpoint`.
-///
-/// # Errors
-/// Returns a message that describes a valid value.
-pub fn check_endpoint(text: &str) -> std::result::Result<(), &'static str> {
-    parse_endpoint(text).map(drop)
-}
-
-fn parse_endpoint(text: &str) -> std::result::Result<Url, &'static str> {
-    let is_plain = |url: &Url| url.username().is_empty() && url.password().is_none() && url.query().is_none();
-    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https") && is_plain(url));
-    let url = url.ok_or("must be https://HOST[:PORT] or http://HOST[:PORT]")?;
-    if url.host_str().is_some_and(|host| host.ends_with(".googleapis.com")) {
-        return Err("cannot be Google Cloud Storage, whose S3 interface lacks conditional writes (If-None-Match)");
-    }
-    Ok(url)
 }
 
 /// The certificates in the file that `AWS_CA_BUNDLE` names.
@@ -240,36 +149,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_location_is_shown_without_options() {
-        for (text, shown) in [
-            ("s3://logs/mq/prod/?region=eu-west-1&credentials=instance", "s3://logs/mq/prod"),
-            ("s3://logs", "s3://logs/"),
-            ("file:///mnt/my%20tier/", "file:///mnt/my tier"),
-        ] {
-            assert_eq!(Location::parse(text).unwrap().to_string(), shown);
-        }
-    }
-
-    #[test]
-    fn a_wrong_url_is_explained_and_never_quoted() {
-        for (text, why) in [
-            ("/mnt/tier", "must be s3://"),
-            ("file://mnt/tier", "must be s3://"),
-            ("file:tier", "must be s3://"),
-            ("https://logs.example/mq", "must be s3://"),
-            ("s3://", "must be s3://"),
-            ("s3://key:hunter2@logs/mq", "must not hold credentials"),
-            ("s3://minio:9000/logs", "objectStoreEndpoint"),
-            ("s3://logs/mq?secret=hunter2", "takes only the options"),
-            ("s3://logs/mq?region=", "takes only the options"),
-            ("s3://logs/a//b", "needs a prefix"),
-        ] {
-            let error = Location::parse(text).unwrap_err();
-            assert!(error.contains(why) && !error.contains("hunter2"), "{text}: {error}");
-        }
-    }
-
-    #[test]
     fn the_instance_is_asked_for_credentials_only_with_the_option() {
         let keys = |access_key: &str, secret_key: &str, may_ask| {
             let access = Access { access_key: access_key.into(), secret_key: secret_key.into(), ..Access::default() };
@@ -291,7 +170,5 @@ mod tests {
         assert_eq!(of("http://127.0.0.1:9000"), (false, false));
         assert_eq!(of("https://logstore.example"), (false, false));
         assert_eq!(of("https://logs.oss-cn-hangzhou.aliyuncs.com"), (true, true));
-        assert!(check_endpoint("127.0.0.1:9000").is_err() && check_endpoint("http://a:b@host").is_err());
-        assert!(check_endpoint("https://storage.googleapis.com").unwrap_err().contains("Google Cloud Storage"));
     }
 }

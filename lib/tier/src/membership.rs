@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
-use uringmq_store::store_files;
+use uringmq_proto::store_files;
 
 /// In the store's root, so that it stays with the log when `config/` is replaced.
 const FILE: &str = store_files::TIER_MEMBER.name();

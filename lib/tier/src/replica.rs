@@ -25,7 +25,7 @@ use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
 use uringmq_proto::body::tier::{TierStatus, TierVerification};
 use uringmq_proto::record;
-use uringmq_store::store_files;
+use uringmq_proto::store_files;
 
 /// The path of the manifest state's local copy, relative to the store's root. It lets the broker restart while the
 /// bucket is unreachable.

@@ -7,6 +7,7 @@ use crate::bucket::close_to_others;
 use crate::error::{Result, TierError};
 use crate::format::row::{QueueId, Row, Target};
 use crate::host::{Host, Role, Settings};
+use crate::location::connect;
 use crate::log_files::Agreement;
 use crate::read::admission::Admission;
 use crate::read::lookup::{KeyMatches, KeyQuery, Lookup};
@@ -67,7 +68,7 @@ impl Tier {
         if !tier.has_manifest() {
             let bucket = tier.replica.bucket();
             close_to_others(bucket.directory.as_deref());
-            bucket.reconnect(settings.location.connect(&settings.access)?);
+            bucket.reconnect(connect(&settings.location, &settings.access)?);
         }
         Ok(tier)
     }

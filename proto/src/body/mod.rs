@@ -29,6 +29,7 @@ pub mod mapping;
 pub mod nodes;
 pub mod offset;
 pub mod on_call;
+pub mod patch;
 pub mod pop;
 pub mod register;
 pub mod route;

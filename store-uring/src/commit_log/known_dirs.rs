@@ -4,16 +4,17 @@
 //! each directory gets a marker, an empty subdirectory with a unique name, which the Apache broker skips and which
 //! moves with the directory. [`RECORD`] lists the markers, and is written before a new directory gets a segment. A log
 //! in a single directory has no marker and no such file.
-use crate::commit_log::dirs::LogDirs;
 use crate::commit_log::segment::parse_name;
 use crate::io::Io;
 use crate::state::json_table;
-use crate::{StoreError, file_failed as failed, store_files};
+use crate::{StoreError, file_failed as failed};
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use uringmq_config::log_dirs::LogDirs;
+use uringmq_proto::store_files;
 
 /// The file that lists each commit log directory and the marker subdirectory that identifies it. The path is relative
 /// to the store root.

@@ -6,13 +6,13 @@
 //! changing its file for seven seconds.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
 use crate::StoreError;
-use crate::commit_log::dirs::scratch_dirs;
 use crate::commit_log::segment::parse_name;
 use std::fs::OpenOptions;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use uringmq_config::log_dirs::scratch_dirs;
 
 /// Number of newest segments in which a killed process may still have writes in flight. It appends to the active
 /// segment and writes zeros to the next one or two.

@@ -1,11 +1,11 @@
 //! Finds segments in the log's directories, and chooses the directory of a new one. With a single directory neither
 //! needs any I/O.
-use crate::commit_log::dirs::{LogDirs, scratch_dirs};
 use crate::commit_log::retention::SpaceLimits;
 use crate::io::{Io, Metadata, Open, Space};
 use crate::{StoreConfig, StoreError, file_failed};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use uringmq_config::log_dirs::{LogDirs, scratch_dirs};
 
 /// One directory of the log.
 #[derive(Clone, Debug)]

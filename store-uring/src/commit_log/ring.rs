@@ -21,10 +21,11 @@ use crate::io::Io;
 use crate::io::seeded::{Bug, bug};
 use crate::io::shared::{Region, SharedMemory};
 use crate::state::json_table;
-use crate::{StoreConfig, StoreError, file_failed, store_files};
+use crate::{StoreConfig, StoreError, file_failed};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use uringmq_proto::record::BLANK_BYTES_MIN;
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"URMQRING");

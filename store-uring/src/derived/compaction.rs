@@ -13,10 +13,9 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-use crate::derived::consume_queue::{Entry, QueueType};
 use crate::io::Io;
 use crate::io::turn::AsyncLock;
-use crate::{StoreError, file_failed, store_files};
+use crate::{StoreError, file_failed};
 use run::{Block, Run};
 pub use run::{Draft, empty_run, is_run, records_of};
 use std::cell::{Cell, RefCell};
@@ -25,6 +24,8 @@ use std::io::ErrorKind::NotFound;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use uringmq_proto::queue_entry::{Entry, QueueType};
+use uringmq_proto::store_files;
 
 /// The directory of compacted messages, relative to the store root.
 pub const DIR: &str = store_files::COMPACTED.name();

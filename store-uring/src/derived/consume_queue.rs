@@ -8,7 +8,6 @@
 //! In a batch queue ([`QueueType::Batch`]), entries are contiguous regardless of their queue offsets: *slots* count
 //! entries, while offsets count messages. In other queues, slot and offset are equal.
 mod checks;
-mod entry;
 pub mod extension;
 mod removal;
 mod repair;
@@ -17,19 +16,19 @@ pub(crate) mod sums;
 mod units;
 
 pub(crate) use checks::Summary;
-pub(crate) use entry::ENTRY_BYTES;
-pub use entry::{BATCH_COUNT_MAX, Bounds, Entry, QueueType};
 pub use source::Source;
+use uringmq_proto::queue_entry::{Bounds, ENTRY_BYTES, Entry, QueueType};
 
+use crate::StoreError;
 use crate::io::turn::AsyncLock;
 use crate::io::{Access, File, Io, Open, write_all};
-use crate::{StoreError, store_files};
 use extension::{Extension, Unit};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use uringmq_proto::store_files;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 /// The directory of the queues' checksums and of their inventory, relative to the store root.

@@ -1,9 +1,9 @@
 //! Converts a range of records into [`Dispatch`] entries. Used by recovery and catch-up; the live write path must
 //! produce the same entries.
 use crate::StoreError;
-use crate::derived::consume_queue::{BATCH_COUNT_MAX, Entry, QueueType};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names::{self, SCHEDULE_TOPIC};
+use uringmq_proto::queue_entry::{BATCH_COUNT_MAX, Entry, QueueType};
 use uringmq_proto::record::{self, Found, Record, RecordError};
 use uringmq_proto::types::PhyOffset;
 

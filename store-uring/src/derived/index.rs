@@ -13,13 +13,14 @@ use crate::derived::index_file::{
 use crate::io::seeded::{Bug, bug};
 use crate::io::turn::AsyncLock;
 use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
-use crate::{StoreConfig, StoreError, UNSYNCED_BYTES_MAX, store_files};
+use crate::{StoreConfig, StoreError, UNSYNCED_BYTES_MAX};
 use chrono::{Datelike, Local, TimeZone, Timelike};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 
 /// Maximum size of one write, and of one read while loading the index.

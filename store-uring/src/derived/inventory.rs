@@ -9,7 +9,7 @@
 //! them. Rows have no length, so a new field changes the format. After each checkpoint, every shard encodes the rows of
 //! its queues, and shard 0 joins and saves them.
 use crate::derived::consume_queue::sums::Sum;
-use crate::derived::consume_queue::{Bounds, SUMS_DIR, Summary};
+use crate::derived::consume_queue::{SUMS_DIR, Summary};
 use crate::derived::index::FileSum;
 use crate::derived::index_file::{Header, Layout};
 use crate::io::Io;
@@ -17,6 +17,7 @@ use crate::state::json_table;
 use crate::{StoreError, file_failed};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use uringmq_proto::queue_entry::Bounds;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 const MAGIC: &[u8] = b"UMI1";

@@ -12,10 +12,11 @@ use crate::commit_log::log_reader::LogReader;
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::recovery::log_scan::{At, Cursor, Segments};
 use crate::state::json_table;
-use crate::{StoreError, file_failed as failed, store_files};
+use crate::{StoreError, file_failed as failed};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 
 /// Bytes of the log copied per read.

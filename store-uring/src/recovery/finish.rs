@@ -3,12 +3,13 @@
 use super::Recovery;
 use crate::StoreError;
 use crate::derived;
-use crate::derived::consume_queue::{ConsumeQueue, Entry};
+use crate::derived::consume_queue::ConsumeQueue;
 use crate::io::Io;
 use crate::recovery::open::{Opened, QueueState};
 use crate::recovery::queue_scan::QueueFiles;
 use crate::state::checkpoint;
 use crate::state::deleted_topics;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 impl<I: Io> Recovery<'_, I> {

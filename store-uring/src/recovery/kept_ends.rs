@@ -8,8 +8,9 @@ use crate::io::Io;
 use crate::recovery::queue_scan::QueueFound;
 use crate::state::json_table;
 use crate::state::queue_ends::Ends;
-use crate::{StoreError, file_failed, store_files};
+use crate::{StoreError, file_failed};
 use std::path::PathBuf;
+use uringmq_proto::store_files;
 
 impl<I: Io> Recovery<'_, I> {
     fn kept_ends_path(&self) -> PathBuf {

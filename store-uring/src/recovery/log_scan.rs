@@ -1,6 +1,5 @@
 //! Scans the commit log forwards at startup: lists its segments, steps from record to record, and finds the next intact
 //! record after damage. Used by recovery only.
-use crate::commit_log::dirs::LogDirs;
 use crate::commit_log::patch::UNREADABLE;
 use crate::commit_log::places::SegmentDir;
 use crate::commit_log::segment;
@@ -12,6 +11,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_proto::record::{self, Found, Record, RecordError};
 use uringmq_proto::types::PhyOffset;
 

@@ -22,12 +22,12 @@ use super::long_scan::{Ends, Reporter, Scan};
 use super::open::Progress;
 use super::{Listing, Queue, Recovery};
 use crate::StoreError;
-use crate::derived::consume_queue::{Bounds, QueueType};
 use crate::derived::dispatch::{self, Dispatch};
 use crate::io::Io;
 use crate::recovery::log_scan::{At, Cursor};
 use crate::recovery::queue_scan::QueueFound;
 use crate::state::queue_ends;
+use uringmq_proto::queue_entry::{Bounds, QueueType};
 use uringmq_proto::types::PhyOffset;
 
 impl<I: Io> Queue<I> {

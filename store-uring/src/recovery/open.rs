@@ -3,7 +3,6 @@
 //! work.
 use crate::commit_log::known_dirs;
 use crate::commit_log::replay::Replay;
-use crate::derived::consume_queue::{Bounds, Entry, QueueType};
 use crate::derived::dispatch;
 use crate::derived::index::Index;
 use crate::io::Io;
@@ -12,10 +11,12 @@ use crate::recovery::cut::{self, CutOrder};
 use crate::recovery::log_scan::{At, Cursor, Segments};
 use crate::recovery::several_dirs;
 use crate::state::{checkpoint, json_table};
-use crate::{StoreConfig, StoreError, store_files};
+use crate::{StoreConfig, StoreError};
 use std::io::ErrorKind;
 use std::path::Path;
+use uringmq_proto::queue_entry::{Bounds, Entry, QueueType};
 use uringmq_proto::record;
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

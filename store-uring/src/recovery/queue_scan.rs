@@ -1,10 +1,11 @@
 //! Finds where each consume queue begins and ends by reading only a few of its pages. The end of the newest file is
 //! found by galloping search, not by scanning. Read-only; used by recovery only.
-use crate::derived::consume_queue::{Bounds, Entry, QueueType, Summary, file_start};
+use crate::derived::consume_queue::{Summary, file_start};
 use crate::io::{Access, File, Io, Open, is_unreadable};
 use crate::{StoreError, file_failed as failed};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use uringmq_proto::queue_entry::{Bounds, Entry, QueueType};
 use uringmq_proto::types::QueueOffset;
 
 /// Entries per read: the number of whole plain entries in a 4 KiB page.

@@ -11,11 +11,12 @@
 use super::{QUEUES_PER_FLUSH, Queue, Recovery};
 use crate::StoreError;
 use crate::derived;
-use crate::derived::consume_queue::{Appended, BATCH_COUNT_MAX, Bounds, ConsumeQueue, Entry, QueueType, file_start};
+use crate::derived::consume_queue::{Appended, ConsumeQueue, file_start};
 use crate::derived::dispatch::Dispatch;
 use crate::io::Io;
 use crate::recovery::queue_scan::QueueFound;
 use std::path::{Path, PathBuf};
+use uringmq_proto::queue_entry::{BATCH_COUNT_MAX, Bounds, Entry, QueueType};
 use uringmq_proto::record;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 

@@ -2,8 +2,8 @@
 //! the commit log.
 use super::Recovery;
 use crate::StoreError;
-use crate::derived::consume_queue::Entry;
 use crate::io::Io;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::QueueOffset;
 
 impl<I: Io> Recovery<'_, I> {

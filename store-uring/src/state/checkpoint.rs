@@ -15,10 +15,11 @@
 //!
 //! All non-zero bytes lie in one sector, so writing the checkpoint is atomic.
 use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
-use crate::{StoreError, file_failed as failed, store_files};
+use crate::{StoreError, file_failed as failed};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 
 const FILE_BYTES: usize = 4096;

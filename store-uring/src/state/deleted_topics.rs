@@ -8,9 +8,9 @@ use crate::io::Io;
 use crate::state::journal::rows::{Rows, Versioned};
 use crate::state::journal::{self, Journal};
 use crate::state::json_table::{self, Broken};
-use crate::store_files::DELETED_TOPICS;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use uringmq_proto::store_files::DELETED_TOPICS;
 use uringmq_proto::types::PhyOffset;
 
 /// Maps each deleted topic to the commit log offset at which it was deleted.

@@ -11,13 +11,15 @@ pub mod rows;
 
 use crate::io::{Access, File, Io, Open, write_all};
 use crate::state::{beside, json_table};
-use crate::{StoreError, file_failed as failed, store_files};
+use crate::{StoreError, file_failed as failed};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::patch::Patch;
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
+use uringmq_proto::store_files;
 use uringmq_proto::{body, fastjson};
 
 const HEAD: &[u8] = b"uringmq table journal 1\n";
@@ -60,14 +62,6 @@ impl Journaled for SubscriptionGroupWrapper {
         self.subscription_group_table.extend(part.subscription_group_table);
         self.forbidden_table.extend(part.forbidden_table);
     }
-}
-
-/// One change to a table. `names` lists the changed entries; those absent from `table` were deleted.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Patch<T> {
-    pub names: Vec<String>,
-    /// The new values of the changed entries, and the data version after the change.
-    pub table: T,
 }
 
 fn line_of<T: Journaled>(patch: &Patch<T>) -> Vec<u8> {

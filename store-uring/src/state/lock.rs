@@ -8,12 +8,13 @@
 //! directory. While the process lives, the Apache broker sees a file of the wrong length and stops. Once the process
 //! exits or is killed, the link dangles and the Apache broker removes it as an empty last file.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start and after they stop")]
-use crate::{StoreError, store_files};
+use crate::StoreError;
 use nix::sys::resource::{Resource, getrlimit};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use uringmq_proto::store_files;
 
 /// Name of the symlink in the commit log directory that makes an Apache broker refuse the store while UringMQ has it
 /// open. It sorts after every segment name, and appears in the Apache broker's error.

@@ -6,7 +6,7 @@ pub mod json_table;
 pub mod lock;
 pub mod queue_ends;
 pub mod rocksdb_tables;
-mod small_file;
+pub mod small_file;
 pub(crate) mod table_mark;
 
 use std::ffi::OsString;

@@ -4,13 +4,14 @@
 //!
 //! `<root>/config/queueEnds.json` holds the queue ends and the checkpoint they belong to. It is ignored if the
 //! checkpoint differs.
+use crate::StoreError;
 use crate::io::Io;
 use crate::state::checkpoint::Checkpoint;
 use crate::state::json_table::{self, Broken};
-use crate::{StoreError, store_files};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use uringmq_proto::store_files;
 use uringmq_proto::types::QueueOffset;
 
 pub(crate) type Ends = BTreeMap<String, BTreeMap<u32, u64>>;

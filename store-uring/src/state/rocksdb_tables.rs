@@ -1,10 +1,9 @@
 //! Detects a store whose topics, groups and offsets the Apache broker kept in RocksDB. UringMQ would otherwise start
 //! without them.
-use crate::{StoreError, store_files};
+use crate::StoreError;
 use std::path::Path;
-
-pub const ADVICE: &str = "tables are read from JSON files, not from RocksDB. Export them while the Apache broker runs: with \
-    `mqadmin rocksDBConfigToJson`, or with `mqadmin exportMetadata` for configManagerVersion=v2 (see docs/migrate/migration.md)";
+use uringmq_proto::store_files;
+use uringmq_proto::store_files::ROCKSDB_ADVICE;
 
 /// Pairs each RocksDB directory in `config/` with the JSON file that must have been exported from it.
 const TABLES: [(&str, &str); 5] = [
@@ -31,15 +30,16 @@ pub fn check(root: &Path) -> Result<(), StoreError> {
         for file in [store_files::GROUPS.name(), store_files::OFFSETS.name()].into_iter().filter(|file| !is_there(file))
         {
             tracing::warn!(
-                "{}: there is no {file} beside it, so that table starts empty: {ADVICE}",
+                "{}: there is no {file} beside it, so that table starts empty: {ROCKSDB_ADVICE}",
                 config.join(dir).display()
             );
         }
     }
     match TABLES.iter().find(|(dir, file)| config.join(dir).is_dir() && !is_there(file)) {
-        Some((dir, file)) => {
-            Err(StoreError::Refused { path: config.join(dir), what: format!("there is no {file} beside it: {ADVICE}") })
-        }
+        Some((dir, file)) => Err(StoreError::Refused {
+            path: config.join(dir),
+            what: format!("there is no {file} beside it: {ROCKSDB_ADVICE}"),
+        }),
         None => Ok(()),
     }
 }

@@ -3,12 +3,13 @@
 //! `store-uring/tests/golden/README.md` describes the files and how they were generated.
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_proto::message::sys_flag;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, MAGIC_BLANK, NewRecord, Record};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::StoreConfig;
-use uringmq_store::commit_log::dirs::LogDirs;
-use uringmq_store::derived::consume_queue::{Appended, ConsumeQueue, Entry};
+use uringmq_store::derived::consume_queue::{Appended, ConsumeQueue};
 use uringmq_store::derived::dispatch;
 use uringmq_store::derived::index::Index;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};

@@ -3,9 +3,9 @@
 use crate::common::*;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_store::StoreConfig;
-use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::known_dirs::{ACCEPT_LOSS, RECORD};
 use uringmq_store::commit_log::retention::SpaceLimits;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};

@@ -13,6 +13,7 @@ mod running;
 pub mod send_field;
 mod skip;
 mod tap;
+mod unlisted;
 mod wait;
 
 pub use client::messages::{Message, Pull, Pulled, Sent, batch_of, longest_accepted, props, send_ext, texts};
@@ -24,5 +25,6 @@ pub use relay::Relay;
 pub use running::{Running, free_port, read_log};
 pub use skip::{Lack, skip};
 pub use tap::Tap;
+pub use unlisted::unlisted_files;
 pub use uringmq_bench::support::peer::now_ms;
 pub use wait::{CLUSTER_TIMEOUT, eventually, pause, stays, stays_until, until, wait_for, within};

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use uringmq_admin::time;
 use uringmq_broker::config::BrokerConfig;
+use uringmq_proto::store_files;
 use uringmq_store::state::checkpoint::Checkpoint;
-use uringmq_store::store_files;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum TierState {

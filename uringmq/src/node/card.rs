@@ -18,8 +18,8 @@ use uringmq_broker::config::{BrokerConfig, Machine};
 use uringmq_broker::replication::election::controller::identity::{Files, Identity};
 use uringmq_config::settings::listed::Settings;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
+use uringmq_proto::store_files;
 use uringmq_proto::{fastjson, names};
-use uringmq_store::store_files;
 
 /// What a node's store holds. An empty one counts as such until it has first been in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -12,7 +12,6 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 use uringmq_broker::config::BrokerConfig;
 use uringmq_namesrv::config::Greeter;
-use uringmq_net::resolve;
 use uringmq_proto::body::links::{BrokenLink, DNS_PORT, NodeLinks};
 
 /// The limit for a lookup and for a connection. It allows for one lost SYN, which is sent again after 1 s.
@@ -97,7 +96,7 @@ impl NodeService {
 fn check_name(host: &str, peers: &[String]) -> io::Result<()> {
     let own = look_up_afresh(host)?;
     for other in peers.iter().filter(|other| *other != host) {
-        let theirs = within(LIMIT, resolve::look_up(other, DNS_PORT)).and_then(Result::ok);
+        let theirs = within(LIMIT, uringmq_resolve::look_up(other, DNS_PORT)).and_then(Result::ok);
         if let Some(shared) = theirs.and_then(|all| all.iter().copied().find(|it| own.contains(it))) {
             return Err(io::Error::other(format!("{other} has the same address, {}", shared.ip())));
         }
@@ -106,13 +105,13 @@ fn check_name(host: &str, peers: &[String]) -> io::Result<()> {
 }
 
 fn look_up_afresh(host: &str) -> io::Result<Vec<SocketAddr>> {
-    Ok(within(LIMIT, resolve::look_up_afresh(host, DNS_PORT)).ok_or(ErrorKind::TimedOut)??.to_vec())
+    Ok(within(LIMIT, uringmq_resolve::look_up_afresh(host, DNS_PORT)).ok_or(ErrorKind::TimedOut)??.to_vec())
 }
 
 /// Connects as the servers do: to the host's last addresses, if the resolver fails.
 fn connect(host: &str, port: u16) -> io::Result<()> {
     let unknown = || io::Error::other("no address is known");
-    let addresses = within(LIMIT, resolve::look_up(host, port)).and_then(Result::ok).ok_or_else(unknown)?;
+    let addresses = within(LIMIT, uringmq_resolve::look_up(host, port)).and_then(Result::ok).ok_or_else(unknown)?;
     let mut last_error = None;
     for address in addresses.iter() {
         match TcpStream::connect_timeout(address, LIMIT) {

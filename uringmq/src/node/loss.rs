@@ -11,8 +11,8 @@ use super::waiting::{Setback, Step};
 use std::fs;
 use std::path::Path;
 use uringmq_broker::config::HostPort;
+use uringmq_proto::store_files;
 use uringmq_security::Transport;
-use uringmq_store::store_files;
 
 pub(super) const CONSENT_FILE: &str = store_files::ACCEPT_LOSS.name();
 /// With this word in it, that file also gives up what only the tier has.

@@ -48,8 +48,8 @@ use uringmq_broker::replication::election::controller::identity::{self, Files, I
 use uringmq_broker::server::{kept_config, start_checks};
 use uringmq_monitor::Watch;
 use uringmq_namesrv::NamesrvConfig;
+use uringmq_proto::store_files;
 use uringmq_security::Transport;
-use uringmq_store::store_files;
 use waiting::{Setback, Step, fail, until};
 
 /// How long a start waits for the processes of a killed node to end.

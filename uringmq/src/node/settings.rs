@@ -14,9 +14,9 @@ use uringmq_config::settings::reader::{self, Loaded, Reader};
 use uringmq_config::settings::{ConfigError, ValueSource, file};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
+use uringmq_proto::store_files;
 use uringmq_security::SecurityConfig;
 use uringmq_security::config::LocalBroker;
-use uringmq_store::store_files;
 
 /// The file from which the broker learns the NameServers of other groups.
 pub(super) const NAME_SERVERS_FILE: &str = store_files::NAME_SERVERS.name();

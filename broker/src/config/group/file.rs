@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
+use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::body::identity::RandomId;
-use uringmq_store::store_files::GROUP_SETTINGS;
+use uringmq_proto::store_files::GROUP_SETTINGS;
 
 pub(crate) const NAME: &str = GROUP_SETTINGS.name();
 

@@ -17,8 +17,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+use uringmq_proto::store_files;
 use uringmq_runtime::yield_to_io;
-use uringmq_store::{StoreError, store_files};
+use uringmq_store::StoreError;
 
 const FILE: &str = store_files::MEMBERS.name();
 pub(super) const SAVE: Task = Task::Save(FILE);

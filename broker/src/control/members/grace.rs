@@ -13,7 +13,7 @@ use crate::metadata::clients::{ConsumerGroup, Member};
 use crate::metadata::subscriptions::Terms;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 
 #[derive(Default)]
 pub(super) struct Grace {

@@ -19,8 +19,8 @@ use tracing::{debug, info, warn};
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
 use uringmq_config::settings::ConfigValue;
+use uringmq_proto::store_files;
 use uringmq_runtime::{blocking, spawn_local};
-use uringmq_store::store_files;
 
 /// The kind of a finding, and the file beside `more_namesrv_file` in which a node passes its text to the broker.
 pub const TWO_CLUSTERS: &str = store_files::TWO_CLUSTERS.name();

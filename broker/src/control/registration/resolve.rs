@@ -4,9 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
-use uringmq_net::client::Addresses;
-use uringmq_net::resolve;
 use uringmq_remoting::connection::Conn;
+use uringmq_resolve::addresses::Addresses;
 use uringmq_runtime::{Timer, spawn_local};
 
 const FOLLOW_PERIOD: Duration = Duration::from_secs(5);
@@ -16,12 +15,12 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The addresses of `at` in the resolver's order, IPv4 first; literals need no resolver.
 pub(crate) async fn look_up(at: &HostPort) -> io::Result<Addresses> {
-    ipv4_first(&resolve::look_up(&at.host, at.port).await?)
+    ipv4_first(&uringmq_resolve::look_up(&at.host, at.port).await?)
 }
 
 /// As [`look_up`], but never returns a name's last addresses.
 pub(super) async fn look_up_afresh(at: &HostPort) -> io::Result<Addresses> {
-    ipv4_first(&resolve::look_up_afresh(&at.host, at.port).await?)
+    ipv4_first(&uringmq_resolve::look_up_afresh(&at.host, at.port).await?)
 }
 
 fn ipv4_first(found: &[SocketAddr]) -> io::Result<Addresses> {

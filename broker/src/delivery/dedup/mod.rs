@@ -20,10 +20,10 @@ use futures_lite::future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use uringmq_base::memory::Account;
 use uringmq_proto::names;
-use uringmq_remoting::memory::Account;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_runtime::{spawn_local, yield_if_needed, yield_to_io};
-use uringmq_store::derived::consume_queue::QueueType;
 
 const LIST_QUEUE: u32 = 1;
 /// The `prepared_transaction_offset` of a list, which no client can set. Another format needs another value.

@@ -14,7 +14,7 @@ use uringmq_store::StoreError;
 
 /// Copies or counts, as `segment.mode` says, the delayed messages that wait in the segment.
 pub(crate) async fn carry(delay: &Delay, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    let levels = delay.levels.borrow().len();
+    let levels = delay.offsets.borrow().count();
     for level in 1..=levels {
         let Some((_, key)) = queue_of(&delay.shard, level) else { break };
         let count = || system_queue::count_expiring(&delay.shard, key, delay.offset(level), segment, |_| true);

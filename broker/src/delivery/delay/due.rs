@@ -5,8 +5,8 @@ use super::Delay;
 use crate::control::confirm;
 use crate::delivery::append;
 use crate::shard::Shard;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// `None` for a level that is no longer configured.
 fn delay_ms(shard: &Shard, level: usize) -> Option<i64> {

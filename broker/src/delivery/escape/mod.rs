@@ -24,10 +24,10 @@ use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::held::Contents;
 use uringmq_proto::message::{self, java_hash, prop, sys_flag};
 use uringmq_proto::names::perm;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_remoting::connection::CallError;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::io::turn::AsyncLock;
 
 /// The timeout for sending one message to another broker. The Apache broker uses the same value.

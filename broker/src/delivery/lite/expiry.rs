@@ -120,14 +120,14 @@ async fn expire(lite: &Lite) -> Result<(), BrokerError> {
     purged
 }
 
-/// Blocks sends to `queues` on every shard, and unblocks all others ([`LightQueues::close`]). Returns those of `queues` that
+/// Blocks sends to `queues` on every shard, and unblocks all others (`RecentSends::close`). Returns those of `queues` that
 /// any shard sent to recently.
 async fn close_all(lite: &Lite, queues: HashSet<TopicId>, now_ms: i64) -> Result<HashSet<TopicId>, BrokerError> {
     let queues = Arc::new(queues);
     let used = lite
         .light_queues
         .shards
-        .run_on_all(move |light_queues| std::future::ready(light_queues.close(queues.clone(), now_ms)))
+        .run_on_all(move |light_queues| std::future::ready(light_queues.sends.close(queues.clone(), now_ms)))
         .await;
     if used.len() == usize::from(lite.shard.shards) {
         Ok(used.into_iter().flatten().collect())

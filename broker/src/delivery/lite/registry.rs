@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use uringmq_proto::body::lite::Subscriber;
 use uringmq_proto::names;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 
 /// The number of a client's latest pops that it can repeat by their attempt ids.
 const ATTEMPTS_MAX: usize = 4;

@@ -23,10 +23,11 @@ use tracing::info;
 use uringmq_proto::body::pop::AckBody;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry as QueueEntry;
 use uringmq_proto::record::Record;
+use uringmq_proto::store_files;
 use uringmq_proto::types::{PhyOffset, QueueKey};
-use uringmq_store::derived::consume_queue::Entry as QueueEntry;
-use uringmq_store::{StoreError, store_files};
+use uringmq_store::StoreError;
 
 const FILE: &str = store_files::POP_LEASES.name();
 const PERIOD: Duration = Duration::from_secs(5);

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use uringmq_proto::body::pop::{AckBody, CheckPoint};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
+use uringmq_proto::queue_entry::Entry as QueueEntry;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::QueueKey;
 use uringmq_proto::{fastjson, names};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry as QueueEntry;
 
 const ACK_TAG: &str = "ack";
 const BATCH_ACK_TAG: &str = "bAck";

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::body::pop::OrderInfoTable;
 use uringmq_proto::fastjson;
-use uringmq_store::{StoreError, store_files};
+use uringmq_proto::store_files;
+use uringmq_store::StoreError;
 
 const FILE: &str = store_files::POP_ORDERS.name();
 /// The save interval, which is the same as the Apache broker's.

@@ -3,7 +3,7 @@
 use crate::delivery::pop::Pop;
 use std::cell::Cell;
 use std::rc::Rc;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 
 #[derive(Default)]
 pub(super) struct Pause {

@@ -37,11 +37,11 @@ use std::time::Duration;
 use table::{Position, Table};
 use tracing::{error, info, warn};
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry as QueueEntry;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::{spawn_local, yield_to_io};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry as QueueEntry;
 
 /// The pause between two passes over the revive queues.
 const ROUND: Duration = Duration::from_millis(100);

@@ -7,10 +7,10 @@ use crate::metadata::snapshot::Topic;
 use crate::shard::Shard;
 use crate::shard::queue_info::entry_from;
 use crate::shard::queues::Queue;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// The consume queue entry of a message, if the queue still has it. Call on the queue's owner.
 pub(super) async fn entry(owner: &Shard, key: QueueKey, offset: i64) -> Result<Option<Entry>, StoreError> {

@@ -28,11 +28,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::receipt::Source;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::QueueType;
 
 /// The maximum number of reads of one queue per pop. A read is repeated if the group's offset was out of range, or if
 /// it found only messages that the group must not receive.

@@ -12,9 +12,9 @@ use crate::config::TIMER_PRECISION_MAX_MS;
 use crate::delivery::timer::Timers;
 use crate::delivery::{append, system_queue};
 use uringmq_proto::message::{self, prop};
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// Whether a record of the timer queue is still pending, as a message or as a recall. Times are steady.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

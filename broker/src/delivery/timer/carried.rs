@@ -12,10 +12,11 @@ use crate::delivery::system_queue;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 use uringmq_proto::{fastjson, message};
+use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
-use uringmq_store::{StoreError, store_files};
 
 /// The property in which a copied timer keeps the commit log offset of the original record. It orders messages that are
 /// due in the same millisecond.

@@ -16,9 +16,9 @@ use crate::shard::measures::{Event, Measure};
 use std::collections::HashMap;
 use tracing::warn;
 use uringmq_proto::message::{self, prop};
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::timer::floor_ms;
 use uringmq_store::timer::timer_log::{DELETE, PLAIN, ROLL, Unit};
 

@@ -75,6 +75,7 @@ use tracing::{error, info, warn};
 use uringmq_base::wake::Event;
 use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::record::{self, Found};
+use uringmq_proto::store_files;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::spawn_local;
@@ -84,7 +85,7 @@ use uringmq_store::timer::seal::Seal;
 use uringmq_store::timer::timer_check::{self, TimerCheck};
 use uringmq_store::timer::timer_log::{Unit, Window};
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
-use uringmq_store::{StoreError, store_files, timer as files};
+use uringmq_store::{StoreError, timer as files};
 
 const CHECK_FILE: &str = store_files::TIMER_CHECK.name();
 const METRICS_FILE: &str = store_files::TIMER_METRICS.name();

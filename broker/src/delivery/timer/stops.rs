@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use uringmq_proto::fastjson;
 use uringmq_proto::record::Record;
+use uringmq_proto::store_files;
+use uringmq_store::StoreError;
 use uringmq_store::timer::timer_check::TimerCheck;
-use uringmq_store::{StoreError, store_files};
 
 const FILE: &str = store_files::TIMER_STOPS.name();
 

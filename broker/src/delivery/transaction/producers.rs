@@ -15,7 +15,7 @@ use uringmq_proto::held::Contents;
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, NewRecord, Record};
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 
 /// The connections to ask about a half message: the closest members of its producer group that may send to its topic.
 fn producers_of(transactions: &Transactions, half: &Record<'_>) -> Vec<ConnId> {

@@ -2,8 +2,8 @@
 //! producer of a check by that. In turn it tells a connection's shard the client's id, for the half messages.
 use super::Transactions;
 use crate::metadata::senders::client_hash;
+use uringmq_proto::types::ConnId;
 use uringmq_proto::types::TopicId;
-use uringmq_remoting::ConnId;
 
 /// A shard that has reported this many forgets them, and reports each again.
 const REPORTED_MAX: usize = 4096;

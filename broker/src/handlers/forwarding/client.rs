@@ -8,12 +8,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Instant;
+use uringmq_base::memory::Charge;
 use uringmq_base::wake::Event;
 use uringmq_proto::codes::request as code;
 use uringmq_proto::command::{self, Response};
 use uringmq_proto::fastjson;
 use uringmq_remoting::connection::Conn;
-use uringmq_remoting::memory::Charge;
 
 /// The maximum size of a client's saved heartbeat and unregistrations. Beyond it, the client is unknown after a role
 /// change until its next heartbeat.

@@ -29,7 +29,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::ForwardForClient;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 use uringmq_remoting::connection::{Conn, Conns};
 use uringmq_remoting::stop::Gate;
 

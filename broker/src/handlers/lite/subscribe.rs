@@ -17,7 +17,7 @@ use uringmq_proto::body::lite::{Action, OffsetOption, SubscriptionChange, Subscr
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{Response, Value};
 use uringmq_proto::names;
-use uringmq_remoting::ConnId;
+use uringmq_proto::types::ConnId;
 use uringmq_runtime::yield_to_io;
 
 const CLIENT_ID_BYTES_MAX: usize = 255;

@@ -12,7 +12,7 @@ use crate::shard::Shard;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;
-use uringmq_store::derived::consume_queue::{BATCH_COUNT_MAX, QueueType};
+use uringmq_proto::queue_entry::{BATCH_COUNT_MAX, QueueType};
 
 pub(super) enum Decision<'a> {
     Store(Destination<'a>),

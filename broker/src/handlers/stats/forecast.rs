@@ -1,6 +1,7 @@
 //! Predicts when retention will remove each closed segment: by age, by `commitLogBytesMax`, or by disk usage at the
 //! last hour's growth. Each `by_x` returns the ms until rule x removes the segment that begins at the log offset
 //! `start`, or `None` if that rule never will.
+use crate::base::store_settings::StoreSettings;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::commit_log::retention::Policy;
 use uringmq_store::io::Space;

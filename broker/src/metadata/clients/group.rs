@@ -11,9 +11,9 @@ use crate::metadata::subscriptions::{Subscribed, Subscriptions};
 use hashbrown::{HashMap, HashSet};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_base::memory::Account;
 use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
-use uringmq_remoting::ConnId;
-use uringmq_remoting::memory::Account;
+use uringmq_proto::types::ConnId;
 
 /// The fingerprint of a v1 heartbeat, and of a member that has sent no other.
 const NO_FINGERPRINT: i32 = 0;

@@ -22,8 +22,9 @@ use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_proto::codes::request;
 use uringmq_proto::record::{self, Found};
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::{StoreError, store_files};
+use uringmq_store::StoreError;
 
 /// The `GET_ALL_DELAY_OFFSET` header field by which a starting master asks a slave for the work that the slave did
 /// while acting as master.

@@ -21,9 +21,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_runtime::yield_if_needed;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// The most jobs kept in memory, at about 100 bytes each. The earliest jobs are kept; the rest wait for the master to
 /// return.

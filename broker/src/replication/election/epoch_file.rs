@@ -13,9 +13,9 @@ use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::small_file::{Chosen, choose};
+use uringmq_proto::store_files::EPOCHS;
 use uringmq_store::StoreError;
 use uringmq_store::state::json_table;
-use uringmq_store::store_files::EPOCHS;
 
 #[derive(Debug, Error)]
 pub(crate) enum EpochFileError {

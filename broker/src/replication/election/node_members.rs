@@ -9,8 +9,8 @@ use std::time::Duration;
 use tracing::info;
 use uringmq_proto::body::links::{CONTROLLER_PORT, NAMESRV_PORT};
 use uringmq_proto::body::nodes::{NodeMembers, host_of};
+use uringmq_proto::store_files;
 use uringmq_runtime::{blocking, spawn_local};
-use uringmq_store::store_files;
 
 const PERIOD: Duration = Duration::from_millis(500);
 

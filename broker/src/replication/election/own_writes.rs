@@ -3,9 +3,10 @@
 use super::epoch_file;
 use crate::Io;
 use std::path::Path;
+use uringmq_proto::store_files::LED_WITHOUT_CONTROLLER as MARKER;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
-use uringmq_store::store_files::LED_WITHOUT_CONTROLLER as MARKER;
+use uringmq_store::state::small_file::SmallFile;
 
 /// Call it at the start of a master without a controller.
 pub(crate) async fn mark(io: &Io, root: &Path) -> Result<(), StoreError> {

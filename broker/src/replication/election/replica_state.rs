@@ -6,10 +6,12 @@ use std::cell::Cell;
 use std::io::ErrorKind;
 use std::path::Path;
 use tracing::warn;
+use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::epochs::Epochs;
+use uringmq_proto::store_files::REPLICA_STATE as FILE;
 use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
-use uringmq_store::store_files::REPLICA_STATE as FILE;
+use uringmq_store::state::small_file::SmallFile;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

@@ -46,9 +46,9 @@ use tracing::{debug, info, warn};
 use uringmq_base::wake::{Event, Progress};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::in_sync::{self, Change, Joining, SyncStateVersion};
+use uringmq_proto::store_files;
 use uringmq_runtime::{sleep, spawn_local, timeout};
 use uringmq_store::StoreError;
-use uringmq_store::store_files;
 
 /// How long a joining replica has to catch up before the attempt is abandoned. Also the pause after a failed proposal.
 const JOIN_WAIT: Duration = Duration::from_secs(3);

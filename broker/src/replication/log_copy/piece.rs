@@ -10,10 +10,10 @@ use crate::shard::dispatch::{LiteStartOffsets, entry_of, is_former};
 use crate::writer::copy::Piece;
 use std::collections::BTreeMap;
 use std::mem;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_proto::{names, record};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::derived::dispatch::{self, Dispatch};
 
 /// The topic changes that a slave must make before it can build queue entries for received records.

@@ -13,6 +13,7 @@
 //! An incomplete record does not count as a record: it is truncated regardless of the limit, as it would be at startup.
 //! A log that shares no record with the master's belongs to another broker and is left untouched.
 use crate::LogReader;
+use crate::base::store_settings::StoreSettings;
 use crate::control::registration::Master;
 use crate::replication::log_copy::LogCopy;
 use crate::replication::peers::agree::{Bounds, CURE, Disagreement, MasterLogClient};

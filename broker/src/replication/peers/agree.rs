@@ -161,7 +161,7 @@ impl Drop for MasterLogClient<'_> {
 }
 
 /// Checks that the master can continue this slave's log, which ends at offset `own`. An empty log always passes.
-pub(crate) async fn check(shard: &Shard, master: &Master, own: u64) -> Result<(), Disagreement> {
+pub(crate) async fn check(shard: &Rc<Shard>, master: &Master, own: u64) -> Result<(), Disagreement> {
     if own == 0 {
         return Ok(());
     }

@@ -10,6 +10,7 @@ use crate::base::findings::Level;
 use crate::control::identity::{self, FINDING, OwnGroup};
 use crate::control::registration::Master;
 use crate::shard::Shard;
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use uringmq_proto::body::identity::GroupIdentity;
 use uringmq_proto::types::PhyOffset;
@@ -32,7 +33,7 @@ pub(crate) async fn ask(shard: &Shard, address: &str) -> Result<Option<GroupIden
 }
 
 /// Fails if the broker at `address`, which has named the group `theirs`, is foreign. Otherwise adopts its id.
-pub(crate) async fn check(shard: &Shard, address: &str, theirs: &GroupIdentity) -> Result<(), Disagreement> {
+pub(crate) async fn check(shard: &Rc<Shard>, address: &str, theirs: &GroupIdentity) -> Result<(), Disagreement> {
     let own = OwnGroup::of(&shard.config()).identity();
     let remedy = if !own.has_names_of(theirs) {
         "Start this group's master, or correct brokerClusterName, brokerName or haMasterAddress and restart".to_owned()
@@ -58,7 +59,7 @@ fn promotion(shard: &Shard) -> &'static str {
 }
 
 async fn is_same_group(
-    shard: &Shard,
+    shard: &Rc<Shard>,
     address: &str,
     own: &GroupIdentity,
     theirs: &GroupIdentity,
@@ -82,7 +83,7 @@ async fn is_same_group(
     Ok(is_same)
 }
 
-async fn compare_logs(shard: &Shard, address: &str) -> Result<Logs, Disagreement> {
+async fn compare_logs(shard: &Rc<Shard>, address: &str) -> Result<Logs, Disagreement> {
     match compare_samples(shard, &Master { ha: String::new(), broker: address.to_owned() }).await {
         Err(Disagreement::Unknown(error)) if error.is_denial() => Ok(Logs::NotComparable),
         // A slave with `haMasterAddress` need not be able to reach the broker port.
@@ -91,7 +92,7 @@ async fn compare_logs(shard: &Shard, address: &str) -> Result<Logs, Disagreement
     }
 }
 
-async fn compare_samples(shard: &Shard, master: &Master) -> Result<Logs, Disagreement> {
+async fn compare_samples(shard: &Rc<Shard>, master: &Master) -> Result<Logs, Disagreement> {
     let client = MasterLogClient::connect_unchecked(shard, master).await?;
     let there = client.bounds().await?;
     let common = there.min.max(shard.marks.min().0)..there.max.min(shard.marks.written.load(Ordering::Acquire));

@@ -17,11 +17,11 @@ use std::time::Duration;
 use tracing::info;
 use uringmq_proto::codes::request;
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::{CallError, Conn};
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::Entry;
 
 /// The most `GET_MAX_OFFSET` requests in flight at once.
 const AT_ONCE: usize = 32;

@@ -100,7 +100,7 @@ fn lay_out(config: &BrokerConfig, disk_interrupt_cpu: Option<usize>) -> Layout {
 /// locked memory allows.
 fn select_backend(config: &BrokerConfig, wanted: usize) -> Result<(Selection, usize), RunError> {
     let (possible, fewer) = if config.shards == 0 { locked_memory::default_shards(wanted) } else { (wanted, None) };
-    let selection = config.io_backend.select(possible).map_err(RunError::Backend)?;
+    let selection = Selection::new(config.io_backend, possible).map_err(RunError::Backend)?;
     if selection.backend == Backend::Epoll {
         return Ok((selection, wanted));
     }

@@ -14,13 +14,14 @@ use crate::shard::clock_file;
 use std::sync::Arc;
 use std::time::Instant;
 use tracing::{info, warn};
+use uringmq_proto::store_files;
 use uringmq_security::acl::AclStore;
 use uringmq_store::io::Io as _;
 use uringmq_store::recovery::open::{Opened, Progress};
 use uringmq_store::recovery::{cut, on_disk};
 use uringmq_store::state::checkpoint;
 use uringmq_store::timer::TimerFiles;
-use uringmq_store::{StoreConfig, StoreError, store_files};
+use uringmq_store::{StoreConfig, StoreError};
 
 pub(super) struct Recovered {
     pub opened: Opened,

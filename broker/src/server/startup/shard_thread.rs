@@ -26,14 +26,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_base::store_reads;
+use uringmq_proto::store_files;
 use uringmq_remoting::Limits;
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{Background, spawn_local, timeout};
+use uringmq_store::StoreError;
 use uringmq_store::commit_log::ring::Ring;
 use uringmq_store::io::glommio::OpLog;
 use uringmq_store::recovery::open;
-use uringmq_store::{StoreError, store_files};
 
 /// The shutdown timeout; the store never depends on a clean shutdown. It is long because creating the files of tens of
 /// thousands of new queues takes tens of seconds on a slow disk.

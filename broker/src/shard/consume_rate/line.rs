@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use uringmq_base::wake::Event;
+use uringmq_proto::types::ConnId;
 use uringmq_proto::types::QueueKey;
-use uringmq_remoting::ConnId;
 use uringmq_runtime::timeout;
 
 /// Readers that never return leave their places behind, so the table is cleared at this size.

@@ -15,11 +15,12 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_proto::names::{self, SCHEDULE_TOPIC};
+use uringmq_proto::queue_entry::{Entry, QueueType};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::{Entry, QueueType, Source};
+use uringmq_store::derived::consume_queue::Source;
 use uringmq_store::derived::dispatch::{self, Dispatch};
 use uringmq_store::io::{ALIGN, is_unreadable};
 

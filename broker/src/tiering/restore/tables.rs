@@ -11,10 +11,10 @@ use std::path::Path;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
+use uringmq_proto::store_files;
 use uringmq_proto::{body, fastjson, names};
 use uringmq_store::derived::compaction;
 use uringmq_store::state::journal::{self, Journaled};
-use uringmq_store::store_files;
 use uringmq_tier::{Snapshot, Tier};
 
 type Files = BTreeMap<String, Vec<u8>>;

@@ -3,8 +3,8 @@
 use crate::shard::Shard;
 use std::sync::atomic::Ordering;
 use tracing::{error, info, warn};
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_store::StoreError;
-use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::places;
 use uringmq_store::commit_log::retention::{FillRate, Policy};
 use uringmq_store::io::Space;

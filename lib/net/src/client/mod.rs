@@ -4,12 +4,10 @@
 //! [`Calls`], splits its input with [`Framing`], and looks each response up in [`Calls`]. A driver with many requests
 //! in flight owns its buffers, so that it can count their memory. The drivers that send one request at a time share
 //! `Exchange`.
-mod addresses;
 mod calls;
 mod exchange;
 mod framing;
 
-pub use addresses::Addresses;
 pub use calls::{Calls, Request};
 pub use exchange::CallError;
 pub(crate) use exchange::Exchange;

@@ -1,7 +1,6 @@
 //! Outgoing connections, and the remoting client that sends one request at a time.
 use super::Stream;
-use crate::client::{Addresses, CallError, Exchange, Request};
-use crate::resolve;
+use crate::client::{CallError, Exchange, Request};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use uringmq_proto::command::OwnedCommand;
+use uringmq_resolve::addresses::Addresses;
 use uringmq_security::transport::HANDSHAKE_MAX;
 
 /// The delay before a connection attempt to the next address starts, as in RFC 8305 (Happy Eyeballs).
@@ -47,7 +47,7 @@ pub async fn connect(server: impl ToSocketAddrs, tls: Option<Arc<ClientConfig>>)
 
 /// As [`connect`], for a server's peer at `HOST:PORT`, whose last addresses are used while the resolver fails.
 pub async fn connect_peer(address: &str, tls: Option<Arc<ClientConfig>>) -> io::Result<Stream> {
-    connect(&*resolve::look_up_address(address).await?, tls).await
+    connect(&*uringmq_resolve::look_up_address(address).await?, tls).await
 }
 
 /// A connection that carries one request at a time.

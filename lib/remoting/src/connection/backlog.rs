@@ -10,11 +10,11 @@
 //! that one, and [`Shared::watch`](super::shared::Shared::watch) starts the timer.
 use super::Conn;
 use super::pressure::ConnectionUsage;
-use crate::memory::quarters;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
+use uringmq_base::memory::quarters;
 use uringmq_base::wake::WaitQueue;
 
 /// The limit on unsent bytes in a socket's kernel buffer (`TCP_NOTSENT_LOWAT`). Without it, the kernel would buffer

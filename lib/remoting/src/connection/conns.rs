@@ -2,14 +2,15 @@
 use super::shared::Shared;
 use super::table::{self, Table};
 use super::{Conn, IN_PROCESS_ADDR, new_conn};
-use crate::memory::Pool;
-use crate::{ConnId, Limits};
+use crate::Limits;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uringmq_base::memory::Pool;
 use uringmq_base::wake::WaitQueue;
+use uringmq_proto::types::ConnId;
 use uringmq_runtime::{Timer, spawn_local};
 use uringmq_security::Transport;
 

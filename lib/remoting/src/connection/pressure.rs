@@ -7,10 +7,10 @@
 //! `shared.rs` calls [`ShardBudget::relieve`] in each round, which notices that the pool's count of them has grown.
 use super::Conn;
 use super::table::{self, Table};
-use crate::memory::{Account, quarters};
 use std::cell::Cell;
 use std::cmp::Reverse;
 use std::time::Duration;
+use uringmq_base::memory::{Account, quarters};
 use uringmq_base::wake::WaitQueue;
 
 pub(crate) const ROUND: Duration = Duration::from_millis(50);

@@ -12,13 +12,13 @@
 //! [`Reader::charge_input`] starts it again.
 use super::Conn;
 use crate::Service;
-use crate::memory::quarters;
 use futures_lite::future::or;
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
+use uringmq_base::memory::quarters;
 use uringmq_net::client::{Decoded, Framing, InvalidFrame};
 use uringmq_proto::frame::FrameError;
 use uringmq_runtime::{Timer, yield_to_io};

@@ -6,13 +6,13 @@ use super::pressure::{ROUND, ShardBudget};
 use super::refusals::RefusalThrottle;
 use super::table::Table;
 use crate::Limits;
-use crate::memory::{Account, Pool};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_base::memory::{Account, Pool};
 use uringmq_proto::refusal_log::RefusalLog;
 use uringmq_runtime::{Timer, spawn_local};
 

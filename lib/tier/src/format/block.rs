@@ -3,9 +3,9 @@ use super::row::QueueId;
 use super::section::Decode;
 use crate::error::Malformed;
 use std::ops::Range;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::derived::consume_queue::Entry;
 use uringmq_store::derived::dispatch;
 
 pub(crate) struct Block {

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
-use uringmq_store::derived::consume_queue::Entry;
+use uringmq_proto::queue_entry::Entry;
 
 /// A read returns no records of further blocks once it has this many bytes.
 const READ_BYTES: usize = 512 << 10;

@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
+use uringmq_config::tier_url::Location;
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::record::{self, Found, NewRecord};
 

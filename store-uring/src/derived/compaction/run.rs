@@ -7,7 +7,6 @@
 //! | 4     | the number of blocks |
 //! | 4     | CRC-32 of the block index and the number of blocks |
 //! | 4     | `UMC1` |
-use crate::derived::consume_queue::{Entry, QueueType};
 use crate::derived::dispatch;
 use crate::io::{Access, File, Io, Open, is_unreadable, write_all};
 use crate::{StoreError, UNSYNCED_BYTES_MAX, file_failed};
@@ -15,6 +14,7 @@ use std::cell::Cell;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use uringmq_proto::queue_entry::{Entry, QueueType};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 

@@ -15,12 +15,13 @@
 //! - `lock` is held while the queue's files are changed, and `checks.repairing` for a whole repair. A repair takes
 //!   `lock` for each write, so the holder of `lock` must not wait for `repairing`.
 use super::sums::Sum;
-use super::{Bounds, Checks, ConsumeQueue, Entry, Source};
+use super::{Checks, ConsumeQueue, Source};
 use crate::StoreError;
 use crate::io::{File, Io, is_unreadable};
 use std::cell::Cell;
 use std::io::ErrorKind;
 use std::ops::Range;
+use uringmq_proto::queue_entry::{Bounds, Entry};
 use uringmq_proto::types::PhyOffset;
 
 /// What a queue knows about itself that its files could lose.

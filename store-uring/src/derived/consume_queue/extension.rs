@@ -23,27 +23,12 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
+use uringmq_proto::queue_extension::{END_BYTES, HEAD_BYTES, MAP_BYTES_MAX, is_address};
 
-/// Size of an extension unit without its filter bitmap.
-const HEAD_BYTES: usize = 20;
-/// Bytes reserved at the end of each file for the end-of-file marker.
-const END_BYTES: u64 = 4;
-/// Maximum size of a unit. The Apache broker stores the size as a signed short.
-const UNIT_BYTES_MAX: usize = i16::MAX as usize;
-pub const MAP_BYTES_MAX: usize = UNIT_BYTES_MAX - HEAD_BYTES;
-/// The smallest file size that can hold a unit of maximum size.
-pub const EXTENSION_FILE_BYTES_MIN: u64 = UNIT_BYTES_MAX as u64 + END_BYTES;
-/// A tag code at or below this value is the address of an extension unit.
-const ADDRESS_MAX: i64 = i32::MIN as i64 - 1;
 /// Maximum size of one file read.
 const CHUNK_BYTES: u64 = 64 * 1024;
 /// Number of read chunks cached per queue.
 const CHUNKS: usize = 2;
-
-/// Whether an entry's tag code field holds the address of an extension unit instead of a tag hash.
-pub(crate) const fn is_address(tags_code: i64) -> bool {
-    tags_code <= ADDRESS_MAX
-}
 
 /// Converts a unit's address to its byte position in the sequence of extension files.
 pub const fn place_of(address: i64) -> u64 {

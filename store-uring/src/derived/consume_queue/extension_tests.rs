@@ -1,7 +1,8 @@
 //! Tests of a consume queue with its extension, on the simulated disk.
-use super::extension::{ExtensionConfig, Unit, is_address, place_of};
+use super::extension::{ExtensionConfig, Unit, place_of};
 use super::*;
 use crate::io::sim::{Faults, SimIo, block_on};
+use uringmq_proto::queue_extension::is_address;
 
 const DIR: &str = "/s/consumequeue/T/3";
 const EXTENSION: &str = "/s/consumequeue_ext/T/3";

@@ -8,13 +8,14 @@
 //!   queue. The slots below `written` are in the files. `recent` and `units` hold the newest entries and their units.
 //! - The next sync covers the files in `unsynced`, their directory if `names_unsynced` is set, and with `dir_made` also
 //!   its ancestors. Once `failed` is set, every sync fails. Once `destroyed` is set, flushes write nothing.
-use super::{ConsumeQueue, QueueType, WRITE};
+use super::{ConsumeQueue, WRITE};
 use crate::StoreError;
 use crate::io::seeded::{Bug, bug};
 use crate::io::{File, Io};
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::Path;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 
 impl<I: Io> ConsumeQueue<I> {

@@ -8,11 +8,12 @@
 //! In the queue's `state`, `min..max` are the slots in use. Those below `written` are in the files, and only those are
 //! repaired; the others wait in `recent`. `destroyed` is set once the topic is deleted. The caller holds
 //! `checks.repairing`. Appends, flushes and expiry go on during a repair, which takes the queue's `lock` only to write.
-use super::{BATCH_COUNT_MAX, ConsumeQueue, Entry, QueueType, Source};
+use super::{ConsumeQueue, Source};
 use crate::StoreError;
 use crate::io::{File, Io, write_all};
 use std::collections::VecDeque;
 use std::ops::Range;
+use uringmq_proto::queue_entry::{BATCH_COUNT_MAX, Entry, QueueType};
 use uringmq_proto::types::PhyOffset;
 
 /// The most entries that one scan of the log keeps in memory (12 MiB).

@@ -1,9 +1,9 @@
 //! The commit log as one consume queue sees it when it checks and repairs its entries. The broker implements it, in
 //! `shard/dispatch/source.rs`. To *derive* an entry is to compute it from its record, as when it was first appended.
-use super::entry::Entry;
 use crate::StoreError;
 use futures_util::future::LocalBoxFuture;
 use std::ops::Range;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::PhyOffset;
 
 pub trait Source {

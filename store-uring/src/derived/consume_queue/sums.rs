@@ -21,12 +21,13 @@
 //! | 4  | 4     | CRC-32 of their entries |
 //! | 8  | 4     | CRC-32 of the tag codes, store times and bitmaps of their units |
 use super::extension::Read;
-use super::{CREATE, ConsumeQueue, Entry, READ, SUMS_DIR, file_name};
+use super::{CREATE, ConsumeQueue, READ, SUMS_DIR, file_name};
 use crate::StoreError;
 use crate::io::{File, Io, write_all};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
+use uringmq_proto::queue_entry::Entry;
 
 const BLOCK_SLOTS: u64 = 1024;
 const SUM_BYTES: usize = 12;

@@ -6,10 +6,10 @@
 //! caches. `close_idle` instead closes the files. `read_hot` reads only from memory, and returns false if that is not
 //! enough. `trim` drops the entries whose records lie before a log offset, and `cut` drops those from a queue offset
 //! on.
-use super::entry::BATCH_ENTRY_BYTES;
 use super::*;
 use crate::derived::{PORTION_QUEUES, RECENT_ENTRIES_MAX, flush_queues, sync_queues};
 use crate::io::sim::{Faults, SimIo, block_on};
+use uringmq_proto::queue_entry::BATCH_ENTRY_BYTES;
 
 const DIR: &str = "/s/consumequeue/T/3";
 /// Ten entries per file.

@@ -1,9 +1,10 @@
 //! Access to the extension units ([`super::extension`]) of a queue's entries. While an entry is in memory, its unit is
 //! kept in memory by slot. Afterwards the unit is read from the files by address.
 use super::extension::{Extension, ExtensionConfig, Read, Unit};
-use super::{Appended, CHUNK_ENTRIES, ConsumeQueue, ENTRY_BYTES, Entry, QueueType, State};
+use super::{Appended, CHUNK_ENTRIES, ConsumeQueue, State};
 use crate::StoreError;
 use crate::io::{File, Io};
+use uringmq_proto::queue_entry::{ENTRY_BYTES, Entry, QueueType};
 use uringmq_proto::types::QueueOffset;
 
 impl<F: File> State<F> {

@@ -15,10 +15,11 @@ use super::{Index, PIECE_BYTES, file_name};
 use crate::derived::consume_queue::sums::continued;
 use crate::derived::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, SLOT_BYTES};
 use crate::io::{Access, File, Io, Open, is_unreadable};
-use crate::{StoreConfig, StoreError, file_failed, store_files};
+use crate::{StoreConfig, StoreError, file_failed};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 
 const PIECE_ITEMS: u32 = (PIECE_BYTES / ITEM_BYTES) as u32;

@@ -1,9 +1,9 @@
 //! Key index tests on the simulated disk: byte layout, queries compared with a plain list, and a crash at each
 //! operation.
 use super::*;
-use crate::commit_log::dirs::LogDirs;
 use crate::io::sim::{Faults, SimIo, block_on};
 use std::collections::HashMap;
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_proto::record::index_hash;
 
 const T0: i64 = 1_700_000_000_000;

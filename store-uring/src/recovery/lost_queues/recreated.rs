@@ -9,13 +9,13 @@
 //! signs of lost entries, `listed` is its summary in the inventory, and `tail` makes recovery truncate the files at
 //! `max`, the next offset. The scan skips the queue's records up to the log offset `last_phy`.
 use crate::StoreError;
-use crate::derived::consume_queue::Bounds;
 use crate::derived::dispatch::{self, Dispatch};
 use crate::io::Io;
 use crate::recovery::log_scan::{At, Cursor};
 use crate::recovery::queue_scan::QueueFound;
 use crate::recovery::{Queue, Recovery};
 use std::collections::HashMap;
+use uringmq_proto::queue_entry::Bounds;
 use uringmq_proto::types::PhyOffset;
 
 /// The log offset of the last record with queue offset 0, by topic and queue id.

@@ -1,7 +1,7 @@
 //! The reference model: what was sent and how much of it was acknowledged. It is independent of the disk.
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use uringmq_store::derived::consume_queue::Entry;
+use uringmq_proto::queue_entry::Entry;
 
 pub(crate) const TABLES: usize = 2;
 

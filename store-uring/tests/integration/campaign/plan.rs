@@ -4,9 +4,9 @@
 //! `mod.rs` rely on that. So draw a new setting from a new generator, or from `later` after its last draw.
 use super::{DIRS_SEEDS, ONCE_FAILED, RING_SEEDS};
 use std::path::{Path, PathBuf};
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_proto::names::SCHEDULE_TOPIC;
-use uringmq_store::commit_log::dirs::LogDirs;
-use uringmq_store::derived::consume_queue::QueueType;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_store::io::sim::SimIo;
 use uringmq_store::{Extensions, StoreConfig};
 

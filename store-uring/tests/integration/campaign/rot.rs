@@ -5,9 +5,9 @@ use super::model::{Model, Sent};
 use super::plan::{ROOT, Random, segment_path};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::ALIGN;
 use uringmq_store::io::sim::SimIo;
 

@@ -3,13 +3,14 @@
 //! was acknowledged.
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use uringmq_config::log_dirs::LogDirs;
 use uringmq_proto::message::java_hash;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, NewRecord};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset, TopicId};
 use uringmq_store::commit_log::Appender;
-use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::log_reader::LogReader;
-use uringmq_store::derived::consume_queue::{Appended, ConsumeQueue, Entry};
+use uringmq_store::derived::consume_queue::{Appended, ConsumeQueue};
 use uringmq_store::derived::dispatch;
 use uringmq_store::derived::index::Index;
 use uringmq_store::io::sim::SimIo;

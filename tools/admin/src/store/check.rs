@@ -18,11 +18,12 @@ use index::IndexCheck;
 use queues::Queues;
 use std::fs;
 use std::io::{self, ErrorKind};
+use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::record;
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::derived::dispatch;
 use uringmq_store::state::checkpoint::Checkpoint;
-use uringmq_store::store_files;
 
 const CHECKPOINT_BYTES: u64 = 4096;
 

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use uringmq_proto::body;
 use uringmq_proto::body::topic::{QUEUE_TYPE, QUEUE_TYPE_BATCH, TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::names::LMQ_PREFIX;
+use uringmq_proto::queue_entry::QueueType;
+use uringmq_proto::store_files;
 use uringmq_store::commit_log::segment::Contents;
-use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::state::journal;
 use uringmq_store::state::lock;
-use uringmq_store::store_files;
 
 /// The size of each read while scanning a whole file.
 const PIECE_BYTES: usize = 1 << 20;

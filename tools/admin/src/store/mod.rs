@@ -25,12 +25,13 @@ use files::SegmentFiles;
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use uringmq_config::log_dirs::LogDirs;
+use uringmq_proto::store_files;
 use uringmq_runtime::Executor;
-use uringmq_store::commit_log::dirs::LogDirs;
 use uringmq_store::commit_log::late_writes;
 use uringmq_store::commit_log::{known_dirs, ring};
 use uringmq_store::state::lock;
-use uringmq_store::{StoreConfig, StoreError, store_files};
+use uringmq_store::{StoreConfig, StoreError};
 
 /// Inspect the store of a stopped broker, or rebuild its consume queues and key index
 #[derive(Args, Debug)]

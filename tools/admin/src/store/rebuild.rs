@@ -12,17 +12,17 @@ use clap::Args;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use uringmq_proto::queue_entry::QueueType;
+use uringmq_proto::store_files::{self, Follows};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreConfig;
 use uringmq_store::commit_log::known_dirs;
 use uringmq_store::commit_log::replay::Replay;
-use uringmq_store::derived::consume_queue::QueueType;
 use uringmq_store::io::glommio::GlommioIo;
 use uringmq_store::recovery::on_disk;
 use uringmq_store::recovery::open::{Opened, Progress};
 use uringmq_store::state::checkpoint::{self, Checkpoint};
 use uringmq_store::state::deleted_topics;
-use uringmq_store::store_files::{self, Follows};
 
 #[derive(Args, Debug)]
 pub(crate) struct RebuildArgs {

@@ -9,10 +9,12 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
+use uringmq_config::store_file::ReadBlocking;
+use uringmq_proto::queue_entry::QueueType;
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
-use uringmq_store::derived::consume_queue::QueueType;
+use uringmq_store::EXTENSION_DIR;
 use uringmq_store::derived::dispatch::{self, Dispatch};
-use uringmq_store::{EXTENSION_DIR, store_files};
 
 #[derive(Args, Debug)]
 pub(crate) struct StatArgs {

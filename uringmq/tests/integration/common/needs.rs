@@ -3,8 +3,10 @@
 use super::rings;
 use nix::unistd::geteuid;
 use std::process::Command;
+use uringmq_config::io_backend::IoBackend;
 use uringmq_kit::{Lack, skip};
-use uringmq_runtime::{Backend, IoBackend};
+use uringmq_runtime::Backend;
+use uringmq_runtime::Selection;
 
 /// Whether this user is root. If not, the skip reason is "only root may" followed by `purpose`.
 #[must_use]
@@ -21,7 +23,7 @@ pub(crate) fn root(purpose: &str) -> bool {
 pub(crate) fn io_uring() -> bool {
     let backend = uringmq_config::settings::environment::value::<IoBackend>("ioBackend").unwrap().unwrap_or_default();
     rings::await_permit();
-    let is_used = backend.select(1).is_ok_and(|selection| selection.backend == Backend::IoUring);
+    let is_used = Selection::new(backend, 1).is_ok_and(|selection| selection.backend == Backend::IoUring);
     if !is_used {
         skip(Lack::Machine, "this run does not use io_uring");
     }

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use uringmq_config::store_file::ReadBlocking;
 use uringmq_kit::generated;
 use uringmq_proto::small_file::Envelope;
-use uringmq_store::store_files::{self, Backup, Follows, Format, StoreFile};
+use uringmq_proto::store_files::{self, Backup, Follows, Format, StoreFile};
 
 fn manual_row(file: &StoreFile) -> String {
     let slash = if file.format == Format::Folder { "/" } else { "" };
@@ -65,7 +66,7 @@ fn a_file_without_a_row_is_reported() {
         fs::write(path, "").unwrap();
     }
     let wanted = others.map(|file| PathBuf::from(file.trim_end_matches("/1")));
-    assert_eq!(store_files::unlisted(root.path()).unwrap(), wanted);
+    assert_eq!(uringmq_kit::unlisted_files(root.path()).unwrap(), wanted);
 }
 
 /// Everything below `dir` whose path ends in `ending`.
@@ -108,7 +109,7 @@ fn released_stores_match_the_rows() {
         unpack(&archive, dir.path());
         for config in find(dir.path(), "/config") {
             let root = config.parent().unwrap();
-            assert_eq!(store_files::unlisted(root).unwrap(), Vec::<PathBuf>::new(), "{}", archive.display());
+            assert_eq!(uringmq_kit::unlisted_files(root).unwrap(), Vec::<PathBuf>::new(), "{}", archive.display());
             formats.extend(seal_again(root));
         }
     }

@@ -18,9 +18,8 @@ use thiserror::Error;
 use tracing::{info, warn};
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
-use uringmq_net::resolve;
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
-use uringmq_store::store_files;
+use uringmq_proto::store_files;
 
 /// The most addresses in a list. Replacing a controller briefly adds one to a full group.
 const LISTED_MAX: usize = CONTROLLERS_MAX + 1;
@@ -186,7 +185,7 @@ impl Name {
 
     /// Resolves the host name. That fails only until it has resolved once.
     fn look_up(&mut self) {
-        match block_on(resolve::look_up(&self.at.host, self.at.port)) {
+        match block_on(uringmq_resolve::look_up(&self.at.host, self.at.port)) {
             Ok(addresses) => {
                 let mut addresses = addresses.to_vec();
                 addresses.sort();

@@ -8,7 +8,7 @@ use thiserror::Error;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
-use uringmq_store::store_files;
+use uringmq_proto::store_files;
 
 /// A broker's identity, stored as `cluster#broker#id`. The temporary file appends `#registerCheckCode`.
 #[derive(Clone, Debug, PartialEq, Eq)]

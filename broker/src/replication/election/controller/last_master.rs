@@ -5,8 +5,10 @@ use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
+use uringmq_config::store_file::ReadBlocking;
+use uringmq_proto::store_files::LAST_MASTER;
 use uringmq_store::StoreError;
-use uringmq_store::store_files::LAST_MASTER;
+use uringmq_store::state::small_file::SmallFile;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tracing::warn;
 use uringmq_proto::body::identity::GroupRecord;
-use uringmq_store::store_files;
+use uringmq_proto::store_files;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -2,6 +2,7 @@
 use super::addresses;
 use crate::Io;
 use crate::base::error::BrokerError;
+use crate::base::store_settings::StoreSettings;
 use crate::replication::Replication;
 use crate::replication::peers::calls::{self, SyncError};
 use crate::replication::peers::replica::{CHUNK_BYTES, Replica};

@@ -14,9 +14,11 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use tracing::warn;
+use uringmq_config::store_file::ReadBlocking;
+use uringmq_proto::store_files::{self, FRESH_START, Follows, Format, StoreFile};
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
-use uringmq_store::store_files::{self, FRESH_START, Follows, Format, StoreFile};
+use uringmq_store::state::small_file::SmallFile;
 
 /// The name prefix of the subdirectory that receives the old segments in each commit log directory. It sorts before
 /// every segment, as Apache's broker requires.

@@ -5,8 +5,9 @@ use crate::config::BrokerConfig;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use uringmq_proto::store_files::LOG_EXTENT;
 use uringmq_store::StoreError;
-use uringmq_store::store_files::LOG_EXTENT;
+use uringmq_store::state::small_file::SmallFile;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

@@ -21,6 +21,7 @@ mod watch;
 pub(crate) use watch::start;
 
 use crate::base::findings::Level;
+use crate::base::store_settings::StoreSettings;
 use crate::replication::repair::Repair;
 use crate::shard::Shard;
 use extent::Extent;

@@ -18,6 +18,7 @@ use super::peers::{self, Peer};
 use super::{FINDING, Files, rivals};
 use crate::Io;
 use crate::base::findings::{Findings, Level};
+use crate::base::store_settings::StoreSettings;
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::replication::peers::replica::Replica;
 use crate::replication::repair::healing::fresh_start;

@@ -1,6 +1,7 @@
 //! What replicas report to each other about their logs: the [`Status`] in a response to `READ_COMMIT_LOG`. Of a peer
 //! without it, only the bounds of the log are known.
 use super::space::Disks;
+use crate::base::store_settings::StoreSettings;
 use crate::config::BrokerConfig;
 use crate::control::registration::Master;
 use crate::replication::peers::agree::{Bounds, MasterLogClient};

@@ -3,6 +3,7 @@
 use super::Files;
 use super::fetch::{FetchError, Fetcher};
 use super::peers::Poll;
+use crate::base::store_settings::StoreSettings;
 use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::rc::Rc;

@@ -1,5 +1,6 @@
 //! Judges whether this replica's disks can hold the log.
 use crate::base::findings::Level;
+use crate::base::store_settings::StoreSettings;
 use crate::shard::Shard;
 use uringmq_store::commit_log::places;
 use uringmq_store::commit_log::retention::SpaceLimits;

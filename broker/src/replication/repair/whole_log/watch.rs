@@ -19,6 +19,7 @@ use super::space::Disks;
 use super::survey::Survey;
 use super::{FINDING, Files, LOSS_FINDING, WholeLog, files};
 use crate::base::findings::Level;
+use crate::base::store_settings::StoreSettings;
 use crate::control::deletions_file;
 use crate::replication::peers::calls;
 use crate::replication::repair::Repair;

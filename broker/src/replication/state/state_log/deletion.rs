@@ -25,9 +25,9 @@ use std::sync::Arc;
 use tracing::{info, warn};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::QueueType;
 
 /// Runs `deletion` on a master, with the names of `topics` saved to disk for its duration. A broker that crashes
 /// meanwhile needs them to finish or undo the deletion.

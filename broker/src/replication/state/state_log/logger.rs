@@ -17,9 +17,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::error;
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_runtime::{sleep, spawn_local, timeout};
 use uringmq_store::StoreError;
-use uringmq_store::derived::consume_queue::QueueType;
 
 /// How long offset commits are coalesced when no response waits for them.
 const COALESCE: Duration = Duration::from_millis(80);

@@ -11,8 +11,8 @@ use crate::shard::Shard;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::derived::consume_queue::QueueType;
 
 pub(super) async fn track_changes(state_log: &StateLog) {
     let track = |pop: &'static Pop| async move {

@@ -5,8 +5,8 @@ use crate::store::{LockedStore, ToolError};
 use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::path::PathBuf;
+use uringmq_proto::store_files;
 use uringmq_store::derived::index_file::{HEADER_BYTES, Header, ITEM_BYTES, Item, Layout, SLOT_BYTES};
-use uringmq_store::store_files;
 
 const DEFAULT_SLOTS: u32 = 5_000_000;
 const DEFAULT_ITEMS: u32 = 20_000_000;

@@ -6,12 +6,13 @@ use crate::store::report::{Fault, Report};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use uringmq_proto::names::SCHEDULE_TOPIC;
+use uringmq_proto::queue_entry::{Entry, QueueType};
+use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
+use uringmq_store::EXTENSION_DIR;
 use uringmq_store::derived::consume_queue::extension::place_of;
-use uringmq_store::derived::consume_queue::{Entry, QueueType};
 use uringmq_store::derived::dispatch::{self, Dispatch};
 use uringmq_store::state::journal;
-use uringmq_store::{EXTENSION_DIR, store_files};
 
 /// The number of entries per read while comparing a queue with the log.
 const WINDOW: u64 = 204;

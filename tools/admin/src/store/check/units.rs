@@ -2,8 +2,9 @@
 use crate::store::ToolError;
 use crate::store::files::{SegmentFiles, read_at};
 use std::path::Path;
+use uringmq_proto::queue_extension::EXTENSION_FILE_BYTES_MIN;
 use uringmq_store::EXTENSION_DIR;
-use uringmq_store::derived::consume_queue::extension::{EXTENSION_FILE_BYTES_MIN, Read, Unit, place_of};
+use uringmq_store::derived::consume_queue::extension::{Read, Unit, place_of};
 
 /// The size of one read. It must be at least the size of the largest unit.
 const WINDOW_BYTES: u64 = 2 * EXTENSION_FILE_BYTES_MIN;

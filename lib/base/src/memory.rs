@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
 const STEP_BYTES: usize = 64 * 1024;
 
 /// Fractions of a pool's limit, for [`Account::is_below`].
-pub(crate) mod quarters {
-    pub(crate) const HALF: usize = 2;
-    pub(crate) const THREE_QUARTERS: usize = 3;
-    pub(crate) const FULL: usize = 4;
-    pub(crate) const A_QUARTER_OVER: usize = 5;
+pub mod quarters {
+    pub const HALF: usize = 2;
+    pub const THREE_QUARTERS: usize = 3;
+    pub const FULL: usize = 4;
+    pub const A_QUARTER_OVER: usize = 5;
 }
 
 #[derive(Debug, Default)]
@@ -48,15 +48,15 @@ impl Pool {
         self.limit.load(Relaxed)
     }
 
-    pub(crate) fn set_limit(&self, bytes: usize) {
+    pub fn set_limit(&self, bytes: usize) {
         self.limit.store(bytes, Relaxed);
     }
 
-    pub(crate) fn record_shortage(&self) {
+    pub fn record_shortage(&self) {
         self.shortages.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn shortages(&self) -> u64 {
+    pub fn shortages(&self) -> u64 {
         self.shortages.load(Relaxed)
     }
 }
@@ -98,7 +98,7 @@ impl Account {
         self.set(self.own.get() - bytes);
     }
 
-    pub(crate) fn set(&self, own: usize) {
+    pub fn set(&self, own: usize) {
         self.own.set(own);
         if own.abs_diff(self.published.get()) >= STEP_BYTES {
             self.pool.used.fetch_add(own as isize - self.published.replace(own) as isize, Relaxed);
@@ -124,6 +124,9 @@ impl Account {
         self.used() < (self.limit() / 4).saturating_mul(quarters)
     }
 }
+
+/// The default of `maxConnections`. It applies even if the open-file limit would allow more.
+pub const CONNECTIONS_DEFAULT_MAX: usize = 100_000;
 
 #[cfg(test)]
 mod tests {

@@ -1,9 +1,9 @@
 //! The list of the commit log's directories. The segments of all of them form one log.
-use crate::store_files::COMMIT_LOG;
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use uringmq_proto::store_files::COMMIT_LOG;
 
 /// The commit log directories, without duplicates and with the writable ones first.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl fmt::Display for LogDirs {
 
 /// Returns the two possible locations of the scratch directory, which holds segments while they are created or deleted:
 /// the sibling `<log>-next` and the child `<log>/next`.
-pub(crate) fn scratch_dirs(log: &Path) -> [PathBuf; 2] {
+pub fn scratch_dirs(log: &Path) -> [PathBuf; 2] {
     let mut beside = log.file_name().unwrap_or_default().to_owned();
     beside.push("-next");
     [log.with_file_name(beside), log.join("next")]

@@ -7,7 +7,9 @@
 //! Each call starts a [`Lookup`] of its name, or joins the one that is running. A lookup has two threads: one asks the
 //! system, and the other measures the time, in place of a timer. Each signals by dropping the sender of a channel,
 //! which wakes all of its receivers, now and later.
-use crate::client::Addresses;
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
+pub mod addresses;
+use crate::addresses::Addresses;
 use arc_swap::ArcSwap;
 use hashbrown::HashMap;
 use std::io;
@@ -60,7 +62,7 @@ fn with_port(found: Found, port: u16) -> io::Result<Addresses> {
 }
 
 /// As [`look_up`], for `HOST:PORT`. An IPv6 address may lack its brackets, as in routes.
-pub(crate) async fn look_up_address(address: &str) -> io::Result<Addresses> {
+pub async fn look_up_address(address: &str) -> io::Result<Addresses> {
     match address.rsplit_once(':').map(|(host, port)| (host, port.parse())) {
         Some((host, Ok(port))) => look_up(host, port).await,
         _ => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not HOST:PORT")),

@@ -13,13 +13,13 @@
 //! | 28 | 8     | `base`      |
 //! | 36 | 2     | `count`     |
 //! | 38 | 8     | -1 for Apache's compacted offset (4 bytes), and 4 reserved zeros |
-use super::extension::is_address;
+use crate::queue_extension::is_address;
 use crate::store_files;
-use uringmq_proto::types::{PhyOffset, QueueOffset};
+use crate::types::{PhyOffset, QueueOffset};
 
 /// Size of an entry in a plain (`SimpleCQ`) queue.
-pub(crate) const ENTRY_BYTES: usize = 20;
-pub(crate) const BATCH_ENTRY_BYTES: usize = 46;
+pub const ENTRY_BYTES: usize = 20;
+pub const BATCH_ENTRY_BYTES: usize = 46;
 /// Maximum number of messages in one record. The Apache broker stores the count as a signed short.
 pub const BATCH_COUNT_MAX: u16 = i16::MAX as u16;
 /// The `bytes` value that marks a hole: a slot without a record.
@@ -64,7 +64,7 @@ impl QueueType {
         let valid = base <= i64::MAX as u64 && (1..=BATCH_COUNT_MAX).contains(&count);
         valid.then_some(Entry { base, count, stored_ms, ..entry })
     }
-    pub(crate) fn encode(self, entry: &Entry, out: &mut [u8]) {
+    pub fn encode(self, entry: &Entry, out: &mut [u8]) {
         entry.encode(out);
         if self == QueueType::Batch {
             out[20..28].copy_from_slice(&entry.stored_ms.to_be_bytes());
@@ -135,7 +135,7 @@ impl Entry {
     pub fn is_hole(&self) -> bool {
         self.bytes == HOLE_BYTES
     }
-    pub(crate) fn encode(&self, out: &mut [u8]) {
+    pub fn encode(&self, out: &mut [u8]) {
         out[..8].copy_from_slice(&self.phy.0.to_be_bytes());
         out[8..12].copy_from_slice(&self.bytes.to_be_bytes());
         let tags_code = if self.unit == 0 { self.tags_code } else { self.unit };
@@ -144,7 +144,7 @@ impl Entry {
     /// Decodes a 20-byte entry. Returns `None` if the slot is unwritten or invalid: its size is not positive, or its
     /// offset is negative.
     #[inline]
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
         let phy = PhyOffset(u64::from_be_bytes(bytes[..8].try_into().expect("8 bytes")));
         let size = u32::from_be_bytes(bytes[8..12].try_into().expect("4 bytes"));
         let tags_code = i64::from_be_bytes(bytes[12..20].try_into().expect("8 bytes"));

@@ -6,11 +6,12 @@
 //!
 //! A new file needs a row, or the rigs fail: see [`unlisted`]. The row's comment goes into the manual, with
 //! `UPDATE=1 cargo test --test integration lists_the_files`.
+use crate::small_file::Envelope::{self, FirstField, LastField, LastLine, Wrapper};
 use Format::{Folder, Journaled, Plain, PrivateTable, Sealed, SharedTable};
-use std::collections::BTreeSet;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io;
 use std::path::{Path, PathBuf};
-use uringmq_proto::small_file::Envelope::{self, FirstField, LastField, LastLine, Wrapper};
 
 /// How a file is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -258,7 +259,7 @@ store_files! {
 }
 
 /// The folder of most small files.
-const CONFIG_DIR: &str = "config";
+pub const CONFIG_DIR: &str = "config";
 
 /// The folders that the store at `root` can have. The root itself may hold other files too.
 pub fn folders(root: &Path) -> impl Iterator<Item = PathBuf> {
@@ -267,6 +268,22 @@ pub fn folders(root: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 impl StoreFile {
+    /// Returns the contents of a file that holds `value`.
+    pub fn encode(&self, value: &impl Serialize) -> io::Result<Vec<u8>> {
+        match self.format {
+            Format::Sealed(envelope) => envelope.seal(value),
+            _ => Ok(serde_json::to_vec(value)?),
+        }
+    }
+
+    /// Returns the value in a file. Fails if it is damaged.
+    pub fn decode<T: DeserializeOwned>(&self, file: &[u8]) -> io::Result<T> {
+        match self.format {
+            Format::Sealed(envelope) => envelope.open(file),
+            _ => Ok(serde_json::from_slice(file)?),
+        }
+    }
+
     /// The last part of the path.
     pub const fn name(&self) -> &'static str {
         let mut start = self.relative.len();
@@ -330,20 +347,6 @@ pub fn following(what: Follows) -> impl Iterator<Item = &'static StoreFile> {
     ALL.iter().filter(move |file| file.follows == what)
 }
 
-/// Returns the files and folders of the store at `root` that have no row, sorted and relative to `root`. It does not
-/// look into a folder that has a row. Blocks.
-///
-/// # Errors
-/// Fails if `root` or its `config/` cannot be listed.
-#[expect(clippy::disallowed_methods, reason = "only tests and rigs call it")]
-pub fn unlisted(root: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut listed = BTreeSet::from_iter(ALL.iter().flat_map(|file| file.with_companions(Path::new(""))));
-    listed.extend([CONFIG_DIR, "lost+found"].map(PathBuf::from));
-    let mut found = BTreeSet::new();
-    for dir in ["", CONFIG_DIR].map(Path::new) {
-        for entry in std::fs::read_dir(root.join(dir))? {
-            found.insert(dir.join(entry?.file_name()));
-        }
-    }
-    Ok(found.difference(&listed).cloned().collect())
-}
+/// What to do with a store whose tables are in RocksDB.
+pub const ROCKSDB_ADVICE: &str = "tables are read from JSON files, not from RocksDB. Export them while the Apache broker runs: with \
+    `mqadmin rocksDBConfigToJson`, or with `mqadmin exportMetadata` for configManagerVersion=v2 (see docs/migrate/migration.md)";
