@@ -2,7 +2,6 @@
 
 - A module whose opening comment says that its modules are "listed from the lowest" allows imports only downward in that list.
 - The modules of a folder have no import cycle. A module includes its submodules, which may use their parents' items.
-- `impl Shard` stands only in `shard/`, because a method hides the dependency on the layer that defines it.
 """
 
 import re
@@ -16,12 +15,11 @@ Module = tuple[str, ...]
 
 LAYERED = "listed from the lowest"
 # ARCHITECTURE.md promises the layers of these modules, so rewording their comments must not end the check.
-MUST_BE_LAYERED = ("broker/src/lib.rs", "broker/src/delivery/mod.rs", "store-uring/src/lib.rs", "gateway/src/lib.rs", "bench-harness/src/lib.rs")
+MUST_BE_LAYERED = ("broker/src/lib.rs", "broker/src/delivery/mod.rs", "broker/src/replication/mod.rs", "store-uring/src/lib.rs", "gateway/src/lib.rs", "bench-harness/src/lib.rs")
 NOT_CODE = re.compile(r"""//[^\n]*|/\*.*?\*/|\bb?r(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
 TOKEN = re.compile(r"\bmod\s+(?P<inline>\w+)\s*\{|(?P<path>(?<![\w:])(?:crate|super)\s*::)|[{}]")
 MOD_LINE = re.compile(r"^(?:pub(?:\(\w+\))? )?mod (\w+);", re.MULTILINE)
 SEGMENT = re.compile(r"\s*(\w+|\*)(?:\s+as\s+\w+)?\s*(::)?\s*")
-IMPL_SHARD = re.compile(r"\bimpl\s+(?:\w+::)*Shard\b")
 
 
 class Import(NamedTuple):
@@ -136,12 +134,6 @@ def check(sources: dict[str, str]) -> list[str]:
     orders = {module_of(name): MOD_LINE.findall(code) for name, code in codes.items() if LAYERED in sources[name]}
     imports = [one for name, code in codes.items() for one in imports_of(name, module_of(name), code)]
     faults = [fault for one in imports if (fault := upward(one, orders))]
-    faults += [
-        f"{name}:{line_of(code, found.start())}: impl Shard outside shard/; write a free function"
-        for name, code in codes.items()
-        for found in IMPL_SHARD.finditer(code)
-        if not name.startswith("shard/")
-    ]
     modules = {module[:depth] for module in map(module_of, codes) for depth in range(1, len(module) + 1)}
     # Among layers every cycle has an upward import, which is reported above and names the culprit.
     faults += cycles(sibling_imports([one for one in imports if not upward(one, orders)], modules))

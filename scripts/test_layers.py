@@ -31,10 +31,6 @@ class Layers(unittest.TestCase):
         sources = {"a/mod.rs": "//! listed from the lowest\nmod x;\nmod y;", "a/x.rs": "use super::y::Y;", "a/y.rs": ""}
         self.assertEqual(check(sources), ["a/x.rs:1: layer x imports the higher layer y"])
 
-    def test_shard_has_methods_only_in_its_folder(self):
-        self.assertEqual(faults("shard/a.rs", "impl Shard {}"), [])
-        self.assertIn("impl Shard outside", faults("server/a.rs", "impl crate::shard::Shard {}")[0])
-
     def test_a_cycle_between_folders_is_found_through_a_plain_file(self):
         sources = {"a/x.rs": "use crate::file::F;", "file.rs": "use crate::b::B;", "b/y.rs": ""}
         self.assertEqual(check(sources), [])

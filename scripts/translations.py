@@ -16,11 +16,11 @@ SOURCES = {
     "zh-server.js": ["tools/admin/src/cluster.rs", "tools/admin/src/cluster/**/*.rs", "tools/admin/src/calls.rs", "tools/admin/src/calls/*.rs", "tools/admin/src/time.rs", "tools/console/src/api.rs", "tools/console/src/health.rs", "lib/config/src/typed.rs"],
     "zh-broker.js": [
         "broker/src/access/judge.rs",
-        "broker/src/config/group/*.rs",
-        "broker/src/config/group_keys.rs",
-        "broker/src/config/rates.rs",
-        "broker/src/config/risks.rs",
-        "broker/src/config/values.rs",
+        "broker/rules/src/config/group/*.rs",
+        "broker/rules/src/config/group_keys.rs",
+        "broker/rules/src/config/rates.rs",
+        "broker/rules/src/config/risks.rs",
+        "broker/rules/src/config/values.rs",
         "broker/src/control/members/conflicts.rs",
         "broker/src/handlers/configuration.rs",
         "broker/src/handlers/security_findings.rs",
@@ -29,7 +29,7 @@ SOURCES = {
         "broker/src/handlers/stats/report.rs",
         "broker/src/handlers/stats/visible.rs",
         "broker/src/handlers/untaken_resets.rs",
-        "broker/src/metadata/attributes.rs",
+        "broker/rules/src/metadata/attributes.rs",
         "broker/src/replication/peers/agree.rs",
         "broker/src/replication/election/controller/agent.rs",
         "broker/src/replication/election/controller/leader.rs",
@@ -102,7 +102,7 @@ def is_prose(key: str) -> bool:
 
 def server_texts(repo: Path) -> dict[str, tuple[str, str]]:
     """Maps each key to its table and its source file."""
-    raising = [str(path.relative_to(repo)) for path in sorted(repo.glob("broker/src/**/*.rs")) if RAISES_FINDING.search(path.read_text())]
+    raising = [str(path.relative_to(repo)) for path in sorted(repo.glob("broker/**/src/**/*.rs")) if RAISES_FINDING.search(path.read_text())]
     found: dict[str, tuple[str, str]] = {}
     for table, patterns in [*SOURCES.items(), ("zh-broker.js", raising)]:
         for pattern in patterns:

@@ -1,6 +1,6 @@
 //! The global allocator, and how soon it returns freed memory to the kernel.
 use std::ffi::{c_int, c_long};
-use uringmq_broker::config::BrokerConfig;
+use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_store::io::blocks::WithBlocks;
 
 #[global_allocator]
@@ -26,7 +26,7 @@ pub(crate) fn tune_for(config: &BrokerConfig) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uringmq_broker::config::Machine;
+    use uringmq_broker_rules::config::Machine;
 
     unsafe extern "C" {
         fn mi_option_get(option: c_int) -> c_long;

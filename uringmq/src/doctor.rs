@@ -2,9 +2,9 @@
 //! costs latency on this host.
 use std::path::Path;
 use uringmq_admin::cluster::health::Check;
-use uringmq_broker::config::{BrokerConfig, Machine};
 use uringmq_broker::server::start_checks::{self, StartError};
 use uringmq_broker::server::startup;
+use uringmq_broker_rules::config::{BrokerConfig, Machine};
 use uringmq_config::io_backend::IoBackend;
 use uringmq_monitor::host;
 use uringmq_runtime::Backend;

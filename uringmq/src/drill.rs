@@ -1,7 +1,7 @@
 //! Keeps the store of a *drill* off the network. A drill tries a backup by restoring it into a read-only store. That
 //! serves production's history, often without production's users, and the addresses in its file are production's too.
 use std::net::{IpAddr, Ipv4Addr};
-use uringmq_broker::config::BrokerConfig;
+use uringmq_broker_rules::config::BrokerConfig;
 
 /// Moves all ports of a read-only store to loopback, or to `readOnlyBindAddress`.
 pub(crate) fn confine(config: &mut BrokerConfig) -> Result<(), String> {

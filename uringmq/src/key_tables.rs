@@ -1,6 +1,6 @@
 //! Checks the three tables of configuration keys against the manual and the source code.
 use std::path::Path;
-use uringmq_broker::config::{BrokerConfig, Effect};
+use uringmq_broker_rules::config::{BrokerConfig, Effect};
 use uringmq_config::settings::listed::Settings;
 use uringmq_config::settings::manual::chapter;
 use uringmq_controller::ControllerConfig;
@@ -37,7 +37,11 @@ fn code_of(path: &Path) -> String {
     if path.is_dir() {
         return std::fs::read_dir(path).unwrap().map(|entry| code_of(&entry.unwrap().path())).collect();
     }
-    if path.ends_with("tests.rs") || path.ends_with("config/rules.rs") {
+    if path.extension().is_none_or(|extension| extension != "rs")
+        || path.ends_with("tests.rs")
+        || path.ends_with("benches/filter.rs")
+        || path.ends_with("config/rules.rs")
+    {
         return String::new();
     }
     let text = std::fs::read_to_string(path).unwrap();
@@ -47,9 +51,8 @@ fn code_of(path: &Path) -> String {
 
 /// Returns the keys that are declared to have an effect, but whose fields are never read in the server's code.
 fn unread<C: Settings>(directory: &str) -> Vec<&'static str> {
-    let own = format!("{directory}/src");
     let places = [
-        &own,
+        directory,
         "uringmq/src/servers.rs",
         "uringmq/src/watching.rs",
         "uringmq/src/gateway.rs",
@@ -71,8 +74,8 @@ fn unread<C: Settings>(directory: &str) -> Vec<&'static str> {
 #[test]
 fn every_honoured_key_is_read() {
     assert_eq!(unread::<BrokerConfig>("broker"), [""; 0]);
-    assert_eq!(unread::<NamesrvConfig>("namesrv"), [""; 0]);
-    assert_eq!(unread::<ControllerConfig>("controller"), [""; 0]);
+    assert_eq!(unread::<NamesrvConfig>("namesrv/src"), [""; 0]);
+    assert_eq!(unread::<ControllerConfig>("controller/src"), [""; 0]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use cli::{Cli, Command};
 use nix::sys::stat::{Mode, umask};
 use servers::refuse;
 use uringmq_base::private;
-use uringmq_broker::base::stop_signal::can_ignore_panic;
+use uringmq_broker_shard::base::stop_signal::can_ignore_panic;
 use uringmq_monitor::logs;
 
 fn main() {

@@ -3,7 +3,7 @@
 use crate::cli::Cli;
 use clap::{Command, CommandFactory};
 use std::collections::BTreeSet;
-use uringmq_broker::config::BrokerConfig;
+use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_config::settings::listed::Settings;
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;

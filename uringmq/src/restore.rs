@@ -3,7 +3,7 @@ use crate::servers::warn_of;
 use uringmq_admin::store::RestoreJob;
 use uringmq_admin::time;
 use uringmq_broker::RestoreOptions;
-use uringmq_broker::config::{BrokerConfig, Machine};
+use uringmq_broker_rules::config::{BrokerConfig, Machine};
 
 pub(crate) fn run(job: &RestoreJob<'_>) -> Result<String, String> {
     let (config, _) =

@@ -1,6 +1,6 @@
 //! The stages of a send that a UringMQ broker times, for all benchmarks that name one.
 //!
-//! The broker reports each stage under its key (`broker/src/shard/stages.rs`). This crate does not link the broker,
+//! The broker reports each stage under its key (`broker/shard/src/stages.rs`). This crate does not link the broker,
 //! and also measures other releases of it. Saved results hold the keys, so they must not change. A report leaves out
 //! a stage that is missing here.
 use crate::numbers::median_of;

@@ -1,8 +1,8 @@
 //! Checks one user's rights on a resource name or a stored message. Retry, dead-letter and lite topics are checked
 //! against the group or topic that they belong to.
 use super::Access;
-use crate::base::error::BrokerError;
 use std::net::IpAddr;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;

@@ -1,7 +1,7 @@
 //! Distinguishes a stored record from a forged record embedded in a message. The commit log has no index of record
 //! boundaries, so the check uses the consume queue.
-use crate::shard::Shard;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_store::StoreError;

@@ -2,8 +2,8 @@
 //! that lacks one. Where a request names a message by its offset, the handler checks that message too, with
 //! [`Judge::record`].
 use super::judge::{Judge, Verdict};
-use crate::base::error::BrokerError;
 use serde::de::DeserializeOwned;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_monitor::report::ACCEPTS_RESTRICTED;
 use uringmq_proto::body::group::{DeleteGroupList, SubscriptionGroupConfig, SubscriptionGroupList};
 use uringmq_proto::body::heartbeat::{CheckClientRequest, HeartbeatData};

@@ -4,12 +4,12 @@
 //! transaction checks. A connection that may get such deliveries is therefore closed when one of its users may have
 //! lost a right. The client then reconnects.
 use super::{Access, ConnectionUsers};
-use crate::base::off_shard::run_off_shard;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
 use uringmq_base::kept_files;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_runtime::sleep;
 use uringmq_security::acl::{AclStore, Caller, Table};
 

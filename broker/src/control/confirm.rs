@@ -1,19 +1,19 @@
 //! Lets a request that changes metadata or offsets wait for the commit log and the replicas, as a send does. Such
 //! changes become records in the commit log (the state log), which `replication/state_log` writes.
-use crate::base::error::{BrokerError, stopping};
-use crate::config::FlushDiskType;
 use crate::control::Control;
-use crate::metadata::generations::Generations;
-use crate::shard::Shard;
-use crate::shard::appends::Receipt;
-use crate::shard::sharded::Remote;
-use crate::writer::replicated::{Unreplicated, await_replicated};
-use crate::writer::sync_log;
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_base::wake::{Event, Progress};
+use uringmq_broker_rules::config::FlushDiskType;
+use uringmq_broker_rules::metadata::generations::Generations;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::Receipt;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::writer::replicated::{Unreplicated, await_replicated};
+use uringmq_broker_shard::writer::sync_log;
 use uringmq_proto::codes::response as code;
 
 /// The maximum number of events queued for the state log. Further events are dropped, and a snapshot of all replicated

@@ -5,17 +5,17 @@
 //!
 //! The generations table has deletions too, but not those of lite topics, and recovery does not read it. The
 //! *inventory* is the list of queues that each checkpoint saves; by it, recovery notices a lost queue.
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::Control;
 use crate::control::rows_file::{RowsFile, Table};
-use crate::metadata::generations::name_map::NameMap;
-use crate::shard::periodic::Task;
-use crate::writer::checkpoint::write_checkpoint;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::metadata::generations::name_map::NameMap;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::periodic::Task;
+use uringmq_broker_shard::writer::checkpoint::write_checkpoint;
 use uringmq_proto::store_files;
 use uringmq_store::StoreError;
 use uringmq_store::derived::inventory;

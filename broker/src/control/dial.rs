@@ -4,10 +4,10 @@
 //! [`Dialer::replica`] compares the names and the random ids of the two brokers' groups (`identity.rs`).
 use super::identity::{self, IdentifyError, OwnGroup};
 use super::registration::resolve::{SILENCE_MAX, look_up};
-use crate::base::findings::{Findings, Level};
-use crate::config::HostPort;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_broker_rules::config::HostPort;
+use uringmq_broker_rules::findings::{Findings, Level};
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service, client};
 

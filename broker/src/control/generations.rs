@@ -4,16 +4,16 @@ use super::Control;
 use super::confirm::StateEvent;
 use super::rows_file::{RowsFile, Table};
 use super::table_file;
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::OFFSET_ROWS;
-use crate::metadata::generations::expiry::{Horizon, Kind, Obsolete};
-use crate::metadata::generations::{Generation, Generations};
-use crate::shard::Shard;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tracing::warn;
+use uringmq_broker_rules::metadata::generations::expiry::{Horizon, Kind, Obsolete};
+use uringmq_broker_rules::metadata::generations::{Generation, Generations};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::OFFSET_ROWS;
 use uringmq_proto::names;
 use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
@@ -21,7 +21,7 @@ use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::state::deleted_topics;
-use uringmq_store::state::journal::rows::{Rows, Versioned};
+use uringmq_store::state::journal::rows::Versioned;
 
 const FILE: &str = store_files::GENERATIONS.name();
 /// A UringMQ-only header field of `GET_ALL_CONSUMER_OFFSET`. In a request, it selects the generations table (the record
@@ -35,13 +35,6 @@ pub(super) struct GenerationsFile {
     table: RowsFile<Generations>,
     /// An async lock, held from reading the generations table until the updated table is published.
     changing: AsyncLock,
-}
-
-impl Rows for Generations {
-    const FILE: &'static str = FILE;
-    fn replace(&mut self, names: &[String], part: Self) {
-        self.copy_rows(&part, names.iter().map(|name| name.as_str().into()));
-    }
 }
 
 impl Table for Generations {
@@ -113,7 +106,7 @@ async fn update(control: &Control, rows: usize, edit: impl FnOnce(&mut Generatio
     patch
 }
 
-/// Removes the entries that have [expired](crate::metadata::generations::expiry).
+/// Removes the entries that have [expired](uringmq_broker_rules::metadata::generations::expiry).
 pub(crate) async fn forget_expired(control: &Control) {
     let shard = &control.shard;
     let table = shard.generations.borrow().clone();

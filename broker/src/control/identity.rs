@@ -5,17 +5,17 @@
 //!
 //! `config.group_ids` has the id in this store's files (`in_store`), and the one that the controllers report. Its
 //! `known()` is the former, or else the latter. A start calls [`load`], and then [`establish`].
-use crate::base::findings::{Findings, Level};
-use crate::base::off_shard::run_off_shard;
-use crate::base::sealed_file;
-use crate::config::{BrokerConfig, BrokerRole, GroupIds};
-use crate::shard::Shard;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::config::{BrokerConfig, BrokerRole, GroupIds};
+use uringmq_broker_rules::findings::{Findings, Level};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::sealed_file;
 use uringmq_config::properties;
 use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::body::identity::{GroupIdentity, RandomId};

@@ -5,20 +5,20 @@
 //! Each table has one task, [`run`], that does all its saves. A request gets a *ticket* from [`JournaledFile::want`],
 //! and waits until a save that began after it has ended. A *patch* holds the rows that have changed since the last
 //! save, and the table's new data version. At each *tick*, a period of `RETRY`, the task also starts a fold.
-use crate::Io;
-use crate::base::error::BrokerError;
-use crate::base::off_shard::run_off_shard;
-use crate::config::BrokerConfig;
 use crate::control::Control;
 use crate::control::listing::{self, Range};
 use crate::control::persist::{RETRY, Saver};
 use crate::control::table_file;
-use crate::metadata::error::DecodeError;
-use crate::shard::periodic;
 use futures_lite::future::{self, or};
 use std::cell::Cell;
 use std::time::Instant;
 use tracing::{error, info, warn};
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::metadata::error::DecodeError;
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::periodic;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::patch::Patch;
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};

@@ -1,8 +1,8 @@
 //! Copies the topic or group table page by page, so that the shard can serve requests in between. A copy carries the
 //! data version from when copying began, and may include later changes.
-use crate::base::off_shard::INLINE_ENTRIES_MAX;
 use crate::control::Control;
 use std::collections::BTreeMap;
+use uringmq_broker_shard::base::off_shard::INLINE_ENTRIES_MAX;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_runtime::yield_to_io;

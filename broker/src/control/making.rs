@@ -6,14 +6,8 @@
 //!
 //! A deletion first hides the topic from clients, then is recorded, and removes the queues last. So after a kill, either
 //! the queues are whole or recovery knows that they are deleted.
-use crate::base::error::BrokerError;
 use crate::control::confirm::{self, StateEvent};
 use crate::control::{Change, Control, deletions_file, generations, persist};
-use crate::metadata::generations::{Generation, Generations};
-use crate::shard::Shard;
-use crate::shard::mesh::Forward;
-use crate::writer::checkpoint::write_checkpoint;
-use crate::writer::sync_log;
 use hashbrown::{HashMap, HashSet};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -22,6 +16,12 @@ use std::time::Duration;
 use tracing::warn;
 use uringmq_base::memory::Charge;
 use uringmq_base::wake::Progress;
+use uringmq_broker_rules::metadata::generations::{Generation, Generations};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::mesh::Forward;
+use uringmq_broker_shard::writer::checkpoint::write_checkpoint;
+use uringmq_broker_shard::writer::sync_log;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, TopicId};
 
@@ -285,8 +285,8 @@ impl Drop for Deleting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::clients::Origin;
     use futures_lite::future::{block_on, poll_once};
+    use uringmq_broker_shard::clients::Origin;
     use uringmq_proto::types::ConnId;
 
     fn request(opaque: i32) -> Forward {

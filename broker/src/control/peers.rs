@@ -7,8 +7,6 @@
 //! - pass on a reply whose requester is connected elsewhere.
 //!
 //! Checked against the Apache broker 5.5.0 (`RpcClientImpl`, `ClientMetadata`).
-use crate::base::findings::Findings;
-use crate::config::{BrokerConfig, HostPort};
 use crate::control::Control;
 use crate::control::dial::{Checked, DialError, Dialer};
 use crate::control::identity::OwnGroup;
@@ -19,6 +17,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
+use uringmq_broker_rules::config::{BrokerConfig, HostPort};
+use uringmq_broker_rules::findings::Findings;
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::{CallError, Conn, Conns};

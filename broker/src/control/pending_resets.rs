@@ -2,12 +2,12 @@
 //! that keeps running across a broker restart would overwrite the reset with its old offset.
 use super::Control;
 use super::table_file::{self, TableFile};
-use crate::base::off_shard::run_off_shard;
-use crate::shard::Shard;
-use crate::shard::offsets::PendingReset;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::offsets::PendingReset;
 use uringmq_proto::store_files;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;

@@ -2,9 +2,6 @@
 //! mappings and filters are saved as soon as they change, and so are topics and groups (`journaled.rs`). One save runs
 //! at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
 //! every `flushConsumerOffsetInterval`.
-use crate::base::error::{BrokerError, stopping};
-use crate::base::off_shard::run_off_shard;
-use crate::config::BrokerConfig;
 use crate::control::offsets_file::OffsetsFile;
 use crate::control::offsets_file::{step_offsets_version, step_version};
 use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
@@ -14,10 +11,6 @@ use crate::control::{
     Control, deletions_file, generations, is_stopping, pending_resets, resets, restore_light_queues, slave_commits,
     table_file,
 };
-use crate::shard::Shard;
-use crate::shard::offsets::Rows;
-use crate::shard::periodic::Task;
-use crate::shard::sharded::Remote;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,6 +19,13 @@ use std::time::{Duration, Instant};
 use tracing::info;
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::offsets::Rows;
+use uringmq_broker_shard::periodic::Task;
+use uringmq_broker_shard::sharded::Remote;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::codes::response as code;

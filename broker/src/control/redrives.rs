@@ -3,10 +3,10 @@
 //! A tool first asks for a *claim* on the dead-letter topic (`handlers/redriven.rs`), and repeats that request to renew
 //! it. A claim ends with its connection, so a redrive that was killed does not delay the next one. Claims are kept in
 //! memory on shard 0: after a restart or a failover, clients claim again.
-use crate::shard::clients::Origin;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::net::SocketAddr;
+use uringmq_broker_shard::clients::Origin;
 use uringmq_proto::body::bulk::{CLAIM_GRANTED, CLAIM_RENEWED};
 use uringmq_proto::types::ConnId;
 use uringmq_proto::types::TopicId;

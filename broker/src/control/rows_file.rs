@@ -8,22 +8,23 @@
 //! beside any other. The table's owner (`generations.rs` or `deletions_file.rs`) loads both files, and then calls
 //! [`RowsFile::adopt`]. After each change it calls [`RowsFile::mark_changed`], and later [`RowsFile::save`].
 use super::table_file::TableFile;
-use crate::Io;
-use crate::base::off_shard::{INLINE_ENTRIES_MAX, run_off_shard};
 use crate::control::Control;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::{INLINE_ENTRIES_MAX, run_off_shard};
+use uringmq_broker_shard::sharded::Remote;
 use uringmq_proto::body::patch::Patch;
+use uringmq_proto::body::patch::Rows;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;
-use uringmq_store::state::journal::rows::{Rows, Versioned, version_of};
+use uringmq_store::state::journal::rows::{Versioned, version_of};
 use uringmq_store::state::journal::{self, Journal};
 
 /// A table with up to this many rows fits into a few disk blocks, and gets no journal.

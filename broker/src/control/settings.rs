@@ -1,6 +1,6 @@
 //! Changes the running configuration on all shards, and keeps the group's settings. Runs on shard 0.
 //!
-//! The [group's settings](crate::config::group) are the keys that all replicas share. They are kept in two places: in
+//! The [group's settings](uringmq_broker_rules::config::group) are the keys that all replicas share. They are kept in two places: in
 //! this store's files by [`save`], and in the state log, which fetches them with [`take_unlogged`].
 //!
 //! `config.group` is shared by all copies of the configuration, and only this module changes it at run time:
@@ -8,15 +8,15 @@
 //! - `stored`: the contents of the files. Its `table` has a row for each key, and its `sequence` counts the changes.
 //! - `saved`: the `sequence` that is on disk.
 //! - `is_unlogged`: whether the table has changed since the state log last took it.
-use crate::base::findings::Level;
-use crate::config::BrokerConfig;
-use crate::config::group::file::{self, Stored};
-use crate::config::group::table::Table;
 use crate::control::Control;
-use crate::shard::Shard;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tracing::info;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::config::group::file::{self, Stored};
+use uringmq_broker_rules::config::group::table::Table;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_runtime::blocking;
 
 const UNSAVED: &str = "groupSettingsFile";

@@ -2,13 +2,13 @@
 //! `config/slaveCommits.json`, and returns the same JSON to a starting master.
 use super::Control;
 use super::table_file::{self, TableFile};
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
 use uringmq_proto::store_files;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;

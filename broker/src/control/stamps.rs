@@ -8,11 +8,11 @@
 //! The state log's *position* says up to where the table files reflect the log, so a start replays only what follows.
 //! If a file is older than that, the changes in between would be missed. `replication/state_log/verify.rs` therefore
 //! asks for [`Files::differences`] at each start. The *logged* files are those whose tables the state log carries.
-use crate::Io;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use uringmq_broker_shard::Io;
 use uringmq_proto::store_files::{self, Follows, StoreFile};
 use uringmq_store::StoreError;
 use uringmq_store::state::json_table::{self, Condition, Stamp};

@@ -1,14 +1,14 @@
 //! Loads and saves the file of one table in `<root>/config/`.
-use crate::Io;
-use crate::config::{BrokerConfig, BrokerRole};
 use crate::control::{Control, stamps};
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
 use serde_json::Value;
 use std::cell::Cell;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use tracing::warn;
+use uringmq_broker_rules::config::{BrokerConfig, BrokerRole};
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;

@@ -1,10 +1,10 @@
 //! Shared types for carrying messages forward. Before retention deletes the oldest commit log segment, each delivery
 //! service stores its pending messages from that segment again and reports the counts. `server/expiry.rs` lists the
 //! services.
-use crate::base::poll;
-use crate::shard::Shard;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::poll;
 use uringmq_monitor::metrics::{Metrics, names};
 use uringmq_proto::types::PhyOffset;
 

@@ -14,9 +14,6 @@ pub(crate) mod carry;
 pub(crate) mod due;
 mod offsets;
 
-use crate::base::error::stopping;
-use crate::base::placement::ShardId;
-use crate::base::quiet::SharedLogLimiter;
 use crate::control::Control;
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::append::Copies;
@@ -27,10 +24,6 @@ use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
 use crate::delivery::timer::Timers;
-use crate::shard::Shard;
-use crate::shard::periodic::Task;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use futures_util::future::join_all;
 use offsets::{LevelOffsets, Progress};
 use std::cell::{Cell, RefCell};
@@ -40,8 +33,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thiserror::Error;
 use tracing::{error, info, warn};
+use uringmq_broker_rules::placement::ShardId;
+use uringmq_broker_rules::quiet::SharedLogLimiter;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::periodic::Task;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 use uringmq_proto::body::offset::DelayOffsetTable;
-use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::message::prop;
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::store_files;
@@ -270,7 +269,10 @@ fn queue_of(shard: &Shard, level: usize) -> Option<(ShardId, QueueKey)> {
 /// The minimum and (exclusive) maximum offset of a level's queue.
 pub(crate) async fn bounds_of(shard: &Rc<Shard>, level: usize) -> Result<(u64, u64), StoreError> {
     let Some((owner, key)) = queue_of(shard, level) else { return Ok((0, 0)) };
-    shard.run_on(owner, move |s| async move { crate::shard::queue_info::bounds(&s, key) }).await.ok_or_else(stopping)
+    shard
+        .run_on(owner, move |s| async move { uringmq_broker_shard::queue_info::bounds(&s, key) })
+        .await
+        .ok_or_else(stopping)
 }
 
 /// The number of leading entries that are due and fit into one batch. Each `tags_code` must be a steady due time.
@@ -566,10 +568,10 @@ pub(crate) async fn save_periodically(delay: &Delay) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
     use crate::delivery::append::destination;
-    use crate::metadata::snapshot::Topic;
     use std::sync::Arc;
+    use uringmq_broker_rules::metadata::snapshot::Topic;
+    use uringmq_broker_rules::testing;
     use uringmq_proto::body::topic::TopicConfig;
     use uringmq_proto::message;
     use uringmq_proto::record::{self, Found};

@@ -18,13 +18,13 @@
 //! | Between 0 and `SOURCE_BIT` | A committed message, as in Apache's broker: the log offset of its half message |
 //! | `SOURCE_BIT` plus a log offset | The copy of a due timer or delayed message ([`link_to`]) |
 //! | Negative | A carried timer (`timer/carried.rs`), or a record of the state log's topic |
-use crate::shard::Shard;
 use hashbrown::HashSet;
 use serde::{Deserialize, Serialize};
 use slab::Slab;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 

@@ -1,20 +1,20 @@
 //! Light queues (LMQ): determines which light queues a message belongs to in addition to its own queue. A light queue
 //! has no topic configuration of its own. It is created when a message or a reader names it, and it has only queue 0.
 //! Names are validated, so that they cannot point outside the queue directory.
-use crate::base::error::BrokerError;
-use crate::config::BrokerConfig;
 use crate::control::{self, Control};
-use crate::metadata::snapshot::{Topic, TopicTable};
-use crate::shard::Shard;
-use crate::shard::appends::NewMessage;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::metadata::snapshot::{Topic, TopicTable};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::NewMessage;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;

@@ -1,12 +1,12 @@
 //! Reads the queues of the broker's system topics, in batches of entries or one record at a time.
-use crate::base::error::stopping;
 use crate::delivery::carry::{Expiring, Mode, batch_len};
 use crate::delivery::escape;
 use crate::delivery::escape::Escape;
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
 use std::ops::Range;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};

@@ -8,20 +8,20 @@
 //! UringMQ's gateway adds three header fields. With `strict=true`, a receipt handle that has expired by the broker's
 //! clock is rejected. `renews` marks a change as a renewal; see [`Change`]. `spare=true` releases the message of a
 //! consumer that died; see [`Charge`].
-use crate::base::error::{BrokerError, stopping};
-use crate::base::responses;
 use crate::delivery::lite;
 use crate::delivery::pop::lease::Grant;
 use crate::delivery::pop::settle::{self, Change, Changed, Charge, Handle};
 use crate::handlers::Services;
 use crate::handlers::request::Request;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::clients::Origin;
-use crate::shard::queue_info::bounds;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::clients::Origin;
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::body::pop::{BatchAck, BatchAckRequest};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;

@@ -1,8 +1,5 @@
 //! Broker administration requests: runtime information, cleanup, delay offsets and replication status.
 
-use crate::base::error::{BrokerError, stopping};
-use crate::base::machine;
-use crate::base::store_settings::StoreSettings;
 use crate::control::making;
 use crate::delivery::delay;
 use crate::delivery::escape;
@@ -14,12 +11,15 @@ use crate::handlers::stats;
 use crate::handlers::stats::traffic_history::TrafficHistory;
 use crate::replication::Replication;
 use crate::replication::acting::hand_over;
-use crate::shard::queue_info::bounds;
-use crate::shard::traffic::Totals;
-use crate::shard::{Shard, stages};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use tracing::info;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::machine;
+use uringmq_broker_shard::base::store_settings::StoreSettings;
+use uringmq_broker_shard::queue_info::bounds;
+use uringmq_broker_shard::traffic::Totals;
+use uringmq_broker_shard::{Shard, stages};
 use uringmq_proto::body::on_call::{self, IS_NODE};
 use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::body::topic::DEDUP_WINDOW_S_MAX;

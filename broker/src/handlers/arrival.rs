@@ -6,7 +6,7 @@
 //! for a message with a property for which [`shows_earlier_broker`] holds.
 use crate::delivery::escape;
 use crate::delivery::timer::put::TimerProperties;
-use crate::shard::Shard;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::prop::{self, Owner};
 use uringmq_proto::{message, names};

@@ -1,11 +1,11 @@
 //! Broker-side load balancing: QUERY_ASSIGNMENT (400), SET_MESSAGE_REQUEST_MODE (401), GET_ALL_MESSAGE_REQUEST_MODE
 //! (402). Runs on the control shard.
-use crate::base::error::BrokerError;
 use crate::control;
 use crate::handlers::Services;
 use crate::handlers::client::{body, json_answer, not_blank};
 use crate::handlers::request::{Answer, Request};
-use crate::metadata::assign::{Strategy, pop_share};
+use uringmq_broker_rules::metadata::assign::{Strategy, pop_share};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::MessageModel;
 use uringmq_proto::body::pop::{

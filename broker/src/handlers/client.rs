@@ -4,18 +4,18 @@
 //! A heartbeat registers a client in all of its producer and consumer groups. One of version 2 has a *fingerprint* of
 //! the subscriptions, and may leave them out (`without_sub`); the response says if the broker needs them again.
 //! A *strict* group refuses a member whose subscriptions differ from the group's.
-use crate::base::error::BrokerError;
 use crate::control::{self, members};
 use crate::delivery::transaction::senders;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::untaken_resets;
-use crate::metadata::clients::Beat;
-use crate::metadata::{ranges, topics};
-use crate::shard::Shard;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::metadata::clients::Beat;
+use uringmq_broker_rules::metadata::{ranges, topics};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::heartbeat::{CheckClientRequest, ConsumeType, ConsumerData, EXPRESSION_SQL92, HeartbeatData};
 use uringmq_proto::body::stats::{ConsumerConnection, ConsumerIdList, ProducerConnection, ProducerTable};
 use uringmq_proto::codes::response as code;

@@ -1,13 +1,13 @@
 //! Cold read settings: per-group thresholds and the commit log's read-ahead mode. Runs on the control shard. The
 //! thresholds are stored and reported but limit nothing, because cold reads cannot evict the newest messages from their
 //! cache. Checked against the Apache broker 5.5.0, which also keeps the thresholds in memory only.
-use crate::base::error::BrokerError;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
-use crate::metadata::groups::Thresholds;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use tracing::info;
+use uringmq_broker_rules::metadata::groups::Thresholds;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_config::properties;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;

@@ -1,10 +1,10 @@
 //! `READ_COMPACTED` (UringMQ only), by which a replica replaces a damaged compacted file.
-use crate::base::error::BrokerError;
 use crate::handlers::Services;
 use crate::handlers::replicas::check_node;
 use crate::handlers::request::Request;
 use crate::replication::peers::replica;
 use crate::replication::repair::derived;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::ReadCompacted;

@@ -1,19 +1,19 @@
 //! The requests that read and change the broker's configuration. Keys in `configBlackList` cannot be changed.
 //!
-//! Most keys concern only this broker. The [group's keys](crate::config::group) are also replicated, so their update
+//! Most keys concern only this broker. The [group's keys](uringmq_broker_rules::config::group) are also replicated, so their update
 //! may wait for the slaves: see [`Replicas`].
-use crate::base::error::BrokerError;
-use crate::config::group::table::{Source, Values};
-use crate::config::{BrokerConfig, Effect, GROUP_KEYS, UpdateError};
 use crate::control::registration::moving;
 use crate::control::{confirm, registration, settings};
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::replication::state::group_settings::report;
-use crate::shard::Shard;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::config::group::table::{Source, Values};
+use uringmq_broker_rules::config::{BrokerConfig, Effect, GROUP_KEYS, UpdateError};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_config::properties;
 use uringmq_config::settings::key::{Keeps, Key};
 use uringmq_config::settings::listed::{Listed, Settings};
@@ -238,8 +238,12 @@ async fn check_next_start(shard: &Shard, update: &Update<BrokerConfig>) -> Resul
             "mappedFileSizeCommitLog" if update.next.segment_bytes != update.running.segment_bytes => {
                 Some(format!("cannot change: the log has segments of {} bytes", update.running.segment_bytes))
             }
-            "cpuSet" => update.next.cpu_set.0.iter().find_map(|cpu| crate::base::machine::lacks_cpu(*cpu)),
-            "writerCpu" => usize::try_from(update.next.writer_cpu).ok().and_then(crate::base::machine::lacks_cpu),
+            "cpuSet" => {
+                update.next.cpu_set.0.iter().find_map(|cpu| uringmq_broker_shard::base::machine::lacks_cpu(*cpu))
+            }
+            "writerCpu" => {
+                usize::try_from(update.next.writer_cpu).ok().and_then(uringmq_broker_shard::base::machine::lacks_cpu)
+            }
             _ => None,
         };
         if let Some(why) = why {

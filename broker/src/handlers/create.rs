@@ -11,8 +11,6 @@
 //!
 //! Every send to a retry topic takes this way too, and so does a timer while the slots of the timer wheel have a limit.
 //! The first `DEDUP_KEY` of a topic does too, even if it was retried before.
-use crate::base::error::BrokerError;
-use crate::base::responses;
 use crate::control;
 use crate::delivery::pop::ask::no_pop;
 use crate::delivery::pop::retry::dead_letter_topic;
@@ -22,14 +20,16 @@ use crate::handlers::Services;
 use crate::handlers::arrival::Arrival;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::send_common::{make_uniq_key, stored, with_region};
-use crate::metadata::ranges;
-use crate::metadata::snapshot::Topic;
-use crate::metadata::topics::{self, Template};
-use crate::shard::appends::NewMessage;
-use crate::shard::clients::Origin;
-use crate::shard::mesh::{Forward, Msg};
 use std::sync::Arc;
 use tracing::{info, warn};
+use uringmq_broker_rules::metadata::ranges;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_rules::metadata::topics::{self, Template};
+use uringmq_broker_shard::appends::NewMessage;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::clients::Origin;
+use uringmq_broker_shard::mesh::{Forward, Msg};
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::Response;

@@ -3,7 +3,6 @@
 //!
 //! The draining flag is stored as the write permission of a system topic, so it is saved and replicated with the topic
 //! table.
-use crate::base::error::BrokerError;
 use crate::delivery::delay;
 use crate::delivery::pop::revive;
 use crate::delivery::timer;
@@ -12,6 +11,7 @@ use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
 use tracing::info;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;

@@ -1,16 +1,16 @@
 //! Requests that create, update, delete and read subscription groups, or forbid a group to read a topic. Runs on the
 //! control shard.
 use crate::access::judge;
-use crate::base::error::BrokerError;
 use crate::control;
 use crate::handlers::Services;
 use crate::handlers::client::{body, json_answer};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{lifecycle, replicated};
-use crate::metadata::groups::GroupError;
-use crate::metadata::ranges;
 use std::sync::Arc;
 use tracing::info;
+use uringmq_broker_rules::metadata::groups::GroupError;
+use uringmq_broker_rules::metadata::ranges;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::group::{DeleteGroupList, GroupForbiddenBody, SubscriptionGroupConfig, SubscriptionGroupList};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;

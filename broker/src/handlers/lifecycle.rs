@@ -2,27 +2,27 @@
 //! module, on shard 0.
 //!
 //! Table entries are removed here. Pending records in the commit log, such as timer messages and POP checkpoints,
-//! cannot be removed, so a new [generation](crate::metadata::generations) marks them as obsolete. Both changes are
+//! cannot be removed, so a new [generation](uringmq_broker_rules::metadata::generations) marks them as obsolete. Both changes are
 //! durable before the response.
 //!
 //! A group that pops has a *POP retry topic* for each topic that it consumes. The name joins those of the group and the
 //! topic, so two groups can [share](is_shared) one. A shared retry topic is not deleted; the group only [`skip`]s it.
-use crate::base::error::{BrokerError, stopping};
 use crate::control::making::{self, Deleting};
 use crate::control::{deletions_file, generations, persist, resets};
 use crate::delivery::lite;
 use crate::delivery::pop;
 use crate::handlers::Services;
 use crate::handlers::remains;
-use crate::metadata::attributes;
-use crate::metadata::generations::{Ended, Generations};
-use crate::metadata::snapshot::Topic;
 use crate::replication::state::state_log;
-use crate::shard::Shard;
-use crate::shard::queue_info::groups_of_topic;
-use crate::shard::time_search::time_target;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::metadata::generations::{Ended, Generations};
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::queue_info::groups_of_topic;
+use uringmq_broker_shard::time_search::time_target;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;

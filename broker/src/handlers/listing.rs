@@ -1,16 +1,16 @@
 //! Requests that list a whole table: `GET_ALL_TOPIC_CONFIG`, `GET_ALL_CONSUMER_OFFSET` and
 //! `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`. Large responses are encoded on another thread, one at a time, and in a compact
 //! form if they would not fit in a frame.
-use crate::base::error::BrokerError;
-use crate::base::off_shard::{INLINE_ENTRIES_MAX, run_off_shard};
-use crate::base::responses;
 use crate::control::listing::{self, Range};
 use crate::control::persist;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
-use crate::metadata::topics::page_range;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
+use uringmq_broker_rules::metadata::topics::page_range;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::off_shard::{INLINE_ENTRIES_MAX, run_off_shard};
+use uringmq_broker_shard::base::responses;
 use uringmq_proto::body::large::{self, AFTER, COMPRESSED};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;

@@ -1,18 +1,18 @@
 //! `LOCATE_MESSAGES` (UringMQ only): tells a tool where to read a topic. Unlike `QUERY_MESSAGE`, it also says which part
 //! of each queue the key index has covered, so that the tool can scan the rest.
-use crate::base::error::{BrokerError, stopping};
-use crate::base::findings::DERIVED_SCRUB;
-use crate::base::pace::yield_periodically;
-use crate::base::placement;
 use crate::handlers::Services;
 use crate::handlers::query::{KeyKind, read_at};
 use crate::handlers::request::Request;
-use crate::metadata::ranges;
-use crate::shard::Shard;
-use crate::shard::queue_info::entry_at;
-use crate::shard::queues::Queue;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::findings::DERIVED_SCRUB;
+use uringmq_broker_rules::metadata::ranges;
+use uringmq_broker_rules::placement;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::pace::yield_periodically;
+use uringmq_broker_shard::queue_info::entry_at;
+use uringmq_broker_shard::queues::Queue;
 use uringmq_monitor::findings::Level;
 use uringmq_proto::body::bulk::{Locate, Located};
 use uringmq_proto::command::Response;

@@ -3,18 +3,18 @@
 //! Two members must not hold the same lock after a failover. A master with a state log therefore grants a lock only
 //! once it is replicated. In Apache's *strict mode* (`lockInStrictMode`), a broker also repeats the request on the
 //! other replicas.
-use crate::base::error::BrokerError;
 use crate::control::confirm;
 use crate::handlers::Services;
 use crate::handlers::client::{body, not_blank};
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
-use crate::metadata::ranges;
-use crate::shard::Shard;
 use futures_util::future::join_all;
 use hashbrown::HashSet;
 use std::time::Duration;
 use tracing::debug;
+use uringmq_broker_rules::metadata::ranges;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::lock::{LockBatchRequest, LockBatchResponse};
 use uringmq_proto::codes::{request, response};

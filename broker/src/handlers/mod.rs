@@ -49,7 +49,6 @@ pub(crate) mod users;
 pub(crate) mod waiting;
 
 use crate::access::Access;
-use crate::base::error::BrokerError;
 use crate::control::Control;
 use crate::delivery::append::Copies;
 use crate::delivery::delay::Delay;
@@ -67,13 +66,14 @@ use crate::replication::log_copy::LogCopy;
 use crate::replication::repair::Repair;
 use crate::replication::state::TableSync;
 use crate::replication::state::state_log::StateLog;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use crate::tiering::Tiering;
 use forwarding::Forwarding;
 use stats::AdminState;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 use uringmq_proto::command::{Command, Response};
 use uringmq_proto::frame::{self, Split};
 

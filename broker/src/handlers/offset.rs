@@ -6,24 +6,24 @@
 //!
 //! A consumer that keeps running while its topic is deleted and recreated still has the old topic's offsets. So a group
 //! that consumed the deleted topic *inherits* the start of each new queue, and `reset_if_stale` moves it back there.
-use crate::base::error::BrokerError;
-use crate::base::error::stopping;
-use crate::base::responses;
 use crate::control::{self, confirm, persist, resets};
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::reset_notice::reset_body;
 use crate::handlers::{lifecycle, relay, replicated, untaken_resets};
-use crate::metadata::ranges;
-use crate::shard::Shard;
-use crate::shard::clients::Origin;
-use crate::shard::queue_info::{bounds, queue_key, store_time_at, topics_of_group};
-use crate::shard::queues::Queue;
-use crate::shard::time_search::{Boundary, offset_at_creation, offset_by_time, time_target};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
+use uringmq_broker_rules::metadata::ranges;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::clients::Origin;
+use uringmq_broker_shard::queue_info::{bounds, queue_key, store_time_at, topics_of_group};
+use uringmq_broker_shard::queues::Queue;
+use uringmq_broker_shard::time_search::{Boundary, offset_at_creation, offset_by_time, time_target};
 use uringmq_proto::body::heartbeat::ConsumeFromWhere;
 use uringmq_proto::body::offset::{CorrectionOffsetBody, QueueOffsets};
 use uringmq_proto::codes::response as code;

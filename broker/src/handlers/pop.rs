@@ -1,7 +1,5 @@
 //! Validates `POP_MESSAGE`, `PEEK_MESSAGE`, `NOTIFICATION` and `POLLING_INFO` requests before they go to the shards
 //! that own the queues. The order of the checks was compared with the Apache broker 5.5.0.
-use crate::base::error::BrokerError;
-use crate::base::responses;
 use crate::delivery::pop::ask::{Job, no_pop};
 use crate::delivery::pop::park::{self, Waiter, notified};
 use crate::delivery::pop::pause;
@@ -9,12 +7,14 @@ use crate::delivery::pop::take::Mode;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, pull};
-use crate::metadata::snapshot::{Group, Subscription, Topic};
-use crate::shard::Shard;
-use crate::shard::property_filter::PropertyFilter;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::property_filter::PropertyFilter;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;

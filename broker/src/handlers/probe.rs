@@ -1,8 +1,8 @@
 //! Handles `PROBE_SERVERS` (UringMQ only) on shard 0.
-use crate::base::error::BrokerError;
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::replication::election::probe;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::command::Response;
 use uringmq_proto::fastjson;
 

@@ -4,18 +4,18 @@
 //! A pull either brings its subscription, or relies on the one that the client's heartbeats have registered. Each
 //! subscription has a *version*, by which the broker sees that a pull is newer than the last heartbeat. A group has a
 //! *roster*, which lists each member's own subscriptions, only if it broadcasts, disagrees or is strict.
-use crate::base::error::BrokerError;
-use crate::config::QUEUES_MAX;
 use crate::delivery::pop::{handover, retry};
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, static_topic};
-use crate::metadata::snapshot::{Group, OnlineGroup, Sql, Subscription, Topic};
-use crate::shard::Shard;
-use crate::shard::mesh::Msg;
-use crate::shard::property_filter::PropertyFilter;
-use crate::shard::pulls::{PullAsk, SysFlags, pull_refusal};
 use std::sync::Arc;
+use uringmq_broker_rules::config::QUEUES_MAX;
+use uringmq_broker_rules::metadata::snapshot::{Group, OnlineGroup, Sql, Subscription, Topic};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::mesh::Msg;
+use uringmq_broker_shard::property_filter::PropertyFilter;
+use uringmq_broker_shard::pulls::{PullAsk, SysFlags, pull_refusal};
 use uringmq_proto::body::bulk::ANY_QUEUE;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SUB_ALL};
 use uringmq_proto::codes::{request, response as code};

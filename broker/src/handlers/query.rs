@@ -4,20 +4,20 @@
 //! An *offset id* holds a record's position in the commit log. The *key index* maps the hash of a topic and a key to
 //! such positions, so each record that it finds must still be compared. What has left the log is searched in the tier.
 use crate::access::Sender;
-use crate::base::error::{BrokerError, stopping};
-use crate::base::placement;
 use crate::delivery::append;
 use crate::delivery::pop::source;
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::handlers::stats::subscription_data;
-use crate::metadata::snapshot::Subscription;
-use crate::shard::Shard;
-use crate::shard::queue_info::queue_key;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::metadata::snapshot::Subscription;
+use uringmq_broker_rules::placement;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::queue_info::queue_key;
 use uringmq_proto::body::on_call::QUERY_LIMIT;
 use uringmq_proto::body::stats::{ConsumeQueueData, QueryConsumeQueueBody};
 use uringmq_proto::codes::response as code;
@@ -404,7 +404,7 @@ fn add_extension_data(data: &mut ConsumeQueueData, stored_ms: i64, map: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing::record;
+    use uringmq_broker_rules::testing::record;
 
     #[test]
     fn extension_data_has_apaches_format() {

@@ -5,7 +5,6 @@
 //! those that it lists. A mark that is older than the queue's first dead letter is ignored, because it may belong to a
 //! deleted topic with the same offsets. So is one from a time at which another topic had the name of one that was
 //! brought back.
-use crate::base::error::{BrokerError, stopping};
 use crate::control;
 use crate::control::confirm::check_receipt;
 use crate::delivery::pop::source;
@@ -13,11 +12,12 @@ use crate::delivery::{append, system_queue};
 use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
-use crate::metadata::ranges;
-use crate::shard::Shard;
-use crate::shard::appends::NewMessage;
-use crate::shard::queue_info::{bounds, queue_key};
 use std::rc::Rc;
+use uringmq_broker_rules::metadata::ranges;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::NewMessage;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::queue_info::{bounds, queue_key};
 use uringmq_proto::body::bulk::CLAIM;
 use uringmq_proto::body::on_call::Redriven;
 use uringmq_proto::command::Response;

@@ -1,18 +1,18 @@
 //! Requests that the broker relays to clients: running information, consuming one message directly, consumer status,
 //! and the legacy offset reset, which notifies every client. Runs on the control shard, which tracks the clients.
-use crate::base::error::{BrokerError, stopping};
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::handlers::reset_notice::reset_body;
 use crate::handlers::{query, reset_notice};
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::time_search::time_target;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::time_search::time_target;
 use uringmq_proto::body::offset::ConsumerStatusBody;
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{OwnedCommand, Response, Value};

@@ -1,17 +1,17 @@
 //! Records a topic's configuration and offsets at its deletion, for `admin tier undelete`, and forgets deletions
 //! that are no longer needed. Runs on shard 0.
 //!
-//! That record is a topic's [remains](crate::metadata::generations::remains). `lifecycle.rs` collects them before a
+//! That record is a topic's [remains](uringmq_broker_rules::metadata::generations::remains). `lifecycle.rs` collects them before a
 //! deletion, and stores them together with it.
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::{deletions_file, generations};
 use crate::delivery::pop;
 use crate::handlers::Services;
-use crate::metadata::generations::Generations;
-use crate::metadata::generations::remains::Remains;
-use crate::shard::periodic::Task;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::metadata::generations::Generations;
+use uringmq_broker_rules::metadata::generations::remains::Remains;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::periodic::Task;
 use uringmq_proto::names;
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_store::StoreError;

@@ -1,6 +1,4 @@
 //! Requests about the broker's replica group, from controllers, NameServers, slaves and operators.
-use crate::base::error::{BrokerError, stopping};
-use crate::base::off_shard::run_off_shard;
 use crate::control::{generations, slave_commits};
 use crate::delivery::escape;
 use crate::handlers::Services;
@@ -9,8 +7,10 @@ use crate::replication::acting::hand_over;
 use crate::replication::peers::{master_clock, replica};
 use crate::replication::repair::log_reads::LogRead;
 use crate::replication::state::{forward, state_log};
-use crate::shard::Shard;
 use std::sync::atomic::Ordering;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_proto::body::controller::{EpochCache, EpochEntry};
 use uringmq_proto::body::large::{self, COMPRESSED};
 use uringmq_proto::codes::response as code;

@@ -1,10 +1,10 @@
 //! Wraps the handlers that change replicated state, such as topics and groups. The response waits for replication, so
 //! that a successful change survives a failover as a message with `SEND_OK` does.
-use crate::base::error::BrokerError;
 use crate::control::confirm;
 use crate::handlers::Services;
 use crate::replication::state::state_log;
-use crate::shard::Shard;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 

@@ -4,17 +4,17 @@
 //!
 //! A requester connects only to the brokers of its request topic, and a replier picks any broker of the reply topic. A
 //! broker that does not know the requester therefore passes the reply on to the others.
-use crate::base::error::BrokerError;
-use crate::base::responses;
 use crate::delivery::append;
 use crate::handlers::Services;
 use crate::handlers::arrival::Arrival;
 use crate::handlers::request::Request;
 use crate::handlers::send_common::{admit, check_space, with_region};
-use crate::shard::appends::NewMessage;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_broker_shard::appends::NewMessage;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{Response, Value};
 use uringmq_proto::headers::Header;

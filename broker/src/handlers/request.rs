@@ -1,9 +1,9 @@
 //! The types that a handler receives and returns, and the row that registers it in the request table.
 use crate::access::Sender;
-use crate::base::error::BrokerError;
 use crate::handlers::Services;
-use crate::shard::clients::Origin;
 use std::rc::Rc;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::clients::Origin;
 use uringmq_proto::command::{Command, Response};
 
 /// A decoded request, on the shard that handles it.

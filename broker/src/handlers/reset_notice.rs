@@ -1,8 +1,8 @@
 //! `RESET_CONSUMER_CLIENT_OFFSET`, which makes a push consumer drop what it holds of some queues and start at new offsets.
-use crate::metadata::clients::Client;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
 use std::collections::BTreeMap;
+use uringmq_broker_rules::metadata::clients::Client;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::offset::{MessageQueueForC, ResetOffsetBody, ResetOffsetBodyForC};
 use uringmq_proto::codes::request;

@@ -2,17 +2,17 @@
 //!
 //! A consumer without an offset in a queue may start at its end. It would then skip what was sent to an added queue
 //! before it noticed that queue. So the topic's groups get an offset there first.
-use crate::base::error::BrokerError;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::persist;
 use crate::handlers::Services;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::queue_info::{bounds, groups_of_topic};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::{bounds, groups_of_topic};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_runtime::yield_to_io;

@@ -1,10 +1,10 @@
 //! Requests that tools send to brokers that keep their tables in RocksDB. UringMQ does not use RocksDB, so there is
 //! nothing to compare, and the tables to export as JSON are already JSON. Runs on the control shard. Checked against
 //! the Apache broker 5.5.0 with its default store.
-use crate::base::error::BrokerError;
 use crate::control::persist;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 

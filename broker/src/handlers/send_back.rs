@@ -1,8 +1,6 @@
 //! `CONSUMER_SEND_MSG_BACK`: a message that a consumer failed to process is redelivered later from the group's retry
 //! topic, or is moved to the group's dead-letter topic.
 use crate::access::Sender;
-use crate::base::error::BrokerError;
-use crate::base::responses;
 use crate::control::confirm::check_message_receipt;
 use crate::delivery::append::{self, Edits, NewCopy, Source, To};
 use crate::delivery::delay;
@@ -11,8 +9,10 @@ use crate::handlers::Services;
 use crate::handlers::create::retry_limit;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, query};
-use crate::metadata::snapshot::{Group, Topic};
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::snapshot::{Group, Topic};
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;

@@ -1,9 +1,9 @@
 //! Helpers shared by ordinary sends, reply messages and the sends that the control shard handles.
-use crate::base::error::BrokerError;
-use crate::shard::Shard;
-use crate::shard::appends::Receipt;
 use std::cell::RefCell;
 use std::sync::atomic::Ordering;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::Receipt;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::message::{UniqKeys, prop};

@@ -1,13 +1,13 @@
 //! Enforces `sendRateByTopic` and `sendRateByClient` with the generic cell rate algorithm (GCRA). Each limited topic or
 //! client has a theoretical arrival time, `paid_ns`, which every message advances. It may run one second ahead, which
 //! allows a burst. All shards share a fixed-size table of these times.
-use crate::base::error::BrokerError;
-use crate::config::BrokerConfig;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::base::error::BrokerError;
 
 const SLOTS: usize = 1 << 17;
 /// The number of adjacent hash table slots searched for a topic's or client's limiter. If none matches, the slot that
@@ -69,7 +69,8 @@ fn admit_at(config: &BrokerConfig, topic: &str, client: IpAddr, messages: u64, n
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{ConfigValue, rates::Rates};
+    use uringmq_broker_rules::config::ConfigValue;
+    use uringmq_broker_rules::config::rates::Rates;
 
     #[test]
     fn each_name_gets_its_rate_after_a_burst_of_one_second() {

@@ -16,22 +16,22 @@ mod moves;
 
 pub(crate) use interrupted::watch_moves;
 
-use crate::base::error::{BrokerError, stopping};
-use crate::base::responses;
 use crate::control::confirm;
 use crate::handlers::Services;
 use crate::handlers::client::body;
 use crate::handlers::request::{Answer, Handler, Home, Request, Row};
 use crate::handlers::{relay, topic, with_command};
-use crate::metadata::mappings::{Found, MappingError, Part, PhysicalQueue, Successor};
-use crate::metadata::topics::config_of_header;
-use crate::shard::Shard;
-use crate::shard::clients::Origin;
-use crate::shard::pulls::pull_refusal;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_rules::metadata::mappings::{Found, MappingError, Part, PhysicalQueue, Successor};
+use uringmq_broker_rules::metadata::topics::config_of_header;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::clients::Origin;
+use uringmq_broker_shard::pulls::pull_refusal;
 use uringmq_proto::body::mapping::TopicQueueMappingDetail;
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{Command, Response, Value, write_request};
@@ -58,7 +58,11 @@ pub(crate) async fn create(services: &Services, req: &Request<'_>) -> Result<Res
     let control = services.control.local();
     if let Some(detail) = &detail {
         control.mappings.borrow().check(h.topic, detail, h.force).map_err(refused)?;
-        crate::metadata::ranges::check("totalQueues", detail.total_queues, 0..=crate::config::QUEUES_MAX)?;
+        uringmq_broker_rules::metadata::ranges::check(
+            "totalQueues",
+            detail.total_queues,
+            0..=uringmq_broker_rules::config::QUEUES_MAX,
+        )?;
     }
     let made = topic::create_all(services, req, vec![config]).await?;
     let Some(detail) = detail else { return Ok(made) };
@@ -387,7 +391,7 @@ async fn ask(
     let ext: Vec<(&str, Value<'_>)> = ext.iter().map(|(name, value)| (&**name, Value::from(&**value))).collect();
     let mut frame = Vec::new();
     write_request(&mut frame, asked.code, 0, false, &ext, b"");
-    let key = crate::shard::queue_info::queue_key(shard, &asked.topic, physical.queue as i32);
+    let key = uringmq_broker_shard::queue_info::queue_key(shard, &asked.topic, physical.queue as i32);
     let owner = key.map_or(shard.id, |key| shard.owner(key));
     let handled = services.shards.run_on(owner, move |owner| async move {
         owner.shard.caught_up().await;

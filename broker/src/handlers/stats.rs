@@ -23,22 +23,22 @@ pub(crate) use expired::{report_expired, unconsumed_below};
 pub(crate) use expiring::unconsumed_expiry;
 pub(crate) use traffic_history::totals;
 
-use crate::base::error::{BrokerError, stopping};
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::delivery::dedup;
 use crate::handlers::Services;
 use crate::handlers::request::Request;
-use crate::metadata::snapshot::{Group, Subscription, Topic};
-use crate::shard::Shard;
-use crate::shard::queue_info::{self, groups_of_topic, tier_deadline, topics_of_group};
-use crate::shard::queue_info::{Facts, Wanted, facts_of};
-use crate::shard::traffic::Series;
 use backlog::is_unsubscribed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 use traffic_history::{DAY, HOUR, MINUTE};
+use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::{self, groups_of_topic, tier_deadline, topics_of_group};
+use uringmq_broker_shard::queue_info::{Facts, Wanted, facts_of};
+use uringmq_broker_shard::traffic::Series;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_proto::body::on_call::{GROUP_LAG, TOPIC_RESENDS};
@@ -447,7 +447,7 @@ mod tests {
         let group = |topics: &[&str]| Group {
             name: "g".into(),
             config: Default::default(),
-            online: Some(crate::metadata::snapshot::OnlineGroup {
+            online: Some(uringmq_broker_rules::metadata::snapshot::OnlineGroup {
                 from_where: Default::default(),
                 broadcasting: false,
                 subscriptions: topics.iter().map(|t| ((*t).into(), Arc::new(Subscription::everything()))).collect(),

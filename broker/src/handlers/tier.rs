@@ -1,9 +1,9 @@
 //! UringMQ's requests about tiered storage: its status, a verification, and a rewind.
-use crate::base::error::{BrokerError, tier_failed};
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::tiering::status::status;
 use tracing::info;
+use uringmq_broker_shard::base::error::{BrokerError, tier_failed};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::admin::ManageTier;

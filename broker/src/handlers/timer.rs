@@ -1,13 +1,13 @@
 //! RECALL_MESSAGE (370), GET_TIMER_CHECK_POINT (60), GET_TIMER_METRICS (61). Checked against Apache's broker 5.5.0.
-use crate::base::error::BrokerError;
-use crate::base::responses;
 use crate::control::confirm::check_message_receipt;
 use crate::delivery::timer::put::{self, Now, TimerDecision, TimerProperties};
 use crate::delivery::timer::{self, recalls};
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
-use crate::shard::appends::NewMessage;
 use tracing::debug;
+use uringmq_broker_shard::appends::NewMessage;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;

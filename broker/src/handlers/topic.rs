@@ -1,15 +1,15 @@
 //! Requests that create, update, delete and query topics. Runs on the control shard.
-use crate::base::error::BrokerError;
 use crate::control;
 use crate::handlers::Services;
 use crate::handlers::client::{body, json_answer};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{lifecycle, resize};
-use crate::metadata::topics::{TopicError, config_of_header, queues_of};
-use crate::metadata::{attributes, ranges};
 use crate::tiering::retention;
 use std::sync::Arc;
 use tracing::{info, warn};
+use uringmq_broker_rules::metadata::topics::{TopicError, config_of_header, queues_of};
+use uringmq_broker_rules::metadata::{attributes, ranges};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::body::topic::{CreateTopicList, TopicConfig, TopicConfigAndMapping};
 use uringmq_proto::codes::request;

@@ -4,9 +4,6 @@
 //! 0 reserve the transaction ([`Ending`]), and for a commit stores a copy in the real topic. Ending a transaction that
 //! has already ended succeeds and changes nothing.
 use crate::access::Sender;
-use crate::base::error::{BrokerError, stopping};
-use crate::base::poll;
-use crate::base::responses;
 use crate::control::confirm::confirm;
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delay;
@@ -19,11 +16,14 @@ use crate::delivery::transaction::halves::Claim;
 use crate::handlers::Services;
 use crate::handlers::query::read_for;
 use crate::handlers::request::{Answer, Request};
-use crate::shard::Shard;
-use crate::shard::measures::Measure;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{debug, warn};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::poll;
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::measures::Measure;
 use uringmq_proto::body::topic::TopicFilterType;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
@@ -298,7 +298,7 @@ pub(crate) async fn resume_check(services: &Services, req: &Request<'_>) -> Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
+    use uringmq_broker_rules::testing;
 
     fn outcome(properties: &[(&str, &str)], group: &str, named: HalfMessageRef, now_ms: i64) -> (i32, String) {
         let mut text = String::new();

@@ -1,6 +1,6 @@
 //! UringMQ's requests that undo a topic's deletion from the tier, or make removals final. They run on shard 0.
 //!
-//! A deleted topic leaves [remains](crate::metadata::generations::remains), and its messages stay in the tier for a
+//! A deleted topic leaves [remains](uringmq_broker_rules::metadata::generations::remains), and its messages stay in the tier for a
 //! grace period. An undelete has three steps:
 //!
 //! 1. [`begin`] has the tier list the messages again.
@@ -12,26 +12,26 @@
 //!
 //! A topic can be deleted more than once, so a deletion is identified by its offset in the commit log: the `at()` of
 //! its remains, and the request's field `deletion`. It is *final* once it can no longer be undone.
-use crate::base::error::{BrokerError, tier_failed};
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::making::Deleting;
 use crate::control::{generations, persist};
 use crate::handlers::Services;
 use crate::handlers::remains;
 use crate::handlers::request::Request;
-use crate::metadata::generations::Generations;
-use crate::metadata::generations::remains::{Remains, Undeleted};
-use crate::metadata::topics::queues_of;
-use crate::metadata::{attributes, ranges};
 use crate::replication::repair::undeleted;
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_rules::metadata::generations::Generations;
+use uringmq_broker_rules::metadata::generations::remains::{Remains, Undeleted};
+use uringmq_broker_rules::metadata::topics::queues_of;
+use uringmq_broker_rules::metadata::{attributes, ranges};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, tier_failed};
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;

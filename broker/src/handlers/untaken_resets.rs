@@ -3,18 +3,18 @@
 //!
 //! A reset is *untaken* while no pull has received it. After [`PULL_WAIT`], the member that has such a queue gets
 //! `RESET_CONSUMER_CLIENT_OFFSET` instead (`reset_notice.rs`).
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control;
 use crate::handlers::Services;
 use crate::handlers::reset_notice;
-use crate::metadata::clients::{Client, ConsumerGroup};
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_rules::metadata::clients::{Client, ConsumerGroup};
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_monitor::conflicts::{Conflict, Kind, list};
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::MessageModel;

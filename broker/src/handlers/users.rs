@@ -2,12 +2,12 @@
 pub(crate) mod relay;
 
 use crate::access::upkeep::with_keeper;
-use crate::base::error::BrokerError;
 use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
-use crate::shard::Shard;
 use tracing::info;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::on_call::{INITIAL_USER, INNER_USER};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};

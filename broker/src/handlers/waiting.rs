@@ -1,13 +1,13 @@
 //! `GET_WAITING_MESSAGES` (UringMQ only): lists the timer, delayed and half messages of one real topic. They wait in
 //! system queues that all topics share, so each request scans only a bounded part of those queues. The response
 //! has a *cursor*, `SOURCE:OFFSET`, at which the next request continues.
-use crate::base::error::{BrokerError, stopping};
 use crate::delivery::delay::due;
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::{append, timer, transaction};
 use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_proto::body::on_call::{WaitingKind, WaitingMessage, WaitingPage};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::admin::GetWaitingMessages;

@@ -3,32 +3,30 @@
 //! if another is available. On a master, replication is one more reader of the log and one more condition for
 //! acknowledging a send. On a slave, it is the writer's only input.
 //!
-//! | Subject | Start with |
-//! | --- | --- |
-//! | Copying the log | `master.rs`, `slave.rs` |
-//! | A log that has diverged | `agree.rs`, `truncate.rs` |
-//! | Copying topics, groups and offsets | `tables.rs`, which chooses `state_log/` or `polling/` |
-//! | Controller mode | `controller/` for the role, `sync_set.rs` and `qualify.rs` for the members |
-//! | Repairs | `healing/` for records, `whole_log/` for segments, `derived/` for the files built from the log |
-//! | A slave in place of a dead master | `acting/` |
-pub(crate) mod acting;
-pub mod election;
-pub(crate) mod log_copy;
+//! The modules are layers, listed from the lowest. A layer imports only those before it.
 pub(crate) mod peers;
+
+pub mod election;
+
 pub(crate) mod repair;
+
 pub(crate) mod state;
 
-use crate::base::placement::{self, ShardId};
-use crate::base::stop_signal::StopHandle;
+pub(crate) mod log_copy;
+
+pub(crate) mod acting;
+
 use crate::replication::election::sync_set::ControllerModeState;
 use crate::replication::log_copy::slave::Following;
 use crate::replication::log_copy::truncate;
 use crate::replication::peers::connected_slave::Slave;
-use crate::shard::Shard;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use uringmq_broker_rules::placement::{self, ShardId};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_proto::body::stats::{HaClientRuntimeInfo, HaConnectionInfo, HaRuntimeInfo};
 use uringmq_proto::in_sync::ALONE;
 
@@ -93,7 +91,7 @@ impl Replication {
                 assert_written(shard, mark);
             }
             if shard.marks.replicated.swap(mark, Ordering::AcqRel) != mark {
-                shard.mesh.push(shard.writer_shard, crate::shard::mesh::Msg::Replicated);
+                shard.mesh.push(shard.writer_shard, uringmq_broker_shard::mesh::Msg::Replicated);
             }
             return;
         }
@@ -106,7 +104,7 @@ impl Replication {
         let mark = replicated_mark(confirmed_per_slave(&all_progress), config.copies(shard.marks.in_sync()));
         assert_written(shard, mark);
         if shard.marks.replicated.fetch_max(mark, Ordering::AcqRel) < mark {
-            shard.mesh.push(shard.writer_shard, crate::shard::mesh::Msg::Replicated);
+            shard.mesh.push(shard.writer_shard, uringmq_broker_shard::mesh::Msg::Replicated);
         }
     }
 

@@ -1,9 +1,9 @@
 //! Assigns a CPU core to each shard. Called once, by [`crate::server::startup`].
-use crate::base::placement::{self, ShardId};
-use crate::config::{BrokerConfig, DEFAULT_SHARDS_MAX};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use tracing::info;
+use uringmq_broker_rules::config::{BrokerConfig, DEFAULT_SHARDS_MAX};
+use uringmq_broker_rules::placement::{self, ShardId};
 
 pub(crate) struct Cores {
     /// The CPU of each shard, indexed by shard id.

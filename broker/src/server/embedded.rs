@@ -1,7 +1,4 @@
 //! Lets an in-process service with its own threads (such as the gRPC gateway) act as a client of the shards.
-use crate::base::off_shard::run_off_shard_with;
-use crate::base::stop_signal::StopHandle;
-use crate::config::BrokerConfig;
 use crate::control::registration;
 use crate::handlers::Services;
 use crate::inherited::Ports;
@@ -13,6 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use uringmq_base::memory::Pool;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::base::off_shard::run_off_shard_with;
+use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_remoting::local::LocalConnector;
 use uringmq_runtime::{sleep, spawn_local};

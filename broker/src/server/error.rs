@@ -1,5 +1,4 @@
 //! The errors that end a broker's run with exit code 1.
-use crate::base::placement::ShardId;
 use crate::replication::election::controller::AgentError;
 use crate::replication::election::epoch_file::EpochFileError;
 use crate::server::start_checks::StartError;
@@ -8,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use thiserror::Error;
+use uringmq_broker_rules::placement::ShardId;
 use uringmq_runtime::Unavailable;
 use uringmq_security::acl::AclError;
 use uringmq_security::tls::TlsError;

@@ -8,12 +8,12 @@ use crate::handlers::stats;
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::repair::whole_log::{self, retention};
 use crate::replication::state::state_log;
-use crate::shard::Shard;
-use crate::shard::events::{ExpiringSegment, Vacated};
-use crate::writer::removal;
-use crate::writer::sync_log;
 use std::rc::Rc;
 use tracing::{debug, error, info, warn};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::events::{ExpiringSegment, Vacated};
+use uringmq_broker_shard::writer::removal;
+use uringmq_broker_shard::writer::sync_log;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 

@@ -4,22 +4,22 @@ use crate::delivery::pop::park;
 use crate::delivery::{lite, timer};
 use crate::handlers::Services;
 use crate::handlers::send;
-use crate::metadata::snapshot::Topic;
 use crate::replication::repair::healing;
 use crate::replication::repair::whole_log::retention;
 use crate::server::{expiry, intake};
-use crate::shard::Shard;
-use crate::shard::events::{ExpiringSegment, Vacated};
-use crate::shard::events::{Repairing, ShardEvents};
-use crate::shard::mesh::Msg;
-use crate::shard::queues::Queue;
-use crate::shard::stages::Stage;
-use crate::shard::upkeep::TICK_MS;
-use crate::writer::{dedup, next_offsets};
 use futures_lite::future::BoxedLocal;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::events::{ExpiringSegment, Vacated};
+use uringmq_broker_shard::events::{Repairing, ShardEvents};
+use uringmq_broker_shard::mesh::Msg;
+use uringmq_broker_shard::queues::Queue;
+use uringmq_broker_shard::stages::Stage;
+use uringmq_broker_shard::upkeep::TICK_MS;
+use uringmq_broker_shard::writer::{dedup, next_offsets};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_runtime::{sleep, spawn_local};
 
@@ -53,7 +53,7 @@ pub(crate) fn handle(services: &'static Services, msg: Msg) {
 /// Responds to `SYNC_FLUSH` sends that are not durable within `syncFlushTimeout`. This is a separate task, because a
 /// stalled disk also blocks the shard's periodic task.
 pub(crate) async fn watch_flushes(shard: Rc<Shard>) {
-    let overdue = crate::base::quiet::SharedLogLimiter::default();
+    let overdue = uringmq_broker_rules::quiet::SharedLogLimiter::default();
     while !shard.gate.is_closed() {
         sleep(Duration::from_millis(TICK_MS * 2)).await;
         let config = shard.config();

@@ -1,9 +1,6 @@
 //! Passes each request from its connection to its handler: looks it up in the request table, applies admission control,
 //! and routes it to the shard that handles it.
 use crate::access;
-use crate::base::error::BrokerError;
-use crate::base::responses;
-use crate::config::BrokerRole;
 use crate::control;
 use crate::delivery::transaction;
 use crate::handlers::Services;
@@ -12,14 +9,17 @@ use crate::handlers::request::{Answer, Handler, Home, Lane, Request, Row};
 use crate::handlers::{create, static_topic};
 use crate::replication::election::controller::Replicas;
 use crate::server::requests;
-use crate::shard::Shard;
-use crate::shard::clients::Origin;
-use crate::shard::memory::busy;
-use crate::shard::mesh::{Forward, Msg};
-use crate::shard::traffic::RequestOutcome;
-use crate::writer::unconfirmed::awaits_confirmation;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use uringmq_broker_rules::config::BrokerRole;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::clients::Origin;
+use uringmq_broker_shard::memory::busy;
+use uringmq_broker_shard::mesh::{Forward, Msg};
+use uringmq_broker_shard::traffic::RequestOutcome;
+use uringmq_broker_shard::writer::unconfirmed::awaits_confirmation;
 use uringmq_proto::codes::request as code;
 use uringmq_proto::codes::response::SUCCESS;
 use uringmq_proto::command::Command;
@@ -254,7 +254,7 @@ fn refused_here(services: &Services, row: &Row) -> Option<BrokerError> {
 }
 
 /// Returns the shard that owns the queue named in the header, or this shard if the header names no known queue.
-fn home_of_queue(shard: &Shard, cmd: &Command<'_>) -> crate::base::placement::ShardId {
+fn home_of_queue(shard: &Shard, cmd: &Command<'_>) -> uringmq_broker_rules::placement::ShardId {
     let topic = cmd.ext.get("topic").and_then(|t| shard.topics.borrow().get(t).map(|t| t.id));
     let queue = cmd.ext.get("queueId").and_then(|q| q.trim().parse::<u32>().ok());
     match (topic, queue) {

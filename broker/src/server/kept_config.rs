@@ -1,6 +1,5 @@
 //! Keeps the running configuration, certificates and ACL files across the `exec` by which the broker restarts itself.
 //! They hold secrets, so they travel in a memfd, and the environment has only its descriptor's number.
-use crate::config::{BrokerConfig, ConfigError};
 use crate::replication::election::controller::HeartbeatSockets;
 use crate::replication::election::controller::heartbeat_sockets::{adopt, keep_across_exec};
 use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
@@ -11,6 +10,7 @@ use std::io::{self, BufReader, Seek, Write};
 use std::os::fd::RawFd;
 use tracing::warn;
 use uringmq_base::kept_files;
+use uringmq_broker_rules::config::{BrokerConfig, ConfigError};
 use uringmq_config::settings::reader::Loaded;
 use uringmq_config::settings::update::{Pending, Update};
 

@@ -1,8 +1,8 @@
 //! Chooses how many shards a host gets by default, and which CPUs suit them best. [`super::cores`] then picks the
 //! writer among those.
-use crate::config::{CpuSet, DEFAULT_SHARDS_MAX};
 use std::collections::BTreeSet;
 use std::path::Path;
+use uringmq_broker_rules::config::{CpuSet, DEFAULT_SHARDS_MAX};
 use uringmq_config::settings::ConfigValue;
 
 /// A large host gets at least this many shards, from other NUMA nodes if the disk's node has fewer cores.

@@ -1,5 +1,4 @@
 //! Loads the TLS and access control settings at startup, and warns about what they leave unprotected.
-use crate::config::BrokerConfig;
 use crate::control::{stamps, table_file};
 use crate::server::error::RunError;
 use crate::server::kept_config;
@@ -7,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use uringmq_base::kept_files;
 use uringmq_base::store_reads;
+use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_config::settings::listed::Settings;
 use uringmq_security::Transport;
 use uringmq_security::acl::AclStore;

@@ -1,6 +1,4 @@
 //! The order in which a broker's components close.
-use crate::base::error::BrokerError;
-use crate::base::stop_signal;
 use crate::control;
 use crate::delivery::{delay, pop, timer, transaction};
 use crate::handlers::Services;
@@ -8,13 +6,15 @@ use crate::replication::acting::hand_over;
 use crate::replication::election::last_copies;
 use crate::replication::state::state_log;
 use crate::server::succession::ShutdownContext;
-use crate::shard::Shard;
 use crate::tiering;
-use crate::writer::checkpoint::write_checkpoint;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use tracing::{error, info, warn};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::stop_signal;
+use uringmq_broker_shard::writer::checkpoint::write_checkpoint;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 use uringmq_store::state::checkpoint;

@@ -2,7 +2,6 @@
 //! one sentence that includes the remedy. Also finds the core that handles the disk's interrupts. The writer performs
 //! best on that core, because completions of direct writes run there.
 #![expect(clippy::disallowed_methods, reason = "runs before the shards start")]
-use crate::base::findings::{Findings, Level};
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -11,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 use thiserror::Error;
 use uringmq_base::private;
+use uringmq_broker_rules::findings::{Findings, Level};
 use uringmq_config::io_backend::IoBackend;
 use uringmq_config::log_dirs::LogDirs;
 use uringmq_monitor::host;

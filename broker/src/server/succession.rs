@@ -4,9 +4,6 @@
 //! A shutdown calls [`ShutdownContext::begin`], `leave_routes` and `finish`, in that order. The *embedded* service is
 //! the gRPC gateway. The *holders* are the slaves that have the end of the master's log, and so can take over without a
 //! loss.
-use crate::base::error::BrokerError;
-use crate::base::poll;
-use crate::base::stop_signal::StopHandle;
 use crate::control::{self, confirm, registration};
 use crate::delivery::pop::Pop;
 use crate::delivery::transaction;
@@ -21,6 +18,9 @@ use futures_util::future::join_all;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::poll;
+use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::controller::HAND_OVER_PREPARATION_MS;
 use uringmq_proto::standing::HOLDERS;

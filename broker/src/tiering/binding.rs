@@ -3,13 +3,13 @@
 //! Once a master has uploaded, [`watch`] records the tier's *place*, `URL/CLUSTER/BROKER_NAME`, in the group's
 //! replicated settings. A replica that is configured for another place, or for none, then refuses to start
 //! ([`objection`]). To leave a tier on purpose, the operator names its place in `tieredStoreLeave`.
-use crate::base::findings::Level;
-use crate::config::BrokerConfig;
 use crate::control::settings;
-use crate::shard::Shard;
 use crate::tiering::Tiering;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_tier::Tier;
 
 const FINDING: &str = "tierLocation";

@@ -6,17 +6,8 @@
 //! After that period the deletion is *final*, and the tier *erases* the messages. A topic with a retention of 0 hours
 //! *opts out*: its messages are not uploaded.
 use super::{queue_start, retention, snapshot, status};
-use crate::base::clock::Clock;
-use crate::base::findings::Level;
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::base::reply;
-use crate::config::GroupIds;
-use crate::metadata::generations::Generations;
 use crate::replication::peers::calls::followed_master;
 use crate::replication::repair::undeleted;
-use crate::shard::Shard;
-use crate::shard::mesh::Msg;
-use crate::shard::sharded::Instances;
 use crate::tiering::Tiering;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -24,6 +15,15 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::clock::Clock;
+use uringmq_broker_rules::config::GroupIds;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_rules::metadata::generations::Generations;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::base::reply;
+use uringmq_broker_shard::mesh::Msg;
+use uringmq_broker_shard::sharded::Instances;
 use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::codes::request;

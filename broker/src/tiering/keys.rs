@@ -1,6 +1,6 @@
 //! Reads the tier's access key from the configuration file again, after a rotation.
-use crate::config::BrokerConfig;
 use std::path::Path;
+use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_config::settings::file;
 use uringmq_config::settings::reader::Reader;
 use uringmq_tier::{Settings, Tier};

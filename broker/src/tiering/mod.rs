@@ -26,10 +26,10 @@ use crate::delivery::pop::Pop;
 use crate::delivery::timer::Timers;
 use crate::replication::Replication;
 use crate::replication::election::controller::Replicas;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 
 /// What the broker does for the tier. Runs on shard 0.
 pub(crate) struct Tiering {

@@ -1,8 +1,8 @@
 //! Finds the commit log offset at which a queue begins. The tier needs it for a *late upload*, which adds the records
 //! that a topic stored before it opted in. Earlier records with the queue's name belong to a deleted queue.
-use crate::shard::Shard;
-use crate::shard::queue_info::entry_at;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::queue_info::entry_at;
 use uringmq_proto::types::QueueKey;
 use uringmq_tier::{QueueId, TierError};
 

@@ -1,9 +1,9 @@
 //! A store from `store restore --read-only`. It has production's names and is often started with production's file, so
 //! the store itself keeps its broker away from production.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread")]
-use crate::config::{BrokerConfig, BrokerRole};
 use std::io;
 use std::path::Path;
+use uringmq_broker_rules::config::{BrokerConfig, BrokerRole};
 use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::store_files::{COMMIT_LOG, READ_ONLY};
 

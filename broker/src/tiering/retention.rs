@@ -2,9 +2,9 @@
 //!
 //! With `Hours(0)` a topic *opts out*, and is not uploaded. With `ForRestore` its records are uploaded only as a
 //! backup, and consumers cannot read them there.
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::metadata::attributes;
-use crate::shard::Shard;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::names;
 use uringmq_tier::Retention;

@@ -7,15 +7,10 @@
 //!
 //! Users are left out, because their passwords are stored in clear text.
 use super::unsettled::{self, Unsettled};
-use crate::base::error::BrokerError;
-use crate::config::group::file;
-use crate::config::group::table::Table;
 use crate::control::table_file;
 use crate::control::{persist, settings};
 use crate::delivery::pop;
 use crate::delivery::timer::progress::{self as timers, TimerProgress};
-use crate::metadata::generations::Generations;
-use crate::shard::Shard;
 use crate::tiering::Tiering;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,6 +20,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_broker_rules::config::group::file;
+use uringmq_broker_rules::config::group::table::Table;
+use uringmq_broker_rules::metadata::generations::Generations;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::store_files::{self, Backup};
 use uringmq_tier::{QueueId, Snapshot};
 

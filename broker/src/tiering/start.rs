@@ -5,12 +5,6 @@
 //! unreachable.
 use super::host::ShardZero;
 use super::{binding, read_only, restore, retention};
-use crate::base::findings::Level;
-use crate::base::stop_signal::StopHandle;
-use crate::base::store_settings::StoreSettings;
-use crate::config::BrokerConfig;
-use crate::shard::Shard;
-use crate::shard::mesh::Msg;
 use crate::tiering::Tiering;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
@@ -20,6 +14,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::stop_signal::StopHandle;
+use uringmq_broker_shard::base::store_settings::StoreSettings;
+use uringmq_broker_shard::mesh::Msg;
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_runtime::spawn_local;
 use uringmq_tier::{Role, Tier, TierError};

@@ -1,7 +1,7 @@
 //! The tier's status, for operators and as metrics.
 use super::retention;
-use crate::shard::Shard;
 use std::sync::atomic::Ordering;
+use uringmq_broker_shard::Shard;
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::body::tier::TierStatus;
 

@@ -1,9 +1,9 @@
 //! Uploads the rest of the commit log and a last snapshot when a master exits.
 use crate::tiering::Tiering;
-use crate::writer::sync_log;
 use futures_lite::future;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_shard::writer::sync_log;
 use uringmq_runtime::sleep;
 use uringmq_tier::TierError;
 

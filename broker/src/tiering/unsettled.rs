@@ -5,19 +5,19 @@
 //! and delayed messages that are not delivered, the half messages that are not ended, with their op messages, and the
 //! POP records that revival has not passed. The ranges may cover too much, but never too little.
 use super::retention::is_waiting_topic;
-use crate::base::error::stopping;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::delivery::timer::unsettled::UnsettledTimers;
 use crate::delivery::{pop, system_queue, timer};
-use crate::metadata::attributes;
-use crate::shard::Shard;
-use crate::shard::queue_info::{bounds, queue_key};
 use crate::tiering::Tiering;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::{bounds, queue_key};
 use uringmq_proto::names;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::{PhyOffset, QueueKey};

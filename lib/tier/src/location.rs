@@ -4,11 +4,9 @@ use http::{HeaderMap, HeaderValue};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig, StaticCredentialProvider};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_config::tier_url::{Location, parse_endpoint};
-use url::Url;
 
 /// The services that reject `If-None-Match`, each as its host name suffix and its own header for forbidding overwrites.
 const OVERWRITE_HEADERS: [(&str, &str); 2] =

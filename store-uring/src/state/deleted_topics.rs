@@ -5,7 +5,7 @@
 //! passed it. While a broker runs, the latest entries of a large table are in its [journal](super::journal::rows).
 use crate::StoreError;
 use crate::io::Io;
-use crate::state::journal::rows::{Rows, Versioned};
+use crate::state::journal::rows::Versioned;
 use crate::state::journal::{self, Journal};
 use crate::state::json_table::{self, Broken};
 use std::collections::BTreeMap;
@@ -15,16 +15,6 @@ use uringmq_proto::types::PhyOffset;
 
 /// Maps each deleted topic to the commit log offset at which it was deleted.
 pub(crate) type Deleted = BTreeMap<String, u64>;
-
-impl Rows for Deleted {
-    const FILE: &'static str = DELETED_TOPICS.name();
-    fn replace(&mut self, names: &[String], part: Self) {
-        for name in names {
-            self.remove(name);
-        }
-        self.extend(part);
-    }
-}
 
 fn path(root: &Path) -> PathBuf {
     DELETED_TOPICS.path(root)

@@ -3,10 +3,10 @@
 use super::seeds::{Seeds, goldens, texts};
 use std::net::Ipv4Addr;
 use std::path::Path;
-use uringmq_broker::base::store_settings::StoreSettings;
-use uringmq_broker::config::{BrokerConfig, Machine};
-use uringmq_broker::metadata::{attributes, filters, groups, mappings, modes, topics};
 use uringmq_broker::replication::election::controller::identity::Identity;
+use uringmq_broker_rules::config::{BrokerConfig, Machine};
+use uringmq_broker_rules::metadata::{attributes, filters, groups, mappings, modes, topics};
+use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_config::properties;
 use uringmq_config::settings::listed::{Listed, Settings};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;

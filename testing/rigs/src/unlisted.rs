@@ -1,7 +1,6 @@
 //! Checks that every file of a store has a row in the store's table of files, for both rigs.
 use std::path::Path;
 use uringmq_bench::support::error::BenchError;
-use uringmq_proto::store_files;
 
 /// Returns a violation if the store has other files.
 pub(crate) fn files(store: &Path) -> Result<Option<String>, BenchError> {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::fs;
 use uringmq_admin::time;
-use uringmq_broker::config::BrokerConfig;
+use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_proto::store_files;
 use uringmq_store::state::checkpoint::Checkpoint;
 

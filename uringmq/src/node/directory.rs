@@ -3,7 +3,7 @@ use super::card::{self, Store};
 use super::waiting::{Step, fail};
 use std::fs;
 use std::path::{Path, PathBuf};
-use uringmq_broker::config::BrokerConfig;
+use uringmq_broker_rules::config::BrokerConfig;
 
 /// The search below `--dir` descends this many levels, and reads this many entries of each directory.
 const DEPTH_MAX: usize = 2;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
-use uringmq_broker::config::BrokerConfig;
+use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_namesrv::config::Greeter;
 use uringmq_proto::body::links::{BrokenLink, DNS_PORT, NodeLinks};
 

@@ -10,7 +10,7 @@ use super::group::Group;
 use super::waiting::{Setback, Step};
 use std::fs;
 use std::path::Path;
-use uringmq_broker::config::HostPort;
+use uringmq_broker_rules::config::HostPort;
 use uringmq_proto::store_files;
 use uringmq_security::Transport;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
-use uringmq_broker::config::{BrokerConfig, Machine};
+use uringmq_broker_rules::config::{BrokerConfig, Machine};
 use uringmq_config::properties;
 use uringmq_config::settings::listed::{Listed, Settings};
 use uringmq_config::settings::reader::{self, Loaded, Reader};

@@ -1,7 +1,7 @@
 //! Repeats a step of the start until it succeeds, and logs what it waits for.
 use std::time::{Duration, Instant};
 use tracing::warn;
-use uringmq_broker::base::stop_signal::StopHandle;
+use uringmq_broker_shard::base::stop_signal::StopHandle;
 
 pub(super) const POLL_MIN: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_millis(250);

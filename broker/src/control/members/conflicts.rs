@@ -1,10 +1,10 @@
 //! Names the members of a group that disagree, for the log, the metrics and reports.
-use crate::metadata::clients::{ConsumerGroup, Member};
-use crate::metadata::subscriptions::Terms;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tracing::{info, warn};
+use uringmq_broker_rules::metadata::clients::{ConsumerGroup, Member};
+use uringmq_broker_rules::metadata::subscriptions::Terms;
 use uringmq_monitor::conflicts::{self, Conflict, Kind};
 
 /// The present conflicts, by group.

@@ -3,20 +3,20 @@
 //!
 //! The file has a [`Row`] for each group. `members.rs` sets it after each change of the group, and saves periodically.
 //! To *await* a member is to keep its share of the queues for a grace period, in which it can reconnect.
-use crate::Io;
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::OFFSET_ROWS;
-use crate::config::BrokerConfig;
 use crate::control::Control;
 use crate::control::table_file::{self, TableFile};
-use crate::metadata::subscriptions::Terms;
-use crate::shard::periodic::Task;
-use crate::shard::sharded::Remote;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::metadata::subscriptions::Terms;
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::OFFSET_ROWS;
+use uringmq_broker_shard::periodic::Task;
+use uringmq_broker_shard::sharded::Remote;
 use uringmq_proto::store_files;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;

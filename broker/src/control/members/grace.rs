@@ -8,11 +8,11 @@
 //! A *strict* group requires the same [`Terms`] of all members, and *admits* only those that have them. The
 //! longest-serving member sets the terms. `members.rs` keeps one [`Grace`] for each such group, and calls
 //! [`Grace::update`] after each change.
-use crate::metadata::attributes::Strictness;
-use crate::metadata::clients::{ConsumerGroup, Member};
-use crate::metadata::subscriptions::Terms;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::attributes::Strictness;
+use uringmq_broker_rules::metadata::clients::{ConsumerGroup, Member};
+use uringmq_broker_rules::metadata::subscriptions::Terms;
 use uringmq_proto::types::ConnId;
 
 #[derive(Default)]

@@ -1,9 +1,9 @@
 //! Fetches the list of NameServers from an address server: one HTTP GET, whose response has the list in its first line.
-use crate::config::{HostPort, NamesrvAddrs};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 use thiserror::Error;
 use ureq::Agent;
+use uringmq_broker_rules::config::{HostPort, NamesrvAddrs};
 use uringmq_config::settings::ConfigValue;
 use uringmq_runtime::blocking::on_own_thread;
 

@@ -7,13 +7,13 @@
 //! No request carries that field alone. So when the set changes, the broker registers some topic with aliases again,
 //! and this module remembers such topics. Without any, no NameServer needs the set.
 use super::server::Server;
-use crate::base::findings::Level;
-use crate::config::BrokerConfig;
-use crate::shard::Shard;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::register::Part;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_proto::command::Value;

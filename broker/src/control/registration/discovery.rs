@@ -3,9 +3,6 @@
 //! server. The broker of a node adds those of the other groups. A failed lookup keeps the last list. Runs on shard 0.
 use super::address_server::{self, FetchError};
 use super::resolve::look_up_afresh;
-use crate::base::findings::Level;
-use crate::base::sealed_file;
-use crate::config::{BrokerConfig, HostPort, NamesrvAddrs};
 use crate::control::{Control, is_stopping};
 use futures_lite::future;
 use futures_util::future::join_all;
@@ -18,6 +15,9 @@ use thiserror::Error;
 use tracing::{debug, info, warn};
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
+use uringmq_broker_rules::config::{BrokerConfig, HostPort, NamesrvAddrs};
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::base::sealed_file;
 use uringmq_config::settings::ConfigValue;
 use uringmq_proto::store_files;
 use uringmq_runtime::{blocking, spawn_local};

@@ -4,12 +4,12 @@
 //! `config.pending` has the updated values that would normally wait for the next start. `config.moved_to`, if set, is
 //! the address that the broker registers in place of the one that it started with.
 use super::resolve;
-use crate::config::{HostPort, Machine, check_host};
 use crate::control::settings;
-use crate::shard::Shard;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_broker_rules::config::{HostPort, Machine, check_host};
+use uringmq_broker_shard::Shard;
 use uringmq_runtime::blocking::on_own_thread;
 
 /// Whether no other replica depends on this broker's address: none is configured, connected or remembered.

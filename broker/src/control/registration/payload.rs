@@ -1,14 +1,14 @@
 //! Builds the bodies of registration requests. A large table is sent in parts, so that no frame is too large and
 //! neither side stalls. Topic permissions are limited to the broker's own permissions.
-use crate::base::findings::{self, Level};
-use crate::config::BrokerConfig;
 use crate::control::Control;
-use crate::metadata::snapshot::Topic;
-use crate::metadata::topics::Topics;
-use crate::shard::Shard;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::findings::{self, Level};
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_rules::metadata::topics::Topics;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::register::{Coverage, Part, RegisterBrokerBody};
 use uringmq_proto::body::topic::{DataVersion, TopicConfigSerializeWrapper};
 use uringmq_proto::command;

@@ -1,9 +1,9 @@
 //! The addresses of peers' names, and connections whose name has moved.
-use crate::config::HostPort;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_broker_rules::config::HostPort;
 use uringmq_remoting::connection::Conn;
 use uringmq_resolve::addresses::Addresses;
 use uringmq_runtime::{Timer, spawn_local};

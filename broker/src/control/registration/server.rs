@@ -1,6 +1,5 @@
 //! The broker's state for one NameServer: the connection, the changes not yet registered, and whether it responds. Each
 //! NameServer has its own task, so an unreachable NameServer does not delay the others.
-use crate::config::HostPort;
 use crate::control::registration::resolve::{SILENCE_MAX, close_if_moved, look_up};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -10,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
+use uringmq_broker_rules::config::HostPort;
 use uringmq_proto::command::Command;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service, client};

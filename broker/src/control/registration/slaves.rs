@@ -2,7 +2,6 @@
 //! no topic route points clients to it yet.
 use super::discovery;
 use super::server::{LinkError, Server};
-use crate::config::HostPort;
 use crate::control::Control;
 use futures_lite::future;
 use futures_util::future::join_all;
@@ -12,6 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::debug;
 use uringmq_base::wake::Event;
+use uringmq_broker_rules::config::HostPort;
 use uringmq_proto::body::route::ClusterInfo;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;

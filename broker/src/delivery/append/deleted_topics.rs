@@ -5,7 +5,7 @@
 //! A record belongs to a deleted topic if its log offset is below that of the deletion, and a copy's is not. So each
 //! held copy keeps the offset from before the deletion in [`prop::HELD_FROM`], and never belongs to a recreated topic.
 //! [`super::NewCopy`] sets that property, and removes it from the first copy that is no longer held.
-use crate::shard::Shard;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::held;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;

@@ -3,12 +3,12 @@
 //!
 //! Clients of a static topic use *logical* queues. Each is *led* by one broker, which stores its new messages in a
 //! *physical* queue. A waiting message names the physical queue that was current when it was sent.
-use crate::base::error::stopping;
 use crate::delivery::append::Copies;
 use crate::delivery::escape;
-use crate::shard::Shard;
 use std::path::PathBuf;
 use std::time::Duration;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::send::SendMessage;

@@ -3,7 +3,7 @@
 //!
 //! They must not be copied to the end of the log. A deletion can be forgotten once the log has passed it, and the copy
 //! would then revive messages of a new topic with the same name.
-use crate::shard::Shard;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::pop::CheckPoint;
 use uringmq_proto::fastjson;
 use uringmq_proto::message::{self, prop};

@@ -1,4 +1,4 @@
-//! Fills the writer's [table of recent messages](crate::writer::dedup) at the start of a master, while sends that must
+//! Fills the writer's [table of recent messages](uringmq_broker_shard::writer::dedup) at the start of a master, while sends that must
 //! be checked wait.
 //!
 //! It goes from the end of the commit log backwards, until it has passed every topic's window. It takes the entries of
@@ -6,19 +6,19 @@
 //! an id or key may have a later message there. So it can stop anywhere, and does at a range that it cannot read.
 //! Resends of older messages are then stored again.
 use super::{LIST_MARK, LIST_QUEUE, list_topic};
-use crate::base::error::stopping;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::delivery::system_queue;
 use crate::delivery::timer::carried::LEVEL;
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
-use crate::shard::records::scan::Scanned;
-use crate::writer::dedup::{Dedup, Entry, List, RECALLS, Window, entry_by_id, entry_of_stored};
 use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::bounds;
+use uringmq_broker_shard::records::scan::Scanned;
+use uringmq_broker_shard::writer::dedup::{Dedup, Entry, List, RECALLS, Window, entry_by_id, entry_of_stored};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};

@@ -1,4 +1,4 @@
-//! Keeps the writer's [table of recent messages](crate::writer::dedup) over a restart or a failover, and expires its
+//! Keeps the writer's [table of recent messages](uringmq_broker_shard::writer::dedup) over a restart or a failover, and expires its
 //! entries. One task does both, on a master's writer shard.
 //!
 //! The stamps in the commit log are the only truth. A *list* is a record with the table's entries for one range of the
@@ -7,20 +7,20 @@
 mod load;
 pub(crate) mod report;
 
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control;
 use crate::delivery::append;
 use crate::delivery::append::Copies;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::appends::NewMessage;
-use crate::writer::dedup::{Dedup, Table, Window};
 use futures_lite::future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use uringmq_base::memory::Account;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::NewMessage;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::writer::dedup::{Dedup, Table, Window};
 use uringmq_proto::names;
 use uringmq_proto::queue_entry::QueueType;
 use uringmq_runtime::{spawn_local, yield_if_needed, yield_to_io};

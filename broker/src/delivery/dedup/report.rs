@@ -1,10 +1,10 @@
 //! Reports each topic's duplicates, and how much of its window the table covers.
-use crate::base::findings::Level;
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::shard::Shard;
-use crate::writer::dedup::{Dedup, Window};
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::writer::dedup::{Dedup, Window};
 use uringmq_monitor::metrics::{Metrics, names};
 
 const SHORT_WINDOW: &str = "dedupWindow";

@@ -4,7 +4,7 @@
 use super::Delay;
 use crate::control::confirm;
 use crate::delivery::append;
-use crate::shard::Shard;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::queue_entry::Entry;
 use uringmq_store::StoreError;
 

@@ -8,16 +8,16 @@ pub(crate) mod done;
 
 pub(crate) use done::Item;
 
-use crate::base::quiet::SharedLogLimiter;
 use crate::control::Control;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use thiserror::Error;
 use uringmq_base::wake::Event;
+use uringmq_broker_rules::quiet::SharedLogLimiter;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::send::SendMessage;

@@ -4,21 +4,21 @@
 //! A send that is in progress must not be lost when its lite topic expires. So before the deletion, every shard blocks
 //! new sends to the idle topics, and reports those that it sent to recently. The reported topics are kept. A blocked
 //! send waits on shard 0 until the deletion is over, and then recreates the topic.
-use crate::base::error::{BrokerError, stopping};
 use crate::control::making;
 use crate::delivery::light_queues::MINUTE_MS;
 use crate::delivery::lite::Lite;
-use crate::metadata::attributes;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::dispatch::LiteStartOffsets;
-use crate::shard::periodic::Task;
-use crate::shard::queue_info::{Wanted, facts_of};
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::dispatch::LiteStartOffsets;
+use uringmq_broker_shard::periodic::Task;
+use uringmq_broker_shard::queue_info::{Wanted, facts_of};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_runtime::spawn_local;
 

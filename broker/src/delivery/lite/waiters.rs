@@ -2,13 +2,13 @@
 //!
 //! A wake-up only makes a pop look again, and reaches only those that wait. That loses no message: the client's agenda
 //! (`agenda.rs`) keeps the queues to check, and `handlers/lite/pop.rs` reads it right before it waits.
-use crate::shard::Shard;
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use uringmq_base::wake::Event;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::headers::lite::PopLiteMessage;
 
 type ByClient = HashMap<String, Vec<Rc<Event>>>;

@@ -4,12 +4,9 @@
 //!
 //! [`add`] removes the messages' leases at once, and returns a [`Record`], for whose result each request waits. A task
 //! of that record then stores it, and puts the leases back if the write fails. A [`Grant`] identifies the checkpoint.
-use crate::base::error::BrokerError;
-use crate::base::responses;
 use crate::control::confirm::check_receipt;
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::{Pop, log, take, wake};
-use crate::shard::appends::{Gathered, Receipt};
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::cell::{OnceCell, RefCell};
@@ -17,6 +14,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_base::wake::WaitQueue;
+use uringmq_broker_shard::appends::{Gathered, Receipt};
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
 use uringmq_proto::command::Response;
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::{spawn_unboxed, timeout};

@@ -8,26 +8,26 @@
 //!
 //! A [`Permit`] is the number of messages that the group's rate limit (`consume.rate`) lets the pass take. `park.rs`
 //! repeats passes for a long poll.
-use crate::base::error::{BrokerError, stopping};
-use crate::base::placement::ShardId;
 use crate::delivery::pop::order::NextBatch;
 use crate::delivery::pop::rests::RemainingKey;
 use crate::delivery::pop::rotation::{Choice, Reader, Turn};
 use crate::delivery::pop::take::{self, Attempt, Claim, Confirmed, Mode, Part, Progress, Taken, Target};
 use crate::delivery::pop::{Pop, attempt_id, handover, pause, release};
-use crate::metadata::attributes;
-use crate::metadata::snapshot::{Group, Subscription, Topic};
-use crate::shard::Shard;
-use crate::shard::clients::Origin;
-use crate::shard::consume_rate::Permit;
-use crate::shard::history::was_read;
-use crate::shard::memory::TASK_BYTES;
-use crate::shard::property_filter::PropertyFilter;
-use crate::shard::sparse_reads::extents_of;
 use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
+use uringmq_broker_rules::placement::ShardId;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::clients::Origin;
+use uringmq_broker_shard::consume_rate::Permit;
+use uringmq_broker_shard::history::was_read;
+use uringmq_broker_shard::memory::TASK_BYTES;
+use uringmq_broker_shard::property_filter::PropertyFilter;
+use uringmq_broker_shard::sparse_reads::extents_of;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::message::{self, prop};
@@ -591,7 +591,7 @@ pub(crate) fn no_pop(response: Response, rest: i64) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
+    use uringmq_broker_rules::testing;
 
     #[test]
     fn a_retried_message_has_its_original_topic_and_a_receipt_handle() {

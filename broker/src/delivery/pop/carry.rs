@@ -5,17 +5,17 @@
 //!
 //! The *revive topic* is the system topic that holds the POP checkpoints and their acknowledgements. Only a message's
 //! lease says where its wrapped copy is (`Lease::carried`), so the leases are saved before the segment is deleted.
-use crate::base::error::{BrokerError, stopping};
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::delivery::carry::{Expiring, Mode, Tally, wait_until};
 use crate::delivery::pop::lease::{Carried, Lease};
 use crate::delivery::pop::relocate::{self, Move};
 use crate::delivery::pop::{Pop, lease_file, log, progress, retry, source};
 use crate::delivery::{system_queue, timer};
-use crate::shard::Shard;
-use crate::shard::appends::Gathered;
 use std::rc::Rc;
 use tracing::warn;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::Gathered;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;

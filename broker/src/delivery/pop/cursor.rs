@@ -3,11 +3,11 @@
 //! A group's offset passes a message only once its checkpoint is stored, which takes a round to the replicas. Until
 //! then the queue has a cursor in memory, from which the next pop reads. For example, two pops in flight have taken
 //! `0..32` and `32..64`: the offset is 0 and the cursor 64. When the first checkpoint is stored, the offset becomes 32.
-use crate::shard::offsets::Offsets;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use uringmq_broker_shard::offsets::Offsets;
 use uringmq_proto::types::QueueKey;
 
 /// The most pops that a group has in flight on one queue. It limits how many messages a stalled replica can hide.

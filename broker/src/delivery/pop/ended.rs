@@ -1,8 +1,8 @@
 //! Invalidates earlier pops when their topic or group is deleted, or an operator skips the group's backlog.
 use crate::delivery::pop::lease::Grant;
 use crate::delivery::pop::{Pop, order_file};
-use crate::metadata::generations::Ended;
-use crate::shard::Shard;
+use uringmq_broker_rules::metadata::generations::Ended;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 

@@ -2,14 +2,10 @@
 //! consumers read one retry topic per topic. Shard 0 tracks which of these are in use, and drains the others into them.
 //! Retries therefore survive a change of consumption mode or client, and a dead letter that is resent to `%RETRY%group`
 //! reaches a POP group.
-use crate::base::error::BrokerError;
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control;
 use crate::delivery::carry::Tally;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::relocate::{self, Move};
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
 use hashbrown::{HashMap, HashSet};
 use indexmap::IndexMap;
 use std::cell::{Cell, RefCell};
@@ -17,6 +13,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_proto::body::pop::MessageRequestMode;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;

@@ -6,11 +6,11 @@
 //! Apache's broker keeps a counter. UringMQ tracks each message by its offset, so a duplicate acknowledgement counts
 //! once and no message stays counted forever. Messages popped before a restart, or while the setting was off, are not
 //! counted.
-use crate::metadata::snapshot::TopicTable;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::snapshot::TopicTable;
 use uringmq_proto::types::QueueKey;
 
 /// The in-flight messages of one queue and group. Their number exceeds the threshold by at most one pop's messages.

@@ -6,20 +6,20 @@
 //!
 //! The leases are only an index, so a start may limit its work and leave some out. It must then say so, or a missing
 //! lease would be taken for an acknowledgement: the tables are complete only for the pops after `complete_after_ms`.
-use crate::base::error::stopping;
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::pop::lease::{Carried, Grant, LEASE_BYTES, Lease};
 use crate::delivery::pop::log::{self, Entry};
 use crate::delivery::pop::{Pop, ended, progress, revive};
 use crate::delivery::{system_queue, timer};
-use crate::shard::Shard;
-use crate::shard::periodic::Task;
-use crate::shard::queue_info::{bounds, queue_key};
 use serde::Deserialize;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::periodic::Task;
+use uringmq_broker_shard::queue_info::{bounds, queue_key};
 use uringmq_proto::body::pop::AckBody;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;

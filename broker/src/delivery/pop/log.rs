@@ -1,17 +1,17 @@
 //! The records of the revive topic: checkpoints, and acknowledgements of the messages they list. The format is
 //! Apache's, checked against 5.5.0. See [`Route`] for how they get there.
-use crate::base::error::{BrokerError, stopping};
 use crate::delivery::append::void_pop::{self, CHECK_POINT_TAG, POPPED_PROPERTY};
 use crate::delivery::pop::Pop;
 use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
 use crate::delivery::{append, system_queue};
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::appends::{Gathered, Link, NewMessage};
 use serde::Serialize;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::{Gathered, Link, NewMessage};
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_proto::body::pop::{AckBody, CheckPoint};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};

@@ -60,15 +60,11 @@ pub(crate) mod source;
 pub(crate) mod take;
 pub(crate) mod wake;
 
-use crate::base::quiet::SharedLogLimiter;
 use crate::control::Control;
 use crate::control::table_file::TableFile;
 use crate::delivery::append::Copies;
 use crate::delivery::escape::Escape;
 use crate::delivery::timer::Timers;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use in_flight::InFlight;
@@ -78,6 +74,10 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
+use uringmq_broker_rules::quiet::SharedLogLimiter;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 use uringmq_proto::types::QueueKey;
 
 pub(crate) use ended::forget;

@@ -11,15 +11,15 @@
 //! receipt handle names its batch. `popped_ms` and all deadlines are steady times.
 mod batch;
 
-use crate::base::placement::{self, ShardId};
-use crate::base::unlogged::Unlogged;
 use crate::delivery::pop::attempt_id::AttemptId;
-use crate::metadata::snapshot::TopicTable;
 use batch::{OFFSETS_MAX, OrderedBatch, WITHHELD_MS};
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::snapshot::TopicTable;
+use uringmq_broker_rules::placement::{self, ShardId};
+use uringmq_broker_rules::unlogged::Unlogged;
 use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
@@ -298,7 +298,7 @@ impl Orders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::snapshot::Topic;
+    use uringmq_broker_rules::metadata::snapshot::Topic;
     use uringmq_proto::types::TopicId;
 
     const KEY: QueueKey = QueueKey { topic: TopicId(0), queue: 3 };

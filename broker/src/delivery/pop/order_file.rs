@@ -1,10 +1,10 @@
 //! Periodically collects the ordered pop state of all shards and saves it to `consumerOrderInfo.json`. Runs on shard 0.
-use crate::base::error::stopping;
 use crate::control::table_file;
 use crate::delivery::pop::Pop;
-use crate::shard::periodic::Task;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::periodic::Task;
 use uringmq_proto::body::pop::OrderInfoTable;
 use uringmq_proto::fastjson;
 use uringmq_proto::store_files;

@@ -4,14 +4,9 @@
 //! and the registration.
 //!
 //! A pop that has messages but lacks credit under its group's rate limit leaves the list, and waits in its own task.
-use crate::base::error::BrokerError;
-use crate::base::placement::ShardId;
-use crate::base::responses;
 use crate::delivery::pop::ask::{ANY_QUEUE, Job, Outcome, Pass, by_owner};
 use crate::delivery::pop::take::{self, Mode, Target};
 use crate::delivery::pop::{Pop, pause, position};
-use crate::shard::consume_rate::Demand;
-use crate::shard::queues::Queue;
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
@@ -20,6 +15,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_base::wake::Event;
+use uringmq_broker_rules::placement::ShardId;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::consume_rate::Demand;
+use uringmq_broker_shard::queues::Queue;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::names;

@@ -7,14 +7,14 @@
 //!
 //! [`gather`] gives the messages their leases and moves the group's cursor at once. When the writer responds,
 //! [`settle`] advances the group's offset or undoes both, and the pop learns its [`Verdict`].
-use crate::base::error::{BrokerError, stopping};
 use crate::delivery::pop::cursor::Reservation;
 use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::{Pop, count, log, wake};
-use crate::shard::appends::{Link, Receipt, Refusal};
-use crate::shard::traffic::Count;
 use std::cell::Cell;
 use std::sync::Arc;
+use uringmq_broker_shard::appends::{Link, Receipt, Refusal};
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::traffic::Count;
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::spawn_unboxed;
 

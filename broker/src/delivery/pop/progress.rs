@@ -5,8 +5,8 @@
 //! record under a second group. Unless the two offsets agree, reading resumes at the ambiguous offset, which may repeat
 //! one record but skips none.
 use super::REVIVE_GROUP;
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::types::QueueKey;
 
 /// A second consumer group, whose offset is the next revive record to process. It is needed because the offset of

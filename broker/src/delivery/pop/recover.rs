@@ -1,14 +1,14 @@
 //! Restores pop offsets after a crash. The offset table is then only as recent as its last save, but checkpoints record
 //! what was popped since. Advancing the offsets past those messages keeps them from being popped again.
-use crate::base::error::stopping;
 use crate::control::persist;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::log::{self, Entry};
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
 use hashbrown::HashMap;
 use std::rc::Rc;
 use tracing::info;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::body::pop::CheckPoint;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;

@@ -4,14 +4,14 @@
 //! A pulling group reads its retries from `%RETRY%group`, where `RETRY_TOPIC` names each one's original topic. A
 //! popping group has a *POP retry topic* for each original topic, where `ORIGIN_GROUP` names each retry's group.
 //! `handover.rs` moves retries between the two kinds, and `carry.rs` moves them out of an expiring segment.
-use crate::base::error::BrokerError;
 use crate::delivery::append::{self, Edits, NewCopy, Source, To};
 use crate::delivery::carry::Tally;
 use crate::delivery::pop::{Busy, Pop, retry};
-use crate::metadata::snapshot::Topic;
-use crate::shard::addresses::is_address;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::addresses::is_address;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};

@@ -2,10 +2,10 @@
 //! report `restNum` without querying those shards. Skipping the query is safe, because the pop that filled the cache
 //! entry has already set the group's initial offsets in those queues.
 use crate::delivery::pop::take::{Attempt, Mode, Target};
-use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::types::QueueKey;
 
 /// How often the cache is cleared.

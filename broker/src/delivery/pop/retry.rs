@@ -4,15 +4,15 @@
 //! group `a_b_c`. It is the only form that an Apache broker reads by default, so it is used as long as only one group
 //! fits. Otherwise retries go to the V2 name `%RETRY%a+b_c`. A second matching group may appear later, so readers also
 //! check each message.
-use crate::base::error::{BrokerError, stopping};
 use crate::control;
 use crate::delivery::pop::Pop;
-use crate::metadata::attributes;
-use crate::metadata::generations::Generation;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::property_filter::is_foreign_pop_retry;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::metadata::generations::Generation;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::property_filter::is_foreign_pop_retry;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};

@@ -17,16 +17,12 @@ mod table;
 
 pub(crate) use table::Open;
 
-use crate::base::error::{BrokerError, stopping, tier_cause};
 use crate::delivery::append::void_pop;
 use crate::delivery::carry::{batch_len, wait_until};
 use crate::delivery::pop::log::{self, Entry, Key, Route, Terms};
 use crate::delivery::pop::{Pop, progress};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
 use copy::Revival;
 use futures_util::future::join_all;
 use hashbrown::HashSet;
@@ -36,6 +32,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use table::{Position, Table};
 use tracing::{error, info, warn};
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping, tier_cause};
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::names;
 use uringmq_proto::queue_entry::Entry as QueueEntry;
 use uringmq_proto::record::{self, Found};

@@ -12,7 +12,6 @@
 //!
 //! An ordered pop has no checkpoint and no leases, but a batch in `order.rs`. `confirm` waits until the replicas have
 //! the change of that batch.
-use crate::base::error::BrokerError;
 use crate::control::confirm::{check_receipt, confirm};
 use crate::control::generations;
 use crate::delivery::pop::acks::{self, Record};
@@ -20,9 +19,10 @@ use crate::delivery::pop::lease::{Grant, Lease};
 use crate::delivery::pop::log::Terms;
 use crate::delivery::pop::order::Acked;
 use crate::delivery::pop::{Pop, ended, log, wake, was_moved};
-use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::pop::CheckPoint;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::names;

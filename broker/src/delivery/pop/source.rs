@@ -1,12 +1,12 @@
 //! Locates a popped message, even after its commit log segment has expired. The message is then in the revive topic
 //! record that wraps its copy, or in the compacted files of its topic.
-use crate::base::error::stopping;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::lease::Carried;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::queue_info::entry_from;
-use crate::shard::queues::Queue;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::queue_info::entry_from;
+use uringmq_broker_shard::queues::Queue;
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};

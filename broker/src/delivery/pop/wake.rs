@@ -1,5 +1,5 @@
 //! Lets the code that unblocks a queue wake its long polls, without depending on the code that serves them.
-use crate::shard::Shard;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::types::QueueKey;
 
 /// Signals a change of the queue to the requests that are long polling on it. Call on the queue's owner.

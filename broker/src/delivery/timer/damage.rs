@@ -5,9 +5,9 @@
 //! they were at that save, by which a start notices damage. Apache's broker rewrites the progress but not the seal,
 //! which then no longer *covers* it.
 use super::{CHECK_FILE, Timers, files_of, path};
-use crate::base::findings::Level;
-use crate::shard::Shard;
 use tracing::warn;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_store::StoreError;
 use uringmq_store::timer::timer_check::{self, TimerCheck};
 use uringmq_store::timer::{self as files, seal::Seal};

@@ -12,8 +12,8 @@ use super::{count, dates, log_failure, log_skip, sleep, sleep_or, stops, sweep};
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delivered::{self, Delivery};
 use crate::delivery::timer::Timers;
-use crate::shard::Shard;
-use crate::shard::measures::Event;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::measures::Event;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
@@ -260,8 +260,8 @@ fn delivered_edits(properties: &str, enqueued_ms: i64, now_ms: i64) -> Edits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
     use crate::delivery::timer::put::TimerProperties;
+    use uringmq_broker_rules::testing;
 
     #[test]
     fn a_delivered_message_keeps_its_properties_and_gains_timestamps() {

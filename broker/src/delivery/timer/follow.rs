@@ -7,14 +7,14 @@
 use super::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use super::times::{Times, times_of};
 use super::{carried, count, log_failure, log_skip, queue_of, recount, sleep, sleep_or, unsettled};
-use crate::base::error::stopping;
-use crate::config::BrokerConfig;
 use crate::delivery::carry::batch_len;
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer::Timers;
-use crate::shard::measures::{Event, Measure};
 use std::collections::HashMap;
 use tracing::warn;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::measures::{Event, Measure};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
@@ -364,7 +364,7 @@ fn add_to_wheel(timers: &Timers, pending: PendingUnit) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
+    use uringmq_broker_rules::testing;
     use uringmq_proto::names;
 
     fn times(topic: &str, pairs: &[(&str, &str)]) -> Result<(i64, i64), &'static str> {

@@ -177,7 +177,7 @@ struct Chain<F: uringmq_store::io::File> {
 
 impl<F: uringmq_store::io::File> Chain<F>
 where
-    crate::Io: uringmq_store::io::Io<File = F>,
+    uringmq_broker_shard::Io: uringmq_store::io::Io<File = F>,
 {
     /// Reads the next batch of units, newest first. Returns an empty list at the end of the chain. Retries I/O errors
     /// until shutdown begins.

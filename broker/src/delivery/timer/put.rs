@@ -5,11 +5,11 @@
 //! A producer gives a delay (`TIMER_DELAY_SEC`, `TIMER_DELAY_MS`) or a date (`TIMER_DELIVER_MS`). The broker adds
 //! `TIMER_OUT_MS`, here `out_ms`: the start of the slot in which the timer is due. These are wall times, but the wheel
 //! runs on steady time. So the record also states the *skew*, wall time minus steady time, unless that is 0.
-use crate::base::error::BrokerError;
-use crate::config::{BrokerConfig, TIMER_PRECISION_MAX_MS};
 use crate::delivery::append::Edits;
 use crate::delivery::timer::Timers;
-use crate::shard::Shard;
+use uringmq_broker_rules::config::{BrokerConfig, TIMER_PRECISION_MAX_MS};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
 use uringmq_store::timer::floor_ms;
@@ -265,7 +265,7 @@ mod tests {
         }
         TimerProperties::of(&text)
             .decide(&BrokerConfig::default(), NOW)
-            .map_err(|e| crate::base::responses::code_of(&e))
+            .map_err(|e| uringmq_broker_shard::base::responses::code_of(&e))
     }
 
     /// An overflowing or excessive delay must fail with `MESSAGE_ILLEGAL` (13), and not wrap into the past. All other

@@ -6,9 +6,9 @@
 //! identifies the timer's slot, and says whether the timer waits for a date or for a duration.
 use super::Timers;
 use super::put::{Now, steady_slot};
-use crate::shard::appends::{NewMessage, Receipt};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use uringmq_broker_shard::appends::{NewMessage, Receipt};
 use uringmq_store::StoreError;
 
 #[derive(Default)]

@@ -5,10 +5,10 @@
 //! previous one of its slot, which forms the slot's *chain*. A unit that `deletes` is a recall, which cancels a timer.
 //! A unit has only a hash of its topic's name.
 use super::{Timers, carried, unsettled};
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
-use crate::shard::Shard;
 use std::collections::{BTreeMap, BinaryHeap};
 use tracing::warn;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_runtime::spawn_local;

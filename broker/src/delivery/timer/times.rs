@@ -14,8 +14,8 @@
 //! first record, which orders the timers of one millisecond.
 use super::carried::{LEVEL, ORDER};
 use super::put::{Now, TimerProperties, steady_slot};
-use crate::config::TIMER_PRECISION_MAX_MS;
 use crate::delivery::append::Edits;
+use uringmq_broker_rules::config::TIMER_PRECISION_MAX_MS;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::Record;
@@ -140,7 +140,7 @@ pub(super) fn rolled_edits(record: &Record<'_>, now: Now, precision_ms: i64) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
+    use uringmq_broker_rules::testing;
     use uringmq_proto::record::{self, Found};
 
     /// The start of a slot for each of the precisions below.

@@ -1,12 +1,12 @@
 //! Counts the open transactions of each topic, for a scrape. Only the record of a half message names its topic, so the
 //! topics of the open ones are kept from one census to the next.
 use super::{Transactions, first_unchecked, half_in, is_open, queue_of};
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::delivery::system_queue;
-use crate::shard::queue_info::bounds;
 use hashbrown::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::types::QueueKey;
 

@@ -6,10 +6,10 @@
 //! have discarded can still be committed late, once.
 use super::halves::Claim;
 use super::{Transactions, first_offset, flush_ops, has_escaped, op_search};
-use crate::base::error::stopping;
-use crate::base::poll;
 use crate::delivery::delivered;
 use std::time::Duration;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::base::poll;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::timeout;

@@ -3,11 +3,11 @@
 //! Each op message lists the half queue offsets of some ended transactions. `ending.rs` searches them before it grants
 //! a late commit, one for a half message that the checks have already passed.
 use super::{parse_op_body, queue_of};
-use crate::base::error::stopping;
 use crate::delivery::system_queue;
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;

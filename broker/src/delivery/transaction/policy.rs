@@ -1,7 +1,7 @@
 //! Decides whether an open half message waits, is checked or is discarded.
 use super::number_of;
-use crate::config::UNLIMITED_CHECKS;
-use crate::shard::Shard;
+use uringmq_broker_rules::config::UNLIMITED_CHECKS;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
 
@@ -115,8 +115,8 @@ pub(crate) fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
     use crate::delivery::transaction::half_in;
+    use uringmq_broker_rules::testing;
     use uringmq_proto::names;
 
     const POLICY: Policy = Policy { timeout_ms: 6000, interval_ms: 30_000, checks_max: 3, reserved_ms: 3_600_000 };

@@ -5,10 +5,10 @@
 //! A farther member is asked only if all closer ones are *silent*, which means that they leave checks unanswered.
 use super::{Transactions, age_ms, first_offset, number_of};
 use crate::access;
-use crate::metadata::clients::Client;
-use crate::metadata::senders::{Candidate, Member, Transaction, to_ask};
-use crate::shard::Shard;
-use crate::shard::appends::Receipt;
+use uringmq_broker_rules::metadata::clients::Client;
+use uringmq_broker_rules::metadata::senders::{Candidate, Member, Transaction, to_ask};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::Receipt;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
 use uringmq_proto::held::Contents;

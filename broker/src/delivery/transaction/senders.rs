@@ -1,7 +1,7 @@
 //! Reports to shard 0 which connections send transactions to which topics, and which answer their checks. It chooses the
 //! producer of a check by that. In turn it tells a connection's shard the client's id, for the half messages.
 use super::Transactions;
-use crate::metadata::senders::client_hash;
+use uringmq_broker_rules::metadata::senders::client_hash;
 use uringmq_proto::types::ConnId;
 use uringmq_proto::types::TopicId;
 

@@ -1,8 +1,8 @@
 //! Names the producer groups whose transactions stay open, as findings. Such a transaction waits without a limit.
 use super::Transactions;
-use crate::base::findings::Level;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use uringmq_broker_rules::findings::Level;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;
 

@@ -1,6 +1,6 @@
 //! The requests that reach a slave because a route lists it as an alias, which clients take for the master of another
 //! group. The slave forwards them. Without a master it responds to the queries itself.
-use crate::shard::Shard;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::offset::ResetOffsetBody;
 use uringmq_proto::body::pop::QueryAssignmentRequest;
 use uringmq_proto::body::stats::{ConsumeStats, ConsumeTimeSpanBody};

@@ -1,8 +1,6 @@
 //! The forwarding state of one client connection: its pending requests, and the heartbeat that registers the client.
 use super::aliases;
 use crate::handlers::request::Request;
-use crate::shard::Shard;
-use crate::shard::clients::Origin;
 use serde::Deserialize;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -10,6 +8,8 @@ use std::rc::Rc;
 use std::time::Instant;
 use uringmq_base::memory::Charge;
 use uringmq_base::wake::Event;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::clients::Origin;
 use uringmq_proto::codes::request as code;
 use uringmq_proto::command::{self, Response};
 use uringmq_proto::fastjson;

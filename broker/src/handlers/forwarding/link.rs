@@ -5,9 +5,7 @@
 //! that request and all later ones with `GO_AWAY`, so they can be resent in order.
 use super::client::{Client, Held};
 use super::rules;
-use crate::base::poll;
 use crate::replication::peers::calls::{self, SyncError};
-use crate::shard::Shard;
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::borrow::Cow;
@@ -15,6 +13,8 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::poll;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{self, Command, FLAG_RESPONSE, Head, OwnedCommand, Value};
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;

@@ -12,12 +12,10 @@ mod task;
 
 pub(crate) use outage::HOLD_MAX;
 
-use crate::base::error::BrokerError;
 use crate::delivery::pop::pause;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Lane, Request, Row};
 use crate::handlers::users::relay;
-use crate::shard::clients::Origin;
 use client::{Client, Held};
 use hashbrown::{HashMap, HashSet};
 use outage::Outage;
@@ -25,6 +23,8 @@ use rules::OwnReads;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use uringmq_base::wake::Progress;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::clients::Origin;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;

@@ -1,13 +1,13 @@
 //! The shutdown steps that close client connections, or pass them to the restarted process after a role change.
 use super::client::Client;
 use super::{Mode, STOPPING, link, task};
-use crate::base::poll;
 use crate::handlers::Services;
 use crate::inherited::{Kind, Socket};
 use crate::replication::peers::calls::SyncError;
-use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::poll;
 use uringmq_proto::codes::response;
 use uringmq_remoting::client::NoService;
 use uringmq_remoting::connection::Conn;

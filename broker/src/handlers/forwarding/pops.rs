@@ -1,11 +1,11 @@
 //! Ends waiting pops before a connection closes or the master changes, so that no response with messages is cut off.
-use crate::base::error::BrokerError;
-use crate::base::poll;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::{park, pause};
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use std::time::{Duration, Instant};
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::poll;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Response;
 

@@ -4,12 +4,12 @@ use super::link::Link;
 use super::{HOLD_MAX, Mode, NOT_MASTER, rules};
 use crate::handlers::Services;
 use crate::replication::peers::calls::SyncError;
-use crate::shard::Shard;
 use futures_lite::future;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::codes::response;
 use uringmq_runtime::{sleep, spawn_local};
 

@@ -1,5 +1,4 @@
 //! The lite topic queries of `mqadmin`, and `TRIGGER_LITE_DISPATCH`. Runs on the control shard.
-use crate::base::error::BrokerError;
 use crate::control::persist;
 use crate::delivery::lite::{check_bound, find_group, find_parent, invalid, is_lite, look_again};
 use crate::handlers::Services;
@@ -7,15 +6,16 @@ use crate::handlers::balance::queues_of_route;
 use crate::handlers::client::json_answer;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::stats::lag;
-use crate::metadata::attributes;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::queue_info::{Facts, Wanted, facts_of, queue_key};
 use hashbrown::HashSet;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::queue_info::{Facts, Wanted, facts_of, queue_key};
 use uringmq_proto::body::lite::{
     BrokerLiteInfo, LiteClientInfo, LiteGroupInfo, LiteLag, LiteTopicInfo, ParentTopicInfo,
 };

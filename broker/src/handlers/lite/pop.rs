@@ -6,8 +6,6 @@
 //!
 //! A pop needs a *permit* from the group's rate limit (`consume.rate`), which is empty if the limit is reached. Pops
 //! are *paused*, and must respond at once, when their client leaves or the broker stops serving.
-use crate::base::error::{BrokerError, stopping};
-use crate::base::responses;
 use crate::delivery::lite::registry::Members;
 use crate::delivery::lite::{check_bound, find_group, find_parent, invalid};
 use crate::delivery::pop::ask::{FOUND, NOTHING, read_part};
@@ -16,14 +14,16 @@ use crate::delivery::pop::{pause, release};
 use crate::handlers::Services;
 use crate::handlers::pop::{MESSAGES_MAX, deadline_ms, readable};
 use crate::handlers::request::Request;
-use crate::metadata::snapshot::Subscription;
-use crate::shard::Shard;
-use crate::shard::clients::Origin;
-use crate::shard::consume_rate::{Demand, Permit};
-use crate::shard::property_filter::PropertyFilter;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uringmq_broker_rules::metadata::snapshot::Subscription;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::responses;
+use uringmq_broker_shard::clients::Origin;
+use uringmq_broker_shard::consume_rate::{Demand, Permit};
+use uringmq_broker_shard::property_filter::PropertyFilter;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;

@@ -1,18 +1,18 @@
 //! Handles `LITE_SUBSCRIPTION_CTL`, and sends `NOTIFY_UNSUBSCRIBE_LITE` to a client that loses an exclusive lite topic.
 //! Runs on the control shard.
-use crate::base::error::{BrokerError, stopping};
 use crate::control::{self, confirm};
 use crate::delivery::lite::{find_group, invalid, look_again, queue_name};
 use crate::delivery::pop::wake;
 use crate::handlers::Services;
 use crate::handlers::client::body;
 use crate::handlers::request::Request;
-use crate::metadata::attributes::LiteRules;
-use crate::shard::Shard;
-use crate::shard::queue_info::{bounds, queue_key};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::attributes::LiteRules;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::queue_info::{bounds, queue_key};
 use uringmq_proto::body::lite::{Action, OffsetOption, SubscriptionChange, SubscriptionChanges};
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::{Response, Value};

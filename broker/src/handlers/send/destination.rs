@@ -3,12 +3,12 @@
 //! An *inner batch* is one record that holds several messages. Only a topic with `queue.type=BatchCQ` can have one.
 use super::properties::SendProps;
 use super::{AdmittedSend, TargetQueue, illegal};
-use crate::base::error::BrokerError;
 use crate::delivery::light_queues::{self, LightKeys};
 use crate::delivery::timer::put::{self, Now, TimerDecision};
-use crate::metadata::attributes;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, sys_flag};
 use uringmq_proto::names;

@@ -1,12 +1,12 @@
 //! Reads the properties of a sent message, removes those that only the broker may set, and refuses those that a batch
 //! cannot honour.
 use super::{AdmittedSend, TargetQueue};
-use crate::base::error::BrokerError;
 use crate::delivery::light_queues;
 use crate::delivery::timer::put::TimerProperties;
 use crate::handlers::arrival::{self, Arrival};
-use crate::metadata::attributes;
-use crate::shard::appends::KeyProps;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_shard::appends::KeyProps;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;

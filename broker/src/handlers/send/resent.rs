@@ -5,10 +5,10 @@
 use crate::delivery::timer::put::{Now, TimerProperties};
 use crate::delivery::timer::recalls;
 use crate::handlers::send_common::{stored, with_region};
-use crate::metadata::mappings::logical_offset;
-use crate::shard::Shard;
-use crate::shard::appends::resends::{First, Original};
-use crate::shard::appends::{PendingSend, Receipt};
+use uringmq_broker_rules::metadata::mappings::logical_offset;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::resends::{First, Original};
+use uringmq_broker_shard::appends::{PendingSend, Receipt};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::{names, recall};
 

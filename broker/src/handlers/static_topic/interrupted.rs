@@ -6,12 +6,12 @@
 //! broker. The broker with the last part is its *leader*. A move adds a part whose logical start is *undecided*, stops
 //! the writes to the old part, and then decides that start from the old part's end.
 use super::moves::physical_end;
-use crate::base::error::BrokerError;
-use crate::base::findings::Level;
 use crate::handlers::Services;
-use crate::metadata::mappings::{Part, PhysicalQueue, is_decided};
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_rules::metadata::mappings::{Part, PhysicalQueue, is_decided};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::mapping::{LogicQueueMappingItem, TopicQueueMappingDetail};
 use uringmq_proto::body::topic::TopicConfigAndMapping;
 use uringmq_proto::codes::{request, response as code};

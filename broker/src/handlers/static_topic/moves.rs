@@ -1,12 +1,12 @@
 //! What `mqadmin remappingStaticTopic` leaves to the brokers. It gives a logical queue a new part with an undecided
 //! start, stops the writes to the old part, and then decides that start. It never tells where the old part ends.
 use super::{ask_peer, number_of, translated};
-use crate::base::error::BrokerError;
 use crate::handlers::Services;
-use crate::metadata::mappings::{Part, PhysicalQueue};
 use hashbrown::HashSet;
 use std::cell::RefCell;
 use tracing::debug;
+use uringmq_broker_rules::metadata::mappings::{Part, PhysicalQueue};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::{request, response as code};
 use uringmq_proto::command::Response;
 use uringmq_runtime::spawn_local;

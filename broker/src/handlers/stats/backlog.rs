@@ -3,16 +3,16 @@
 //!
 //! A group's *lag* in a queue is the number of messages that it has yet to consume. Those that a member has received
 //! already are *in flight*.
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::delivery::pop;
 use crate::handlers::Services;
-use crate::metadata::attributes;
-use crate::metadata::generations::Generations;
-use crate::metadata::snapshot::{Group, Topic};
-use crate::shard::Shard;
-use crate::shard::queue_info::{bounds, entry_at};
-use crate::shard::queues::Queue;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::metadata::generations::Generations;
+use uringmq_broker_rules::metadata::snapshot::{Group, Topic};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::{bounds, entry_at};
+use uringmq_broker_shard::queues::Queue;
 use uringmq_monitor::report::Scope;
 use uringmq_monitor::survey::Offset;
 use uringmq_proto::names;

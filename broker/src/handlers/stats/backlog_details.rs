@@ -6,13 +6,13 @@
 use super::backlog::Position;
 use crate::delivery::pop;
 use crate::handlers::Services;
-use crate::metadata::snapshot::Subscription;
-use crate::shard::Shard;
-use crate::shard::queue_info::steady_time_at;
-use crate::shard::queues::Queue;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uringmq_broker_rules::metadata::snapshot::Subscription;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::queue_info::steady_time_at;
+use uringmq_broker_shard::queues::Queue;
 use uringmq_monitor::metrics::BacklogDetails;
 use uringmq_monitor::survey::Offset;
 

@@ -1,12 +1,12 @@
 //! Adds up the shards' [`Measures`] on shard 0, and exports them with their topics.
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::measures::{Event, EventKey, Measure, Measures, SERIES_MAX};
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 use std::cell::RefCell;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::measures::{Event, EventKey, Measure, Measures, SERIES_MAX};
 use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
 use uringmq_monitor::report::is_system_topic;
 use uringmq_proto::names;

@@ -1,15 +1,15 @@
 //! Counts and logs the messages that retention removes before a group has consumed them. Runs only on a master, because
 //! a slave's offsets lag and each replica would count the same loss.
 use super::backlog::{first_from, topic_at_risk};
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::handlers::Services;
-use crate::shard::Shard;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::names;
 use uringmq_proto::types::PhyOffset;

@@ -5,13 +5,7 @@
 //! the groups' offsets in its queues. The result is logged, and kept for the metrics and `doctor`.
 use super::backlog::{first_from, topic_at_risk};
 use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::base::store_settings::StoreSettings;
 use crate::handlers::Services;
-use crate::shard::Shard;
-use crate::shard::periodic::Task;
-use crate::shard::queue_info::entry_at;
-use crate::writer::upkeep::closed_segments;
 use chrono::{Local, TimeZone, Timelike};
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
@@ -19,6 +13,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::base::store_settings::StoreSettings;
+use uringmq_broker_shard::periodic::Task;
+use uringmq_broker_shard::queue_info::entry_at;
+use uringmq_broker_shard::writer::upkeep::closed_segments;
 use uringmq_config::log_dirs::LogDirs;
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::names;

@@ -1,7 +1,6 @@
 //! Predicts when retention will remove each closed segment: by age, by `commitLogBytesMax`, or by disk usage at the
 //! last hour's growth. Each `by_x` returns the ms until rule x removes the segment that begins at the log offset
 //! `start`, or `None` if that rule never will.
-use crate::base::store_settings::StoreSettings;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::commit_log::retention::Policy;
 use uringmq_store::io::Space;
@@ -119,12 +118,13 @@ fn time_for(bytes: u64, bytes_an_hour: f64) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use uringmq_broker_shard::base::store_settings::StoreSettings;
     use uringmq_store::commit_log::retention::{Situation, decide};
 
     /// A test fixture: local time 01:30, 20 closed segments of 10 bytes each, and a half-full disk of 1000 bytes.
     fn forecast() -> RetentionForecast {
         RetentionForecast {
-            policy: crate::config::BrokerConfig::default().retention_policy(),
+            policy: uringmq_broker_rules::config::BrokerConfig::default().retention_policy(),
             segment_bytes: 10,
             now_ms: 0,
             clock_ms: HOUR_MS * 3 / 2,

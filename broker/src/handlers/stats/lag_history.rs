@@ -1,13 +1,13 @@
 //! Remembers the lag of the groups for an hour, so that a chart has a past when its page is opened. Kept on shard 0, in
 //! memory only.
 use super::backlog;
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::handlers::Services;
-use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_monitor::report::Scope;
 use uringmq_proto::types::QueueKey;
 

@@ -1,10 +1,10 @@
 //! Sums the lag of each lite group over its lite topics. There may be millions of lite topics, so a report has only the
 //! sum, under the name of the parent topic.
 use super::backlog::{self, Position};
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
 use hashbrown::HashMap;
 use std::sync::Arc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_monitor::report::{Scope, Subscription};
 use uringmq_monitor::survey::Offset;
 use uringmq_proto::names;

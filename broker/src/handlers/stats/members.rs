@@ -1,9 +1,9 @@
 //! Collects the conflicts between the members of consumer groups, for reports and metrics. Runs on shard 0.
 use crate::handlers::Services;
 use crate::handlers::untaken_resets;
-use crate::shard::Shard;
-use crate::shard::rosters::Skipped;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::rosters::Skipped;
 use uringmq_monitor::conflicts::{Conflict, Kind};
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_monitor::report::Scope;

@@ -1,17 +1,17 @@
 //! Serves the HTTP server's health and metrics queries on shard 0. The HTTP thread combines the shards' data and
 //! encodes it.
 use super::{broker_addr, members, report, waiting_metrics};
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::control::registration::discovery;
 use crate::delivery::{carry, dedup, transaction};
 use crate::handlers::Services;
-use crate::shard::traffic::RequestOutcome;
-use crate::shard::{Shard, stages};
-use crate::writer::next_offsets;
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::traffic::RequestOutcome;
+use uringmq_broker_shard::writer::next_offsets;
+use uringmq_broker_shard::{Shard, stages};
 use uringmq_config::settings::ConfigValue;
 use uringmq_monitor::metrics::{Buckets, Metrics, names as m};
 use uringmq_monitor::report::Scope;

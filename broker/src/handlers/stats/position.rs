@@ -1,13 +1,13 @@
 //! `GET_GROUP_POSITION` (UringMQ only): reports a group's oldest unconsumed message in a queue, or the consumption
 //! state of the message at a given offset.
 use super::backlog;
-use crate::base::error::BrokerError;
 use crate::delivery::pop::{self, source};
 use crate::handlers::Services;
 use crate::handlers::request::Request;
-use crate::metadata::ranges;
-use crate::shard::queue_info::queue_key;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::ranges;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::queue_info::queue_key;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::admin::GetGroupPosition;

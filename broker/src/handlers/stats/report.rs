@@ -5,19 +5,19 @@
 //! grow, so another thread does that. A user without rights on the cluster gets only a part (`visible.rs`).
 use super::visible::{Sums, Visible};
 use super::{broker_addr, members, survey};
-use crate::base::error::BrokerError;
-use crate::base::machine;
-use crate::base::off_shard::run_off_shard_with;
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::replication::Replication;
 use crate::replication::election::controller::Replicas;
-use crate::shard::traffic::Series;
-use crate::shard::{Shard, stages};
 use hdrhistogram::{Counter, Histogram};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use std::sync::atomic::Ordering;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::machine;
+use uringmq_broker_shard::base::off_shard::run_off_shard_with;
+use uringmq_broker_shard::traffic::Series;
+use uringmq_broker_shard::{Shard, stages};
 use uringmq_config::settings::ConfigValue;
 use uringmq_config::settings::listed::Settings;
 use uringmq_monitor::metrics::Metrics;

@@ -1,8 +1,8 @@
 //! Periodic samples of the broker's traffic counters. `GET_BROKER_RUNTIME_INFO` derives its TPS values and its message
 //! totals at the start of today and yesterday from them.
-use crate::shard::traffic::Totals;
 use chrono::{Local, TimeZone};
 use std::collections::VecDeque;
+use uringmq_broker_shard::traffic::Totals;
 
 const PERIOD_MS: i64 = 10_000;
 /// The lengths of the rate windows, as multiples of `PERIOD_MS`.

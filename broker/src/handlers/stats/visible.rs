@@ -11,10 +11,10 @@
 //!
 //! A topic is *hidden* if the user has no right on it. No part of the response may name a hidden topic.
 use crate::access::Sender;
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::handlers::Services;
 use std::collections::HashSet;
 use std::sync::Arc;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_monitor::conflicts::{Conflict, Kind};
 use uringmq_monitor::report::{Group, Member, Node, Report, Scope};
 use uringmq_monitor::survey::Survey;

@@ -1,12 +1,12 @@
 //! The metrics of what waits in a broker: requests, open transactions, timers and the checkpoints of pops.
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
 use crate::delivery::pop::{progress, revive};
 use crate::delivery::timer;
 use crate::delivery::transaction::census;
 use crate::handlers::Services;
-use crate::shard::Shard;
-use crate::shard::queue_info::{bounds, steady_time_at};
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::{bounds, steady_time_at};
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::types::QueueKey;
 

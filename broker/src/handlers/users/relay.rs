@@ -1,12 +1,12 @@
 //! Passes a change of users or policies from a slave to its master, whose table is the only one that counts. The
 //! client's frame travels unchanged, so the master checks the client's own signature and address.
-use crate::base::error::BrokerError;
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::replication::peers::calls::{self, SyncError};
-use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_proto::headers::admin::ForwardForClient;

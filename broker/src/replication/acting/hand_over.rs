@@ -2,7 +2,6 @@
 //! starts (GET_ALL_DELAY_OFFSET, with the UringMQ-specific field `handOver`). Offsets are meaningful only within one
 //! log, so each report names the last record of its log and is accepted only by a broker that has that exact record.
 //! Runs on shard 0.
-use crate::base::poll;
 use crate::control::peers::PeerError;
 use crate::control::table_file;
 use crate::delivery::delay;
@@ -11,7 +10,6 @@ use crate::delivery::escape::done::Done;
 use crate::replication::acting::Acting;
 use crate::replication::peers::agree;
 use crate::replication::peers::calls::{self, SyncError};
-use crate::shard::Shard;
 use futures_lite::future;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -20,6 +18,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::poll;
 use uringmq_proto::codes::request;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::store_files;

@@ -13,12 +13,12 @@ use crate::delivery::pop::Pop;
 use crate::delivery::timer::Timers;
 use crate::delivery::transaction::Transactions;
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
 use futures_lite::future;
 use std::rc::Rc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
 use uringmq_proto::body::route::BrokerMemberGroup;
 use uringmq_runtime::spawn_local;
 

@@ -5,7 +5,6 @@
 //! The slave cannot store a message, so it sends it to the master of another group, which Apache calls *escaping*. It
 //! records each finished item, and [`hand_over`] reports those to the returning master.
 use super::hand_over;
-use crate::base::quiet::SharedLogLimiter;
 use crate::delivery::append::real_topic;
 use crate::delivery::escape::done::{self, Done, Item};
 use crate::delivery::escape::{self, AT_ONCE, EscapeError, Form, parsed, read, send};
@@ -20,6 +19,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_rules::quiet::SharedLogLimiter;
 use uringmq_proto::names;
 use uringmq_proto::queue_entry::Entry;
 use uringmq_runtime::yield_if_needed;

@@ -1,8 +1,6 @@
 //! A starting master takes the consumer offsets that were committed at its slaves, like Apache's
 //! `BrokerPreOnlineService`. It runs on shard 0 before the broker accepts connections, so no client reads an old
 //! offset, and no slave copies one over its own.
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::offsets_file::stored_offsets_version;
 use crate::control::peers::PeerError;
 use crate::control::registration::{Master, slaves};
@@ -17,13 +15,15 @@ use crate::replication::peers::agree::{Bounds, MasterLogClient};
 use crate::replication::peers::calls::{self, SyncError};
 use crate::replication::repair::whole_log::rivals;
 use crate::replication::state::polling;
-use crate::shard::Shard;
-use crate::shard::queue_info::entry_at;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::entry_at;
 use uringmq_proto::body::large::COMPRESSED;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::DataVersion;

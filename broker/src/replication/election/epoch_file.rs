@@ -1,7 +1,6 @@
 //! `epochFileCheckpoint` in the store root, which records which master wrote each part of the log. It is read and
 //! reconciled with the log at startup, which is also when a new master begins its epoch. A slave adds the epochs that
 //! its master reports.
-use crate::Io;
 use crate::replication::election::controller::Role;
 use futures_lite::future;
 use std::fs;
@@ -11,6 +10,7 @@ use thiserror::Error;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
+use uringmq_broker_shard::Io;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::small_file::{Chosen, choose};
 use uringmq_proto::store_files::EPOCHS;

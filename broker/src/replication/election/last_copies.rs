@@ -1,12 +1,12 @@
 //! Keeps a planned stop of a master from losing messages that it has acknowledged but not yet replicated. Runs on the
 //! replication shard, once the master acknowledges nothing new.
 use super::sync_set::{ack_of, leave, switch};
-use crate::base::poll;
 use crate::replication::election::Election;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{error, warn};
+use uringmq_broker_shard::base::poll;
 use uringmq_runtime::{spawn_local, timeout};
 
 /// How long a stop waits for slaves that are connected but behind. Supervisors usually allow 30 s or more.

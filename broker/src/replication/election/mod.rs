@@ -12,10 +12,10 @@ pub(crate) mod sync_set;
 use crate::control::Control;
 use crate::replication::Replication;
 use crate::replication::election::controller::Replicas;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 
 /// Keeps the epochs and the SyncStateSet, and qualifies a slave to join it. Every shard has an instance.
 pub(crate) struct Election {

@@ -1,12 +1,12 @@
 //! Follows the members of a node's group, which its parent process saves in `node.json`. Runs on shard 0.
-use crate::base::sealed_file;
-use crate::config::{BrokerConfig, HostPort};
 use crate::control::{registration, settings};
 use crate::replication::election::Election;
 use serde::Deserialize;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_rules::config::{BrokerConfig, HostPort};
+use uringmq_broker_shard::base::sealed_file;
 use uringmq_proto::body::links::{CONTROLLER_PORT, NAMESRV_PORT};
 use uringmq_proto::body::nodes::{NodeMembers, host_of};
 use uringmq_proto::store_files;

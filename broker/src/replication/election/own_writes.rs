@@ -1,8 +1,8 @@
 //! Marks a replica's store that has been a master without the controllers. Its epochs do not show those writes, so its
 //! records must be compared with the next master's.
 use super::epoch_file;
-use crate::Io;
 use std::path::Path;
+use uringmq_broker_shard::Io;
 use uringmq_proto::store_files::LED_WITHOUT_CONTROLLER as MARKER;
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;

@@ -1,6 +1,5 @@
 //! Probes this broker's NameServers and controllers for `doctor`, whose own host or user may not be admitted to them.
 //! Each probe opens a connection of its own, because a kept one can outlive its server unnoticed.
-use crate::config::HostPort;
 use crate::control::registration::discovery;
 use crate::replication::election::Election;
 use crate::replication::peers::calls::{SyncError, call_within, connect_unchecked};
@@ -8,6 +7,7 @@ use futures_util::future::{join, join_all};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_broker_rules::config::HostPort;
 use uringmq_config::properties;
 use uringmq_proto::body::controller::BrokerReplicasInfo;
 use uringmq_proto::body::on_call::{ALL_OF_CLUSTER, ProbedServer, ProbedServers};

@@ -7,10 +7,10 @@
 //! shard 0 raises `copies_saved` to the value that it had read before its copy began. So no earlier copy can count.
 use crate::replication::election::Election;
 use crate::replication::election::sync_set::switch;
-use crate::writer::sync_log;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_shard::writer::sync_log;
 use uringmq_runtime::sleep;
 
 const POLL: Duration = Duration::from_millis(10);

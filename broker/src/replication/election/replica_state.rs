@@ -1,11 +1,11 @@
 //! Controller mode: what a replica knows about its own copy of the commit log, kept in `config/replicaState.json`. It
 //! decides whether the replica may be elected, and how far its log may be truncated.
-use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::io::ErrorKind;
 use std::path::Path;
 use tracing::warn;
+use uringmq_broker_shard::Shard;
 use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::store_files::REPLICA_STATE as FILE;

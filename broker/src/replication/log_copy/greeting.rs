@@ -5,18 +5,18 @@
 //!
 //! A master with users insists on the greeting, unless TLS or an address list protects the port. It adds a *challenge*,
 //! which the slave signs as a super user in a [`Proof`], and then sends a line that admits the slave.
-use crate::base::findings::Level;
 use crate::control::identity::OwnGroup;
 use crate::replication::log_copy::LogCopy;
 use crate::replication::peers::connected_slave::Slave;
 use crate::replication::peers::link::Link;
-use crate::shard::Shard;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::identity::{GroupIdentity, RandomId};
 use uringmq_runtime::timeout;
 use uringmq_security::signature::Credentials;

@@ -23,9 +23,6 @@ use crate::replication::log_copy::pace::Pace;
 use crate::replication::peers::connected_slave::Slave;
 use crate::replication::peers::link::Link;
 use crate::replication::repair::healing;
-use crate::shard::Shard;
-use crate::shard::records::Located;
-use crate::shard::tail_cache::TailCache;
 use futures_lite::future;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -34,6 +31,9 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::records::Located;
+use uringmq_broker_shard::tail_cache::TailCache;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::ha::{self, HEAD_BYTES, TransferHead};
 use uringmq_proto::ha_switch::{self, Handshake, Head, Reply, SwitchError};
@@ -510,8 +510,8 @@ impl Frames {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::committed::Span;
     use std::sync::Arc;
+    use uringmq_broker_shard::committed::Span;
 
     /// Concatenates the bodies of the frames in `out`, asserting that each respects the size and segment limits.
     fn joined(mut out: &[u8], frames: &Frames, mut at: u64) -> Vec<u8> {

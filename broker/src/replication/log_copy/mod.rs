@@ -16,10 +16,10 @@ use crate::replication::Replication;
 use crate::replication::election::Election;
 use crate::replication::repair::Repair;
 use crate::replication::state::state_log::StateLog;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 
 /// Sends or receives the commit log. Runs on the replication shard.
 pub(crate) struct LogCopy {

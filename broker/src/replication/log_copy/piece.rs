@@ -5,11 +5,11 @@
 //! A *blank* is the record that fills the rest of a segment. A slave's segments must end where its master's do, so a
 //! blank that ends anywhere else, or a record that leaves no room for one, shows a different segment size.
 use crate::replication::state::state_log;
-use crate::shard::committed::Entry;
-use crate::shard::dispatch::{LiteStartOffsets, entry_of, is_former};
-use crate::writer::copy::Piece;
 use std::collections::BTreeMap;
 use std::mem;
+use uringmq_broker_shard::committed::Entry;
+use uringmq_broker_shard::dispatch::{LiteStartOffsets, entry_of, is_former};
+use uringmq_broker_shard::writer::copy::Piece;
 use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{PhyOffset, TopicId};
 use uringmq_proto::{names, record};
@@ -173,7 +173,7 @@ const BEYOND_SEGMENT: &str =
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
+    use uringmq_broker_rules::testing;
 
     const SEGMENT_BYTES: usize = 256;
     const RULES: Rules<'static> = Rules {

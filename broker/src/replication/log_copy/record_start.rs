@@ -1,10 +1,10 @@
 //! Finds the start of a record near an arbitrary log offset, without reading its segment from the beginning. A message's
 //! body can look like a record, so a candidate counts only if its consume queue points to it.
-use crate::LogReader;
-use crate::shard::Shard;
-use crate::shard::queue_info::entry_at;
 use std::ops::Range;
 use std::rc::Rc;
+use uringmq_broker_shard::LogReader;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::queue_info::entry_at;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 

@@ -11,7 +11,6 @@
 mod intake;
 mod known_master;
 
-use crate::base::findings::Level;
 use crate::control::identity;
 use crate::control::registration::Master;
 use crate::replication::election::sync_set::ControllerModeState;
@@ -24,7 +23,6 @@ use crate::replication::peers::connected_slave::Rate;
 use crate::replication::peers::link::Link;
 use crate::replication::repair::healing::{self, fresh_start};
 use crate::replication::repair::whole_log::peers::first_offset;
-use crate::shard::Shard;
 use futures_lite::future;
 use intake::{Intake, append_and_report, receive, report};
 use known_master::KnownMaster;
@@ -34,6 +32,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::ha;
 use uringmq_proto::ha_switch::{Handshake, Reply, SwitchError};
 use uringmq_runtime::timeout;

@@ -12,18 +12,18 @@
 //!
 //! An incomplete record does not count as a record: it is truncated regardless of the limit, as it would be at startup.
 //! A log that shares no record with the master's belongs to another broker and is left untouched.
-use crate::LogReader;
-use crate::base::store_settings::StoreSettings;
 use crate::control::registration::Master;
 use crate::replication::log_copy::LogCopy;
 use crate::replication::peers::agree::{Bounds, CURE, Disagreement, MasterLogClient};
-use crate::shard::Shard;
 use std::cell::{Cell, RefCell};
 use std::mem::Discriminant;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_shard::LogReader;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 use uringmq_store::derived::dispatch;

@@ -6,9 +6,9 @@
 use crate::control::Control;
 use crate::control::registration::Master;
 use crate::replication::peers::calls::{self, SyncError};
-use crate::shard::Shard;
 use std::cell::RefCell;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Value;

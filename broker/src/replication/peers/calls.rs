@@ -1,16 +1,16 @@
 //! Remoting requests between a master and its slaves.
-use crate::base::error::BrokerError;
-use crate::base::off_shard::run_off_shard;
 use crate::control::Control;
 use crate::control::dial::{DialError, Dialer};
 use crate::control::identity::{IdentifyError, OwnGroup};
 use crate::control::registration::Master;
-use crate::shard::Shard;
 use futures_lite::future;
 use serde::de::DeserializeOwned;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_proto::body::large::{self, COMPRESSED};
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::timer::TimerMetrics;

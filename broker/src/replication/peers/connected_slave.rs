@@ -5,11 +5,11 @@
 //! 1. In the *greeting*, a UringMQ slave asks which group this master belongs to (`greeting.rs`).
 //! 2. In the *handshake*, which is Apache's and exists only in controller mode, the slave gives its id and its flags.
 use crate::replication::peers::link::Link;
-use crate::shard::Shard;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
+use uringmq_broker_shard::Shard;
 
 /// One connection from a slave.
 pub(crate) struct Slave {

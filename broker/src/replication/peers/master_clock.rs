@@ -1,7 +1,7 @@
 //! Passes a master's steady time to its slaves, in two fields of a response. Records and tables hold that time, so a
 //! slave needs it to take over. Runs on shard 0.
-use crate::base::clock::LogSteps;
-use crate::shard::{Shard, clock_file};
+use uringmq_broker_rules::clock::LogSteps;
+use uringmq_broker_shard::{Shard, clock_file};
 use uringmq_proto::command::{OwnedCommand, Response};
 
 const STEADY_MS: &str = "steadyMs";

@@ -6,12 +6,12 @@
 //! dies before any slave has learned it.
 use super::agree::{self, CURE, Disagreement, MasterLogClient};
 use super::calls;
-use crate::base::findings::Level;
 use crate::control::identity::{self, FINDING, OwnGroup};
 use crate::control::registration::Master;
-use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::identity::GroupIdentity;
 use uringmq_proto::types::PhyOffset;
 

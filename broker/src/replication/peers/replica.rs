@@ -4,14 +4,14 @@
 //! A replica's *lineage* names the master and epoch whose log it is known to match. Two replicas with the same lineage
 //! have the same bytes at the same offsets, so a peer refuses a request with another one.
 use super::calls::{self, SyncError};
-use crate::base::findings::Findings;
-use crate::config::BrokerConfig;
 use crate::control::Control;
 use crate::control::dial::Dialer;
 use crate::control::identity::OwnGroup;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::findings::Findings;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::headers::admin::ReadCommitLog;

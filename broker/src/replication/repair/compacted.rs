@@ -1,18 +1,18 @@
 //! Gives a slave the messages of compaction topics that are older than its log. It pulls them from its master as a
 //! consumer would, once for each queue. All later messages come with the log.
-use crate::Io;
-use crate::base::error::stopping;
 use crate::control::registration::Master;
-use crate::metadata::attributes;
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::peers::calls::{self, CopyError, SyncError};
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
 use hashbrown::HashSet;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
+use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::headers::pull::pull_flag;

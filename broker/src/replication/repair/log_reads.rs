@@ -4,11 +4,11 @@
 //! damaged part of the log.
 use super::healing::{self, copies};
 use super::whole_log;
-use crate::base::error::BrokerError;
 use crate::replication::peers::replica::{ALL_ADDRESSES, CHUNK_BYTES, GROUP, OWN_ADDRESS, SAME, STATUS, group_of};
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
 use std::ops::Range;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::{Command, Response};
 use uringmq_proto::headers::admin::ReadCommitLog;

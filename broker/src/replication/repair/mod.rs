@@ -14,11 +14,11 @@ use crate::control::Control;
 use crate::delivery::timer::Timers;
 use crate::replication::Replication;
 use crate::replication::election::controller::Replicas;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use healing::Healing;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 use whole_log::WholeLog;
 
 /// Finds and repairs damage. Its state is used on shard 0.

@@ -2,18 +2,18 @@
 //!
 //! A replica builds its queues from the log, which keeps a topic's records after its deletion. A queue is *outdated* if
 //! its last message lies before that deletion. A deletion offset of 0 stands for a topic that was never deleted.
-use crate::base::error::stopping;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::deletions_file;
-use crate::metadata::snapshot::Topic;
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
-use crate::shard::queue_info::entry_at;
 use hashbrown::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::entry_at;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;

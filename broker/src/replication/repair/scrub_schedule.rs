@@ -1,7 +1,7 @@
 //! When the scrubs of the commit log and of the derived files run. A scrub reads all files of its kind, to find damage
 //! before a consumer does.
-use crate::shard::Shard;
 use std::time::{Duration, Instant};
+use uringmq_broker_shard::Shard;
 
 /// The first scrub comes after at most this time, so that a broker which often restarts is scrubbed too.
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(600);

@@ -3,13 +3,13 @@
 //! An undelete restores a deleted topic from the tier, which then serves its old messages. The generations table
 //! records the end offset of each queue. New messages must continue there, on every replica and after every start.
 use super::outdated;
-use crate::base::error::stopping;
 use crate::control::deletions_file;
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
-use crate::shard::queue_info::entry_at;
 use std::rc::Rc;
 use tracing::warn;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::queue_info::entry_at;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreError;
 

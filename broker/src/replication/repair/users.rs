@@ -2,13 +2,13 @@
 //! own copies them from any replica. Runs on shard 0.
 use super::healing::copies;
 use crate::access::upkeep::with_keeper;
-use crate::base::findings::Level;
 use crate::replication::peers::calls::{self, SyncError, call};
 use crate::replication::repair::Repair;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_broker_rules::findings::Level;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_remoting::connection::{Conn, Conns};

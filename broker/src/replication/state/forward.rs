@@ -8,15 +8,15 @@
 //! A queue's owner tracks each offset that was committed at this slave, and does not let a copy from the master
 //! overwrite it: the commit is *protected*. To *settle* it is to end that tracking. Each poll of the master's offsets
 //! (`polling/mod.rs`) calls [`commit_at_master`], then copies those offsets, and then calls [`settle`].
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::slave_commits::{self, Commit};
 use crate::replication::peers::calls::{self, SyncError};
-use crate::shard::Shard;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{debug, info};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::codes::request;
 use uringmq_remoting::connection::Conn;

@@ -9,9 +9,6 @@
 mod findings;
 pub(crate) mod report;
 
-use crate::config::GROUP_KEYS;
-use crate::config::group::members::{self, Member};
-use crate::config::group::table::Values;
 use crate::control::registration::Master;
 use crate::control::settings;
 use crate::replication::peers::calls::followed_master;
@@ -22,6 +19,9 @@ use report::{Report, own_member};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use uringmq_broker_rules::config::GROUP_KEYS;
+use uringmq_broker_rules::config::group::members::{self, Member};
+use uringmq_broker_rules::config::group::table::Values;
 use uringmq_runtime::spawn_local;
 
 const PERIOD: Duration = Duration::from_secs(2);

@@ -15,9 +15,9 @@ use crate::replication::election::Election;
 use crate::replication::election::controller::Replicas;
 use crate::replication::repair::Repair;
 use crate::replication::state::state_log::StateLog;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
 
 /// Keeps a slave's tables like its master's. Runs on shard 0.
 pub(crate) struct TableSync {

@@ -10,10 +10,10 @@ use crate::replication::peers::calls::{self, CopyError};
 use crate::replication::repair::{compacted, whole_log};
 use crate::replication::state::TableSync;
 use crate::replication::state::queue_ends;
-use crate::shard::periodic::Task;
 use hashbrown::HashSet;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_broker_shard::periodic::Task;
 use uringmq_proto::types::QueueKey;
 
 const PERIOD: Duration = Duration::from_secs(1);

@@ -1,20 +1,20 @@
 //! Gives a slave the end offsets of the queues that have no message in its log. As a master it would otherwise number
 //! their messages from 0 again, below the offsets of their consumers. Runs on shard 0.
-use crate::base::error::stopping;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::restore_light_queues;
-use crate::metadata::topics::queues_of;
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::peers::calls::{self, CopyError, SyncError};
 use crate::replication::state::TableSync;
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
-use crate::writer::checkpoint::write_checkpoint;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_rules::metadata::topics::queues_of;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::bounds;
+use uringmq_broker_shard::writer::checkpoint::write_checkpoint;
 use uringmq_proto::codes::request;
 use uringmq_proto::names;
 use uringmq_proto::queue_entry::Entry;

@@ -1,9 +1,9 @@
 //! Opens the port on which a master serves its slaves.
-use crate::base::findings::{Findings, Level};
-use crate::config::BrokerConfig;
 use crate::server::error::RunError;
 use std::net::SocketAddr;
 use tracing::warn;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::findings::{Findings, Level};
 use uringmq_remoting::listener::{self, Bound};
 use uringmq_security::tls::Purpose;
 

@@ -1,13 +1,13 @@
 //! Finds out what the host offers to a broker, before the store is touched.
-use crate::base::machine;
-use crate::config::{BrokerConfig, DEFAULT_SHARDS_MAX};
 use crate::server::cores::Cores;
 use crate::server::error::RunError;
 use crate::server::layout::{self, Layout, Topology};
 use crate::server::start_checks;
-use crate::shard::memory::Pools;
 use std::path::Path;
 use tracing::warn;
+use uringmq_broker_rules::config::{BrokerConfig, DEFAULT_SHARDS_MAX};
+use uringmq_broker_shard::base::machine;
+use uringmq_broker_shard::memory::Pools;
 use uringmq_runtime::{Backend, Selection, locked_memory};
 
 pub(super) struct Resources {

@@ -1,19 +1,19 @@
 //! Recovers the store before the shards start.
 use super::executor;
-use crate::Io;
-use crate::base::clock::{LogEnd, Timeline};
-use crate::base::findings::Findings;
-use crate::config::{BrokerConfig, BrokerRole};
 use crate::control;
 use crate::delivery::timer;
 use crate::replication::election::own_writes;
 use crate::replication::repair::healing::{self, fresh_start};
 use crate::replication::repair::whole_log::opening::Opening;
 use crate::server::error::OpenError;
-use crate::shard::clock_file;
 use std::sync::Arc;
 use std::time::Instant;
 use tracing::{info, warn};
+use uringmq_broker_rules::clock::{LogEnd, Timeline};
+use uringmq_broker_rules::config::{BrokerConfig, BrokerRole};
+use uringmq_broker_rules::findings::Findings;
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::clock_file;
 use uringmq_proto::store_files;
 use uringmq_security::acl::AclStore;
 use uringmq_store::io::Io as _;

@@ -1,15 +1,15 @@
 //! Takes the role that the controller assigns, before the shards start.
 use super::executor;
-use crate::Io;
-use crate::base::findings::Findings;
-use crate::base::stop_signal::StopHandle;
-use crate::config::{BrokerConfig, BrokerRole};
 use crate::replication::election::controller::{Agent, BrokerEndpoint, HeartbeatOffsets, Replicas, Role};
 use crate::replication::election::epoch_file;
 use crate::replication::election::replica_state::ReplicaState;
 use crate::server::error::RoleError;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_broker_rules::config::{BrokerConfig, BrokerRole};
+use uringmq_broker_rules::findings::Findings;
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_store::recovery::open::Opened;

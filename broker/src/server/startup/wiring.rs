@@ -23,10 +23,10 @@ use crate::replication::repair::Repair;
 use crate::replication::state::TableSync;
 use crate::replication::state::state_log::StateLog;
 use crate::server::intake;
-use crate::shard::Shard;
-use crate::shard::sharded::Instances;
 use crate::tiering::Tiering;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Instances;
 use uringmq_store::StoreError;
 
 /// The instances of the services that get jobs from other threads. All shards share it.

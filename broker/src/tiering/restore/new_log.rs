@@ -1,10 +1,10 @@
 //! Writes the commit log of a restored store. The broker's recovery builds the queues and the index from it.
 use super::{RestoreError, at};
-use crate::writer::dedup::stamp::Stamp;
 use hashbrown::HashSet;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
+use uringmq_broker_shard::writer::dedup::stamp::Stamp;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Checksums, NewRecord, Record};

@@ -1,11 +1,11 @@
 //! Completes the group settings of a restored store: the configuration that a group's replicas share, which the restore
 //! has just taken from the snapshot.
 use super::tables::Tables;
-use crate::config::BrokerConfig;
-use crate::config::group::file;
-use crate::config::group::table::Source;
-use crate::metadata::attributes;
 use std::io;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::config::group::file;
+use uringmq_broker_rules::config::group::table::Source;
+use uringmq_broker_rules::metadata::attributes;
 use uringmq_proto::names;
 use uringmq_tier::Tier;
 

@@ -2,12 +2,12 @@
 //! queue offsets that were uploaded after it.
 use super::{RestoreError, at};
 use crate::control::{generations, table_file};
-use crate::metadata::attributes::{self, RESERVE_TIME};
-use crate::metadata::generations::Generations;
 use crate::tiering::snapshot::{GENERATIONS, OFFSETS, POSITIONS, Positions, table_names};
 use hashbrown::HashSet;
 use std::collections::BTreeMap;
 use std::path::Path;
+use uringmq_broker_rules::metadata::attributes::{self, RESERVE_TIME};
+use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};

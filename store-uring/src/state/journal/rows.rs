@@ -8,18 +8,10 @@ use super::{Journaled, patch_of, path};
 use crate::StoreError;
 use crate::io::Io;
 use crate::state::json_table;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
+use uringmq_proto::body::patch::Rows;
 use uringmq_proto::body::topic::DataVersion;
-
-/// A table of named rows, or some rows of it.
-pub trait Rows: Default + Serialize + DeserializeOwned {
-    /// The table's file name in `config/`.
-    const FILE: &'static str;
-    /// Removes the rows listed in `names`, then inserts the rows of `part`.
-    fn replace(&mut self, names: &[String], part: Self);
-}
 
 /// Rows, with the [version](version_of) of the file that they extend.
 #[derive(Default, Serialize, Deserialize)]

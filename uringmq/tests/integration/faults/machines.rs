@@ -55,7 +55,8 @@ fn registered_buffers_leave_locked_memory_for_the_rings_of_later_shards() {
 #[test]
 fn the_default_number_of_shards_follows_the_locked_memory() {
     let cores = std::thread::available_parallelism().unwrap().get();
-    let cpus = uringmq_broker::base::machine::usable_cpus().iter().map(usize::to_string).collect::<Vec<_>>().join(",");
+    let cpus =
+        uringmq_broker_shard::base::machine::usable_cpus().iter().map(usize::to_string).collect::<Vec<_>>().join(",");
     let Some(mut server) = with_locked_memory("machines-fewer", &format!("cpuSet={cpus}"), 640) else { return };
     server.start_stopped();
     server.check_healthy("a start with fewer shards");

@@ -87,7 +87,7 @@ fn every_immediate_key_has_a_probe() {
         C::keys().iter().filter(|key| key.effect == Effect::AtOnce).map(|key| key.name).collect()
     }
     let broker = [single::KEYS, store::KEYS, cluster::KEYS, &[limits::KEYS]].concat().concat();
-    assert_eq!(immediate::<uringmq_broker::config::BrokerConfig>(), BTreeSet::from_iter(broker));
+    assert_eq!(immediate::<uringmq_broker_rules::config::BrokerConfig>(), BTreeSet::from_iter(broker));
     assert_eq!(immediate::<uringmq_namesrv::NamesrvConfig>(), cluster::NAMESRV_KEYS.iter().copied().collect());
     assert_eq!(immediate::<uringmq_controller::ControllerConfig>(), cluster::CONTROLLER_KEYS.iter().copied().collect());
 }

@@ -8,14 +8,14 @@
 //! messages. The caller calls [`Open::escape`] when they are due.
 use super::retried::{retry_count, retry_edits};
 use super::{Open, Position, Table, queue_keys};
-use crate::base::error::stopping;
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::pop::log::{Entry, Route, Terms};
 use crate::delivery::pop::{Pop, count, progress, retry, source};
 use crate::delivery::system_queue;
-use crate::shard::Shard;
 use std::rc::Rc;
 use tracing::warn;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::Record;

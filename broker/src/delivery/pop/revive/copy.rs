@@ -6,15 +6,15 @@
 //! can also lack leases. It has them all for a pop that it `has_tracked`.
 use super::retried::{retry_count, retry_edits};
 use super::{Open, log_failure};
-use crate::base::error::{BrokerError, stopping, tier_failed};
 use crate::delivery::append::{self, NewCopy, PendingCopy, Source, To};
 use crate::delivery::pop::lease::Lease;
 use crate::delivery::pop::{Pop, count, log, retry, source};
 use crate::delivery::{escape, timer};
-use crate::metadata::snapshot::Topic;
-use crate::shard::measures::Event;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::base::error::{BrokerError, stopping, tier_failed};
+use uringmq_broker_shard::measures::Event;
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;

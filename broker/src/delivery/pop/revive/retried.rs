@@ -42,8 +42,8 @@ pub(super) fn retry_edits(record: &Record<'_>, open: &Open) -> Edits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing;
     use crate::delivery::pop::log::{Key, Terms};
+    use uringmq_broker_rules::testing;
     use uringmq_proto::body::pop::CheckPoint;
     use uringmq_proto::record::{self, Found};
 

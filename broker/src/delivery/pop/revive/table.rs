@@ -6,9 +6,9 @@
 use crate::delivery::append::void_pop;
 use crate::delivery::escape::Item;
 use crate::delivery::pop::log::{self, Key, Route, Terms};
-use crate::shard::Shard;
 use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, BTreeSet};
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::pop::{AckBody, CheckPoint};
 use uringmq_proto::types::QueueKey;
 

@@ -1,10 +1,10 @@
 //! The messages that a pop has taken, until the replicas have confirmed that it did. Runs on any shard. A pop visits
 //! all its queues first, and then waits once.
 use super::{Attempt, Part, Taken};
-use crate::base::error::BrokerError;
 use crate::control::confirm::confirm;
 use crate::delivery::pop::pending::{Pending, Verdict};
 use crate::delivery::pop::{Pop, wake};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::types::QueueKey;
 
 #[derive(Default)]

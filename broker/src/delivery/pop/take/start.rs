@@ -1,10 +1,10 @@
 //! Decides where a group's pops begin in a queue. Runs on the queue's owner.
 use super::{Attempt, Mode, Target};
-use crate::base::error::BrokerError;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::position;
-use crate::shard::Shard;
-use crate::shard::time_search::offset_at_creation;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::time_search::offset_at_creation;
 use uringmq_proto::receipt::Source;
 use uringmq_proto::types::QueueOffset;
 use uringmq_store::StoreError;

@@ -2,13 +2,13 @@
 //! all are accepted or none, so no message can overtake one that is refused. Unlike a client batch, it keeps each
 //! message's born time and compression, and may go to a retry topic.
 use super::{StoredProps, append, encode_refusal, record};
-use crate::base::error::BrokerError;
 use crate::handlers::send::AdmittedSend;
 use crate::handlers::send::destination::{self, Decision};
 use crate::handlers::send::properties::{self, SendProps};
 use crate::handlers::send_common::make_uniq_key;
-use crate::metadata::ranges;
-use crate::shard::appends::{KeyProps, RunBuilder};
+use uringmq_broker_rules::metadata::ranges;
+use uringmq_broker_shard::appends::{KeyProps, RunBuilder};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::bulk::split_copy;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::headers::send::SendMessage;

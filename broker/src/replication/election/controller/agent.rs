@@ -16,10 +16,6 @@ use super::identity::{self, Files, Identity, IdentityError};
 use super::{
     AlterError, BrokerEndpoint, HeartbeatOffsets, Master, ORDERS_MAX, Order, Reach, Replicas, Role, View, leader,
 };
-use crate::base::findings::Findings;
-use crate::base::lease::MasterLease;
-use crate::base::stop_signal::StopHandle;
-use crate::config::BrokerConfig;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use check_in::CheckInState;
 use flume::RecvTimeoutError;
@@ -31,6 +27,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 use tracing::{debug, info, warn};
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::findings::Findings;
+use uringmq_broker_rules::lease::MasterLease;
+use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_net::client::CallError;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, Elected, SyncStateSet};
 use uringmq_proto::codes::{request, response};

@@ -3,7 +3,6 @@
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 use super::leader::Unusable;
 use super::{BrokerEndpoint, HeartbeatOffsets, HeartbeatSockets, call};
-use crate::config::{BrokerConfig, HostPort};
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
 use socket2::SockRef;
@@ -13,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
+use uringmq_broker_rules::config::{BrokerConfig, HostPort};
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::controller::UNVERIFIED_LOG;
 use uringmq_proto::headers::route::BrokerHeartbeat;

@@ -1,9 +1,9 @@
 //! Blocking connections to a controller, for the agent and heartbeat threads.
 #![expect(clippy::disallowed_methods, reason = "runs on the agent's threads")]
-use crate::config::HostPort;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::config::HostPort;
 use uringmq_net::blocking::{self, Client, Timeouts};
 use uringmq_net::client::{CallError, Framing, Request};
 use uringmq_proto::command::{OwnedCommand, Value};

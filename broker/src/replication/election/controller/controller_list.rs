@@ -5,7 +5,6 @@
 //! - the members that the leader lists once they have changed. They are saved in `controllerMembers` in the store's
 //!   root, because all configured controllers may be gone by the next start.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
-use crate::config::{BrokerConfig, HostPort, HostPortError};
 use arc_swap::ArcSwap;
 use flume::TrySendError;
 use futures_lite::future::block_on;
@@ -18,6 +17,7 @@ use thiserror::Error;
 use tracing::{info, warn};
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
+use uringmq_broker_rules::config::{BrokerConfig, HostPort, HostPortError};
 use uringmq_proto::headers::controller::CONTROLLERS_MAX;
 use uringmq_proto::store_files;
 

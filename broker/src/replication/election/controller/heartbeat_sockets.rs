@@ -1,9 +1,9 @@
 //! Keeps sockets open across a restart, which re-executes the program in the same process. This is needed because the
 //! controller treats a closed heartbeat connection as the broker's death.
-use crate::config::HostPort;
 use std::io;
 use std::net::TcpStream;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
+use uringmq_broker_rules::config::HostPort;
 
 #[derive(Debug, Default)]
 pub(crate) struct HeartbeatSockets(pub Vec<(HostPort, TcpStream)>);

@@ -1,10 +1,10 @@
 //! Finds the leading controller. All controllers are asked at once, so that a silent one delays nothing.
 #![expect(clippy::disallowed_methods, reason = "runs on the agent's threads")]
 use super::call::ControllerConnection;
-use crate::config::HostPort;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::config::HostPort;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::OwnedCommand;
 use uringmq_security::Transport;

@@ -3,12 +3,12 @@
 #![expect(clippy::disallowed_methods, reason = "runs on the agent's threads")]
 use super::Master;
 use super::call::ControllerConnection;
-use crate::config::{BrokerConfig, HostPort};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_broker_rules::config::{BrokerConfig, HostPort};
 use uringmq_proto::codes::request;
 use uringmq_security::Transport;
 

@@ -1,14 +1,14 @@
 //! `config/registration`: the store's serial, and its copy of the controllers' record of the group. The agent
 //! reports both when it checks in (`agent/check_in.rs`).
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
-use crate::base::sealed_file;
-use crate::config::BrokerConfig;
 use flume::RecvTimeoutError;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::base::sealed_file;
 use uringmq_proto::body::identity::GroupRecord;
 use uringmq_proto::store_files;
 

@@ -4,13 +4,13 @@
 //! A broker is *unfit* if it lacks data that a peer may have, if its disk is full, or if it *stutters*: it is paused
 //! most of the time. An unfit master asks for *relief*, which is the election of a fit member.
 use super::switch;
-use crate::base::findings::Level;
 use crate::replication::election::Election;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_broker_rules::findings::Level;
 use uringmq_proto::standing::Standing;
 
 /// How long a master must be unfit before it asks for relief. Most repairs take less time than a handover.

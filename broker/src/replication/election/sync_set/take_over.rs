@@ -8,12 +8,12 @@
 //! those that elected this broker. `altering` lets one task at a time change the set, and `started` is when this role
 //! began. `replicas.look()` has the controller polled at once, which also updates `replicas.dead`.
 use super::{CUT_OFF_SECONDS, ack_of, propose_removal, replication, standing, switch};
-use crate::base::poll;
 use crate::replication::election::Election;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_shard::base::poll;
 
 /// How often a master that waits for members asks the controller which of them are alive.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);

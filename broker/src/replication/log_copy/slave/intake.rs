@@ -14,7 +14,6 @@ use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::piece::{Known, Needs, Received, Rules};
 use crate::replication::peers::link::Link;
 use crate::replication::repair::users;
-use crate::writer::copy;
 use frames::{Frames, Protocol};
 use futures_lite::future;
 use std::cell::{Cell, RefCell};
@@ -22,6 +21,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
+use uringmq_broker_shard::writer::copy;
 use uringmq_proto::epochs::Epoch;
 use uringmq_proto::ha_switch;
 use uringmq_proto::types::PhyOffset;
@@ -253,7 +253,7 @@ async fn apply_frame_metadata(log_copy: &LogCopy, intake: &Intake) -> Result<(),
     switch.save_epochs(shard).await?;
     let confirmed = intake.confirm.get().min(intake.end.get());
     if shard.marks.confirmed.fetch_max(confirmed, Ordering::AcqRel) < confirmed {
-        shard.mesh.push(shard.writer_shard, crate::shard::mesh::Msg::Replicated);
+        shard.mesh.push(shard.writer_shard, uringmq_broker_shard::mesh::Msg::Replicated);
     }
     Ok(())
 }

@@ -1,16 +1,16 @@
 //! Finds the ports of a slave's master, and checks that this master belongs to the slave's group (`master_identity.rs`,
 //! `greeting.rs`). The log comes from its *HA port*, and all other requests go to its *broker port*.
 use super::{Ended, master_broker, switch};
-use crate::config::HostPort;
 use crate::control::registration::Master;
 use crate::control::registration::resolve::look_up;
 use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::greeting;
 use crate::replication::peers::link::Link;
 use crate::replication::peers::{calls, master_identity};
-use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_broker_rules::config::HostPort;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::identity::GroupIdentity;
 use uringmq_proto::codes::request;
 use uringmq_remoting::connection::Conns;

@@ -6,25 +6,25 @@
 //! cannot be rebuilt from that. [`repair`] starts on shard 0, and each queue's owner replaces its own files. This
 //! module also serves the peers' requests.
 use super::from_tier;
-use crate::base::error::{BrokerError, stopping, tier_failed};
-use crate::base::findings::Level;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::confirm;
 use crate::control::registration::Master;
-use crate::metadata::generations::remains::Undeleted;
 use crate::replication::peers::calls::{self, CopyError};
 use crate::replication::peers::replica::CHUNK_BYTES;
 use crate::replication::repair::Repair;
 use crate::replication::repair::compacted::{add_records, pull_all};
 use crate::replication::repair::healing::copies;
-use crate::shard::Shard;
-use crate::shard::queues::Queue;
-use crate::{CompactionStore, Io};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{debug, error, warn};
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_rules::metadata::generations::remains::Undeleted;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping, tier_failed};
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::queues::Queue;
+use uringmq_broker_shard::{CompactionStore, Io};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_proto::headers::admin::ReadCompacted;

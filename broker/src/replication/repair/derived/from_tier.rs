@@ -1,16 +1,16 @@
 //! Writes the compacted files of an *undeleted* topic: one that was deleted, and then restored from the tier. They
 //! count as missing until then, so no consumer skips their messages, and each replica goes on by itself after a restart
 //! or a failover. Runs on shard 0.
-use crate::base::error::{stopping, tier_failed};
-use crate::metadata::generations::remains::Undeleted;
 use crate::replication::peers::calls::CopyError;
 use crate::replication::repair::compacted::add_records;
 use crate::replication::repair::undeleted;
-use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::metadata::generations::remains::Undeleted;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{stopping, tier_failed};
 use uringmq_proto::codes::request;
 use uringmq_proto::types::QueueKey;
 use uringmq_tier::{CompactedPiece, TierError};

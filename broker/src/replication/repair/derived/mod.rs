@@ -9,11 +9,11 @@ mod scrub;
 
 pub(crate) use compacted_files::read_for_peer;
 
-use crate::base::findings::Level;
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
 use std::time::{Duration, Instant};
 use tracing::error;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_runtime::spawn_local;
 
 const POLL: Duration = Duration::from_millis(500);

@@ -1,15 +1,15 @@
 //! Reads all consume queues, compacted files, index files and the timer log, at the scrub's rate.
 use super::compacted_files;
-use crate::base::error::stopping;
-use crate::base::findings::DERIVED_SCRUB;
-use crate::base::findings::Level;
 use crate::delivery::timer;
 use crate::replication::repair::Repair;
 use crate::replication::repair::scrub_schedule::{self, SLEEP_MAX};
-use crate::shard::Shard;
-use crate::shard::queues::Queue;
 use std::rc::Rc;
 use std::time::Duration;
+use uringmq_broker_rules::findings::DERIVED_SCRUB;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::queues::Queue;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::io::ALIGN;

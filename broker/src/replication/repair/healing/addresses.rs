@@ -1,13 +1,13 @@
 //! The addresses of the group's other replicas. Each slave announces its own to its master, and gets the others in
 //! return, so that replicas find each other while the NameServers are down. Runs on shard 0.
-use crate::base::error::BrokerError;
-use crate::config::{HostPort, check_host};
 use crate::replication::peers::calls;
 use crate::replication::peers::replica::OWN_ADDRESS;
 use crate::replication::repair::Repair;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+use uringmq_broker_rules::config::{HostPort, check_host};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response;
 
 pub(super) const ANNOUNCE_PERIOD: Duration = Duration::from_secs(3);

@@ -1,17 +1,17 @@
 //! Finds the other replicas, and fetches their copies of a part of the log.
 use super::addresses;
-use crate::Io;
-use crate::base::error::BrokerError;
-use crate::base::store_settings::StoreSettings;
 use crate::replication::Replication;
 use crate::replication::peers::calls::{self, SyncError};
 use crate::replication::peers::replica::{CHUNK_BYTES, Replica};
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
 use futures_util::future::join_all;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::debug;
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_store::commit_log::patch::Patcher;
 
 const TIMEOUT: Duration = Duration::from_secs(2);

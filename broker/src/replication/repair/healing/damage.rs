@@ -1,9 +1,9 @@
 //! The places where this broker's commit log is known to be damaged. They are a finding until they are repaired or
 //! expire.
-use crate::base::findings::{Findings, Level};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Range;
+use uringmq_broker_rules::findings::{Findings, Level};
 
 const FINDING: &str = "damagedRecords";
 /// Beyond this number, the oldest places are left for the next scrub to find again.

@@ -7,13 +7,13 @@
 //! The files cannot be moved while the broker uses them. So it saves an *order*, the file [`FRESH_START`] with the end
 //! offset of the log, and restarts. [`carry_out`] then moves the log, and removes the order last, so that a start after
 //! a crash repeats the steps.
-use crate::config::BrokerConfig;
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use tracing::warn;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::Shard;
 use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::store_files::{self, FRESH_START, Follows, Format, StoreFile};
 use uringmq_store::StoreError;
@@ -33,7 +33,7 @@ pub(in crate::replication) async fn order(repair: &Repair, end: u64) -> Result<(
 
 /// Only saves the order, for a caller that runs before recovery and calls [`carry_out`] itself.
 pub(in crate::replication) async fn write_order(
-    io: &crate::Io,
+    io: &uringmq_broker_shard::Io,
     config: &BrokerConfig,
     end: u64,
 ) -> Result<(), StoreError> {

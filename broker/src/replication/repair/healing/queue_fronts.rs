@@ -3,10 +3,10 @@
 //!
 //! Such a message is *hidden*: no consumer can get it. It is enough to check each queue's *front*, its oldest record in
 //! the log. A pass starts at a random segment and wraps around, so it may meet an older front later.
-use crate::base::findings::Level;
-use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::rc::Rc;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::derived::dispatch::{self, Dispatch};
 

@@ -158,7 +158,7 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing::new_record;
+    use uringmq_broker_rules::testing::new_record;
     use uringmq_proto::record::{Checksums, MAGIC_BLANK};
 
     const SEGMENT: usize = 4 * RECORD;

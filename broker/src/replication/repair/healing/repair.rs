@@ -10,9 +10,6 @@
 //! - `upkeep.rs`, which tries the listed damage again every few seconds.
 use super::copies;
 use super::reconcile::{Reconciled, Window};
-use crate::Io;
-use crate::base::findings::Level;
-use crate::base::off_shard::run_off_shard;
 use crate::control::confirm;
 use crate::replication::peers::calls;
 use crate::replication::peers::replica::Replica;
@@ -21,6 +18,9 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Io;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_proto::record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;

@@ -2,12 +2,12 @@
 use super::copies;
 use super::queue_fronts::QueueFronts;
 use super::repair::{self, Start, WINDOW_BYTES};
-use crate::base::findings::Level;
 use crate::replication::repair::Repair;
 use crate::replication::repair::scrub_schedule::{self, SLEEP_MAX};
 use std::ops::Range;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::findings::Level;
 use uringmq_proto::types::PhyOffset;
 
 /// Retention removes a file before the start of the log moves, so a failed read counts as damage only after this time.

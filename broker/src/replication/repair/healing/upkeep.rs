@@ -1,10 +1,10 @@
 //! Starts the background tasks of repairs, and retries the places that could not be repaired.
 use super::repair::{self, REFUSED_RECORD, Start, WINDOW_BYTES};
 use super::{copies, fresh_start, scrub};
-use crate::base::findings::{Findings, Level};
 use crate::replication::repair::Repair;
 use std::time::Duration;
 use tracing::debug;
+use uringmq_broker_rules::findings::{Findings, Level};
 use uringmq_runtime::spawn_local;
 use uringmq_store::recovery::open::Opened;
 

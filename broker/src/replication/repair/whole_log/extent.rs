@@ -1,10 +1,10 @@
 //! `config/logExtent.json`: what a replica's log should contain, so that a start can tell a loss from expiry. A broker
 //! that has never had a peer has no such file. Without it, the log is taken as it is until a peer says more.
-use crate::Io;
-use crate::config::BrokerConfig;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::Io;
 use uringmq_proto::store_files::LOG_EXTENT;
 use uringmq_store::StoreError;
 use uringmq_store::state::small_file::SmallFile;

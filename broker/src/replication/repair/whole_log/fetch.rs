@@ -131,7 +131,7 @@ impl Fetcher<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::testing::new_record;
+    use uringmq_broker_rules::testing::new_record;
 
     fn record_with(body: &[u8]) -> Vec<u8> {
         let new = new_record("T", "a\u{1}b\u{2}", body);

@@ -20,19 +20,19 @@ mod watch;
 
 pub(crate) use watch::start;
 
-use crate::base::findings::Level;
-use crate::base::store_settings::StoreSettings;
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
 use extent::Extent;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Instant;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_remoting::connection::Conn;
 use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
 
-type Files = uringmq_store::recovery::refill::SegmentFiles<crate::Io>;
+type Files = uringmq_store::recovery::refill::SegmentFiles<uringmq_broker_shard::Io>;
 
 /// The finding that says which segments this replica lacks.
 const FINDING: &str = "commitLog";

@@ -1,8 +1,6 @@
 //! What replicas report to each other about their logs: the [`Status`] in a response to `READ_COMMIT_LOG`. Of a peer
 //! without it, only the bounds of the log are known.
 use super::space::Disks;
-use crate::base::store_settings::StoreSettings;
-use crate::config::BrokerConfig;
 use crate::control::registration::Master;
 use crate::replication::peers::agree::{Bounds, MasterLogClient};
 use crate::replication::peers::calls;
@@ -12,6 +10,8 @@ use crate::replication::repair::healing::copies;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::base::store_settings::StoreSettings;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a peer that does not respond counts as one that may have the log, and room for it.

@@ -1,9 +1,9 @@
 //! Finds a second master of a group that has no controller, such as one that returns after its slave was promoted.
 use super::peers::{self, Peer};
-use crate::base::findings::Level;
 use crate::replication::repair::Repair;
 use futures_util::future::join_all;
 use std::time::Duration;
+use uringmq_broker_rules::findings::Level;
 
 const FINDING: &str = "twoMasters";
 const PERIOD: Duration = Duration::from_secs(5);

@@ -3,12 +3,12 @@
 use super::Files;
 use super::fetch::{FetchError, Fetcher};
 use super::peers::Poll;
-use crate::base::store_settings::StoreSettings;
-use crate::shard::Shard;
 use hashbrown::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_store::StoreError;
 
 /// How long a peer whose copy of a segment was unusable is not asked for it.

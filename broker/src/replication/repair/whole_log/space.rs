@@ -1,7 +1,7 @@
 //! Judges whether this replica's disks can hold the log.
-use crate::base::findings::Level;
-use crate::base::store_settings::StoreSettings;
-use crate::shard::Shard;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_store::commit_log::places;
 use uringmq_store::commit_log::retention::SpaceLimits;
 use uringmq_store::io::Space;

@@ -5,8 +5,8 @@
 //! so the survey opens it by its name, and looks for recent records.
 use super::Files;
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
 use std::collections::{BTreeMap, BTreeSet};
+use uringmq_broker_shard::Shard;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 use uringmq_store::io::Metadata;

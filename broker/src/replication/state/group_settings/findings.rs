@@ -1,11 +1,11 @@
 //! Reports settings that are not in force, and those that can lose acknowledged messages.
-use crate::base::findings::Level;
-use crate::config::group::file::Stored;
-use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
 use crate::control::settings;
-use crate::shard::Shard;
 use std::sync::atomic::Ordering;
 use tracing::{info, warn};
+use uringmq_broker_rules::config::group::file::Stored;
+use uringmq_broker_rules::config::{BrokerConfig, BrokerRole, FlushDiskType};
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_config::settings::listed::Settings;
 
 const SETTINGS: &str = "groupSettings";

@@ -1,12 +1,12 @@
 //! What a replica tells another about its settings, in response to `GET_BROKER_CONFIG`.
-use crate::config::group::members::Member;
-use crate::config::group::table::Table;
-use crate::config::{BrokerConfig, GROUP_KEYS};
 use crate::control::settings;
 use crate::replication::state::TableSync;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use uringmq_broker_rules::config::group::members::Member;
+use uringmq_broker_rules::config::group::table::Table;
+use uringmq_broker_rules::config::{BrokerConfig, GROUP_KEYS};
 use uringmq_config::properties;
 use uringmq_config::settings::listed::Settings;
 use uringmq_proto::codes::{request, response};

@@ -3,18 +3,18 @@
 //! A master may lack a topic or group because it has lost its tables, or never copied them. So a name is deleted only
 //! if it leaves the master's table during a connection, or if it appears in the master's record of deletions (the
 //! generations table).
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::{OFFSET_ROWS, yield_periodically};
 use crate::control::generations;
-use crate::metadata::generations::Generation;
 use crate::replication::peers::calls::{CopyError, SyncError, call_within, decompressed_body};
 use crate::replication::repair::outdated;
 use crate::replication::state::TableSync;
-use crate::shard::Shard;
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::metadata::generations::Generation;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;

@@ -4,10 +4,10 @@
 //! the state log were skipped (`reader.rs`). It is saved with the position, and ends when a snapshot has been applied
 //! (`snapshot.rs`). Meanwhile the replica counts as incomplete, so elections avoid it.
 use super::StateLog;
-use crate::base::findings::{self, Level};
 use crate::replication::peers::calls::SyncError;
-use crate::shard::Shard;
 use std::time::Duration;
+use uringmq_broker_rules::findings::{self, Level};
+use uringmq_broker_shard::Shard;
 
 pub(super) const FINDING: &str = findings::TABLES;
 const POLLING: &str = "stateLog";

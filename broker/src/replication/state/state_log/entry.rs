@@ -1,19 +1,19 @@
 //! The format of the state log. The bodies of its records form a stream of lines, each an [`Entry`] in JSON.
-use crate::base::clock::LogSteps;
-use crate::base::off_shard::run_off_shard;
-use crate::config::group::table::Table as SettingsTable;
 use crate::delivery::delivered::Finished;
 use crate::delivery::timer::progress::TimerProgress;
 use crate::delivery::timer::unsettled::UnsettledTimers;
-use crate::metadata::generations::Generations;
-use crate::metadata::snapshot::Topic;
-use crate::shard::Shard;
-use crate::shard::appends::NewMessage;
-use crate::shard::offsets::logged::LoggedOffset;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tracing::error;
+use uringmq_broker_rules::clock::LogSteps;
+use uringmq_broker_rules::config::group::table::Table as SettingsTable;
+use uringmq_broker_rules::metadata::generations::Generations;
+use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::NewMessage;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::offsets::logged::LoggedOffset;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::identity::RandomId;

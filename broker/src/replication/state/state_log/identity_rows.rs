@@ -1,7 +1,7 @@
 //! The group's id in the state log. Every snapshot has it.
 use super::entry::{Entry, Lines};
 use crate::control::identity;
-use crate::shard::Shard;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::body::identity::RandomId;
 
 pub(super) fn collect(shard: &Shard, lines: &mut Lines) {

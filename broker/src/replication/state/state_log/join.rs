@@ -9,17 +9,17 @@
 //! the tables may differ from the master's, and the reader clears it at the end of a snapshot.
 use super::position::{self, Position};
 use super::{StateLog, doubt, reader};
-use crate::base::error::{BrokerError, stopping};
 use crate::control::{confirm, slave_commits};
 use crate::delivery::timer;
 use crate::replication::election::qualify;
 use crate::replication::peers::calls::{self, CopyError, SyncError};
 use crate::replication::peers::master_clock;
 use crate::replication::state::forward;
-use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_proto::codes::request::FOLLOW_STATE_LOG;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::{Command, Response};

@@ -5,12 +5,12 @@
 //! first. It is released if everything received before has been dispatched, it has neither messages nor offsets, and
 //! the link has not used it since.
 use super::StateLog;
-use crate::base::pace::{STATISTICS_ROWS, yield_periodically};
-use crate::shard::Shard;
 use hashbrown::HashSet;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_proto::types::{QueueKey, TopicId};
 
 const PAUSE: Duration = Duration::from_millis(500);

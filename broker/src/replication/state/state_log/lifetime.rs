@@ -14,17 +14,17 @@
 //! - `deleting` has the topics whose deletion was under way, and `doubt` says why the tables may be wrong.
 use super::position::{self, Position};
 use super::{StateLog, control_rows, deletion, doubt, entry, logger, progress, queue_rows, reader, verify};
-use crate::base::error::stopping;
-use crate::base::findings::Level;
 use crate::control::{confirm, generations, persist, stamps};
 use crate::replication::repair::{outdated, users};
-use crate::shard::Shard;
-use crate::shard::queue_info::bounds;
-use crate::writer::sync_log;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::queue_info::bounds;
+use uringmq_broker_shard::writer::sync_log;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 use uringmq_store::recovery::open::Opened;

@@ -60,12 +60,12 @@ use crate::delivery::timer::Timers;
 use crate::delivery::transaction::Transactions;
 use crate::replication::election::Election;
 use crate::replication::repair::Repair;
-use crate::shard::Shard;
-use crate::shard::sharded::Remote;
-use crate::shard::sharded::Sharded;
 use id_watch::IdWatch;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::sharded::Sharded;
 
 pub(crate) struct StateLog {
     pub(crate) shard: Rc<Shard>,

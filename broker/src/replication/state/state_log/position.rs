@@ -2,21 +2,21 @@
 //! file, such as queue locks.
 use super::StateLog;
 use super::entry::{LockRow, PAGE_ROWS, Progress};
-use crate::base::off_shard::run_off_shard;
-use crate::base::pace::yield_periodically;
 use crate::control::stamps::{POSITION as FILE, Stamps};
 use crate::control::table_file::{self, TableFile};
 use crate::control::{generations, persist};
 use crate::delivery::{delay, pop, timer};
-use crate::metadata::generations::remains::Remains;
 use crate::replication::peers::calls::CopyError;
-use crate::shard::Shard;
-use crate::writer::sync_log;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::generations::remains::Remains;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
+use uringmq_broker_shard::base::pace::yield_periodically;
+use uringmq_broker_shard::writer::sync_log;
 use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
 

@@ -3,14 +3,14 @@
 //! A table that is *tracked* collects the keys of its unlogged rows. On a master those are the changed rows. While a
 //! snapshot is applied, all rows start as unlogged, and those that remain so were not in the snapshot.
 use super::entry::{Entry, Lines, PAGE_ROWS, QueueRow};
-use crate::base::pace::yield_periodically;
 use crate::control;
 use crate::delivery::pop::Pop;
 use crate::replication::state::state_log::StateLog;
-use crate::shard::Shard;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::pace::yield_periodically;
 use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::QueueKey;
 

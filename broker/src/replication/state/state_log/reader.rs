@@ -2,16 +2,16 @@
 use super::entry::{self, Decoder, Entry, Progress};
 use super::snapshot::MasterTables;
 use super::{StateLog, control_rows, deletion, doubt, edits, identity_rows, queue_rows, snapshot};
-use crate::base::quiet::SharedLogLimiter;
 use crate::control::{generations, settings};
 use crate::delivery::carry::batch_len;
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
 use crate::replication::repair::undeleted;
-use crate::shard::clock_file;
 use std::cell::Cell;
 use std::time::Duration;
 use tracing::{error, warn};
+use uringmq_broker_rules::quiet::SharedLogLimiter;
+use uringmq_broker_shard::clock_file;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;

@@ -1,9 +1,9 @@
 //! Keeps a recent snapshot in a group's log, and finds it again. Any member can rebuild its tables from there.
 use super::entry::{self, Landmark};
 use crate::delivery::system_queue;
-use crate::shard::Shard;
 use std::ops::Range;
 use std::rc::Rc;
+use uringmq_broker_shard::Shard;
 use uringmq_proto::record::{self, Found};
 use uringmq_store::StoreError;
 

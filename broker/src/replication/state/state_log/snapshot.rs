@@ -11,15 +11,15 @@
 //! wrong (`doubt.rs`). `has_own_changes` in its position says that they may have changes that the log lacks, as those
 //! of a former master do.
 use super::{StateLog, control_rows, deletion, doubt, position, queue_rows};
-use crate::base::off_shard::run_off_shard;
 use crate::control::{generations, making};
-use crate::metadata::generations::{Generation, Generations};
 use crate::replication::repair::outdated;
-use crate::shard::Shard;
 use hashbrown::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
+use uringmq_broker_rules::metadata::generations::{Generation, Generations};
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_store::StoreError;
 
 /// What a snapshot says about the tables of the master that wrote it.

@@ -12,13 +12,13 @@
 use super::doubt::FINDING;
 use super::position::{Position, Stored};
 use super::renewal;
-use crate::base::findings::Level;
 use crate::control::persist;
 use crate::control::stamps::{self, Difference};
 use crate::replication::state::state_log::StateLog;
-use crate::shard::Shard;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::Shard;
 use uringmq_store::StoreError;
 use uringmq_store::state::json_table::Condition;
 

@@ -14,9 +14,6 @@
 //! id, and `files.asking` the one with an id that was only applied for. Heartbeats report an unverified log by the
 //! value `UNVERIFIED_LOG` in place of the confirm offset.
 use super::{Agent, AskError, expect_ok};
-use crate::base::findings::Level;
-use crate::base::stop_signal::StopHandle;
-use crate::config::BrokerConfig;
 use crate::control::identity::OwnGroup;
 use crate::replication::election::controller::identity::{self, Identity, IdentityError};
 use crate::replication::election::controller::registration_file::{Registration, RegistrationFile};
@@ -27,6 +24,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::findings::Level;
+use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, Replica};
 use uringmq_proto::body::identity::{Admission, Admitted, CheckIn, GroupRecord};
 use uringmq_proto::codes::{request, response};

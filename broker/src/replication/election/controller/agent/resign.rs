@@ -5,12 +5,12 @@
 //! `taking_over` (this master is elected, but does not serve yet), and `spent_epoch` (an epoch in which this broker
 //! must not lead; at the start, the last one of its log).
 use super::{Agent, AskError, expect_ok, now_ms};
-use crate::base::disk_watch::DiskWatch;
-use crate::config::BrokerConfig;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_shard::base::disk_watch::DiskWatch;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::controller::{ElectMaster, RESIGN_IF_ALIVE};
 

@@ -1,9 +1,9 @@
 //! Tests the agent against a mock controller that sends scripted responses or closes the connection.
 use super::*;
-use crate::config::{HostPort, Machine};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
+use uringmq_broker_rules::config::{HostPort, Machine};
 use uringmq_proto::command::{Command, Response, write_response};
 use uringmq_proto::frame::{self, Split};
 use uringmq_proto::in_sync::SyncStateVersion;

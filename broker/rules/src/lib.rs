@@ -1,0 +1,16 @@
+//! The broker's configuration, tables and decisions.
+//!
+//! A rule is a function of values: it has no shard, no task and no socket, so a table of cases can test it. A service
+//! reads what a rule needs, asks it, and applies the answer. This crate depends on no runtime.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
+pub mod clock;
+pub mod config;
+pub mod findings;
+pub mod lease;
+pub mod metadata;
+pub mod placement;
+pub mod quiet;
+pub mod refusal;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod unlogged;

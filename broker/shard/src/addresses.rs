@@ -1,0 +1,59 @@
+//! Virtual addresses for messages that have no fixed place in the commit log: those of compaction topics, and those in
+//! the tier. Reads identify them by queue and queue offset, packed into the field that normally holds a log offset.
+use hashbrown::HashMap;
+use std::cell::{Cell, RefCell};
+use uringmq_broker_rules::placement::ShardId;
+use uringmq_proto::types::{PhyOffset, QueueKey};
+
+/// Set in a `PhyOffset` that is not a commit log offset but a virtual address. The other bits hold a number that
+/// identifies the queue, and the queue offset.
+const ADDRESS: u64 = 1 << 63;
+const OFFSET_BITS: u32 = 43;
+const NUMBERS: u32 = 1 << (63 - OFFSET_BITS);
+
+/// Identifies a queue in virtual addresses. Assigned on the first read, such that the number modulo the shard count is
+/// the owner shard.
+pub(super) type Number = Cell<Option<u32>>;
+
+/// Maps the queue numbers in virtual message addresses to this shard's queues. Numbers are assigned
+/// cyclically, so an address is long out of use before its number is reused.
+#[derive(Default)]
+pub(super) struct Numbers {
+    keys: RefCell<HashMap<u32, QueueKey>>,
+    given: Cell<u32>,
+}
+
+impl Numbers {
+    pub(super) fn key(&self, number: u32) -> Option<QueueKey> {
+        self.keys.borrow().get(&number).copied()
+    }
+
+    pub(super) fn of(&self, (owner, shards): (ShardId, u16), key: QueueKey, given: &Number) -> u32 {
+        let mut keys = self.keys.borrow_mut();
+        if let Some(number) = given.get().filter(|number| keys.get(number) == Some(&key)) {
+            return number;
+        }
+        let shards = u32::from(shards);
+        let number = self.given.replace((self.given.get() + 1) % (NUMBERS / shards)) * shards + u32::from(owner);
+        keys.insert(number, key);
+        given.set(Some(number));
+        number
+    }
+
+    pub(super) fn forget(&self, given: &Number) {
+        given.take().map(|number| self.keys.borrow_mut().remove(&number));
+    }
+}
+
+pub(super) fn address(number: u32, offset: u64) -> PhyOffset {
+    PhyOffset(ADDRESS | (u64::from(number) << OFFSET_BITS) | (offset % (1 << OFFSET_BITS)))
+}
+
+pub fn is_address(phy: PhyOffset) -> bool {
+    phy.0 & ADDRESS != 0
+}
+
+/// Splits an address into the queue's number and the queue offset.
+pub(super) fn parts(address: PhyOffset) -> (u32, u64) {
+    (((address.0 & !ADDRESS) >> OFFSET_BITS) as u32, address.0 % (1 << OFFSET_BITS))
+}

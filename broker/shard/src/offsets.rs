@@ -1,0 +1,717 @@
+//! Consumer offsets of the queues that this shard owns. For each group it stores the committed offset, any reset
+//! waiting for the next pull, and the offset reached by the latest pull. This module has no access to the queues; the
+//! handlers check whether an offset is in range.
+//!
+//! Many pulls carry a commit, so committing for a known group costs two lookups and no allocation.
+mod group_numbers;
+pub mod logged;
+
+use group_numbers::{GroupNo, GroupNumbers};
+use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
+use indexmap::IndexMap;
+use serde::{Deserialize, Serialize};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use uringmq_base::wake::Event;
+use uringmq_broker_rules::metadata::snapshot::TopicTable;
+use uringmq_broker_rules::placement::{self, ShardId};
+use uringmq_broker_rules::unlogged::Unlogged;
+use uringmq_monitor::survey::Offset;
+use uringmq_proto::names::split_topic_group;
+use uringmq_proto::types::{QueueKey, TopicId};
+
+/// The separator in the `topic@group` keys of the stored table.
+const AT: char = '@';
+/// Marks an unset offset or time.
+const NONE: i64 = -1;
+
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    committed: i64,
+    /// The target of a pending offset reset, which the next pull consumes. Commits are ignored while it is set.
+    reset: i64,
+    /// The offset that the latest pull reached. Not persisted.
+    pulled: i64,
+    /// The steady time of the last pull or pop, and the serial of its connection. In memory only.
+    last_pull: (i64, u64),
+    /// The queue offset and steady store time of the group's oldest unconsumed message. Cached so that a metrics scrape
+    /// need not read the log for a group that has not advanced.
+    oldest: (u64, i64),
+}
+
+const NO_PROGRESS: Progress =
+    Progress { committed: NONE, reset: NONE, pulled: NONE, last_pull: (NONE, 0), oldest: (u64::MAX, NONE) };
+
+#[derive(Default)]
+struct Tables {
+    numbers: GroupNumbers,
+    /// The offsets of each queue and group. An `IndexMap`, so that metrics collection can yield and resume at an index.
+    progress: IndexMap<(QueueKey, GroupNo), Progress, DefaultHashBuilder>,
+    /// The number of `progress` rows per topic, so that deleted topics can be detected without scanning all rows.
+    rows: HashMap<TopicId, usize>,
+    /// Stored offsets of unknown topics, which are saved again unchanged. Shard 0 only.
+    unknown: BTreeMap<String, BTreeMap<u32, i64>>,
+    /// On a slave: the queues and groups whose offsets clients committed here, and that may not have reached the master
+    /// yet. Each value is the master's last known offset.
+    own: Option<IndexMap<(QueueKey, GroupNo), i64, DefaultHashBuilder>>,
+    unlogged: Unlogged<(QueueKey, GroupNo)>,
+    /// The removed rows that the state log still has. They go by name, because their group may have no number now.
+    unlogged_removals: Unlogged<(QueueKey, Arc<str>)>,
+}
+
+impl Tables {
+    fn mark_unlogged(&mut self, key: QueueKey, group: &str) {
+        self.unlogged.add(|| (key, self.numbers.get(group).expect("it has a row")));
+    }
+
+    /// Records that a client has changed an offset from `before`, for the state log and, on a slave, for forwarding to
+    /// the master.
+    fn track_commit(&mut self, key: QueueKey, group: &str, before: i64) {
+        self.mark_unlogged(key, group);
+        if let Some(own) = &mut self.own {
+            own.entry((key, self.numbers.get(group).expect("it has a row"))).or_insert(before);
+        }
+    }
+
+    fn is_own(&self, key: QueueKey, group: &str) -> bool {
+        let own = self.own.as_ref().filter(|own| !own.is_empty());
+        own.is_some_and(|own| self.numbers.get(group).is_some_and(|no| own.contains_key(&(key, no))))
+    }
+
+    fn find(&self, key: QueueKey, group: &str) -> Option<&Progress> {
+        self.progress.get(&(key, self.numbers.get(group)?))
+    }
+
+    fn find_mut(&mut self, key: QueueKey, group: &str) -> Option<&mut Progress> {
+        self.progress.get_mut(&(key, self.numbers.get(group)?))
+    }
+
+    fn row(&mut self, key: QueueKey, group: &str) -> &mut Progress {
+        if let Some(index) = self.numbers.get(group).and_then(|no| self.progress.get_index_of(&(key, no))) {
+            return &mut self.progress[index];
+        }
+        *self.rows.entry(key.topic).or_default() += 1;
+        self.progress.entry((key, self.numbers.add_row(group))).or_insert(NO_PROGRESS)
+    }
+
+    /// Removes the rows that `gone` selects; true when there were any.
+    fn remove(&mut self, mut gone: impl FnMut(QueueKey, GroupNo, &Progress) -> bool) -> bool {
+        let before = self.progress.len();
+        let rows = &mut self.rows;
+        self.progress.retain(|(key, no), row| {
+            let keep = !gone(*key, *no, row);
+            if !keep && let Some(count) = rows.get_mut(&key.topic) {
+                *count -= 1;
+                self.unlogged.remove(&(*key, *no));
+                self.unlogged_removals.add(|| (*key, self.numbers.name(*no)));
+                self.numbers.remove_row(*no);
+            }
+            keep
+        });
+        rows.retain(|_, count| *count > 0);
+        self.own.iter_mut().for_each(|own| own.retain(|row, _| self.progress.contains_key(row)));
+        self.progress.len() < before
+    }
+}
+
+/// The persisted form of an offset reset that waits for the next pull or pop.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PendingReset {
+    pub topic: Arc<str>,
+    pub group: Arc<str>,
+    pub queue: u32,
+    pub offset: i64,
+}
+
+/// A copy of one shard's committed offsets.
+pub struct Rows {
+    pub resets: Vec<PendingReset>,
+    rows: Vec<(QueueKey, GroupNo, i64)>,
+    topics: Vec<(TopicId, Arc<str>)>,
+    groups: HashMap<GroupNo, Arc<str>>,
+    unknown: BTreeMap<String, BTreeMap<u32, i64>>,
+}
+
+impl Rows {
+    pub fn count(&self) -> usize {
+        self.rows.len() + self.unknown.len()
+    }
+
+    /// Yields each row as (`topic@group`, queue id, offset).
+    pub fn into_named(self) -> impl Iterator<Item = (String, u32, i64)> {
+        let (topics, groups): (HashMap<_, _>, _) = (self.topics.into_iter().collect(), self.groups);
+        let known = self.rows.into_iter().filter_map(move |(key, no, offset)| {
+            Some((format!("{}{AT}{}", topics.get(&key.topic)?, groups[&no]), key.queue, offset))
+        });
+        let unknown = self.unknown.into_iter();
+        known.chain(
+            unknown.flat_map(|(name, queues)| queues.into_iter().map(move |(queue, at)| (name.clone(), queue, at))),
+        )
+    }
+}
+
+/// One shard's consumer offsets.
+#[derive(Default)]
+pub struct Offsets {
+    tables: RefCell<Tables>,
+    dirty: Cell<bool>,
+    commits: Cell<u64>,
+    pub changed: Event,
+}
+
+impl Offsets {
+    /// Returns the committed offset, or the target of a pending reset. `None` if the group never committed on this
+    /// queue.
+    pub fn get(&self, key: QueueKey, group: &str) -> Option<i64> {
+        self.tables.borrow().find(key, group).map(|row| row.committed).filter(|offset| *offset >= 0)
+    }
+
+    /// Whether the group has an offset on this queue, or has read the queue since startup.
+    pub fn knows(&self, key: QueueKey, group: &str) -> bool {
+        self.tables.borrow().find(key, group).is_some()
+    }
+
+    pub fn count(&self) -> usize {
+        self.tables.borrow().progress.len()
+    }
+
+    /// Stores a client's offset commit, even if it moves backwards. Returns false and ignores the commit while a reset
+    /// is pending. A negative or impossibly large offset changes nothing.
+    pub fn commit(&self, key: QueueKey, group: &str, offset: i64) -> bool {
+        let is_possible = (0..=uringmq_broker_rules::metadata::ranges::OFFSET_MAX).contains(&offset);
+        let mut tables = self.tables.borrow_mut();
+        if let Some(row) = tables.find_mut(key, group) {
+            if row.reset != NONE {
+                return false;
+            }
+            if is_possible && row.committed != offset {
+                let before = std::mem::replace(&mut row.committed, offset);
+                tables.track_commit(key, group, before);
+                self.mark_changed();
+            }
+            return true;
+        }
+        if is_possible {
+            tables.row(key, group).committed = offset;
+            tables.track_commit(key, group, NONE);
+            self.mark_changed();
+        }
+        true
+    }
+
+    /// Stores an offset and cancels any pending reset. Used, for example, for cloned offsets and a new group's first
+    /// offset.
+    pub fn set(&self, key: QueueKey, group: &str, offset: i64) {
+        let mut tables = self.tables.borrow_mut();
+        let row = tables.row(key, group);
+        (row.committed, row.reset) = (offset.max(0), NONE);
+        tables.mark_unlogged(key, group);
+        self.mark_changed();
+    }
+
+    /// Resets the group to `offset`, and redirects its next pull of this queue there. Commits are ignored until that
+    /// pull.
+    pub fn reset(&self, key: QueueKey, group: &str, offset: i64) {
+        let offset = offset.max(0);
+        let mut tables = self.tables.borrow_mut();
+        let row = tables.row(key, group);
+        let before = row.committed;
+        (row.committed, row.reset, row.pulled) = (offset, offset, row.pulled.min(offset));
+        tables.track_commit(key, group, before);
+        self.mark_changed();
+    }
+
+    /// Starts recording which offsets clients change at this slave. `known` lists those from before the restart,
+    /// each with the master's offset.
+    pub fn record_own_commits<'a>(&self, known: impl Iterator<Item = (QueueKey, &'a str, i64)>) {
+        let mut tables = self.tables.borrow_mut();
+        tables.own = Some(IndexMap::default());
+        for (key, group, copied) in known {
+            if tables.find(key, group).is_some() {
+                tables.track_commit(key, group, copied);
+            }
+        }
+    }
+
+    /// Returns the commit at `index` among those made at this slave: queue, group, offset, and the master's offset.
+    pub fn own_commit(&self, index: usize) -> Option<(QueueKey, Arc<str>, i64, i64)> {
+        let tables = self.tables.borrow();
+        let (row @ (key, no), copied) = tables.own.as_ref()?.get_index(index)?;
+        Some((*key, tables.numbers.name(*no), tables.progress[row].committed, *copied))
+    }
+
+    /// Stops tracking a commit of `offset` made at this slave, once the master has accepted it or kept its own offset.
+    /// If a client has committed another offset since, that still needs forwarding, so only the master's known offset
+    /// is updated to `at_master`.
+    pub fn settle_own_commit(&self, key: QueueKey, group: &str, offset: i64, at_master: i64) {
+        let Tables { own: Some(own), numbers, progress, .. } = &mut *self.tables.borrow_mut() else { return };
+        let Some(row) = numbers.get(group).map(|no| (key, no)).filter(|row| own.contains_key(row)) else { return };
+        if progress[&row].committed == offset {
+            own.swap_remove(&row);
+        } else {
+            own.insert(row, at_master);
+        }
+        self.mark_dirty();
+    }
+
+    /// Clears a pending reset and returns its target offset, which a pull reports with `PULL_OFFSET_MOVED`.
+    pub fn take_reset(&self, key: QueueKey, group: &str) -> Option<i64> {
+        let mut tables = self.tables.borrow_mut();
+        let row = tables.find_mut(key, group)?;
+        let target = std::mem::replace(&mut row.reset, NONE);
+        (target != NONE).then(|| {
+            tables.mark_unlogged(key, group);
+            self.changed.set();
+            self.mark_dirty();
+            target
+        })
+    }
+
+    /// Whether the group has an offset reset on this queue that no pull has picked up yet.
+    pub fn reset_waits(&self, key: QueueKey, group: &str) -> bool {
+        self.tables.borrow().find(key, group).is_some_and(|row| row.reset != NONE)
+    }
+
+    /// Records the offset that a pull reached. Not persisted.
+    pub fn pulled(&self, key: QueueKey, group: &str, next: i64) {
+        self.tables.borrow_mut().row(key, group).pulled = next;
+    }
+
+    /// Records a pull or a pop. `next` is the offset that a pull reached, and `last_pull` holds the steady time and the
+    /// connection's serial number.
+    pub fn record_pull(&self, key: QueueKey, group: &str, next: Option<i64>, last_pull: (i64, u64)) {
+        let mut tables = self.tables.borrow_mut();
+        let row = tables.row(key, group);
+        (row.pulled, row.last_pull) = (next.unwrap_or(row.pulled), last_pull);
+    }
+
+    /// Returns the consumer offset row at `index` for metrics, and the queue offset of the message whose store time is
+    /// cached in its `oldest_ms`. Removing rows shifts the indexes of later rows.
+    pub fn metrics_row(&self, index: usize) -> Option<(Offset, u64)> {
+        let tables = self.tables.borrow();
+        let ((key, no), row) = tables.progress.get_index(index)?;
+        let offset = Offset {
+            key: *key,
+            group: tables.numbers.name(*no),
+            committed: u64::try_from(row.committed).ok(),
+            pulled: row.pulled.max(0) as u64,
+            last_pull: Some(row.last_pull).filter(|pull| pull.0 != NONE),
+            oldest_ms: Some(row.oldest.1),
+        };
+        Some((offset, row.oldest.0))
+    }
+
+    pub fn cache_store_time(&self, key: QueueKey, group: &str, offset: u64, stored_ms: i64) {
+        if let Some(row) = self.tables.borrow_mut().find_mut(key, group) {
+            row.oldest = (offset, stored_ms);
+        }
+    }
+
+    /// The serial of the connection that last pulled or popped this queue for the group.
+    pub fn last_puller(&self, key: QueueKey, group: &str) -> Option<u64> {
+        self.tables.borrow().find(key, group).filter(|row| row.last_pull.0 != NONE).map(|row| row.last_pull.1)
+    }
+
+    /// How far the group's newest pull of this queue read.
+    pub fn pull_offset(&self, key: QueueKey, group: &str) -> Option<i64> {
+        self.tables.borrow().find(key, group).map(|row| row.pulled).filter(|offset| *offset >= 0)
+    }
+
+    fn mark_changed(&self) {
+        self.changed.set();
+        self.dirty.set(true);
+        self.commits.set(self.commits.get() + 1);
+    }
+
+    /// Whether the offsets have changed since the last export.
+    pub fn dirty(&self) -> bool {
+        self.dirty.get()
+    }
+
+    /// Makes the offsets due for saving again, for example after a failed write.
+    pub fn mark_dirty(&self) {
+        self.dirty.set(true);
+    }
+
+    /// The number of offset changes since startup, which advances the stored table's data version.
+    pub fn commits(&self) -> u64 {
+        self.commits.get()
+    }
+
+    /// Like `export`, but keeps the dirty flag and leaves the slow formatting of names to [`Rows::into_named`].
+    pub fn rows(&self, topics: &TopicTable) -> Rows {
+        let tables = self.tables.borrow();
+        let mut rows = Vec::with_capacity(tables.progress.len());
+        let mut resets = Vec::new();
+        for ((key, no), row) in tables.progress.iter().filter(|(_, row)| row.committed >= 0) {
+            rows.push((*key, *no, row.committed));
+            if row.reset != NONE
+                && let Some(topic) = topics.by_id(key.topic)
+            {
+                let (topic, group) = (topic.name.clone(), tables.numbers.name(*no));
+                resets.push(PendingReset { topic, group, queue: key.queue, offset: row.reset });
+            }
+        }
+        Rows {
+            resets,
+            rows,
+            topics: tables.rows.keys().filter_map(|id| Some((*id, topics.by_id(*id)?.name.clone()))).collect(),
+            groups: tables.numbers.names().clone(),
+            unknown: tables.unknown.clone(),
+        }
+    }
+
+    pub fn mark_clean(&self) {
+        self.dirty.set(false);
+    }
+
+    /// Loads the stored offsets of the queues that shard `me` owns. Shard 0 also keeps the offsets of unknown topics.
+    pub fn import<'a>(
+        &self,
+        me: ShardId,
+        shards: u16,
+        topics: &TopicTable,
+        stored: impl IntoIterator<Item = (&'a str, u32, i64)>,
+    ) {
+        let mut tables = self.tables.borrow_mut();
+        for (name, queue, offset) in stored.into_iter().filter(|row| row.2 >= 0) {
+            let topic = split_topic_group(name).and_then(|(topic, group)| Some((topics.get(topic)?.id, group)));
+            match topic {
+                Some((topic, group)) => {
+                    let key = QueueKey { topic, queue };
+                    if placement::owner(key, shards) == me && !tables.is_own(key, group) {
+                        tables.row(key, group).committed = offset;
+                    }
+                }
+                None if me == 0 => drop(tables.unknown.entry(name.to_owned()).or_default().insert(queue, offset)),
+                None => {}
+            }
+        }
+    }
+
+    /// Imports the master's offsets on a slave, and marks the table dirty if any differ. Commits that still have to
+    /// reach the master are kept.
+    pub fn copy<'a>(
+        &self,
+        me: ShardId,
+        shards: u16,
+        topics: &TopicTable,
+        rows: impl Iterator<Item = (&'a str, u32, i64)> + Clone,
+    ) {
+        let differs = |(name, queue, offset): (&str, u32, i64)| {
+            let Some((topic, group)) = split_topic_group(name) else { return false };
+            let Some(topic) = topics.get(topic) else { return false };
+            let key = QueueKey { topic: topic.id, queue };
+            offset >= 0 && placement::owner(key, shards) == me && self.get(key, group) != Some(offset)
+        };
+        if rows.clone().any(differs) {
+            self.import(me, shards, topics, rows);
+            self.mark_changed();
+        }
+    }
+
+    /// Lowers committed offsets that are past the end of their queue (`end_of`) to that end. Returns how many were
+    /// lowered.
+    pub fn lower_to(&self, end_of: impl Fn(QueueKey) -> u64) -> usize {
+        let mut lowered = 0;
+        for ((key, _), row) in self.tables.borrow_mut().progress.iter_mut() {
+            let end = i64::try_from(end_of(*key)).unwrap_or(i64::MAX);
+            if row.committed > end {
+                (row.committed, row.reset) = (end, row.reset.min(end));
+                lowered += 1;
+            }
+        }
+        if lowered > 0 {
+            self.mark_changed();
+        }
+        lowered
+    }
+
+    /// Removes the offsets of deleted topics. Also removes the stored offsets of a formerly unknown topic that exists
+    /// again, so that a recreated topic does not inherit stale offsets.
+    pub fn drop_deleted(&self, topics: &TopicTable) {
+        let mut tables = self.tables.borrow_mut();
+        let unknown = tables.unknown.len();
+        tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(topic, _)| topics.get(topic).is_none()));
+        let mut changed = tables.unknown.len() < unknown;
+        if tables.rows.keys().any(|topic| topics.by_id(*topic).is_none()) {
+            changed |= tables.remove(|key, _, _| topics.by_id(key.topic).is_none());
+        }
+        if changed {
+            self.mark_changed();
+        }
+    }
+
+    /// Removes the offsets that were loaded for `topic` while it was unknown.
+    pub fn drop_unknown(&self, topic: &str) {
+        let unknown = &mut self.tables.borrow_mut().unknown;
+        let prefix = format!("{topic}{AT}");
+        let names = unknown.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix));
+        let names = names.filter(|name| split_topic_group(name).is_some_and(|(of, _)| of == topic));
+        for name in names.cloned().collect::<Vec<_>>() {
+            unknown.remove(&name);
+            self.mark_changed();
+        }
+    }
+
+    /// Removes all groups' offsets for a queue whose offsets restart at 0.
+    pub fn remove_queue(&self, queue: QueueKey) {
+        if self.tables.borrow_mut().remove(|key, _, _| key == queue) {
+            self.mark_changed();
+        }
+    }
+
+    /// Removes all offsets of a group, as for `DELETE_SUBSCRIPTIONGROUP` with `cleanOffset`.
+    pub fn remove_group(&self, group: &str) {
+        let mut tables = self.tables.borrow_mut();
+        let unknown = tables.unknown.len();
+        tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(_, of)| of != group));
+        let mut changed = tables.unknown.len() < unknown;
+        if let Some(gone) = tables.numbers.get(group) {
+            changed |= tables.remove(|_, no, _| no == gone);
+        }
+        if changed {
+            self.mark_changed();
+        }
+    }
+
+    /// Removes the rows of deleted groups that only record pulls. Committed offsets stay unless the deletion asks for them.
+    pub(super) fn remove_uncommitted<'a>(&self, groups: impl Iterator<Item = &'a str>) {
+        let mut tables = self.tables.borrow_mut();
+        let gone: HashSet<GroupNo> = groups.filter_map(|group| tables.numbers.get(group)).collect();
+        if !gone.is_empty() {
+            tables.remove(|_, no, row| row.committed == NONE && gone.contains(&no));
+        }
+    }
+
+    pub fn has_group(&self, group: &str) -> bool {
+        self.tables.borrow().numbers.get(group).is_some()
+    }
+
+    /// The number of groups that have rows.
+    pub fn group_count(&self) -> usize {
+        self.tables.borrow().numbers.names().len()
+    }
+
+    /// Groups with a committed offset on any queue of the topic that this shard owns.
+    pub fn groups_of(&self, topic: TopicId) -> Vec<Arc<str>> {
+        let tables = self.tables.borrow();
+        if !tables.rows.contains_key(&topic) {
+            return Vec::new();
+        }
+        let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);
+        let mut groups: Vec<GroupNo> = rows.map(|((_, no), _)| *no).collect();
+        groups.sort_unstable();
+        groups.dedup();
+        groups.into_iter().map(|no| tables.numbers.name(no)).collect()
+    }
+
+    /// Topics on which the group has a committed offset here.
+    pub fn topics_of(&self, group: &str) -> Vec<TopicId> {
+        let tables = self.tables.borrow();
+        let Some(no) = tables.numbers.get(group) else { return Vec::new() };
+        let rows = tables.progress.iter().filter(|((_, of), row)| *of == no && row.committed >= 0);
+        let mut topics: Vec<TopicId> = rows.map(|((key, _), _)| key.topic).collect();
+        topics.sort_unstable();
+        topics.dedup();
+        topics
+    }
+
+    /// All committed offsets on queues of `topic` here: (group, queue, offset).
+    pub fn of_topic(&self, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
+        let tables = self.tables.borrow();
+        let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);
+        rows.map(|((key, no), row)| (tables.numbers.name(*no), key.queue, row.committed)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uringmq_broker_rules::metadata::snapshot::Topic;
+
+    fn topic_table(names: &[Option<&str>]) -> TopicTable {
+        let mut table = TopicTable::default();
+        for (id, name) in names.iter().enumerate() {
+            let topic = name.map(|name| {
+                let id = TopicId(id as u32);
+                Arc::new(Topic { id, name: name.into(), config: Default::default() })
+            });
+            if let Some(topic) = &topic {
+                table.by_name.insert(topic.name.clone(), topic.clone());
+            }
+            table.by_id.push(topic);
+        }
+        table
+    }
+
+    fn key(topic: u32, queue: u32) -> QueueKey {
+        QueueKey { topic: TopicId(topic), queue }
+    }
+
+    fn sorted(mut rows: Vec<(String, u32, i64)>) -> Vec<(String, u32, i64)> {
+        rows.sort();
+        rows
+    }
+
+    /// What a save takes: every committed offset, as `topic@group`, queue and offset.
+    fn export(offsets: &Offsets, topics: &TopicTable) -> Vec<(String, u32, i64)> {
+        offsets.dirty.set(false);
+        offsets.rows(topics).into_named().collect()
+    }
+
+    #[test]
+    fn a_group_is_forgotten_with_its_last_row_but_its_removal_is_logged() {
+        let offsets = Offsets::default();
+        offsets.track_changes();
+        offsets.commit(key(0, 0), "gone", 1);
+        let taken_before = offsets.take_unlogged();
+        offsets.remove_group("gone");
+        assert_eq!((offsets.group_count(), taken_before.count()), (0, 0));
+        assert_eq!(Vec::from_iter(offsets.take_unlogged()), [(key(0, 0), Arc::from("gone"))]);
+    }
+
+    #[test]
+    fn a_committed_offset_is_stored_and_may_decrease() {
+        let offsets = Offsets::default();
+        assert_eq!((offsets.get(key(0, 0), "g"), offsets.dirty()), (None, false));
+        assert!(offsets.commit(key(0, 0), "g", 7));
+        assert!(offsets.commit(key(0, 0), "g", 3));
+        assert!(offsets.commit(key(0, 0), "g", -1), "a negative one is ignored");
+        assert_eq!(offsets.get(key(0, 0), "g"), Some(3));
+        assert_eq!((offsets.get(key(0, 1), "g"), offsets.get(key(0, 0), "h")), (None, None));
+        assert_eq!(offsets.commits(), 2);
+        offsets.commit(key(0, 1), "g", 0);
+        assert_eq!(offsets.get(key(0, 1), "g"), Some(0), "0 is an offset");
+    }
+
+    #[test]
+    fn commits_are_ignored_until_a_pull_takes_the_reset() {
+        let offsets = Offsets::default();
+        offsets.commit(key(0, 0), "g", 100);
+        offsets.reset(key(0, 0), "g", 40);
+        assert_eq!(offsets.get(key(0, 0), "g"), Some(40));
+        assert!(!offsets.commit(key(0, 0), "g", 101), "swallowed");
+        assert!(offsets.reset_waits(key(0, 0), "g"));
+        assert!(offsets.commit(key(0, 0), "other", 5) && offsets.commit(key(0, 1), "g", 5));
+        assert_eq!(offsets.take_reset(key(0, 0), "g"), Some(40));
+        assert_eq!(offsets.take_reset(key(0, 0), "g"), None);
+        assert!(offsets.commit(key(0, 0), "g", 41));
+        assert_eq!(offsets.get(key(0, 0), "g"), Some(41));
+    }
+
+    #[test]
+    fn pull_offsets_are_apart_from_commits_and_never_exported() {
+        let (offsets, topics) = (Offsets::default(), topic_table(&[Some("T")]));
+        offsets.pulled(key(0, 0), "g", 32);
+        assert_eq!((offsets.pull_offset(key(0, 0), "g"), offsets.get(key(0, 0), "g")), (Some(32), None));
+        assert!(!offsets.dirty() && export(&offsets, &topics).is_empty());
+        assert!(offsets.groups_of(TopicId(0)).is_empty() && offsets.topics_of("g").is_empty());
+    }
+
+    #[test]
+    fn offsets_are_imported_by_their_owners_and_exported_unchanged() {
+        let topics = topic_table(&[Some("T"), Some("%RETRY%g")]);
+        let stored =
+            [("T@g", 0, 1), ("T@g", 1, 2), ("T@h", 0, 3), ("%RETRY%g@g", 0, 4), ("gone@g", 0, 5), ("odd", 2, 6)];
+        let shards = 3;
+        let all: Vec<Offsets> = (0..shards)
+            .map(|me| {
+                let offsets = Offsets::default();
+                offsets.import(me, shards, &topics, stored);
+                offsets
+            })
+            .collect();
+        let exported = all.iter().flat_map(|offsets| export(offsets, &topics)).collect();
+        let want = stored.map(|(name, queue, offset)| (name.to_owned(), queue, offset)).to_vec();
+        assert_eq!(sorted(exported), sorted(want));
+        for (me, offsets) in all.iter().enumerate() {
+            let mine = placement::owner(key(0, 1), shards) as usize == me;
+            assert_eq!(offsets.get(key(0, 1), "g").is_some(), mine);
+            assert!(!offsets.dirty());
+        }
+    }
+
+    #[test]
+    fn offsets_past_the_queue_end_are_lowered_to_it() {
+        let offsets = Offsets::default();
+        offsets.commit(key(0, 0), "g", 10);
+        offsets.commit(key(0, 0), "h", 4);
+        offsets.reset(key(0, 1), "g", 9);
+        assert_eq!(offsets.lower_to(|key| 6 - u64::from(key.queue)), 2);
+        assert_eq!((offsets.get(key(0, 0), "g"), offsets.get(key(0, 0), "h")), (Some(6), Some(4)));
+        assert_eq!(offsets.take_reset(key(0, 1), "g"), Some(5));
+        assert_eq!((offsets.lower_to(|_| 100), offsets.dirty()), (0, true));
+    }
+
+    #[test]
+    fn a_recreated_topic_does_not_inherit_offsets() {
+        let before = topic_table(&[Some("T"), Some("U")]);
+        let offsets = Offsets::default();
+        offsets.import(0, 1, &before, [("T@g", 0, 1000), ("U@g", 0, 5), ("ghost@g", 0, 9), ("other@g", 0, 9)]);
+        let after = topic_table(&[None, Some("U"), Some("T"), Some("ghost")]);
+        offsets.drop_deleted(&after);
+        assert!(offsets.dirty());
+        assert_eq!((offsets.get(key(0, 0), "g"), offsets.get(key(2, 0), "g")), (None, None));
+        assert_eq!(sorted(export(&offsets, &after)), [("U@g".to_owned(), 0, 5), ("other@g".to_owned(), 0, 9)]);
+        offsets.drop_deleted(&after);
+        assert!(!offsets.dirty(), "nothing was left to drop");
+    }
+
+    #[test]
+    fn a_slave_takes_its_masters_offsets_and_keeps_others() {
+        let (offsets, topics) = (Offsets::default(), topic_table(&[Some("T")]));
+        offsets.commit(key(0, 0), "g", 5);
+        offsets.commit(key(0, 0), "mine", 9);
+        assert_eq!(export(&offsets, &topics).len(), 2);
+        let rows = [("T@g", 0, 8), ("T@h", 1, 2)];
+        offsets.copy(0, 1, &topics, rows.into_iter());
+        assert!(offsets.dirty());
+        let all = sorted(export(&offsets, &topics));
+        assert_eq!(all, [("T@g".to_owned(), 0, 8), ("T@h".to_owned(), 1, 2), ("T@mine".to_owned(), 0, 9)]);
+        offsets.copy(0, 1, &topics, rows.into_iter());
+        assert!(!offsets.dirty(), "the same again");
+    }
+
+    #[test]
+    fn a_slaves_own_commit_outlasts_copies_until_it_is_settled() {
+        let (offsets, topics) = (Offsets::default(), topic_table(&[Some("T")]));
+        offsets.record_own_commits([(key(0, 0), "deleted", 1)].into_iter());
+        let copy = |offset| {
+            offsets.copy(0, 1, &topics, [("T@g", 0, offset)].into_iter());
+            (offsets.get(key(0, 0), "g").unwrap(), offsets.own_commit(0).map(|(.., copied)| copied))
+        };
+        assert!(copy(5) == (5, None) && offsets.commit(key(0, 0), "g", 5));
+        assert_eq!(copy(6), (6, None), "a commit that changes nothing is not recorded");
+        assert!(offsets.commit(key(0, 0), "g", 8) && offsets.commit(key(0, 0), "g", 9));
+        assert_eq!(copy(7), (9, Some(6)));
+        offsets.settle_own_commit(key(0, 0), "g", 8, 8);
+        assert_eq!(copy(8), (9, Some(8)));
+        offsets.settle_own_commit(key(0, 0), "g", 9, 9);
+        assert_eq!(copy(2), (2, None));
+        offsets.reset(key(0, 0), "g", 0);
+        assert_eq!(copy(2), (0, Some(2)));
+        offsets.remove_group("g");
+        assert_eq!(copy(2), (2, None));
+    }
+
+    #[test]
+    fn offsets_are_listed_by_topic_or_group_and_removed_with_their_group() {
+        let topics = topic_table(&[Some("T"), Some("U")]);
+        let offsets = Offsets::default();
+        offsets.import(0, 1, &topics, [("T@g", 0, 1), ("T@g", 3, 1), ("T@h", 0, 2), ("U@g", 0, 3), ("ghost@g", 0, 9)]);
+        let names = |topic: u32| -> Vec<String> {
+            let mut names: Vec<String> = offsets.groups_of(TopicId(topic)).iter().map(|g| g.to_string()).collect();
+            names.sort();
+            names
+        };
+        assert_eq!((names(0), names(1)), (vec!["g".to_owned(), "h".to_owned()], vec!["g".to_owned()]));
+        assert_eq!(offsets.topics_of("g"), [TopicId(0), TopicId(1)]);
+        assert_eq!(offsets.of_topic(TopicId(0)).len(), 3);
+        offsets.remove_group("g");
+        offsets.remove_group("nobody");
+        assert_eq!(names(1), Vec::<String>::new());
+        assert_eq!(export(&offsets, &topics), [("T@h".to_owned(), 0, 2)]);
+    }
+}

@@ -1,0 +1,100 @@
+//! A shard's periodic work: expires held pulls, dispatches from the log if it missed a batch announcement from the
+//! writer, and flushes its consume queues.
+
+use crate::ConsumeQueue;
+use crate::Shard;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tracing::error;
+use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::sleep;
+use uringmq_store::derived::{self};
+
+pub const TICK_MS: u64 = 50;
+/// The tick interval of an idle shard.
+const IDLE_TICK_MS: i64 = 2000;
+const FLUSH_PERIOD: Duration = Duration::from_secs(1);
+/// About one page of a consume queue file. A queue with fewer unflushed entries waits for the checkpoint, which flushes
+/// all queues, or for [`FLUSH_ALL_PERIOD`]. Flushing thousands of queues with a few entries each would cost more than
+/// storing their messages.
+const FLUSH_ENTRIES: u64 = 200;
+/// All queues are flushed after this long without a checkpoint.
+const FLUSH_ALL_PERIOD: Duration = Duration::from_secs(60);
+/// A queue that is idle for this long releases its file descriptors and memory.
+const IDLE_RELEASE: Duration = Duration::from_secs(10);
+
+/// Runs the shard's periodic work until the broker stops.
+pub async fn tick(shard: Rc<Shard>) {
+    let mut last_behind_at = PhyOffset(0);
+    let (mut checkpointed, mut reads) = (0, 0);
+    let [mut flushed, mut flushed_all, mut rested] = [Instant::now(); 3];
+    while !shard.gate.is_closed() {
+        await_tick(&shard).await;
+        shard.take_quiet_hints();
+        let now = Instant::now();
+        shard.check_held(shard.steady_ms());
+        shard.events().ticked();
+        let dispatched = shard.dispatch.at();
+        if dispatched < shard.marks.readable() {
+            if dispatched == last_behind_at {
+                shard.start_catch_up();
+            }
+            last_behind_at = dispatched;
+        }
+        if now - flushed >= FLUSH_PERIOD || shard.queues_need_flush() {
+            flushed = now;
+            let covered = shard.marks.checkpointed.load(Ordering::Relaxed);
+            if checkpointed != covered {
+                checkpointed = covered;
+                flushed_all = now;
+            }
+            let all = now - flushed_all >= FLUSH_ALL_PERIOD;
+            if all {
+                flushed_all = now;
+            }
+            shard.release_after(flush(&shard, if all { 1 } else { FLUSH_ENTRIES })).await;
+        }
+        if now - rested >= IDLE_RELEASE {
+            rested = now;
+            shard.queues.all().iter().for_each(|queue| queue.release_if_idle());
+            reads = shard.reader.release_if_idle(reads);
+            shard.events().rested(shard.steady_ms());
+        }
+    }
+}
+
+/// A busy shard ticks every [`TICK_MS`]; an idle one sleeps until a held pull is due.
+async fn await_tick(shard: &Shard) {
+    let has_slaves = shard.id == shard.ha_shard && shard.marks.slaves.load(Ordering::Relaxed) > 0;
+    if !has_slaves && shard.dispatch.at() >= shard.marks.readable() {
+        let woken = async {
+            shard.timer_wake.wait().await;
+            true
+        };
+        let due = async {
+            let left_ms =
+                shard.queues.next_due_ms().map_or(IDLE_TICK_MS, |due_ms| due_ms.saturating_sub(shard.steady_ms()));
+            sleep(Duration::from_millis(left_ms.clamp(TICK_MS as i64, IDLE_TICK_MS) as u64)).await;
+            false
+        };
+        if !futures_lite::future::or(woken, due).await {
+            return;
+        }
+    }
+    sleep(Duration::from_millis(TICK_MS)).await;
+}
+
+/// Returns how many of this shard's queues may have open files at once: its share of the process's descriptor budget.
+pub fn files_max(shard: &Shard) -> usize {
+    crate::base::descriptors::kept_files() / usize::from(shard.shards)
+}
+
+/// Flushes the consume queues that have at least `entries` unflushed entries.
+async fn flush(shard: &Rc<Shard>, entries: u64) {
+    let queues = shard.queues.all();
+    let all: Vec<&ConsumeQueue> = queues.iter().map(|queue| &queue.cq).collect();
+    if let Err(e) = derived::flush_queues(&all, entries, files_max(shard)).await {
+        error!(error = %e, "failed to flush some consume queues");
+    }
+}
