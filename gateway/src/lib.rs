@@ -2,6 +2,11 @@
 //! remoting requests to the local broker or a remote broker. Storage, long polling, transactions and access rules are
 //! therefore implemented only once, in the broker.
 //!
+//! Each gRPC client has a connection of its own to each broker, signed as its user. To the gateway's own broker that is
+//! a pair of Unix sockets, which carries the client's address. The gateway keeps only clients' settings, the receipt
+//! handles that it renews, and cached routes. At a stop it finishes its receives, and saves those handles for its next
+//! start.
+//!
 //! The modules are layers, listed from the lowest.
 pub mod api;
 

@@ -1,6 +1,29 @@
 //! The commit log and everything derived from it. This crate spawns nothing and uses no channels or sockets. File
 //! access goes through [`io::Io`].
 //!
+//! Queues and the key index are *derived* from the log, and [`recovery`] rebuilds them from the checkpoint on. The
+//! *inventory*, saved after each checkpoint, lists every queue and index file, and so reveals lost ones.
+//!
+//! - A *plain* queue has an entry for each message. In a *batch* queue, an entry's record may hold many messages, so
+//!   offsets advance faster than entries.
+//! - An entry's *tag code* is the hash of the message's tag, so that a pull can filter without reading the log. For a
+//!   delayed message it is the due time. With `enableConsumeQueueExt`, a plain entry instead points into *extension
+//!   files*, which hold its tag code, store time and filter bitmap.
+//! - A running queue checks the entries from its files against checksums, and repairs them from the log. An offset
+//!   without a record gets a placeholder entry, a *hole*.
+//! - Tests use `SimIo`, a disk in memory that injects faults. After a simulated power cut, a seed decides which
+//!   unsynced changes survive.
+//!
+//! These rules hold:
+//!
+//! - Only zeros follow the last record, which is how a start finds the end. So a refused message never becomes a
+//!   record, and a start first waits for a killed process's direct writes.
+//! - A start scans the log before the checkpoint only if a file is missing or damaged. To tell expired queue files from
+//!   lost ones, a queue keeps its last expired entry.
+//! - The log is written directly, so no page of it is read through the page cache while it can still be appended to.
+//! - The checkpoint is at most 5 segments behind, because the Apache broker searches back at most 10.
+//! - An Apache broker that is started on an open store stops before it changes the log.
+//!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 

@@ -224,7 +224,8 @@ impl Shard {
     pub fn config(&self) -> Arc<BrokerConfig> {
         self.config.borrow().clone()
     }
-    /// The address under which NameServers, controllers and replicas know this broker. Its host may be a name.
+    /// The address under which NameServers, controllers and replicas know this broker. Its host may be a name, which
+    /// callers resolve off the shard. Servers never use the outside addresses of clients behind NAT.
     pub fn address(&self) -> String {
         let config = self.config.borrow();
         config.moved_address().unwrap_or_else(|| config.broker_addr(self.store_host.port()))

@@ -1,6 +1,29 @@
 //! Messages that are not simply appended and pulled: light queues, delay levels, transactions, timers, POP and lite
 //! topics.
 //!
+//! Timers, delayed messages, half messages and leased messages all *wait*: they are stored, but their delivery is still
+//! to come. Each service keeps what it must not lose as records in the commit log, so that it is replicated and
+//! recovered like a message. The log expires a segment at a time, so whatever waits in a segment is first *carried*:
+//! stored again at the end of the log. A delayed message is carried as a timer, because a copy would wait behind its
+//! level's later messages.
+//!
+//! Shard 0 decides when a waiting message is stored in its real topic. From 8 shards on, other shards encode those
+//! copies, except copies for light queues and copies that wait again.
+//!
+//! These rules hold:
+//!
+//! - A message is stored again only through `NewCopy` in `append.rs`. That checks the generations of its topic and
+//!   group, and makes its properties fit. Only a message whose topic or group is gone may be dropped.
+//! - While a topic's deletion can be undone, its waiting messages are neither delivered nor dropped.
+//! - A new master repeats no delivery (`delivered.rs`). The state log holds each service's progress, and lists what
+//!   finished ahead of it. A scan of the log's end finds the rest, because each delivered copy names its source in its
+//!   *prepared transaction offset*.
+//! - A queue's owner decides every acknowledgement, renewal and revival of its messages. Its table of leases is only an
+//!   index: a popped message that it lacks is still revived from the log.
+//! - A group's offset passes a popped message only once the POP checkpoint is stored, because otherwise nothing would
+//!   revive it. If a checkpoint cannot be stored, no later one of that queue is: a start resumes behind the highest,
+//!   and would skip the gap.
+//!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 pub(crate) mod light_queues;
 

@@ -7,6 +7,10 @@
 //!
 //! A group that pops has a *POP retry topic* for each topic that it consumes. The name joins those of the group and the
 //! topic, so two groups can [share](is_shared) one. A shared retry topic is not deleted; the group only [`skip`]s it.
+//!
+//! A deletion is identified by its name and log offset. It is recorded before a queue file is removed, or a start would
+//! rebuild the queue, and it is remembered for as long as a stored record can refer to it. A starting master finishes
+//! an interrupted deletion or undelete.
 use crate::control::making::{self, Deleting};
 use crate::control::{deletions_file, generations, persist, resets};
 use crate::delivery::lite;

@@ -6,6 +6,18 @@
 //!
 //! glommio does not promise to run a new task at once, nor tokio to poll I/O during a yield. So the versions of both
 //! are pinned, and this crate's tests check those two properties.
+//!
+//! glommio schedules the tasks, but the hot I/O goes through an io_uring of the shard's own (`ring/`): the sockets'
+//! polls and small sends, the timers, and the reads, writes and syncs of files.
+//!
+//! - glommio still opens and allocates files. Wrap such a call in `ring::on_glommio`, or it waits up to 20 ms for
+//!   glommio's next turn.
+//! - Blocking calls run in order on an unpinned thread, and own their descriptors. One that may take seconds gets its
+//!   own thread (`blocking.rs`).
+//! - A watchdog thread wakes each executor every 100 ms. It replaces glommio's preemption timer, which can leave an
+//!   executor asleep with runnable tasks.
+//! - `spawn_local` boxes its future and result, so that the code of tasks is compiled once. A task that starts for each
+//!   request uses `spawn_unboxed`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod blocking;
 mod erased;

@@ -23,6 +23,26 @@
 //! A *purge* skips both waits. When an opt-out ends, a *late upload* adds the omitted messages that the disk still has.
 //!
 //! Throughout this crate, `phy` is a commit log offset, and `offset` is a queue offset.
+//!
+//! Each change of the manifest is a numbered *commit*, and only one writer can create a number. One task, the `Writer`,
+//! names all objects and commits. Beside it, one `Job` at a time replaces old packs. Closing a span also writes *key
+//! tables*, which index its packs by message key, and only closed spans expire or are rewritten. A row's `begins`, the
+//! log position of its first uploaded record, tells its queue from a deleted one of the same name. Grace periods count
+//! only while a master runs.
+//!
+//! These rules hold:
+//!
+//! - Only records that are synced and on every in-sync replica are uploaded, so a failover cannot take them back. No
+//!   replica deletes a segment before the tier has it.
+//! - The manifest names the tier's owner. A new master takes over at once if its file `tierMember` proves that it
+//!   succeeds the last writer. Otherwise it waits until that writer's heartbeat has stopped. The heartbeat only detects
+//!   mistakes, such as a copied store; the numbered commits are what excludes a second writer.
+//! - A master that finds commits by a copy of its own store keeps its own state of the manifest, until an operator
+//!   orders a takeover.
+//! - An object is written once, before the commit that names it. It is deleted one grace period after the commit that
+//!   drops it, by the masters' monotonic clocks (`manifest/timeline.rs`).
+//! - Erasure, repair and late uploads all replace packs by one operation (`write/rewrite/`).
+//! - A failed fetch is an error, never a missing message.
 
 mod backup;
 mod bucket;

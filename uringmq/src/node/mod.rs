@@ -8,6 +8,10 @@
 //! 2. The node finds or founds its group (`founding.rs`), and starts the controller.
 //! 3. [`Node::run_broker`] prepares a store that is no replica yet, and starts the broker (`broker.rs`).
 //! 4. [`Node::supervise`] waits until the broker is in sync, announces the node, and watches it until it stops.
+//!
+//! Once the group exists, the members of the controllers' Raft group are the only record of its hosts, and the leader
+//! changes them one step at a time. Each node asks the leader for the hosts every second (`membership.rs`), and saves
+//! them in `node.json`, which its broker follows.
 mod args;
 mod backup;
 mod broker;

@@ -1,5 +1,8 @@
 //! A configuration as a table of keys. The broker, the NameServer and the controller each declare theirs with
 //! [`listed_config!`](crate::listed_config) and [`Settings`].
+//!
+//! A row says when an update applies: `AtOnce`, at a `Restart`, or never (`Inert`). *Guarded* keys are security
+//! settings, which only the file may change. *Accepted* keys are Apache's that have no row and no effect.
 pub use super::Settings;
 use super::key::{Effect, Key};
 use std::collections::BTreeMap;

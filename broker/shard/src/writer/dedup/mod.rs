@@ -9,6 +9,9 @@
 //!
 //! For each run that must be checked, the writer calls [`Dedup::diverts`]. Unless that returns true, it places the run
 //! in the log, and on success calls [`Dedup::placed`] before it judges another.
+//!
+//! A topic's first key goes through control, which marks the topic (`has_dedup_keys`), so that a start looks for recent
+//! keys only in such topics. A full table loses only its oldest entries.
 mod index;
 mod judge;
 mod list;
