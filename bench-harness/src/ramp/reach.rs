@@ -6,7 +6,7 @@ use uringmq_admin::cluster::Broker;
 use uringmq_cli::{ClusterOptions, Error, Server};
 
 const BROKER_DEFAULT: &str = "127.0.0.1:10911";
-pub(super) const NAMESRV_HELP: &str = "The NameServers, which list the master [default: $NAMESRV_ADDR]";
+pub(super) const NAMESRV_HELP: &str = "The NameServers, which list the master";
 pub(super) const TLS_HELP: &str = "Connect by TLS; without --tls-ca, verify the servers with the system's CAs, or \
                                    accept any certificate if there is neither a user nor a NameServer";
 
@@ -14,7 +14,9 @@ pub(super) const TLS_HELP: &str = "Connect by TLS; without --tls-ca, verify the 
 /// which is `named` if `--broker` was given.
 pub(super) fn log_in_and_find_broker(options: &ClusterOptions, named: Option<&str>) -> Result<String, BenchError> {
     let failed = |error: Error| BenchError::Process(error.to_string());
-    let server = if named.is_some() { Server::Named } else { Server::NotNamed };
+    // A ramp overloads its broker, so neither the environment nor the default profile may choose it.
+    let asks_name_servers = named.is_none() && options.names_cluster();
+    let server = if asks_name_servers { Server::NotNamed } else { Server::Named };
     let connection = options.completed(server).map_err(failed)?;
     let direct = named.unwrap_or(BROKER_DEFAULT);
     if connection.namesrv_addr.is_none() && connection.is_anonymous_tls() {
@@ -25,7 +27,7 @@ pub(super) fn log_in_and_find_broker(options: &ClusterOptions, named: Option<&st
     // Without a NameServer, a certificate must be valid for the broker's own host.
     let cluster = connection.client(Some(direct)).map_err(failed)?;
     Identity::of(cluster.signing_transport()).adopt();
-    if named.is_some() || connection.namesrv_addr.is_none() {
+    if !asks_name_servers || connection.namesrv_addr.is_none() {
         return Ok(direct.to_owned());
     }
     let brokers = cluster.brokers().map_err(|failure| BenchError::Process(failure.text))?;

@@ -23,6 +23,11 @@ pub enum Server {
 }
 
 impl ClusterOptions {
+    /// Whether the command line itself names a cluster, by `-n` or `--profile`.
+    pub fn names_cluster(&self) -> bool {
+        self.connection.namesrv_addr.is_some() || self.profile.is_some()
+    }
+
     /// Returns the given options, completed from the profile and the environment.
     pub fn completed(&self, server: Server) -> Result<Connection> {
         let variable = |name| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
