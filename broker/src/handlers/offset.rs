@@ -77,7 +77,7 @@ async fn first_offset(shard: &Shard, key: QueueKey, name: &str) -> Result<Option
     let group = shard.groups.borrow().get(name).cloned();
     let is_retry = shard.topics.borrow().by_id(key.topic).is_some_and(|it| it.name.starts_with(names::RETRY_PREFIX));
     // Clients have rules of their own for their retry topics, and skip retries if they want to begin at a time.
-    let from_where = group.as_ref().and_then(|group| group.online.as_ref()?.from_where).filter(|_| !is_retry);
+    let from_where = if is_retry { None } else { group.as_ref().and_then(|group| group.online.as_ref()?.from_where) };
     match (from_where, group.zip(shard.queues.get(key))) {
         (Some(ConsumeFromWhere::Timestamp), _) => Ok(None),
         _ if starts_at_zero(shard, key) => Ok(Some(0)),

@@ -37,14 +37,19 @@ class StartOffsetTest extends Interop {
         return received;
     }
 
+    /** The client names its start in whole seconds. */
+    private static String aSecondWithoutSends() {
+        LockSupport.parkNanos(Duration.ofMillis(1100).toNanos());
+        String between = second(System.currentTimeMillis());
+        LockSupport.parkNanos(Duration.ofMillis(1100).toNanos());
+        return between;
+    }
+
     @Test
     void firstLastAndTimestamp() throws Exception {
         DefaultMQProducer producer = producerFor(topic, 2);
         sendAll(producer, topic, "old-", 20);
-        // The client names its start in whole seconds.
-        LockSupport.parkNanos(Duration.ofMillis(1100).toNanos());
-        String between = second(System.currentTimeMillis());
-        LockSupport.parkNanos(Duration.ofMillis(1100).toNanos());
+        String between = aSecondWithoutSends();
         sendAll(producer, topic, "mid-", 20);
 
         Received first = broadcaster(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET, null);
@@ -80,9 +85,7 @@ class StartOffsetTest extends Interop {
     void newGroupOnAYoungQueueStartsAtItsTimestamp() throws Exception {
         DefaultMQProducer producer = producerFor(topic, 2);
         sendAll(producer, topic, "old-", 20);
-        LockSupport.parkNanos(Duration.ofMillis(1100).toNanos());
-        String between = second(System.currentTimeMillis());
-        LockSupport.parkNanos(Duration.ofMillis(1100).toNanos());
+        String between = aSecondWithoutSends();
         sendAll(producer, topic, "new-", 20);
         Received received = new Received();
         DefaultMQPushConsumer consumer = clients.push(group);
