@@ -79,3 +79,31 @@ impl Findings {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_incomplete_replica_lacks_something() {
+        let findings = Findings::default();
+        findings.set(DERIVED_SCRUB, Level::Fault, "damage");
+        for (level, missing) in
+            [(Level::Warning, None), (Level::Incomplete, Some("text")), (Level::Fault, None), (Level::Fine, None)]
+        {
+            findings.set(TABLES, level, "text");
+            assert_eq!(findings.missing().as_deref(), missing);
+            assert_eq!(findings.runtime_info().len(), 2, "a finding replaces that of its kind");
+        }
+    }
+
+    #[test]
+    fn clearing_a_finding_leaves_the_others() {
+        let findings = Findings::default();
+        findings.set(DERIVED_SCRUB, Level::Warning, "damage");
+        findings.set(TABLES, Level::Incomplete, "stale");
+        findings.clear(TABLES);
+        assert_eq!(findings.runtime_info(), [runtime_info_row(DERIVED_SCRUB, Level::Warning, "damage")]);
+        assert_eq!(findings.missing(), None);
+    }
+}

@@ -42,3 +42,22 @@ impl<K: Eq + Hash> Unlogged<K> {
         self.0.take().unwrap_or_default()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_count_only_between_the_start_and_the_finish() {
+        let mut rows = Unlogged::default();
+        rows.add(|| unreachable!("tracking is off"));
+        rows.track([1, 2]);
+        rows.add(|| 3);
+        rows.remove(&2);
+        assert_eq!(rows.take(), HashSet::from_iter([1, 3]));
+        rows.add(|| 4);
+        assert_eq!(rows.finish(), HashSet::from_iter([4]));
+        rows.add(|| unreachable!("tracking is off again"));
+        assert!(rows.take().is_empty());
+    }
+}

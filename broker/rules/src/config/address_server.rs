@@ -23,3 +23,6 @@ impl BrokerConfig {
         Ok((at, format!("/rocketmq/{group}")))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -112,3 +112,6 @@ impl BrokerConfig {
         )
     }
 }
+
+#[cfg(test)]
+mod tests;

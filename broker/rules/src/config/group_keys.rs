@@ -144,3 +144,6 @@ impl BrokerConfig {
         if self.pending.contains_key(key) { format!("the last start; after a restart, {source}") } else { source }
     }
 }
+
+#[cfg(test)]
+mod tests;

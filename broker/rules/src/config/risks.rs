@@ -45,3 +45,6 @@ impl BrokerConfig {
         None
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -179,3 +179,6 @@ fn same_dir(a: &Path, b: &Path) -> bool {
     let plain = |path: &Path| path.components().collect::<std::path::PathBuf>();
     plain(a) == plain(b)
 }
+
+#[cfg(test)]
+mod tests;

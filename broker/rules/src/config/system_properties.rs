@@ -55,3 +55,6 @@ pub(super) fn apply(reader: &mut Reader<BrokerConfig>) -> Result<(), ConfigError
 pub(super) fn check(config: &BrokerConfig) -> Result<(), Fault> {
     aliases(config).into_iter().try_for_each(|alias| value_of(config, alias).map(drop))
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 /// A fixed machine description, so that tests do not depend on the host.
 /// Its 4 CPUs are also the `4` that the tests pass to `get`, `to_text` and `shard_count`: some defaults depend on the
 /// number of CPUs.
-fn machine() -> Machine {
+pub(super) fn machine() -> Machine {
     let address = |interface: &str, ip: &str| Address { interface: interface.to_owned(), ip: ip.parse().unwrap() };
     Machine {
         host_name: "host-a".to_owned(),
@@ -21,20 +21,24 @@ fn machine() -> Machine {
 }
 
 /// Loads `text` for a broker that other hosts may reach, unless it has its own `bindAddress`.
-fn load_on(machine: &Machine, text: &str, flag: Option<&str>) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
+pub(super) fn load_on(
+    machine: &Machine,
+    text: &str,
+    flag: Option<&str>,
+) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
     let open = if text.contains("bindAddress") { "" } else { "\nbindAddress=0.0.0.0" };
     BrokerConfig::from_text(Some(Path::new("b.conf")), &format!("{text}{open}"), flag, machine)
 }
 
-fn load(text: &str) -> BrokerConfig {
+pub(super) fn load(text: &str) -> BrokerConfig {
     load_on(&machine(), text, None).unwrap_or_else(|error| panic!("{text:?}: {error}")).0
 }
 
-fn warnings(text: &str) -> Vec<String> {
+pub(super) fn warnings(text: &str) -> Vec<String> {
     load_on(&machine(), text, None).unwrap().1
 }
 
-fn refusal(text: &str) -> String {
+pub(super) fn refusal(text: &str) -> String {
     load_on(&machine(), text, None).err().unwrap_or_else(|| panic!("{text:?} was accepted")).to_string()
 }
 
@@ -429,4 +433,213 @@ fn every_key_whose_value_is_masked_is_a_secret_by_name() {
     let masked = Vec::from_iter(config.rows().into_iter().filter(|(_, value)| value == HIDDEN).map(|(key, _)| key));
     assert!(masked.contains(&"metricsToken"), "{masked:?}");
     assert_eq!(masked.into_iter().find(|key| !is_secret(key)), None);
+}
+
+/// The value that `getBrokerConfig` shows for `key`.
+pub(super) fn value(text: &str, key: &str) -> String {
+    load(text).get(key, 4).unwrap_or_else(|| panic!("{key} is not listed"))
+}
+
+/// The lines that turn on controller mode.
+pub(super) const CONTROLLED: &str = "enableControllerMode=true\ncontrollerAddr=h:1\n";
+
+/// A *doubtful* value is valid, but probably not what the operator meant, such as a name that includes a comment.
+#[test]
+fn a_doubtful_or_refused_value_names_its_line_and_its_cause() {
+    for (line, cause) in [
+        ("brokerName=broker-a #master", "the comment '#master'"),
+        ("brokerName=\"broker-a\"", "quotes"),
+        ("brokerClusterName=a/b", "'/'"),
+        ("storePathRootDir=/data/store  # disk 2", "the comment '# disk 2'"),
+        ("storePathRootDir=~/store", "'~'"),
+        ("storePathRootDir=${user.home}/store", "variable"),
+        ("namesrvAddr=${NAMESRV}:9876", "variable"),
+        ("listenPort=10911 # default", "the comment '# default'"),
+        ("flushDiskType='SYNC_FLUSH'", "quotes"),
+        ("configManagerVersion=v2", "rocksDBConfigToJson"),
+        ("forceVerifyPropCRC=true", "checksum"),
+        ("storePathRootDir=/data/store\\\nbrokerId=1", "another key"),
+        ("storePathRootDir=/data/store#存储路径", "comment"),
+        ("storePathRootDir=D:\\rocketmq", "backslash"),
+        ("brokerName=%COMPUTERNAME%", "variable"),
+        ("\u{a0}aclEnable=true", "not supported"),
+        ("namesrvAddr=http://mq:9876", "is a URL"),
+        ("namesrvAddr=mq：9876", "not ASCII"),
+        ("brokerIP1=127.0.0.1:10911", "listenPort"),
+        ("mappedFileSizeCommitLog=1G", "8192 to 2147479552"),
+    ] {
+        let refused = refusal(line);
+        let (key, _) = line.split_once('=').unwrap();
+        assert!(refused.contains(&format!("b.conf line 1: {key} = ")), "{line}: {refused}");
+        assert!(refused.contains(cause), "{line}: {refused}");
+    }
+}
+
+#[test]
+fn a_range_takes_its_ends_and_nothing_beyond() {
+    for (key, least, most) in [
+        ("brokerPermission", 0_i64, 7_i64),
+        ("maxTopicLength", 1, 127),
+        ("maxErrorRateOfBloomFilter", 1, 99),
+        ("timerPrecisionMs", 1, 60_000),
+        ("timerMaxDelaySec", 0, 2_147_483_647),
+        ("timerRollWindowSlot", 2, 604_740),
+        ("mappedFileSizeTimerLog", 68, 2_147_483_647),
+        ("memberGraceMillis", 0, 3_600_000),
+        ("mappedFileSizeCommitLog", 8192, 2_147_479_552),
+        ("asyncFlushRingBytes", 65_536, 268_435_456),
+        ("accessMessageInMemoryMaxRatio", 0, 255),
+        ("haTransferBatchSize", 1, 4_194_304),
+        ("writerConnections", -1, 1),
+        ("grpcPort", -1, 65_535),
+        ("grpcThreads", 0, 1024),
+        ("defaultInvisibleTimeMills", 3000, 43_200_000),
+        ("renewMaxTimeMillis", 0, 259_200_000),
+        ("minInvisibleTimeMillsForRecv", 0, 43_200_000),
+    ] {
+        for inside in [least, most] {
+            assert_eq!(value(&format!("{key}={inside}"), key), inside.to_string(), "{key}");
+        }
+        for outside in [least - 1, most + 1] {
+            let refused = refusal(&format!("{key}={outside}"));
+            assert!(refused.contains(&format!("{key} = '{outside}'")), "{refused}");
+        }
+    }
+}
+
+#[test]
+fn a_clamped_or_capped_value_is_replaced_with_a_warning() {
+    for (key, written, used) in [
+        ("reviveQueueNum", "0", "1"),
+        ("reviveQueueNum", "1000", "999"),
+        ("defaultTopicQueueNums", "65537", "65536"),
+        ("maxMessageSize", "267386881", "267386880"),
+        ("diskMaxUsedSpaceRatio", "9", "10"),
+        ("diskSpaceCleanForciblyRatio", "86", "85"),
+        ("diskSpaceWarningLevelRatio", "34", "35"),
+        ("diskRefuseEarlyRatio", "96", "95"),
+        ("tieredStoreGroupCommitTimeout", "99", "100"),
+        ("tieredStoreGroupCommitTimeout", "3600001", "3600000"),
+    ] {
+        let line = format!("{key}={written}");
+        assert_eq!(value(&line, key), used, "{line}");
+        assert!(warnings(&line)[0].contains(&format!("{used} is used")), "{line}");
+    }
+}
+
+#[test]
+fn a_request_changes_a_key_at_once_or_at_the_next_start() {
+    let config = load("");
+    for (key, wanted, effect) in [
+        ("brokerPermission", "4", Effect::AtOnce),
+        ("autoCreateTopicEnable", "false", Effect::AtOnce),
+        ("maxMessageSize", "65536", Effect::AtOnce),
+        ("maxTopics", "10", Effect::AtOnce),
+        ("sendRateByTopic", "Orders:5000", Effect::AtOnce),
+        ("brokerName", "other", Effect::Restart),
+        ("flushDiskType", "ASYNC_FLUSH", Effect::Restart),
+        ("maxConnections", "10", Effect::Restart),
+        ("enableLmq", "true", Effect::Restart),
+        ("grpcPort", "8081", Effect::Restart),
+    ] {
+        let (after, updated) = config.update(&format!("{key}={wanted}")).unwrap();
+        assert_eq!(updated.set, [(key.to_owned(), effect)]);
+        assert_eq!(after.get(key, 4).as_deref(), Some(wanted));
+        let is_running = after.rows().contains(&(key, wanted.to_owned()));
+        assert_eq!(is_running, effect == Effect::AtOnce, "{key}");
+    }
+}
+
+#[test]
+fn a_request_cannot_change_a_key_that_is_only_for_the_file() {
+    let config = load("");
+    for line in [
+        "storePathRootDir=/elsewhere",
+        "storePathCommitLog=/elsewhere",
+        "readOnlyCommitLogStorePaths=/elsewhere",
+        "operationLogPath=/elsewhere",
+        "tieredStoreUrl=file:///tier",
+        "objectStoreSecretKey=other",
+        "consoleEnable=false",
+        "consolePassword=other",
+        "metricsToken=a-token-of-sufficient-length",
+        "nodeAddresses=10.0.0.1",
+        "tls.server.mode=disabled",
+        "aclEnable=true",
+        "authenticationWhitelist=10",
+    ] {
+        assert!(config.update(line).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn the_frame_limit_is_16_mib_or_the_largest_message_and_1_mib() {
+    const MIB: usize = 1 << 20;
+    for (message_mib, frame_mib) in [(1, 16), (15, 16), (16, 17), (255, 256)] {
+        let config = load(&format!("maxMessageSize={}", message_mib * MIB));
+        assert_eq!(config.frame_bytes_max(), frame_mib * MIB, "{message_mib}");
+    }
+}
+
+#[test]
+fn light_queues_need_both_keys() {
+    for (text, is_on) in [
+        ("", false),
+        ("enableLmq=true", false),
+        ("enableMultiDispatch=true", false),
+        ("enableLmq=true\nenableMultiDispatch=true", true),
+    ] {
+        assert_eq!(load(text).light_queues(), is_on, "{text}");
+    }
+}
+
+#[test]
+fn the_ring_is_used_unless_sync_flush_is_written() {
+    for (text, uses_ring) in [
+        ("", false),
+        ("flushDiskType=ASYNC_FLUSH", false),
+        ("asyncFlushAck=MEMORY", true),
+        ("asyncFlushAck=MEMORY\nflushDiskType=ASYNC_FLUSH", true),
+        ("asyncFlushAck=MEMORY\nflushDiskType=SYNC_FLUSH", false),
+    ] {
+        assert_eq!(load(text).uses_ring(), uses_ring, "{text}");
+    }
+}
+
+#[test]
+fn the_role_and_the_quorums_call_for_replicas() {
+    for (mode, text, wanted) in [
+        ("", "", 1),
+        ("", "totalReplicas=3", 3),
+        ("", "inSyncReplicas=3", 3),
+        ("", "brokerRole=ASYNC_MASTER\ninSyncReplicas=3", 1),
+        ("", "brokerRole=SYNC_MASTER", 2),
+        ("", "brokerRole=SYNC_MASTER\ninSyncReplicas=3\ntotalReplicas=2", 3),
+        (CONTROLLED, "", 1),
+        (CONTROLLED, "inSyncReplicas=2", 2),
+        (CONTROLLED, "minInSyncReplicas=2\ntotalReplicas=3", 3),
+    ] {
+        assert_eq!(load(&format!("{mode}{text}")).wanted_replicas(), wanted, "{mode}{text}");
+    }
+}
+
+#[test]
+fn missing_slaves_make_a_send_wait_fail_or_need_fewer_copies() {
+    const ACTING: &str = "enableSlaveActingMaster=true";
+    const AUTO: &str = "enableSlaveActingMaster=true\nenableAutoInSyncReplicas=true\nminInSyncReplicas=2";
+    for (text, in_sync, copies, is_refused) in [
+        ("", 1, 3, false),
+        ("enableAutoInSyncReplicas=true", 1, 3, false),
+        (ACTING, 3, 3, false),
+        (ACTING, 2, 3, true),
+        (AUTO, 4, 3, false),
+        (AUTO, 2, 2, false),
+        (AUTO, 1, 2, true),
+        (CONTROLLED, 3, 3, false),
+        (CONTROLLED, 2, 3, true),
+    ] {
+        let config = load(&format!("brokerRole=SYNC_MASTER\ninSyncReplicas=3\n{text}"));
+        assert_eq!(config.copies(in_sync), copies, "{in_sync} in sync with {text}");
+        assert_eq!(config.too_few(in_sync), is_refused, "{in_sync} in sync with {text}");
+    }
 }

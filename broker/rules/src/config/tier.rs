@@ -47,3 +47,6 @@ impl TierConfig {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -343,4 +343,34 @@ mod tests {
             assert!(CpuSet::read(bad).is_err(), "{bad}");
         }
     }
+
+    #[test]
+    fn a_malformed_address_is_refused_with_its_cause() {
+        for (text, cause) in [
+            ("a:1,b:2", "separated by ';'"),
+            ("a :1", "a blank or comment"),
+            ("a:1#note", "a blank or comment"),
+            ("http://a:1", "is a URL"),
+            ("a：1", "not ASCII"),
+            ("a:1；b:2", "not ASCII"),
+            ("[::1]", "not [IPv6]:port"),
+            ("[10.0.0.1]:1", "not an IPv6 address"),
+            ("::1:9876", "must be in brackets"),
+            (":1", "without a host"),
+            ("a", "without a port"),
+            ("a:65536", "not 1 to 65535"),
+        ] {
+            let why = text.parse::<HostPort>().expect_err(text).to_string();
+            assert!(why.contains(cause), "{text}: {why}");
+        }
+    }
+
+    #[test]
+    fn topic_names_are_separated_by_semicolons() {
+        round_trip("", TopicNames::default());
+        round_trip(" Logs ; %DLQ%g;", TopicNames(vec!["Logs".to_owned(), "%DLQ%g".to_owned()]));
+        for bad in ["Logs,Audit", "Logs Audit", "Logs*"] {
+            assert!(TopicNames::read(bad).expect_err(bad).contains("not a valid topic name"), "{bad}");
+        }
+    }
 }

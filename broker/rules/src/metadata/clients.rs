@@ -247,4 +247,4 @@ impl Clients {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -358,4 +358,46 @@ mod tests {
         table.take_changed();
         assert_eq!((table.group("g").phy, table.count(), table.has_former_consumers()), (150, 1, false));
     }
+
+    #[test]
+    fn a_deletion_never_moves_back_and_covers_the_lite_topics() {
+        let mut table = table();
+        for (phy, begins) in [(100, 100), (50, 100), (300, 300)] {
+            table.end_topic("T".into(), Generation { phy, ms: 10 });
+            assert_eq!(table.queue_begins("T"), begins);
+            assert_eq!(table.queue_begins(&names::lite_queue("T", "a")), begins);
+            assert_eq!(table.queue_begins(&names::lite_queue("T2", "a")), 0);
+        }
+    }
+
+    #[test]
+    fn only_a_skip_keeps_earlier_pops_from_being_retried() {
+        let mut table = Generations::default();
+        let cutoffs = |table: &Generations| [table.void_before_ms("T", "g"), table.moved_before_ms("T", "g")];
+        table.record_move("T".into(), "g".into(), 10);
+        assert_eq!(cutoffs(&table), [0, 10]);
+        table.record_skip("T".into(), "g".into(), 20);
+        assert_eq!(cutoffs(&table), [20, 20]);
+        table.record_move("T".into(), "g".into(), 30);
+        assert_eq!(cutoffs(&table), [20, 30]);
+        assert_eq!(table.moved_before_ms("T", "other"), 0);
+    }
+
+    #[test]
+    fn a_former_consumer_goes_with_its_offsets() {
+        let mut table = table();
+        table.end_topic("V".into(), Generation { phy: 300, ms: 30 });
+        table.add_former_consumers(&"V".into(), ["h".into(), "i".into()]);
+        let topics_of = |table: &Generations, group| {
+            BTreeSet::from_iter(table.formerly_consumed_by(group).map(|topic| topic.to_string()))
+        };
+        assert_eq!(Vec::from_iter(topics_of(&table, "h")), ["T", "V"]);
+        table.remove_former_consumer("h");
+        table.take_changed();
+        assert!(topics_of(&table, "h").is_empty() && !table.was_former_consumer("V", "h"));
+        assert_eq!(Vec::from_iter(topics_of(&table, "i")), ["V"]);
+        table.remove_former_consumer("i");
+        table.take_changed();
+        assert!(!table.has_former_consumers());
+    }
 }

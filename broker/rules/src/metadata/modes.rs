@@ -119,4 +119,38 @@ mod tests {
         assert_eq!(modes.get("%RETRY%g", "g"), (MessageRequestMode::Pull, -1));
         assert!(decode_file(b"[]").is_err());
     }
+
+    fn popped(topic: &str, group: &str, pop_share_queue_num: i32) -> SetMessageRequestMode {
+        let mode = MessageRequestMode::Pop;
+        SetMessageRequestMode { consumer_group: group.into(), mode, pop_share_queue_num, topic: topic.into() }
+    }
+
+    #[test]
+    fn a_deletion_removes_and_logs_the_modes_of_its_topic_or_group() {
+        let pairs = [("A", "g"), ("A", "h"), ("B", "g")];
+        for (deleted, are_gone) in [("A", [true, true, false]), ("g", [true, false, true]), ("other", [false; 3])] {
+            let mut modes = Modes::default();
+            for (topic, group) in pairs {
+                modes.set(popped(topic, group, 0));
+            }
+            modes.unlogged.track([]);
+            assert_eq!(modes.remove(|topic, group| topic == deleted || group == deleted), are_gone.contains(&true));
+            let unlogged = modes.unlogged.take();
+            let keys = pairs.map(|(topic, group)| (topic.to_owned(), group.to_owned()));
+            assert_eq!(keys.each_ref().map(|key| modes.logged(key).is_none()), are_gone, "{deleted}");
+            assert_eq!(keys.each_ref().map(|key| unlogged.contains(key)), are_gone, "{deleted}");
+        }
+    }
+
+    #[test]
+    fn a_row_of_the_state_log_sets_or_removes_a_mode() {
+        let key = ("A".to_owned(), "g".to_owned());
+        let mut modes = Modes::default();
+        for (shared, has_changed) in [(Some(1), true), (Some(1), false), (Some(2), true), (None, true), (None, false)] {
+            let mode = shared.map(|queues| popped("A", "g", queues));
+            assert_eq!(modes.apply(&key, mode.clone()), has_changed, "{shared:?}");
+            assert_eq!(modes.logged(&key), mode);
+        }
+        assert_eq!(modes.file_text(), Modes::default().file_text(), "no empty row is left");
+    }
 }

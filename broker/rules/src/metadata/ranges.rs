@@ -103,3 +103,6 @@ pub fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Refusal> {
         .chain(exponential)
         .try_for_each(|(field, value)| check(&format!("groupRetryPolicy: {field}"), value, 0..=i64::MAX))
 }
+
+#[cfg(test)]
+mod tests;

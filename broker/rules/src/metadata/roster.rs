@@ -93,3 +93,6 @@ fn refusal(group: &str, required: &Terms, asked: &str) -> String {
     let terms = &required.text;
     format!("the consumer group[{group}] subscribes to {terms}, not to {asked}; its members must agree ({STRICT})")
 }
+
+#[cfg(test)]
+mod tests;

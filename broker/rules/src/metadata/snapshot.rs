@@ -182,3 +182,39 @@ impl GroupTable {
         self.by_name.get(name)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BORN_MS: i64 = 100;
+
+    /// The filter `a > 1`, which has the bits 1 and 9 of 16.
+    fn filter() -> Arc<GroupFilter> {
+        let mut data = ConsumerFilterData { born_time: BORN_MS, ..ConsumerFilterData::default() };
+        data.bloom_filter_data.bit_num = 16;
+        data.bloom_filter_data.bit_pos = vec![1, 9];
+        Arc::new(GroupFilter { data, expression: Arc::new(Expression::parse("a > 1").unwrap()) })
+    }
+
+    #[test]
+    fn a_bitmap_excludes_a_message_that_the_filter_did_not_match() {
+        let groups = HashMap::from_iter([("g".into(), filter())]);
+        let table = FilterTable { map_bytes: 2, by_topic: HashMap::from_iter([("T".into(), groups)]) };
+        for (topic, value, is_excluded) in
+            [("T", Some("2"), false), ("T", Some("1"), true), ("T", None, true), ("Unfiltered", Some("1"), false)]
+        {
+            let map = table.map_of(topic, |_| value);
+            assert_eq!(filter().excludes(BORN_MS + 1, &map), is_excluded, "{value:?} in {topic}");
+        }
+    }
+
+    #[test]
+    fn a_bitmap_proves_nothing_if_it_is_older_than_the_filter_or_of_another_size() {
+        for (stored_ms, bytes, is_excluded) in
+            [(BORN_MS + 1, 2, true), (BORN_MS, 2, false), (BORN_MS + 1, 1, false), (BORN_MS + 1, 3, false)]
+        {
+            assert_eq!(filter().excludes(stored_ms, &vec![0; bytes]), is_excluded, "{bytes} bytes at {stored_ms}");
+        }
+    }
+}

@@ -341,4 +341,28 @@ mod tests {
         assert_eq!(form("SQL92", "Ab>1 and /* c */ b='x  y'"), "SQL92: Ab > 1 AND b = 'x  y'");
         assert_ne!(form("SQL92", "a"), form("TAG", "a"));
     }
+
+    #[test]
+    fn a_tag_filter_works_without_the_clients_hashes() {
+        for (topic, kind, text, passes) in [
+            ("T", "TAG", "a", [true, false]),
+            ("T", "", " a || b ", [true, true]),
+            ("T", "TAG", "A", [false, false]),
+            ("T", "TAG", "*", [true, true]),
+            ("T", "TAG", " ", [true, true]),
+            ("T", "SQL92", "TAGS = 'a'", [true, true]),
+            ("%RETRY%g", "TAG", "a", [true, true]),
+        ] {
+            // The C++ client sends zeros.
+            let data = SubscriptionData {
+                topic: topic.into(),
+                expression_type: kind.into(),
+                sub_string: text.into(),
+                code_set: vec![0],
+                ..Default::default()
+            };
+            // Java's hash of a single character is its code.
+            assert_eq!([b'a', b'b'].map(|tag| filter_of(&data).matches(tag.into())), passes, "{topic}: {text}");
+        }
+    }
 }

@@ -58,3 +58,64 @@ pub fn save(root: &Path, stored: &Stored) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::PathBuf;
+
+    /// A store whose settings were saved twice, with the text of the first save.
+    struct Saved {
+        root: PathBuf,
+        newest: Stored,
+        older_text: Vec<u8>,
+    }
+
+    impl Saved {
+        fn new(name: &str) -> Self {
+            let root = std::env::temp_dir().join(format!("uringmq-group-{name}-{}", std::process::id()));
+            let older = Stored { sequence: 1, store: Some(RandomId::generate()), ..Stored::default() };
+            save(&root, &older).unwrap();
+            let older_text = fs::read(root.join(NAME)).unwrap();
+            let newest = Stored { sequence: 2, ..older };
+            save(&root, &newest).unwrap();
+            Saved { root, newest, older_text }
+        }
+    }
+
+    impl Drop for Saved {
+        fn drop(&mut self) {
+            fs::remove_dir_all(&self.root).unwrap();
+        }
+    }
+
+    #[test]
+    fn either_copy_is_repaired_from_the_other() {
+        let saved = Saved::new("repair");
+        let long_garbage = [b'x'; 10_000];
+        for copy in [saved.root.join(NAME), saved.root.join("config").join(NAME)] {
+            for (fault, left) in [
+                ("lost", None),
+                ("empty", Some(&[][..])),
+                ("overwritten", Some(&long_garbage[..])),
+                ("rolled back", Some(&saved.older_text[..])),
+            ] {
+                match left {
+                    Some(bytes) => fs::write(&copy, bytes).unwrap(),
+                    None => fs::remove_file(&copy).unwrap(),
+                }
+                assert_eq!(load(&saved.root), (saved.newest.clone(), false), "{copy:?} is {fault}");
+                save(&saved.root, &saved.newest).unwrap();
+                assert_eq!(load(&saved.root), (saved.newest.clone(), true), "{copy:?} was {fault}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_newer_copy_from_another_store_does_not_count() {
+        let saved = Saved::new("foreign");
+        let foreign = Stored { sequence: 9, store: Some(RandomId::generate()), ..Stored::default() };
+        fs::write(saved.root.join("config").join(NAME), GROUP_SETTINGS.encode(&foreign).unwrap()).unwrap();
+        assert_eq!(load(&saved.root), (saved.newest.clone(), false));
+    }
+}

@@ -140,3 +140,6 @@ pub fn settle(table: &mut Table, keys: &Keys, master: &Member, others: &[Member]
     }
     waiting.into_values().collect()
 }
+
+#[cfg(test)]
+mod tests;

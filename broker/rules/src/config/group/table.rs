@@ -130,3 +130,6 @@ impl Table {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

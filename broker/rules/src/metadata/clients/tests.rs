@@ -4,7 +4,7 @@ use uringmq_base::memory::Pool;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, SubscriptionData};
 use uringmq_proto::message;
 
-fn conn(serial: u64) -> ConnId {
+pub(in crate::metadata) fn conn(serial: u64) -> ConnId {
     ConnId { shard: (serial % 2) as u16, serial }
 }
 
@@ -20,7 +20,7 @@ fn beat(client_id: &str, serial: u64) -> Beat<'_> {
     }
 }
 
-fn sub(topic: &str, text: &str, version: i64) -> SubscriptionData {
+pub(in crate::metadata) fn sub(topic: &str, text: &str, version: i64) -> SubscriptionData {
     let tags: Vec<String> = text.split("||").map(str::trim).filter(|t| *t != "*").map(str::to_owned).collect();
     SubscriptionData {
         topic: topic.into(),
@@ -230,4 +230,102 @@ fn producers_are_listed_by_group() {
     assert_eq!(infos["p"][0].remote_ip, "/10.0.0.5:4321");
     assert_eq!(clients.producer_conns("b"), [conn(2)]);
     assert!(clients.producer_conns("c").is_empty());
+}
+
+/// The heartbeat of a member of the group `g`. `text` lists its filters, as in `A:x||y, B:*`. It may begin with
+/// `broadcast` or with `grpc`, whose subscriptions have no version.
+fn member(text: &str) -> ConsumerData {
+    let version = if text.starts_with("grpc") { 0 } else { 1 };
+    let message_model =
+        if text.starts_with("broadcast") { MessageModel::Broadcasting } else { MessageModel::Clustering };
+    let filters = text.trim_start_matches("grpc").trim_start_matches("broadcast").split(',');
+    let filters = filters.filter_map(|filter| filter.trim().split_once(':'));
+    let subs = Vec::from_iter(filters.map(|(topic, tags)| sub(topic, tags, version)));
+    ConsumerData { message_model, ..consumer("g", &subs) }
+}
+
+/// Clients with these members of the group `g`, on the connections from 0 on. See [`member`] for their texts.
+pub(in crate::metadata) fn with_members(members: &[&str]) -> Clients {
+    let mut clients = Clients::default();
+    for (serial, text) in (0..).zip(members) {
+        register(&mut clients, &beat(&format!("client{serial}"), serial), &member(text), 0);
+    }
+    clients
+}
+
+#[test]
+fn members_disagree_if_they_differ_in_topics_filters_or_model() {
+    for (members, disagrees) in [
+        (["A:x", "A:x"], false),
+        (["A:x", "A:y"], true),
+        (["A:x", "A:*"], true),
+        (["A:x", "B:x"], true),
+        (["A:x", "A:x, B:x"], true),
+        (["A:x", "broadcast A:x"], true),
+        (["A:x||y", "A:y || x"], false),
+        (["A:x, B:y", "B:y, A:x"], false),
+        (["A:x", "A:x, %RETRY%g:*"], false),
+        (["A:x", ""], false),
+        (["broadcast A:x", "broadcast B:y"], false),
+        (["grpc A:x", "grpc A:x, B:y"], false),
+        (["grpc A:x", "grpc A:y, B:y"], true),
+        (["grpc A:x", "A:x, B:y"], true),
+    ] {
+        assert_eq!(with_members(&members).group("g").unwrap().disagrees(), disagrees, "{members:?}");
+    }
+}
+
+#[test]
+fn long_subscriptions_that_differ_only_at_their_end_disagree() {
+    let tags = Vec::from_iter((0..100).map(|number| format!("tag{number}"))).join("||");
+    for (last, disagrees) in [("x", false), ("y", true)] {
+        let clients = with_members(&[&format!("A:{tags}, B:x"), &format!("A:{tags}, B:{last}")]);
+        assert_eq!(clients.group("g").unwrap().disagrees(), disagrees);
+    }
+}
+
+#[test]
+fn a_group_broadcasts_only_if_all_its_members_do() {
+    let mut clients = with_members(&["broadcast A:x", "A:x", "broadcast A:x"]);
+    assert!(!clients.group("g").unwrap().online().broadcasting);
+    clients.leave_consumer(conn(1), "g");
+    assert!(clients.group("g").unwrap().online().broadcasting);
+}
+
+#[test]
+fn a_heartbeat_tells_the_members_only_of_other_terms() {
+    for (data, notify, visible) in [
+        (member("A:x"), false, false),
+        (consumer("g", &[sub("A", "x", 2)]), false, true),
+        (consumer("g", &[sub("A", "y", 0)]), false, false),
+        (member("A:x, %RETRY%g:*"), false, true),
+        (member("A:y"), true, true),
+        (member("A:x, B:x"), true, true),
+        (member("broadcast A:x"), true, true),
+    ] {
+        let outcome = register(&mut with_members(&["A:x"]), &beat("client0", 0), &data, 1);
+        assert_eq!(outcome, HeartbeatOutcome { notify, visible, send_all: false }, "{data:?}");
+    }
+}
+
+#[test]
+fn one_client_id_is_reported_when_two_connections_take_turns() {
+    for (text, turns, is_shared) in [
+        ("A:x", [0, 0, 0, 0], false),
+        ("A:x", [0, 0, 1, 1], false),
+        ("A:x", [0, 1, 0, 1], true),
+        ("broadcast A:x", [0, 1, 0, 1], false),
+        ("grpc A:x", [0, 1, 0, 1], false),
+    ] {
+        let mut clients = Clients::default();
+        let mut reports = 0;
+        for serial in turns {
+            register(&mut clients, &beat("same", serial), &member(text), 0);
+            reports += usize::from(clients.group_mut("g").unwrap().record_direct_beat(conn(serial)));
+        }
+        assert_eq!(reports, usize::from(is_shared), "{text} on {turns:?}");
+        assert_eq!(clients.group("g").unwrap().namesakes().count(), reports);
+        clients.close(conn(1));
+        assert_eq!(clients.group("g").unwrap().namesakes().count(), 0, "one connection is left");
+    }
 }

@@ -275,3 +275,6 @@ impl Generations {
         self.edit_past(&name, |past| past.undeleted = Some(Arc::new(undeleted)));
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -93,3 +93,103 @@ fn reading_is_forbidden_and_allowed_again_and_survives_a_restart() {
     assert!(groups.set_readable("g", "t", true, 10));
     assert!(groups.may_read("g", "t") && groups.forbidden.is_empty());
 }
+
+fn with_light_queues() -> Groups {
+    let mut groups = fresh();
+    groups.enable_light_queues();
+    groups
+}
+
+#[test]
+fn each_key_allows_its_own_groups_to_be_created_on_first_use() {
+    for (name, any, system, is_created) in [
+        ("g", true, false, true),
+        ("g", false, true, false),
+        ("CID_RMQ_SYS_g", false, true, true),
+        ("CID_RMQ_SYS_g", true, false, true),
+        ("CID_RMQ_SYS_g", false, false, false),
+        ("CID_RMQ_SYS_a b", true, true, false),
+        ("%LMQ%g", false, false, true),
+    ] {
+        let mut groups = with_light_queues();
+        assert_eq!(groups.find_or_make(name, AutoCreate { any, system }, 8).is_some(), is_created, "{name}");
+        assert_eq!(groups.get(name).is_some(), is_created, "{name}");
+    }
+}
+
+#[test]
+fn a_light_group_is_neither_saved_nor_listed() {
+    let mut groups = with_light_queues();
+    let before = groups.file_text();
+    groups.find_or_make("%LMQ%g", AUTO, 8).unwrap();
+    assert_eq!(groups.file_text(), before);
+    assert_eq!(groups.listed_count(), groups.count() - 1);
+    assert_eq!(groups.after(None).count(), groups.listed_count());
+}
+
+#[test]
+fn an_update_keeps_the_time_of_the_creation() {
+    let mut groups = fresh();
+    let config = |retry_max_times| SubscriptionGroupConfig {
+        retry_max_times,
+        created_ms: Some(1),
+        ..SubscriptionGroupConfig::new("g")
+    };
+    groups.put(config(3), 8).unwrap();
+    groups.put(config(4), 9).unwrap();
+    assert_eq!(groups.get("g").unwrap().created_ms, Some(8));
+    groups.delete("g", 10);
+    groups.put(config(4), 11).unwrap();
+    assert_eq!(groups.get("g").unwrap().created_ms, Some(11));
+}
+
+#[test]
+fn the_group_of_searches_and_exports_takes_no_rate() {
+    for (name, refusal) in [("billing", None), ("TOOLS_CONSUMER", Some(code::SYSTEM_ERROR))] {
+        let mut config = SubscriptionGroupConfig::new(name);
+        config.attributes.insert("+consume.rate".into(), "500".into());
+        assert_eq!(fresh().check(config).err().map(|error| error.code()), refusal, "{name}");
+    }
+}
+
+#[test]
+fn a_patch_names_each_changed_group_and_holds_those_that_exist() {
+    let changed = || {
+        let mut groups = fresh();
+        groups.put(SubscriptionGroupConfig::new("kept"), 8).unwrap();
+        groups.set_readable("kept", "T", false, 8);
+        groups.delete("TOOLS_CONSUMER", 8);
+        groups
+    };
+    let mut groups = changed();
+    let patch = groups.take_patch(2).unwrap();
+    assert_eq!(patch.names, ["TOOLS_CONSUMER", "kept"]);
+    assert_eq!(Vec::from_iter(patch.table.subscription_group_table.keys()), ["kept"]);
+    assert_eq!(Vec::from_iter(patch.table.forbidden_table.keys()), ["kept"]);
+    assert!(groups.take_patch(2).unwrap().names.is_empty());
+    assert!(changed().take_patch(1).is_none());
+}
+
+#[test]
+fn a_row_of_the_state_log_replaces_a_group_and_its_forbidden_topics() {
+    let name: Arc<str> = "g".into();
+    let mut groups = fresh();
+    groups.track_all();
+    for (retries, unreadable, has_changed) in [
+        (Some(3), vec![], true),
+        (Some(3), vec![], false),
+        (Some(3), vec!["A", "B"], true),
+        (Some(3), vec!["B"], true),
+        (Some(4), vec!["B"], true),
+        (None, vec![], true),
+        (None, vec![], false),
+    ] {
+        let config = retries
+            .map(|retry_max_times| SubscriptionGroupConfig { retry_max_times, ..SubscriptionGroupConfig::new("g") });
+        let unreadable = Vec::from_iter(unreadable.into_iter().map(str::to_owned));
+        assert_eq!(groups.apply(&name, config.clone(), &unreadable, 8), has_changed, "{retries:?}, {unreadable:?}");
+        assert_eq!(groups.get("g"), config.as_ref());
+        assert_eq!(groups.unreadable("g"), unreadable);
+        assert!(!groups.unlogged.take().contains(&name), "the row is in the log already");
+    }
+}

@@ -244,3 +244,162 @@ fn changes_bring_a_shards_table_to_the_same_state_as_a_snapshot() {
         }
     }
 }
+
+/// A table with light queues, and with these topics of four queues each.
+fn with_topics(names: &[&str]) -> Topics {
+    let mut topics = fresh();
+    topics.enable_light_queues();
+    for name in names {
+        topics.store(TopicConfig::new(*name, 4), 8);
+    }
+    topics
+}
+
+#[test]
+fn system_topics_are_guarded_by_the_key_and_the_brokers_own_always() {
+    for (name, guard_system_topics, is_refused) in [
+        ("Orders", true, false),
+        ("TBW102", true, true),
+        ("TBW102", false, false),
+        ("DefaultCluster", true, true),
+        ("rmq_sys_any", true, true),
+        ("rmq_sys_any", false, false),
+        ("rmq_sys_STATE_LOG", false, true),
+        ("rmq_sys_DRAIN", false, true),
+        ("rmq_sys_REDRIVEN", false, true),
+    ] {
+        let policy = Policy { guard_system_topics, ..POLICY };
+        let refusal = is_refused.then(|| TopicError::System(name.to_owned()));
+        assert_eq!(fresh().check(TopicConfig::new(name, 1), policy).err(), refusal);
+        assert_eq!(fresh().check_delete(name, policy).err(), refusal);
+    }
+}
+
+#[test]
+fn a_mixed_topic_needs_its_key() {
+    for (kind, mixed, refusal) in
+        [("MIXED", false, Some(TopicError::Mixed)), ("MIXED", true, None), ("FIFO", false, None)]
+    {
+        let mut wanted = TopicConfig::new("T", 1);
+        wanted.attributes.insert("+message.type".into(), kind.into());
+        assert_eq!(fresh().check(wanted, Policy { mixed, ..POLICY }).err(), refusal, "{kind}");
+    }
+}
+
+#[test]
+fn the_count_of_queues_follows_each_change() {
+    type Change = fn(&mut Topics);
+    let cases: [(&str, Change, u64); 7] = [
+        ("another topic", |topics| drop(topics.store(TopicConfig::new("U", 2), 9)), 6),
+        ("fewer queues", |topics| drop(topics.store(TopicConfig::new("T", 1), 9)), 1),
+        (
+            "fewer queues to write",
+            |topics| drop(topics.store(TopicConfig { write_queue_nums: 1, ..TopicConfig::new("T", 4) }, 9)),
+            4,
+        ),
+        ("a light queue", |topics| assert!(topics.create_light_queue("%LMQ%q", 10)), 5),
+        ("queues without a configuration", |topics| assert!(topics.adopt([("U".to_owned(), 3, QueueType::Plain)])), 7),
+        ("a deletion", |topics| drop(topics.delete(["T"], 9)), 0),
+        ("the deletion of an unknown topic", |topics| drop(topics.delete(["U"], 9)), 4),
+    ];
+    for (case, change, queues) in cases {
+        let mut topics = with_topics(&["T"]);
+        change(&mut topics);
+        assert_eq!(topics.queue_count() - fresh().queue_count(), queues, "{case}");
+    }
+}
+
+#[test]
+fn a_light_queue_needs_a_valid_new_name_and_room() {
+    for (name, most, is_created) in [
+        ("%LMQ%second", 2, true),
+        ("%LMQ%second", 1, false),
+        ("%LMQ%first", 2, false),
+        ("%LMQ%", 2, false),
+        ("%LMQ%a/b", 2, false),
+        ("%LMQ%a,b", 2, false),
+        ("plain", 2, false),
+    ] {
+        let mut topics = with_topics(&[]);
+        topics.create_light_queue("%LMQ%first", most);
+        assert_eq!(topics.create_light_queue(name, most), is_created, "{name} of at most {most}");
+    }
+}
+
+#[test]
+fn a_light_queue_is_visible_but_never_saved() {
+    let mut topics = with_topics(&[]);
+    let before = topics.file_text();
+    assert!(topics.create_light_queue("%LMQ%q", 1));
+    assert!(topics.snapshot().get("%LMQ%q").is_some());
+    assert!(topics.put(TopicConfig::new("%LMQ%q", 4), POLICY, 9).unwrap().is_none());
+    assert_eq!(topics.delete(["%LMQ%q"], 9).len(), 1);
+    assert_eq!(topics.file_text(), before);
+    assert!(topics.create_light_queue("%LMQ%other", 1), "the deletion has made room");
+}
+
+#[test]
+fn a_group_owns_only_the_retry_topics_whose_names_fit_it() {
+    let topics = with_topics(&[
+        "T",
+        "%RETRY%g",
+        "%RETRY%g_T",
+        "%RETRY%g+T",
+        "%RETRY%g+Deleted",
+        "%RETRY%g_eu",
+        "%RETRY%g2",
+        "%DLQ%g",
+    ]);
+    for (group, owned) in [
+        ("g", vec!["%RETRY%g", "%RETRY%g+Deleted", "%RETRY%g+T", "%RETRY%g_T"]),
+        ("g_eu", vec!["%RETRY%g_eu"]),
+        ("g2", vec!["%RETRY%g2"]),
+        ("h", vec![]),
+    ] {
+        let mut found = Vec::from_iter(topics.retry_topics_of(group).iter().map(|topic| topic.name.to_string()));
+        found.sort();
+        assert_eq!(found, owned, "{group}");
+    }
+}
+
+#[test]
+fn lite_topics_go_with_their_own_parent() {
+    let mut topics = with_topics(&["T", "T2"]);
+    let [of_first, of_second] = ["T", "T2"].map(|parent| names::lite_queue(parent, "a"));
+    assert!(topics.create_light_queue(&of_first, 10) && topics.create_light_queue(&of_second, 10));
+    let master = with_topics(&["T2"]);
+    assert_eq!(topics.missing_from(&master.wrapper(master.all())), ["T".into(), of_first.as_str().into()]);
+
+    assert!(topics.orphans(topics.next_id()).is_empty());
+    topics.unlist("T", 9);
+    let deleted_before = topics.next_id();
+    assert!(topics.create_light_queue(&names::lite_queue("T", "later"), 10));
+    assert_eq!(topics.orphans(deleted_before), [of_first.as_str().into()]);
+    assert_eq!(topics.unused(), ["T".into()]);
+}
+
+#[test]
+fn a_deleted_topics_id_is_released_unless_it_was_recreated() {
+    for is_recreated in [false, true] {
+        let mut topics = with_topics(&["T"]);
+        let id = topics.get("T").unwrap().id;
+        assert!(topics.unlist("T", 9));
+        assert!(topics.snapshot().get("T").is_none() && topics.snapshot().by_id(id).is_some());
+        if is_recreated {
+            topics.store(TopicConfig::new("T", 1), 10);
+        }
+        topics.release(id);
+        assert_eq!(topics.snapshot().by_id(id).is_some(), is_recreated);
+    }
+}
+
+#[test]
+fn only_another_epoch_is_a_new_version() {
+    let mut topics = fresh();
+    let first = topics.version().counter;
+    for (epoch, steps) in [(1, 1), (1, 1), (3, 2)] {
+        topics.begin_epoch(epoch, 9);
+        assert_eq!(topics.version().state_version, i64::from(epoch));
+        assert_eq!(topics.version().counter, first + steps);
+    }
+}
