@@ -28,6 +28,7 @@ pub(crate) mod routes;
 pub(crate) mod security;
 pub(crate) mod served;
 mod server;
+pub(crate) mod settings;
 pub(crate) mod state;
 pub(crate) mod static_topic;
 pub(crate) mod tiering;

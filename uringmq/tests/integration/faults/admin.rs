@@ -2,7 +2,10 @@
 use crate::common::tool::{Ran, Run};
 use crate::common::{Server, Shared, test_dir, uringmq};
 use std::path::Path;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_config::settings::listed::Settings;
 use uringmq_kit::{Client, Pull, eventually};
+use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::body::{self, stats::KvTable};
 use uringmq_proto::codes::{request, response};
 
@@ -117,19 +120,21 @@ fn unusable_configuration_files_fail_and_unknown_keys_only_warn() {
     std::fs::write(dir.join("bytes"), b"brokerName=\xff\xfe\n").unwrap();
     std::fs::write(dir.join("empty"), "").unwrap();
     std::fs::write(dir.join("unknown"), "listenPort=12347\nnoSuchKeyOfAnyBroker=1\nnoSuchKeyOfAnyBroker2=\n").unwrap();
+    for file in ["missing", "missing/too", "directory", "broken", "bytes"] {
+        let path = dir.join(file);
+        let errors = [<BrokerConfig as Settings>::load(Some(&path)).err(), NamesrvConfig::load(Some(&path)).err()];
+        for error in errors {
+            let why = error.expect(file).to_string();
+            assert!(why.contains(path.to_str().unwrap()), "{why}");
+        }
+    }
     for server in ["broker", "namesrv", "standalone"] {
-        for file in ["missing", "missing/too", "directory", "broken", "bytes"] {
-            for print in [false, true] {
-                let mut args = vec![server, "-c", file];
-                if print {
-                    args.insert(1, "-p");
-                }
-                let output = run(&dir, &args);
-                let said = output.said();
-                assert_eq!(output.code, Some(1), "{args:?}: {said}");
-                assert!(said.contains(file) && !said.contains("panicked"), "{args:?}: {said}");
-                assert!(output.stdout.is_empty(), "{args:?}: nothing is ready or printed: {said}");
-            }
+        for args in [&[server, "-c", "missing"][..], &[server, "-p", "-c", "broken"]] {
+            let output = run(&dir, args);
+            let said = output.said();
+            assert_eq!(output.code, Some(1), "{args:?}: {said}");
+            assert!(said.contains(args.last().unwrap()) && !said.contains("panicked"), "{args:?}: {said}");
+            assert!(output.stdout.is_empty(), "{args:?}: nothing is ready or printed: {said}");
         }
     }
     let broken = run(&dir, &["broker", "-c", "broken"]).said();

@@ -6,7 +6,11 @@ use crate::common::{Node, Server, needs, test_dir, uringmq};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_config::settings::listed::Settings;
+use uringmq_controller::ControllerConfig;
 use uringmq_kit::{Client, Pop};
+use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::codes::{request, response};
 
 /// Runs `uringmq SERVER -p` on a configuration file with these bytes. Returns whether it succeeded, its standard output
@@ -17,31 +21,13 @@ fn print(dir: &Path, server: &str, bytes: impl AsRef<[u8]>) -> (bool, String, St
     (output.is_success(), output.stdout, output.stderr)
 }
 
-/// A *doubtful* value is valid, but probably not what the operator meant, such as a name that includes a comment.
+/// A *doubtful* value is valid, but probably not what the operator meant, such as a name that includes a comment. The
+/// broker's other cases are in the tests of its configuration.
 #[test]
 fn a_doubtful_or_refused_value_stops_the_first_start_and_names_its_cause() {
     let dir = test_dir("config-doubtful");
     for (server, line, cause) in [
         ("broker", "brokerName=broker-a #master", "the comment '#master'"),
-        ("broker", "brokerName=\"broker-a\"", "quotes"),
-        ("broker", "brokerClusterName=a/b", "'/'"),
-        ("broker", "storePathRootDir=/data/store  # disk 2", "the comment '# disk 2'"),
-        ("broker", "storePathRootDir=~/store", "'~'"),
-        ("broker", "storePathRootDir=${user.home}/store", "variable"),
-        ("broker", "namesrvAddr=${NAMESRV}:9876", "variable"),
-        ("broker", "listenPort=10911 # default", "the comment '# default'"),
-        ("broker", "flushDiskType='SYNC_FLUSH'", "quotes"),
-        ("broker", "configManagerVersion=v2", "rocksDBConfigToJson"),
-        ("broker", "forceVerifyPropCRC=true", "checksum"),
-        ("broker", "storePathRootDir=/data/store\\\nbrokerId=1", "another key"),
-        ("broker", "storePathRootDir=/data/store#存储路径", "comment"),
-        ("broker", "storePathRootDir=D:\\rocketmq", "backslash"),
-        ("broker", "brokerName=%COMPUTERNAME%", "variable"),
-        ("broker", "\u{a0}aclEnable=true", "not supported"),
-        ("broker", "namesrvAddr=http://mq:9876", "is a URL"),
-        ("broker", "namesrvAddr=mq：9876", "not ASCII"),
-        ("broker", "brokerIP1=127.0.0.1:10911", "listenPort"),
-        ("broker", "mappedFileSizeCommitLog=1G", "8192 to 2147479552"),
         ("controller", "controllerStorePath=", "working directory"),
         ("namesrv", "kvConfigPath=~/kv.json", "'~'"),
         ("controller", "controllerStorePath=$HOME/c", "variable"),
@@ -66,23 +52,34 @@ fn a_doubtful_name_only_warns_over_an_existing_store_and_its_pops_are_acknowledg
     client.acked("g", &popped);
 }
 
+const WITH_COMMENT: &str = "# 端口\nlistenPort=1234\n";
+
+fn assert_reads_only_marked_encodings<C: Settings>(path: &Path) {
+    let load = |bytes: &[u8]| {
+        fs::write(path, bytes).unwrap();
+        C::load(Some(path)).map(|(config, _)| config.rows()).map_err(|error| error.to_string())
+    };
+    let expected = load(WITH_COMMENT.as_bytes()).unwrap();
+    assert!(expected.contains(&("listenPort", "1234".to_owned())));
+    for bytes in marked(WITH_COMMENT) {
+        assert_eq!(load(&bytes).unwrap(), expected);
+    }
+    let utf32 = Vec::from_iter(format!("\u{feff}{WITH_COMMENT}").chars().flat_map(|c| u32::from(c).to_le_bytes()));
+    for bytes in [utf32, utf16(WITH_COMMENT, u16::to_le_bytes)] {
+        let why = load(&bytes).unwrap_err();
+        assert!(why.contains("my.conf") && why.contains("save it as UTF-8"), "{why}");
+    }
+}
+
 #[test]
 fn a_marked_file_gives_the_same_settings_and_any_other_encoding_is_refused() {
     let dir = test_dir("config-encodings");
-    let text = "# 端口\nlistenPort=1234\n";
-    let utf32 = Vec::from_iter(format!("\u{feff}{text}").chars().flat_map(|c| u32::from(c).to_le_bytes()));
+    assert_reads_only_marked_encodings::<BrokerConfig>(&dir.join("my.conf"));
+    assert_reads_only_marked_encodings::<NamesrvConfig>(&dir.join("my.conf"));
+    assert_reads_only_marked_encodings::<ControllerConfig>(&dir.join("my.conf"));
     for server in ["broker", "namesrv", "controller"] {
-        let (ok, expected, said) = print(&dir, server, text);
-        assert!(ok && expected.contains("\nlistenPort=1234\n"), "{said}");
-        for bytes in marked(text) {
-            let (ok, printed, said) = print(&dir, server, bytes);
-            assert!(ok, "{said}");
-            assert_eq!(printed, expected);
-        }
-        for bytes in [utf32.clone(), utf16(text, u16::to_le_bytes)] {
-            let (ok, _, said) = print(&dir, server, bytes);
-            assert!(!ok && said.contains("my.conf") && said.contains("save it as UTF-8"), "{said}");
-        }
+        let (ok, printed, said) = print(&dir, server, utf16(&format!("\u{feff}{WITH_COMMENT}"), u16::to_le_bytes));
+        assert!(ok && printed.contains("\nlistenPort=1234\n"), "{said}");
     }
 }
 

@@ -1,36 +1,70 @@
 //! A setting is either honoured or rejected, and changing one never hides stored data.
 use crate::common::halves::{self, COMMIT, Half};
 use crate::common::tool::{Run, command};
-use crate::common::{Process, Server, clock, test_dir};
+use crate::common::{Process, Server, clock, settings, test_dir};
+use uringmq_controller::ControllerConfig;
 use uringmq_kit::{Pop, free_port, props};
+use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::codes::{request, response};
 
-/// Configuration lines that ask for security but would not provide it, each with the text that the startup error must
-/// contain.
-const SECURITY: [(&str, &str); 9] = [
+/// A configuration line that asks for security but would not provide it, and the text that the error must contain.
+type Promise = (&'static str, &'static str);
+
+/// The lines that no server can read.
+const UNREADABLE: [Promise; 5] = [
     ("AclEnable=true", "line 1: AclEnable"),
     ("tls.server.mode=\"enforcing\" # always", "line 1: tls.server.mode"),
-    ("aclEnable=true", "aclEnable"),
-    ("authenticationEnabled=true", "authenticationEnabled"),
     ("authorizationEnabled=TRUE", "line 1: authorizationEnabled"),
     ("useTls=true", "line 1: useTls"),
     ("NodeAddresses=10.0.0.1", "line 1: NodeAddresses"),
+];
+/// The lines that need users. A broker looks for those in its files, so only its start can tell that it has none.
+const WITHOUT_USERS: [Promise; 2] =
+    [("aclEnable=true", "aclEnable"), ("authenticationEnabled=true", "authenticationEnabled")];
+/// The lines with which TLS cannot be set up.
+const WITHOUT_AUTHORITY: [Promise; 2] = [
     ("tls.server.authClient=true", "tls.server.authClient=true needs"),
     ("tls.server.need.client.auth=require", "tls.server.need.client.auth=require needs"),
 ];
 
+fn assert_start_fails(server: &'static str, (line, named): Promise) {
+    let mut process = Process::new(server, test_dir("settings-security"));
+    let (port, namesrv) = (free_port(), free_port());
+    let conf = format!(
+        "{line}\nlistenPort={port}\nbindAddress=127.0.0.1\nnamesrvAddr=127.0.0.1:{namesrv}\nstorePathRootDir=store\n\
+         controllerStorePath=store\nmetricsPromExporterPort=0\n"
+    );
+    let refusal = process.start(&conf).expect_err(&format!("the start must fail with {line}"));
+    assert!(refusal.lines().last().unwrap().contains(named), "{server}: {refusal}");
+}
+
+#[test]
+fn a_line_that_only_promises_security_is_refused_by_name() {
+    for (line, named) in UNREADABLE {
+        for why in settings::refusals(line) {
+            assert!(why.contains(named), "{why}");
+        }
+    }
+    for (line, named) in WITHOUT_USERS {
+        for why in [settings::refusal::<NamesrvConfig>(line), settings::refusal::<ControllerConfig>(line)] {
+            assert!(why.contains(named), "{why}");
+        }
+    }
+    for (line, named) in WITHOUT_AUTHORITY {
+        let why = settings::tls_refusal(line);
+        assert!(why.contains(named), "{why}");
+    }
+}
+
 #[test]
 fn no_server_starts_open_when_its_configuration_promises_security() {
     for server in ["standalone", "broker", "namesrv", "controller"] {
-        for (line, named) in SECURITY {
-            let mut process = Process::new(server, test_dir("settings-security"));
-            let (port, namesrv) = (free_port(), free_port());
-            let conf = format!(
-                "{line}\nlistenPort={port}\nbindAddress=127.0.0.1\nnamesrvAddr=127.0.0.1:{namesrv}\nstorePathRootDir=store\n\
-                 controllerStorePath=store\nmetricsPromExporterPort=0\n"
-            );
-            let refusal = process.start(&conf).expect_err(&format!("the start must fail with {line}"));
-            assert!(refusal.lines().last().unwrap().contains(named), "{server}: {refusal}");
+        assert_start_fails(server, UNREADABLE[0]);
+        assert_start_fails(server, WITHOUT_AUTHORITY[0]);
+    }
+    for server in ["standalone", "broker"] {
+        for promise in WITHOUT_USERS {
+            assert_start_fails(server, promise);
         }
     }
 }
@@ -46,7 +80,9 @@ fn security_cannot_be_promised_at_run_time_and_does_not_concern_the_store_tools(
     server.check_healthy("a refused update");
     assert!(server.stop().success());
     let conf = server.dir.join("broker.conf");
-    std::fs::write(&conf, std::fs::read_to_string(&conf).unwrap() + &SECURITY.map(|row| row.0).join("\n")).unwrap();
+    let promises = UNREADABLE.iter().chain(&WITHOUT_USERS).chain(&WITHOUT_AUTHORITY);
+    let lines = Vec::from_iter(promises.map(|(line, _)| *line));
+    std::fs::write(&conf, std::fs::read_to_string(&conf).unwrap() + &lines.join("\n")).unwrap();
     command("store check").arg(server.store()).arg("-c").arg(conf).run().succeeds();
 }
 

@@ -1,6 +1,6 @@
 //! A setting that asks for security and is not understood stops the start.
 use crate::common::security::SECRET;
-use crate::common::{Server, test_dir, uringmq};
+use crate::common::{Server, settings, test_dir, uringmq};
 use std::fs;
 use std::path::Path;
 use uringmq_proto::codes::{request, response};
@@ -16,7 +16,6 @@ fn load(dir: &Path, server: &str, text: &str) -> (bool, String) {
 
 #[test]
 fn every_server_refuses_an_unrecognized_security_setting_by_name() {
-    let dir = test_dir("security-misread");
     for (text, named) in [
         ("aclEnabled=true", "line 1: aclEnabled"),
         ("enableACL = yes # at last", "line 1: enableACL"),
@@ -33,10 +32,19 @@ fn every_server_refuses_an_unrecognized_security_setting_by_name() {
         ("{\n  \"authenticationEnabled\": true,\n  \"grpcServerPort\": 8081\n}", "line 2: authenticationEnabled"),
         (r#"{"token":"a#b-s3cret","enableACL":true}"#, "line 1: enableACL"),
     ] {
-        for server in SERVERS {
-            let (loads, said) = load(&dir, server, text);
-            assert!(!loads && said.contains(named) && !said.contains(SECRET), "{server}, {text}: {said}");
+        for why in settings::refusals(text) {
+            assert!(why.contains(named) && !why.contains(SECRET), "{text}: {why}");
         }
+    }
+}
+
+#[test]
+fn every_server_logs_that_refusal_without_the_secret() {
+    let dir = test_dir("security-misread");
+    for server in SERVERS {
+        let (loads, said) = load(&dir, server, &format!("tls.server.keyPasword=key{SECRET}"));
+        assert!(!loads && said.contains("did you mean tls.server.keyPassword?"), "{server}: {said}");
+        assert!(!said.contains(SECRET), "{server}: {said}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! TLS on the remoting ports, and the PROXY protocol.
 use super::NO_PERMISSION;
-use crate::common::Server;
 use crate::common::security::{SecuritySetup, add_user, login, secured};
+use crate::common::{Server, settings};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -84,21 +84,27 @@ fn certificates_are_verified_on_both_ends_and_reloaded() {
 }
 
 #[test]
-fn the_tls_file_is_read_and_incomplete_tls_settings_stop_the_start() {
-    let mut server = Server::stopped("security-tls-file", "");
-    for (line, why) in [
+fn incomplete_tls_settings_are_refused_with_their_cause() {
+    for (lines, cause) in [
         ("tls.server.mode=enforcing\ntls.test.mode.enable=false", "needs tls.server.certPath"),
         ("tls.server.mode=enforcing\ntls.server.certPath=absent.pem", "cannot read 'absent.pem'"),
-        ("tls.server.mode=enforce", "none of disabled, permissive, enforcing"),
         ("tls.server.mode=enforcing\ntls.protocols=TLSv1", "tls.protocols"),
         ("haTlsEnable=true", "needs tls.server.certPath"),
         ("tls.config.file=absent.properties", "absent.properties"),
     ] {
-        line.clone_into(&mut server.settings);
-        assert!(server.refusal().contains(why), "{line}: {}", server.log());
+        let why = settings::tls_refusal(lines);
+        assert!(why.contains(cause), "{lines}: {why}");
     }
+    for why in settings::refusals("tls.server.mode=enforce") {
+        assert!(why.contains("none of disabled, permissive, enforcing"), "{why}");
+    }
+}
+
+#[test]
+fn the_tls_file_is_read_and_its_absence_stops_the_start() {
+    let mut server = Server::stopped("security-tls-file", "tls.config.file=tls.properties");
+    assert!(server.refusal().contains("tls.properties"), "{}", server.log());
     std::fs::write(server.dir.join("tls.properties"), "tls.server.mode=enforcing\ntls.protocols=TLSv1.2").unwrap();
-    "tls.config.file=tls.properties".clone_into(&mut server.settings);
     server.start_stopped();
     assert!(
         !answers(server.broker, &Arc::default()) && answers(server.broker, &Transport::for_client(None, true).unwrap())

@@ -113,14 +113,9 @@ fn the_address_servers_list_is_followed_and_a_bad_response_keeps_the_last() {
 
 #[test]
 fn a_wrong_address_server_stops_the_start() {
-    for (lines, key) in [
-        ("rmqAddressServerDomain=http://127.0.0.1:1", "rmqAddressServerDomain"),
-        ("rmqAddressServerDomain=127.0.0.1:1\nrmqAddressServerSubGroup=a b", "rmqAddressServerSubGroup"),
-    ] {
-        let settings = format!("fetchNamesrvAddrByAddressServer=true\n{lines}");
-        let refusal = Server::stopped("several-wrong-address-server", &settings).refusal();
-        assert!(refusal.contains(key), "{refusal}");
-    }
+    let settings = "fetchNamesrvAddrByAddressServer=true\nrmqAddressServerDomain=http://127.0.0.1:1";
+    let refusal = Server::stopped("several-wrong-address-server", settings).refusal();
+    assert!(refusal.contains("rmqAddressServerDomain"), "{refusal}");
 }
 
 #[test]

@@ -43,13 +43,7 @@ fn a_wrong_location_is_named_without_its_secret() {
     let mut server = stopped("wrong", "");
     let settings = server.settings.clone();
     for (lines, named) in [
-        ("tieredStoreUrl=/mnt/tier", "must be s3://BUCKET/PREFIX"),
         ("tieredStoreUrl=s3://id:hunter2@bucket/x", "must not hold credentials"),
-        ("tieredStoreUrl=s3://bucket/x?secretKey=hunter2", "takes only the options"),
-        (
-            "tieredStoreUrl=s3://bucket\nobjectStoreEndpoint=127.0.0.1:1\nobjectStoreSecretKey=hunter2",
-            "objectStoreEndpoint",
-        ),
         ("tieredStoreUrl=file:///proc/tier", "cannot create the directory"),
     ] {
         server.settings = format!("{settings}\n{lines}");
