@@ -11,6 +11,8 @@ pub mod metadata;
 pub mod placement;
 pub mod quiet;
 pub mod refusal;
+pub mod repair;
+pub mod state_log;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod unlogged;

@@ -1,15 +1,13 @@
 //! Repairs damage in the commit log from the other replicas, whose logs are identical to it. Runs on shard 0.
 //!
 //! A repair starts when a read meets a damaged record, when a slave refuses one, or in the *scrub*, which verifies the
-//! whole log from time to time. It takes a *window* of the log: [`copies`] fetches the peers' versions, [`reconcile`]
+//! whole log from time to time. It takes a *window* of the log: [`copies`] fetches the peers' versions, `reconcile`
 //! chooses among them, and [`repair`] writes the result. [`damage`] lists what remains, and [`upkeep`] retries that.
 mod addresses;
 pub(crate) mod copies;
 mod damage;
 pub(crate) mod fresh_start;
-mod peer_wait;
 mod queue_fronts;
-mod reconcile;
 mod repair;
 mod scrub;
 mod upkeep;
@@ -20,6 +18,7 @@ pub(crate) use upkeep::{LOST_END, adopt, report_lost_end, run};
 
 use std::cell::{Cell, OnceCell};
 use std::time::Instant;
+use uringmq_broker_rules::repair::peer_wait::PeerWait;
 use uringmq_monitor::metrics::{Metrics, names};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::io::turn::AsyncLock;
@@ -33,7 +32,7 @@ pub(crate) struct Healing {
     is_running: Cell<bool>,
     /// When a read first waited for `is_running`.
     first_wait: OnceCell<Instant>,
-    peer_wait: peer_wait::PeerWait,
+    peer_wait: PeerWait,
     /// The number of records and blocks that were repaired since the start.
     repaired: Cell<u64>,
     damage: damage::Damage,

@@ -9,7 +9,6 @@
 //! - `scrub.rs`, which walks the whole log from time to time.
 //! - `upkeep.rs`, which tries the listed damage again every few seconds.
 use super::copies;
-use super::reconcile::{Reconciled, Window};
 use crate::control::confirm;
 use crate::replication::peers::calls;
 use crate::replication::peers::replica::Replica;
@@ -19,6 +18,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use uringmq_broker_rules::findings::Level;
+use uringmq_broker_rules::repair::reconcile::{Reconciled, Window};
 use uringmq_broker_shard::Io;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_proto::record;

@@ -36,8 +36,6 @@ mod snapshot;
 
 mod reader;
 
-pub(crate) mod id_watch;
-
 pub(crate) mod left_over_ids;
 
 mod logger;
@@ -60,9 +58,9 @@ use crate::delivery::timer::Timers;
 use crate::delivery::transaction::Transactions;
 use crate::replication::election::Election;
 use crate::replication::repair::Repair;
-use id_watch::IdWatch;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use uringmq_broker_rules::state_log::id_watch::IdWatch;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::sharded::Remote;
 use uringmq_broker_shard::sharded::Sharded;

@@ -18,17 +18,17 @@ struct Outage {
 /// Tracks how long repairs have waited for an unreachable replica. All damaged records read during one outage share one
 /// timeout, so that consumers do not stall for a minute on each record.
 #[derive(Default)]
-pub(super) struct PeerWait(Cell<Option<Outage>>);
+pub struct PeerWait(Cell<Option<Outage>>);
 
 impl PeerWait {
     /// Ends the outage. Call it when all replicas have responded.
-    pub(crate) fn reset(&self) {
+    pub fn reset(&self) {
         self.0.take();
     }
 
     /// Records a read that could not be repaired because a replica is unreachable. Returns true once the wait has
     /// expired and the record should be skipped.
-    pub(crate) fn is_over(&self, record: PhyOffset, now: Instant) -> bool {
+    pub fn is_over(&self, record: PhyOffset, now: Instant) -> bool {
         // Nothing watches the replica between reads, so it may have been back during a long pause. Another record then
         // gets a new wait. The same record does not, or a consumer that seldom retries would never get past it.
         let ongoing = self.0.get().filter(|outage| outage.last_record == record || now - outage.last_read < WAIT);

@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use uringmq_proto::types::TopicId;
 
 #[derive(Default)]
-pub(crate) struct IdWatch {
+pub struct IdWatch {
     /// The link has built no queue entry for a record beyond this log offset.
     received_to: Cell<u64>,
     unused: RefCell<HashSet<TopicId>>,
@@ -16,12 +16,12 @@ pub(crate) struct IdWatch {
 }
 
 impl IdWatch {
-    pub(crate) fn record_received(&self, end: u64) {
+    pub fn record_received(&self, end: u64) {
         self.received_to.set(self.received_to.get().max(end));
     }
 
     /// Records that the link wants an id for a queue entry. If this returns false, it must register the topic again.
-    pub(crate) fn admit(&self, id: TopicId) -> bool {
+    pub fn admit(&self, id: TopicId) -> bool {
         let mut unused = self.unused.borrow_mut();
         if !unused.contains(&id) {
             return true;
@@ -34,14 +34,14 @@ impl IdWatch {
     }
 
     /// Watches `ids` instead of the previous ones. Returns a log offset that is beyond all their earlier uses.
-    pub(crate) fn watch(&self, ids: HashSet<TopicId>) -> u64 {
+    pub fn watch(&self, ids: HashSet<TopicId>) -> u64 {
         self.unused.replace(ids);
         self.is_closed.set(false);
         self.received_to.get()
     }
 
     /// Returns the watched ids that were not used, and refuses them until the next `watch`.
-    pub(crate) fn close(&self) -> HashSet<TopicId> {
+    pub fn close(&self) -> HashSet<TopicId> {
         self.is_closed.set(true);
         self.unused.borrow().clone()
     }

@@ -12,7 +12,7 @@ use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, RecordError};
 
 /// The replicas' copies of one byte range of a commit log segment.
-pub(super) struct Window {
+pub struct Window {
     /// The log offset of the first byte.
     pub from: u64,
     pub segment_end: u64,
@@ -26,7 +26,7 @@ pub(super) struct Window {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Reconciled {
+pub struct Reconciled {
     /// The log offset of the first record that was not examined.
     pub next: u64,
     /// The size in bytes of the record at `next` if it extends past the window; otherwise 0.
@@ -64,7 +64,7 @@ impl Window {
     }
 
     /// Returns the local copy's record at the log offset `offset`, if it is intact.
-    pub(crate) fn own_record(&self, offset: u64) -> Option<&[u8]> {
+    pub fn own_record(&self, offset: u64) -> Option<&[u8]> {
         self.record(&self.own, (offset - self.from) as usize).map(|found| found.bytes)
     }
 
@@ -119,7 +119,7 @@ impl Window {
     }
 
     /// Corrects `own`, starting with the record at log offset `start`.
-    pub(crate) fn reconcile(&mut self, start: u64) -> Reconciled {
+    pub fn reconcile(&mut self, start: u64) -> Reconciled {
         let mut result = Reconciled::default();
         let mut position = (start - self.from) as usize;
         let mut corrected = self.own.clone();
@@ -158,7 +158,7 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uringmq_broker_rules::testing::new_record;
+    use crate::testing::new_record;
     use uringmq_proto::record::{Checksums, MAGIC_BLANK};
 
     const SEGMENT: usize = 4 * RECORD;

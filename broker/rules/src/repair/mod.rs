@@ -1,0 +1,3 @@
+//! The decisions by which a replica repairs its commit log from its peers' copies.
+pub mod peer_wait;
+pub mod reconcile;

@@ -1,0 +1,2 @@
+//! The rules of the state log.
+pub mod id_watch;
