@@ -30,6 +30,8 @@ SOURCES = {
         "broker/src/handlers/stats/visible.rs",
         "broker/src/handlers/untaken_resets.rs",
         "broker/rules/src/metadata/attributes.rs",
+        "broker/rules/src/state_log/start.rs",
+        "broker/rules/src/state_log/verify.rs",
         "broker/src/replication/peers/agree.rs",
         "broker/src/replication/election/controller/agent.rs",
         "broker/src/replication/election/controller/leader.rs",

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use uringmq_broker_rules::state_log::verify::Difference;
 use uringmq_broker_shard::Io;
 use uringmq_proto::store_files::{self, Follows, StoreFile};
 use uringmq_store::StoreError;
@@ -52,13 +53,6 @@ pub(crate) struct Stamps {
     /// The number of rows in the journal that extends this version of `generations.json`.
     #[serde(default, rename = "journaledGenerations")]
     journaled_generations: usize,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Difference {
-    Damaged,
-    /// The file is usable or was removed with its backup, so an operator may have intended the change.
-    Edited,
 }
 
 pub(crate) struct Files {

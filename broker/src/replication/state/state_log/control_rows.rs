@@ -1,9 +1,10 @@
 //! Writes and applies the state log entries for the tables that shard 0 owns: topics, groups, request modes and queue
 //! locks.
-use super::entry::{Entry, GroupRow, Lines, LockRow, ModeRow, TopicRow};
+use super::StateLog;
+use super::entry::{Entry, GroupRow, LockRow, ModeRow, TopicRow, push_rows};
 use crate::control::Control;
-use crate::replication::state::state_log::StateLog;
 use std::sync::Arc;
+use uringmq_broker_rules::state_log::lines::Lines;
 
 pub(super) fn track_changes(control: &Control) {
     control.topics.borrow_mut().unlogged.track([]);
@@ -27,22 +28,23 @@ pub(super) fn topic(control: &Control, name: &str) -> Option<TopicRow> {
 /// events.
 pub(super) async fn collect(control: &Control, lines: &mut Lines) {
     let topics = control.topics.borrow_mut().unlogged.take().into_iter().filter_map(|name| topic(control, &name));
-    lines.push_rows(topics, Entry::Topics).await;
+    push_rows(lines, topics, Entry::Topics).await;
     let groups = control.groups.borrow_mut().unlogged.take().into_iter().map(|name| {
         let groups = control.groups.borrow();
         (name.clone(), groups.get(&name).cloned(), groups.unreadable(&name))
     });
-    lines.push_rows(groups, Entry::Groups).await;
+    push_rows(lines, groups, Entry::Groups).await;
     let modes = control.modes.borrow_mut().unlogged.take().into_iter();
-    lines.push_rows(modes.map(|key| (key.clone(), control.modes.borrow().logged(&key))), Entry::Modes).await;
+    push_rows(lines, modes.map(|key| (key.clone(), control.modes.borrow().logged(&key))), Entry::Modes).await;
     let locks = control.locks.borrow_mut().unlogged.take().into_iter();
-    lines.push_rows(locks.map(|key| (key.clone(), control.locks.borrow().logged(&key))), Entry::Locks).await;
+    push_rows(lines, locks.map(|key| (key.clone(), control.locks.borrow().logged(&key))), Entry::Locks).await;
 }
 
 pub(super) fn apply_topics(state_log: &StateLog, rows: Vec<TopicRow>) {
-    let control = state_log.control.local();
+    let control = state_log.control();
     let now_ms = state_log.shard.now_ms();
-    let (mut changed, mut has_remapped) = (Vec::new(), false);
+    let mut changed = Vec::new();
+    let mut has_remapped = false;
     for (config, mapping) in rows {
         let name = Arc::<str>::from(config.topic_name.as_str());
         let mut topics = control.topics.borrow_mut();
@@ -62,7 +64,7 @@ pub(super) fn apply_topics(state_log: &StateLog, rows: Vec<TopicRow>) {
 }
 
 pub(super) fn apply_groups(state_log: &StateLog, rows: impl IntoIterator<Item = GroupRow>) {
-    let control = state_log.control.local();
+    let control = state_log.control();
     let now_ms = state_log.shard.now_ms();
     let apply = |(name, config, unreadable): GroupRow| {
         control.groups.borrow_mut().apply(&name, config, &unreadable, now_ms).then_some(name)
@@ -74,7 +76,7 @@ pub(super) fn apply_groups(state_log: &StateLog, rows: impl IntoIterator<Item = 
 }
 
 pub(super) fn apply_modes(state_log: &StateLog, rows: impl IntoIterator<Item = ModeRow>) {
-    let control = state_log.control.local();
+    let control = state_log.control();
     for (key, mode) in rows {
         if control.modes.borrow_mut().apply(&key, mode) {
             control.modes_copied();
@@ -84,7 +86,7 @@ pub(super) fn apply_modes(state_log: &StateLog, rows: impl IntoIterator<Item = M
 
 pub(super) fn apply_locks(state_log: &StateLog, rows: impl IntoIterator<Item = LockRow>) {
     let shard = &state_log.shard;
-    let mut locks = state_log.control.local().locks.borrow_mut();
+    let mut locks = state_log.control().locks.borrow_mut();
     let now_ms = shard.steady_ms();
     // With `lockInStrictMode`, a majority of slaves can grant a lock while their master is down. Keep such a lock.
     let votes = shard.config().lock_in_strict_mode && !shard.config().controller_mode;

@@ -4,8 +4,7 @@
 //! Two files record deletions. The generations table is replicated, and says what the group has deleted.
 //! `deletedTopics.json` is local, and says which queues this broker has removed. Where only the local file has a
 //! deletion, [`undo`] rebuilds the queues; where only the table has it, [`restore_file`] empties them.
-use super::StateLog;
-use super::position::{self, Position};
+use super::{StateLog, position};
 use crate::control::making::{self, ids_of};
 use crate::control::{self, deletions_file, generations};
 use crate::delivery::lite::expiry;
@@ -43,17 +42,9 @@ pub(crate) async fn with_intent<T>(
         return deletion.await;
     }
     // A failure to save the names is only logged, because a full disk must not prevent the deletion.
-    let begin = |position: &mut Position| {
-        position.deleting.extend(listed.iter().cloned());
-        position.remains.clone_from(&remains);
-    };
-    let end = |position: &mut Position| {
-        position.deleting.retain(|name| !listed.contains(name));
-        position.remains.clear();
-    };
-    let begun = position::amend(state_log, begin).await;
+    let begun = position::amend(state_log, |position| position.begin_deletion(&listed, &remains)).await;
     let outcome = deletion.await;
-    let ended = position::amend(state_log, end).await;
+    let ended = position::amend(state_log, |position| position.end_deletion(&listed)).await;
     if let Err(error) = begun.and(ended) {
         warn!(%error, "failed to save the intent to delete topics");
     }
@@ -70,7 +61,7 @@ pub(super) async fn finish(
     let mut all = topics.clone();
     let mut consumers = Vec::new();
     for name in topics.iter().filter(|name| !name.starts_with(names::RETRY_PREFIX)) {
-        all.extend(state_log.control.local().topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
+        all.extend(state_log.control().topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
         let Some(id) = shard.topics.borrow().stored(name).map(|topic| topic.id) else { continue };
         consumers.push((name.clone(), groups_of_topic(shard, id).await));
     }
@@ -82,17 +73,18 @@ pub(super) async fn finish(
             table.add_former_consumers(&topic, groups);
         }
     };
-    generations::change(state_log.control.local(), end).await;
+    generations::change(state_log.control(), end).await;
     Ok(())
 }
 
 /// As [`finish`], on a master that had no state log. A topic that is still in the table is whole, and stays.
 pub(super) async fn finish_unlogged(state_log: &StateLog) -> Result<(), StoreError> {
-    let Position { next, mut deleting, remains, .. } = position::saved(state_log);
-    deleting.retain(|name| state_log.control.local().topics.borrow().get(name).is_none());
-    if next.is_none() && !deleting.is_empty() && !state_log.shard.is_slave() {
-        finish(state_log, Vec::from_iter(deleting), remains).await?;
-        generations::save_or_warn(state_log.control.local()).await;
+    let saved = state_log.saved_position().clone();
+    let mut deleting = saved.deleting().clone();
+    deleting.retain(|name| state_log.control().topics.borrow().get(name).is_none());
+    if saved.next().is_none() && !deleting.is_empty() && !state_log.shard.is_slave() {
+        finish(state_log, Vec::from_iter(deleting), saved.remains().to_vec()).await?;
+        generations::save_or_warn(state_log.control()).await;
     }
     Ok(())
 }
@@ -101,9 +93,9 @@ pub(super) async fn finish_unlogged(state_log: &StateLog) -> Result<(), StoreErr
 pub(super) async fn apply(state_log: &StateLog, topics: Vec<Arc<str>>, begins: u64) -> Result<(), StoreError> {
     unlist(state_log, &topics).await;
     // If the log is truncated, this table shows which deletions to undo.
-    generations::save_or_warn(state_log.control.local()).await;
+    generations::save_or_warn(state_log.control()).await;
     // Dispatch may already have replaced the queues of a recreated topic, so record those too.
-    making::record(state_log.control.local(), &topics, |_| begins).await;
+    making::record(state_log.control(), &topics, |_| begins).await;
     let deleted: Arc<HashSet<_>> = Arc::new(topics.iter().cloned().collect());
     empty_queues(state_log, move |topic| if deleted.contains(topic) { begins } else { 0 }).await?;
     // On a slave, the first message of a recreated lite topic may be on its way.
@@ -118,7 +110,7 @@ async fn forget_unused_lites(state_log: &StateLog, topics: &[Arc<str>]) -> Resul
     let queues = facts_of(shard, keys, None, Wanted::default()).await?;
     let unused = queues.into_iter().filter(|(_, facts)| facts.max == 0);
     let unused: Vec<_> = unused.filter_map(|(key, _)| shard.topics.borrow().by_id(key.topic).cloned()).collect();
-    let control = state_log.control.local();
+    let control = state_log.control();
     control.topics.borrow_mut().delete(unused.iter().map(|topic| &*topic.name), shard.now_ms());
     control.publish_topics();
     Ok(())
@@ -128,7 +120,7 @@ async fn forget_unused_lites(state_log: &StateLog, topics: &[Arc<str>]) -> Resul
 /// internal ids: if a topic was recreated, its new messages may already await dispatch under the same id.
 pub(super) async fn unlist(state_log: &StateLog, topics: &[Arc<str>]) {
     let shard = &state_log.shard;
-    let control = state_log.control.local();
+    let control = state_log.control();
     let now_ms = shard.now_ms();
     if control.mappings.borrow_mut().remove(topics.iter().map(|name| &**name), now_ms) {
         control.mappings_copied();
@@ -178,24 +170,24 @@ pub(super) async fn restore_file(state_log: &StateLog) -> Result<(), StoreError>
     let log_min = state_log.shard.marks.min().0;
     let lacking = table
         .deleted_topics()
-        .filter(|(name, at)| *at > log_min.max(deletions_file::deleted_at(state_log.control.local(), name)));
+        .filter(|(name, at)| *at > log_min.max(deletions_file::deleted_at(state_log.control(), name)));
     let lacking: Arc<BTreeMap<_, _>> = Arc::new(lacking.collect());
     if lacking.is_empty() {
         return Ok(());
     }
     let shared = lacking.clone();
     empty_queues(state_log, move |topic| shared.get(topic).copied().unwrap_or(0)).await?;
-    deletions_file::record(state_log.control.local(), lacking.keys().map(|name| &**name), |name| lacking[name]).await
+    deletions_file::record(state_log.control(), lacking.keys().map(|name| &**name), |name| lacking[name]).await
 }
 
 /// Undoes topic deletions that this broker carried out but that are missing from the master's state log. Those topics
 /// still exist, so the queues that were removed are rebuilt from the commit log.
 pub(super) async fn undo(state_log: &StateLog) -> Result<(), StoreError> {
     let shard = &state_log.shard;
-    let mut topics = state_log.position.borrow().deleting.clone();
+    let mut topics = state_log.position().deleting().clone();
     topics.retain(|name| shard.topic(name).is_some() || names::is_light_queue(name));
     topics.retain(|name| {
-        deletions_file::deleted_at(state_log.control.local(), name) > shard.generations.borrow().queue_begins(name)
+        deletions_file::deleted_at(state_log.control(), name) > shard.generations.borrow().queue_begins(name)
     });
     if topics.is_empty() {
         return Ok(());
@@ -210,7 +202,7 @@ pub(super) async fn undo(state_log: &StateLog) -> Result<(), StoreError> {
         });
         find_lites.await?;
     }
-    control::adopt_topics(state_log.control.local(), restored.clone()).await;
+    control::adopt_topics(state_log.control(), restored.clone()).await;
     let ids = ids_of(shard, restored.keys().map(String::as_str));
     let rebuild = move |owner: Rc<Shard>| {
         for queue in owner.queues.all().into_iter().filter(|queue| ids.contains(&queue.key.topic)) {
@@ -225,11 +217,7 @@ pub(super) async fn undo(state_log: &StateLog) -> Result<(), StoreError> {
     write_checkpoint(shard).await?;
     // Until this is saved, the next start repeats the rebuild.
     for name in restored.keys() {
-        deletions_file::set(
-            state_log.control.local(),
-            name.as_str().into(),
-            shard.generations.borrow().queue_begins(name),
-        );
+        deletions_file::set(state_log.control(), name.as_str().into(), shard.generations.borrow().queue_begins(name));
     }
-    deletions_file::save(state_log.control.local()).await
+    deletions_file::save(state_log.control()).await
 }

@@ -15,7 +15,7 @@ const POLLING: &str = "stateLog";
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) fn exists(state_log: &StateLog) -> bool {
-    state_log.position.borrow().doubt.is_some()
+    state_log.position().doubt().is_some()
 }
 
 /// Reports the doubt about the tables, if there is one.
@@ -33,7 +33,7 @@ pub(super) async fn report_if_lasting(state_log: &StateLog) {
 }
 
 fn report_as(state_log: &StateLog, level: Level) {
-    let Some(why) = state_log.position.borrow().doubt.clone() else { return };
+    let Some(why) = state_log.position().doubt().map(str::to_owned) else { return };
     let remedy = if state_log.shard.is_slave() {
         "this slave waits for a snapshot from its master"
     } else {
@@ -45,7 +45,7 @@ fn report_as(state_log: &StateLog, level: Level) {
 
 /// Ends the doubt, because the group's state replaces the tables.
 pub(super) fn settle(state_log: &StateLog) {
-    if let Some(why) = state_log.position.borrow_mut().doubt.take() {
+    if let Some(why) = state_log.position_mut().settle_doubt() {
         let text = format!("{why}; restored the group's tables, which change only by admin commands at the master");
         state_log.shard.findings.set(FINDING, Level::Warning, text);
     }

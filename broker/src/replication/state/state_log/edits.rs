@@ -8,11 +8,9 @@ use crate::control::stamps;
 
 /// Returns the entries to apply in place of `entry`, whose record has the queue offset `at`.
 pub(super) fn around(state_log: &StateLog, entry: Entry, at: u64) -> Vec<Entry> {
-    let position = state_log.position.borrow();
-    let control = state_log.control.local();
-    // The start that found the edit set `valid_from` to the end of the state log.
-    let predates_edit = position.valid_from.is_some_and(|from| at < from);
-    let is_edited = |file| predates_edit && position.edited.contains(file);
+    let position = state_log.position();
+    let control = state_log.control();
+    let is_edited = |file| position.is_edited_after(file, at);
     let keeps_topics = is_edited(stamps::TOPICS) || is_edited(stamps::MAPPINGS);
     match &entry {
         Entry::Topics(_) if keeps_topics => Vec::new(),

@@ -1,6 +1,7 @@
 //! The group's id in the state log. Every snapshot has it.
-use super::entry::{Entry, Lines};
+use super::entry::Entry;
 use crate::control::identity;
+use uringmq_broker_rules::state_log::lines::Lines;
 use uringmq_broker_shard::Shard;
 use uringmq_proto::body::identity::RandomId;
 

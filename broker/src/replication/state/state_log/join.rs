@@ -43,33 +43,39 @@ const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 /// Handles `FOLLOW_STATE_LOG` on the master. From the first request on, changes wait for the replicas.
 pub(crate) async fn serve(state_log: &StateLog, request: &Command<'_>) -> Result<Response, BrokerError> {
     let shard = &state_log.shard;
-    let queue = &state_log.control.local().log_queue;
+    let queue = &state_log.control().log_queue;
     if !shard.config().replicate_state {
         return Err(BrokerError::refused(code::REQUEST_CODE_NOT_SUPPORTED, "replicateState is off on this broker"));
     }
     if shard.is_slave() {
         return Err(BrokerError::Busy("[REJECTREQUEST]this broker is not the master".into()));
     }
-    while !state_log.has_services.get() && !shard.stopping.is_closed() {
+    while !state_log.logger().has_services() && !shard.stopping.is_closed() {
         shard.sleep(POLL).await;
     }
     // Make the slave fetch the users and policies again, by logging that they have changed. It may have passed an
     // earlier such record at a time when it could not fetch them.
     queue.users_changed.update(|changed| changed || shard.config().security.authentication);
-    let is_first = std::mem::take(&mut state_log.position.borrow_mut().is_alone);
+    let is_first = state_log.position().is_alone();
+    state_log.position_mut().share();
     if is_first || request.ext.get(WANTS_SNAPSHOT) == Some("true") {
         queue.wants_snapshot.set(true);
     }
     confirm::set_replicated(shard, true).await;
     queue.flush().await;
-    let is_saved = position::is_saved_as_followed(state_log) || position::save(state_log).await.is_ok();
+    // The file must say that a slave follows this master, so that it waits for its slaves after a restart too.
+    let was_saved = state_log.saved_position().is_shared();
+    let is_saved = was_saved || position::save(state_log).await.is_ok();
     let is_writable = is_saved && queue.is_running.get() && !queue.is_failing.get();
-    let next = match state_log.position.borrow().next {
+    let next = match state_log.position().next() {
         Some(next) if is_writable => next,
         _ => return Err(BrokerError::Busy("[REJECTREQUEST]the state log cannot be written".into())),
     };
     let response = master_clock::add_to(shard, Response::ok());
-    Ok(response.with(SNAPSHOT, state_log.last_snapshot.get()).with(NEXT, next).with(LOG_END, queue.logged_to.get()))
+    Ok(response
+        .with(SNAPSHOT, state_log.logger().snapshot_offset())
+        .with(NEXT, next)
+        .with(LOG_END, queue.logged_to.get()))
 }
 
 /// A slave's state for one connection to its master's broker port.
@@ -100,7 +106,7 @@ impl Session {
 
     /// Whether the slave may have begun to apply the state log. It must not poll then.
     pub(crate) fn is_joined(state_log: &StateLog) -> bool {
-        state_log.position.borrow().next.is_some()
+        state_log.position().next().is_some()
     }
 
     /// Runs one sync round, which fetches a snapshot if the slave needs one. With a `ticket` (the slave waits to join
@@ -113,16 +119,18 @@ impl Session {
     ) -> Result<bool, CopyError> {
         let config = state_log.shard.config();
         let is_joining = self.checked.is_none() || ticket.is_some();
-        let is_new = state_log.position.borrow().next.is_none();
+        let is_new = state_log.position().next().is_none();
         if is_joining && !self.join(state_log, conn, is_new).await? {
             return Ok(false);
         }
         let is_due = self.checked.is_none_or(|at| at.elapsed() >= Duration::from_millis(config.slave_tables_period_ms));
         if is_due {
             forward_commits(state_log, conn).await?;
-            state_log.position.borrow_mut().needs_snapshot |= state_log.has_local_change.take();
+            if state_log.take_local_change() {
+                state_log.position_mut().request_snapshot();
+            }
         }
-        let needs_snapshot = || state_log.position.borrow().needs_snapshot;
+        let needs_snapshot = || state_log.position().needs_snapshot();
         if needs_snapshot() {
             let wants_snapshot = true;
             let offer = synchronize(state_log, conn, wants_snapshot).await?;
@@ -180,7 +188,7 @@ impl Session {
 /// Sends `FOLLOW_STATE_LOG`, and applies the state log up to the master's current end.
 async fn synchronize(state_log: &StateLog, conn: &Conn, wants_snapshot: bool) -> Result<Offer, CopyError> {
     let shard = &state_log.shard;
-    let own = state_log.position.borrow().next;
+    let own = state_log.position().next();
     let sent_ms = shard.steady_ms();
     let response = match calls::call(conn, FOLLOW_STATE_LOG, &[(WANTS_SNAPSHOT, wants_snapshot.into())]).await {
         Err(SyncError::Refused { answered: code::REQUEST_CODE_NOT_SUPPORTED, .. }) => return Ok(Offer::NoStateLog),
@@ -196,19 +204,16 @@ async fn synchronize(state_log: &StateLog, conn: &Conn, wants_snapshot: bool) ->
     // Start from the master's latest snapshot if this slave has no state log offset yet, or is ahead of the master. It
     // can be ahead if the master lost the state log's queue files and restarted the queue offsets.
     if own.is_none_or(|own| own > next) {
-        let _turn = state_log.reader.lock.take().await;
-        state_log.reader.seek(Some(snapshot));
+        let _turn = state_log.reader().lock.take().await;
+        state_log.reader().seek(Some(snapshot));
         position::set_in_use(shard, true).await;
         confirm::set_replicated(shard, true).await;
-        let mut position = state_log.position.borrow_mut();
-        position.next = Some(snapshot);
-        position.needs_snapshot = true;
-        position.valid_from = Some(snapshot);
+        state_log.position_mut().join_at(snapshot);
     }
     let mut received_since = None;
     loop {
         reader::catch_up(state_log).await?;
-        if state_log.reader.next.get().is_some_and(|read_to| read_to >= next) {
+        if state_log.reader().next().is_some_and(|read_to| read_to >= next) {
             return Ok(Offer::Followed);
         }
         if !conn.is_open() || shard.stopping.is_closed() {
@@ -243,13 +248,13 @@ async fn forward_commits(state_log: &StateLog, conn: &Conn) -> Result<(), SyncEr
 /// later replay from that position would apply stale values.
 async fn leave(state_log: &StateLog) -> Result<(), CopyError> {
     let shard = &state_log.shard;
-    let reader = &state_log.reader;
+    let reader = state_log.reader();
     reader::catch_up(state_log).await?;
     let _turn = reader.lock.take().await;
     reader.seek(None);
     doubt::settle(state_log);
     position::set_in_use(shard, false).await;
     confirm::set_replicated(shard, false).await;
-    state_log.control.local().locks.borrow_mut().own_copies(shard.steady_ms());
+    state_log.control().locks.borrow_mut().own_copies(shard.steady_ms());
     Ok(position::amend(state_log, |position| *position = Position::default()).await?)
 }

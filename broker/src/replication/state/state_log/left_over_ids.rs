@@ -19,8 +19,7 @@ const ROUND_IDS: usize = 1024;
 
 pub(crate) async fn release_periodically(state_log: &StateLog) {
     while !state_log.shard.stopping.is_closed() {
-        let ids: HashSet<_> =
-            state_log.control.local().topics.borrow().left_over.iter().copied().take(ROUND_IDS).collect();
+        let ids: HashSet<_> = state_log.control().topics.borrow().left_over.iter().copied().take(ROUND_IDS).collect();
         if !ids.is_empty() && release(state_log, ids).await.is_none() {
             return;
         }
@@ -31,11 +30,11 @@ pub(crate) async fn release_periodically(state_log: &StateLog) {
 /// Returns `None` if the broker is stopping.
 async fn release(state_log: &StateLog, ids: HashSet<TopicId>) -> Option<()> {
     let shard = &state_log.shard;
-    let control = state_log.control.local();
+    let control = state_log.control();
     let end = watch(state_log, ids.clone()).await?.max(shard.marks.written.load(Ordering::Acquire));
     // The lock keeps the state log from adding offsets to these topics, and from rebuilding their queues.
     let _turn = loop {
-        let turn = state_log.reader.lock.take().await;
+        let turn = state_log.reader().lock.take().await;
         if !shard.run_on_all(move |each| async move { each.dispatch.at().0 < end }).await.contains(&true) {
             break turn;
         }

@@ -3,24 +3,15 @@
 //! A start calls [`recover`], [`begin`] and [`start`], in that order, and a shutdown [`hand_over`], [`close`] and
 //! [`save`]. The [`Position`] says up to which record the saved tables reflect the state log, so a start replays from
 //! there. [`verify`] moves it back if the files are not those that were saved with it.
-//!
-//! The conditions here use these fields of the position. Its offsets are those of the state log's one queue.
-//!
-//! - `next` is the first record that the tables do not reflect. `None` means that the state log is not in use.
-//! - `valid_from` is the earliest record at which a replay may begin.
-//! - `is_master` says that this broker wrote the last records, so a master that finds false was promoted.
-//! - `is_alone` says that no slave has followed this master's state log yet.
-//! - `has_own_changes` says that the tables may have changes that the log lacks.
-//! - `deleting` has the topics whose deletion was under way, and `doubt` says why the tables may be wrong.
 use super::position::{self, Position};
 use super::{StateLog, control_rows, deletion, doubt, entry, logger, progress, queue_rows, reader, verify};
 use crate::control::{confirm, generations, persist, stamps};
 use crate::replication::repair::{outdated, users};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uringmq_broker_rules::findings::Level;
+use uringmq_broker_rules::state_log::start::{Plan, Start};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::queue_info::bounds;
@@ -28,6 +19,7 @@ use uringmq_broker_shard::writer::sync_log;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 use uringmq_store::recovery::open::Opened;
+use uringmq_store::state::json_table::Condition;
 
 const UNSAVED: &str = "unsavedTables";
 /// How long a stopping master waits for its slaves to get the last changes.
@@ -39,61 +31,36 @@ pub(crate) async fn recover(state_log: &StateLog, opened: &Opened) -> Result<Opt
     let shard = &state_log.shard;
     let loaded = position::load(state_log).await?;
     unless_full(deletion::finish_unlogged(state_log).await)?;
-    let (first, end) = match entry::queue(shard) {
-        Some(key) => shard
-            .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) })
-            .await
-            .ok_or_else(stopping)?,
-        None => (0, 0),
-    };
-    state_log.opened_end.set(opened.end.0);
-    state_log.delivered.next_list.set(end);
+    let start = survey(state_log, opened).await?;
+    state_log.reader().set_opened_end(start.log_end);
+    state_log.delivered.next_list.set(start.queue.end);
     let corrected = match &loaded {
-        Some(loaded) => verify::corrected(state_log, loaded, first..end, opened.clean).await?,
+        Some(loaded) => verify::corrected(state_log, loaded, &start).await?,
         None => None,
     };
     let is_corrected = corrected.is_some();
     let loaded = loaded.unwrap_or_default();
-    let mut stored = corrected.unwrap_or(loaded.position);
-    // A master that begins to use the state log has nothing to replay.
-    let starts_at_end = stored.next.is_none() && shard.config().replicate_state && !shard.is_slave();
-    if starts_at_end {
-        stored = Position {
-            next: Some(end),
-            valid_from: Some(end),
-            logged_ms: shard.steady_ms(),
-            is_master: true,
-            is_alone: true,
-            doubt: verify::doubt_at_first_use(state_log, opened.end.0),
-            ..Position::default()
-        };
-    }
-    // Skip the replay if the state log is not in use, or if this is a slave with no state log records. Such a slave
-    // requests a snapshot later, instead of replaying the master's whole history over its newer tables.
-    let is_slave_without_records = shard.is_slave() && end == 0;
-    let next = match stored.next {
-        Some(next) if !is_slave_without_records => next,
-        _ => {
-            let has_own_changes = stored.has_own_changes || stored.next.is_some();
-            let unused = Position { has_own_changes, ..Position::default() };
+    let plan = start.plan(corrected.unwrap_or(loaded.position));
+    let is_first_use = matches!(plan, Plan::FirstUse(_));
+    let resumed = match plan {
+        Plan::FirstUse(resumed) | Plan::Replay(resumed) => resumed,
+        Plan::Unused(unused) => {
             amend_unless_full(state_log, |position| position.clone_from(&unused)).await?;
             return Ok(None);
         }
     };
-    let was_master = stored.is_master;
-    let resumed = resume(shard, opened, stored, next, end);
     // The file needs new stamps unless those that it has were found to hold.
-    if is_corrected || starts_at_end || loaded.stamps.is_none() {
+    if is_corrected || is_first_use || loaded.stamps.is_none() {
         unless_full(position::reset(state_log, resumed.clone()).await)?;
     } else {
         amend_unless_full(state_log, |position| position.clone_from(&resumed)).await?;
     }
     position::set_in_use(shard, true).await;
-    confirm::set_replicated(shard, !resumed.is_alone).await;
+    confirm::set_replicated(shard, !resumed.is_alone()).await;
     control_rows::apply_locks(state_log, loaded.locks.iter().cloned());
-    state_log.reader.seek(resumed.next);
+    state_log.reader().seek(resumed.next());
     let replayed = reader::catch_up(state_log).await;
-    state_log.position.borrow_mut().edited.clear();
+    state_log.position_mut().forget_edits();
     doubt::report(state_log);
     if replayed.is_ok() && !doubt::exists(state_log) {
         unless_full(deletion::restore_file(state_log).await)?;
@@ -102,38 +69,39 @@ pub(crate) async fn recover(state_log: &StateLog, opened: &Opened) -> Result<Opt
         return Ok(None); // on a slave, the reader task retries a failed replay
     }
     replayed?;
-    state_log.reader.seek(None);
-    control_rows::track_changes(state_log.control.local());
+    state_log.reader().seek(None);
+    control_rows::track_changes(state_log.control());
     queue_rows::track_changes(state_log).await;
     take_over(state_log, &resumed).await?;
-    let was_interrupted = !was_master || !opened.clean;
-    if !was_interrupted || starts_at_end {
+    let was_interrupted = !resumed.is_master() || !opened.clean;
+    if !was_interrupted || is_first_use {
         return Ok(None);
     }
-    Ok(Some(state_log.position.borrow().logged_ms))
+    Ok(Some(state_log.position().logged_ms()))
 }
 
-/// Adapts the `stored` position, which is at the queue offset `next`, to this start's role and to a state log that ends
-/// at `end`.
-fn resume(shard: &Shard, opened: &Opened, mut stored: Position, next: u64, end: u64) -> Position {
-    // The tables are then ahead of the log, so a slave needs a snapshot to match its master again.
-    let has_lost_end = next > end || opened.report.ordered_cut.is_some();
-    let has_own_changes = stored.has_own_changes || stored.is_master || has_lost_end;
-    // The lost end of the log may have had the deliveries, and new timers will reuse its offsets.
-    if has_lost_end && let Some(progress) = &mut stored.progress {
-        progress.unsettled = Arc::default();
-    }
-    let valid_from = stored.valid_from.or(stored.is_alone.then_some(next));
-    Position {
-        next: Some(next.min(end)),
-        is_master: stored.is_master && !shard.is_slave(),
-        is_alone: stored.is_alone && !shard.is_slave(),
-        valid_from: valid_from.map(|from| from.min(end)),
-        needs_snapshot: stored.needs_snapshot || has_own_changes,
-        has_own_changes,
-        progress: stored.progress.filter(|progress| progress.listed_to <= opened.end.0),
-        ..stored
-    }
+/// Gathers what the rules need to know about this start.
+async fn survey(state_log: &StateLog, opened: &Opened) -> Result<Start, StoreError> {
+    let shard = &state_log.shard;
+    let (first, end) = match entry::queue(shard) {
+        Some(key) => shard
+            .run_on(shard.owner(key), move |owner| async move { bounds(&owner, key) })
+            .await
+            .ok_or_else(stopping)?,
+        None => (0, 0),
+    };
+    let config = shard.config();
+    Ok(Start {
+        queue: first..end,
+        log_end: opened.end.0,
+        was_clean: opened.clean,
+        was_truncated: opened.report.ordered_cut.is_some(),
+        lacks_topics: state_log.control().files.at_start(stamps::TOPICS) == Condition::Absent,
+        is_slave: shard.is_slave(),
+        controller_mode: config.controller_mode,
+        replicate_state: config.replicate_state,
+        steady_ms: shard.steady_ms(),
+    })
 }
 
 /// Like `position::amend`, but ignores a full disk so that startup continues. The next save writes the change.
@@ -148,12 +116,13 @@ fn unless_full(saved: Result<(), StoreError>) -> Result<(), StoreError> {
 /// Prepares a starting master after the state log replay. Interrupted topic deletions are undone if it was promoted
 /// from slave, and finished otherwise. Then restores the progress of delayed messages, timers and transactions.
 async fn take_over(state_log: &StateLog, before_replay: &Position) -> Result<(), StoreError> {
-    let is_promoted = !before_replay.is_master;
-    let Position { deleting, remains, progress, .. } = state_log.position.borrow().clone();
+    let is_promoted = !before_replay.is_master();
+    let replayed = state_log.position().clone();
     if is_promoted {
         deletion::undo(state_log).await?;
-    } else if !deleting.is_empty() {
-        deletion::finish(state_log, Vec::from_iter(deleting), remains).await?;
+    } else if !replayed.deleting().is_empty() {
+        let topics = replayed.deleting().iter().cloned().collect();
+        deletion::finish(state_log, topics, replayed.remains().to_vec()).await?;
     }
     // The queues of a topic that was unknown until the replay may have the wrong type (plain or batch). Rebuild them.
     let rebuild = |owner: Rc<Shard>| async move {
@@ -163,14 +132,14 @@ async fn take_over(state_log: &StateLog, before_replay: &Position) -> Result<(),
     };
     state_log.shard.run_on_all(rebuild).await;
     outdated::await_dispatch(&state_log.shard).await?;
-    generations::follow_clock(state_log.control.local()).await;
-    if let Some(progress) = progress {
-        let has_advanced = before_replay.progress.as_ref().is_none_or(|saved| saved.delays != progress.delays);
+    generations::follow_clock(state_log.control()).await;
+    if let Some(progress) = replayed.progress() {
+        let has_advanced = before_replay.progress().is_none_or(|saved| saved.delays != progress.delays);
         // An operator's edit of the delay offsets stays, unless the replay has found later progress.
-        if has_advanced || !before_replay.edited.contains(stamps::DELAYS) {
+        if has_advanced || !before_replay.is_edited(stamps::DELAYS) {
             state_log.delay.copy_levels(&progress.delays);
         }
-        progress::inherit(state_log, &progress, is_promoted).await?;
+        progress::inherit(state_log, progress, is_promoted).await?;
     }
     Ok(())
 }
@@ -182,30 +151,22 @@ pub(crate) async fn begin(state_log: &'static StateLog) -> Result<(), StoreError
         return Ok(());
     }
     // Lock renewals are not logged, so every known lock gets a full expiry time.
-    state_log.control.local().locks.borrow_mut().own_copies(state_log.shard.steady_ms());
-    let Position { is_alone, deleting, .. } = state_log.position.borrow().clone();
-    // Without slaves, only the deletions that `take_over` has finished are missing from both the files and the log.
-    // Doubtful tables must not replace those of the slaves.
-    let wants_snapshot = (!is_alone && !doubt::exists(state_log)) || !deleting.is_empty();
-    state_log.control.local().log_queue.wants_snapshot.set(wants_snapshot);
+    state_log.control().locks.borrow_mut().own_copies(state_log.shard.steady_ms());
+    let wants_snapshot = state_log.position().leads_with_snapshot();
+    state_log.control().log_queue.wants_snapshot.set(wants_snapshot);
     logger::start(state_log).await;
-    let lead = |position: &mut Position| {
-        position.is_master = true;
-        position.deleting.clear();
-        position.remains.clear();
-    };
-    amend_unless_full(state_log, lead).await?;
-    if !persist::offsets_follow_state_log(state_log.control.local()) {
+    amend_unless_full(state_log, Position::lead).await?;
+    if !persist::offsets_follow_state_log(state_log.control()) {
         // The next start replays the log only if the offsets file has the mark.
-        persist::save_and_report(state_log.control.local()).await;
+        persist::save_and_report(state_log.control()).await;
     }
     Ok(())
 }
 
 /// Starts the periodic save and, on a slave, the reader. Call it once the delivery services have started.
 pub(crate) fn start(state_log: &'static StateLog) {
-    state_log.has_services.set(true);
-    state_log.control.local().log_queue.wake();
+    state_log.logger().record_services_started();
+    state_log.control().log_queue.wake();
     if state_log.shard.is_slave() {
         spawn_local(reader::follow(state_log)).detach();
     } else if doubt::exists(state_log) {
@@ -244,13 +205,13 @@ pub(crate) async fn save(state_log: &StateLog) {
         Level::Fault,
         format!("failed to save the position in the state log: {error}; {remedy}"),
     );
-    persist::save_and_report(state_log.control.local()).await;
+    persist::save_and_report(state_log.control()).await;
 }
 
 /// Ensures that no replay undoes the changes that a master has saved in its files. That would happen if the log had an
 /// earlier value of a row, but lost the latest in a power cut or had no space for it. Call it after `confirm`.
 pub(crate) async fn make_durable(state_log: &StateLog) {
-    let is_failing = state_log.control.local().log_queue.is_failing.get();
+    let is_failing = state_log.control().log_queue.is_failing.get();
     if state_log.shard.logs_state() && (is_failing || sync_log(&state_log.shard).await.is_err()) {
         save(state_log).await;
     }
@@ -265,7 +226,7 @@ pub(crate) async fn hand_over(state_log: &StateLog) {
 
 /// Flushes the pending changes and stops logging. Call it before the writer stops.
 pub(crate) async fn close(state_log: &StateLog) {
-    let queue = &state_log.control.local().log_queue;
+    let queue = &state_log.control().log_queue;
     queue.flush().await;
     queue.is_running.set(false);
     queue.served.raise(u64::MAX); // ends every wait for the logger

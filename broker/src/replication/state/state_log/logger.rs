@@ -2,18 +2,20 @@
 //!
 //! A handler that needs its change in the log raises `wanted` in the control's `log_queue`, and waits until `served`
 //! reaches that *ticket*. A round serves the tickets from before it began, even if its write fails.
-use super::entry::{Entry, Lines, Progress, SnapshotHead};
-use super::renewal::Written;
+use super::entry::{self, Entry, Progress, SnapshotHead};
 use super::{StateLog, control_rows, doubt, identity_rows, progress, queue_rows};
 use crate::control;
 use crate::control::confirm::StateEvent;
 use crate::delivery::append;
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::error;
 use uringmq_broker_rules::clock::LogSteps;
 use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_broker_rules::quiet::SharedLogLimiter;
+use uringmq_broker_rules::state_log::lines::Lines;
+use uringmq_broker_rules::state_log::renewal::{Logs, Written};
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_proto::names;
@@ -26,14 +28,34 @@ const COALESCE: Duration = Duration::from_millis(80);
 /// How often to check for new progress of delayed messages, timers and transactions.
 const TICK: Duration = Duration::from_millis(250);
 
+#[derive(Default)]
+pub(super) struct Logger {
+    /// Whether the delay, timer and transaction services have started, so that their progress can be logged.
+    has_services: Cell<bool>,
+    /// This master's newest snapshot.
+    snapshot: Cell<Option<Written>>,
+}
+
+impl Logger {
+    pub(super) fn record_services_started(&self) {
+        self.has_services.set(true);
+    }
+
+    pub(super) fn has_services(&self) -> bool {
+        self.has_services.get()
+    }
+
+    /// The queue offset of this master's newest snapshot, or 0 if it has written none.
+    pub(super) fn snapshot_offset(&self) -> u64 {
+        self.snapshot.get().map_or(0, |written| written.first())
+    }
+}
+
 /// Starts the task, and waits until it has logged the changes so far.
 pub(super) async fn start(state_log: &'static StateLog) {
-    let queue = &state_log.control.local().log_queue;
-    control::adopt_topics(
-        state_log.control.local(),
-        [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))].into(),
-    )
-    .await;
+    let queue = &state_log.control().log_queue;
+    control::adopt_topics(state_log.control(), [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))].into())
+        .await;
     queue.is_running.set(true);
     state_log.shards.run_on_all(|state_log| async move { drop(spawn_local(watch_offsets(state_log)).detach()) }).await;
     spawn_local(run(state_log)).detach();
@@ -66,10 +88,10 @@ struct Logged {
 }
 
 async fn run(state_log: &StateLog) {
-    let queue = &state_log.control.local().log_queue;
+    let queue = &state_log.control().log_queue;
     let failures = SharedLogLimiter::default();
     let mut round = Round::default();
-    let progress = state_log.position.borrow().progress.clone();
+    let progress = state_log.position().progress().cloned();
     let mut last = Logged { progress, clock_steps: state_log.shard.clock.steps_to_log() };
     while queue.is_running.get() {
         let ticket = queue.wanted.get();
@@ -97,11 +119,11 @@ async fn run(state_log: &StateLog) {
 /// topic in the log. The queues' owners are asked for their rows only for a snapshot, or if `was_woken`.
 async fn collect(state_log: &StateLog, was_woken: bool, last: &mut Logged) -> Round {
     let shard = &state_log.shard;
-    let control = state_log.control.local();
+    let control = state_log.control();
     let mut lines = Lines::default();
     let queue = &control.log_queue;
     // Records without rows matter only to slaves.
-    let is_followed = !state_log.position.borrow().is_alone;
+    let is_followed = !state_log.position().is_alone();
     let is_complete = !doubt::exists(state_log);
     let is_snapshot = queue.wants_snapshot.take() || (is_followed && is_complete && is_snapshot_outdated(state_log));
     let events = queue.events.take();
@@ -140,7 +162,7 @@ async fn collect(state_log: &StateLog, was_woken: bool, last: &mut Logged) -> Ro
         lines.append(part);
     }
     let mut progress = None;
-    if state_log.has_services.get() {
+    if state_log.logger().has_services() {
         progress = progress::collect(state_log, last.progress.as_ref(), &mut lines).await;
         last.progress = progress.clone().or(last.progress.take());
     }
@@ -150,42 +172,52 @@ async fn collect(state_log: &StateLog, was_woken: bool, last: &mut Logged) -> Ro
     } else if lines.is_empty() && (wants_record || names_users) {
         lines.push(&Entry::Barrier);
     }
-    lines.names_users = names_users;
+    if names_users {
+        lines.announce_users();
+    }
     Round { lines, progress, begins_snapshot: is_snapshot, snapshot: None }
 }
 
 fn is_snapshot_outdated(state_log: &StateLog) -> bool {
-    let next = state_log.position.borrow().next.unwrap_or(0);
-    state_log.written_snapshot.get().is_some_and(|written| written.is_outdated(&state_log.shard, next))
+    let Some(written) = state_log.logger().snapshot.get() else { return false };
+    let shard = &state_log.shard;
+    let config = shard.config();
+    written.is_outdated(&Logs {
+        next: state_log.position().next().unwrap_or(0),
+        log_min: shard.marks.min().0,
+        log_end: shard.marks.readable().0,
+        segment_bytes: config.segment_bytes,
+        scrub_interval_s: config.scrub_interval_s,
+        steady_ms: shard.steady_ms(),
+    })
 }
 
 /// Appends the round's entries one record at a time, so that no record is stored after a failed one.
 async fn write(state_log: &StateLog, round: &mut Round) -> Result<(), StoreError> {
     let shard = &state_log.shard;
     let lines = &mut round.lines;
-    while !lines.is_empty() {
+    let segment_bytes = shard.config().segment_bytes;
+    while let Some(record) = lines.next_record(segment_bytes) {
         let topic = shard.topics.borrow().stored(names::STATE_LOG_TOPIC).cloned().ok_or_else(stopping)?;
-        let body = lines.next_body(shard.config().segment_bytes);
-        let receipt = append::store(state_log.copies, lines.message(shard, &topic, &body)).await?;
-        lines.advance(body.len());
+        let receipt = append::store(state_log.copies, entry::message(shard, &topic, &record)).await?;
+        lines.advance(&record);
+        let at = receipt.queue_offset.0;
         if std::mem::take(&mut round.begins_snapshot) {
-            state_log.last_snapshot.set(receipt.queue_offset.0);
-            round.snapshot = Some(Written { phy: receipt.phy.0, bytes: 0, next: 0, steady_ms: shard.steady_ms() });
+            round.snapshot = Some(Written::begin(at, receipt.phy.0, shard.steady_ms()));
         }
         if let Some(snapshot) = &mut round.snapshot {
-            snapshot.bytes += body.len() as u64;
-            snapshot.next = receipt.queue_offset.0 + 1;
-            state_log.written_snapshot.set(Some(*snapshot));
+            snapshot.add(at, record.body.len());
+            state_log.logger().snapshot.set(Some(*snapshot));
         }
         if lines.is_empty() {
-            let mut position = state_log.position.borrow_mut();
-            let next = receipt.queue_offset.0 + 1;
-            position.next = Some(next);
-            position.is_master = true;
-            position.logged_ms = shard.steady_of(receipt.store_timestamp_ms, receipt.phy);
-            position.progress = round.progress.take().or(position.progress.take());
+            let mut position = state_log.position_mut();
+            let next = at + 1;
+            position.advance_as_master(next, shard.steady_of(receipt.store_timestamp_ms, receipt.phy));
+            if let Some(progress) = round.progress.take() {
+                position.set_progress(progress);
+            }
             state_log.delivered.next_list.set(next);
-            state_log.control.local().log_queue.logged_to.set(shard.marks.written.load(Ordering::Acquire));
+            state_log.control().log_queue.logged_to.set(shard.marks.written.load(Ordering::Acquire));
         }
     }
     Ok(())

@@ -9,6 +9,8 @@
 //! The *position* is the queue offset up to which the saved tables reflect the state log. A start replays from there. A
 //! broker is in *doubt* while its tables may be wrong, because a file was lost or edited, or records were skipped.
 //!
+//! The decisions are in [`uringmq_broker_rules::state_log`]. Every shard has an instance, for the rows of its queues.
+//!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 mod entry;
 
@@ -58,12 +60,11 @@ use crate::delivery::timer::Timers;
 use crate::delivery::transaction::Transactions;
 use crate::replication::election::Election;
 use crate::replication::repair::Repair;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
 use uringmq_broker_rules::state_log::id_watch::IdWatch;
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::sharded::Remote;
-use uringmq_broker_shard::sharded::Sharded;
+use uringmq_broker_shard::sharded::{Remote, Sharded};
 
 pub(crate) struct StateLog {
     pub(crate) shard: Rc<Shard>,
@@ -79,16 +80,15 @@ pub(crate) struct StateLog {
     election: &'static Election,
     repair: &'static Repair,
     id_watch: IdWatch,
-    position: RefCell<position::Position>,
-    file: position::PositionFile,
+    state: State,
+}
+
+/// What only shard 0 uses. Each part is changed only by the module of its type.
+#[derive(Default)]
+struct State {
+    position: position::Keeper,
     reader: reader::Reader,
-    /// The end offset of the commit log at startup.
-    opened_end: Cell<u64>,
-    /// Whether the delay, timer and transaction services have started, so that their progress can be logged.
-    has_services: Cell<bool>,
-    /// The queue offset of this master's newest snapshot.
-    last_snapshot: Cell<u64>,
-    written_snapshot: Cell<Option<renewal::Written>>,
+    logger: logger::Logger,
     /// Set when a client request changes this slave's metadata. The slave then requests a snapshot to restore the
     /// master's values.
     has_local_change: Cell<bool>,
@@ -121,16 +121,28 @@ impl StateLog {
             lite,
             election,
             repair,
-            id_watch: Default::default(),
-            position: Default::default(),
-            file: Default::default(),
-            reader: Default::default(),
-            opened_end: Default::default(),
-            has_services: Default::default(),
-            last_snapshot: Default::default(),
-            written_snapshot: Default::default(),
-            has_local_change: Default::default(),
+            id_watch: IdWatch::default(),
+            state: State::default(),
         }
+    }
+
+    #[track_caller]
+    fn state(&self) -> &State {
+        self.shard.assert_shard_zero();
+        &self.state
+    }
+
+    fn reader(&self) -> &reader::Reader {
+        &self.state().reader
+    }
+
+    fn logger(&self) -> &logger::Logger {
+        &self.state().logger
+    }
+
+    #[track_caller]
+    fn control(&self) -> &'static Control {
+        self.control.local()
     }
 
     pub(crate) fn id_watch(&self) -> &IdWatch {
@@ -141,6 +153,10 @@ impl StateLog {
     /// Records that a request changed this slave's metadata. The master's values replace the change within
     /// `slaveTablesPeriodMs`.
     pub(crate) fn record_local_change(&self) {
-        self.has_local_change.set(true);
+        self.state().has_local_change.set(true);
+    }
+
+    fn take_local_change(&self) -> bool {
+        self.state().has_local_change.take()
     }
 }

@@ -3,15 +3,16 @@
 //! A new master must not deliver a message again. The progress says how far each service has come. *Lists*, which are
 //! [`Entry::Finished`] entries, name the messages that were delivered ahead of it. Deliveries since the last list are
 //! *unlisted*, and are found by a scan of the commit log. *Unsettled* are the ranges of the log in which timers wait.
-use super::entry::{self, Decoder, Entry, Lines, Progress};
+use super::StateLog;
+use super::entry::{self, Entry, Progress, push_rows};
 use crate::delivery::carry::batch_len;
 use crate::delivery::delivered::{self, Finished};
 use crate::delivery::timer::progress::{self as timers, TimerProgress};
 use crate::delivery::timer::unsettled;
 use crate::delivery::{system_queue, transaction};
-use crate::replication::state::state_log::StateLog;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::state_log::lines::{Assembler, Lines};
 use uringmq_broker_shard::Shard;
 use uringmq_proto::message::sys_flag;
 use uringmq_proto::record::{self, Found};
@@ -44,8 +45,8 @@ pub(super) async fn collect(state_log: &StateLog, last: Option<&Progress>, lines
     if records.is_empty() && halves.is_empty() && last.map_or(is_unused, is_known) {
         return None;
     }
-    lines.push_rows(records.into_iter(), |records| Entry::Finished(Finished { records, halves: Vec::new() })).await;
-    lines.push_rows(halves.into_iter(), |halves| Entry::Finished(Finished { halves, records: Vec::new() })).await;
+    push_rows(lines, records.into_iter(), |records| Entry::Finished(Finished { records, halves: Vec::new() })).await;
+    push_rows(lines, halves.into_iter(), |halves| Entry::Finished(Finished { halves, records: Vec::new() })).await;
     let progress = Progress { delays, timers, unsettled, keeps_unsettled: false, lists_from, listed_to };
     let mut logged = progress.clone();
     if is_unsettled_logged && !logged.unsettled.is_unknown() {
@@ -72,7 +73,7 @@ pub(super) async fn inherit(state_log: &StateLog, progress: &Progress, is_promot
 async fn inherit_lists(state_log: &StateLog, mut from: u64) -> Result<(), StoreError> {
     let shard = &state_log.shard;
     let Some(key) = entry::queue(shard) else { return Ok(()) };
-    let mut decoder = Decoder::default();
+    let mut assembler = Assembler::default();
     loop {
         let (first, mut places) = system_queue::step_below(shard, key, from, shard.marks.readable()).await?;
         if places.is_empty() {
@@ -83,7 +84,7 @@ async fn inherit_lists(state_log: &StateLog, mut from: u64) -> Result<(), StoreE
         for bytes in system_queue::logged_records_of(shard, &places).await {
             let bytes = bytes?.unwrap_or_default();
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-            for entry in decoder.decode(&record).await {
+            for entry in entry::decode(&mut assembler, &record).await {
                 if let Entry::Finished(finished) = entry {
                     state_log.delivered.inherit(&finished);
                 }

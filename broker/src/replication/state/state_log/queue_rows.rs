@@ -2,13 +2,14 @@
 //!
 //! A table that is *tracked* collects the keys of its unlogged rows. On a master those are the changed rows. While a
 //! snapshot is applied, all rows start as unlogged, and those that remain so were not in the snapshot.
-use super::entry::{Entry, Lines, PAGE_ROWS, QueueRow};
+use super::StateLog;
+use super::entry::{Entry, PAGE_ROWS, QueueRow, push_rows};
 use crate::control;
 use crate::delivery::pop::Pop;
-use crate::replication::state::state_log::StateLog;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_broker_rules::state_log::lines::Lines;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::yield_periodically;
 use uringmq_proto::queue_entry::QueueType;
@@ -44,10 +45,10 @@ async fn collect_own(state_log: &StateLog) -> Lines {
     let offsets = &shard.offsets;
     let orders = &state_log.pop.orders;
     let rows = offsets.take_unlogged().filter_map(|(key, group)| row(shard, key, offsets.logged(key, &group), group));
-    lines.push_rows(rows, Entry::Offsets).await;
+    push_rows(&mut lines, rows, Entry::Offsets).await;
     let changed = orders.unlogged.borrow_mut().take().into_iter();
     let rows = changed.filter_map(|(key, group)| row(shard, key, orders.logged(key, &group), group));
-    lines.push_rows(rows, Entry::OrderedPops).await;
+    push_rows(&mut lines, rows, Entry::OrderedPops).await;
     lines
 }
 
@@ -64,7 +65,7 @@ pub(super) async fn apply<V: Send + 'static>(
         rows.iter().filter(|(topic, .., value)| value.is_some() && shard.topics.borrow().stored(topic).is_none());
     let unknown: BTreeMap<_, _> = unknown.map(|(topic, ..)| (topic.to_string(), (1, QueueType::Plain))).collect();
     if !unknown.is_empty() {
-        control::adopt_topics(state_log.control.local(), unknown).await;
+        control::adopt_topics(state_log.control(), unknown).await;
     }
     let mut by_owner = BTreeMap::<_, Vec<_>>::new();
     for (topic, queue, group, value) in rows {

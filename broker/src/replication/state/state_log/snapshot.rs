@@ -1,15 +1,7 @@
-//! Decides whether a slave keeps local metadata that is missing from its master's snapshot.
-//!
-//! A missing row is removed if the generations table records the deletion of its topic or group. Absence alone is
-//! enough if this broker's tables are in doubt or may have unlogged rows, and in controller mode, where a slave has no
-//! rows of its own. It is never enough if the master may have lost rows, and it deletes no messages.
+//! Removes the local rows that a master's snapshot lacks, as far as [`Snapshot`] allows. It deletes no messages.
 //!
 //! The reader calls [`begin`], which marks every local row as unlogged, then applies the snapshot's rows, which clears
 //! their marks, and then calls [`end`]. The rows that are still marked are the missing ones.
-//!
-//! A *row* is one entry of a table, such as a topic or a consumer offset. A broker is in *doubt* if its tables may be
-//! wrong (`doubt.rs`). `has_own_changes` in its position says that they may have changes that the log lacks, as those
-//! of a former master do.
 use super::{StateLog, control_rows, deletion, doubt, position, queue_rows};
 use crate::control::{generations, making};
 use crate::replication::repair::outdated;
@@ -18,28 +10,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
 use uringmq_broker_rules::metadata::generations::{Generation, Generations};
+use uringmq_broker_rules::state_log::snapshot::Snapshot;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_store::StoreError;
-
-/// What a snapshot says about the tables of the master that wrote it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum MasterTables {
-    Complete,
-    /// They may have lost rows.
-    Doubtful,
-    Unstated,
-}
-
-impl MasterTables {
-    pub(crate) fn of(is_complete: Option<bool>) -> Self {
-        match is_complete {
-            Some(true) => MasterTables::Complete,
-            Some(false) => MasterTables::Doubtful,
-            None => MasterTables::Unstated,
-        }
-    }
-}
 
 /// Adopts the master's `table` of deletions. Those that only this broker has made are recorded, so that [`end`] can
 /// undo them.
@@ -48,45 +22,35 @@ pub(super) async fn begin(state_log: &StateLog, table: Generations) -> Result<()
     let own = shard.generations.borrow().clone();
     let log_min = shard.marks.min();
     let (undone, table) = run_off_shard(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
-    if shard.is_slave() && state_log.position.borrow().has_own_changes {
+    if shard.is_slave() && state_log.position().has_own_changes() {
         // `deletion::undo` rebuilds only the queues whose removal is recorded.
-        making::record(state_log.control.local(), &undone, |name| shard.generations.borrow().topic(name).phy).await;
-        position::amend(state_log, |position| position.deleting.extend(undone.iter().cloned())).await?;
+        making::record(state_log.control(), &undone, |name| shard.generations.borrow().topic(name).phy).await;
+        position::amend(state_log, |position| position.add_unlogged_deletions(&undone)).await?;
     }
-    generations::copy(state_log.control.local(), table).await;
+    generations::copy(state_log.control(), table).await;
     let table = shard.generations.borrow().clone();
     deletion::empty_queues(state_log, move |topic| table.queue_begins(topic)).await?;
-    control_rows::track_all(state_log.control.local());
+    control_rows::track_all(state_log.control());
     queue_rows::track_all(state_log).await;
     Ok(())
 }
 
-/// Finishes applying a snapshot. `is_current` means that it arrived after this broker's startup, and so is newer than
-/// all the broker's unlogged changes.
-pub(super) async fn end(state_log: &StateLog, is_current: bool, master: MasterTables) -> Result<(), StoreError> {
-    let position = &state_log.position;
-    let must_undo = is_current && position.borrow().has_own_changes;
-    let is_sound = master != MasterTables::Doubtful;
-    let is_rebuild = is_sound && doubt::exists(state_log);
-    let is_mirror = is_current && master == MasterTables::Complete && state_log.shard.config().controller_mode;
-    let is_absence_enough = is_rebuild || is_mirror || (is_sound && must_undo);
-    remove_missing(state_log, is_absence_enough).await;
-    if is_rebuild {
+/// Finishes applying a snapshot.
+pub(super) async fn end(state_log: &StateLog, snapshot: Snapshot) -> Result<(), StoreError> {
+    let effects = snapshot.effects(&state_log.position(), state_log.shard.config().controller_mode);
+    remove_missing(state_log, effects.removes_all_missing).await;
+    if effects.is_rebuild {
         state_log.shard.offsets.drop_all_unknown();
     }
-    // A slave can get nothing better than its master's tables.
-    if is_sound || is_current {
+    if effects.settles_doubt {
         doubt::settle(state_log);
     }
-    if must_undo {
+    if effects.undoes_deletions {
         deletion::undo(state_log).await?;
     }
-    let mut position = position.borrow_mut();
-    // A snapshot from before this start may be older than the broker's own changes, so another is then still needed.
-    if is_current || !position.has_own_changes {
-        position.needs_snapshot = position.doubt.is_some();
-        position.has_own_changes = false;
-        position.deleting.clear();
+    let mut position = state_log.position_mut();
+    if snapshot.is_sufficient(&position) {
+        position.install_snapshot();
         info!("installed the master's snapshot");
     }
     Ok(())
@@ -94,7 +58,7 @@ pub(super) async fn end(state_log: &StateLog, is_current: bool, master: MasterTa
 
 async fn remove_missing(state_log: &StateLog, removes_all: bool) {
     let shard = &state_log.shard;
-    let control = state_log.control.local();
+    let control = state_log.control();
     let table = shard.generations.borrow().clone();
     let was_deleted = |generation| generation != Generation::default();
 
