@@ -2,10 +2,9 @@
 //!
 //! A repair starts when a read meets a damaged record, when a slave refuses one, or in the *scrub*, which verifies the
 //! whole log from time to time. It takes a *window* of the log: [`copies`] fetches the peers' versions, `reconcile`
-//! chooses among them, and [`repair`] writes the result. [`damage`] lists what remains, and [`upkeep`] retries that.
+//! chooses among them, and [`repair`] writes the result. [`Damage`] lists what remains, and [`upkeep`] retries that.
 mod addresses;
 pub(crate) mod copies;
-mod damage;
 pub(crate) mod fresh_start;
 mod queue_fronts;
 mod repair;
@@ -18,6 +17,7 @@ pub(crate) use upkeep::{LOST_END, adopt, report_lost_end, run};
 
 use std::cell::{Cell, OnceCell};
 use std::time::Instant;
+use uringmq_broker_rules::repair::damage::Damage;
 use uringmq_broker_rules::repair::peer_wait::PeerWait;
 use uringmq_monitor::metrics::{Metrics, names};
 use uringmq_proto::types::PhyOffset;
@@ -35,7 +35,7 @@ pub(crate) struct Healing {
     peer_wait: PeerWait,
     /// The number of records and blocks that were repaired since the start.
     repaired: Cell<u64>,
-    damage: damage::Damage,
+    damage: Damage,
     addresses: addresses::Addresses,
     /// The offset of the last record that this slave refused to copy.
     refused: Cell<Option<PhyOffset>>,
