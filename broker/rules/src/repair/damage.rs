@@ -1,9 +1,9 @@
 //! The places where this broker's commit log is known to be damaged. They are a finding until they are repaired or
 //! expire.
+use crate::findings::{Findings, Level};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use crate::findings::{Findings, Level};
 
 const FINDING: &str = "damagedRecords";
 /// Beyond this number, the oldest places are left for the next scrub to find again.
@@ -13,7 +13,7 @@ const PLACES_MAX: usize = 1024;
 pub struct Damage {
     places: RefCell<BTreeSet<u64>>,
     /// The number of places that were ever added.
-    pub total: Cell<u64>,
+    total: Cell<u64>,
 }
 
 impl Damage {
@@ -47,6 +47,10 @@ impl Damage {
         findings.set(FINDING, Level::Fault, text);
     }
 
+    pub fn total(&self) -> u64 {
+        self.total.get()
+    }
+
     pub fn count(&self) -> usize {
         self.places.borrow().len()
     }
@@ -54,5 +58,40 @@ impl Damage {
     /// Returns up to `count` places, chosen at random so that lasting damage does not hide the rest.
     pub fn sample(&self, count: usize) -> Vec<u64> {
         fastrand::choose_multiple(self.places.borrow().iter().copied(), count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn places(damage: &Damage) -> BTreeSet<u64> {
+        damage.sample(PLACES_MAX + 1).into_iter().collect()
+    }
+
+    #[test]
+    fn a_check_replaces_only_the_places_in_its_range() {
+        let (damage, findings) = (Damage::default(), Findings::default());
+        damage.add(&findings, &[10, 20, 25, 30]);
+        damage.replace(&findings, 20..30, &[25, 27]);
+        assert_eq!(places(&damage), [10, 25, 27, 30].into());
+        assert_eq!(damage.total(), 5);
+    }
+
+    #[test]
+    fn the_finding_lasts_until_the_last_place_has_expired() {
+        let (damage, findings) = (Damage::default(), Findings::default());
+        damage.add(&findings, &[10, 20]);
+        damage.expire(&findings, 20);
+        assert_eq!(findings.level(FINDING), Some(Level::Fault));
+        damage.expire(&findings, 21);
+        assert_eq!(findings.level(FINDING), None);
+    }
+
+    #[test]
+    fn the_oldest_places_give_way_to_new_ones() {
+        let damage = Damage::default();
+        damage.add(&Findings::default(), &Vec::from_iter(0..1030));
+        assert_eq!(places(&damage), (6..1030).collect());
     }
 }

@@ -6,8 +6,8 @@
 //! A record's *seal* is a checksum of all its bytes. A record without one, as Apache's broker writes it, has a checksum
 //! of its body, and perhaps one in a property that covers the rest. A *blank* record fills the rest of a segment.
 //!
-//! A *position* counts from the start of the window, and an *offset* from the start of the log. The caller,
-//! `repair.rs`, writes the result.
+//! A *position* counts from the start of the window, and an *offset* from the start of the log. The caller
+//! writes the result.
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, RecordError};
 

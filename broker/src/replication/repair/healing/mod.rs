@@ -47,7 +47,7 @@ pub(crate) struct Healing {
 impl Healing {
     pub(crate) fn add_metrics(&self, out: &mut Metrics) {
         out.set(names::REPAIRED, self.repaired.get() as f64);
-        out.set(names::UNREPAIRED, self.damage.total.get() as f64);
+        out.set(names::UNREPAIRED, self.damage.total() as f64);
         out.set(names::SCRUBBED, self.scrubbed_bytes.get() as f64);
         out.set(names::LOGS_SET_ASIDE, self.logs_set_aside.get() as f64);
     }

@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use uringmq_broker_rules::findings::Level;
+use uringmq_broker_rules::repair::blocks::{changed_blocks, replace_block, take_back_unwritten_repairs};
 use uringmq_broker_rules::repair::reconcile::{Reconciled, Window};
 use uringmq_broker_shard::Io;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
@@ -106,7 +107,7 @@ pub(super) async fn window(repair: &Repair, first: u64, start: Start, bytes: usi
     let Compared { window, stored, mut replaced_blocks, mut result, have_all_responded } =
         compare(repair, &files, first..limit, segment_end, bytes).await?;
 
-    let changed = changed_blocks(&window, &stored, &replaced_blocks);
+    let changed = changed_blocks(&window, &stored, &replaced_blocks, ALIGN);
     files.write(&changed).await?;
     if !changed.is_empty() {
         // The shards' block caches may still hold the damaged bytes.
@@ -114,7 +115,7 @@ pub(super) async fn window(repair: &Repair, first: u64, start: Start, bytes: usi
     }
 
     // This step adds to `result.unrepaired`, so it comes before the two that take false alarms out of it.
-    take_back_unwritten_repairs(&window, &stored, &mut result);
+    take_back_unwritten_repairs(&window, &stored, &mut result, ALIGN);
     replaced_blocks.retain(|block| changed.iter().any(|(written, _)| written == block));
     let bytes_from = |offset: u64| &window.own[(offset - window.from) as usize..];
     // A record holds its own log offset. If the bytes at a claimed offset do not, no record may ever have begun there.
@@ -158,7 +159,7 @@ async fn compare(
         let verifies_prop_crc = repair.shard.config().verify_prop_crc;
         let mut window = Window { from, segment_end, limit, verifies_prop_crc, own: stored.clone(), others };
         let mut replaced_blocks = unreadable_blocks;
-        replaced_blocks.retain(|block| replace_block(&mut window, *block));
+        replaced_blocks.retain(|block| replace_block(&mut window, *block, ALIGN));
 
         // A large window, or one whose copies differ, could stall the shard, so another thread takes it.
         let is_quick = bytes <= WINDOW_BYTES && window.others.iter().all(|other| window.own.starts_with(other));
@@ -176,43 +177,6 @@ async fn compare(
 /// be as many as the group should have peers.
 fn have_all_responded(repair: &Repair, responses: &[Option<Vec<u8>>]) -> bool {
     responses.iter().all(Option::is_some) && responses.len() >= copies::expected_peers(repair)
-}
-
-/// Counts a record as unrepaired if a part of its correction lies in a partial last block, which [`changed_blocks`]
-/// leaves out. Only a window that stops at the settled end has such a block.
-fn take_back_unwritten_repairs(window: &Window, stored: &[u8], result: &mut Reconciled) {
-    let partial_from = stored.len() - stored.len() % ALIGN;
-    let is_unwritten = |offset: &mut u64| {
-        let start = (*offset - window.from) as usize;
-        // A blank record states no size, and reaches to the end of the window.
-        let end = record::stated_bytes(&window.own[start..]).map_or(stored.len(), |bytes| start + bytes);
-        let unwritten = start.max(partial_from)..end;
-        !unwritten.is_empty() && window.own[unwritten.clone()] != stored[unwritten]
-    };
-    result.unrepaired.extend(result.repaired.extract_if(.., is_unwritten));
-}
-
-/// The offsets and contents of the blocks that differ from `stored`, or were unreadable and are `replaced`. A partial
-/// last block is left out: the writer owns it, and rewrites it from memory.
-fn changed_blocks<'w>(window: &'w Window, stored: &[u8], replaced: &[u64]) -> Vec<(u64, &'w [u8])> {
-    let mut changed = Vec::new();
-    for (index, (new, old)) in window.own.chunks_exact(ALIGN).zip(stored.chunks(ALIGN)).enumerate() {
-        let block = window.from + (index * ALIGN) as u64;
-        if new != old || replaced.contains(&block) {
-            changed.push((block, new));
-        }
-    }
-    changed
-}
-
-/// Replaces an unreadable block with a peer's copy; false if no peer has it. Copies the whole block, because the
-/// records at its edges may extend outside the window.
-fn replace_block(window: &mut Window, block: u64) -> bool {
-    let start = (block - window.from) as usize;
-    let range = start..window.own.len().min(start + ALIGN);
-    let Some(copy) = window.others.iter().find_map(|other| other.get(range.clone())) else { return false };
-    window.own[range].copy_from_slice(copy);
-    true
 }
 
 /// Replaces the listed damage from `checked_from` to the end of the window, and counts and logs the repairs. Each
@@ -324,38 +288,5 @@ pub(crate) async fn ask_master(repair: &Repair, at: PhyOffset) {
         async { Replica::connect(repair.control.local(), &master.broker, calls::TIMEOUT).await?.repair(at).await };
     if let Err(error) = asked.await {
         debug!(master = master.broker, %error, "failed to ask the master for a repair");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use uringmq_proto::record::MAGIC_V1;
-
-    #[test]
-    fn every_record_whose_correction_is_in_the_partial_block_stays_unrepaired() {
-        const RECORD: usize = 1000;
-        // Record 4 begins in the whole block, and ends in the partial one.
-        let starts = Vec::from_iter((0..7).map(|index| index * RECORD));
-        let mut own = vec![0; starts.len() * RECORD];
-        for &start in &starts {
-            own[start..start + 4].copy_from_slice(&(RECORD as u32).to_be_bytes());
-            own[start + 4..start + 8].copy_from_slice(&MAGIC_V1.to_be_bytes());
-        }
-        let limit = own.len() as u64;
-        let window = Window { from: 0, segment_end: 1 << 20, limit, verifies_prop_crc: false, own, others: Vec::new() };
-        let after_damage_at = |positions: &[usize]| {
-            let mut stored = window.own.clone();
-            for position in positions {
-                stored[*position] ^= 1;
-            }
-            let repaired = positions.iter().map(|position| (position - position % RECORD) as u64).collect();
-            let mut result = Reconciled { repaired, ..Reconciled::default() };
-            take_back_unwritten_repairs(&window, &stored, &mut result);
-            (result.repaired, result.unrepaired)
-        };
-        assert_eq!(after_damage_at(&[100, 5100, 6100]), (vec![0], vec![5000, 6000]));
-        assert_eq!(after_damage_at(&[ALIGN - 1, 6100]), (vec![4000], vec![6000]));
-        assert_eq!(after_damage_at(&[100, ALIGN]), (vec![0], vec![4000]));
     }
 }

@@ -9,10 +9,8 @@ use super::peers;
 use crate::replication::repair::Repair;
 use std::time::Duration;
 use tracing::warn;
+use uringmq_broker_rules::repair::forced_expiry::{FullMaster, Member, Verdict};
 use uringmq_proto::types::PhyOffset;
-
-/// How long a master refuses sends for lack of space, in the hope of being replaced.
-const HAND_OVER_MAX: Duration = Duration::from_secs(60);
 
 /// Whether the segment that ends at `end` may go. `is_forced` says that only a lack of space selects it.
 pub(crate) async fn permits(repair: &Repair, end: PhyOffset, is_forced: bool) -> bool {
@@ -41,22 +39,29 @@ async fn is_deleted_by_master(repair: &Repair, end: u64) -> bool {
     peers::bounds(repair, &master).await.is_some_and(|log| log.min >= end)
 }
 
-/// If a second replica is short of space too, the disks limit the group's retention. Otherwise the fault is this
-/// master's, and it deletes only if the others cannot take over: there is no controller, too few of them are complete,
-/// or none has within `HAND_OVER_MAX`. A peer that has only just fallen silent (`poll.awaited`) counts as one that
-/// keeps the segment and can take over.
+/// Whether a master with peers may delete the segment for lack of space.
 async fn permits_force(repair: &Repair, end: u64) -> bool {
     let poll = peers::poll(repair).await;
     let state = repair.whole_log();
     let config = repair.shard.config();
-    let members = || poll.peers.iter().map(|peer| peer.status).filter(|status| !status.has_own_retention);
-    if end <= state.extent.borrow().expired || members().any(|status| !status.has_room) {
+    if end <= state.extent.borrow().expired {
         return true;
     }
-    state.is_kept_by_slaves.set(members().count() + poll.awaited > 0);
-    let successors = members().filter(|status| status.is_complete).count() + poll.awaited;
-    let has_waited = state.full_since.get().is_some_and(|since| since.elapsed() >= HAND_OVER_MAX);
-    !config.controller_mode || has_waited || successors < config.min_in_sync_replicas.max(1) as usize
+    let statuses = poll.peers.iter().map(|peer| peer.status).filter(|status| !status.has_own_retention);
+    let members =
+        Vec::from_iter(statuses.map(|status| Member { has_room: status.has_room, is_complete: status.is_complete }));
+    let master = FullMaster {
+        members: &members,
+        awaited: poll.awaited,
+        controller_mode: config.controller_mode,
+        successors_min: config.min_in_sync_replicas.max(1) as usize,
+        full_for: state.full_since.get().map_or(Duration::ZERO, |since| since.elapsed()),
+    };
+    let verdict = master.verdict();
+    if verdict != Verdict::DeleteInGroup {
+        state.is_kept_by_slaves.set(true);
+    }
+    verdict != Verdict::AwaitSuccessor
 }
 
 /// Records that the permitted segment is deleted next. Returns false if it must stay, because a fetch has begun since.

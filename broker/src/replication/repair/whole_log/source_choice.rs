@@ -65,7 +65,7 @@ impl SourceChoice {
                     debug!(start, from = peer.replica.address, %error, "failed to fetch a commit log segment; retrying");
                     outcome = Outcome::Later;
                 }
-                Err(error) => {
+                Err(FetchError::Unusable(error)) => {
                     warn!(start, from = peer.replica.address, %error, "failed to fetch a commit log segment");
                     self.unusable.insert(key, Instant::now());
                 }
