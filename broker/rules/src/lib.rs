@@ -13,6 +13,7 @@ pub mod quiet;
 pub mod refusal;
 pub mod repair;
 pub mod state_log;
+pub mod replication;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod unlogged;

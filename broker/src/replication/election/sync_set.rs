@@ -17,7 +17,6 @@
 //! A *learner* is a slave that copies the log, but is never added to the set. A *view* is the group's master, epoch and
 //! set, as the controller reports them. `replicas.first` is the view that gave this broker its role, so a view with
 //! another epoch shows that a master has been replaced. `replicas.look()` has the controller polled at once.
-mod delays;
 mod standing;
 mod take_over;
 
@@ -29,7 +28,6 @@ use crate::replication::election::controller::{AlterError, Replicas, View};
 use crate::replication::election::epoch_file;
 use crate::replication::election::replica_state::ReplicaStateFile;
 use crate::replication::peers::connected_slave::Slave;
-use delays::Delays;
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
@@ -40,6 +38,7 @@ use std::time::{Duration, Instant};
 use tracing::{debug, info, warn};
 use uringmq_base::wake::{Event, Progress};
 use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::replication::delays::{self, Delays};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::poll;
 use uringmq_broker_shard::periodic::Task;

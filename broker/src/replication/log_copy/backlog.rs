@@ -1,10 +1,10 @@
 //! Reads the data that a slave is missing and that is not in the tail cache. The log is read sequentially with direct
 //! I/O, and the next read is in flight while the previous one is sent. Nothing is cached or copied here. Used by
 //! [`super::master`]; does no socket I/O.
-use crate::replication::log_copy::pace::ProducerPriority;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
+use uringmq_broker_rules::replication::pace::ProducerPriority;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_broker_shard::{Io, LogReader};

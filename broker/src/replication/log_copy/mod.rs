@@ -2,7 +2,6 @@
 pub(crate) mod backlog;
 pub(crate) mod greeting;
 pub(crate) mod master;
-pub(crate) mod pace;
 pub(crate) mod piece;
 pub(crate) mod record_start;
 pub(crate) mod slave;

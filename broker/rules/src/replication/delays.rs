@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The time between samples. A replica is late if it lacks what the master had at the previous one.
-pub(super) const SAMPLE: Duration = Duration::from_millis(200);
+pub const SAMPLE: Duration = Duration::from_millis(200);
 /// How long a slow replica must keep up before it returns to the SyncStateSet.
 const PROBATION: Duration = Duration::from_secs(10);
 
@@ -22,7 +22,7 @@ struct Record {
 }
 
 #[derive(Default)]
-pub(super) struct Delays {
+pub struct Delays {
     records: BTreeMap<i64, Record>,
     /// The end of the master's log at the previous sample.
     written: u64,
@@ -30,7 +30,7 @@ pub(super) struct Delays {
 
 impl Delays {
     /// Samples the `awaited` replicas and those on probation. `acked` returns `None` for one that is not connected.
-    pub(crate) fn sample(
+    pub fn sample(
         &mut self,
         awaited: &BTreeSet<i64>,
         acked: impl Fn(i64) -> Option<u64>,
@@ -56,16 +56,16 @@ impl Delays {
         }
     }
 
-    pub(crate) fn is_slow(&self, id: i64) -> bool {
+    pub fn is_slow(&self, id: i64) -> bool {
         self.records.get(&id).is_some_and(|record| record.is_slow)
     }
 
     /// Whether a replica is not merely slow, but has confirmed nothing for `limit`.
-    pub(crate) fn is_stalled(&self, id: i64, limit: Duration) -> bool {
+    pub fn is_stalled(&self, id: i64, limit: Duration) -> bool {
         self.records.get(&id).is_some_and(|record| record.stalled >= limit)
     }
 
-    pub(crate) fn is_on_probation(&self, id: i64) -> bool {
+    pub fn is_on_probation(&self, id: i64) -> bool {
         self.records.get(&id).is_some_and(|record| !record.probation.is_zero())
     }
 }

@@ -1,12 +1,12 @@
 //! Limits how fast a master sends to a slave: applies the configured rate limit, and gives producers priority over a
-//! lagging slave. Used by [`super::master`] and [`super::backlog`]; does no socket or disk I/O.
+//! lagging slave. Does no socket or disk I/O.
 use std::time::{Duration, Instant};
 
 /// Rate limiter for one slave. It spreads the bytes evenly, whereas Apache's broker sends a second's quota at once and
 /// then sleeps.
-pub(super) struct Pace {
+pub struct Pace {
     /// The earliest time at which the rate limit allows the next write.
-    pub(super) due: Instant,
+    pub due: Instant,
 }
 
 impl Pace {
@@ -15,7 +15,7 @@ impl Pace {
     const DEBT_MAX: Duration = Duration::from_secs(1);
 
     /// Accounts for `bytes` just sent, and returns how long to pause, if at all.
-    pub(super) fn after(&mut self, bytes: usize, bytes_per_s: u64, now: Instant) -> Option<Duration> {
+    pub fn after(&mut self, bytes: usize, bytes_per_s: u64, now: Instant) -> Option<Duration> {
         let takes = Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s);
         self.due = (self.due.max(now - Self::CREDIT_MAX) + takes).min(now + Self::DEBT_MAX);
         self.due.checked_duration_since(now)
@@ -24,7 +24,7 @@ impl Pace {
 
 /// Decides whether disk reads for a lagging slave yield to commit log writes. They do while the log grows, provided
 /// that the slave still catches up.
-pub(super) struct ProducerPriority {
+pub struct ProducerPriority {
     written: u64,
     /// The log counts as growing until this time.
     grows_until: Instant,
@@ -44,12 +44,12 @@ impl ProducerPriority {
     const PAUSE_MAX: Duration = Duration::from_millis(20);
 
     /// `written` is the current end offset of the log.
-    pub(super) fn new(written: u64, now: Instant) -> Self {
+    pub fn new(written: u64, now: Instant) -> Self {
         ProducerPriority { written, grows_until: now, quota: 0 }
     }
 
     /// Records the log's end offset `written`, and returns whether to pause before reading the next `bytes`.
-    pub(super) fn must_pause(&mut self, bytes: usize, written: u64, now: Instant) -> bool {
+    pub fn must_pause(&mut self, bytes: usize, written: u64, now: Instant) -> bool {
         if written > self.written {
             self.quota = (self.quota + (written - self.written) * Self::GAIN).min(Self::QUOTA_BYTES_MAX);
             (self.written, self.grows_until) = (written, now + Self::GROWS_FOR);
@@ -59,7 +59,7 @@ impl ProducerPriority {
     }
 
     /// Returns how long to pause after a throttled read that lasted `took`.
-    pub(super) fn pause(took: Duration) -> Duration {
+    pub fn pause(took: Duration) -> Duration {
         (took * Self::PAUSE_FACTOR).min(Self::PAUSE_MAX)
     }
 }

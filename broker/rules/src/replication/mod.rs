@@ -1,0 +1,3 @@
+//! The decisions of replication.
+pub mod delays;
+pub mod pace;
