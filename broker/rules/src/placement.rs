@@ -21,8 +21,18 @@ pub fn indexer(shards: u16) -> ShardId {
 
 /// The replication shard, or `None` if there are too few shards to dedicate one to it. With TLS it encrypts the log for
 /// each slave, and is busier than the writer.
-pub fn dedicated_replication(shards: u16) -> Option<ShardId> {
+fn dedicated_replication(shards: u16) -> Option<ShardId> {
     (shards >= MORE_DEDICATED_SHARDS_MIN).then_some(3)
+}
+
+/// Chooses the replication shard. Avoids the writer's shard if there are at least two, and also shard 0 if there are at
+/// least three.
+pub fn replication(shards: u16, writer: ShardId) -> ShardId {
+    if let Some(dedicated) = dedicated_replication(shards).filter(|shard| *shard != writer) {
+        return dedicated;
+    }
+    let others = (0..shards).rev().filter(|shard| *shard != writer);
+    others.clone().find(|shard| *shard != 0).or(others.clone().next()).unwrap_or(writer)
 }
 
 /// The shards that own queues.
@@ -46,6 +56,13 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
     use uringmq_proto::types::TopicId;
+
+    #[test]
+    fn replication_avoids_the_writer_shard_if_possible() {
+        let at = replication;
+        assert_eq!([at(1, 0), at(2, 0), at(2, 1), at(3, 2), at(3, 0), at(8, 3)], [0, 1, 0, 1, 2, 7]);
+        assert_eq!([at(15, 1), at(16, 1), at(16, 3)], [14, 3, 15]);
+    }
 
     #[test]
     fn topics_of_one_queue_use_every_serving_shard() {

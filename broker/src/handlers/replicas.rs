@@ -94,7 +94,7 @@ pub(crate) async fn epochs(services: &Services, _: &Request<'_>) -> Result<Respo
     check_controller_mode(services)?;
     let epochs = services.replication.run(|replication| async move {
         let switch = replication.switch.as_ref();
-        switch.map(|switch| switch.epochs.borrow().clone()).unwrap_or_default()
+        switch.map(|switch| switch.epochs.get().clone()).unwrap_or_default()
     });
     let epochs = epochs.await.ok_or_else(stopping)?;
     let end = shard.marks.written.load(Ordering::Acquire);

@@ -16,35 +16,26 @@ pub(crate) mod log_copy;
 
 pub(crate) mod acting;
 
-use crate::replication::election::sync_set::ControllerModeState;
+use crate::replication::election::state::ControllerModeState;
 use crate::replication::log_copy::slave::Following;
 use crate::replication::log_copy::truncate;
 use crate::replication::peers::connected_slave::Slave;
+use crate::replication::peers::slaves::Slaves;
 use smallvec::SmallVec;
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use uringmq_broker_rules::placement::{self, ShardId};
+use uringmq_broker_rules::replication::copies::{self, SlaveProgress};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::stop_signal::StopHandle;
+use uringmq_broker_shard::mesh::Msg;
 use uringmq_proto::body::stats::{HaClientRuntimeInfo, HaConnectionInfo, HaRuntimeInfo};
 use uringmq_proto::in_sync::ALONE;
-
-/// Chooses the replication shard. Avoids the writer's shard if there are at least two, and also shard 0 if there are at
-/// least three.
-pub(crate) fn shard_of(shards: u16, writer: ShardId) -> ShardId {
-    if let Some(dedicated) = placement::dedicated_replication(shards).filter(|shard| *shard != writer) {
-        return dedicated;
-    }
-    let others = (0..shards).rev().filter(|shard| *shard != writer);
-    others.clone().find(|shard| *shard != 0).or(others.clone().next()).unwrap_or(writer)
-}
 
 /// The replication state, kept on the replication shard.
 pub(crate) struct Replication {
     pub(crate) shard: Rc<Shard>,
-    /// On a master: the connected slaves, in connection order.
-    pub slaves: RefCell<Vec<Rc<Slave>>>,
+    /// On a master: the connected slaves.
+    pub slaves: Slaves,
     /// On a slave: the status of its connection to the master.
     pub following: Following,
     pub truncation: truncate::Truncation,
@@ -68,7 +59,7 @@ impl Replication {
 
     /// Wakes each slave's sending task after the log has grown.
     pub(crate) fn wake_senders(&self) {
-        self.slaves.borrow().iter().for_each(|slave| slave.bell.set());
+        self.slaves.all().iter().for_each(|slave| slave.bell.set());
     }
 
     /// Recomputes the replicated watermark after a slave's report or a SyncStateSet change, and notifies the writer if
@@ -80,18 +71,18 @@ impl Replication {
         if !config.awaits_slaves(shard.marks.in_sync()) {
             return;
         }
-        let slaves = self.slaves.borrow();
         if config.all_in_sync()
             && let Some(switch) = &self.switch
         {
             let before = shard.marks.replicated.load(Ordering::Acquire);
-            let mark = switch.mark(shard, &slaves, before, shard.marks.readable().0);
+            let confirmed = |id| self.slaves.report_of(shard, id);
+            let mark = switch.sync_set().confirm_offset(confirmed, before, shard.marks.readable().0);
             assert!(before == ALONE || before <= mark, "the confirmed offset would move back from {before} to {mark}");
             if mark != ALONE {
                 assert_written(shard, mark);
             }
             if shard.marks.replicated.swap(mark, Ordering::AcqRel) != mark {
-                shard.mesh.push(shard.writer_shard, uringmq_broker_shard::mesh::Msg::Replicated);
+                shard.mesh.push(shard.writer_shard, Msg::Replicated);
             }
             return;
         }
@@ -100,11 +91,11 @@ impl Replication {
             brought: slave.brought.get(),
             confirmed: slave.confirmed(shard),
         };
-        let all_progress: SmallVec<[SlaveProgress; 8]> = slaves.iter().map(progress).collect();
-        let mark = replicated_mark(confirmed_per_slave(&all_progress), config.copies(shard.marks.in_sync()));
+        let all_progress: SmallVec<[SlaveProgress; 8]> = self.slaves.all().iter().map(progress).collect();
+        let mark = copies::replicated_offset(&all_progress, config.copies(shard.marks.in_sync()));
         assert_written(shard, mark);
         if shard.marks.replicated.fetch_max(mark, Ordering::AcqRel) < mark {
-            shard.mesh.push(shard.writer_shard, uringmq_broker_shard::mesh::Msg::Replicated);
+            shard.mesh.push(shard.writer_shard, Msg::Replicated);
         }
     }
 
@@ -115,36 +106,36 @@ impl Replication {
             return;
         }
         let least = least_in_sync(&self.shard);
-        let is_in_sync = |slave: &&Rc<Slave>| slave.next.get().is_some() && slave.acked.get() >= least;
-        let slaves = self.slaves.borrow().iter().filter(is_in_sync).count() as u64;
+        let is_in_sync = |slave: &&Rc<Slave>| slave.has_reported() && slave.acked.get() >= least;
+        let slaves = self.slaves.all().iter().filter(is_in_sync).count() as u64;
         self.shard.marks.in_sync.store(1 + slaves, Ordering::Relaxed);
     }
 
     /// On a master: the offset up to which every replica in sync has the log, so that no election can take it back.
     pub(crate) fn copied_by_all(&self) -> u64 {
         let shard = &self.shard;
-        let slaves = self.slaves.borrow();
         if let Some(switch) = &self.switch {
-            return switch.record_copied(shard, &slaves);
+            return switch.record_copied(shard, &self.slaves);
         }
+        let slaves = self.slaves.all();
         let least = least_in_sync(shard);
-        let in_sync = slaves.iter().filter(|slave| slave.next.get().is_some()).map(|slave| slave.confirmed(shard));
+        let in_sync = slaves.iter().filter(|slave| slave.has_reported()).map(|slave| slave.confirmed(shard));
         in_sync.filter(|confirmed| *confirmed >= least).min().unwrap_or(u64::MAX)
     }
 
     fn add_slave(&self, slave: Rc<Slave>) {
-        self.slaves.borrow_mut().push(slave);
-        self.shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);
+        self.slaves.add(slave);
+        self.slaves.publish_count(&self.shard);
     }
 
     fn remove_slave(&self, slave: &Rc<Slave>) {
         let shard = &self.shard;
         if let Some(switch) = &self.switch {
-            switch.record_copied(shard, &self.slaves.borrow());
+            switch.record_copied(shard, &self.slaves);
         }
-        self.slaves.borrow_mut().retain(|other| !Rc::ptr_eq(other, slave));
+        self.slaves.remove(slave);
         if let (Some(switch), Some(id)) = (&self.switch, slave.replica.get())
-            && !self.slaves.borrow().iter().any(|other| other.replica.get() == Some(id))
+            && !self.slaves.is_connected(id)
         {
             switch.note_gone(id);
             switch.renew_lease(shard);
@@ -155,7 +146,7 @@ impl Replication {
             }
         }
         self.count_in_sync();
-        shard.marks.slaves.store(self.slaves.borrow().len() as u64, Ordering::Relaxed);
+        self.slaves.publish_count(shard);
     }
 }
 
@@ -163,7 +154,7 @@ impl Replication {
     /// Returns the value of [`uringmq_proto::ha::SLAVE_IDS_FIELD`].
     pub(crate) fn slave_ids(&self) -> String {
         let pair = |slave: &Rc<Slave>| Some(format!("{}={}", slave.link.peer, slave.replica.get()?));
-        Vec::from_iter(self.slaves.borrow().iter().filter_map(pair)).join(",")
+        Vec::from_iter(self.slaves.all().iter().filter_map(pair)).join(",")
     }
 
     /// Builds the response body for `GET_BROKER_HA_STATUS`.
@@ -182,7 +173,7 @@ impl Replication {
             return HaRuntimeInfo { ha_client_runtime_info: Some(client), master: false, ..HaRuntimeInfo::default() };
         }
         let gap_max = shard.config.borrow().ha_gap_bytes_max as i64;
-        let slaves = self.slaves.borrow();
+        let slaves = self.slaves.all();
         let connections = slaves.iter().map(|slave| {
             let acked = slave.acked.get() as i64;
             HaConnectionInfo {
@@ -215,65 +206,4 @@ fn least_in_sync(shard: &Shard) -> u64 {
 fn assert_written(shard: &Shard, confirmed: u64) {
     let written = shard.marks.written.load(Ordering::Acquire);
     assert!(confirmed <= written, "the confirmed offset {confirmed} would pass the written offset {written}");
-}
-
-/// One connection's replication progress: the slave's broker id, its first reported offset and its confirmed offset.
-struct SlaveProgress {
-    replica: Option<i64>,
-    brought: u64,
-    confirmed: u64,
-}
-
-/// Returns one confirmed offset per slave, given the connections from oldest to newest. A slave that reconnects may
-/// leave a stale connection open, which must not count as another copy.
-///
-/// Without a controller, slaves have no ids. A connection then counts only once it has confirmed more than every later
-/// connection first reported, which a stale connection never does.
-fn confirmed_per_slave(all: &[SlaveProgress]) -> SmallVec<[u64; 8]> {
-    let replaces = |later: &SlaveProgress, old: &SlaveProgress| match old.replica {
-        Some(_) => later.replica == old.replica,
-        None => later.brought >= old.confirmed,
-    };
-    let counts = |(index, old): &(usize, &SlaveProgress)| !all[index + 1..].iter().any(|later| replaces(later, old));
-    all.iter().enumerate().filter(counts).map(|(_, progress)| progress.confirmed).collect()
-}
-
-/// Returns the highest offset that `replicas - 1` slaves have confirmed. The master is the remaining replica.
-fn replicated_mark(mut confirmed: SmallVec<[u64; 8]>, replicas: u32) -> u64 {
-    confirmed.sort_unstable_by(|a, b| b.cmp(a));
-    (replicas as usize).checked_sub(2).and_then(|index| confirmed.get(index).copied()).unwrap_or(0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use smallvec::smallvec;
-
-    #[test]
-    fn replication_avoids_the_writer_shard_if_possible() {
-        let at = |shards, writer| shard_of(shards, writer);
-        assert_eq!([at(1, 0), at(2, 0), at(2, 1), at(3, 2), at(3, 0), at(8, 3)], [0, 1, 0, 1, 2, 7]);
-        assert_eq!([at(15, 1), at(16, 1), at(16, 3)], [14, 3, 15]);
-    }
-
-    #[test]
-    fn a_slave_with_two_connections_is_one_copy() {
-        let mark = |all: [(Option<i64>, u64, u64); 2], replicas| {
-            let all = all.map(|(replica, brought, confirmed)| SlaveProgress { replica, brought, confirmed });
-            replicated_mark(confirmed_per_slave(&all), replicas)
-        };
-        assert_eq!(mark([(None, 0, 7), (None, 7, 9)], 3), 0);
-        assert_eq!(mark([(None, 0, 7), (None, 7, 9)], 2), 9);
-        assert_eq!(mark([(None, 0, 8), (None, 7, 9)], 3), 8, "both were sent byte 7");
-        assert_eq!(mark([(Some(2), 0, 8), (Some(2), 7, 9)], 3), 0);
-        assert_eq!(mark([(Some(2), 0, 7), (Some(3), 7, 9)], 3), 7);
-    }
-
-    #[test]
-    fn the_replicated_offset_is_the_highest_that_enough_slaves_confirmed() {
-        assert_eq!(replicated_mark(smallvec![], 2), 0);
-        assert_eq!(replicated_mark(smallvec![5, 9, 7], 2), 9, "any one slave");
-        assert_eq!(replicated_mark(smallvec![5, 9, 7], 3), 7, "any two");
-        assert_eq!(replicated_mark(smallvec![5, 9, 7], 5), 0, "fewer than four slaves");
-    }
 }

@@ -10,7 +10,6 @@ mod wiring;
 
 use crate::control::identity;
 use crate::inherited::{self, Kind, Ports, RestartSockets, Socket};
-use crate::replication;
 use crate::replication::election::controller::{HeartbeatSockets, Replicas};
 use crate::server::cores::Cores;
 use crate::server::embedded::{EmbeddedService, Host};
@@ -229,7 +228,7 @@ fn try_run(
         fast_spread: balancer(),
         shards: shards as u16,
         writer_shard: cores.writer,
-        ha_shard: replication::shard_of(shards as u16, cores.writer),
+        ha_shard: placement::replication(shards as u16, cores.writer),
         replicas: replicas.clone(),
         stop,
         outcome,

@@ -141,7 +141,7 @@ async fn has_other_members(services: &Services) -> bool {
     let members = services
         .election
         .shards
-        .run_on(shard.ha_shard, |election| async move { sync_set::switch(election).view.borrow().set.len() })
+        .run_on(shard.ha_shard, |election| async move { sync_set::switch(election).view().set.len() })
         .await;
     members.is_some_and(|members| members > 1)
 }

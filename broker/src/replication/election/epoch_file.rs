@@ -1,8 +1,8 @@
 //! `epochFileCheckpoint` in the store root, which records which master wrote each part of the log. It is read and
 //! reconciled with the log at startup, which is also when a new master begins its epoch. A slave adds the epochs that
 //! its master reports.
-use crate::replication::election::controller::Role;
 use futures_lite::future;
+use std::cell::{Cell, Ref, RefCell};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,8 @@ use thiserror::Error;
 use tracing::warn;
 use uringmq_base::atomic_file::AtomicFile;
 use uringmq_base::store_reads;
-use uringmq_broker_shard::Io;
+use uringmq_broker_rules::replication::view::Role;
+use uringmq_broker_shard::{Io, Shard};
 use uringmq_proto::epochs::Epochs;
 use uringmq_proto::small_file::{Chosen, choose};
 use uringmq_proto::store_files::EPOCHS;
@@ -28,6 +29,41 @@ pub(crate) enum EpochFileError {
          written under a different controller"
     )]
     Old { given: i32, own: i32 },
+}
+
+/// The log's epochs in memory. One task makes all changes and saves.
+pub(crate) struct EpochFile {
+    epochs: RefCell<Epochs>,
+    is_unsaved: Cell<bool>,
+}
+
+impl EpochFile {
+    pub(super) fn new(epochs: Epochs) -> Self {
+        EpochFile { epochs: RefCell::new(epochs), is_unsaved: Cell::new(false) }
+    }
+
+    pub(crate) fn get(&self) -> Ref<'_, Epochs> {
+        self.epochs.borrow()
+    }
+
+    /// Changes the epochs in memory. `edit` returns whether it has changed them.
+    pub(crate) fn edit(&self, edit: impl FnOnce(&mut Epochs) -> bool) {
+        if edit(&mut self.epochs.borrow_mut()) {
+            self.is_unsaved.set(true);
+        }
+    }
+
+    /// Whether the epochs have changed since the last save. A save that failed or was cancelled does not count.
+    pub(super) fn is_unsaved(&self) -> bool {
+        self.is_unsaved.get()
+    }
+
+    pub(super) async fn save(&self, shard: &Shard) -> Result<(), StoreError> {
+        let epochs = self.get().clone();
+        save(&shard.io, &shard.config().store_root, &epochs).await?;
+        self.is_unsaved.set(false);
+        Ok(())
+    }
 }
 
 pub(crate) fn path(root: &Path) -> PathBuf {

@@ -1,6 +1,7 @@
 //! Keeps a planned stop of a master from losing messages that it has acknowledged but not yet replicated. Runs on the
 //! replication shard, once the master acknowledges nothing new.
-use super::sync_set::{ack_of, leave, switch};
+use super::sync_set::changes::leave;
+use super::sync_set::{ack_of, switch};
 use crate::replication::election::Election;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -17,15 +18,14 @@ const CONTROLLER_MAX: Duration = Duration::from_secs(3);
 pub(crate) async fn await_slaves(election: &Election) {
     let slaves = &election.replication.local().slaves;
     let end = election.shard.marks.written.load(Ordering::Acquire);
-    let least =
-        || slaves.borrow().iter().filter(|it| it.next.get().is_some()).map(|it| it.confirmed(&election.shard)).min();
+    let least = || slaves.all().iter().filter(|it| it.has_reported()).map(|it| it.confirmed(&election.shard)).min();
     if !poll::until(COPY_MAX, || least().is_none_or(|copied| copied >= end)).await {
         warn!(copied = least(), end, "a slave lacks the end of this log; do not promote it");
     }
 }
 
 fn other_members(election: &Election) -> BTreeSet<i64> {
-    &switch(election).view.borrow().set - &BTreeSet::from([switch(election).replicas.id])
+    switch(election).sync_set().other_members()
 }
 
 /// The other members of the SyncStateSet that are connected and have the log up to `end`.

@@ -2,11 +2,8 @@
 //! offset alone, so the slave first connects as a learner, which no master of any version adds to the set. It
 //! reconnects as a candidate once it has the log, the data that predates the log, and the metadata, and no finding
 //! says that it is incomplete.
-//!
-//! Shard 0 copies the metadata, and the replication shard waits for it by a *ticket*: it raises `copies_wanted`, and
-//! shard 0 raises `copies_saved` to the value that it had read before its copy began. So no earlier copy can count.
 use crate::replication::election::Election;
-use crate::replication::election::sync_set::switch;
+use crate::replication::election::sync_set::{observe_log, switch};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
@@ -23,10 +20,9 @@ pub(crate) async fn until_able_to_lead(election: &Election, master_end: u64) {
         sleep(POLL).await;
     }
     // Have `tables.rs` sync and save all metadata now. It wakes on `new_topic`, and calls `copy_saved`.
-    let ticket = switch.copies_wanted.get() + 1;
-    switch.copies_wanted.set(ticket);
+    let ticket = switch.copy_tickets.request();
     election.control.run(|control| async move { control.new_topic.set() }).await;
-    switch.copies_saved.reached(ticket).await;
+    switch.copy_tickets.until_saved(ticket).await;
     // Check `lacks_older_data` again: the metadata sync may have restored a deleted topic, whose data from before this
     // log must then be copied too. Also sync the log to disk, so that a power cut cannot shorten it after `unverified`
     // is cleared.
@@ -39,7 +35,7 @@ pub(crate) async fn until_able_to_lead(election: &Election, master_end: u64) {
     while shard.findings.missing().is_some() {
         sleep(POLL).await;
     }
-    switch.observe_log(election);
+    observe_log(election);
     switch.replicas.look();
     info!("this replica has the master's log and tables, and may join the SyncStateSet");
 }
@@ -50,17 +46,17 @@ pub(crate) async fn wanted_copy(election: &Election) -> Option<u64> {
     if !election.shard.config().controller_mode {
         return None;
     }
-    let wanted = |election: &'static Election| async move {
-        let ticket = switch(election).copies_wanted.get();
-        (ticket > switch(election).copies_saved.at()).then_some(ticket)
-    };
+    let wanted = |election: &'static Election| async move { switch(election).copy_tickets.pending() };
     election.shards.run_on(election.shard.ha_shard, wanted).await?
 }
 
 pub(crate) async fn copy_saved(election: &Election, ticket: u64) {
     election
         .shards
-        .run_on(election.shard.ha_shard, move |election| async move { switch(election).copies_saved.raise(ticket) })
+        .run_on(
+            election.shard.ha_shard,
+            move |election| async move { switch(election).copy_tickets.note_saved(ticket) },
+        )
         .await;
 }
 

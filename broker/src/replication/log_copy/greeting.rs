@@ -141,7 +141,7 @@ async fn read_line<T: DeserializeOwned>(shard: &Shard, link: &Link) -> io::Resul
 
 /// On a master: responds if `received` is the query at the start of a connection, and returns whether it was.
 pub(super) async fn respond(shard: &Shard, slave: &Slave, received: &[u8]) -> io::Result<bool> {
-    if slave.next.get().is_some() || received != QUERY || slave.has_greeted.get() {
+    if slave.has_reported() || received != QUERY || slave.has_greeted.get() {
         return Ok(false);
     }
     slave.has_greeted.set(true);
@@ -154,7 +154,7 @@ pub(super) fn check_report(log_copy: &LogCopy, slave: &Slave) -> io::Result<()> 
         return Ok(());
     }
     let Some(id) = slave.replica.get() else { return Ok(()) };
-    let slaves = log_copy.replication.local().slaves.borrow();
+    let slaves = log_copy.replication.local().slaves.all();
     match slaves.iter().find(|other| other.has_greeted.get() && other.replica.get() == Some(id)) {
         Some(holder) => Err(io::Error::other(format!("broker id {id} belongs to the slave at {}", holder.link.peer))),
         None => Ok(()),
@@ -163,8 +163,8 @@ pub(super) fn check_report(log_copy: &LogCopy, slave: &Slave) -> io::Result<()> 
 
 /// Names the connected slaves that have not greeted.
 pub(super) fn update_finding(log_copy: &LogCopy) {
-    let slaves = log_copy.replication.local().slaves.borrow();
-    let unknown = slaves.iter().filter(|slave| slave.next.get().is_some() && !slave.has_greeted.get());
+    let slaves = log_copy.replication.local().slaves.all();
+    let unknown = slaves.iter().filter(|slave| slave.has_reported() && !slave.has_greeted.get());
     let hosts = Vec::from_iter(unknown.map(|slave| slave.link.peer.ip().to_string())).join(", ");
     if hosts.is_empty() {
         log_copy.shard.findings.clear(FINDING);

@@ -15,7 +15,8 @@
 //!
 //! `switch` is the state of controller mode, named after Apache's auto-switch HA protocol, and `None` outside it.
 use crate::replication::Replication;
-use crate::replication::election::sync_set::{self, ControllerModeState};
+use crate::replication::election::state::ControllerModeState;
+use crate::replication::election::sync_set::{self, changes};
 use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::backlog::Backlog;
 use crate::replication::log_copy::greeting;
@@ -31,6 +32,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use uringmq_broker_rules::replication::pace::Pace;
+use uringmq_broker_rules::replication::progress::start_of;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::records::Located;
 use uringmq_broker_shard::tail_cache::TailCache;
@@ -128,7 +130,7 @@ async fn admit(log_copy: &LogCopy, link: Link, pending: &RefCell<Vec<IpAddr>>) -
     let place = pending.borrow().iter().position(|other| *other == host);
     pending.borrow_mut().swap_remove(place.expect("added above"));
     let slave = secured?;
-    if replication(log_copy).slaves.borrow().len() < SLAVES_MAX { Ok(slave) } else { Err(AdmitError::TooManySlaves) }
+    if replication(log_copy).slaves.all().len() < SLAVES_MAX { Ok(slave) } else { Err(AdmitError::TooManySlaves) }
 }
 
 /// Performs the TLS handshake or the login, if this master needs one.
@@ -212,7 +214,7 @@ async fn read_reports(log_copy: &LogCopy, slave: &Slave, has_spoken: &Cell<bool>
         if !has_spoken.replace(true) {
             info!(peer = %slave.link.peer, "a slave connected");
         }
-        if slave.next.get().is_none() && buffer[..kept].starts_with(&TLS_PREFIX) {
+        if !slave.has_reported() && buffer[..kept].starts_with(&TLS_PREFIX) {
             return Err(Disconnect::Tls);
         }
         // A UringMQ slave may begin with a *greeting*, which asks for this master's group. True if that was answered.
@@ -220,7 +222,7 @@ async fn read_reports(log_copy: &LogCopy, slave: &Slave, has_spoken: &Cell<bool>
             kept = 0;
         }
         if let Some(switch) = &replication(log_copy).switch
-            && slave.next.get().is_none()
+            && !slave.has_reported()
         {
             let taken = shake_hands(shard, switch, slave, &buffer[..kept]).await?;
             buffer.copy_within(taken..kept, 0);
@@ -251,7 +253,7 @@ fn take_report(log_copy: &LogCopy, slave: &Slave, reported: u64) -> Result<(), D
         return Err(Disconnect::Ahead { reported, sent });
     }
     slave.acked.set(reported);
-    if slave.next.get().is_none() {
+    if !slave.has_reported() {
         start_sending(log_copy, slave, reported, written);
     }
     if let (Some(switch), Some(id)) = (&replication(log_copy).switch, slave.replica.get()) {
@@ -260,7 +262,7 @@ fn take_report(log_copy: &LogCopy, slave: &Slave, reported: u64) -> Result<(), D
     // Release the sends that waited for this report.
     replication(log_copy).update_replicated();
     if replication(log_copy).switch.is_some() {
-        sync_set::consider(log_copy.election, slave);
+        changes::consider(log_copy.election, slave);
     }
     Ok(())
 }
@@ -299,20 +301,14 @@ async fn shake_hands(
         slave.learner.set(handshake.learner);
         slave.from_last_file.set(handshake.from_last_file);
         let reply = {
-            let epochs = switch.epochs.borrow().clone();
-            let view = switch.view.borrow();
+            let epochs = switch.epochs.get().clone();
+            let view = switch.view();
             Reply { end: shard.marks.written.load(Ordering::Acquire), master_epoch: view.epoch, epochs }
         };
         info!(peer = %slave.link.peer, ?handshake, end = reply.end, "handshake from replica");
         slave.link.write_all(&reply.encode()).await?;
     }
     Ok(taken)
-}
-
-/// Returns the log offset to start sending from, given the slave's report `asked`. An empty slave starts at the last
-/// segment.
-fn start_of(asked: u64, written: u64, segment_bytes: u64) -> u64 {
-    if asked > 0 { asked } else { written - written % segment_bytes }
 }
 
 /// Streams the log to the slave from its start offset, and sends heartbeats while there is no new data.
@@ -414,7 +410,7 @@ fn confirm_of(log_copy: &LogCopy) -> u64 {
 
 fn heads(log_copy: &LogCopy) -> HeadFormat {
     match &replication(log_copy).switch {
-        Some(switch) => HeadFormat::Switch { epochs: switch.epochs.borrow().clone(), confirm: confirm_of(log_copy) },
+        Some(switch) => HeadFormat::Switch { epochs: switch.epochs.get().clone(), confirm: confirm_of(log_copy) },
         None => HeadFormat::Plain,
     }
 }
@@ -597,11 +593,5 @@ mod tests {
             }
             assert_eq!(at, to);
         }
-    }
-
-    #[test]
-    fn an_empty_slave_begins_at_the_last_segment() {
-        assert_eq!((start_of(0, 100, 128), start_of(0, 300, 128), start_of(0, 256, 128)), (0, 256, 256));
-        assert_eq!((start_of(7, 300, 128), start_of(900, 300, 128)), (7, 900));
     }
 }

@@ -13,7 +13,7 @@ mod known_master;
 
 use crate::control::identity;
 use crate::control::registration::Master;
-use crate::replication::election::sync_set::ControllerModeState;
+use crate::replication::election::state::ControllerModeState;
 use crate::replication::election::{own_writes, qualify};
 use crate::replication::log_copy::LogCopy;
 use crate::replication::log_copy::truncate;
@@ -178,7 +178,7 @@ async fn another_master(log_copy: &LogCopy) {
 async fn master_name(log_copy: &LogCopy) -> Option<String> {
     match switch(log_copy) {
         Some(switch) => {
-            let view = switch.view.borrow();
+            let view = switch.view();
             let other = view.master.as_ref().filter(|master| master.id != switch.replicas.id);
             other.map(|master| master.address.clone())
         }
@@ -228,7 +228,7 @@ async fn shake_hands(log_copy: &LogCopy, link: &Link, end: u64, phase: Phase) ->
     // on its reports, the learner uses its negated id, which no replica has.
     let id = switch.replicas.id;
     let qualifying = phase == Phase::Qualifying;
-    let is_anonymous = qualifying && config.all_in_sync() && !switch.view.borrow().set.contains(&id);
+    let is_anonymous = qualifying && config.all_in_sync() && !switch.view().set.contains(&id);
     let own = Handshake {
         from_last_file: config.sync_from_last_file,
         learner: config.learner || qualifying,
@@ -237,11 +237,11 @@ async fn shake_hands(log_copy: &LogCopy, link: &Link, end: u64, phase: Phase) ->
     link.write_all(&own.encode()).await?;
     let reply = read_reply(link, Duration::from_millis(config.ha_housekeeping_ms)).await?;
     // Drop an earlier master's epoch for which no data arrived. It would claim the records that this master sends.
-    switch.edit_epochs(|own| {
+    switch.epochs.edit(|own| {
         let is_unknown_to_master = own.last().is_some_and(|last| !reply.epochs.entries().contains(&last));
         is_unknown_to_master && own.cut(end)
     });
-    let epochs = switch.epochs.borrow().clone();
+    let epochs = switch.epochs.get().clone();
     info!(end, own = ?epochs.entries(), there = reply.end, epochs = ?reply.epochs.entries(), "handshake from master");
     // Check whether the master has already deleted the bytes that this slave needs next. Only whole segments expire, so
     // that is possible only if the master's log ends in a later segment.

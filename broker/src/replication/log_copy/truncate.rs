@@ -21,6 +21,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_rules::replication::truncation::{Divergence, EpochCut};
 use uringmq_broker_shard::LogReader;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::store_settings::StoreSettings;
@@ -43,7 +44,8 @@ const UNKNOWN_SIZE: u32 = 0;
 #[derive(Default)]
 pub(crate) struct Truncation {
     last_search: RefCell<Option<CachedSearch>>,
-    last_refused: Cell<Option<RefusedCut>>,
+    /// The last cut that [`cut_at`] refused.
+    last_refused: Cell<Option<EpochCut>>,
 }
 
 /// The last result of [`settle`], with what it depended on.
@@ -53,27 +55,6 @@ struct CachedSearch {
     bytes_max: u64,
     finished: Instant,
     verdict: String,
-}
-
-/// What the last refusal of [`cut_at`] depended on.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct RefusedCut {
-    own_end: u64,
-    common_end: u64,
-    bytes_max: u64,
-}
-
-/// Divides the slave's log into the records that it keeps and those that a truncation removes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Divergence {
-    /// The log offset of the last kept record.
-    last_kept: u64,
-    /// The end of that record, and so of the truncated log. It is 0 as long as no kept record was found.
-    new_end: u64,
-    /// The number of complete records after `new_end`.
-    removed_records: u64,
-    /// The log offset of the first of them. It is beyond `new_end` if a segment ends in between.
-    first_removed: Option<u64>,
 }
 
 /// Handles a mismatch between the master's log and this one, which ends at `own_end`. If truncation resolves it and is
@@ -126,7 +107,7 @@ async fn search_and_order(
             "{found}; but all records up to {new_end} match the master's; the logs will be compared again"
         ));
     }
-    if records > 0 && bytes > bytes_max {
+    if !divergence.is_within_limit(own_end, bytes_max) {
         return Ok(format!(
             "{found}; the two agree up to {new_end}, and the {bytes} bytes ({records} records) after that are kept: \
              slaveTruncateBytesMax={bytes_max} does not allow truncating them. They may have been acknowledged: to \
@@ -156,7 +137,7 @@ pub(crate) async fn cut_at(log_copy: &LogCopy, own_end: u64, common_end: u64, wh
             own_end - common_end
         ))
     };
-    let this_cut = RefusedCut { own_end, common_end, bytes_max };
+    let this_cut = EpochCut { own_end, common_end, bytes_max };
     if replication.truncation.last_refused.get() == Some(this_cut) {
         return Err(refusal());
     }
@@ -165,8 +146,7 @@ pub(crate) async fn cut_at(log_copy: &LogCopy, own_end: u64, common_end: u64, wh
     };
     // Every member of the SyncStateSet had the log up to here, so producers and consumers may rely on those records.
     let confirmed_end = replication.switch.as_ref().map_or(0, |switch| switch.replica_state.get().confirmed);
-    let removes_confirmed = divergence.first_removed.is_some_and(|first| first < confirmed_end);
-    if removes_confirmed && own_end.saturating_sub(common_end) > bytes_max {
+    if !this_cut.is_allowed(&divergence, confirmed_end) {
         replication.truncation.last_refused.set(Some(this_cut));
         return Err(refusal());
     }
@@ -277,11 +257,9 @@ impl LocalLog {
             let segment_end = self.own.max.min(from - from % self.segment_bytes + self.segment_bytes);
             self.walk(from..segment_end, |record| {
                 if is_kept(&record) {
-                    divergence.last_kept = record.start;
-                    divergence.new_end = record.end;
+                    divergence.keep(record);
                 } else {
-                    divergence.removed_records += 1;
-                    divergence.first_removed.get_or_insert(record.start);
+                    divergence.remove(record);
                 }
             })
             .await?;

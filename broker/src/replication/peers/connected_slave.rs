@@ -5,10 +5,11 @@
 //! 1. In the *greeting*, a UringMQ slave asks which group this master belongs to (`greeting.rs`).
 //! 2. In the *handshake*, which is Apache's and exists only in controller mode, the slave gives its id and its flags.
 use crate::replication::peers::link::Link;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
+use uringmq_broker_rules::replication::progress::CatchUp;
 use uringmq_broker_shard::Shard;
 
 /// One connection from a slave.
@@ -32,9 +33,7 @@ pub(crate) struct Slave {
     pub(crate) from_last_file: Cell<bool>,
     /// The slave has checked that this master belongs to its group.
     pub(crate) has_greeted: Cell<bool>,
-    /// A sample of the master's log end offset, and the time of that sample. Once the slave reports this offset, it
-    /// counts as caught up as of that time.
-    goal: Cell<(u64, Instant)>,
+    catch_up: RefCell<CatchUp>,
 }
 
 /// Bytes per second, over the last whole second.
@@ -84,24 +83,17 @@ impl Slave {
             learner: Cell::default(),
             from_last_file: Cell::default(),
             has_greeted: Cell::default(),
-            goal: Cell::new((0, Instant::now())),
+            catch_up: RefCell::new(CatchUp::new(Instant::now())),
         }
     }
 
-    /// Returns the latest time for which the slave is known to have everything that the master had then, or `None` if
-    /// that time has not advanced. `acked` is the slave's reported offset, and `written` is the end of the master's
-    /// log.
-    ///
-    /// Under steady load a slave may never report the present end, so it is measured against an earlier one, `goal`.
-    /// A call that finds the goal reached also sets the next one, to `written`.
+    pub(crate) fn has_reported(&self) -> bool {
+        self.next.get().is_some()
+    }
+
+    /// See [`CatchUp::report`].
     pub(crate) fn caught_up(&self, acked: u64, written: u64) -> Option<Instant> {
-        let now = Instant::now();
-        let (goal, at) = self.goal.get();
-        if acked < goal {
-            return None;
-        }
-        self.goal.set((written, now));
-        Some(if acked >= written { now } else { at })
+        self.catch_up.borrow_mut().report(acked, written, Instant::now())
     }
 
     /// Returns the offset up to which the slave has this master's log: its report, capped at what was sent. This is

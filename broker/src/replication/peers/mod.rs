@@ -6,3 +6,4 @@ pub(crate) mod link;
 pub(crate) mod master_clock;
 pub(crate) mod master_identity;
 pub(crate) mod replica;
+pub(crate) mod slaves;

@@ -1,6 +1,6 @@
 //! Takes the role that the controller assigns, before the shards start.
 use super::executor;
-use crate::replication::election::controller::{Agent, BrokerEndpoint, HeartbeatOffsets, Replicas, Role};
+use crate::replication::election::controller::{Agent, BrokerEndpoint, HeartbeatOffsets, Replicas};
 use crate::replication::election::epoch_file;
 use crate::replication::election::replica_state::ReplicaState;
 use crate::server::error::RoleError;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uringmq_broker_rules::config::{BrokerConfig, BrokerRole};
 use uringmq_broker_rules::findings::Findings;
+use uringmq_broker_rules::replication::view::Role;
 use uringmq_broker_shard::Io;
 use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_proto::epochs::Epochs;

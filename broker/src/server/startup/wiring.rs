@@ -17,7 +17,7 @@ use crate::handlers::stats::AdminState;
 use crate::replication::Replication;
 use crate::replication::acting::Acting;
 use crate::replication::election::Election;
-use crate::replication::election::sync_set::ControllerModeState;
+use crate::replication::election::state::ControllerModeState;
 use crate::replication::log_copy::LogCopy;
 use crate::replication::repair::Repair;
 use crate::replication::state::TableSync;

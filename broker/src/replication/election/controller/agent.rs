@@ -13,9 +13,7 @@ use super::beats::Heartbeats;
 use super::call::ControllerConnection;
 use super::controller_list::ControllerList;
 use super::identity::{self, Files, Identity, IdentityError};
-use super::{
-    AlterError, BrokerEndpoint, HeartbeatOffsets, Master, ORDERS_MAX, Order, Reach, Replicas, Role, View, leader,
-};
+use super::{AlterError, BrokerEndpoint, HeartbeatOffsets, ORDERS_MAX, Order, Reach, Replicas, leader};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use check_in::CheckInState;
 use flume::RecvTimeoutError;
@@ -30,6 +28,7 @@ use tracing::{debug, info, warn};
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_rules::findings::Findings;
 use uringmq_broker_rules::lease::MasterLease;
+use uringmq_broker_rules::replication::view::{Master, Role, View};
 use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_net::client::CallError;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, Elected, SyncStateSet};

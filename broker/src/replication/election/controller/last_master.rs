@@ -1,9 +1,9 @@
 //! `config/lastMaster.json`: the master that a slave last knew, for a restart while the controllers are down. It is only a
 //! hint, which that master must confirm, so a lost, old or damaged file at worst makes the start wait for a controller.
-use super::View;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
+use uringmq_broker_rules::replication::view::View;
 use uringmq_broker_shard::Shard;
 use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::store_files::LAST_MASTER;

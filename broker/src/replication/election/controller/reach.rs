@@ -1,7 +1,6 @@
 //! Watches whether the group's other replicas respond on their broker ports, with one thread for each. Heartbeats cannot
 //! show that, because they travel the other way.
 #![expect(clippy::disallowed_methods, reason = "runs on the agent's threads")]
-use super::Master;
 use super::call::ControllerConnection;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,31 +8,14 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_broker_rules::config::{BrokerConfig, HostPort};
+use uringmq_broker_rules::replication::contact::Contact;
+use uringmq_broker_rules::replication::view::Master;
 use uringmq_proto::codes::request;
 use uringmq_security::Transport;
 
 const PERIOD_MIN: Duration = Duration::from_millis(500);
-/// How long a response may be overdue before requests to a former master are given up.
-const OVERDUE_MAX: Duration = Duration::from_millis(1500);
-/// One failure proves nothing: this process may have been paused during the request.
-const FAILURES_MIN: u32 = 2;
 /// The most replicas that are watched.
 const PEERS_MAX: usize = 16;
-
-#[derive(Clone, Copy)]
-struct Contact {
-    has_responded: bool,
-    /// The time of the last response, or when the watch began.
-    since: Instant,
-    /// The requests that have failed since then.
-    failures: u32,
-}
-
-impl Contact {
-    fn is_broken(self, timeout: Duration, now: Instant) -> bool {
-        self.failures >= FAILURES_MIN && now.saturating_duration_since(self.since) >= timeout
-    }
-}
 
 struct Peer {
     id: i64,
@@ -74,7 +56,7 @@ impl Reach {
 
     fn spawn(&self, id: i64, address: &str) -> Option<Arc<Peer>> {
         let at: HostPort = address.parse().ok()?;
-        let contact = ArcSwap::from_pointee(Contact { has_responded: false, since: Instant::now(), failures: 0 });
+        let contact = ArcSwap::from_pointee(Contact::new(Instant::now()));
         let peer = Arc::new(Peer { id, address: address.to_owned(), contact });
         let (watched, transport, period) = (Arc::downgrade(&peer), self.transport.clone(), self.period);
         let thread = std::thread::Builder::new().name("reach".to_owned());
@@ -99,8 +81,7 @@ impl Reach {
     }
 
     fn is_silent(&self, peer: &Peer) -> bool {
-        let contact = **peer.contact.load();
-        !contact.has_responded || contact.since.elapsed() > self.period + OVERDUE_MAX
+        peer.contact.load().is_silent(self.period, Instant::now())
     }
 
     /// The addresses of the replicas that neither lead nor respond. A request to one is not worth waiting for.
@@ -120,27 +101,8 @@ fn keep_asking(peer: &Weak<Peer>, transport: &Arc<Transport>, at: &HostPort, per
         open = open.or_else(|| ControllerConnection::connect(transport, at).ok());
         open.take_if(|conn| conn.call(request::GET_BROKER_EPOCH_CACHE, &[], &[]).is_err());
         let Some(peer) = peer.upgrade() else { return };
-        let last = **peer.contact.load();
-        peer.contact.store(Arc::new(if open.is_some() {
-            Contact { has_responded: true, since: Instant::now(), failures: 0 }
-        } else {
-            Contact { failures: last.failures.saturating_add(1), ..last }
-        }));
+        let contact = if open.is_some() { Contact::responded(Instant::now()) } else { peer.contact.load().failed() };
+        peer.contact.store(Arc::new(contact));
         std::thread::sleep(period);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_pause_or_a_quick_restart_breaks_no_contact() {
-        let since = Instant::now();
-        let is_broken = |failures, seconds| {
-            let contact = Contact { has_responded: true, since, failures };
-            contact.is_broken(Duration::from_secs(3), since + Duration::from_secs(seconds))
-        };
-        assert_eq!([is_broken(1, 60), is_broken(4, 2), is_broken(2, 3)], [false, false, true]);
     }
 }

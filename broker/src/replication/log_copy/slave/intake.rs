@@ -99,7 +99,7 @@ pub(super) async fn receive(log_copy: &LogCopy, link: &Link, intake: &Intake) ->
     let limit = Duration::from_millis(shard.config().ha_housekeeping_ms);
     let mut buffer = vec![0; READ_BYTES];
     let protocol = match switch(log_copy) {
-        Some(switch) => Protocol::Switch { last_epoch: switch.epochs.borrow().last() },
+        Some(switch) => Protocol::Switch { last_epoch: switch.epochs.get().last() },
         None => Protocol::Plain,
     };
     let mut frames = Frames::new(protocol);
@@ -243,7 +243,7 @@ async fn apply_frame_metadata(log_copy: &LogCopy, intake: &Intake) -> Result<(),
     let shard = &log_copy.shard;
     let Some(switch) = switch(log_copy) else { return Ok(()) };
     for entry in intake.new_epochs.take() {
-        switch.edit_epochs(|epochs| {
+        switch.epochs.edit(|epochs| {
             assert!(epochs.last().is_none_or(|last| last.epoch < entry.epoch), "a slave's epoch only grows");
             epochs.begin(entry.epoch, entry.start);
             true

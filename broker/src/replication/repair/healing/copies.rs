@@ -36,9 +36,8 @@ pub(in crate::replication) async fn lineage(repair: &Repair) -> Option<String> {
     let shard = &repair.shard;
     let master =
         if shard.is_slave() { calls::followed_master(repair.control.local())?.broker } else { shard.address() };
-    let epoch = |replication: &'static Replication| async move {
-        replication.switch.as_ref().map_or(0, |it| it.view.borrow().epoch)
-    };
+    let epoch =
+        |replication: &'static Replication| async move { replication.switch.as_ref().map_or(0, |it| it.view().epoch) };
     Some(format!("{master}/{}", repair.replication.run(epoch).await?))
 }
 

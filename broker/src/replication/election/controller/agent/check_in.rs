@@ -15,9 +15,9 @@
 //! value `UNVERIFIED_LOG` in place of the confirm offset.
 use super::{Agent, AskError, expect_ok};
 use crate::control::identity::OwnGroup;
+use crate::replication::election::controller::HeartbeatOffsets;
 use crate::replication::election::controller::identity::{self, Identity, IdentityError};
 use crate::replication::election::controller::registration_file::{Registration, RegistrationFile};
-use crate::replication::election::controller::{HeartbeatOffsets, Master};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_rules::findings::Level;
+use uringmq_broker_rules::replication::view::Master;
 use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, Replica};
 use uringmq_proto::body::identity::{Admission, Admitted, CheckIn, GroupRecord};

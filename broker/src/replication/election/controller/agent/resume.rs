@@ -5,11 +5,12 @@
 //! whatever a controller has reported during this start.
 use super::Agent;
 use crate::replication::election::controller::call::ControllerConnection;
+use crate::replication::election::controller::identity;
 use crate::replication::election::controller::last_master::LastMaster;
-use crate::replication::election::controller::{Master, View, identity};
 use std::path::Path;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::replication::view::{Master, View};
 use uringmq_proto::body::controller::EpochCache;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
