@@ -9,14 +9,15 @@
 //! clock is rejected. `renews` marks a change as a renewal; see [`Change`]. `spare=true` releases the message of a
 //! consumer that died; see [`Charge`].
 use crate::delivery::lite;
-use crate::delivery::pop::lease::Grant;
-use crate::delivery::pop::settle::{self, Change, Changed, Charge, Handle};
+use crate::delivery::pop::settle;
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_rules::pop::handle::{Change, Changed, Charge, Handle, offsets_of};
+use uringmq_broker_rules::pop::lease::Grant;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_broker_shard::base::responses;
@@ -31,8 +32,6 @@ use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Receipt, ReceiptError, Source};
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{body, names};
 
-/// The maximum size of one bit set in a batch acknowledgement. A pop returns at most 32 messages.
-const BITS_MAX: usize = 1024;
 /// With `strict=true`, this response field lists the messages whose receipt handles had expired. Its value is
 /// `NONE_EXPIRED` if there are none.
 const EXPIRED: &str = "expired";
@@ -157,7 +156,7 @@ impl AckTarget {
             return Err(BrokerError::refused(code::NO_MESSAGE, remark));
         }
         let handle = self.handle.map_err(bad_handle)?;
-        if self.is_strict && handle.is_expired(services.pop, offset) {
+        if self.is_strict && settle::is_expired(services.pop, &handle, offset) {
             Err(BrokerError::refused(code::NO_MESSAGE, "receipt handle is expired"))
         } else {
             Ok(handle)
@@ -204,14 +203,20 @@ pub(crate) async fn batch_ack(services: &Services, req: &Request<'_>) -> Result<
         return Err(nothing());
     }
     // Check all bit sets first, so that an invalid request acknowledges nothing.
-    request.acks.iter().try_for_each(|ack| offsets_of(ack).map(drop))?;
+    for ack in &request.acks {
+        offsets_of(ack).map_err(BrokerError::Body)?;
+    }
     let is_strict = is_strict(req);
     let mut expired = Vec::new();
     for (first, acks) in (0..).step_by(PARTS_MAX).zip(request.acks.chunks(PARTS_MAX)) {
         let mut by_owner = BTreeMap::<_, Vec<Part>>::new();
         for (index, ack) in (first..).zip(acks) {
             if let Some(handle) = handle_of(&services.shard, ack, &request.broker_name) {
-                by_owner.entry(services.shard.owner(handle.key)).or_default().push((index, handle, offsets_of(ack)?));
+                by_owner.entry(services.shard.owner(handle.key)).or_default().push((
+                    index,
+                    handle,
+                    offsets_of(ack).map_err(BrokerError::Body)?,
+                ));
             }
         }
         let ask = |(owner, parts)| services.shards.run_on(owner, move |services| ack_parts(services, parts, is_strict));
@@ -245,7 +250,7 @@ async fn ack_parts(services: &Services, parts: Vec<Part>, is_strict: bool) -> Re
     let mut acks = Vec::with_capacity(parts.len());
     let mut expired = Vec::new();
     for (index, handle, mut offsets) in parts {
-        let late = offsets.extract_if(.., |offset| is_strict && handle.is_expired(services.pop, *offset));
+        let late = offsets.extract_if(.., |offset| is_strict && settle::is_expired(services.pop, &handle, *offset));
         expired.extend(late.map(|offset| format!("{index}:{offset}")));
         // Nothing was popped from a queue that has never had a message.
         let (_, end) = bounds(&services.shard, handle.key);
@@ -254,21 +259,6 @@ async fn ack_parts(services: &Services, parts: Vec<Part>, is_strict: bool) -> Re
         }
     }
     settle::acknowledge(services.pop, &acks).await.map(|()| expired)
-}
-
-/// Decodes a batch entry's bit set into queue offsets.
-fn offsets_of(ack: &BatchAck) -> Result<Vec<i64>, BrokerError> {
-    let bad = |what: String| BrokerError::Body(format!("the bit set of {}@{} {what}", ack.topic, ack.queue_id));
-    let bytes = ack.bits().ok_or_else(|| bad("is missing or not valid base64".into()))?;
-    let set = bytes.iter().enumerate().flat_map(|(index, byte)| {
-        let bits = (0..8).filter(move |bit| byte >> bit & 1 != 0);
-        bits.map(move |bit| index * 8 + bit)
-    });
-    let set: Vec<usize> = set.collect();
-    match set.last() {
-        Some(last) if *last >= BITS_MAX => Err(bad(format!("has bit {last}, limit {BITS_MAX}"))),
-        _ => Ok(set.into_iter().map(|bit| ack.start_offset.saturating_add(bit as i64)).collect()),
-    }
 }
 
 /// Handles `CHANGE_MESSAGE_INVISIBLETIME`. Stores a new checkpoint for the message, then acknowledges the old
@@ -308,24 +298,4 @@ async fn change(services: &Services, req: &Request<'_>, h: &ChangeInvisibleTime<
         settle::change(services.pop, &named.check(services, allows_end)?, change).await
     });
     changed.await.ok_or_else(stopping)?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn offsets(bits: &str) -> Result<Vec<i64>, BrokerError> {
-        offsets_of(&BatchAck { bit_set: bits.into(), start_offset: 100, topic: "T".into(), ..BatchAck::default() })
-    }
-
-    #[test]
-    fn bits_are_offsets_from_the_start() {
-        assert_eq!(offsets("BQI=").unwrap(), [100, 102, 109]);
-        assert_eq!(offsets("AA==").unwrap(), [0i64; 0]);
-        let mut long = "A".repeat(4 * 50);
-        long.push_str("AQ==");
-        for bad in ["", "!!", &long] {
-            assert!(offsets(bad).is_err(), "{bad}");
-        }
-    }
 }

@@ -3,7 +3,6 @@
 use crate::delivery::pop::ask::{Job, no_pop};
 use crate::delivery::pop::park::{self, Waiter, notified};
 use crate::delivery::pop::pause;
-use crate::delivery::pop::take::Mode;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, pull};
@@ -11,6 +10,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
+use uringmq_broker_rules::pop::read::Mode;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::responses;

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 /// A set of queue names, ordered by the time at which each queue should next be checked for messages.
 #[derive(Default)]
-pub(crate) struct Agenda {
+pub struct Agenda {
     by_name: HashMap<Arc<str>, Instant>,
     by_time: BTreeSet<(Instant, Arc<str>)>,
 }
 
 impl Agenda {
     /// Schedules a check of `queue`. If one is already scheduled, the earlier time wins.
-    pub(crate) fn put(&mut self, queue: &Arc<str>, at: Instant) {
+    pub fn put(&mut self, queue: &Arc<str>, at: Instant) {
         if self.by_name.get(queue).is_none_or(|known| at < *known) {
             self.remove(queue);
             self.by_name.insert(queue.clone(), at);
@@ -32,19 +32,19 @@ impl Agenda {
     }
 
     /// Removes a queue, whether or not it is due.
-    pub(crate) fn remove(&mut self, queue: &str) {
+    pub fn remove(&mut self, queue: &str) {
         if let Some((queue, at)) = self.by_name.remove_entry(queue) {
             self.by_time.remove(&(at, queue));
         }
     }
 
     /// The time of the earliest scheduled check.
-    pub(crate) fn first_at(&self) -> Option<Instant> {
+    pub fn first_at(&self) -> Option<Instant> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
     /// Removes and returns the queue with the earliest scheduled time, if that time is before `moment`.
-    pub(crate) fn take_before(&mut self, moment: Instant) -> Option<Arc<str>> {
+    pub fn take_before(&mut self, moment: Instant) -> Option<Arc<str>> {
         let (_, queue) = self.by_time.first().filter(|(at, _)| *at < moment)?.clone();
         self.remove(&queue);
         Some(queue)

@@ -19,7 +19,7 @@ const ATTEMPTS_MAX: usize = 4;
 
 /// A client that subscribes to lite topics. Many clients may share one proxy connection, and they stay registered when
 /// it closes.
-pub(crate) struct Client {
+pub struct Client {
     pub queues: BTreeSet<Arc<str>>,
     /// The connection on which the client last subscribed.
     pub conn: ConnId,
@@ -32,7 +32,7 @@ pub(crate) struct Client {
 
 /// The clients of one group on one parent topic.
 #[derive(Default)]
-pub(crate) struct Members {
+pub struct Members {
     clients: HashMap<Arc<str>, Client>,
     /// The ids of each queue's subscribers: the reverse of `Client::queues`.
     by_queue: HashMap<Arc<str>, SmallVec<[Arc<str>; 1]>>,
@@ -43,27 +43,28 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    pub(crate) fn client(&self, id: &str) -> Option<&Client> {
+    pub fn client(&self, id: &str) -> Option<&Client> {
         self.clients.get(id)
     }
 
     /// Registers the client if it is new, and updates its connection and last activity time.
-    pub(crate) fn join(&mut self, id: &Arc<str>, conn: ConnId, heard_ms: i64) {
+    pub fn join(&mut self, id: &Arc<str>, conn: ConnId, heard_ms: i64) {
         let new =
             || Client { queues: BTreeSet::new(), conn, heard_ms, agenda: Agenda::default(), attempts: VecDeque::new() };
         let client = self.clients.entry(id.clone()).or_insert_with(new);
-        (client.conn, client.heard_ms) = (conn, heard_ms);
+        client.conn = conn;
+        client.heard_ms = heard_ms;
     }
 
     /// Updates the client's last activity time, so that a client that only pops does not expire.
-    pub(crate) fn hear(&mut self, id: &str, now_ms: i64) {
+    pub fn hear(&mut self, id: &str, now_ms: i64) {
         if let Some(client) = self.clients.get_mut(id) {
             client.heard_ms = now_ms;
         }
     }
 
     /// Records the queues from which a pop returned messages, in case its response is lost.
-    pub(crate) fn record_attempt(&mut self, id: &str, attempt: &Arc<str>, queues: Vec<Arc<str>>) {
+    pub fn record_attempt(&mut self, id: &str, attempt: &Arc<str>, queues: Vec<Arc<str>>) {
         if let Some(client) = self.clients.get_mut(id) {
             client.attempts.truncate(ATTEMPTS_MAX - 1);
             client.attempts.push_front((attempt.clone(), queues));
@@ -71,7 +72,7 @@ impl Members {
     }
 
     /// If the client repeats an attempt id, has its next pop check the queues of that attempt first.
-    pub(crate) fn repeat(&mut self, id: &str, attempt: Option<&str>) {
+    pub fn repeat(&mut self, id: &str, attempt: Option<&str>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         let Some((_, queues)) = client.attempts.iter().find(|(known, _)| Some(&**known) == attempt) else { return };
         let agenda = self.wildcard.as_mut().unwrap_or(&mut client.agenda);
@@ -79,19 +80,19 @@ impl Members {
     }
 
     /// Removes a client and its subscriptions.
-    pub(crate) fn leave(&mut self, id: &str) {
+    pub fn leave(&mut self, id: &str) {
         self.keep_only(id, &BTreeSet::new());
         self.clients.remove(id);
     }
 
     /// Whether the group consumes all lite topics of the parent topic.
-    pub(crate) fn is_wildcard(&self) -> bool {
+    pub fn is_wildcard(&self) -> bool {
         self.wildcard.is_some()
     }
 
     /// Sets whether the group consumes all lite topics of the parent topic. Returns true if that changed; the caller
     /// must then have all queues checked for messages again.
-    pub(crate) fn set_wildcard(&mut self, wildcard: bool) -> bool {
+    pub fn set_wildcard(&mut self, wildcard: bool) -> bool {
         let changes = wildcard != self.is_wildcard();
         if changes {
             self.wildcard = wildcard.then(Agenda::default);
@@ -100,7 +101,7 @@ impl Members {
     }
 
     /// Subscribes a client to `queue`. Does nothing unless the client has joined.
-    pub(crate) fn add(&mut self, id: &Arc<str>, queue: &Arc<str>) {
+    pub fn add(&mut self, id: &Arc<str>, queue: &Arc<str>) {
         let Some(client) = self.clients.get_mut(id) else { return };
         if client.queues.insert(queue.clone()) {
             client.agenda.put(queue, Instant::now());
@@ -110,7 +111,7 @@ impl Members {
     }
 
     /// Unsubscribes a client from `queue`. Returns false if it was not subscribed.
-    pub(crate) fn remove(&mut self, id: &str, queue: &str) -> bool {
+    pub fn remove(&mut self, id: &str, queue: &str) -> bool {
         let Some((client, ids)) = self.clients.get_mut(id).zip(self.by_queue.get_mut(queue)) else { return false };
         if !client.queues.remove(queue) {
             return false;
@@ -125,14 +126,14 @@ impl Members {
     }
 
     /// Removes the client's subscriptions that are not in `kept`.
-    pub(crate) fn keep_only(&mut self, id: &str, kept: &BTreeSet<Arc<str>>) {
+    pub fn keep_only(&mut self, id: &str, kept: &BTreeSet<Arc<str>>) {
         for queue in self.client(id).map(|client| &client.queues - kept).unwrap_or_default() {
             self.remove(id, &queue);
         }
     }
 
     /// Unsubscribes all clients except `id` from `queue`. Returns the evicted clients and their connections.
-    pub(crate) fn evict_others(&mut self, id: &str, queue: &str) -> Vec<(Arc<str>, ConnId)> {
+    pub fn evict_others(&mut self, id: &str, queue: &str) -> Vec<(Arc<str>, ConnId)> {
         let others = self.by_queue.get(queue).into_iter().flatten().filter(|other| &***other != id);
         let others: Vec<_> = others.map(|other| (other.clone(), self.clients[other].conn)).collect();
         for (other, _) in &others {
@@ -142,14 +143,14 @@ impl Members {
     }
 
     /// The schedule of queues that this client's pops check. In a wildcard group, all clients share one.
-    pub(crate) fn agenda(&mut self, id: &str) -> Option<&mut Agenda> {
+    pub fn agenda(&mut self, id: &str) -> Option<&mut Agenda> {
         let client = self.clients.get_mut(id)?;
         Some(self.wildcard.as_mut().unwrap_or(&mut client.agenda))
     }
 
     /// Schedules a check of `queue` at the time `at` for all its subscribers. Calls `wake` with each client id, or once
     /// with `None` for a wildcard group.
-    pub(crate) fn look_at(&mut self, queue: &Arc<str>, at: Instant, wake: impl Fn(Option<&str>)) {
+    pub fn look_at(&mut self, queue: &Arc<str>, at: Instant, wake: impl Fn(Option<&str>)) {
         if let Some(agenda) = &mut self.wildcard {
             agenda.put(queue, at);
             return wake(None);
@@ -162,7 +163,7 @@ impl Members {
 
     /// Schedules an immediate check of all subscribed queues, for the client `only` or for every client. `all` lists
     /// the parent topic's lite queues, and is used for a wildcard group.
-    pub(crate) fn look_again<'a>(&mut self, only: Option<&str>, all: impl Iterator<Item = &'a Arc<str>>) {
+    pub fn look_again<'a>(&mut self, only: Option<&str>, all: impl Iterator<Item = &'a Arc<str>>) {
         let now = Instant::now();
         if let Some(agenda) = &mut self.wildcard {
             return all.for_each(|queue| agenda.put(queue, now));
@@ -175,28 +176,28 @@ impl Members {
 
 /// All subscriptions, by parent topic and group.
 #[derive(Default)]
-pub(crate) struct Registry(HashMap<String, HashMap<String, Members>>);
+pub struct Registry(HashMap<String, HashMap<String, Members>>);
 
 impl Registry {
     /// The group's clients on a parent topic, or `None` if no client has subscribed.
-    pub(crate) fn members_mut(&mut self, parent: &str, group: &str) -> Option<&mut Members> {
+    pub fn members_mut(&mut self, parent: &str, group: &str) -> Option<&mut Members> {
         self.0.get_mut(parent)?.get_mut(group)
     }
 
     /// Like [`Registry::members_mut`], but creates a missing entry.
-    pub(crate) fn members_or_new(&mut self, parent: &str, group: &str) -> &mut Members {
+    pub fn members_or_new(&mut self, parent: &str, group: &str) -> &mut Members {
         self.0.entry_ref(parent).or_default().entry_ref(group).or_default()
     }
 
     /// Returns the total number of clients and the total number of subscriptions.
-    pub(crate) fn counts(&self) -> (usize, usize) {
+    pub fn counts(&self) -> (usize, usize) {
         let all = self.0.values().flat_map(HashMap::values);
         all.fold((0, 0), |sum, members| (sum.0 + members.clients.len(), sum.1 + members.subscriptions))
     }
 
     /// Schedules an immediate check of `queue` in every group; see [`Members::look_at`]. `wake` receives the group name
     /// and the client id.
-    pub(crate) fn announce(&mut self, queue: &Arc<str>, wake: impl Fn(&str, Option<&str>)) {
+    pub fn announce(&mut self, queue: &Arc<str>, wake: impl Fn(&str, Option<&str>)) {
         let groups = names::lite_parts(queue).and_then(|(parent, _)| self.0.get_mut(parent));
         for (group, members) in groups.into_iter().flatten() {
             members.look_at(queue, Instant::now(), |client| wake(group, client));
@@ -204,7 +205,7 @@ impl Registry {
     }
 
     /// Lists the subscribers of a queue. A wildcard group appears once, with the client id `*`.
-    pub(crate) fn subscribers(&self, queue: &str) -> Vec<Subscriber> {
+    pub fn subscribers(&self, queue: &str) -> Vec<Subscriber> {
         let mut all = Vec::new();
         let groups = names::lite_parts(queue).and_then(|(parent, _)| self.0.get(parent));
         for (group, members) in groups.into_iter().flatten() {
@@ -219,7 +220,7 @@ impl Registry {
     }
 
     /// Keeps only the groups that have clients and for which `keep(parent_topic, group)` is true.
-    pub(crate) fn retain(&mut self, keep: impl Fn(&str, &str) -> bool) {
+    pub fn retain(&mut self, keep: impl Fn(&str, &str) -> bool) {
         self.0.retain(|parent, groups| {
             groups.retain(|group, members| !members.clients.is_empty() && keep(parent, group));
             !groups.is_empty()
@@ -227,7 +228,7 @@ impl Registry {
     }
 
     /// Removes the clients whose last activity was before `since_ms`.
-    pub(crate) fn drop_silent(&mut self, since_ms: i64) {
+    pub fn drop_silent(&mut self, since_ms: i64) {
         for members in self.0.values_mut().flat_map(HashMap::values_mut) {
             let silent = members.clients.iter().filter(|(_, client)| client.heard_ms < since_ms);
             let silent: Vec<Arc<str>> = silent.map(|(id, _)| id.clone()).collect();
@@ -236,5 +237,118 @@ impl Registry {
             }
         }
         self.retain(|_, _| true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+    use std::time::Duration;
+
+    const CONN: ConnId = ConnId { shard: 0, serial: 1 };
+
+    fn queue(name: &str) -> Arc<str> {
+        names::lite_queue("P", name).into()
+    }
+
+    /// In group `g`, client `a` has subscribed to `x` and `y` at the time 10, and client `b` to `y` at 20.
+    fn registry() -> Registry {
+        let mut registry = Registry::default();
+        let members = registry.members_or_new("P", "g");
+        for (id, name, heard_ms) in [("a", "x", 10), ("a", "y", 10), ("b", "y", 20)] {
+            members.join(&id.into(), CONN, heard_ms);
+            members.add(&id.into(), &queue(name));
+        }
+        registry
+    }
+
+    fn members(registry: &mut Registry) -> &mut Members {
+        registry.members_mut("P", "g").unwrap()
+    }
+
+    fn subscribers(registry: &Registry, name: &str) -> Vec<String> {
+        registry.subscribers(&queue(name)).into_iter().map(|subscriber| subscriber.client_id).collect()
+    }
+
+    /// Takes the queues that the client's next pop would check.
+    fn checked(registry: &mut Registry, id: &str) -> Vec<Arc<str>> {
+        let agenda = members(registry).agenda(id).unwrap();
+        let soon = Instant::now() + Duration::from_secs(1);
+        std::iter::from_fn(|| agenda.take_before(soon)).collect()
+    }
+
+    /// Announces a message, and returns who is woken.
+    fn announce(registry: &mut Registry, name: &str) -> Vec<String> {
+        let woken = RefCell::new(Vec::new());
+        registry.announce(&queue(name), |_, client| woken.borrow_mut().push(client.unwrap_or("all").to_owned()));
+        woken.take()
+    }
+
+    #[test]
+    fn a_subscription_counts_once_and_needs_a_client() {
+        let mut registry = registry();
+        members(&mut registry).add(&"a".into(), &queue("x"));
+        members(&mut registry).add(&"stranger".into(), &queue("x"));
+        assert_eq!(registry.counts(), (2, 3));
+        assert!(!members(&mut registry).remove("b", &queue("x")));
+        assert!(members(&mut registry).remove("a", &queue("x")));
+        assert_eq!(registry.counts(), (2, 2));
+        assert_eq!(checked(&mut registry, "a"), [queue("y")]);
+    }
+
+    #[test]
+    fn a_message_is_announced_only_to_its_subscribers() {
+        let mut registry = registry();
+        assert_eq!(checked(&mut registry, "a"), [queue("x"), queue("y")]);
+        assert_eq!(checked(&mut registry, "b"), [queue("y")]);
+        assert_eq!(announce(&mut registry, "x"), ["a"]);
+        assert!(announce(&mut registry, "z").is_empty());
+        assert_eq!(checked(&mut registry, "a"), [queue("x")]);
+        assert!(checked(&mut registry, "b").is_empty());
+    }
+
+    #[test]
+    fn the_clients_of_a_wildcard_group_share_every_queue() {
+        let mut registry = registry();
+        assert!(members(&mut registry).set_wildcard(true));
+        assert!(!members(&mut registry).set_wildcard(true));
+        assert_eq!(announce(&mut registry, "z"), ["all"]);
+        assert_eq!(subscribers(&registry, "z"), ["*"]);
+        assert_eq!(checked(&mut registry, "b"), [queue("z")]);
+        assert!(checked(&mut registry, "a").is_empty());
+    }
+
+    #[test]
+    fn an_exclusive_subscriber_evicts_the_others_from_one_queue() {
+        let mut registry = registry();
+        assert_eq!(members(&mut registry).evict_others("b", &queue("y")), [(Arc::<str>::from("a"), CONN)]);
+        assert_eq!(subscribers(&registry, "y"), ["b"]);
+        assert_eq!(subscribers(&registry, "x"), ["a"]);
+    }
+
+    #[test]
+    fn a_client_can_repeat_its_last_four_attempts() {
+        for (later_pops, first) in [(3, "y"), (4, "x")] {
+            let mut registry = registry();
+            let group = members(&mut registry);
+            group.record_attempt("a", &"lost".into(), vec![queue("y")]);
+            for pop in 0..later_pops {
+                group.record_attempt("a", &pop.to_string().into(), Vec::new());
+            }
+            group.repeat("a", Some("lost"));
+            assert_eq!(checked(&mut registry, "a")[0], queue(first));
+        }
+    }
+
+    #[test]
+    fn a_silent_client_is_dropped_with_its_subscriptions() {
+        let mut registry = registry();
+        members(&mut registry).hear("a", 30);
+        registry.drop_silent(30);
+        assert_eq!(registry.counts(), (1, 2));
+        assert_eq!(subscribers(&registry, "y"), ["a"]);
+        registry.drop_silent(31);
+        assert!(registry.members_mut("P", "g").is_none());
     }
 }

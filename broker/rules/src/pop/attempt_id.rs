@@ -18,7 +18,7 @@ fn bucket(id: &str) -> Option<&'static AtomicU32> {
 }
 
 /// Returns false only if no shard has a batch under this id.
-pub(super) fn may_be_held(id: &str) -> bool {
+pub fn may_be_held(id: &str) -> bool {
     bucket(id).is_some_and(|count| count.load(Ordering::Relaxed) > 0)
 }
 
@@ -47,5 +47,26 @@ impl Drop for AttemptId {
         if let Some(count) = bucket(&self.0) {
             count.fetch_sub(1, Ordering::Relaxed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_held_until_its_last_batch_is_dropped() {
+        let id = "an id that no other test uses";
+        let [first, second] = [id, id].map(AttemptId::new);
+        drop(first);
+        assert!(may_be_held(id));
+        drop(second);
+        assert!(!may_be_held(id));
+    }
+
+    #[test]
+    fn the_empty_id_matches_nothing() {
+        let empty = AttemptId::new("");
+        assert!(!may_be_held("") && !empty.matches(Some("")) && !empty.matches(None));
     }
 }

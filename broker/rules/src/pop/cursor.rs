@@ -7,13 +7,21 @@ use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use uringmq_broker_shard::offsets::Offsets;
 use uringmq_proto::types::QueueKey;
 
 /// The most pops that a group has in flight on one queue. It limits how many messages a stalled replica can hide.
 const IN_FLIGHT_MAX: usize = 32;
 
 type QueueOfGroup = (QueueKey, Arc<str>);
+
+/// The consumer offsets of a shard, as far as pops use them.
+pub trait GroupOffsets {
+    fn get(&self, key: QueueKey, group: &str) -> Option<i64>;
+    /// Whether an operator has reset the offset, and no pop or pull has read from there yet.
+    fn reset_waits(&self, key: QueueKey, group: &str) -> bool;
+    /// Has no effect while a reset waits.
+    fn commit(&self, key: QueueKey, group: &str, offset: i64);
+}
 
 struct Cursor {
     id: u64,
@@ -27,7 +35,7 @@ struct Cursor {
 }
 
 /// The messages of one queue that a pop has taken, until their checkpoint has a result.
-pub(super) struct Reservation {
+pub struct Reservation {
     queue: QueueOfGroup,
     cursor_id: u64,
     from: i64,
@@ -35,7 +43,7 @@ pub(super) struct Reservation {
 
 /// The cursors of one shard. Each exists only while one of its checkpoints is in flight.
 #[derive(Default)]
-pub(super) struct Cursors {
+pub struct Cursors {
     all: RefCell<HashMap<QueueOfGroup, Cursor>>,
     last_id: Cell<u64>,
 }
@@ -43,7 +51,12 @@ pub(super) struct Cursors {
 impl Cursors {
     /// Runs `change` on the queue's cursor. A cursor whose offset was reset, moved or deleted is dropped instead, so
     /// that its pops do not undo that.
-    fn with<T>(&self, offsets: &Offsets, queue: &QueueOfGroup, change: impl FnOnce(&mut Cursor) -> T) -> Option<T> {
+    fn with<T>(
+        &self,
+        offsets: &impl GroupOffsets,
+        queue: &QueueOfGroup,
+        change: impl FnOnce(&mut Cursor) -> T,
+    ) -> Option<T> {
         let mut all = self.all.borrow_mut();
         let cursor = all.get_mut(queue)?;
         let (key, group) = queue;
@@ -55,29 +68,29 @@ impl Cursors {
     }
 
     /// Where the group's next pop reads, or `None` if the group has no offset.
-    pub(crate) fn position(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> Option<i64> {
+    pub fn position(&self, offsets: &impl GroupOffsets, key: QueueKey, group: &Arc<str>) -> Option<i64> {
         self.with(offsets, &(key, group.clone()), |cursor| cursor.next).or_else(|| offsets.get(key, group))
     }
 
     /// Whether checkpoints in flight are about to advance the group's offset.
-    pub(crate) fn has_pops_in_flight(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> bool {
+    pub fn has_pops_in_flight(&self, offsets: &impl GroupOffsets, key: QueueKey, group: &Arc<str>) -> bool {
         self.with(offsets, &(key, group.clone()), |_| ()).is_some()
     }
 
     /// Whether the group's next pop of this queue must wait for one of those in flight.
-    pub(crate) fn is_full(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>) -> bool {
+    pub fn is_full(&self, offsets: &impl GroupOffsets, key: QueueKey, group: &Arc<str>) -> bool {
         self.with(offsets, &(key, group.clone()), |cursor| cursor.in_flight >= IN_FLIGHT_MAX) == Some(true)
     }
 
     /// Passes the messages before `next`, which the group must not receive.
-    pub(crate) fn skip_to(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>, next: i64) {
+    pub fn skip_to(&self, offsets: &impl GroupOffsets, key: QueueKey, group: &Arc<str>, next: i64) {
         if self.with(offsets, &(key, group.clone()), |cursor| cursor.next = next).is_none() {
             offsets.commit(key, group, next);
         }
     }
 
     /// Takes the messages from the group's position up to `next`. The result must be passed to [`Self::settle`].
-    pub(crate) fn reserve_to(&self, offsets: &Offsets, key: QueueKey, group: &Arc<str>, next: i64) -> Reservation {
+    pub fn reserve_to(&self, offsets: &impl GroupOffsets, key: QueueKey, group: &Arc<str>, next: i64) -> Reservation {
         let from = self.position(offsets, key, group).expect("a pop sets the group's offset before it reads");
         let queue = (key, group.clone());
         let mut all = self.all.borrow_mut();
@@ -93,7 +106,7 @@ impl Cursors {
 
     /// Advances the group's offset up to the first message without a stored checkpoint. The last result drops the
     /// cursor, so that the messages of a failed checkpoint are popped again.
-    pub(crate) fn settle(&self, offsets: &Offsets, reservation: Reservation, is_stored: bool) {
+    pub fn settle(&self, offsets: &impl GroupOffsets, reservation: Reservation, is_stored: bool) {
         let Reservation { queue, cursor_id, from } = reservation;
         let is_last = self.with(offsets, &queue, |cursor| {
             if cursor.id != cursor_id {
@@ -120,6 +133,29 @@ mod tests {
 
     const KEY: QueueKey = QueueKey { topic: TopicId(0), queue: 0 };
 
+    /// The offset of the only queue and group.
+    #[derive(Default)]
+    struct Offsets {
+        committed: Cell<Option<i64>>,
+        reset_waits: Cell<bool>,
+    }
+
+    impl GroupOffsets for Offsets {
+        fn get(&self, _: QueueKey, _: &str) -> Option<i64> {
+            self.committed.get()
+        }
+
+        fn reset_waits(&self, _: QueueKey, _: &str) -> bool {
+            self.reset_waits.get()
+        }
+
+        fn commit(&self, _: QueueKey, _: &str, offset: i64) {
+            if !self.reset_waits.get() {
+                self.committed.set(Some(offset));
+            }
+        }
+    }
+
     /// One queue of a group whose offset starts at 0.
     struct Queue {
         cursors: Cursors,
@@ -130,7 +166,7 @@ mod tests {
     impl Queue {
         fn new() -> Self {
             let queue = Queue { cursors: Cursors::default(), offsets: Offsets::default(), group: "g".into() };
-            queue.offsets.set(KEY, "g", 0);
+            queue.offsets.committed.set(Some(0));
             queue
         }
 
@@ -207,9 +243,9 @@ mod tests {
     fn a_pop_in_flight_does_not_undo_a_reset() {
         let queue = Queue::new();
         let before = queue.pop_to(32);
-        queue.offsets.reset(KEY, "g", 0);
+        queue.offsets.reset_waits.set(true);
         assert_eq!(queue.offset_and_position(), (Some(0), Some(0)));
-        queue.offsets.take_reset(KEY, "g");
+        queue.offsets.reset_waits.set(false);
         let after = queue.pop_to(10);
         queue.store(before);
         assert_eq!(queue.offset_and_position(), (Some(0), Some(10)));
@@ -221,7 +257,7 @@ mod tests {
     fn a_pop_in_flight_does_not_restore_the_offset_of_a_deleted_group() {
         let queue = Queue::new();
         let pop = queue.pop_to(32);
-        queue.offsets.remove_group("g");
+        queue.offsets.committed.set(None);
         queue.store(pop);
         assert_eq!((queue.offset_and_position(), queue.has_cursor()), ((None, None), false));
     }

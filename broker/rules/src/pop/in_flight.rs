@@ -6,11 +6,11 @@
 //! Apache's broker keeps a counter. UringMQ tracks each message by its offset, so a duplicate acknowledgement counts
 //! once and no message stays counted forever. Messages popped before a restart, or while the setting was off, are not
 //! counted.
+use crate::metadata::snapshot::TopicTable;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use uringmq_broker_rules::metadata::snapshot::TopicTable;
 use uringmq_proto::types::QueueKey;
 
 /// The in-flight messages of one queue and group. Their number exceeds the threshold by at most one pop's messages.
@@ -44,20 +44,20 @@ impl Held {
 }
 
 #[derive(Default)]
-pub(crate) struct InFlight {
+pub struct InFlight {
     held: RefCell<HashMap<(QueueKey, Arc<str>), Held>>,
 }
 
 impl InFlight {
     /// Records that the messages at `offsets` are in flight until `until_ms`.
-    pub(crate) fn note(&self, key: QueueKey, group: &Arc<str>, until_ms: i64, offsets: impl Iterator<Item = i64>) {
+    pub fn note(&self, key: QueueKey, group: &Arc<str>, until_ms: i64, offsets: impl Iterator<Item = i64>) {
         let mut all = self.held.borrow_mut();
         let held = all.entry((key, group.clone())).or_default();
         offsets.for_each(|offset| held.set(offset, until_ms));
     }
 
     /// Like [`note`](Self::note), but only updates a message that is already tracked.
-    pub(crate) fn prolong(&self, key: QueueKey, group: &Arc<str>, until_ms: i64, offset: i64) {
+    pub fn prolong(&self, key: QueueKey, group: &Arc<str>, until_ms: i64, offset: i64) {
         if let Some(held) = self.held.borrow_mut().get_mut(&(key, group.clone()))
             && held.until_ms.contains_key(&offset)
         {
@@ -66,7 +66,7 @@ impl InFlight {
     }
 
     /// Removes acknowledged messages.
-    pub(crate) fn settle(&self, key: QueueKey, group: &Arc<str>, offsets: &[i64]) {
+    pub fn settle(&self, key: QueueKey, group: &Arc<str>, offsets: &[i64]) {
         if let Some(held) = self.held.borrow_mut().get_mut(&(key, group.clone())) {
             for offset in offsets {
                 held.remove(*offset);
@@ -75,7 +75,7 @@ impl InFlight {
     }
 
     /// If more than `limit` messages are in flight, returns the time at which the first becomes visible again.
-    pub(crate) fn full_to_ms(&self, key: QueueKey, group: &Arc<str>, limit: usize, now_ms: i64) -> Option<i64> {
+    pub fn full_to_ms(&self, key: QueueKey, group: &Arc<str>, limit: usize, now_ms: i64) -> Option<i64> {
         let mut all = self.held.borrow_mut();
         let held = all.get_mut(&(key, group.clone()))?;
         held.drop_visible(now_ms);
@@ -83,7 +83,7 @@ impl InFlight {
     }
 
     /// Removes the messages that are visible again by `now_ms`, and the queues of deleted topics.
-    pub(crate) fn tidy(&self, topics: &TopicTable, now_ms: i64) {
+    pub fn tidy(&self, topics: &TopicTable, now_ms: i64) {
         self.held.borrow_mut().retain(|(key, _), held| {
             held.drop_visible(now_ms);
             !held.until_ms.is_empty() && topics.by_id(key.topic).is_some()
@@ -91,7 +91,7 @@ impl InFlight {
     }
 
     /// Removes all entries. Used when `enablePopMessageThreshold` is off.
-    pub(crate) fn clear(&self) {
+    pub fn clear(&self) {
         self.held.borrow_mut().clear();
     }
 }

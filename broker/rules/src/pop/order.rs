@@ -11,15 +11,15 @@
 //! receipt handle names its batch. `popped_ms` and all deadlines are steady times.
 mod batch;
 
-use crate::delivery::pop::attempt_id::AttemptId;
+use crate::metadata::snapshot::TopicTable;
+use crate::placement::{self, ShardId};
+use crate::pop::attempt_id::AttemptId;
+use crate::unlogged::Unlogged;
 use batch::{OFFSETS_MAX, OrderedBatch, WITHHELD_MS};
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use uringmq_broker_rules::metadata::snapshot::TopicTable;
-use uringmq_broker_rules::placement::{self, ShardId};
-use uringmq_broker_rules::unlogged::Unlogged;
 use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
@@ -30,7 +30,7 @@ const KEPT_MS: i64 = 24 * 3_600_000;
 
 /// What the last batch of a queue requires of the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NextBatch {
+pub enum NextBatch {
     Any,
     /// The pop repeats the attempt id, and gets this many unacknowledged records again.
     Repeated(usize),
@@ -40,7 +40,7 @@ pub(super) enum NextBatch {
 
 /// The result of acknowledging a message of an ordered pop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Acked {
+pub enum Acked {
     /// The group's offset can advance to `offset`. `all` means that the whole batch is acknowledged, which unblocks the
     /// queue.
     Next { offset: i64, all: bool },
@@ -50,24 +50,35 @@ pub(crate) enum Acked {
     Unknown,
 }
 
+/// The batch that an ordered pop delivers from one queue.
+pub struct Delivery<'a> {
+    pub attempt: Option<&'a str>,
+    pub pop_ms: i64,
+    pub popped_ms: i64,
+    pub invisible_ms: i64,
+    pub offsets: Vec<i64>,
+}
+
+/// How often the messages of a batch were delivered before.
+pub struct Redeliveries {
+    /// Lists only the messages that were.
+    pub by_offset: BTreeMap<i64, i32>,
+    /// The minimum over the batch, which is 0 if any message is new.
+    pub least: i32,
+}
+
 #[derive(Default)]
-pub(crate) struct Orders {
+pub struct Orders {
     batches: RefCell<HashMap<(QueueKey, Arc<str>), OrderedBatch>>,
     /// Whether a batch has changed since [`Orders::export`].
     dirty: Cell<bool>,
-    /// The batches whose changes are not in the state log yet. The state log empties it.
-    pub(crate) unlogged: RefCell<Unlogged<(QueueKey, Arc<str>)>>,
+    /// The batches whose changes are not in the state log yet.
+    unlogged: RefCell<Unlogged<(QueueKey, Arc<str>)>>,
 }
 
 impl Orders {
     /// The steady time until which the queue is blocked for a pop with this attempt id, if it is blocked.
-    pub(crate) fn blocked_to_ms(
-        &self,
-        key: QueueKey,
-        group: &Arc<str>,
-        attempt: Option<&str>,
-        now_ms: i64,
-    ) -> Option<i64> {
+    pub fn blocked_to_ms(&self, key: QueueKey, group: &Arc<str>, attempt: Option<&str>, now_ms: i64) -> Option<i64> {
         let batches = self.batches.borrow();
         let last = batches.get(&(key, group.clone()))?;
         if last.attempt.matches(attempt) {
@@ -77,7 +88,7 @@ impl Orders {
     }
 
     /// How a pop with this attempt id, which reads from the offset `from`, must limit its batch.
-    pub(super) fn next_batch(&self, key: QueueKey, group: &Arc<str>, attempt: Option<&str>, from: i64) -> NextBatch {
+    pub fn next_batch(&self, key: QueueKey, group: &Arc<str>, attempt: Option<&str>, from: i64) -> NextBatch {
         let batches = self.batches.borrow();
         let Some(last) = batches.get(&(key, group.clone())) else { return NextBatch::Any };
         match last.in_flight().filter(|offset| *offset >= from).count() {
@@ -87,16 +98,9 @@ impl Orders {
         }
     }
 
-    /// Records the batch that an ordered pop delivers. Returns the number of earlier deliveries of each redelivered
-    /// offset, and the minimum over the batch (0 if any message is new). `popped_ms` is the steady time of the pop.
-    pub(super) fn give(
-        &self,
-        (key, group): (QueueKey, &Arc<str>),
-        attempt: Option<&str>,
-        (pop_ms, invisible_ms): (i64, i64),
-        popped_ms: i64,
-        offsets: Vec<i64>,
-    ) -> (BTreeMap<i64, i32>, i32) {
+    /// Replaces the queue's batch with the one that an ordered pop delivers.
+    pub fn give(&self, key: QueueKey, group: &Arc<str>, delivery: Delivery<'_>) -> Redeliveries {
+        let Delivery { attempt, pop_ms, popped_ms, invisible_ms, offsets } = delivery;
         let mut batches = self.batches.borrow_mut();
         let last = batches.entry((key, group.clone())).or_default();
         let counts = offsets.iter().map(|offset| (*offset, last.failures(*offset, attempt)));
@@ -115,12 +119,12 @@ impl Orders {
         next.inherit(last);
         *last = next;
         self.changed(key, group);
-        (counts, least)
+        Redeliveries { by_offset: counts, least }
     }
 
     /// Acknowledges a message of the pop at `pop_ms`. If the queue has no batch, this accepts any offset, so the caller
     /// must then check the offset itself.
-    pub(crate) fn ack(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Acked {
+    pub fn ack(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64) -> Acked {
         let mut batches = self.batches.borrow_mut();
         let Some(last) = batches.get_mut(&(key, group.clone())) else {
             return Acked::Next { offset: offset.saturating_add(1), all: true };
@@ -139,7 +143,7 @@ impl Orders {
 
     /// Sets the time at which one message becomes visible again. Returns false unless `pop_ms` and `offset` match the
     /// last pop.
-    pub(crate) fn change(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64, visible_ms: i64) -> bool {
+    pub(super) fn change(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64, visible_ms: i64) -> bool {
         let mut batches = self.batches.borrow_mut();
         let last = batches.get_mut(&(key, group.clone()));
         let Some(last) = last.filter(|last| last.pop_ms == pop_ms && last.offsets.contains(&offset)) else {
@@ -177,11 +181,11 @@ impl Orders {
     }
 
     /// The offsets that are acknowledged while an earlier one is not. No pop or pull delivers them again.
-    pub(crate) fn acked_ahead(&self, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
+    pub fn acked_ahead(&self, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
         self.offsets(key, group, |last| last.rest().filter_map(|(offset, acked)| acked.then_some(offset)).collect())
     }
 
-    pub(super) fn unacked(&self, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
+    pub fn unacked(&self, key: QueueKey, group: &Arc<str>) -> Vec<i64> {
         self.offsets(key, group, |last| last.in_flight().collect())
     }
 
@@ -194,7 +198,7 @@ impl Orders {
     }
 
     /// Keeps only the batches for which `keeps(queue, group, popped_ms)` is true.
-    pub(crate) fn retain(&self, keeps: impl Fn(QueueKey, &str, i64) -> bool) {
+    pub fn retain(&self, keeps: impl Fn(QueueKey, &str, i64) -> bool) {
         for ((key, group), _) in
             self.batches.borrow_mut().extract_if(|(key, group), last| !keeps(*key, group, last.popped_ms))
         {
@@ -203,7 +207,7 @@ impl Orders {
     }
 
     /// Makes the whole batch popped at `pop_ms` visible again at `visible_ms`, without counting a delivery attempt.
-    pub(crate) fn suspend(&self, key: QueueKey, group: &Arc<str>, pop_ms: i64, visible_ms: i64) {
+    pub fn suspend(&self, key: QueueKey, group: &Arc<str>, pop_ms: i64, visible_ms: i64) {
         let mut batches = self.batches.borrow_mut();
         if let Some(last) = batches.get_mut(&(key, group.clone())).filter(|last| last.pop_ms == pop_ms) {
             last.uncounted.extend(&last.offsets);
@@ -216,17 +220,17 @@ impl Orders {
     }
 
     /// Whether the group's last ordered pop of this queue is still tracked.
-    pub(crate) fn knows(&self, key: QueueKey, group: &Arc<str>) -> bool {
+    pub fn knows(&self, key: QueueKey, group: &Arc<str>) -> bool {
         self.batches.borrow().contains_key(&(key, group.clone()))
     }
 
     /// The number of `(queue, group)` pairs with a tracked ordered pop, among the queues for which `counts` is true.
-    pub(crate) fn count(&self, counts: impl Fn(QueueKey) -> bool) -> usize {
+    pub fn count(&self, counts: impl Fn(QueueKey) -> bool) -> usize {
         self.batches.borrow().keys().filter(|(key, _)| counts(*key)).count()
     }
 
     /// Drops the group's batch and so unblocks the queue, for example after an offset reset.
-    pub(crate) fn forget(&self, key: QueueKey, group: &Arc<str>) {
+    pub fn forget(&self, key: QueueKey, group: &Arc<str>) {
         if self.batches.borrow_mut().remove(&(key, group.clone())).is_some() {
             self.changed(key, group);
         }
@@ -237,18 +241,37 @@ impl Orders {
         self.unlogged.borrow_mut().add(|| (key, group.clone()));
     }
 
+    /// Starts to record which batches change, for the state log.
+    pub fn track_changes(&self) {
+        self.unlogged.borrow_mut().track([]);
+    }
+
+    /// The batches that have changed since the last call.
+    pub fn take_unlogged(&self) -> HashSet<(QueueKey, Arc<str>)> {
+        self.unlogged.borrow_mut().take()
+    }
+
+    /// Ends a replica's reading of a snapshot: drops the batches that the snapshot has not listed since
+    /// [`Orders::track_all`].
+    pub fn forget_unlogged(&self) {
+        let unlogged = self.unlogged.borrow_mut().finish();
+        for (key, group) in &unlogged {
+            self.forget(*key, group);
+        }
+    }
+
     /// Marks every batch as changed, for a snapshot in the state log.
-    pub(crate) fn track_all(&self) {
+    pub fn track_all(&self) {
         self.unlogged.borrow_mut().track(self.batches.borrow().keys().cloned());
     }
 
     /// The batch as a row of the state log, or `None` if it was removed.
-    pub(crate) fn logged(&self, key: QueueKey, group: &Arc<str>) -> Option<OrderInfo> {
+    pub fn logged(&self, key: QueueKey, group: &Arc<str>) -> Option<OrderInfo> {
         self.batches.borrow().get(&(key, group.clone())).map(OrderedBatch::stored)
     }
 
     /// Applies a row of the state log: replaces the group's batch, or removes it if `info` is `None`.
-    pub(crate) fn apply(&self, key: QueueKey, group: &Arc<str>, info: Option<OrderInfo>) {
+    pub fn apply(&self, key: QueueKey, group: &Arc<str>, info: Option<OrderInfo>) {
         let mut batches = self.batches.borrow_mut();
         let row = (key, group.clone());
         self.unlogged.borrow_mut().remove(&row);
@@ -257,13 +280,13 @@ impl Orders {
         self.dirty.set(true);
     }
 
-    pub(crate) fn dirty(&self) -> bool {
+    pub fn dirty(&self) -> bool {
         self.dirty.get()
     }
 
     /// Returns the batches to persist as `(topic@group, queue id, info)`, and clears the dirty flag. First drops old
     /// batches and those of deleted topics.
-    pub(crate) fn export(&self, topics: &TopicTable, now_ms: i64) -> Vec<(String, u32, OrderInfo)> {
+    pub fn export(&self, topics: &TopicTable, now_ms: i64) -> Vec<(String, u32, OrderInfo)> {
         self.dirty.set(false);
         let mut batches = self.batches.borrow_mut();
         let is_needed = |last: &OrderedBatch| now_ms - last.popped_ms < KEPT_MS || last.has_acked_ahead();
@@ -278,7 +301,7 @@ impl Orders {
     }
 
     /// Loads the saved rows whose queues the shard `me` owns.
-    pub(crate) fn import(&self, me: ShardId, shards: u16, topics: &TopicTable, table: &OrderInfoTable) {
+    pub fn import(&self, me: ShardId, shards: u16, topics: &TopicTable, table: &OrderInfoTable) {
         let mut batches = self.batches.borrow_mut();
         for (name, queues) in &table.table {
             let Some((topic, group)) = names::split_topic_group(name) else { continue };
@@ -296,106 +319,4 @@ impl Orders {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use uringmq_broker_rules::metadata::snapshot::Topic;
-    use uringmq_proto::types::TopicId;
-
-    const KEY: QueueKey = QueueKey { topic: TopicId(0), queue: 3 };
-
-    fn group() -> Arc<str> {
-        "g".into()
-    }
-
-    fn give(orders: &Orders, attempt: &str, pop_ms: i64, offsets: &[i64]) -> (Vec<(i64, i32)>, i32) {
-        let (counts, least) = orders.give((KEY, &group()), Some(attempt), (pop_ms, 10), pop_ms, offsets.to_vec());
-        (counts.into_iter().collect(), least)
-    }
-
-    #[test]
-    fn an_unacknowledged_batch_blocks_the_queue_for_other_attempt_ids() {
-        let orders = Orders::default();
-        let blocked = |attempt: &str, now| orders.blocked_to_ms(KEY, &group(), Some(attempt), now);
-        assert_eq!(blocked("a", 0), None);
-        assert_eq!(give(&orders, "a", 100, &[0, 1]), (vec![], 0));
-        assert_eq!((blocked("b", 109), blocked("b", 110), blocked("a", 101)), (Some(110), None, None));
-        assert_eq!(orders.blocked_to_ms(KEY, &group(), None, 101), Some(110));
-        assert_eq!(orders.ack(KEY, &group(), 1, 100), Acked::Next { offset: 0, all: false });
-        assert_eq!(blocked("b", 109), Some(110));
-        assert_eq!(orders.ack(KEY, &group(), 0, 100), Acked::Next { offset: 2, all: true });
-        assert_eq!(blocked("b", 101), None);
-        assert_eq!(orders.ack(KEY, &group(), 0, 99), Acked::Stale);
-        assert_eq!(orders.ack(KEY, &group(), 7, 100), Acked::Unknown);
-    }
-
-    #[test]
-    fn redeliveries_are_counted_unless_the_attempt_id_repeats() {
-        let orders = Orders::default();
-        give(&orders, "a", 100, &[0, 1]);
-        assert_eq!(give(&orders, "a", 101, &[0, 1]), (vec![], 0));
-        assert_eq!(give(&orders, "b", 120, &[0, 1]), (vec![(0, 1)], 0), "only the first has failed");
-        orders.ack(KEY, &group(), 0, 120);
-        assert_eq!(give(&orders, "c", 140, &[1, 2]), (vec![(1, 1)], 0));
-        assert_eq!(give(&orders, "", 160, &[1]), (vec![(1, 2)], 2));
-        assert_eq!(give(&orders, "", 180, &[1]), (vec![(1, 3)], 3), "an empty attempt id never matches");
-    }
-
-    /// The state that a restart or a new master gets.
-    fn reloaded(orders: &Orders) -> Orders {
-        let after = Orders::default();
-        after.apply(KEY, &group(), orders.logged(KEY, &group()));
-        after
-    }
-
-    #[test]
-    fn a_message_left_out_of_a_redelivery_gains_no_attempt_from_a_reload() {
-        let orders = Orders::default();
-        give(&orders, "a", 100, &[0, 1, 2]);
-        orders.ack(KEY, &group(), 1, 100);
-        assert_eq!(give(&orders, "b", 120, &[0]), (vec![(0, 1)], 1));
-        assert_eq!(give(&reloaded(&reloaded(&orders)), "c", 140, &[0, 2]), (vec![(0, 2)], 0));
-    }
-
-    #[test]
-    fn a_suspended_pop_stays_uncounted_after_a_reload() {
-        let orders = Orders::default();
-        give(&orders, "a", 100, &[0]);
-        give(&orders, "b", 120, &[0, 1]);
-        orders.suspend(KEY, &group(), 120, 125);
-        assert_eq!(give(&reloaded(&orders), "c", 140, &[0, 1]), (vec![(0, 1)], 0));
-    }
-
-    #[test]
-    fn a_change_of_invisible_time_applies_to_one_message() {
-        let orders = Orders::default();
-        give(&orders, "a", 100, &[0, 1]);
-        assert!(orders.change(KEY, &group(), 1, 100, 150));
-        assert!(!orders.change(KEY, &group(), 2, 100, 150) && !orders.change(KEY, &group(), 1, 99, 150));
-        assert_eq!(orders.blocked_to_ms(KEY, &group(), None, 120), Some(150));
-        orders.ack(KEY, &group(), 1, 100);
-        assert_eq!(orders.blocked_to_ms(KEY, &group(), None, 120), None);
-    }
-
-    #[test]
-    fn batches_survive_export_and_import() {
-        let mut topics = TopicTable::default();
-        let topic = Arc::new(Topic { id: TopicId(0), name: "T".into(), config: Default::default() });
-        topics.by_name.insert(topic.name.clone(), topic.clone());
-        topics.by_id.push(Some(topic));
-        let before = Orders::default();
-        give(&before, "a", 100, &[5, 6, 8]);
-        before.change(KEY, &group(), 6, 100, 999);
-        before.ack(KEY, &group(), 5, 100);
-        let rows = before.export(&topics, 101);
-        assert_eq!((rows[0].0.as_str(), rows[0].1, rows[0].2.offsets.as_slice()), ("T@g", 3, [5, 1, 3].as_slice()));
-        assert!(!before.dirty());
-        let mut table = OrderInfoTable::default();
-        for (name, queue, info) in rows {
-            table.table.entry(name).or_default().insert(queue as i32, info);
-        }
-        let after = Orders::default();
-        after.import(0, 1, &topics, &table);
-        assert_eq!(*after.batches.borrow(), *before.batches.borrow());
-        assert!(after.export(&topics, 100 + KEPT_MS).is_empty());
-    }
-}
+mod tests;

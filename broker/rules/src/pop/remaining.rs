@@ -1,11 +1,9 @@
 //! Caches the number of messages remaining in other shards' queues, so that a pop that already has enough messages can
 //! report `restNum` without querying those shards. Skipping the query is safe, because the pop that filled the cache
 //! entry has already set the group's initial offsets in those queues.
-use crate::delivery::pop::take::{Attempt, Mode, Target};
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
-use uringmq_broker_shard::Shard;
 use uringmq_proto::types::QueueKey;
 
 /// How often the cache is cleared.
@@ -14,49 +12,65 @@ const ENTRIES_MAX: usize = 4096;
 
 /// The cache key: the queues of one topic that a group's pop reads on one shard.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) struct RemainingKey {
-    lowest: QueueKey,
-    count: usize,
-    group: Arc<str>,
+pub struct RemainingKey {
+    pub lowest: QueueKey,
+    pub count: usize,
+    pub group: Arc<str>,
     /// The time of the group's last offset reset or deletion, so that either invalidates the cache entry.
-    moved_ms: i64,
-}
-
-impl RemainingKey {
-    /// Returns `None` if the result is never cached: for a peek, and for this shard's own queues.
-    pub(crate) fn of(shard: &Shard, attempt: &Attempt, targets: &[Target]) -> Option<Self> {
-        let lowest = targets
-            .iter()
-            .map(Target::key)
-            .min()
-            .filter(|key| attempt.mode != Mode::Peek && shard.owner(*key) != shard.id)?;
-        let moved_ms = shard.generations.borrow().moved_before_ms(&targets[0].topic.name, &attempt.group.name);
-        Some(RemainingKey { lowest, count: targets.len(), group: attempt.group.name.clone(), moved_ms })
-    }
+    pub moved_ms: i64,
 }
 
 #[derive(Default)]
-pub(super) struct RemainingCache {
+pub struct RemainingCache {
     known: RefCell<HashMap<RemainingKey, i64>>,
     since_ms: Cell<i64>,
 }
 
 impl RemainingCache {
-    pub(crate) fn expire(&self, now_ms: i64) {
+    pub fn expire(&self, now_ms: i64) {
         if now_ms - self.since_ms.get() >= PERIOD_MS {
             self.since_ms.set(now_ms);
             self.known.borrow_mut().clear();
         }
     }
 
-    pub(crate) fn get(&self, visit: &RemainingKey) -> Option<i64> {
+    pub fn get(&self, visit: &RemainingKey) -> Option<i64> {
         self.known.borrow().get(visit).copied()
     }
 
-    pub(crate) fn set(&self, visit: RemainingKey, rest: i64) {
+    pub fn set(&self, visit: RemainingKey, rest: i64) {
         let mut known = self.known.borrow_mut();
         if known.len() < ENTRIES_MAX {
             known.insert(visit, rest);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(moved_ms: i64) -> RemainingKey {
+        RemainingKey { lowest: QueueKey::default(), count: 4, group: "g".into(), moved_ms }
+    }
+
+    #[test]
+    fn a_count_lasts_for_a_second_or_until_a_reset() {
+        let cache = RemainingCache::default();
+        cache.expire(5000);
+        cache.set(key(0), 7);
+        cache.expire(5999);
+        assert_eq!((cache.get(&key(0)), cache.get(&key(5500))), (Some(7), None));
+        cache.expire(6000);
+        assert_eq!(cache.get(&key(0)), None);
+    }
+
+    #[test]
+    fn a_full_cache_takes_no_more() {
+        let cache = RemainingCache::default();
+        for moved_ms in 0..=4096 {
+            cache.set(key(moved_ms), 1);
+        }
+        assert_eq!((cache.get(&key(4095)), cache.get(&key(4096))), (Some(1), None));
     }
 }

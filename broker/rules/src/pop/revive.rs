@@ -1,16 +1,12 @@
 //! Tracks the open checkpoints of one revive queue: those that still have unacknowledged messages. No I/O.
 //!
-//! `revive.rs` passes in the queue's records in order, and the table names a checkpoint by its offset in that queue. An
+//! The reader passes in the queue's records in order, and the table names a checkpoint by its offset in that queue. An
 //! acknowledgement finds its checkpoint by their common [`Key`]. A record comes by one of two [`Route`]s: directly, or
 //! after a wait as a timer. A checkpoint is *closed* once all its messages are acknowledged or revived.
-use crate::delivery::append::void_pop;
-use crate::delivery::escape::Item;
-use crate::delivery::pop::log::{self, Key, Route, Terms};
+use crate::pop::record::{self, Key, Route, Terms};
 use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, BTreeSet};
-use uringmq_broker_shard::Shard;
 use uringmq_proto::body::pop::{AckBody, CheckPoint};
-use uringmq_proto::types::QueueKey;
 
 /// The maximum number of checkpoints revived in one batch.
 const BATCH: usize = 32;
@@ -23,7 +19,7 @@ const EARLY_ACKS_MAX: usize = 10_000;
 /// The queue offset and commit log offset of a revive topic record, and whether it came directly or through the timer
 /// service.
 #[derive(Clone, Copy)]
-pub(super) struct Position {
+pub struct Position {
     pub queue_offset: u64,
     pub log_offset: u64,
     pub route: Route,
@@ -31,42 +27,23 @@ pub(super) struct Position {
 
 /// A checkpoint that still has unacknowledged messages.
 #[derive(Clone)]
-pub(crate) struct Open {
-    pub(super) check_point: CheckPoint,
-    pub(super) terms: Terms,
-    pub(super) key: Key,
+pub struct Open {
+    pub check_point: CheckPoint,
+    pub terms: Terms,
+    pub key: Key,
     /// The queue offsets of the unacknowledged messages.
-    pub(super) left: Vec<i64>,
+    pub left: Vec<i64>,
 }
 
 impl Open {
     /// The steady time at which the checkpoint's messages become visible again.
-    pub(crate) fn visible_ms(&self) -> i64 {
+    pub fn visible_ms(&self) -> i64 {
         self.terms.popped_ms.saturating_add(self.check_point.invisible_ms)
-    }
-
-    /// Identifies this checkpoint in the set of items that an acting slave has processed.
-    pub(crate) fn item(&self) -> Item {
-        Item::Pop(self.key.check_point_id())
-    }
-
-    /// The queue that the messages were popped from. Returns `None` if they must not be revived, because the topic or
-    /// group was deleted or an operator skipped the group's backlog.
-    pub(super) fn queue(&self, shard: &Shard) -> Option<QueueKey> {
-        let c = &self.check_point;
-        if shard.config.borrow().pop_revive_needs_group && shard.groups.borrow().get(&c.group).is_none() {
-            return None;
-        }
-        if void_pop::is_void(shard, c, self.terms.popped_ms) {
-            return None;
-        }
-        let topic = shard.topic(&c.topic)?;
-        Some(QueueKey { topic: topic.id, queue: u32::try_from(c.queue_id).ok()? })
     }
 }
 
 /// An acknowledgement whose checkpoint is not open. That may still come, or may already be closed.
-pub(super) struct EarlyAck {
+struct EarlyAck {
     arrived_ms: i64,
     key: Key,
     offsets: Vec<i64>,
@@ -74,9 +51,9 @@ pub(super) struct EarlyAck {
 
 /// Matches the checkpoints of one revive queue with their acknowledgements, in memory.
 #[derive(Default)]
-pub(super) struct Table {
+pub struct Table {
     /// The checkpoints that still have unacknowledged messages, by revive queue offset.
-    pub(super) open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, Open>,
     /// Has exactly the checkpoints in `open`, as does `by_time`.
     by_key: HashMap<Key, Position>,
     /// `(due time in ms, revive queue offset)` of each open checkpoint.
@@ -86,15 +63,47 @@ pub(super) struct Table {
     /// The revive queue offsets of checkpoints copied out of an expiring segment. They entered the table when they were
     /// stored, so the reader skips them when it gets there.
     relocated: HashSet<u64>,
-    pub(super) early_acks: Vec<EarlyAck>,
+    early_acks: Vec<EarlyAck>,
     /// The checkpoints whose messages were all recently acknowledged or revived, so that duplicates are ignored. Kept
-    /// only just after startup, while the timer service may redeliver them; `revive.rs` sets and clears it.
-    pub(super) settled: Option<HashSet<Key>>,
+    /// only just after startup, while the timer service may redeliver them.
+    settled: Option<HashSet<Key>>,
 }
 
 impl Table {
+    /// Ignores the checkpoints with these keys, and any timer that is closed from now on, if they come again.
+    pub fn expect_repeats(&mut self, settled: HashSet<Key>) {
+        self.settled = Some(settled);
+    }
+
+    pub fn expects_repeats(&self) -> bool {
+        self.settled.is_some()
+    }
+
+    /// Call once the timer service has caught up, and so redelivers no more.
+    pub fn end_repeats(&mut self) {
+        self.settled = None;
+    }
+
+    /// The open checkpoint at `queue_offset`, which [`Table::due`] has listed.
+    pub fn at(&self, queue_offset: u64) -> &Open {
+        &self.open[&queue_offset]
+    }
+
+    /// The queue offset of the first open checkpoint, from which a restart must read.
+    pub fn first_open(&self) -> Option<u64> {
+        self.open.first_key_value().map(|(queue_offset, _)| *queue_offset)
+    }
+
+    pub fn open_count(&self) -> usize {
+        self.open.len()
+    }
+
+    pub fn into_open(self) -> impl Iterator<Item = Open> {
+        self.open.into_values()
+    }
+
     /// Adds a checkpoint, unless it is a duplicate of one that is open or was recently closed.
-    pub(super) fn open(&mut self, position: Position, check_point: CheckPoint, terms: Terms) {
+    pub fn open(&mut self, position: Position, check_point: CheckPoint, terms: Terms) {
         if self.relocated.remove(&position.queue_offset) {
             return;
         }
@@ -127,7 +136,7 @@ impl Table {
 
     /// Returns a batch of open checkpoints stored before `log_offset`, with their queue offsets. Each lists only its
     /// unacknowledged messages.
-    pub(super) fn stored_before(&self, log_offset: u64) -> Vec<(u64, CheckPoint, Terms)> {
+    pub fn stored_before(&self, log_offset: u64) -> Vec<(u64, CheckPoint, Terms)> {
         let rest = |Open { check_point, left, .. }: &Open| {
             let diffs = left.iter().map(|offset| (offset - check_point.start_offset) as i32).collect();
             CheckPoint { diffs, count: left.len() as i32, ..check_point.clone() }
@@ -138,7 +147,7 @@ impl Table {
     }
 
     /// Moves the checkpoint at the queue offset `from` to the position of its new copy.
-    pub(super) fn relocate(&mut self, from: u64, to: Position) {
+    pub fn relocate(&mut self, from: u64, to: Position) {
         self.relocated.insert(to.queue_offset);
         if let Some((_, open)) = self.remove(from) {
             self.insert(to, open);
@@ -146,7 +155,7 @@ impl Table {
     }
 
     /// Makes a checkpoint due again at `due_ms`, so that it does not hold up the revival of later checkpoints.
-    pub(super) fn postpone(&mut self, queue_offset: u64, due_ms: i64) {
+    pub fn postpone(&mut self, queue_offset: u64, due_ms: i64) {
         if let Some(open) = self.open.get(&queue_offset) {
             let old_due_ms = self.postponed.insert(queue_offset, due_ms).unwrap_or(open.visible_ms());
             self.by_time.remove(&(old_due_ms, queue_offset));
@@ -154,8 +163,8 @@ impl Table {
         }
     }
 
-    pub(super) fn ack(&mut self, ack: &AckBody, now_ms: i64) {
-        let offsets = log::offsets_of(ack);
+    pub fn ack(&mut self, ack: &AckBody, now_ms: i64) {
+        let offsets = record::offsets_of(ack);
         let key = Key::of_ack(ack);
         match self.by_key.get(&key) {
             Some(position) => self.settle(position.queue_offset, offsets),
@@ -176,7 +185,7 @@ impl Table {
     }
 
     /// Removes a checkpoint. One that came as a timer may be delivered again, so its key goes to `settled`.
-    pub(super) fn close(&mut self, queue_offset: u64) {
+    pub fn close(&mut self, queue_offset: u64) {
         if let Some((Position { route: Route::Timers, .. }, open)) = self.remove(queue_offset)
             && let Some(settled) = &mut self.settled
         {
@@ -185,16 +194,20 @@ impl Table {
     }
 
     /// The queue offsets of the next batch of checkpoints whose messages are visible again by `now_ms`.
-    pub(super) fn due(&self, now_ms: i64) -> Vec<u64> {
+    pub fn due(&self, now_ms: i64) -> Vec<u64> {
         self.by_time.range(..=(now_ms, u64::MAX)).take(BATCH).map(|(_, queue_offset)| *queue_offset).collect()
     }
 
     /// Whether there is no work until the revive queue gets a new entry.
-    pub(super) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.open.is_empty() && self.early_acks.is_empty() && self.settled.is_none()
     }
 
-    pub(super) fn forget_old_early_acks(&mut self, now_ms: i64) {
+    pub fn forget_early_acks(&mut self) {
+        self.early_acks.clear();
+    }
+
+    pub fn forget_old_early_acks(&mut self, now_ms: i64) {
         self.early_acks.retain(|ack| now_ms - ack.arrived_ms < EARLY_ACK_KEPT_MS);
     }
 }
@@ -202,7 +215,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use log::Entry;
+    use record::Entry;
 
     impl Table {
         fn take(&mut self, at: Position, entry: Entry, now_ms: i64) {
@@ -298,5 +311,18 @@ mod tests {
         table.take(at(2), ack(&c, &[10, 12]), 0);
         table.take(at(3), Entry::CheckPoint(copies[0].1.clone()), 0);
         assert!(table.is_idle());
+    }
+
+    #[test]
+    fn a_postponed_checkpoint_holds_the_saved_offset_but_not_later_revivals() {
+        let mut table = Table::default();
+        table.take(at(4), Entry::CheckPoint(check_point(0, 1, 100)), 0);
+        table.take(at(5), Entry::CheckPoint(check_point(1, 1, 101)), 0);
+        table.postpone(4, 500);
+        assert_eq!((table.due(499), table.due(500)), (vec![5], vec![5, 4]));
+        table.close(5);
+        assert_eq!(table.first_open(), Some(4));
+        table.close(4);
+        assert_eq!((table.first_open(), table.due(500)), (None, vec![]));
     }
 }

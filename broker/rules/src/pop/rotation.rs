@@ -11,7 +11,7 @@ const COUNTERS_MAX: usize = 4096;
 
 /// The requests that share a counter.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) struct Reader {
+pub struct Reader {
     pub topic: TopicId,
     pub group: Arc<str>,
     pub queue_id: i32,
@@ -20,7 +20,7 @@ pub(super) struct Reader {
 
 /// The value of a counter for one pop.
 #[derive(Clone, Copy)]
-pub(super) struct Turn {
+pub struct Turn {
     /// Counts all pops, and decides each [`Choice`].
     pub pop: u32,
     /// The topic's queue to start at, modulo their number.
@@ -28,13 +28,13 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    pub(crate) fn at(count: u32) -> Self {
+    pub fn at(count: u32) -> Self {
         Turn { pop: count, queue: count }
     }
 }
 
 #[derive(Default)]
-pub(super) struct Rotations {
+pub struct Rotations {
     counters: RefCell<HashMap<Reader, Turn>>,
     /// The first value of a new counter. It is drawn again whenever the full table is cleared, so that readers who
     /// keep losing their counters start at random queues.
@@ -42,7 +42,7 @@ pub(super) struct Rotations {
 }
 
 impl Rotations {
-    pub(crate) fn next_turn(&self, reader: Reader) -> Turn {
+    pub fn next_turn(&self, reader: Reader) -> Turn {
         let mut counters = self.counters.borrow_mut();
         if counters.len() >= COUNTERS_MAX {
             counters.clear();
@@ -53,7 +53,7 @@ impl Rotations {
     }
 
     /// Lets the next pop start at the same queue as one that retries have filled.
-    pub(crate) fn give_back(&self, reader: &Reader) {
+    pub fn give_back(&self, reader: &Reader) {
         if let Some(counter) = self.counters.borrow_mut().get_mut(reader) {
             counter.queue = counter.queue.wrapping_sub(1);
         }
@@ -62,7 +62,7 @@ impl Rotations {
 
 /// An order that a given percentage of pops use.
 #[derive(Clone, Copy)]
-pub(super) enum Choice {
+pub enum Choice {
     RetriesFirst,
     ByPriority,
     RetryV1First,
@@ -70,7 +70,7 @@ pub(super) enum Choice {
 
 impl Choice {
     /// Whether the pop with the counter value `turn` makes this choice.
-    pub(crate) fn is_made(self, turn: u32, percent: u32) -> bool {
+    pub fn is_made(self, turn: u32, percent: u32) -> bool {
         // The fractional parts of the golden ratio and of the square roots of 2 and 3. Their multiples are spread
         // evenly, independently of each other and of `turn` modulo any number of queues.
         let step: u32 = match self {
@@ -103,5 +103,25 @@ mod tests {
         let count = |percent| (0..1000).filter(|turn| Choice::RetriesFirst.is_made(*turn, percent)).count();
         assert_eq!([0, 100].map(count), [0, 1000]);
         assert!((195..=205).contains(&count(20)));
+    }
+
+    fn reader(topic: u32) -> Reader {
+        Reader { topic: TopicId(topic), group: "g".into(), queue_id: -1, is_peek: false }
+    }
+
+    #[test]
+    fn topics_that_are_popped_alternately_each_start_at_every_queue() {
+        let rotations = Rotations::default();
+        let queues = [0, 1, 0, 1, 0].map(|topic| rotations.next_turn(reader(topic)).queue);
+        assert_eq!(queues, [0, 0, 1, 1, 2]);
+    }
+
+    #[test]
+    fn a_turn_that_is_given_back_repeats_the_queue_but_not_the_choices() {
+        let rotations = Rotations::default();
+        rotations.next_turn(reader(0));
+        rotations.give_back(&reader(0));
+        let turn = rotations.next_turn(reader(0));
+        assert_eq!((turn.queue, turn.pop), (0, 1));
     }
 }

@@ -1,5 +1,5 @@
 //! Stores a shard's *chain* of appends only up to its first failure. A chain is a sequence of appends of which the log
-//! must never have a later one without all before it. POP checkpoints form one (`delivery/pop/pending.rs`). Each append
+//! must never have a later one without all before it. POP checkpoints form one (the rules' `pop::chain`). Each append
 //! carries its [`Link`], and [`Link::First`] begins a new chain.
 use crate::appends::{Link, Refusal};
 use hashbrown::HashMap;

@@ -3,22 +3,13 @@
 //!
 //! They must not be copied to the end of the log. A deletion can be forgotten once the log has passed it, and the copy
 //! would then revive messages of a new topic with the same name.
+use uringmq_broker_rules::pop::record::{CHECK_POINT_TAG, recorded_pop_ms};
 use uringmq_broker_shard::Shard;
 use uringmq_proto::body::pop::CheckPoint;
 use uringmq_proto::fastjson;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
-
-pub(crate) const CHECK_POINT_TAG: &str = "ck";
-/// The UringMQ-specific property of a checkpoint that holds the steady time of the pop.
-pub(crate) const POPPED_PROPERTY: &str = "POP_STEADY_MS";
-
-/// The steady time of the pop that a checkpoint's record holds, or `None` if it has no [`POPPED_PROPERTY`], as with
-/// those of Apache's broker.
-pub(crate) fn recorded_pop_ms(record: &Record<'_>) -> Option<i64> {
-    message::property(record.properties, POPPED_PROPERTY)?.parse().ok()
-}
 
 /// The steady time of the pop, from its wall time. For a checkpoint without a [`recorded_pop_ms`].
 pub(crate) fn estimated_pop_ms(shard: &Shard, record: &Record<'_>, c: &CheckPoint) -> i64 {

@@ -2,11 +2,10 @@
 //! them in one request; each queue is delivered in order. Offsets and in-flight messages are tracked as for ordered
 //! pops, on the shard that owns the queue. Checked against Apache's broker 5.5.0.
 //!
-//! - [`registry`]: subscriptions, and the queues that may have messages ([`agenda`]); in-memory state of shard 0.
+//! - [`Registry`]: subscriptions, and the queues that may have messages; in-memory state of shard 0.
+//! - [`waiters`]: the pops that wait for messages.
 //! - [`expiry`]: removes idle lite topics and inactive clients.
-pub(crate) mod agenda;
 pub(crate) mod expiry;
-pub(crate) mod registry;
 pub(crate) mod waiters;
 
 use crate::control::{self, Control};
@@ -17,6 +16,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use uringmq_broker_rules::lite::registry::Registry;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::snapshot::{Group, Topic};
 use uringmq_broker_shard::Shard;
@@ -37,7 +37,7 @@ pub(crate) struct Lite {
     light_queues: &'static LightQueues,
     pop: &'static Pop,
     /// All clients' subscriptions. Used on shard 0 only.
-    pub registry: RefCell<registry::Registry>,
+    pub registry: RefCell<Registry>,
     /// Long-polling lite pop requests. Used on shard 0 only.
     pub(crate) waiters: Waiters,
     /// Held while subscriptions change, which may take several awaits; shard 0 only.

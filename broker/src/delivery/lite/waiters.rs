@@ -1,7 +1,7 @@
 //! Lite pop requests that are waiting for messages (long polling). Runs on shard 0.
 //!
 //! A wake-up only makes a pop look again, and reaches only those that wait. That loses no message: the client's agenda
-//! (`agenda.rs`) keeps the queues to check, and `handlers/lite/pop.rs` reads it right before it waits.
+//! keeps the queues to check, and `handlers/lite/pop.rs` reads it right before it waits.
 use futures_lite::future;
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};

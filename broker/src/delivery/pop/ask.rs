@@ -1,61 +1,45 @@
-//! The part of a pop that runs on the connection's shard: chooses which queues to read and in what order, and builds
-//! the response.
+//! The part of a pop that runs on the connection's shard: chooses which queues to read, and in what order.
 //!
 //! A [`Job`] is one request. Each [`Pass`] over its queues has two steps:
 //! 1. [`Job::take`] visits the queues' owners, which hide the messages from other pops and begin to record that. The
 //!    result is a [`Claim`].
-//! 2. [`Job::answer`] waits until the claim is stored and replicated, reads the records, and builds the response.
+//! 2. [`Job::answer`] waits until the claim is stored and replicated, and has [`response`] read the records.
 //!
 //! A [`Permit`] is the number of messages that the group's rate limit (`consume.rate`) lets the pass take. `park.rs`
 //! repeats passes for a long poll.
-use crate::delivery::pop::order::NextBatch;
-use crate::delivery::pop::rests::RemainingKey;
-use crate::delivery::pop::rotation::{Choice, Reader, Turn};
-use crate::delivery::pop::take::{self, Attempt, Claim, Confirmed, Mode, Part, Progress, Taken, Target};
-use crate::delivery::pop::{Pop, attempt_id, handover, pause, release};
+pub(crate) mod response;
+
+use crate::delivery::pop::take::{self, Attempt, Claim, Confirmed, Part, Progress, Taken, Target};
+use crate::delivery::pop::{Pop, handover, pause, release};
 use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
-use uringmq_broker_rules::placement::ShardId;
+use uringmq_broker_rules::pop::attempt_id;
+use uringmq_broker_rules::pop::order::NextBatch;
+use uringmq_broker_rules::pop::queues::{self, QueueOrder, Visit};
+use uringmq_broker_rules::pop::read::Mode;
+use uringmq_broker_rules::pop::remaining::RemainingKey;
+use uringmq_broker_rules::pop::rotation::{Choice, Reader, Turn};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_broker_shard::clients::Origin;
 use uringmq_broker_shard::consume_rate::Permit;
-use uringmq_broker_shard::history::was_read;
 use uringmq_broker_shard::memory::TASK_BYTES;
 use uringmq_broker_shard::property_filter::PropertyFilter;
-use uringmq_broker_shard::sparse_reads::extents_of;
-use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
-use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::receipt::{Infos, ORDER_REVIVE_QUEUE, Receipt, Source};
-use uringmq_proto::record::{self, Found, NewRecord, Record};
-use uringmq_proto::types::PhyOffset;
+use uringmq_proto::receipt::{Infos, ORDER_REVIVE_QUEUE, Source};
 use uringmq_runtime::yield_to_io;
-use uringmq_store::StoreError;
 
-pub(crate) const FOUND: &str = "FOUND";
-/// The remark of a response without messages, whatever the reason.
-pub(crate) const NOTHING: &str = "NO_MESSAGE_IN_QUEUE";
 /// How long a pop without long polling goes on skipping messages that do not match its filter.
 const SCAN_MS: i64 = 200;
 /// The queue id that stands for every negative one, all of which ask for any queue.
 pub(super) const ANY_QUEUE: i32 = -1;
 /// The share of pops that read the retry topic with the V1 name before the one with the V2 name.
 const RETRY_V1_FIRST_PERCENT: u32 = 50;
-
-/// The order in which a pop reads the queues of one topic.
-#[derive(Clone, Copy)]
-enum QueueOrder {
-    /// Round-robin, starting at the pop's turn.
-    Rotating,
-    HighestFirst,
-    LowestFirst,
-}
 
 /// The parameters of a pop, peek or notification request.
 #[derive(Clone)]
@@ -120,12 +104,12 @@ impl Job {
 
     /// Builds an empty response without reading any queue.
     pub(crate) fn nothing(&self, pop: &Pop) -> Response {
-        let attempt = self.ask(pop);
+        let attempt = self.new_attempt(pop);
         let taken = Taken::default();
         self.response(&attempt, Infos::default(), &taken, false)
     }
 
-    fn ask(&self, pop: &Pop) -> Attempt {
+    fn new_attempt(&self, pop: &Pop) -> Attempt {
         let shard = &pop.shard;
         let revive_queues = shard.config.borrow().revive_queues;
         Attempt {
@@ -143,28 +127,6 @@ impl Job {
                 Mode::Ordered => ORDER_REVIVE_QUEUE,
                 Mode::Pop | Mode::Peek => pop.next_revive_queue(revive_queues),
             },
-        }
-    }
-
-    fn response(&self, attempt: &Attempt, infos: Infos, taken: &Taken, found: bool) -> Response {
-        let response = match (found, self.mode) {
-            (true, _) => Response { remark: Some(FOUND.into()), ..Response::ok() },
-            (false, Mode::Peek) => Response::err(code::PULL_NOT_FOUND, NOTHING),
-            (false, _) => Response::err(code::POLLING_TIMEOUT, NOTHING),
-        };
-        if self.mode == Mode::Peek {
-            return no_pop(response, taken.rest);
-        }
-        let response = response
-            .with("popTime", attempt.pop_ms)
-            .with("invisibleTime", attempt.invisible_ms)
-            .with("reviveQid", attempt.revive_queue)
-            .with("restNum", taken.rest)
-            .with("startOffsetInfo", infos.starts)
-            .with("msgOffsetInfo", infos.offsets);
-        match self.mode {
-            Mode::Ordered => response.with("orderCountInfo", infos.counts),
-            Mode::Pop | Mode::Peek => response,
         }
     }
 
@@ -188,11 +150,7 @@ impl Job {
         let count = topic.config.read_queue_nums.max(0) as u32;
         // The requested queue id does not apply to a retry topic, which has its own queues.
         let one = (self.queue_id >= 0 && source == Source::Topic).then_some(self.queue_id as u32);
-        let ordered = (0..count).map(move |nth| match order {
-            QueueOrder::HighestFirst => count - 1 - nth,
-            QueueOrder::LowestFirst => nth,
-            QueueOrder::Rotating => (turn % count.max(1) + nth) % count,
-        });
+        let ordered = order.queues(count, turn);
         let topic = topic.clone();
         ordered.filter(move |queue| one.is_none_or(|one| one == *queue)).map(move |queue| Target {
             source,
@@ -298,7 +256,7 @@ impl Job {
         };
         let mut targets = self.targets(shard, turn, retry_first || self.mode == Mode::Ordered);
         let repeats = self.put_held_first(pop, &mut targets).await;
-        let mut attempt = self.ask(pop);
+        let mut attempt = self.new_attempt(pop);
         // A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. Raise the pop
         // time so that this cannot happen to a new pop, even within the same millisecond.
         for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
@@ -310,8 +268,12 @@ impl Job {
             handover::note_reader(pop, &self.group.name, &self.topic().name);
         }
         // Grouping by owner saves visits, but changes the order of the queues, which these two cases must keep.
-        let groups = if ranked || repeats { by_adjacent_owner(shard, targets) } else { by_owner(shard, targets) };
-        let (mut claim, progress) = take_all(pop, &attempt, groups, wanted).await;
+        let visits = if ranked || repeats {
+            queues::visits_in_order(targets, |target| shard.owner(target.key()))
+        } else {
+            by_owner(shard, targets)
+        };
+        let (mut claim, progress) = take_all(pop, &attempt, visits, wanted).await;
         let taken = &mut claim.taken;
         let is_full = wanted > 0 && progress.wanted == 0;
         if is_full && taken.parts.iter().all(|part| part.source != Source::Topic) {
@@ -329,7 +291,7 @@ impl Job {
             return false;
         }
         let mut held = Vec::new();
-        for (owner, targets) in by_owner(&pop.shard, targets.to_vec()) {
+        for Visit { owner, targets } in by_owner(&pop.shard, targets.to_vec()) {
             let (group, attempt) = (self.group.name.clone(), self.attempt.clone());
             let found = pop.shards.run_on(owner, move |pop| async move {
                 let next_batch = |key| pop.orders.next_batch(key, &group, attempt.as_deref(), 0);
@@ -369,170 +331,19 @@ impl Job {
         });
         join_all(releases).await;
     }
-
-    async fn read(&self, shard: &Rc<Shard>, attempt: &Attempt, taken: &Taken) -> Result<Outcome, BrokerError> {
-        let _reserved = match taken.bytes() {
-            0 => None,
-            bytes => Some(shard.reserve_response(self.origin, bytes).await?),
-        };
-        let mut infos = Infos::default();
-        let mut body = Vec::with_capacity(taken.bytes());
-        for part in &taken.parts {
-            self.write_part(shard, attempt, part, &mut infos, &mut body).await?;
-        }
-        shard.count_response_bytes(body.len());
-        let found = !body.is_empty();
-        Ok(Outcome { response: self.response(attempt, infos, taken, found).body(body), found })
-    }
-
-    /// Appends the messages taken from one queue to the response body. Expired or corrupt records are left out. They
-    /// stay unacknowledged, so reviving their checkpoint tries to read them again.
-    async fn write_part(
-        &self,
-        shard: &Rc<Shard>,
-        attempt: &Attempt,
-        part: &Part,
-        infos: &mut Infos,
-        body: &mut Vec<u8>,
-    ) -> Result<(), BrokerError> {
-        // The alternative is to send a retry under the name of its original topic.
-        let as_stored = match self.mode {
-            Mode::Peek => true,
-            Mode::Ordered => part.source == Source::Topic,
-            Mode::Pop => part.source == Source::Topic || shard.config.borrow().pop_gives_retry_topic,
-        };
-        let mut stored = Vec::new();
-        let mut appended = read_part(shard, part, if as_stored { body } else { &mut stored }).await?;
-        if !as_stored {
-            let mut rest = stored.as_slice();
-            appended.retain(|&(offset, bytes)| {
-                rest.split_off(..bytes)
-                    .is_some_and(|record| self.write_retried(shard, attempt, part, offset, record, body))
-            });
-        }
-        if !appended.is_empty() {
-            infos.push(part.source, part.queue, part.start, appended.into_iter().map(|(offset, _)| offset));
-            if as_stored && let Some((counts, least)) = &part.counts {
-                infos.push_counts(part.queue, counts.iter().map(|(offset, count)| (*offset, *count)), *least);
-            }
-        }
-        Ok(())
-    }
-
-    /// Appends a retried message to `body` under its original topic name, with its receipt handle in `POP_CK`. The
-    /// queue id and offset remain those of the retry topic. Returns false if the message was left out.
-    fn write_retried(
-        &self,
-        shard: &Shard,
-        attempt: &Attempt,
-        part: &Part,
-        offset: i64,
-        stored: &[u8],
-        body: &mut Vec<u8>,
-    ) -> bool {
-        let Ok(Found::Record(mut record)) = record::parse(stored, false) else { return false };
-        // Clients ignore `orderCountInfo` for a message that has its own `POP_CK`, so an ordered pop's redelivery count
-        // is added to the record's reconsume times instead.
-        let repeats = part.counts.as_ref().and_then(|(counts, _)| counts.get(&offset).copied());
-        record.reconsume_times = record.reconsume_times.saturating_add(repeats.unwrap_or(0));
-        let receipt = Receipt {
-            start_offset: part.start,
-            pop_ms: attempt.pop_ms,
-            invisible_ms: attempt.invisible_ms,
-            revive_queue: attempt.revive_queue,
-            source: part.source,
-            broker_name: &shard.config.borrow().broker_name,
-            queue_id: part.queue as i32,
-            queue_offset: offset,
-        };
-        if !encode_retried(&record, &self.topic().name, &receipt.text(), body) {
-            // Without `POP_CK`, clients build the handle from the retry topic's name and the response's header.
-            body.extend_from_slice(stored);
-        }
-        true
-    }
-}
-
-/// Appends the records of `part` to `out`, skipping expired and corrupt ones. Returns the queue offset and size of each
-/// appended record.
-pub(crate) async fn read_part(
-    shard: &Rc<Shard>,
-    part: &Part,
-    out: &mut Vec<u8>,
-) -> Result<Vec<(i64, usize)>, StoreError> {
-    shard.admit_consumer(&part.positions).await;
-    let records = extents_of(&part.positions);
-    // This appends some of the leading records at once. The others are read one by one.
-    let already_read = shard.read_sparse(&records, out).await;
-    let mut appended = Vec::with_capacity(records.len());
-    for (index, (&(phy, bytes), offset)) in records.iter().zip(part.offsets()).enumerate() {
-        let before = out.len();
-        if index < already_read {
-            appended.push((offset, bytes as usize));
-        } else if read_popped(shard, phy, bytes, out).await? {
-            appended.push((offset, out.len() - before));
-        }
-    }
-    if let Some(first) = records.first() {
-        shard.read_ahead_if_dense(first.0);
-    }
-    Ok(appended)
-}
-
-/// Appends a record to `out`. Returns false if the record has expired or is corrupt.
-pub(crate) async fn read_popped(
-    shard: &Shard,
-    phy: PhyOffset,
-    bytes: u32,
-    out: &mut Vec<u8>,
-) -> Result<bool, StoreError> {
-    was_read(shard.read_message(phy, bytes, out).await)
-}
-
-/// Returns false, and appends nothing, if the handle does not fit into the properties.
-fn encode_retried(record: &Record<'_>, topic: &str, handle: &str, body: &mut Vec<u8>) -> bool {
-    let mut properties = message::without(record.properties, &[prop::POP_CK, prop::CRC32]);
-    message::push_property(&mut properties, prop::POP_CK, handle);
-    let renamed = NewRecord {
-        topic,
-        queue_id: record.queue_id as u32,
-        flag: record.flag,
-        sys_flag: record.sys_flag,
-        born_timestamp_ms: record.born_timestamp_ms,
-        born_host: record.born_host,
-        store_host: record.store_host,
-        reconsume_times: record.reconsume_times,
-        prepared_transaction_offset: record.prepared_transaction_offset,
-        body: record.body,
-        properties: &properties,
-        more_properties: "",
-    };
-    let at = body.len();
-    if record::encode(body, &renamed).is_err() {
-        return false;
-    }
-    let (queue_offset, phy) = (record.queue_offset as u64, record.phy_offset as u64);
-    record::patch(&mut body[at..], queue_offset, phy, record.store_timestamp_ms);
-    true
 }
 
 /// Takes up to `want` messages from the target queues, visiting their owning shards one after another. No visit waits
 /// for the disk to store its checkpoints.
-async fn take_all(
-    pop: &Pop,
-    attempt: &Arc<Attempt>,
-    groups: Vec<(ShardId, Vec<Target>)>,
-    want: usize,
-) -> (Claim, Progress) {
+async fn take_all(pop: &Pop, attempt: &Arc<Attempt>, visits: Vec<Visit<Target>>, want: usize) -> (Claim, Progress) {
     let mut progress = Progress::wanting(want);
     let mut all = Claim::default();
-    let rests = &pop.rests;
-    rests.expire(pop.shard.steady_ms());
-    for (owner, targets) in groups {
-        let visit = RemainingKey::of(&pop.shard, attempt, &targets);
+    pop.remaining.expire(pop.shard.steady_ms());
+    for Visit { owner, targets } in visits {
+        let cache_key = remaining_key(&pop.shard, attempt, &targets);
         // A full response needs only the number of remaining messages, so a recent one saves the visit.
         if progress.wanted == 0
-            && let Some(rest) = visit.as_ref().and_then(|visit| rests.get(visit))
+            && let Some(rest) = cache_key.as_ref().and_then(|key| pop.remaining.get(key))
         {
             all.taken.rest += rest;
             continue;
@@ -549,60 +360,29 @@ async fn take_all(
         if all.taken.failed.is_some() {
             break;
         }
-        if let Some(visit) = visit {
-            rests.set(visit, rest);
+        if let Some(key) = cache_key {
+            pop.remaining.set(key, rest);
         }
     }
     (all, progress)
 }
 
-/// Groups the targets by owning shard and by source (the topic or a retry topic), in order of first appearance.
-pub(crate) fn by_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target>)> {
-    let mut groups: Vec<(ShardId, Vec<Target>)> = Vec::new();
-    for target in targets {
-        let owner = shard.owner(target.key());
-        let known = groups.iter_mut().find(|(of, group)| *of == owner && group[0].source == target.source);
-        match known {
-            Some((_, group)) => group.push(target),
-            None => groups.push((owner, vec![target])),
-        }
+/// Returns `None` if the result of a visit is never cached: for a peek, and for this shard's own queues.
+fn remaining_key(shard: &Shard, attempt: &Attempt, targets: &[Target]) -> Option<RemainingKey> {
+    let lowest = targets.iter().map(Target::key).min()?;
+    if attempt.mode == Mode::Peek || shard.owner(lowest) == shard.id {
+        return None;
     }
-    groups
+    let moved_ms = shard.generations.borrow().moved_before_ms(&targets[0].topic.name, &attempt.group.name);
+    Some(RemainingKey { lowest, count: targets.len(), group: attempt.group.name.clone(), moved_ms })
 }
 
-/// Groups only adjacent targets with the same owning shard, which preserves their exact order.
-fn by_adjacent_owner(shard: &Shard, targets: Vec<Target>) -> Vec<(ShardId, Vec<Target>)> {
-    let mut groups: Vec<(ShardId, Vec<Target>)> = Vec::new();
-    for target in targets {
-        let owner = shard.owner(target.key());
-        match groups.last_mut() {
-            Some((of, group)) if *of == owner => group.push(target),
-            _ => groups.push((owner, vec![target])),
-        }
-    }
-    groups
+/// Groups the targets by owning shard and by source (the topic or a retry topic), in order of first appearance.
+pub(super) fn by_owner(shard: &Shard, targets: Vec<Target>) -> Vec<Visit<Target>> {
+    queues::fewest_visits(targets, |target| shard.owner(target.key()), |one, other| one.source == other.source)
 }
 
 /// Adds zeroed pop header fields, and `restNum`, to a response that leases no messages, such as a peek or an error.
 pub(crate) fn no_pop(response: Response, rest: i64) -> Response {
     response.with("popTime", 0i64).with("invisibleTime", 0i64).with("reviveQid", 0).with("restNum", rest)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use uringmq_broker_rules::testing;
-
-    #[test]
-    fn a_retried_message_has_its_original_topic_and_a_receipt_handle() {
-        let mut stored = testing::record("%RETRY%g_T", "TAGS\u{1}a\u{2}POP_CK\u{1}old\u{2}");
-        record::patch(&mut stored, 7, 1000, 5);
-        let Ok(Found::Record(before)) = record::parse(&stored, true) else { panic!("just encoded") };
-        let mut body = b"before".to_vec();
-        assert!(encode_retried(&before, "T", "7 1 2 3 1 b 0 7", &mut body));
-        let Ok(Found::Record(after)) = record::parse(&body[6..], true) else { panic!("a record") };
-        assert_eq!((after.topic, after.queue_offset, after.phy_offset, after.store_timestamp_ms), ("T", 7, 1000, 5));
-        assert_eq!(after.properties, "TAGS\u{1}a\u{2}POP_CK\u{1}7 1 2 3 1 b 0 7\u{2}");
-        assert_eq!(after.body, before.body);
-    }
 }

@@ -6,12 +6,12 @@
 //! The *revive topic* is the system topic that holds the POP checkpoints and their acknowledgements. Only a message's
 //! lease says where its wrapped copy is (`Lease::carried`), so the leases are saved before the segment is deleted.
 use crate::delivery::carry::{Expiring, Mode, Tally, wait_until};
-use crate::delivery::pop::lease::{Carried, Lease};
 use crate::delivery::pop::relocate::{self, Move};
-use crate::delivery::pop::{Pop, lease_file, log, progress, retry, source};
+use crate::delivery::pop::{Pop, lease_file, log, next_leases, progress, retry, source};
 use crate::delivery::{system_queue, timer};
 use std::rc::Rc;
 use tracing::warn;
+use uringmq_broker_rules::pop::lease::{Carried, Lease};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::appends::Gathered;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
@@ -104,7 +104,7 @@ async fn carry_leases(pop: &Pop, segment: Expiring, tally: &mut Tally) -> Result
     let shard = &pop.shard;
     let leases = &pop.leases;
     let mut pages = leases.pages();
-    while let Some(page) = pages.next_page().await {
+    while let Some(page) = next_leases(&mut pages).await {
         let mut copies = Vec::new();
         for (key, lease) in page {
             if !needs_segment(shard, key, &lease, segment.end).await? {

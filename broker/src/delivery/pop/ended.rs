@@ -1,7 +1,7 @@
 //! Invalidates earlier pops when their topic or group is deleted, or an operator skips the group's backlog.
-use crate::delivery::pop::lease::Grant;
-use crate::delivery::pop::{Pop, order_file};
+use crate::delivery::pop::{Pop, next_leases, order_file};
 use uringmq_broker_rules::metadata::generations::Ended;
+use uringmq_broker_rules::pop::lease::Grant;
 use uringmq_broker_shard::Shard;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
@@ -32,7 +32,7 @@ async fn forget_own(pop: &Pop, ended: Ended) {
         }),
     }
     let mut pages = pop.leases.pages();
-    while let Some(page) = pages.next_page().await {
+    while let Some(page) = next_leases(&mut pages).await {
         for (key, lease) in page.iter().filter(|(key, lease)| is_void(&pop.shard, *key, &lease.grant)) {
             pop.leases.remove(*key, lease);
             pop.in_flight.settle(*key, &lease.grant.group, &[lease.offset]);

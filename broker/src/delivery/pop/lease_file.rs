@@ -7,26 +7,25 @@
 //! The leases are only an index, so a start may limit its work and leave some out. It must then say so, or a missing
 //! lease would be taken for an acknowledgement: the tables are complete only for the pops after `complete_after_ms`.
 use crate::control::table_file::{self, TableFile};
-use crate::delivery::pop::lease::{Carried, Grant, LEASE_BYTES, Lease};
-use crate::delivery::pop::log::{self, Entry};
-use crate::delivery::pop::{Pop, ended, progress, revive};
+use crate::delivery::append::void_pop;
+use crate::delivery::pop::{Pop, ended, log, next_leases, progress, revive};
 use crate::delivery::{system_queue, timer};
-use serde::Deserialize;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use uringmq_broker_rules::pop::lease::{LEASE_BYTES, Lease};
+use uringmq_broker_rules::pop::record::{Entry, Route, is_carried, is_own_tag, offsets_of, queue_of_original};
+use uringmq_broker_rules::pop::resume::{LeaseChange, LeaseSnapshot, changes_of};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::periodic::Task;
 use uringmq_broker_shard::queue_info::{bounds, queue_key};
-use uringmq_proto::body::pop::AckBody;
-use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::queue_entry::Entry as QueueEntry;
 use uringmq_proto::record::Record;
 use uringmq_proto::store_files;
-use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 
 const FILE: &str = store_files::POP_LEASES.name();
@@ -38,22 +37,10 @@ const REPLAYED_MAX: usize = 500_000;
 const REPLAYED_WITHOUT_FILE_MAX: usize = 20_000;
 /// The number of queue entries, or of records, that are read at once.
 const CHUNK: usize = 256;
-/// The most leases that are restored from one checkpoint.
-const CHECK_POINT_LEASES_MAX: usize = 256;
 /// A file without leases is written again when the log has grown by this much, which bounds a start's search.
 const OUTDATED_BYTES: u64 = 16 << 20;
 /// A checkpoint that is due within this time may have been due already by the clock of the previous master.
 const CLOCK_MARGIN_MS: i64 = 30_000;
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Stored {
-    /// The leases reflect all records before this commit log offset. 0 stands for no snapshot.
-    log_offset: u64,
-    /// A steady time. The leases of pops up to it may be missing.
-    complete_after_ms: i64,
-    leases: Vec<Lease>,
-}
 
 #[derive(Default)]
 pub(super) struct LeaseFile {
@@ -75,20 +62,15 @@ struct Tail {
     is_complete: bool,
 }
 
-enum Change {
-    Begun(Lease),
-    Acked(AckBody),
-}
-
 /// Loads the snapshot, replays later records, and distributes the leases to their shards. Call before serving requests.
 pub(crate) async fn load(pop: &Pop) -> Result<(), StoreError> {
     let shard = &pop.shard;
-    let parse = |text: &[u8]| serde_json::from_slice::<Stored>(text);
+    let parse = |text: &[u8]| serde_json::from_slice::<LeaseSnapshot>(text);
     let stored = table_file::load_if_readable(&shard.io, &shard.config(), FILE, parse).await?.unwrap_or_default();
     if shard.is_slave() {
         // A slave discards the snapshot, because the master may replace the part of the log that it describes.
         // The flag makes the next save overwrite it.
-        pop.leases.dirty.set(stored.log_offset > 0);
+        pop.leases.set_dirty(stored.log_offset > 0);
         return Ok(());
     }
     let Tail { records, is_complete } = records_from(pop, PhyOffset(stored.log_offset)).await?;
@@ -105,10 +87,13 @@ pub(crate) async fn load(pop: &Pop) -> Result<(), StoreError> {
     // A settled record can end a lease of the snapshot, so none may be skipped if the snapshot has any.
     let unsettled = if stored.leases.is_empty() { unsettled_if_enough(shard, &records, now_ms).await? } else { None };
     let replayed = unsettled.unwrap_or_else(|| records.iter().map(|record| record.entry).collect());
-    apply_on_all(pop, stored.leases.into_iter().map(Change::Begun).collect()).await;
+    apply_on_all(pop, stored.leases.into_iter().map(LeaseChange::Begun).collect()).await;
     for chunk in replayed.chunks(CHUNK) {
         let mut changes = Vec::new();
-        let collect = |_, record: &Record<'_>| changes.extend(changes_of(shard, record).unwrap_or_default());
+        let collect = |_, record: &Record<'_>| {
+            let of_record = changes_of(record, |c| void_pop::estimated_pop_ms(shard, record, c));
+            changes.extend(of_record.unwrap_or_default());
+        };
         system_queue::visit_records(shard, chunk, collect).await?;
         apply_on_all(pop, changes).await;
     }
@@ -128,7 +113,7 @@ async fn unsettled_if_enough(
     // The unsettled records are read twice, here and for the replay.
     let saves_reads = 2 * unsettled.len() < records.len();
     // The reader of a revive queue passes a carried message while its lease still needs it.
-    if !saves_reads || records.iter().any(|record| log::is_carried(&record.entry)) {
+    if !saves_reads || records.iter().any(|record| is_carried(&record.entry)) {
         return Ok(None);
     }
     let mut is_enough = true;
@@ -141,11 +126,11 @@ async fn unsettled_if_enough(
 fn stands_alone(shard: &Shard, record: &Record<'_>, now_ms: i64) -> bool {
     match Entry::read(record.properties, record.body) {
         // The replay ignores the copies that the timer service and retention make, and needs their settled originals.
-        Some(_) if log::queue_of_original(record).is_none() => false,
+        Some(_) if queue_of_original(record).is_none() => false,
         // The acknowledgements of such a checkpoint are timers too, due when its invisible time ends. From then on they
         // can be settled.
-        Some(Entry::CheckPoint(c)) if log::Route::of(record) == log::Route::Timers => {
-            log::Terms::of(shard, record, &c).popped_ms.saturating_add(c.invisible_ms) > now_ms + CLOCK_MARGIN_MS
+        Some(Entry::CheckPoint(c)) if Route::of(record) == Route::Timers => {
+            log::terms_of(shard, record, &c).popped_ms.saturating_add(c.invisible_ms) > now_ms + CLOCK_MARGIN_MS
         }
         _ => true,
     }
@@ -175,7 +160,7 @@ async fn records_from(pop: &Pop, from: PhyOffset) -> Result<Tail, StoreError> {
             let chunk_start = chunk_end.saturating_sub(CHUNK as u64).max(min);
             let entries = log::entries(shard, key, chunk_start..chunk_end).await?;
             // The timer queue has the users' timers too. The hash of the tag sorts out nearly all of them.
-            let tagged = (chunk_start..).zip(&entries).filter(|(_, entry)| log::is_own_tag(entry.tags_code));
+            let tagged = (chunk_start..).zip(&entries).filter(|(_, entry)| is_own_tag(entry.tags_code));
             records.extend(
                 tagged.map(|(offset, entry)| Logged { entry: *entry, is_settled: is_settled(offset, entry.phy) }),
             );
@@ -196,29 +181,7 @@ async fn records_from(pop: &Pop, from: PhyOffset) -> Result<Tail, StoreError> {
     Ok(Tail { records, is_complete })
 }
 
-/// What a record does to the leases. Returns `None` for a user's timer, a copy, or a record that cannot be decoded.
-fn changes_of(shard: &Shard, record: &Record<'_>) -> Option<Vec<Change>> {
-    let revive_queue = log::queue_of_original(record)?;
-    // A carried message, and a checkpoint for a new invisible time, state their whole lease.
-    if let Some(lease) = message::property(record.properties, log::LEASE_PROPERTY) {
-        let mut lease: Lease = serde_json::from_str(lease).ok()?;
-        if message::property(record.properties, prop::TAGS) == Some(log::CARRIED_TAG) {
-            // The record could not state its own offset, which was unknown when it was encoded.
-            lease.carried = Some(Carried { to: record.phy_offset as u64, ..lease.carried? });
-        }
-        return Some(vec![Change::Begun(lease)]);
-    }
-    Some(match Entry::read(record.properties, record.body)? {
-        Entry::Ack(ack) => vec![Change::Acked(ack)],
-        Entry::CheckPoint(c) => {
-            let popped_ms = log::Terms::of(shard, record, &c).popped_ms;
-            let grant = Arc::new(Grant::of(&c, revive_queue).popped_at(popped_ms));
-            c.offsets().take(CHECK_POINT_LEASES_MAX).map(|offset| Change::Begun(Lease::new(&grant, offset))).collect()
-        }
-    })
-}
-
-async fn apply_on_all(pop: &Pop, changes: Vec<Change>) {
+async fn apply_on_all(pop: &Pop, changes: Vec<LeaseChange>) {
     let changes = Arc::new(changes);
     let apply_own = move |pop: &'static Pop| {
         changes.iter().for_each(|change| apply(pop, change));
@@ -228,20 +191,20 @@ async fn apply_on_all(pop: &Pop, changes: Vec<Change>) {
 }
 
 /// Applies a change if this shard owns its queue. A lease whose topic or group was deleted since its pop is void.
-fn apply(pop: &Pop, change: &Change) {
+fn apply(pop: &Pop, change: &LeaseChange) {
     let shard = &pop.shard;
     let leases = &pop.leases;
     let own = |topic: &str, queue| queue_key(shard, topic, queue).filter(|key| shard.owner(*key) == shard.id);
     match change {
-        Change::Begun(lease) => {
-            let key: Option<QueueKey> = own(&lease.grant.topic, lease.grant.queue as i32);
-            if let Some(key) = key.filter(|key| !ended::is_void(shard, *key, &lease.grant)) {
+        LeaseChange::Begun(lease) => {
+            let Some(key) = own(&lease.grant.topic, lease.grant.queue as i32) else { return };
+            if !ended::is_void(shard, key, &lease.grant) {
                 leases.put(key, lease.clone());
             }
         }
-        Change::Acked(ack) => {
+        LeaseChange::Acked(ack) => {
             let (Some(key), group) = (own(&ack.topic, ack.queue_id), ack.group.as_str().into()) else { return };
-            for offset in log::offsets_of(ack) {
+            for offset in offsets_of(ack) {
                 if let Some(lease) = leases.of_check_point(key, &group, *offset, ack.pop_ms) {
                     leases.remove(key, &lease);
                 }
@@ -257,7 +220,7 @@ pub(crate) async fn save(pop: &Pop) -> Result<(), StoreError> {
     let has_grown = pop.shard.marks.readable().0 > saved.log_offset.get();
     let is_due = move |pop: &'static Pop| async move {
         let leases = &pop.leases;
-        leases.dirty.get() || (has_grown && !leases.is_empty())
+        leases.is_dirty() || (has_grown && !leases.is_empty())
     };
     let is_outdated =
         saved.log_offset.get() > 0 && pop.shard.marks.readable().0 > saved.log_offset.get() + OUTDATED_BYTES;
@@ -267,8 +230,7 @@ pub(crate) async fn save(pop: &Pop) -> Result<(), StoreError> {
     saved.file.save(&pop.control, FILE, text(pop)).await.map(drop)
 }
 
-/// Encodes a [`Stored`] snapshot incrementally. Changes made meanwhile lie after the snapshot's log offset, so startup
-/// replays them.
+/// Encodes a [`LeaseSnapshot`] incrementally. Changes made meanwhile lie after its log offset, so startup replays them.
 async fn text(pop: &Pop) -> Result<Vec<u8>, StoreError> {
     let shard = &pop.shard;
     let log_offset = if shard.is_slave() { 0 } else { shard.marks.readable().0 };
@@ -277,13 +239,13 @@ async fn text(pop: &Pop) -> Result<Vec<u8>, StoreError> {
     for owner in 0..shard.shards {
         let appended = pop.shards.run_on(owner, move |pop| async move {
             let leases = &pop.leases;
-            leases.dirty.set(false);
+            leases.set_dirty(false);
             let mut pages = leases.pages();
             let mut write = |lease: Lease| {
                 serde_json::to_writer(&mut text, &lease).expect("a lease serializes to JSON");
                 text.push(b',');
             };
-            while let Some(page) = pages.next_page().await {
+            while let Some(page) = next_leases(&mut pages).await {
                 for (_, lease) in page {
                     write(lease);
                 }
@@ -301,18 +263,4 @@ async fn text(pop: &Pop) -> Result<Vec<u8>, StoreError> {
 /// Saves the leases periodically until shutdown begins.
 pub(crate) async fn save_periodically(pop: &Pop) {
     pop.shard.every(Task::Save(FILE), || PERIOD, async || save(pop).await).await;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn format_3_is_read() {
-        let text = r#"{"logOffset":9,"leases":[{"offset":4,"firstMs":1,"holderMs":2,"grant":{"topic":"T","queue":0,
-            "group":"g","broker":"b","startOffset":4,"popMs":3,"invisibleMs":10,"reviveQueue":7},
-            "carried":{"from":5,"to":6}}],"completeAfterMs":0}"#;
-        let Stored { log_offset, leases, .. } = serde_json::from_str(text).unwrap();
-        assert_eq!((log_offset, leases[0].grant.visible_ms(), leases[0].carried.unwrap().to), (9, 13, 6));
-    }
 }

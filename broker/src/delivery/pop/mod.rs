@@ -1,84 +1,100 @@
 //! POP consumption: the broker leases individual messages for a limited time instead of assigning queues to consumers.
-//! Popped messages are recorded by a checkpoint in the revive topic before they are returned. A message that is not
-//! acknowledged in time is stored again in the group's retry topic for that topic. Checked against Apache's broker
-//! 5.5.0.
+//! Every gRPC consumer pops. Checked against Apache's broker 5.5.0. The tables and decisions are in the rules' `pop`.
 //!
-//! - [`ask`]: on the connection's shard, chooses the queues and their order, and builds the response; see also
-//!   [`rotation`], [`attempt_id`] and [`rests`].
-//! - [`take`]: on a queue's owner, finds the messages. [`pending`] stores their checkpoint, and [`cursor`] advances the
-//!   group's offset afterwards.
-//! - [`lease`]: on a queue's owner, tracks the unacknowledged messages of unordered pops; [`lease_file`] persists them.
-//! - [`in_flight`]: on a queue's owner, enforces `popInflightMessageThreshold`.
-//! - [`settle`]: on a queue's owner, applies acknowledgements and changes of the invisible time; [`acks`] merges and
-//!   stores the former.
-//! - [`release`]: gives back messages whose response was never written.
-//! - [`order`]: on a queue's owner, tracks ordered pops; [`order_file`] persists them.
-//! - [`park`]: on the connection's shard, holds pops that wait for messages; [`wake`] signals them.
-//! - [`pause`]: ends pops before their connection closes or the broker stops serving.
-//! - [`log`]: encodes the records of the revive topic, and routes them directly or through the timer service.
-//! - [`revive`]: consumes the revive topic, each queue on its owner; [`progress`] stores the offsets reached.
-//! - [`recover`]: restores the groups' offsets after a crash.
-//! - [`retry`]: names and creates retry topics; [`handover`] and [`relocate`] move retries to the topic that their
-//!   group reads.
-//! - [`carry`]: copies messages out of an expiring segment; [`source`] locates the copies.
-//! - [`ended`]: drops the state of deleted topics and groups.
+//! # Terms
+//!
+//! A consumer gets a *lease* on each message, which hides it from the group for the *invisible time*. A *receipt
+//! handle* names that delivery, and the consumer returns it to acknowledge. Changing the invisible time gives a new
+//! handle; the gateway *renews* the leases of a push consumer in that way.
+//!
+//! Before it responds, the broker stores a *checkpoint* that lists the messages. Checkpoints and acknowledgements are
+//! records in the *revive queues*. When a lease ends without an acknowledgement, *revival* stores the message again in
+//! the group's retry topic. An *ordered* pop has no checkpoint: it blocks its queue until its batch is acknowledged.
+//!
+//! # One pop and its acknowledgement
+//!
+//! 1. `handlers/pop.rs` checks the request and makes a `Job`, for which `park::start` spawns a task.
+//! 2. [`ask`], on the connection's shard: `Job::take` orders the queues and visits their owners.
+//! 3. [`take`], on each owner: `take_one` finds the messages. `take/claim.rs` gives them leases, and has [`log`] append
+//!    their checkpoint.
+//! 4. [`ask`] again: `Job::answer` waits until the checkpoints are stored, and `ask/response.rs` reads the messages
+//!    into the response. A pop that has found none waits in [`park`], which repeats from step 2.
+//! 5. `handlers/ack.rs` parses the receipt handle, and calls the queue's owner.
+//! 6. [`settle`]: `acknowledge` ends the lease, and has [`log`] append the acknowledgement.
+//! 7. [`revive`] later reads both records. It has work to do only if the second is missing.
+//!
+//! # Off that path
+//!
+//! - [`busy`] lets one pop of a group at a time read a queue.
+//! - [`release`] gives back messages whose response was never written. [`pause`] ends pops before their connection
+//!   closes or the broker stops serving.
+//! - [`lease_file`], [`order_file`] and [`progress`] persist the state. [`recover`] restores offsets after a crash.
+//! - [`retry`] names and creates retry topics. [`handover`] and [`relocate`] move retries to the topic that their group
+//!   reads.
+//! - [`carry`] copies messages out of an expiring segment, and [`source`] locates the copies.
+//! - [`ended`] drops the state of deleted topics and groups.
+//!
+//! # Rules
+//!
+//! - A queue's owner decides every acknowledgement, renewal and revival of its messages. Its table of leases is only an
+//!   index: a popped message that it lacks is still revived from the log.
+//! - A group's offset passes a popped message only once the checkpoint is stored, because otherwise nothing would
+//!   revive it. Further pops meanwhile read from a cursor in memory.
+//! - If a checkpoint cannot be stored, no later one of that queue is. A start resumes behind the highest, and would
+//!   skip the gap.
 //!
 //! A pop has two times. `pop_ms` is the wall-clock `popTime` that clients and Apache's broker read, and here it only
 //! identifies the pop. `popped_ms` is the same moment in steady time, on which every deadline and cutoff is based.
 //!
-//! Differences from Apache's broker:
+//! # Differences from Apache's broker
 //!
 //! - An acknowledgement that names a retried message by its original topic applies to the retry topic as well.
 //! - An invalid revive queue, invisible time or message count is rejected.
 //! - A revived message is acknowledged in the revive topic, so a restart does not revive it twice.
-mod acks;
 pub(crate) mod ask;
-mod attempt_id;
+mod busy;
 pub(crate) mod carry;
-mod cursor;
 mod ended;
 pub(crate) mod handover;
-pub(crate) mod in_flight;
-pub(crate) mod lease;
 pub(crate) mod lease_file;
-pub(crate) mod log;
-pub(crate) mod order;
+mod log;
 mod order_file;
 pub(crate) mod park;
 pub(crate) mod pause;
-mod pending;
 pub(crate) mod progress;
 pub(crate) mod recover;
 pub(crate) mod release;
 mod relocate;
-mod rests;
 pub(crate) mod retry;
 pub(crate) mod revive;
-mod rotation;
 pub(crate) mod settle;
 pub(crate) mod source;
 pub(crate) mod take;
-pub(crate) mod wake;
 
 use crate::control::Control;
 use crate::control::table_file::TableFile;
 use crate::delivery::append::Copies;
 use crate::delivery::escape::Escape;
 use crate::delivery::timer::Timers;
-use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
-use in_flight::InFlight;
-use order::Orders;
 use park::Parked;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
+use uringmq_broker_rules::pop::chain::Chain;
+use uringmq_broker_rules::pop::cursor::{Cursors, GroupOffsets};
+use uringmq_broker_rules::pop::in_flight::InFlight;
+use uringmq_broker_rules::pop::lease::{Lease, Leases, Pages};
+use uringmq_broker_rules::pop::order::Orders;
+use uringmq_broker_rules::pop::remaining::RemainingCache;
+use uringmq_broker_rules::pop::rotation::Rotations;
 use uringmq_broker_rules::quiet::SharedLogLimiter;
 use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::Refusal;
 use uringmq_broker_shard::sharded::Remote;
 use uringmq_broker_shard::sharded::Sharded;
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::yield_to_io;
 
 pub(crate) use ended::forget;
 pub(crate) use order_file::{load as load_orders, save as save_orders, save_periodically as save_orders_periodically};
@@ -94,12 +110,10 @@ pub(crate) struct Pop {
     escape: &'static Escape,
     copies: &'static Copies,
     timers: &'static Timers,
-    /// The `(queue, group)` pairs that a pop is reading. The value is true if a long poll must be woken when that read
-    /// ends.
-    busy: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
-    cursors: cursor::Cursors,
-    chain: pending::Chain,
-    acks: acks::Records,
+    busy: busy::BusyQueues,
+    cursors: Cursors,
+    chain: Chain<Refusal>,
+    acks: settle::AckRecords,
     parked: Parked,
     pause: pause::Pause,
     /// The ordered pop state of this shard's queues.
@@ -107,17 +121,23 @@ pub(crate) struct Pop {
     /// Each group's in-flight messages on this shard's queues, for `popInflightMessageThreshold`.
     pub(crate) in_flight: InFlight,
     order_file: TableFile,
-    leases: lease::Leases,
+    leases: Leases,
     lease_file: lease_file::LeaseFile,
     readers: handover::Readers,
-    rests: rests::RemainingCache,
+    remaining: RemainingCache,
     /// While retention waits to delete a segment, the commit log offset at which that segment ends; otherwise 0. The
     /// revive queue readers store earlier checkpoints again if these still have unacknowledged messages.
     carry_before: Cell<u64>,
-    rotations: rotation::Rotations,
+    rotations: Rotations,
     /// A round-robin counter that spreads checkpoints over the revive queues.
     revive_turn: Cell<u32>,
     failures: SharedLogLimiter,
+    totals: Totals,
+}
+
+/// The number of messages that this shard has handled since startup.
+#[derive(Default)]
+struct Totals {
     popped: Cell<u64>,
     acked: Cell<u64>,
     revived: Cell<u64>,
@@ -150,23 +170,15 @@ impl Pop {
             leases: Default::default(),
             lease_file: Default::default(),
             readers: Default::default(),
-            rests: Default::default(),
+            remaining: Default::default(),
             carry_before: Default::default(),
             rotations: Default::default(),
             revive_turn: Default::default(),
             failures: Default::default(),
-            popped: Default::default(),
-            acked: Default::default(),
-            revived: Default::default(),
+            totals: Default::default(),
         }
     }
-}
 
-fn count(cell: &Cell<u64>, more: usize) {
-    cell.set(cell.get() + more as u64);
-}
-
-impl Pop {
     fn next_revive_queue(&self, queues: u32) -> i32 {
         let turn = self.revive_turn.get();
         self.revive_turn.set(turn.wrapping_add(1));
@@ -178,17 +190,31 @@ impl Pop {
         !self.acks.is_empty()
     }
 
-    pub(crate) fn note_acked(&self, messages: usize) {
-        count(&self.acked, messages);
+    fn count_popped(&self, messages: usize) {
+        self.totals.popped.set(self.totals.popped.get() + messages as u64);
     }
 
-    /// Whether a pop of the group is reading the queue. If so, the queue's long polls will be woken when that read
-    /// ends.
-    fn wait_if_busy(&self, key: QueueKey, group: &Arc<str>) -> bool {
-        let mut busy = self.busy.borrow_mut();
-        let Some(awaited) = busy.get_mut(&(key, group.clone())) else { return false };
-        *awaited = true;
-        true
+    fn count_acked(&self, messages: usize) {
+        self.totals.acked.set(self.totals.acked.get() + messages as u64);
+    }
+
+    fn count_revived(&self, messages: usize) {
+        self.totals.revived.set(self.totals.revived.get() + messages as u64);
+    }
+}
+
+/// The cursors read and advance this shard's consumer offsets.
+impl GroupOffsets for Pop {
+    fn get(&self, key: QueueKey, group: &str) -> Option<i64> {
+        self.shard.offsets.get(key, group)
+    }
+
+    fn reset_waits(&self, key: QueueKey, group: &str) -> bool {
+        self.shard.offsets.reset_waits(key, group)
+    }
+
+    fn commit(&self, key: QueueKey, group: &str, offset: i64) {
+        self.shard.offsets.commit(key, group, offset);
     }
 }
 
@@ -233,7 +259,7 @@ pub(crate) fn is_acked(pop: &Pop, key: QueueKey, group: &Arc<str>, offset: i64) 
 
 /// Where the group's next pop reads: at its offset, or behind its pops in flight. Call on the queue's owner.
 fn position(pop: &Pop, key: QueueKey, group: &Arc<str>) -> Option<i64> {
-    pop.cursors.position(&pop.shard.offsets, key, group)
+    pop.cursors.position(pop, key, group)
 }
 
 /// Whether the group's offset was reset, or the topic or group was deleted, after the pop at `popped_ms`. Such a pop
@@ -243,52 +269,30 @@ fn was_moved(shard: &Shard, key: QueueKey, group: &str, popped_ms: i64) -> bool 
     topics.by_id(key.topic).is_none_or(|topic| popped_ms < generations.moved_before_ms(&topic.name, group))
 }
 
-/// A lock guard that lets one pop of a group at a time read a queue.
-pub(crate) struct Busy {
-    pop: &'static Pop,
-    held: (QueueKey, Arc<str>),
-}
-
-impl Busy {
-    /// Tries to take the lock, and returns `None` if it is held. Call on the queue's owner.
-    fn take(pop: &'static Pop, key: QueueKey, group: &Arc<str>) -> Option<Self> {
-        let held = (key, group.clone());
-        match pop.busy.borrow_mut().entry(held.clone()) {
-            Entry::Occupied(_) => None,
-            Entry::Vacant(free) => {
-                free.insert(false);
-                Some(Busy { pop, held })
-            }
-        }
-    }
-
-    /// Like `take`, for a reader that goes by the group's offset. Also returns `None` while unordered pops are in
-    /// flight.
-    fn take_alone(pop: &'static Pop, key: QueueKey, group: &Arc<str>) -> Option<Self> {
-        if pop.cursors.has_pops_in_flight(&pop.shard.offsets, key, group) {
-            return None;
-        }
-        Busy::take(pop, key, group)
+/// Signals a change of the queue to the requests that are long polling on it. Call on the queue's owner.
+pub(crate) fn notify_queue_changed(shard: &Shard, key: QueueKey) {
+    if let Some(queue) = shard.queues.get(key) {
+        shard.events().queue_changed(&queue);
     }
 }
 
-impl Drop for Busy {
-    fn drop(&mut self) {
-        let awaited = self.pop.busy.borrow_mut().remove(&self.held);
-        if awaited == Some(true) {
-            wake::notify_queue_changed(&self.pop.shard, self.held.0);
-        }
+/// The next page of a scan of the leases. Yields between pages, so that the shard keeps serving requests.
+async fn next_leases(pages: &mut Pages<'_>) -> Option<Vec<(QueueKey, Lease)>> {
+    if pages.has_begun() {
+        yield_to_io().await;
     }
+    pages.next_page()
 }
 
 /// Logs this shard's POP totals. Called once at shutdown.
 pub(crate) fn log_totals(pop: &Pop) {
-    if pop.popped.get() + pop.acked.get() + pop.revived.get() > 0 {
+    let Totals { popped, acked, revived } = &pop.totals;
+    if popped.get() + acked.get() + revived.get() > 0 {
         info!(
             shard = pop.shard.id,
-            popped = pop.popped.get(),
-            acked = pop.acked.get(),
-            revived = pop.revived.get(),
+            popped = popped.get(),
+            acked = acked.get(),
+            revived = revived.get(),
             "pop totals since startup"
         );
     }

@@ -4,8 +4,8 @@
 //! and the registration.
 //!
 //! A pop that has messages but lacks credit under its group's rate limit leaves the list, and waits in its own task.
-use crate::delivery::pop::ask::{ANY_QUEUE, Job, Outcome, Pass, by_owner};
-use crate::delivery::pop::take::{self, Mode, Target};
+use crate::delivery::pop::ask::{ANY_QUEUE, Job, Outcome, Pass, by_owner, no_pop};
+use crate::delivery::pop::take::{self, Target};
 use crate::delivery::pop::{Pop, pause, position};
 use futures_lite::future;
 use hashbrown::HashMap;
@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use uringmq_base::wake::Event;
 use uringmq_broker_rules::placement::ShardId;
+use uringmq_broker_rules::pop::queues::Visit;
+use uringmq_broker_rules::pop::read::Mode;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::responses;
 use uringmq_broker_shard::consume_rate::Demand;
@@ -71,7 +73,7 @@ pub(crate) fn notified(has_message: bool, full: bool) -> Response {
 }
 
 fn refused(e: &BrokerError) -> Response {
-    crate::delivery::pop::ask::no_pop(responses::of_error(e), 0)
+    no_pop(responses::of_error(e), 0)
 }
 
 /// Identifies a wait list by topic, group and queue id, which may be [`ANY_QUEUE`].
@@ -179,7 +181,8 @@ async fn serve(pop: &'static Pop, list: Rc<WaitList>) {
     let mut watching = Vec::new();
     // The task alternates between two steps. While `try_first` is set, it serves the first waiter, until an attempt
     // finds nothing. It then registers with the queues' owners, and sleeps unless they report messages.
-    let (mut try_first, mut empty_attempts) = (false, 0);
+    let mut try_first = false;
+    let mut empty_attempts = 0;
     loop {
         answer_overdue(pop, &list).await;
         if list.waiting.borrow().is_empty() {
@@ -200,7 +203,8 @@ async fn serve(pop: &'static Pop, list: Rc<WaitList>) {
         let next_ms = first_ms.into_iter().chain(state.again_ms).min();
         let wait_ms = next_ms.map_or(0, |until| until - pop.shard.steady_ms()).clamp(1, pause_ms);
         future::or(list.woken.wait(), pop.shard.sleep(Duration::from_millis(wait_ms as u64))).await;
-        (try_first, empty_attempts) = (true, 0);
+        try_first = true;
+        empty_attempts = 0;
     }
     // Nothing has awaited since the list was found empty, so no waiter can have joined it.
     pop.parked.lists.borrow_mut().remove(&list.key);
@@ -317,7 +321,7 @@ async fn check_all_queues(
         }
     }
     let mut all = QueueState::default();
-    for (owner, targets) in by_owner(shard, targets) {
+    for Visit { owner, targets } in by_owner(shard, targets) {
         let (group, mode, attempt) = (job.group.name.clone(), job.mode, job.attempt.clone());
         let blocked_to = move |pop: &Pop, key| match mode {
             Mode::Ordered => pop.orders.blocked_to_ms(key, &group, attempt.as_deref(), pop.shard.steady_ms()),
@@ -364,7 +368,7 @@ fn check_queues(
         let max = queue.cq.max().0 as i64;
         let at = position(pop, key, group).unwrap_or(min);
         let reset = shard.offsets.reset_waits(key, group);
-        if !reset && (max <= at || pop.wait_if_busy(key, group)) {
+        if !reset && (max <= at || pop.busy.wait_if_busy(key, group)) {
             continue;
         }
         // A reset that waits makes even a blocked queue available, so that a pop picks it up.

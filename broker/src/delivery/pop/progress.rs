@@ -5,22 +5,20 @@
 //! record under a second group. Unless the two offsets agree, reading resumes at the ambiguous offset, which may repeat
 //! one record but skips none.
 use super::REVIVE_GROUP;
+use uringmq_broker_rules::pop::resume::revive_offset;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::types::QueueKey;
 
-/// A second consumer group, whose offset is the next revive record to process. It is needed because the offset of
-/// [`REVIVE_GROUP`] can mean the last processed record or, in older store formats, the next one. The two are committed
-/// together as `next` and `next - 1`. If they do not differ by one, a broker that does not know this group may have run
-/// since, so this group's offset is ignored.
+/// A second consumer group, whose offset is the next revive record to process. See [`revive_offset`].
 pub(crate) const REVIVE_NEXT_GROUP: &str = "CID_RMQ_SYS_REVIVE_NEXT";
 
 /// The queue offset of the first record that may not have been processed.
 pub(crate) fn next(owner: &Shard, key: QueueKey) -> u64 {
     let (min, max) = bounds(owner, key);
     let Some(stored) = owner.offsets.get(key, REVIVE_GROUP) else { return min };
-    let next = owner.offsets.get(key, REVIVE_NEXT_GROUP).filter(|next| next - 1 == stored);
-    (next.unwrap_or(stored) as u64).clamp(min, max)
+    let next = revive_offset(stored, owner.offsets.get(key, REVIVE_NEXT_GROUP));
+    (next as u64).clamp(min, max)
 }
 
 pub(super) fn commit(owner: &Shard, key: QueueKey, next: u64) {

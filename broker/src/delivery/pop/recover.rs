@@ -1,18 +1,18 @@
 //! Restores pop offsets after a crash. The offset table is then only as recent as its last save, but checkpoints record
 //! what was popped since. Advancing the offsets past those messages keeps them from being popped again.
 use crate::control::persist;
-use crate::delivery::pop::Pop;
-use crate::delivery::pop::log::{self, Entry};
-use hashbrown::HashMap;
+use crate::delivery::pop::{Pop, log, revive};
+use crate::delivery::timer;
 use std::rc::Rc;
 use tracing::info;
+use uringmq_broker_rules::pop::record::is_own_tag;
+use uringmq_broker_rules::pop::resume::{Popped, add_popped, check_point_in};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::queue_info::bounds;
-use uringmq_proto::body::pop::CheckPoint;
-use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::names;
+use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
-use uringmq_proto::{message, names};
 use uringmq_store::StoreError;
 
 /// The scan for checkpoints reaches back this much further than the last save of the consumer offsets, because the
@@ -20,9 +20,6 @@ use uringmq_store::StoreError;
 const MARGIN_MS: i64 = 5000;
 /// The number of queue entries that one step of the scan reads.
 const CHUNK: u64 = 256;
-
-/// Maps `(topic, group, queue id)` to the offset after the last popped message.
-type Popped = HashMap<(String, String, u32), i64>;
 
 /// Advances consumer offsets past the messages popped since the last save. Call on shard 0, after every shard has
 /// loaded its queues and offsets.
@@ -32,13 +29,13 @@ pub(crate) async fn restore(pop: &Pop) -> Result<(), StoreError> {
 
 /// Like [`restore`], for offsets that were saved, or written to the state log, at the steady time `saved_ms`.
 pub(crate) async fn restore_since(shard: &Rc<Shard>, saved_ms: i64) -> Result<(), StoreError> {
-    if shard.config().broker_id != 0 || !crate::delivery::timer::is_in_use(shard) {
+    if shard.config().broker_id != 0 || !timer::is_in_use(shard) {
         return Ok(());
     }
     let since_ms = saved_ms - MARGIN_MS;
     let mut popped = Popped::new();
     scan(shard, names::WHEEL_TIMER_TOPIC, 0, since_ms, &mut popped).await?;
-    for (revive, queue) in super::revive::queues(shard) {
+    for (revive, queue) in revive::queues(shard) {
         scan(shard, &revive.name, queue, since_ms, &mut popped).await?;
     }
     let found = popped.len();
@@ -81,7 +78,7 @@ async fn scan(
         let from = to.saturating_sub(CHUNK).max(min);
         for (index, entry) in log::entries(shard, key, from..to).await?.into_iter().rev().enumerate() {
             // The timer topic also has the users' timers. One of them in each chunk is enough to tell the time.
-            if index > 0 && !log::is_own_tag(entry.tags_code) {
+            if index > 0 && !is_own_tag(entry.tags_code) {
                 continue;
             }
             let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await? else { continue };
@@ -91,54 +88,11 @@ async fn scan(
             }
             let Some(check_point) = check_point_in(&record) else { continue };
             let moved_ms = shard.generations.borrow().moved_before_ms(&check_point.topic, &check_point.group);
-            if log::Terms::of(shard, &record, &check_point).popped_ms >= since_ms.max(moved_ms) {
+            if log::terms_of(shard, &record, &check_point).popped_ms >= since_ms.max(moved_ms) {
                 add_popped(popped, &check_point);
             }
         }
         to = from;
     }
     Ok(())
-}
-
-/// Decodes a checkpoint that a pop wrote. Checkpoints written for a change of the invisible time are ignored: such a
-/// change does not advance the consumer offset, and replaying it could undo an earlier offset reset.
-fn check_point_in(record: &Record<'_>) -> Option<CheckPoint> {
-    let is_original = log::queue_of_original(record).is_some();
-    if !is_original || message::property(record.properties, log::LEASE_PROPERTY).is_some() {
-        return None;
-    }
-    match Entry::read(record.properties, record.body)? {
-        Entry::CheckPoint(check_point) => Some(check_point),
-        Entry::Ack(_) => None,
-    }
-}
-
-fn add_popped(popped: &mut Popped, c: &CheckPoint) {
-    let (Some(last), Ok(queue)) = (c.offsets().max(), u32::try_from(c.queue_id)) else { return };
-    let next = popped.entry((c.topic.clone(), c.group.clone(), queue)).or_default();
-    *next = (*next).max(last + 1);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_restored_offset_follows_the_highest_popped_offset() {
-        let mut popped = Popped::new();
-        let c = |start_offset, diffs: &[i32]| CheckPoint {
-            topic: "T".into(),
-            group: "g".into(),
-            start_offset,
-            count: diffs.len() as i32,
-            diffs: diffs.to_vec(),
-            queue_id: 1,
-            ..CheckPoint::default()
-        };
-        add_popped(&mut popped, &c(10, &[0, 1, 5]));
-        add_popped(&mut popped, &c(3, &[0]));
-        add_popped(&mut popped, &CheckPoint { queue_id: -1, ..c(90, &[0]) });
-        add_popped(&mut popped, &c(90, &[]));
-        assert_eq!(popped.into_iter().collect::<Vec<_>>(), [(("T".into(), "g".into(), 1), 16)]);
-    }
 }

@@ -1,11 +1,12 @@
 //! Releases popped messages whose response was never written, because the connection closed, a read failed or the
 //! replicas did not confirm the pop. No application has seen them, so the pop does not count as a delivery attempt.
-use crate::delivery::pop::settle::{self, Change, Charge, Handle};
-use crate::delivery::pop::take::{Attempt, Mode, Part, Target};
-use crate::delivery::pop::{Pop, wake};
+use crate::delivery::pop::take::{Attempt, Part, Target};
+use crate::delivery::pop::{Pop, notify_queue_changed, settle};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use tracing::debug;
+use uringmq_broker_rules::pop::handle::{Change, Charge, Handle};
+use uringmq_broker_rules::pop::read::Mode;
 use uringmq_proto::types::QueueKey;
 
 /// How long released messages stay invisible, so that a read that keeps failing is not repeated without a pause.
@@ -33,7 +34,7 @@ pub(crate) async fn ordered(pop: &Pop, attempt: &Attempt, key: QueueKey) {
     let (group, pop_ms) = (attempt.group.name.clone(), attempt.pop_ms);
     let release = move |pop: &'static Pop| async move {
         pop.orders.suspend(key, &group, pop_ms, pop.shard.steady_ms() + PAUSE_MS);
-        wake::notify_queue_changed(&pop.shard, key);
+        notify_queue_changed(&pop.shard, key);
     };
     pop.shards.run_on(pop.shard.owner(key), release).await;
 }

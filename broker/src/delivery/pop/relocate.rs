@@ -6,7 +6,8 @@
 //! `handover.rs` moves retries between the two kinds, and `carry.rs` moves them out of an expiring segment.
 use crate::delivery::append::{self, Edits, NewCopy, Source, To};
 use crate::delivery::carry::Tally;
-use crate::delivery::pop::{Busy, Pop, retry};
+use crate::delivery::pop::busy::Busy;
+use crate::delivery::pop::{Pop, retry};
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_broker_rules::metadata::snapshot::Topic;

@@ -12,15 +12,11 @@
 //! saved offset of the queue stays at the first open checkpoint, so a restart reads all open ones again.
 pub(crate) mod acting;
 mod copy;
-mod retried;
-mod table;
-
-pub(crate) use table::Open;
 
 use crate::delivery::append::void_pop;
 use crate::delivery::carry::{batch_len, wait_until};
-use crate::delivery::pop::log::{self, Entry, Key, Route, Terms};
-use crate::delivery::pop::{Pop, progress};
+use crate::delivery::escape::Item;
+use crate::delivery::pop::{Pop, log, progress};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
 use copy::Revival;
@@ -30,9 +26,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use table::{Position, Table};
 use tracing::{error, info, warn};
 use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_rules::pop::record::{Entry, Key, Route, is_carried};
+use uringmq_broker_rules::pop::revive::{Open, Position, Table};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping, tier_cause};
 use uringmq_broker_shard::queue_info::bounds;
@@ -100,6 +97,25 @@ pub(crate) async fn unsettled_queues(shard: &Rc<Shard>) -> u64 {
     count
 }
 
+/// The queue that a checkpoint's messages were popped from. Returns `None` if they must not be revived, because the
+/// topic or group was deleted or an operator skipped the group's backlog.
+fn popped_queue(shard: &Shard, open: &Open) -> Option<QueueKey> {
+    let c = &open.check_point;
+    if shard.config.borrow().pop_revive_needs_group && shard.groups.borrow().get(&c.group).is_none() {
+        return None;
+    }
+    if void_pop::is_void(shard, c, open.terms.popped_ms) {
+        return None;
+    }
+    let topic = shard.topic(&c.topic)?;
+    Some(QueueKey { topic: topic.id, queue: u32::try_from(c.queue_id).ok()? })
+}
+
+/// Identifies a checkpoint in the set of items that an acting slave has processed.
+pub(crate) fn item_of(open: &Open) -> Item {
+    Item::Pop(open.key.check_point_id())
+}
+
 async fn run(pop: &'static Pop) {
     let shard = &pop.shard;
     let mut readers: Vec<ReviveReader> = Vec::new();
@@ -148,7 +164,7 @@ async fn round(pop: &Pop, readers: &mut [ReviveReader]) -> Result<(), BrokerErro
     let now_ms = shard.steady_ms();
     // A new reader keeps the keys of settled checkpoints until the timer service has caught up. Only the steps below
     // find that out, so they run even if nothing is due.
-    let is_starting = readers.iter().any(|reader| reader.table.settled.is_some());
+    let is_starting = readers.iter().any(|reader| reader.table.expects_repeats());
     if !is_starting && readers.iter().all(|reader| reader.table.due(now_ms).is_empty()) {
         return Ok(());
     }
@@ -170,7 +186,7 @@ async fn round(pop: &Pop, readers: &mut [ReviveReader]) -> Result<(), BrokerErro
     for reader in readers {
         let outcome = reader.read().await;
         if outcome.is_ok() {
-            reader.table.settled = None;
+            reader.table.end_repeats();
             reader.revive(delivered_to.min(now_ms)).await;
         }
         reader.finish_step(outcome);
@@ -244,7 +260,7 @@ impl ReviveReader {
             to = from;
         }
         let count = settled.len();
-        self.table.settled = Some(settled);
+        self.table.expect_repeats(settled);
         Ok(count)
     }
 
@@ -269,10 +285,10 @@ impl ReviveReader {
             let batch = &entries[..batch_len(entries.iter().map(|entry| entry.bytes))];
             // The revive topic also holds the messages that retention has carried. They mean nothing to the table, so
             // they are not read. `reads` has one item for each other entry.
-            let wanted = Vec::from_iter(batch.iter().filter(|entry| !log::is_carried(entry)).copied());
+            let wanted = Vec::from_iter(batch.iter().filter(|entry| !is_carried(entry)).copied());
             let mut reads = system_queue::logged_records_of(&self.pop.shard, &wanted).await.into_iter();
             for entry in batch {
-                if !log::is_carried(entry)
+                if !is_carried(entry)
                     && let Some(bytes) = reads.next()
                 {
                     self.take(entry, bytes?.as_deref());
@@ -298,7 +314,7 @@ impl ReviveReader {
         match record {
             Some((Entry::CheckPoint(check_point), record)) => {
                 let position = Position { queue_offset: self.next, log_offset: entry.phy.0, route: Route::of(&record) };
-                let terms = Terms::of(&self.pop.shard, &record, &check_point);
+                let terms = log::terms_of(&self.pop.shard, &record, &check_point);
                 self.table.open(position, check_point, terms);
             }
             Some((Entry::Ack(ack), _)) => self.table.ack(&ack, self.pop.shard.steady_ms()),
@@ -339,7 +355,7 @@ impl ReviveReader {
         if let Err(e) = outcome {
             return log_failure(self.pop, Some(self.key.queue), &e.into());
         }
-        let offset = self.table.open.first_key_value().map_or(self.next, |(offset, _)| *offset);
+        let offset = self.table.first_open().unwrap_or(self.next);
         progress::commit(&self.pop.shard, self.key, offset);
     }
 
@@ -354,7 +370,7 @@ impl ReviveReader {
             }
             let mut revivals = Vec::new();
             for offset in due {
-                match Revival::prepare(pop, self.table.open[&offset].clone(), self.queue).await {
+                match Revival::prepare(pop, self.table.at(offset).clone(), self.queue).await {
                     Ok(Some(revival)) => revivals.push(async move { (offset, revival.run(pop).await) }),
                     Ok(None) => self.table.close(offset),
                     Err(e) => self.postpone(offset, &e),

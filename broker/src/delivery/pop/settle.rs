@@ -2,63 +2,44 @@
 //! checks and updates the message's lease without an await in between, so an acknowledgement, a renewal and a revival
 //! of one message never overlap.
 //!
-//! A *receipt handle* is what a consumer presents for a popped message. It holds a [`Grant`], the identity of the pop's
-//! checkpoint. In it, `pop_ms` is the wall time that identifies the pop, and `popped_ms` the steady time.
+//! Most clients send one request for each message, so the acknowledgements of one checkpoint share an [`AckRecord`] if
+//! they arrive together, or while its previous record is in flight. [`add_to_record`] removes the messages' leases at
+//! once. A task of that record then stores it, and puts the leases back if the write fails.
 //!
-//! An unordered pop's message has a [`Lease`]. A change of the invisible time gives it a new checkpoint, with a later
-//! `pop_ms`. Either the consumer asks for that, or the gRPC gateway *renews* the lease without telling it. So a lease
-//! has three pop times: `first_ms` of its delivery, `holder_ms` of the consumer's newest handle, and `grant.pop_ms` of
-//! its current checkpoint. A lease can be missing, because their table is only an index.
-//!
-//! An ordered pop has no checkpoint and no leases, but a batch in `order.rs`. `confirm` waits until the replicas have
-//! the change of that batch.
+//! An ordered pop has no records, but a batch in memory. `confirm` waits until the replicas have its change.
 use crate::control::confirm::{check_receipt, confirm};
 use crate::control::generations;
-use crate::delivery::pop::acks::{self, Record};
-use crate::delivery::pop::lease::{Grant, Lease};
-use crate::delivery::pop::log::Terms;
-use crate::delivery::pop::order::Acked;
-use crate::delivery::pop::{Pop, ended, log, wake, was_moved};
+use crate::delivery::pop::{Pop, ended, log, notify_queue_changed, take, was_moved};
+use futures_lite::future;
+use hashbrown::HashMap;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+use uringmq_base::wake::WaitQueue;
+use uringmq_broker_rules::pop::handle::{Acknowledged, Change, Changed, Charge, Handle, Issuer, changed_lease};
+use uringmq_broker_rules::pop::lease::Grant;
+use uringmq_broker_rules::pop::order::Acked;
+use uringmq_broker_rules::pop::record::Terms;
 use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::appends::{Gathered, Receipt};
 use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_broker_shard::base::responses;
 use uringmq_proto::body::pop::CheckPoint;
 use uringmq_proto::codes::response as code;
-use uringmq_proto::names;
-use uringmq_proto::receipt::ORDER_REVIVE_QUEUE;
+use uringmq_proto::command::Response;
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::{spawn_unboxed, timeout};
 
-/// A decoded receipt handle.
-pub(crate) struct Handle {
-    pub key: QueueKey,
-    pub grant: Arc<Grant>,
-}
+/// The longest wait for the previous record. Without a limit, an acknowledgement would take two rounds over a slow
+/// link.
+const LINGER: Duration = Duration::from_millis(1);
+/// A record with this many offsets takes no more. Only repeated acknowledgements can reach that.
+const OFFSETS_ENOUGH: usize = 256;
 
-impl Handle {
-    fn is_ordered(&self) -> bool {
-        self.grant.revive_queue == ORDER_REVIVE_QUEUE
-    }
-
-    fn lease(&self, pop: &Pop, offset: i64) -> Option<Lease> {
-        pop.leases.of_handle(self.key, &self.grant.group, offset, self.grant.pop_ms)
-    }
-
-    /// The time until which the message is invisible, including a gateway's renewals of this handle. Returns `None` if
-    /// the message is not in flight, or the consumer has since changed its invisible time.
-    fn renewed_to_ms(&self, pop: &Pop, offset: i64) -> Option<i64> {
-        if self.is_ordered() {
-            return pop.orders.renewed_to_ms(self.key, &self.grant.group, offset, self.grant.pop_ms);
-        }
-        let lease = self.lease(pop, offset)?;
-        (lease.holder_ms <= self.grant.pop_ms).then(|| lease.grant.visible_ms())
-    }
-
-    /// Whether the handle's own invisible time has passed, and no renewal has extended it.
-    pub(crate) fn is_expired(&self, pop: &Pop, offset: i64) -> bool {
-        let now_ms = pop.shard.steady_ms();
-        self.grant.visible_ms() <= now_ms && self.renewed_to_ms(pop, offset).is_none_or(|until| until <= now_ms)
-    }
+/// Whether the handle's invisible time has passed, and no renewal has extended it.
+pub(crate) fn is_expired(pop: &Pop, handle: &Handle, offset: i64) -> bool {
+    handle.is_expired(&pop.leases, &pop.orders, offset, pop.shard.steady_ms())
 }
 
 /// Whether the group may have this message in flight.
@@ -86,22 +67,131 @@ pub(crate) async fn acknowledge(pop: &'static Pop, acks: &[(Handle, Vec<i64>)]) 
 }
 
 /// Groups the offsets by their current checkpoint, and adds the record that acknowledges each group to `records`.
-fn ack_unordered(pop: &'static Pop, handle: &Handle, offsets: &[i64], records: &mut Vec<Rc<Record>>) {
-    let mut by_check_point = Vec::<acks::Acknowledged>::new();
-    for offset in offsets {
-        let lease = handle.lease(pop, *offset);
-        // Without a lease, the handle's checkpoint is the only one known.
-        let grant = lease.as_ref().map_or(&handle.grant, |lease| &lease.grant);
-        let index = by_check_point.iter().position(|acked| acked.grant == *grant).unwrap_or(by_check_point.len());
-        if index == by_check_point.len() {
-            by_check_point.push(acks::Acknowledged { grant: grant.clone(), offsets: Vec::new(), leases: Vec::new() });
+fn ack_unordered(pop: &'static Pop, handle: &Handle, offsets: &[i64], records: &mut Vec<Rc<AckRecord>>) {
+    for acked in handle.by_check_point(&pop.leases, offsets) {
+        // A pop from before the deletion of its topic or group is never revived, and needs no acknowledgement.
+        if !ended::is_void(&pop.shard, handle.key, &acked.grant) {
+            records.push(add_to_record(pop, handle.key, acked));
         }
-        by_check_point[index].offsets.push(*offset);
-        by_check_point[index].leases.extend(lease);
     }
-    // A pop from before the deletion of its topic or group is never revived, and needs no acknowledgement.
-    by_check_point.retain(|acked| !ended::is_void(&pop.shard, handle.key, &acked.grant));
-    records.extend(by_check_point.into_iter().map(|acked| acks::add(pop, handle.key, acked)));
+}
+
+/// One record of acknowledgements, from its first request until it has a result.
+struct AckRecord {
+    /// `None` once the record has gone to the writer.
+    open: RefCell<Option<Acknowledged>>,
+    /// An error is kept as a response, of which each request can have a copy.
+    outcome: OnceCell<Result<(), Response>>,
+    waiting: WaitQueue,
+}
+
+impl AckRecord {
+    fn new(acked: Acknowledged) -> Self {
+        AckRecord { open: RefCell::new(Some(acked)), outcome: OnceCell::new(), waiting: WaitQueue::default() }
+    }
+
+    /// Adds `more` to this record, or returns it if it cannot join.
+    fn merge(&self, more: Acknowledged) -> Option<Acknowledged> {
+        match &mut *self.open.borrow_mut() {
+            Some(acked) if acked.grant == more.grant && acked.offsets.len() < OFFSETS_ENOUGH => {
+                acked.offsets.extend(more.offsets);
+                acked.leases.extend(more.leases);
+                None
+            }
+            _ => Some(more),
+        }
+    }
+
+    async fn ended(&self) {
+        self.waiting.waiter().until(|| self.outcome.get().is_some()).await;
+    }
+
+    async fn stored(&self) -> Result<(), BrokerError> {
+        self.ended().await;
+        match self.outcome.get() {
+            Some(Err(error)) => Err(BrokerError::refused(error.code, error.remark.clone().unwrap_or_default())),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A checkpoint's queue, group, start offset and pop time.
+type CheckPointId = (QueueKey, Arc<str>, i64, i64);
+
+/// The newest record of each checkpoint, while it has no result.
+#[derive(Default)]
+pub(super) struct AckRecords(RefCell<HashMap<CheckPointId, Rc<AckRecord>>>);
+
+impl AckRecords {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
+    }
+}
+
+/// Removes the leases of `acked`, and returns the record that will store it.
+fn add_to_record(pop: &'static Pop, key: QueueKey, mut acked: Acknowledged) -> Rc<AckRecord> {
+    for lease in &acked.leases {
+        pop.leases.remove(key, lease);
+    }
+    let id = (key, acked.grant.group.clone(), acked.grant.start_offset, acked.grant.pop_ms);
+    let previous = pop.acks.0.borrow().get(&id).cloned();
+    if let Some(previous) = &previous {
+        match previous.merge(acked) {
+            Some(unmerged) => acked = unmerged,
+            None => return previous.clone(),
+        }
+    }
+    let record = Rc::new(AckRecord::new(acked));
+    pop.acks.0.borrow_mut().insert(id.clone(), record.clone());
+    spawn_unboxed(store_record(pop, id, record.clone(), previous)).detach();
+    record
+}
+
+async fn store_record(pop: &Pop, id: CheckPointId, record: Rc<AckRecord>, previous: Option<Rc<AckRecord>>) {
+    // Further acknowledgements join the record during this wait.
+    match previous {
+        Some(previous) => drop(timeout(LINGER, previous.ended()).await),
+        None => future::yield_now().await,
+    }
+    let acked = record.open.take().expect("only this task closes the record");
+    let (key, ..) = id;
+    let outcome = store_acks(pop, key, acked).await.map_err(|error| responses::of_error(&error));
+    let mut records = pop.acks.0.borrow_mut();
+    if records.get(&id).is_some_and(|newest| Rc::ptr_eq(newest, &record)) {
+        records.remove(&id);
+    }
+    drop(records);
+    record.outcome.get_or_init(|| outcome);
+    record.waiting.wake_all();
+}
+
+async fn store_acks(pop: &Pop, key: QueueKey, acked: Acknowledged) -> Result<(), BrokerError> {
+    let Acknowledged { grant, offsets, leases } = acked;
+    let receipt = append_ack(pop, &grant, &offsets).await.inspect_err(|_| {
+        for lease in leases {
+            pop.leases.put(key, lease);
+        }
+    })?;
+    pop.count_acked(offsets.len());
+    // Wake the long polls if this takes the group below its in-flight threshold.
+    let was_full = take::pop_full_to_ms(pop, key, &grant.group).is_some();
+    pop.in_flight.settle(key, &grant.group, &offsets);
+    if was_full && take::pop_full_to_ms(pop, key, &grant.group).is_none() {
+        notify_queue_changed(&pop.shard, key);
+    }
+    check_receipt(&pop.shard, receipt)
+}
+
+async fn append_ack(pop: &Pop, grant: &Grant, offsets: &[i64]) -> Result<Receipt, BrokerError> {
+    let gathered = gather_ack(pop, grant, offsets)?;
+    pop.shard.push_appends_together().await;
+    Ok(gathered.stored().await?)
+}
+
+/// Adds a record for exactly these offsets to the append group. The caller must call `push_appends`.
+fn gather_ack(pop: &Pop, grant: &Grant, offsets: &[i64]) -> Result<Gathered, BrokerError> {
+    let delay_ms = grant.route().delay_ms(grant.visible_ms(), pop.shard.steady_ms());
+    log::gather_ack_after(pop, grant.revive_queue, &grant.key(), offsets, delay_ms)
 }
 
 /// Acknowledges one message of an ordered pop, and advances the group's offset past the batch's acknowledged prefix.
@@ -123,8 +213,8 @@ fn ack_ordered(pop: &Pop, handle: &Handle, offset: i64) -> Result<(), BrokerErro
                 shard.offsets.commit(key, group, next);
             }
             // The queue may be unblocked now, or sooner than its waiting pops expect.
-            wake::notify_queue_changed(shard, key);
-            pop.note_acked(1);
+            notify_queue_changed(shard, key);
+            pop.count_acked(1);
             Ok(())
         }
         Acked::Stale => Ok(()),
@@ -145,65 +235,9 @@ fn may_have_moved(owner: &Shard, handle: &Handle) -> bool {
     is_unrecorded || was_moved(owner, handle.key, group, popped_ms)
 }
 
-/// Whether a delivery counts as an attempt if its message is delivered again.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Charge {
-    Counted,
-    /// No application has tried the message.
-    Waived,
-    /// The consumer died, and may not have tried the message. Each message is spared only one such attempt, so that one
-    /// that crashes its consumers still becomes a dead letter.
-    SparedOnce,
-}
-
-/// A new invisible time for one message.
-#[derive(Clone, Copy)]
-pub(crate) struct Change {
-    pub offset: i64,
-    pub invisible_ms: i64,
-    pub charge: Charge,
-    /// Set when the gRPC gateway extends the invisible time automatically for a consumer. Holds the pop time in the
-    /// consumer's receipt handle. Such a renewal never overrides a change made by the consumer.
-    pub renews_ms: Option<i64>,
-}
-
-/// The fields from which the client builds the message's new receipt handle.
-#[derive(Default)]
-pub(crate) struct Changed {
-    pub pop_ms: i64,
-    pub invisible_ms: i64,
-    pub revive_queue: i32,
-}
-
 fn not_in_flight(offset: i64) -> BrokerError {
     let remark = format!("the message at offset {offset} is no longer in flight under this receipt handle");
     BrokerError::refused(code::NO_MESSAGE, remark)
-}
-
-/// The message's lease, or `None` if this handle may no longer change it.
-fn lease_to_change(pop: &Pop, handle: &Handle, change: Change) -> Option<Lease> {
-    let Change { offset, renews_ms, .. } = change;
-    let lease = handle.lease(pop, offset).or_else(|| presumed_lease(pop, handle, change))?;
-    // Reject the gRPC gateway's automatic renewal if the consumer has since changed the invisible time itself, which
-    // raises `holder_ms`. `holder_ms` must also exceed `first_ms`: in a lease rebuilt from another broker's checkpoint,
-    // both can be later than the original pop without any such change.
-    let is_overruled = renews_ms.is_some_and(|ms| lease.holder_ms > ms.max(lease.first_ms));
-    if is_overruled || ended::is_void(&pop.shard, handle.key, &lease.grant) {
-        return None;
-    }
-    Some(lease)
-}
-
-/// Builds a lease from the handle, if the table may lack that of a message that is still in flight. Otherwise a missing
-/// lease means that the message was acknowledged or revived.
-fn presumed_lease(pop: &Pop, handle: &Handle, change: Change) -> Option<Lease> {
-    let may_be_missing = handle.grant.popped_ms() <= pop.leases.complete_after_ms();
-    // An expired handle's message may have been revived, and a new checkpoint would revive it once more.
-    if !may_be_missing || handle.is_expired(pop, change.offset) {
-        return None;
-    }
-    let first_ms = change.renews_ms.unwrap_or(handle.grant.pop_ms);
-    Some(Lease { first_ms, holder_ms: first_ms, ..Lease::new(&handle.grant, change.offset) })
 }
 
 /// Changes a message's invisible time. For an unordered pop, stores a new checkpoint and then acknowledges the old one.
@@ -213,35 +247,30 @@ pub(crate) async fn change(pop: &Pop, handle: &Handle, change: Change) -> Result
         let changed = change_ordered(pop, handle, change)?;
         return confirm(&pop.control).await.map(|()| changed);
     }
-    let (key, Change { offset, invisible_ms, renews_ms, .. }) = (handle.key, change);
-    let old = lease_to_change(pop, handle, change).ok_or_else(|| not_in_flight(offset))?;
-    // Acknowledgements are matched to checkpoints by pop time. The new checkpoint needs a different one, or the old
-    // checkpoint's acknowledgement would apply to it too.
-    let pop_ms = shard.now_ms().max(old.grant.pop_ms.saturating_add(1));
-    let broker = shard.config().broker_name.as_str().into();
-    // A direct checkpoint goes straight to the revive topic instead of waiting as a timer.
-    let is_direct = pop.leases.allows_direct(invisible_ms);
-    let grant = Grant { broker, start_offset: offset, pop_ms, invisible_ms, is_direct, ..(*old.grant).clone() };
-    // A pop from before the last deletion of its topic or group, or the last skip of the backlog, is void. That cutoff
-    // can be just ahead of the clock. The old pop was then dated at the cutoff, and the new one must not precede it.
-    let cutoff_ms = shard.generations.borrow().void_before_ms(&grant.topic, &grant.group);
-    let grant = Arc::new(grant.popped_at(shard.steady_ms().max(cutoff_ms)));
-    let holder_ms = if renews_ms.is_some() { old.holder_ms } else { pop_ms };
-    let new = Lease { first_ms: old.first_ms, holder_ms, ..Lease::new(&grant, offset) };
+    let (key, Change { offset, invisible_ms, .. }) = (handle.key, change);
+    let old = handle.lease_to_change(&pop.leases, change, shard.steady_ms()).ok_or_else(|| not_in_flight(offset))?;
+    if ended::is_void(shard, key, &old.grant) {
+        return Err(not_in_flight(offset));
+    }
+    let issuer = Issuer {
+        broker: shard.config().broker_name.as_str().into(),
+        wall_ms: shard.now_ms(),
+        steady_ms: shard.steady_ms(),
+        void_before_ms: shard.generations.borrow().void_before_ms(&old.grant.topic, &old.grant.group),
+        is_direct: pop.leases.allows_direct(invisible_ms),
+    };
+    let new = changed_lease(&old, change, issuer);
+    let grant = new.grant.clone();
     let check_point =
         CheckPoint { suspended: change.charge == Charge::Waived, ..grant.check_point([offset].into_iter()) };
+    let terms = Terms { spares: change.charge == Charge::SparedOnce, ..grant.terms() };
     let system_error = |e: BrokerError| BrokerError::refused(code::SYSTEM_ERROR, e.to_string());
     // The new checkpoint is stored before the old one's acknowledgement, in the same submission to the writer. Wherever
     // a crash ends the log, one of the two checkpoints can still revive the message.
-    let renewed = log::gather_check_point(
-        pop,
-        (grant.revive_queue, grant.route()),
-        &check_point,
-        Terms { spares: change.charge == Charge::SparedOnce, ..grant.terms() },
-        log::lease_property(&new),
-    )
-    .map_err(system_error)?;
-    let ack = acks::gather(pop, &old.grant, &[offset]);
+    let record = log::check_point_record(shard, &grant, &check_point, terms, new.property()).map_err(system_error)?;
+    let renewed = record.gather(pop).map_err(|e| system_error(e.into()))?;
+    drop(record);
+    let ack = gather_ack(pop, &old.grant, &[offset]);
     pop.leases.put(key, new);
     shard.push_appends();
     if let Err(e) = renewed.stored().await {
@@ -251,36 +280,19 @@ pub(crate) async fn change(pop: &Pop, handle: &Handle, change: Change) -> Result
     let receipt = ack.map_err(system_error)?.stored().await?;
     pop.in_flight.prolong(key, &grant.group, grant.visible_ms(), offset);
     check_receipt(shard, receipt)?;
-    Ok(Changed { pop_ms, invisible_ms, revive_queue: grant.revive_queue })
+    Ok(Changed { pop_ms: grant.pop_ms, invisible_ms, revive_queue: grant.revive_queue })
 }
 
-/// Changes the invisible time of a message of an ordered pop. The new handle keeps the original pop time.
 fn change_ordered(pop: &Pop, handle: &Handle, change: Change) -> Result<Changed, BrokerError> {
     let shard = &pop.shard;
-    let (key, Grant { topic, group, pop_ms, .. }, offset) = (handle.key, &*handle.grant, change.offset);
-    let orders = &pop.orders;
-    let visible_ms = shard.steady_ms().saturating_add(change.invisible_ms);
-    if change.renews_ms.is_some() && handle.renewed_to_ms(pop, offset).is_none() {
+    let offset = change.offset;
+    if change.renews_ms.is_some() && handle.renewed_to_ms(&pop.leases, &pop.orders, offset).is_none() {
         return Err(not_in_flight(offset));
     }
-    if shard.offsets.get(key, group).is_some_and(|committed| offset < committed) {
+    if shard.offsets.get(handle.key, &handle.grant.group).is_some_and(|committed| offset < committed) {
         return Ok(Changed::default()); // already acknowledged
     }
-    // In a lite topic, a waiver applies to the whole batch.
-    if change.charge == Charge::Waived && names::lite_parts(topic).is_some() {
-        orders.suspend(key, group, *pop_ms, visible_ms);
-    } else if orders.change(key, group, offset, *pop_ms, visible_ms) {
-        let is_uncounted = match change.charge {
-            Charge::Counted => false,
-            Charge::Waived => true,
-            Charge::SparedOnce => orders.spare(key, group, offset),
-        };
-        let is_plain_renewal = change.charge == Charge::Counted && change.renews_ms.is_some();
-        if !is_plain_renewal {
-            orders.end_renewals(key, group, offset, is_uncounted);
-        }
-    }
-    wake::notify_queue_changed(shard, key);
-    let invisible_ms = visible_ms.saturating_sub(handle.grant.popped_ms());
-    Ok(Changed { pop_ms: *pop_ms, invisible_ms, revive_queue: ORDER_REVIVE_QUEUE })
+    let changed = handle.change_ordered(&pop.orders, change, shard.steady_ms());
+    notify_queue_changed(shard, handle.key);
+    Ok(changed)
 }

@@ -1,8 +1,8 @@
 //! Locates a popped message, even after its commit log segment has expired. The message is then in the revive topic
 //! record that wraps its copy, or in the compacted files of its topic.
 use crate::delivery::pop::Pop;
-use crate::delivery::pop::lease::Carried;
 use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_rules::pop::lease::Carried;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::queue_info::entry_from;

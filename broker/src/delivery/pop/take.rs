@@ -1,22 +1,22 @@
 //! The part of a pop that runs on the shard that owns the queues. It reads each queue from the group's position, and
 //! starts to record the messages that it found as delivered. It does not wait for those records: [`Claim`] does.
 //!
-//! A group's *position* is its consumer offset, or the end of its pops whose checkpoints are still in flight
-//! (`cursor.rs`). An unordered pop records its messages in a checkpoint (`pending.rs`), and an ordered one in the
-//! queue's batch (`order.rs`).
+//! A group's *position* is its consumer offset, or the end of its pops whose checkpoints are still in flight. An
+//! unordered pop records its messages in a checkpoint ([`claim`]), and an ordered one in the queue's batch.
 mod claim;
 mod start;
 
 use crate::control::persist;
-use crate::delivery::pop::lease::Grant;
-use crate::delivery::pop::order::NextBatch;
-use crate::delivery::pop::pending::{self, Popped};
-use crate::delivery::pop::{Busy, Pop, count, position, retry};
+use crate::delivery::pop::busy::Busy;
+use crate::delivery::pop::{Pop, position, retry};
+use claim::Popped;
 pub(crate) use claim::{Claim, Confirmed, confirm_locks};
 use start::pop_offset;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
+use uringmq_broker_rules::pop::lease::Grant;
+use uringmq_broker_rules::pop::order::{Delivery, NextBatch, Redeliveries};
+use uringmq_broker_rules::pop::read::{Advance, Mode, Read};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::clients::Origin;
@@ -37,15 +37,6 @@ use uringmq_store::StoreError;
 /// The maximum number of reads of one queue per pop. A read is repeated if the group's offset was out of range, or if
 /// it found only messages that the group must not receive.
 const READS_MAX: usize = 64;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
-    Pop,
-    /// The queue is blocked until the delivered batch is acknowledged or visible again. No checkpoint is written.
-    Ordered,
-    /// Reads messages without changing any consumption state.
-    Peek,
-}
 
 /// The parameters of one pop attempt, shared by all the queues that it reads.
 #[derive(Clone)]
@@ -139,11 +130,16 @@ pub(crate) struct Part {
     pub positions: Positions,
     /// The number of messages in the records at `positions`. A batch record holds several.
     pub messages: u64,
-    /// For an ordered pop: the number of earlier deliveries of each redelivered offset, and the minimum over the batch.
-    pub counts: Option<(BTreeMap<i64, i32>, i32)>,
+    /// Only an ordered pop has these. An unordered one redelivers through the retry topic.
+    pub redeliveries: Option<Redeliveries>,
 }
 
 impl Part {
+    /// How often ordered pops have delivered this message before, or `None` if never.
+    pub(crate) fn deliveries_before(&self, offset: i64) -> Option<i32> {
+        self.redeliveries.as_ref()?.by_offset.get(&offset).copied()
+    }
+
     /// The queue offset of each record.
     pub(crate) fn offsets(&self) -> impl Iterator<Item = i64> {
         self.positions.iter().map(|(_, _, nth)| self.start + i64::from(*nth))
@@ -309,7 +305,7 @@ async fn take_one(
     match attempt.mode {
         Mode::Ordered if blocked(pop, attempt, key).is_some() => return Ok(0),
         Mode::Pop if pop_full_to_ms(pop, key, group).is_some() => return Ok(remaining(shard, key, offset)),
-        Mode::Pop if pop.cursors.is_full(&shard.offsets, key, group) => {
+        Mode::Pop if pop.cursors.is_full(pop, key, group) => {
             return Ok(remaining(shard, key, offset));
         }
         Mode::Pop | Mode::Ordered | Mode::Peek => {}
@@ -333,51 +329,50 @@ async fn take_one(
         let mut scan = shard.look(&pull).await?;
         shard.prefetch_after(&pull, &scan.positions, scan.next);
         let has_last_attempt = screen_retries(shard, attempt, target, offset, &mut scan).await?;
-        // Nothing matched although the group has no filter, so these are messages that it must not receive.
-        let only_skipped =
-            scan.status == PullStatus::NoMatchedMessage && pull.filter.all && pull.by_properties.is_none();
         // The position moves back if an earlier checkpoint fails during the read. Going on would skip its messages.
         let has_moved = attempt.mode == Mode::Pop && position(pop, key, group) != position_before;
         if has_moved || is_outdated(shard, attempt, target) {
             break;
         }
-        let is_out_of_range = matches!(
-            scan.status,
-            PullStatus::OffsetTooSmall | PullStatus::OffsetOverflowBadly | PullStatus::OffsetFoundNull
-        );
-        let reads_again = only_skipped || is_out_of_range;
-        let (start, next, status) = (offset, scan.next, scan.status);
+        let read = classify(&pull, scan.status);
+        let (start, next) = (offset, scan.next);
         let first_found = scan.positions.first().map_or(start, |(_, _, nth)| start + i64::from(*nth));
-        if status == PullStatus::Found {
+        if read == Read::Found {
             if progress.bytes > 0 && progress.bytes + bytes_of(&scan.positions) > RECORDS_BYTES_MAX {
                 break;
             }
             let part = record_taken(pop, attempt, target, start, scan, claim)?;
-            let has_failed = part.counts.as_ref().is_some_and(|(_, least)| *least > 0);
+            let has_failed = part.redeliveries.as_ref().is_some_and(|before| before.least > 0);
             let has_suspect = has_last_attempt || (has_failed && next_batch == NextBatch::Single);
             progress.add(&part, has_suspect);
             claim.taken.parts.push(part);
         }
-        let skips = reads_again || matches!(status, PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving);
-        progress.is_scanning |= skips && next > start && remaining(shard, key, next) > 0;
-        if skips || status == PullStatus::Found {
+        progress.is_scanning |= read.skips() && next > start && remaining(shard, key, next) > 0;
+        if read != Read::Nothing {
             offset = next;
-            match attempt.mode {
-                Mode::Peek => {}
-                // An ordered pop passes its messages only on acknowledgement. It must pass the skipped ones before
-                // them, because the new batch no longer records which of those were acknowledged.
-                Mode::Ordered if status == PullStatus::Found => drop(shard.offsets.commit(key, group, first_found)),
-                // `record_taken` has moved the cursor.
-                Mode::Pop if status == PullStatus::Found => {}
-                Mode::Pop | Mode::Ordered => pop.cursors.skip_to(&shard.offsets, key, group, next),
-            }
         }
-        if !reads_again || next == start {
+        match read.advance(attempt.mode) {
+            Advance::None => {}
+            Advance::ToFirstFound => drop(shard.offsets.commit(key, group, first_found)),
+            Advance::ToEnd => pop.cursors.skip_to(pop, key, group, next),
+        }
+        if !read.is_repeated() || next == start {
             break;
         }
     }
     // Peeked messages still count as remaining.
     Ok(remaining(shard, key, if attempt.mode == Mode::Peek { first } else { offset }))
+}
+
+fn classify(pull: &PullAsk, status: PullStatus) -> Read {
+    match status {
+        PullStatus::Found => Read::Found,
+        PullStatus::OffsetTooSmall | PullStatus::OffsetOverflowBadly | PullStatus::OffsetFoundNull => Read::OutOfRange,
+        // Nothing matched although the group has no filter.
+        PullStatus::NoMatchedMessage if pull.filter.all && pull.by_properties.is_none() => Read::NotForGroup,
+        PullStatus::NoMatchedMessage | PullStatus::MessageWasRemoving => Read::Unmatched,
+        _ => Read::Nothing,
+    }
 }
 
 /// Whether this pop is outdated, because the group's offset was reset, or the topic or group was deleted, since it
@@ -443,27 +438,23 @@ fn record_taken(
     let (key, group) = (target.key(), &attempt.group.name);
     let ScanResult { positions, messages, next, .. } = scan;
     let found = Count::of(messages, bytes_of(&positions));
-    let mut part = Part { source: target.source, queue: target.queue, start, positions, messages, counts: None };
+    let mut part = Part { source: target.source, queue: target.queue, start, positions, messages, redeliveries: None };
     match attempt.mode {
         Mode::Peek => shard.count_found(key.topic, None, found),
         Mode::Ordered => {
-            let counts = pop.orders.give(
-                (key, group),
-                attempt.attempt.as_deref(),
-                (attempt.pop_ms, attempt.invisible_ms),
-                attempt.popped_ms,
-                part.offsets().collect(),
-            );
-            part.counts = Some(counts);
+            let Attempt { pop_ms, popped_ms, invisible_ms, .. } = *attempt;
+            let offsets = part.offsets().collect();
+            let delivery = Delivery { attempt: attempt.attempt.as_deref(), pop_ms, popped_ms, invisible_ms, offsets };
+            part.redeliveries = Some(pop.orders.give(key, group, delivery));
             claim.locked.push(key);
-            count(&pop.popped, part.positions.len());
+            pop.count_popped(part.positions.len());
             shard.count_found(key.topic, Some(group), found);
         }
         Mode::Pop => {
             let is_direct = pop.leases.allows_direct(attempt.invisible_ms);
             let grant = Arc::new(Grant { is_direct, ..attempt.grant(shard, target, start) });
             let popped = Popped { key, grant, offsets: part.offsets().collect(), next, count: found };
-            claim.check_points.push(pending::gather(pop, popped)?);
+            claim.check_points.push(claim::gather_check_point(pop, popped)?);
         }
     }
     Ok(part)

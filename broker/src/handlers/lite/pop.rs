@@ -6,10 +6,9 @@
 //!
 //! A pop needs a *permit* from the group's rate limit (`consume.rate`), which is empty if the limit is reached. Pops
 //! are *paused*, and must respond at once, when their client leaves or the broker stops serving.
-use crate::delivery::lite::registry::Members;
 use crate::delivery::lite::{check_bound, find_group, find_parent, invalid};
-use crate::delivery::pop::ask::{FOUND, NOTHING, read_part};
-use crate::delivery::pop::take::{self, Attempt, Mode, Progress, Target};
+use crate::delivery::pop::ask::response::{FOUND, NOTHING, read_part};
+use crate::delivery::pop::take::{self, Attempt, Progress, Target};
 use crate::delivery::pop::{pause, release};
 use crate::handlers::Services;
 use crate::handlers::pop::{MESSAGES_MAX, deadline_ms, readable};
@@ -17,7 +16,9 @@ use crate::handlers::request::Request;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uringmq_broker_rules::lite::registry::Members;
 use uringmq_broker_rules::metadata::snapshot::Subscription;
+use uringmq_broker_rules::pop::read::Mode;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_broker_shard::base::responses;
@@ -66,10 +67,7 @@ pub(crate) async fn pop_lite_message(services: &Services, req: &Request<'_>) -> 
     let h = PopLiteMessage::decode(req.cmd)?;
     let refused = |e| responses::of_error(&e).with("popTime", 0).with("invisibleTime", 0).with("reviveQid", 0);
     if req.frame.len() > REQUEST_BYTES_MAX {
-        return Ok(refused(crate::delivery::lite::invalid(format!(
-            "the request has {} bytes, limit {REQUEST_BYTES_MAX}",
-            req.frame.len()
-        ))));
+        return Ok(refused(invalid(format!("the request has {} bytes, limit {REQUEST_BYTES_MAX}", req.frame.len()))));
     }
     Ok(poll(services, req.origin, &h).await.unwrap_or_else(refused))
 }
@@ -288,7 +286,7 @@ async fn take_one(
         popped.targets.push(target.clone());
         for (offset, _) in read? {
             // A message's entry in `orderCountInfo`, with the number of its earlier deliveries if that is known.
-            let before = part.counts.as_ref().and_then(|(counts, _)| counts.get(&offset));
+            let before = part.deliveries_before(offset);
             popped.counts.push(before.map_or_else(|| "0".to_owned(), |count| format!("0 qo0%{offset} {count}")));
         }
     }

@@ -2,7 +2,7 @@
 //! Runs on the control shard.
 use crate::control::{self, confirm};
 use crate::delivery::lite::{find_group, invalid, look_again, queue_name};
-use crate::delivery::pop::wake;
+use crate::delivery::pop::notify_queue_changed;
 use crate::handlers::Services;
 use crate::handlers::client::body;
 use crate::handlers::request::Request;
@@ -220,7 +220,7 @@ async fn seek(shard: &Rc<Shard>, group: &str, queue: &str, option: OffsetOption)
         owner.caught_up().await;
         if let Some(to) = target(option, owner.offsets.get(key, &group), bounds(&owner, key).1 as i64) {
             owner.offsets.reset(key, &group, to);
-            wake::notify_queue_changed(&owner, key);
+            notify_queue_changed(&owner, key);
         }
     });
     Ok(done.await.ok_or_else(stopping)?)

@@ -8,7 +8,7 @@ use super::hand_over;
 use crate::delivery::append::real_topic;
 use crate::delivery::escape::done::{self, Done, Item};
 use crate::delivery::escape::{self, AT_ONCE, EscapeError, Form, parsed, read, send};
-use crate::delivery::pop::revive::Open;
+use crate::delivery::pop::revive;
 use crate::delivery::pop::revive::acting::Unsettled;
 use crate::delivery::timer::acting as timers;
 use crate::delivery::timer::acting::{Recalls, Waits};
@@ -19,6 +19,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_rules::pop::revive::Open;
 use uringmq_broker_rules::quiet::SharedLogLimiter;
 use uringmq_proto::names;
 use uringmq_proto::queue_entry::Entry;
@@ -49,7 +50,7 @@ impl Job {
             Job::Timer(at, _) => Some(Item::Timer(*at)),
             Job::Recall(_) => None,
             Job::Half(at, _) => Some(Item::Half(*at)),
-            Job::Pop(open) => Some(open.item()),
+            Job::Pop(open) => Some(revive::item_of(open)),
         }
     }
 }
@@ -228,7 +229,7 @@ impl<'s> ActingPeriod<'s> {
 
     async fn execute(&self, job: &mut Job) -> Result<(), EscapeError> {
         let (entry, waits_in, form) = match job {
-            Job::Pop(open) => return open.escape(self.acting.pop).await,
+            Job::Pop(open) => return revive::acting::send_retries(self.acting.pop, open).await,
             Job::Timer(_, entry) | Job::Recall(entry) => (*entry, names::WHEEL_TIMER_TOPIC, Form::Due),
             Job::Half(_, entry) => (*entry, names::TRANS_HALF_TOPIC, Form::Half),
         };

@@ -4,7 +4,7 @@
 //! An ordered pop takes a batch of messages, and the queue is blocked until all are acknowledged or visible again.
 //! After a failure the messages are delivered one by one, and the others stay in the batch as *withheld*. The *attempt
 //! id* identifies a client's request: a pop that repeats it gets the same batch, and counts no failure.
-use crate::delivery::pop::attempt_id::AttemptId;
+use crate::pop::attempt_id::AttemptId;
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_proto::body::pop::OrderInfo;
 

@@ -5,15 +5,17 @@
 //!
 //! The caller makes an [`Unsettled`] with `begin`, passes it the POP records of the timer queue in order, and gets the
 //! result from `finish`. Each [`Open`] in it has a `check_point`, and in `left` the offsets of its unacknowledged
-//! messages. The caller calls [`Open::escape`] when they are due.
-use super::retried::{retry_count, retry_edits};
-use super::{Open, Position, Table, queue_keys};
+//! messages. The caller calls [`send_retries`] when they are due.
+use super::copy::retry_edits;
+use super::{popped_queue, queue_keys};
 use crate::delivery::escape::{self, EscapeError, Form};
-use crate::delivery::pop::log::{Entry, Route, Terms};
-use crate::delivery::pop::{Pop, count, progress, retry, source};
+use crate::delivery::pop::{Pop, progress, retry, source};
 use crate::delivery::system_queue;
 use std::rc::Rc;
 use tracing::warn;
+use uringmq_broker_rules::pop::record::{Entry, Route, Terms};
+use uringmq_broker_rules::pop::retried::{first_topic, retry_count};
+use uringmq_broker_rules::pop::revive::{Open, Position, Table};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_proto::message::{self, prop};
@@ -79,7 +81,7 @@ impl Unsettled {
         self.records += 1;
         match Entry::read(record.properties, record.body) {
             Some(Entry::CheckPoint(_)) if check_points == CheckPoints::Ignore => {}
-            Some(Entry::CheckPoint(_)) if self.table.open.len() >= OPEN_MAX => self.left_out += 1,
+            Some(Entry::CheckPoint(_)) if self.table.open_count() >= OPEN_MAX => self.left_out += 1,
             Some(Entry::CheckPoint(c)) => {
                 let terms = Terms::read(record, || c.pop_ms.saturating_sub(self.skew_ms));
                 // The other two fields serve retention and the handling of early or repeated records, which a slave
@@ -92,7 +94,7 @@ impl Unsettled {
         }
         // Drop acknowledgements that matched no checkpoint. None is missed: in the timer queue they follow their
         // checkpoints, and `finish` rereads those in the revive queues.
-        self.table.early_acks.clear();
+        self.table.forget_early_acks();
     }
 
     /// Applies all acknowledgements in the revive queues, and returns the checkpoints that remain open.
@@ -101,56 +103,36 @@ impl Unsettled {
             warn!(left_out = self.left_out, limit = OPEN_MAX, "too many pop checkpoints; leaving some for the master");
         }
         for key in queue_keys(&pop.shard) {
-            if !self.table.open.is_empty() {
+            if self.table.open_count() > 0 {
                 system_queue::each_record(pop.escape, key, 0, |_, _, record| self.take(record, CheckPoints::Ignore))
                     .await?;
             }
         }
-        Ok(self.table.open.into_values())
+        Ok(self.table.into_open())
     }
 }
 
-impl Open {
-    /// Sends the unacknowledged messages to the group's retry topic on another master.
-    ///
-    /// # Errors
-    /// Fails if a message cannot be read or sent. The next call resumes at that message.
-    pub(crate) async fn escape(&mut self, pop: &Pop) -> Result<(), EscapeError> {
-        let shard = &pop.shard;
-        let key = self.queue(shard).ok_or(EscapeError::Odd("topic or group is unknown on this slave"))?;
-        let c = &self.check_point;
-        let retry = retry::name(shard, &c.topic, &c.group);
-        let form = Form::Retry(first_topic(&c.topic, &c.group));
-        while let Some(&offset) = self.left.first() {
-            let find = move |owner: Rc<Shard>| async move { source::entry(&owner, key, offset).await };
-            let entry = shard.run_on(shard.owner(key), find).await;
-            let entry = entry.ok_or_else(stopping)??.ok_or(EscapeError::Odd("message is missing on this slave"))?;
-            let bytes = escape::read(shard, &entry).await?;
-            let record = escape::parsed(&bytes)?;
-            let properties = &retry_edits(&record, self).apply(record.properties);
-            let reconsume_times = retry_count(&record, self);
-            escape::send(pop.escape, &Record { properties, reconsume_times, ..record }, &retry, form).await?;
-            count(&pop.revived, 1);
-            self.left.remove(0);
-        }
-        Ok(())
+/// Sends the unacknowledged messages to the group's retry topic on another master.
+///
+/// # Errors
+/// Fails if a message cannot be read or sent. The next call resumes at that message.
+pub(crate) async fn send_retries(pop: &Pop, open: &mut Open) -> Result<(), EscapeError> {
+    let shard = &pop.shard;
+    let key = popped_queue(shard, open).ok_or(EscapeError::Odd("topic or group is unknown on this slave"))?;
+    let c = &open.check_point;
+    let retry = retry::name(shard, &c.topic, &c.group);
+    let form = Form::Retry(first_topic(&c.topic, &c.group));
+    while let Some(&offset) = open.left.first() {
+        let find = move |owner: Rc<Shard>| async move { source::entry(&owner, key, offset).await };
+        let entry = shard.run_on(shard.owner(key), find).await;
+        let entry = entry.ok_or_else(stopping)??.ok_or(EscapeError::Odd("message is missing on this slave"))?;
+        let bytes = escape::read(shard, &entry).await?;
+        let record = escape::parsed(&bytes)?;
+        let properties = &retry_edits(&record, open).apply(record.properties);
+        let reconsume_times = retry_count(&record, open);
+        escape::send(pop.escape, &Record { properties, reconsume_times, ..record }, &retry, form).await?;
+        pop.count_revived(1);
+        open.left.remove(0);
     }
-}
-
-/// The original topic if `topic` is one of the group's POP retry topics, and otherwise `topic` itself.
-fn first_topic<'t>(topic: &'t str, group: &str) -> &'t str {
-    names::retried_topic(group, topic).unwrap_or(topic)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pop_retry_topics_resolve_to_their_original_topic() {
-        for topic in ["T_1", "%RETRY%g_a_T_1", "%RETRY%g_a+T_1"] {
-            assert_eq!(first_topic(topic, "g_a"), "T_1");
-        }
-        assert_eq!(first_topic("%RETRY%g_a", "g_a"), "%RETRY%g_a");
-    }
+    Ok(())
 }

@@ -4,18 +4,20 @@
 //! `revive.rs` runs a [`Revival`] for each checkpoint that is due. Its [`Open`] has in `left` the offsets of the
 //! messages for which the revive queue has shown no acknowledgement. The table of leases can be newer than that, but
 //! can also lack leases. It has them all for a pop that it `has_tracked`.
-use super::retried::{retry_count, retry_edits};
-use super::{Open, log_failure};
-use crate::delivery::append::{self, NewCopy, PendingCopy, Source, To};
-use crate::delivery::pop::lease::Lease;
-use crate::delivery::pop::{Pop, count, log, retry, source};
+use super::{item_of, log_failure, popped_queue};
+use crate::delivery::append::{self, Edits, NewCopy, PendingCopy, Source, To};
+use crate::delivery::pop::{Pop, log, next_leases, retry, source};
 use crate::delivery::{escape, timer};
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_rules::pop::lease::Lease;
+use uringmq_broker_rules::pop::record::Route;
+use uringmq_broker_rules::pop::retried::{first_topic, is_spared, retry_count};
+use uringmq_broker_rules::pop::revive::Open;
 use uringmq_broker_shard::base::error::{BrokerError, stopping, tier_failed};
 use uringmq_broker_shard::measures::Event;
-use uringmq_proto::names;
+use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::timeout;
@@ -43,8 +45,8 @@ impl Revival {
     /// Creates the retry topic if needed. Returns `None` if the messages need no retry, for example because their topic
     /// was deleted.
     pub(crate) async fn prepare(pop: &Pop, open: Open, revive_queue: i32) -> Result<Option<Self>, BrokerError> {
-        let Some(key) = open.queue(&pop.shard) else { return Ok(None) };
-        let retry = if escape::was_done(pop.escape, &open.item()) {
+        let Some(key) = popped_queue(&pop.shard, &open) else { return Ok(None) };
+        let retry = if escape::was_done(pop.escape, &item_of(&open)) {
             None
         } else {
             Some(retry::queue(pop, (&open.check_point.topic, key.queue), &open.check_point.group).await?)
@@ -76,7 +78,7 @@ impl Revival {
         }
         // The topic or group can have been deleted during the reads. From here on, nothing awaits until the leases are
         // removed, so no acknowledgement or renewal can come between the checks and the retries.
-        if open.queue(shard) != Some(*key) {
+        if popped_queue(shard, open) != Some(*key) {
             return Ok(());
         }
         // The deletion of a group drops all its leases, but a setting can ask for its messages to be revived.
@@ -103,7 +105,7 @@ impl Revival {
             retries.into_iter().map(|copy| copy.durable(true).gather()).collect::<Result<Vec<_>, _>>()?;
         let copies = gathered.len();
         // The acknowledgement follows the retries in the log, so a crash can repeat a retry but cannot lose one.
-        let delay_ms = log::Route::Direct.delay_ms(shard, open.visible_ms());
+        let delay_ms = Route::Direct.delay_ms(open.visible_ms(), shard.steady_ms());
         let ack = log::gather_ack_after(pop, self.revive_queue, &open.key, &open.left, delay_ms)?;
         gathered.push(PendingCopy::Here(ack));
         shard.push_appends();
@@ -113,10 +115,13 @@ impl Revival {
             }
             Ok::<(), StoreError>(())
         };
-        pop.leases.revive(*key, open.left.iter().filter_map(|offset| lease(*offset)), stored).await?;
-        count(&pop.revived, copies);
+        let reviving = pop.leases.begin_revival(*key, open.left.iter().filter_map(|offset| lease(*offset)));
+        let outcome = stored.await;
+        pop.leases.end_revival(reviving, outcome.is_ok());
+        outcome?;
+        pop.count_revived(copies);
         // As for send-backs, repeated failures are counted under the original topic.
-        if let Some(first) = shard.topic(names::retried_topic(&c.group, &c.topic).unwrap_or(&c.topic)) {
+        if let Some(first) = shard.topic(first_topic(&c.topic, &c.group)) {
             shard.count_event(Event::PopRetry, first.id, Some(&group), copies);
             for (_, bytes) in &messages {
                 shard.count_sent_back(first.id, &group, bytes.len());
@@ -124,6 +129,21 @@ impl Revival {
         }
         Ok(())
     }
+}
+
+/// A retry has the properties of its message, plus the consumer group and the time of the first pop.
+pub(super) fn retry_edits(record: &Record<'_>, open: &Open) -> Edits {
+    let c = &open.check_point;
+    let was_tried = record.reconsume_times > 0;
+    let first = if was_tried { message::property(record.properties, prop::FIRST_POP_TIME) } else { None };
+    let mut edits = Edits::removing(&[prop::POP_CK]);
+    edits.set(prop::FIRST_POP_TIME, first.unwrap_or(&c.pop_ms.to_string()));
+    edits.set(prop::ORIGIN_GROUP, &c.group);
+    edits.keep_if_they_fit(&[prop::ORIGIN_GROUP, prop::FIRST_POP_TIME]);
+    if is_spared(record, open) {
+        edits.set(prop::POP_SPARED, &c.group);
+    }
+    edits
 }
 
 /// Periodically ends overdue leases whose checkpoints never reached the revive reader, because another broker revived
@@ -151,7 +171,7 @@ async fn sweep(pop: &Pop, due_ms: i64) -> Result<(), BrokerError> {
     let leases = &pop.leases;
     let due_ms = due_ms.min(pop.shard.steady_ms());
     let mut pages = leases.pages();
-    while let Some(page) = pages.next_page().await {
+    while let Some(page) = next_leases(&mut pages).await {
         for (key, lease) in page.iter().filter(|(_, lease)| lease.grant.visible_ms() < due_ms) {
             // The lease can have ended or been renewed during an earlier revival of this page.
             let Some(Lease { grant, .. }) = leases.current(*key, lease).filter(|now| now.grant == lease.grant) else {
@@ -171,4 +191,28 @@ async fn sweep(pop: &Pop, due_ms: i64) -> Result<(), BrokerError> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uringmq_broker_rules::pop::record::{Key, Terms};
+    use uringmq_broker_rules::testing;
+    use uringmq_proto::body::pop::CheckPoint;
+
+    #[test]
+    fn a_retry_carries_its_group_and_first_pop_time() {
+        let c = CheckPoint { group: "g".into(), pop_ms: 100, ..CheckPoint::default() };
+        let terms = Terms { popped_ms: 100, spares: false };
+        let open = Open { key: Key::of_check_point(&c), check_point: c, terms, left: Vec::new() };
+        let text = |times, properties: &str| {
+            let bytes = testing::record("T", properties);
+            let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
+            retry_edits(&Record { reconsume_times: times, ..record }, &open).apply(properties)
+        };
+        let once = text(0, "TAGS\u{1}a\u{2}1ST_POP_TIME\u{1}7\u{2}");
+        assert_eq!(once, "TAGS\u{1}a\u{2}1ST_POP_TIME\u{1}100\u{2}ORIGIN_GROUP\u{1}g\u{2}");
+        let again = text(1, "1ST_POP_TIME\u{1}7\u{2}ORIGIN_GROUP\u{1}g\u{2}POP_CK\u{1}x\u{2}");
+        assert_eq!(again, "1ST_POP_TIME\u{1}7\u{2}ORIGIN_GROUP\u{1}g\u{2}");
+    }
 }

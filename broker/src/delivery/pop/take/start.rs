@@ -1,7 +1,7 @@
 //! Decides where a group's pops begin in a queue. Runs on the queue's owner.
-use super::{Attempt, Mode, Target};
-use crate::delivery::pop::Pop;
-use crate::delivery::pop::position;
+use super::{Attempt, Target};
+use crate::delivery::pop::{Pop, position};
+use uringmq_broker_rules::pop::read::Mode;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::time_search::offset_at_creation;

@@ -18,7 +18,7 @@ use uringmq_proto::types::QueueKey;
 pub(super) async fn track_changes(state_log: &StateLog) {
     let track = |pop: &'static Pop| async move {
         pop.shard.offsets.track_changes();
-        pop.orders.unlogged.borrow_mut().track([]);
+        pop.orders.track_changes();
     };
     state_log.pop.shards.run_on_all(track).await;
 }
@@ -46,7 +46,7 @@ async fn collect_own(state_log: &StateLog) -> Lines {
     let orders = &state_log.pop.orders;
     let rows = offsets.take_unlogged().filter_map(|(key, group)| row(shard, key, offsets.logged(key, &group), group));
     push_rows(&mut lines, rows, Entry::Offsets).await;
-    let changed = orders.unlogged.borrow_mut().take().into_iter();
+    let changed = orders.take_unlogged().into_iter();
     let rows = changed.filter_map(|(key, group)| row(shard, key, orders.logged(key, &group), group));
     push_rows(&mut lines, rows, Entry::OrderedPops).await;
     lines
@@ -93,7 +93,5 @@ pub(super) async fn remove_unlogged(state_log: &StateLog, is_gone: impl Fn(&str,
             shard.offsets.apply(key, &group, None);
         }
     }
-    let orders = &state_log.pop.orders;
-    let unlogged = orders.unlogged.borrow_mut().finish();
-    unlogged.iter().for_each(|(key, group)| orders.forget(*key, group));
+    state_log.pop.orders.forget_unlogged();
 }
