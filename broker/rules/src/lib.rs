@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod clock;
 pub mod config;
+pub mod delay;
 pub mod findings;
 pub mod lease;
 pub mod lite;
@@ -18,4 +19,5 @@ pub mod state_log;
 pub mod replication;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod timer;
 pub mod unlogged;

@@ -12,57 +12,33 @@
 //! due.
 pub(crate) mod carry;
 pub(crate) mod due;
-mod offsets;
+mod level;
 
 use crate::control::Control;
 use crate::control::table_file::{self, TableFile};
-use crate::delivery::append::Copies;
-use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To, real_topic};
-use crate::delivery::delivered::{self, Delivered, Delivery};
-use crate::delivery::escape::Escape;
-use crate::delivery::escape::{self, EscapeError, Form};
-use crate::delivery::system_queue::{self, Step};
-use crate::delivery::timer;
+use crate::delivery::append::{Copies, Edits};
+use crate::delivery::delivered::Delivered;
+use crate::delivery::escape::{self, Escape};
 use crate::delivery::timer::Timers;
-use futures_util::future::join_all;
-use offsets::{LevelOffsets, Progress};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use thiserror::Error;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
+use uringmq_broker_rules::delay::activity::Activity;
+use uringmq_broker_rules::delay::offsets::{LevelOffsets, Progress, master_offset, slave_offset};
 use uringmq_broker_rules::placement::ShardId;
-use uringmq_broker_rules::quiet::SharedLogLimiter;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::periodic::Task;
-use uringmq_broker_shard::sharded::Remote;
-use uringmq_broker_shard::sharded::Sharded;
+use uringmq_broker_shard::sharded::{Remote, Sharded};
 use uringmq_proto::body::offset::DelayOffsetTable;
 use uringmq_proto::message::prop;
-use uringmq_proto::queue_entry::Entry;
-use uringmq_proto::store_files;
 use uringmq_proto::types::QueueKey;
-use uringmq_proto::{fastjson, names};
+use uringmq_proto::{fastjson, names, store_files};
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
-
-/// The limits of one delivery batch of a level. The first message is always included, whatever its size.
-const BATCH_ENTRIES: usize = 128;
-const BATCH_BYTES: usize = 1 << 20;
-/// How often the first pending message is checked against the clock, because a sleep does not count a suspension.
-const CLOCK_CHECK_MS: i64 = 100;
-/// An empty delay queue is polled at half the level's delay, clamped to this range.
-const IDLE_MS: std::ops::RangeInclusive<i64> = 100..=1000;
-/// How often a slave checks whether it has started acting as master.
-const ACTING_CHECK_MS: i64 = 200;
-/// Retention turns the delayed messages of an expiring segment into timer messages. To keep the order, their delay
-/// level pauses until these are delivered, and rechecks at this interval.
-const CARRIED_RECHECK_MS: i64 = 5;
-/// The retry backoff. It doubles from the start of this range to its end.
-const RETRY_MS: std::ops::RangeInclusive<u64> = 100..=10_000;
 
 /// The delay assumed for a level that is no longer configured. It exceeds any real delay, so the level's messages are
 /// delivered at the times in their queue entries.
@@ -82,13 +58,7 @@ pub(crate) struct Delay {
     timers: &'static Timers,
     offsets: RefCell<LevelOffsets>,
     file: TableFile,
-    /// Undeliverable entries skipped since startup.
-    skipped: Cell<u64>,
-    fired: Cell<u64>,
-    /// The levels that are currently delivering a batch.
-    delivering: RefCell<BTreeSet<usize>>,
-    /// The level whose messages are being copied out of an expiring segment. That level starts no delivery meanwhile.
-    carrying: Cell<Option<usize>>,
+    activity: Activity,
     /// The delay offsets replicated through the state log. At startup they replace those in `delayOffset.json`.
     logged: RefCell<Option<DelayOffsetTable>>,
     /// The end of the commit log at startup. Later messages were stored with the present delays.
@@ -114,10 +84,7 @@ impl Delay {
             timers,
             offsets: Default::default(),
             file: Default::default(),
-            skipped: Default::default(),
-            fired: Default::default(),
-            delivering: Default::default(),
-            carrying: Default::default(),
+            activity: Default::default(),
             logged: Default::default(),
             started_at: Default::default(),
         }
@@ -130,12 +97,12 @@ impl Delay {
 
     /// The number of undeliverable entries skipped since startup.
     pub(crate) fn skipped(&self) -> u64 {
-        self.skipped.get()
+        self.activity.skipped()
     }
 
     /// The number of messages delivered since startup.
     pub(crate) fn delivered(&self) -> u64 {
-        self.fired.get()
+        self.activity.delivered()
     }
 
     /// Whether [`start`] has loaded the levels' offsets.
@@ -151,8 +118,9 @@ impl Delay {
         self.offsets.borrow().offset(level)
     }
 
-    fn advance(&self, level: usize, offset: u64, version_step: u64, now_ms: i64) {
-        self.offsets.borrow_mut().advance(level, offset, version_step, now_ms);
+    fn advance(&self, level: usize, offset: u64) {
+        let version_step = self.shard.config.borrow().delay_offset_version_step;
+        self.offsets.borrow_mut().advance(level, offset, version_step, self.shard.now_ms());
         self.file.mark_changed();
     }
 
@@ -212,14 +180,7 @@ pub(crate) async fn start(delay: &'static Delay, handed_over: &BTreeMap<u32, u64
             info!(level, own = own.get(&number), used = found, "using the delay offset reached by an acting slave");
             delay.file.mark_changed();
         }
-        // On a slave, the offset is not raised to `min`: the master may still have undelivered entries from before the
-        // start of the slave's queue. The offset is capped at `max`, because it would otherwise skip the entries that
-        // are appended after a log truncation.
-        let offset = if shard.is_slave() {
-            found.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).min(max)
-        } else {
-            clamp(found, min, max)
-        };
+        let offset = if shard.is_slave() { slave_offset(found, max) } else { master_offset(found, min..max) };
         if let Some(found) = found
             && i64::try_from(offset) != Ok(found)
         {
@@ -232,8 +193,8 @@ pub(crate) async fn start(delay: &'static Delay, handed_over: &BTreeMap<u32, u64
     if config.broker_id != 0 && !escape::may_act(shard) {
         return Ok(());
     }
-    for (level, delay_ms) in (1..).zip(&delays_ms) {
-        spawn_local(run_level(delay, level, *delay_ms as i64)).detach();
+    for (number, delay_ms) in (1..).zip(&delays_ms) {
+        spawn_local(level::run(delay, number, *delay_ms as i64)).detach();
     }
     Ok(())
 }
@@ -251,15 +212,6 @@ async fn last_stored_level(shard: &Rc<Shard>) -> usize {
     last.await.into_iter().flatten().max().unwrap_or(0).min(STORED_LEVELS_MAX)
 }
 
-/// The offset to resume from: the saved offset clamped to the queue's bounds, or `min` if none was saved. An offset
-/// beyond the end of the queue would stall the level.
-fn clamp(stored: Option<i64>, min: u64, max: u64) -> u64 {
-    match stored.map(u64::try_from) {
-        Some(Ok(offset)) => offset.clamp(min, max),
-        Some(Err(_)) | None => min,
-    }
-}
-
 /// The owning shard and key of a level's queue. Level n uses queue n - 1 of the schedule topic.
 fn queue_of(shard: &Shard, level: usize) -> Option<(ShardId, QueueKey)> {
     let key = QueueKey { topic: shard.topic(names::SCHEDULE_TOPIC)?.id, queue: level as u32 - 1 };
@@ -273,275 +225,6 @@ pub(crate) async fn bounds_of(shard: &Rc<Shard>, level: usize) -> Result<(u64, u
         .run_on(owner, move |s| async move { uringmq_broker_shard::queue_info::bounds(&s, key) })
         .await
         .ok_or_else(stopping)
-}
-
-/// The number of leading entries that are due and fit into one batch. Each `tags_code` must be a steady due time.
-fn due_count<'e>(entries: impl IntoIterator<Item = &'e Entry>, now_ms: i64) -> usize {
-    let mut bytes = 0;
-    let mut fits = |entry: &&Entry| {
-        let first = bytes == 0;
-        bytes += entry.bytes as usize;
-        first || bytes <= BATCH_BYTES
-    };
-    let due = entries.into_iter().take(BATCH_ENTRIES).take_while(|entry| entry.tags_code <= now_ms);
-    due.take_while(|entry| fits(entry)).count()
-}
-
-/// A retryable failure to deliver a delayed message to its real topic.
-#[derive(Debug, Error)]
-enum DeliveryError {
-    #[error("{0}")]
-    Store(#[from] StoreError),
-    #[error("{0}")]
-    Escape(#[from] EscapeError),
-}
-
-/// The state of the task that delivers one delay level.
-struct Level {
-    delay: &'static Delay,
-    number: usize,
-    delay_ms: i64,
-    failures: SharedLogLimiter,
-    skips: SharedLogLimiter,
-}
-
-async fn run_level(delay: &'static Delay, number: usize, delay_ms: i64) {
-    let level =
-        Level { delay, number, delay_ms, failures: SharedLogLimiter::default(), skips: SharedLogLimiter::default() };
-    let mut ahead: VecDeque<Entry> = VecDeque::new();
-    let mut retry_ms = *RETRY_MS.start();
-    let shard = &delay.shard;
-    // `ahead_at` is the queue offset of the first entry in `ahead`. `follows_timers` is true if retention may have
-    // turned earlier entries into timers, which must be delivered first.
-    let mut ahead_at = delay.offset(number);
-    let mut follows_timers = true;
-    while !shard.stopping.is_closed() {
-        // Retention or a slave's master has moved the level's offset, or the last batch was not completed.
-        if ahead_at != delay.offset(number) {
-            (ahead_at, follows_timers) = (delay.offset(number), true);
-            ahead.clear();
-        }
-        if !escape::is_master_or_acting(delay.escape) {
-            ahead.clear(); // the master may advance the level's offset meanwhile
-            level.sleep(ACTING_CHECK_MS).await;
-            continue;
-        }
-        if ahead.is_empty() {
-            match level.read_entries().await {
-                Ok(entries) => {
-                    retry_ms = *RETRY_MS.start();
-                    ahead.extend(entries);
-                }
-                Err(e) => {
-                    level.failed(&e, "failed to read delay queue");
-                    level.sleep(retry_ms as i64).await;
-                    retry_ms = (retry_ms * 2).min(*RETRY_MS.end());
-                    continue;
-                }
-            }
-        }
-        let now_ms = shard.steady_ms();
-        match due_count(&ahead, now_ms) {
-            0 => {
-                level.sleep(level.wait_ms(ahead.front(), now_ms)).await;
-                if ahead.is_empty()
-                    && let Some((_, key)) = queue_of(shard, number)
-                {
-                    system_queue::await_entry(shard, key, delay.offset(number)).await;
-                }
-            }
-            // The offset has moved during the read, so the next round reads again.
-            _ if ahead_at != delay.offset(number) => {}
-            _ if delay.carrying.get() == Some(number)
-                || (follows_timers && timer::carry::may_be_overtaken(delay.timers, ahead[0].tags_code)) =>
-            {
-                level.sleep(CARRIED_RECHECK_MS).await;
-            }
-            due => {
-                let batch: Vec<Entry> = ahead.drain(..due).collect();
-                delay.delivering.borrow_mut().insert(number);
-                if !level.deliver(&batch).await {
-                    ahead.clear();
-                }
-                delay.delivering.borrow_mut().remove(&number);
-                (ahead_at, follows_timers) = (ahead_at + due as u64, false);
-            }
-        }
-    }
-}
-
-impl Level {
-    async fn sleep(&self, ms: i64) {
-        self.delay.shard.sleep(Duration::from_millis(ms.max(1) as u64)).await;
-    }
-
-    /// How long to sleep before the next check. `head` is the first pending entry, if any.
-    fn wait_ms(&self, head: Option<&Entry>, now_ms: i64) -> i64 {
-        match head {
-            Some(entry) => entry.tags_code.saturating_sub(now_ms).clamp(1, CLOCK_CHECK_MS),
-            None => (self.delay_ms / 2).clamp(*IDLE_MS.start(), *IDLE_MS.end()),
-        }
-    }
-
-    fn failed(&self, e: &dyn std::error::Error, what: &'static str) {
-        if let Some(times) = self.failures.note(self.delay.shard.now_ms()) {
-            error!(level = self.number, error = %e, times, "{what}; retrying");
-        }
-    }
-
-    fn skipped(&self, offset: u64, entry: &Entry, why: &'static str) {
-        let delay = self.delay;
-        delay.skipped.set(delay.skipped.get() + 1);
-        if let Some(times) = self.skips.note(self.delay.shard.now_ms()) {
-            warn!(level = self.number, offset, phy = %entry.phy, times, why, "skipped delayed message");
-        }
-    }
-
-    /// Reads the level's next entries, with steady times. If the level's offset is outside its queue (after retention
-    /// or truncation), a master corrects the offset. A slave leaves it and returns nothing, because a corrected offset
-    /// would make its master skip messages that only the master has.
-    async fn read_entries(&self) -> Result<Vec<Entry>, StoreError> {
-        let Some((_, key)) = queue_of(&self.delay.shard, self.number) else { return Ok(Vec::new()) };
-        let from = self.delay.offset(self.number);
-        let step = system_queue::step(&self.delay.shard, key, from).await?;
-        if let Step::Outside(corrected) = step
-            && !self.delay.shard.is_slave()
-            && from == self.delay.offset(self.number)
-        {
-            warn!(level = self.number, from, corrected, "delay offset was out of range; corrected");
-            self.advance(corrected);
-        }
-        let mut entries = step.into_entries();
-        due::make_steady(self.delay, self.number, &mut entries).await?;
-        Ok(entries)
-    }
-
-    fn advance(&self, offset: u64) {
-        let step = self.delay.shard.config.borrow().delay_offset_version_step;
-        self.delay.advance(self.number, offset, step, self.delay.shard.now_ms());
-    }
-
-    /// Delivers a batch that starts at the level's offset, retrying failures, and advances the offset past the
-    /// completed prefix. Returns false if shutdown begins, or the slave stops acting as master, before the batch is
-    /// complete.
-    async fn deliver(&self, batch: &[Entry]) -> bool {
-        let first = self.delay.offset(self.number);
-        let mut done: Vec<bool> = batch.iter().map(|entry| self.delay.delivered.was_finished(entry.phy)).collect();
-        let mut retry_ms = *RETRY_MS.start();
-        loop {
-            let failed = if self.delay.shard.is_slave() {
-                self.try_escape(batch, &mut done).await
-            } else {
-                self.try_deliver(first, batch, &mut done).await
-            };
-            let finished = done.iter().take_while(|done| **done).count() as u64;
-            if first + finished > self.delay.offset(self.number) {
-                self.advance(first + finished);
-            }
-            let Some(e) = failed else { return true };
-            if self.delay.shard.stopping.is_closed() || !escape::is_master_or_acting(self.delay.escape) {
-                return false;
-            }
-            self.failed(&e, "failed to store delayed messages");
-            self.sleep(retry_ms as i64).await;
-            retry_ms = (retry_ms * 2).min(*RETRY_MS.end());
-        }
-    }
-
-    /// Makes one attempt at the entries not yet marked in `done`: reads their records, submits the copies to the writer
-    /// in order, and waits for the results. Returns the first error, if any.
-    async fn try_deliver(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
-        let pending: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
-        let reads =
-            system_queue::records_of(&self.delay.shard, &Vec::from_iter(pending.iter().map(|index| batch[*index])))
-                .await;
-        let _delivery = Delivery::begin(self.delay.delivered);
-        let mut failed = None;
-        let mut due = Vec::with_capacity(pending.len());
-        for (index, read) in pending.into_iter().zip(reads) {
-            match read {
-                Ok(stored) => due.push((index, stored.unwrap_or_default())),
-                Err(e) => failed = failed.or(Some(e)),
-            }
-        }
-        let encoder = append::encoder(&self.delay.shard, due.iter().map(|(_, stored)| stored.as_slice()), false);
-        let copies =
-            match append::store_batch(&self.delay.shards, encoder, due, |delay, (_, stored)| due_copy(delay, stored))
-                .await
-            {
-                Ok(copies) => copies,
-                Err(e) => return Some(e.into()),
-            };
-        for ((index, _), copy) in copies {
-            match copy {
-                Ok(copy) if copy.waits_again => {}
-                Ok(_) => self.delay.fired.update(|count| count + 1),
-                Err(NotStored::Obsolete(why)) => self.skipped(first + index as u64, &batch[index], why),
-                Err(NotStored::Later(e)) => {
-                    failed = failed.or(Some(e));
-                    continue;
-                }
-            }
-            delivered::record_finished(self.delay.delivered, batch[index].phy);
-            done[index] = true;
-        }
-        failed.map(DeliveryError::Store)
-    }
-
-    /// On an acting slave, makes one attempt to send the entries not yet marked in `done` to another master,
-    /// [`escape::AT_ONCE`] at a time. Returns the first error, if any.
-    async fn try_escape(&self, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
-        let pending: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
-        let mut failed = None;
-        for chunk in pending.chunks(escape::AT_ONCE) {
-            let sent = join_all(chunk.iter().map(|index| self.escape(batch[*index]))).await;
-            for (index, sent) in chunk.iter().zip(sent) {
-                match sent {
-                    Ok(()) => {
-                        self.delay.fired.set(self.delay.fired.get() + 1);
-                        done[*index] = true;
-                    }
-                    Err(e) => failed = failed.or(Some(e)),
-                }
-            }
-        }
-        failed
-    }
-
-    /// Sends one delayed message to another master. A missing record or topic is an error and is not skipped: the
-    /// slave's own master resumes at the slave's offset, and may have what is missing here.
-    async fn escape(&self, entry: Entry) -> Result<(), DeliveryError> {
-        let bytes = escape::read(&self.delay.shard, &entry).await?;
-        let record = escape::parsed(&bytes)?;
-        if append::is_held(&self.delay.shard, &record) {
-            return Err(EscapeError::Odd("its topic was deleted, and can be brought back").into());
-        }
-        if append::is_orphan(&self.delay.shard, &record) {
-            return Ok(());
-        }
-        let topic = real_topic(&record, names::SCHEDULE_TOPIC).map_err(EscapeError::Odd)?;
-        Ok(escape::send(self.delay.escape, &record, topic, Form::Due).await?)
-    }
-}
-
-/// The copy of a due message, normally for its real topic. While that topic's deletion can still be undone, the message
-/// is *held* and waits again: as a timer, or at the last delay level if this broker has no timers.
-fn due_copy<'a>(delay: &'a Delay, stored: &'a [u8]) -> Result<NewCopy<'a>, NotStored> {
-    let shard = &delay.shard;
-    let record = append::parse(stored)?;
-    let source = Source::Waiting(record, names::SCHEDULE_TOPIC);
-    let mut edits = Edits::removing(&[]);
-    let copy = match append::held_until(shard, &record) {
-        None => NewCopy::new(delay.copies, source, To::Real, edits)?,
-        Some(until_ms) if timer::is_in_use(shard) => {
-            timer::carry::delayed_as_timer(delay.timers, record, until_ms, shard.config().timer_precision_ms)?
-        }
-        Some(_) => {
-            let last_level = set_level(&mut edits, i32::MAX, shard.appends.delay_levels_ms().len());
-            NewCopy::new(delay.copies, source, To::Wait(names::SCHEDULE_TOPIC, last_level), edits)?
-        }
-    };
-    Ok(copy.linked(delivered::link_to(shard, &record)))
 }
 
 /// Delays a copy by `level`, clamped to `1..=top`. Returns its queue id in the schedule topic.
@@ -575,42 +258,7 @@ mod tests {
     use uringmq_proto::body::topic::TopicConfig;
     use uringmq_proto::message;
     use uringmq_proto::record::{self, Found};
-    use uringmq_proto::types::{PhyOffset, TopicId};
-
-    fn entry(bytes: u32, tags_code: i64) -> Entry {
-        Entry::new(PhyOffset(0), bytes, tags_code)
-    }
-
-    /// A saved offset outside its queue must not stall the level.
-    #[test]
-    fn saved_offsets_are_clamped_to_the_queue() {
-        for (stored, want) in [
-            (None, 3),
-            (Some(-5), 3),
-            (Some(i64::MIN), 3),
-            (Some(0), 3),
-            (Some(3), 3),
-            (Some(7), 7),
-            (Some(10), 10),
-            (Some(999_999), 10),
-            (Some(i64::MAX), 10),
-        ] {
-            assert_eq!(clamp(stored, 3, 10), want, "{stored:?}");
-        }
-        assert_eq!(clamp(Some(5), 0, 0), 0, "an empty queue");
-    }
-
-    #[test]
-    fn a_batch_ends_at_an_entry_not_yet_due_or_at_its_limits() {
-        let small = vec![entry(100, 5); 1000];
-        assert_eq!(due_count(&small, 10), BATCH_ENTRIES);
-        assert_eq!(due_count(&[entry(100, 5), entry(100, 10), entry(100, 11), entry(100, 5)], 10), 2);
-        let large = [entry(4 << 20, 5), entry(1, 5)];
-        assert_eq!(due_count(&large, 10), 1, "the first entry is included whatever its size");
-        let halves = [entry(BATCH_BYTES as u32 / 2, 5); 3];
-        assert_eq!(due_count(&halves, 10), 2);
-        assert_eq!(due_count(&[], 10), 0);
-    }
+    use uringmq_proto::types::TopicId;
 
     fn topic(reads: i32, writes: i32) -> Arc<Topic> {
         let config = TopicConfig { read_queue_nums: reads, write_queue_nums: writes, ..TopicConfig::default() };

@@ -300,12 +300,12 @@ async fn add_timers(table: &mut Table, services: &Services) {
     put(table, "timerReadBehind", timers.read_behind_s(services.shard.now_ms()));
     put(table, "timerOffsetBehind", timer::behind(services.timers).await);
     put(table, "timerCongestNum", timers.waiting());
-    let (enqueue, dequeue) = timers.rates();
-    put(table, "timerEnqueueTps", format!("{enqueue:?}"));
-    put(table, "timerDequeueTps", format!("{dequeue:?}"));
+    let rates = timers.rates();
+    put(table, "timerEnqueueTps", format!("{:?}", rates.enqueued));
+    put(table, "timerDequeueTps", format!("{:?}", rates.delivered));
     // The Apache broker does not report these keys.
-    put(table, "timerSkipped", timers.skipped.get());
-    put(table, "timerStartWalked", timers.walked.get());
+    put(table, "timerSkipped", timers.skipped());
+    put(table, "timerStartWalked", timers.walked());
 }
 
 #[cfg(test)]

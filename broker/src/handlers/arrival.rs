@@ -5,7 +5,7 @@
 //! delivery, and stay only if the send *passes on* the message, as a retry does. `send/properties.rs` calls this only
 //! for a message with a property for which [`shows_earlier_broker`] holds.
 use crate::delivery::escape;
-use crate::delivery::timer::put::TimerProperties;
+use uringmq_broker_rules::timer::request::TimerProperties;
 use uringmq_broker_shard::Shard;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message::prop::{self, Owner};

@@ -1,10 +1,12 @@
 //! RECALL_MESSAGE (370), GET_TIMER_CHECK_POINT (60), GET_TIMER_METRICS (61). Checked against Apache's broker 5.5.0.
 use crate::control::confirm::check_message_receipt;
-use crate::delivery::timer::put::{self, Now, TimerDecision, TimerProperties};
-use crate::delivery::timer::{self, recalls};
+use crate::delivery::timer::{self, put, recalls};
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use tracing::debug;
+use uringmq_broker_rules::timer::recalls::read_handle;
+use uringmq_broker_rules::timer::request::{self, TimerDecision, TimerProperties};
+use uringmq_broker_rules::timer::skew::{Now, steady_slot};
 use uringmq_broker_shard::appends::NewMessage;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::responses;
@@ -54,7 +56,7 @@ async fn try_recall(services: &Services, req: &Request<'_>) -> Result<Response, 
     if config.broker_id != 0 {
         return refused(code::SLAVE_NOT_AVAILABLE, unavailable);
     }
-    let now = Now::of(shard);
+    let now = put::now(shard);
     let writable = config.broker_permission & names::perm::WRITE as u32 != 0 || config.recall_when_not_writable;
     if now.wall_ms < config.accept_sends_from_ms || !writable {
         return refused(code::SERVICE_NOT_AVAILABLE, unavailable);
@@ -75,7 +77,7 @@ async fn try_recall(services: &Services, req: &Request<'_>) -> Result<Response, 
     if recall.broker_name != config.broker_name {
         return refused(code::ILLEGAL_OPERATION, unavailable);
     }
-    let (time_ms, is_duration) = recalls::read_handle(recall.time.parse().unwrap_or(0), now, config.timer_precision_ms);
+    let (time_ms, is_duration) = read_handle(recall.time.parse().unwrap_or(0), now, config.timer_precision_ms);
     if !(1..config.timer_max_delay_sec.saturating_mul(1000)).contains(&time_ms.saturating_sub(now.wall_ms)) {
         return refused(code::ILLEGAL_OPERATION, "timestamp invalid");
     }
@@ -125,7 +127,7 @@ async fn store_deletion(
     let TimerDecision::Waits { out_ms } = TimerProperties::of(&text).decide(&config, now_ms)? else {
         return Err(BrokerError::refused(code::SYSTEM_ERROR, "the message is already due"));
     };
-    if put::has_limit(&config) {
+    if request::has_limit(&config) {
         let asked = text.clone();
         let full = services
             .timers
@@ -135,7 +137,7 @@ async fn store_deletion(
             return Err(BrokerError::refused(code::SYSTEM_ERROR, "the timer slot is full"));
         }
     }
-    put::push_times(&mut text, out_ms, &recall.topic, 0);
+    request::push_times(&mut text, out_ms, &recall.topic, 0);
     now.push_skew(&mut text);
     let topic = shard.topic(names::WHEEL_TIMER_TOPIC);
     let topic = topic.ok_or_else(|| BrokerError::NoTopic(names::WHEEL_TIMER_TOPIC.to_owned()))?;
@@ -144,7 +146,7 @@ async fn store_deletion(
         wait_durable: true,
         ..NewMessage::own(shard, &topic, &text, RECALL_BODY)
     };
-    let slot_ms = put::steady_slot(out_ms, now.skew_ms, config.timer_precision_ms);
+    let slot_ms = steady_slot(out_ms, now.skew_ms, config.timer_precision_ms);
     let Some(stored) = recalls::store(services.timers, deletion, slot_ms, slot_ms + 1).await else {
         return Err(BrokerError::refused(code::SYSTEM_ERROR, "the message is already due"));
     };

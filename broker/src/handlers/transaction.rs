@@ -7,7 +7,8 @@ use crate::access::Sender;
 use crate::control::confirm::confirm;
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
 use crate::delivery::delay;
-use crate::delivery::timer::put::{self, Now, TimerDecision, TimerProperties};
+use crate::delivery::timer::edits::set_skew;
+use crate::delivery::timer::put;
 use crate::delivery::timer::recalls;
 use crate::delivery::transaction;
 use crate::delivery::transaction::Transactions;
@@ -19,6 +20,8 @@ use crate::handlers::request::{Answer, Request};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{debug, warn};
+use uringmq_broker_rules::timer::request::{TimerDecision, TimerProperties};
+use uringmq_broker_rules::timer::skew::steady_slot;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_broker_shard::base::poll;
@@ -236,7 +239,7 @@ async fn store_committed(services: &Services, half: &Record<'_>) -> Result<(), B
     let levels = shard.appends.delay_levels_ms().len();
     let level: i32 = message::property(half.properties, prop::DELAY).and_then(|level| level.parse().ok()).unwrap_or(0);
     let timer = TimerProperties::of(half.properties);
-    let now = Now::of(shard);
+    let now = put::now(shard);
     let mut recalled_slot = None;
     let to = if level > 0 && levels > 0 {
         edits.remove(&[prop::TRAN_MSG]);
@@ -245,9 +248,8 @@ async fn store_committed(services: &Services, half: &Record<'_>) -> Result<(), B
         put::check_congestion(services.timers, half.properties)?;
         edits.remove(&[prop::TRAN_MSG]);
         edits.set(prop::TIMER_OUT_MS, &out_ms.to_string());
-        now.set_skew(&mut edits);
-        recalled_slot =
-            timer.is_recall().then(|| put::steady_slot(out_ms, now.skew_ms, shard.config().timer_precision_ms));
+        set_skew(&mut edits, now);
+        recalled_slot = timer.is_recall().then(|| steady_slot(out_ms, now.skew_ms, shard.config().timer_precision_ms));
         To::Wait(names::WHEEL_TIMER_TOPIC, 0)
     } else {
         edits.remove(&[prop::REAL_TOPIC, prop::REAL_QID]);

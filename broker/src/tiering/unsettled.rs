@@ -5,7 +5,6 @@
 //! and delayed messages that are not delivered, the half messages that are not ended, with their op messages, and the
 //! POP records that revival has not passed. The ranges may cover too much, but never too little.
 use super::retention::is_waiting_topic;
-use crate::delivery::timer::unsettled::UnsettledTimers;
 use crate::delivery::{pop, system_queue, timer};
 use crate::tiering::Tiering;
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::timer::unsettled::UnsettledTimers;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};

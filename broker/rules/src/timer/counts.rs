@@ -3,26 +3,14 @@
 //!
 //! A message is counted from when it is enqueued until its whole wheel slot has been delivered. At startup the messages
 //! on the wheel are recounted by the topic hash in each timer log unit; the saved table supplies the topic names.
-use super::Timers;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use uringmq_proto::body::timer::{TimerMetric, TimerMetrics};
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::message;
 
-/// Returns the table to save or to report, which has no deleted topics. Timers that still wait for such a topic stay
-/// counted in memory, because its deletion may be undone.
-pub(crate) fn reported_counts(timers: &Timers) -> TimerMetrics {
-    let shard = &timers.shard;
-    let exists = |topic: &str| shard.topic(topic).is_some();
-    timers.counts.drop_unused(exists, shard.now_ms());
-    let mut table = timers.metrics();
-    table.timing_count.retain(|topic, _| exists(topic) || shard.generations.borrow().topic(topic).phy == 0);
-    table
-}
-
 #[derive(Default)]
-pub(crate) struct Counts {
+pub struct Counts {
     topics: RefCell<BTreeMap<String, TimerMetric>>,
     version: Cell<DataVersion>,
     /// During a recount, the change of each topic's count since the recount began.
@@ -30,19 +18,19 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    pub(crate) fn load(&self, stored: TimerMetrics) {
+    pub fn load(&self, stored: TimerMetrics) {
         self.version.set(stored.data_version);
         *self.topics.borrow_mut() = stored.timing_count;
     }
 
     /// Starts a recount. Until it finishes, the counts are based on the saved table.
-    pub(crate) fn begin(&self) {
+    pub fn begin(&self) {
         *self.since.borrow_mut() = Some(BTreeMap::new());
     }
 
     /// Ends a recount: replaces all counts with `counted`, the values as of `begin`, and reapplies the changes since
     /// then.
-    pub(crate) fn finish(&self, counted: &BTreeMap<String, i64>, now_ms: i64) {
+    pub fn finish(&self, counted: &BTreeMap<String, i64>, now_ms: i64) {
         let since = self.since.take();
         self.set(counted, now_ms);
         since.into_iter().flatten().for_each(|(topic, count)| self.add(&topic, count, now_ms));
@@ -57,13 +45,13 @@ impl Counts {
     }
 
     /// Finds the topic with this Java string hash, among the topics in the table.
-    pub(crate) fn topic_of(&self, hash: i32) -> Option<String> {
+    pub fn topic_of(&self, hash: i32) -> Option<String> {
         self.topics.borrow().keys().find(|topic| message::java_hash(topic, 0) == hash).cloned()
     }
 
     /// Adds `count`, which may be negative. The result is clamped at 0, because a table saved by another broker may be
     /// wrong.
-    pub(crate) fn add(&self, topic: &str, count: i64, now_ms: i64) {
+    pub fn add(&self, topic: &str, count: i64, now_ms: i64) {
         if let Some(since) = &mut *self.since.borrow_mut() {
             *since.entry(topic.to_owned()).or_default() += count;
         }
@@ -78,7 +66,7 @@ impl Counts {
     }
 
     /// Removes the rows that have neither a topic nor a timer.
-    fn drop_unused(&self, exists: impl Fn(&str) -> bool, now_ms: i64) {
+    pub fn drop_unused(&self, exists: impl Fn(&str) -> bool, now_ms: i64) {
         let mut topics = self.topics.borrow_mut();
         let before = topics.len();
         topics.retain(|topic, metric| metric.count > 0 || exists(topic));
@@ -94,12 +82,12 @@ impl Counts {
         }
     }
 
-    pub(crate) fn table(&self) -> TimerMetrics {
+    pub fn table(&self) -> TimerMetrics {
         TimerMetrics { data_version: self.version.get(), timing_count: self.topics.borrow().clone() }
     }
 
     /// Returns the counts minus `done`, the messages per topic already delivered from unfinished slots.
-    pub(crate) fn table_less<'a>(&self, done: impl Iterator<Item = (&'a str, i64)>) -> TimerMetrics {
+    pub fn table_less<'a>(&self, done: impl Iterator<Item = (&'a str, i64)>) -> TimerMetrics {
         let mut table = self.table();
         for (topic, count) in done {
             if let Some(metric) = table.timing_count.get_mut(topic) {

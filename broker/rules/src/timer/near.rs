@@ -1,26 +1,48 @@
 //! The messages whose slots are nearly due, ordered by requested delivery time, and the work that remains for each
 //! slot. In-memory state of shard 0, with no file I/O and no tasks.
 //!
-//! 1. `load.rs` calls [`Near::begin`] for a slot, adds its messages, and calls [`Near::loaded`]. `follow.rs` adds the
+//! 1. Loading calls [`Near::begin`] for a slot, adds its messages, and calls [`Near::loaded`]. Enqueuing adds the
 //!    timers that arrive for a slot that is tracked. A *recall*, which cancels a timer, goes to [`Near::delete`].
-//! 2. `fire.rs` removes messages with [`Near::take_due`], and calls `finish` for each once its outcome is known.
+//! 2. Delivery removes messages with [`Near::take_due`], and calls `finish` for each once its outcome is known.
 //! 3. [`Near::sweep`] drops the slots that are loaded and have no unfinished message.
 //!
 //! All times here are steady times in ms, and a slot is named by its start.
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
 use uringmq_proto::types::PhyOffset;
 
 /// A slot is loaded at least this long before it is due, and earlier the more messages it has.
-pub(super) const LEAD_MS: i64 = 1000;
-pub(super) const LEAD_MS_MAX: i64 = 60_000;
+pub const LEAD_MS: i64 = 1000;
+pub const LEAD_MS_MAX: i64 = 60_000;
 /// With more than this many messages in memory, loading an overdue slot pauses until some are delivered.
-pub(super) const NEAR_MAX: usize = 65_536;
+pub const NEAR_MAX: usize = 65_536;
 /// The limit on record bytes cached between loading and delivery. Records that do not fit are read again when due.
 const HELD_BYTES_MAX: usize = 32 << 20;
 
+/// A timer's place in the order of delivery. It is stored as a pair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "(i64, u64)", into = "(i64, u64)")]
+pub struct Rank {
+    pub due_ms: i64,
+    /// The log offset of the original record, which a carried copy keeps.
+    pub order: u64,
+}
+
+impl From<(i64, u64)> for Rank {
+    fn from((due_ms, order): (i64, u64)) -> Self {
+        Rank { due_ms, order }
+    }
+}
+
+impl From<Rank> for (i64, u64) {
+    fn from(rank: Rank) -> Self {
+        (rank.due_ms, rank.order)
+    }
+}
+
 /// A loaded timer message that has not been delivered yet.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Waiting {
+pub struct Waiting {
     /// The time of the message's wheel slot.
     pub slot_ms: i64,
     pub bytes: u32,
@@ -46,7 +68,7 @@ struct Slot {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Near {
+pub struct Near {
     /// Keyed by due time, send order and commit log offset. The *send order* is the log offset of the original record,
     /// which a carried copy keeps.
     waiting: BTreeMap<(i64, u64, PhyOffset), Waiting>,
@@ -56,36 +78,36 @@ pub(crate) struct Near {
 }
 
 impl Near {
-    pub(crate) fn has(&self, slot_ms: i64) -> bool {
+    pub fn has(&self, slot_ms: i64) -> bool {
         self.slots.contains_key(&slot_ms)
     }
 
     /// Starts tracking a slot. If `loading` is true, the slot cannot finish until [`Near::loaded`] is called.
-    pub(crate) fn begin(&mut self, slot_ms: i64, loading: bool) {
+    pub fn begin(&mut self, slot_ms: i64, loading: bool) {
         self.slots.insert(slot_ms, Slot { loading, ..Slot::default() });
     }
 
-    pub(crate) fn loaded(&mut self, slot_ms: i64) {
+    pub fn loaded(&mut self, slot_ms: i64) {
         if let Some(slot) = self.slots.get_mut(&slot_ms) {
             slot.loading = false;
         }
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.waiting.len()
     }
 
-    pub(super) fn is_loading(&self, slot_ms: i64) -> bool {
+    pub fn is_loading(&self, slot_ms: i64) -> bool {
         self.slots.get(&slot_ms).is_some_and(|slot| slot.loading)
     }
 
-    pub(super) fn contains(&self, due_ms: i64, order: u64, phy: PhyOffset) -> bool {
+    pub fn contains(&self, due_ms: i64, order: u64, phy: PhyOffset) -> bool {
         self.waiting.contains_key(&(due_ms, order, phy))
     }
 
     /// Adds a message. Does nothing if its slot is not tracked, or if it was already added. `order` breaks ties between
     /// equal due times, lowest first.
-    pub(super) fn add(&mut self, due_ms: i64, order: u64, phy: PhyOffset, mut waiting: Waiting) {
+    pub fn add(&mut self, due_ms: i64, order: u64, phy: PhyOffset, mut waiting: Waiting) {
         let Some(slot) = self.slots.get_mut(&waiting.slot_ms) else { return };
         let bytes = waiting.record.as_ref().map_or(0, |record| record.len());
         if self.held_bytes + bytes > HELD_BYTES_MAX {
@@ -100,33 +122,33 @@ impl Near {
     }
 
     /// Records a recall of the slot's message with this key. Does nothing if the slot is not tracked.
-    pub(crate) fn delete(&mut self, slot_ms: i64, key: &str) {
+    pub fn delete(&mut self, slot_ms: i64, key: &str) {
         if let Some(slot) = self.slots.get_mut(&slot_ms) {
             slot.deletes.insert(key.to_owned());
         }
     }
 
     /// Whether the slot has a recall for this message.
-    pub(crate) fn is_deleted(&self, slot_ms: i64, topic: &str, uniq_key: &str) -> bool {
+    pub fn is_deleted(&self, slot_ms: i64, topic: &str, uniq_key: &str) -> bool {
         self.slots.get(&slot_ms).is_some_and(|slot| {
             !slot.deletes.is_empty()
                 && (slot.deletes.contains(uniq_key) || slot.deletes.contains(&format!("{topic}+{uniq_key}")))
         })
     }
 
-    /// The due time and send order of the next message.
-    pub(super) fn next_in_order(&self) -> Option<(i64, u64)> {
-        self.waiting.first_key_value().map(|((due_ms, order, _), _)| (*due_ms, *order))
+    /// The rank of the next message.
+    pub fn next_in_order(&self) -> Option<Rank> {
+        self.waiting.first_key_value().map(|((due_ms, order, _), _)| Rank { due_ms: *due_ms, order: *order })
     }
 
     /// The due time of the next message.
-    pub(crate) fn next_due(&self) -> Option<i64> {
+    pub fn next_due(&self) -> Option<i64> {
         self.waiting.first_key_value().map(|((due_ms, ..), _)| *due_ms)
     }
 
     /// Removes and returns the messages due by `now_ms`, in order, up to `count` messages and `bytes` bytes. The first
     /// message may exceed `bytes`.
-    pub(crate) fn take_due(&mut self, now_ms: i64, count: usize, bytes: usize) -> Vec<(PhyOffset, Waiting)> {
+    pub fn take_due(&mut self, now_ms: i64, count: usize, bytes: usize) -> Vec<(PhyOffset, Waiting)> {
         let mut taken = Vec::new();
         let mut taken_bytes = 0;
         while let Some(first) = self.waiting.first_entry()
@@ -145,7 +167,7 @@ impl Near {
 
     /// Like [`Near::done`], but panics if the slot has no unfinished message. Counting a message twice would end the
     /// slot before its last delivery.
-    pub(super) fn finish(&mut self, slot_ms: i64, topic: Option<&str>) {
+    pub fn finish(&mut self, slot_ms: i64, topic: Option<&str>) {
         let is_open = self.slots.get(&slot_ms).is_some_and(|slot| slot.open > 0);
         assert!(is_open, "each timer of slot {slot_ms} finishes only once");
         self.done(slot_ms, topic);
@@ -153,7 +175,7 @@ impl Near {
 
     /// Marks a message returned by `take_due` as finished. `topic` is the topic whose pending count includes it, if
     /// any.
-    pub(crate) fn done(&mut self, slot_ms: i64, topic: Option<&str>) {
+    fn done(&mut self, slot_ms: i64, topic: Option<&str>) {
         let Some(slot) = self.slots.get_mut(&slot_ms) else { return };
         slot.open = slot.open.saturating_sub(1);
         if let Some(topic) = topic {
@@ -165,12 +187,12 @@ impl Near {
     }
 
     /// Yields `(topic, number of messages no longer pending)` for each slot that is still tracked.
-    pub(crate) fn done_counts(&self) -> impl Iterator<Item = (&str, i64)> {
+    pub fn done_counts(&self) -> impl Iterator<Item = (&str, i64)> {
         self.slots.values().flat_map(|slot| slot.done.iter().map(|(topic, count)| (topic.as_str(), *count)))
     }
 
     /// Removes the finished slots before `before_ms`. Returns each slot's time and its message counts per topic.
-    pub(crate) fn sweep(&mut self, before_ms: i64) -> Vec<(i64, BTreeMap<String, i64>)> {
+    pub fn sweep(&mut self, before_ms: i64) -> Vec<(i64, BTreeMap<String, i64>)> {
         let finished: Vec<i64> = self
             .slots
             .range(..before_ms)

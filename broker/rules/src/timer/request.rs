@@ -5,67 +5,15 @@
 //! A producer gives a delay (`TIMER_DELAY_SEC`, `TIMER_DELAY_MS`) or a date (`TIMER_DELIVER_MS`). The broker adds
 //! `TIMER_OUT_MS`, here `out_ms`: the start of the slot in which the timer is due. These are wall times, but the wheel
 //! runs on steady time. So the record also states the *skew*, wall time minus steady time, unless that is 0.
-use crate::delivery::append::Edits;
-use crate::delivery::timer::Timers;
-use uringmq_broker_rules::config::{BrokerConfig, TIMER_PRECISION_MAX_MS};
-use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::base::error::BrokerError;
+use super::skew::slot_of;
+use crate::config::{BrokerConfig, TIMER_PRECISION_MAX_MS};
+use crate::refusal::Refusal;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
-use uringmq_store::timer::floor_ms;
-
-/// The wall time, and its distance from steady time. The two agree even if the clock steps meanwhile.
-#[derive(Clone, Copy)]
-pub(crate) struct Now {
-    /// The wall time in ms since the epoch.
-    pub wall_ms: i64,
-    /// Wall time minus steady time.
-    pub skew_ms: i64,
-}
-
-impl Now {
-    pub(crate) fn of(shard: &Shard) -> Self {
-        let skew_ms = shard.skew_ms();
-        Now { wall_ms: shard.steady_ms() + skew_ms, skew_ms }
-    }
-
-    /// Completes the properties of a timer whose times were computed from `wall_ms`.
-    pub(crate) fn push_skew(self, text: &mut String) {
-        if self.skew_ms != 0 {
-            message::push_property(text, prop::TIMER_SKEW_MS, &self.skew_ms.to_string());
-        }
-    }
-
-    /// Like [`Now::push_skew`], for a copy.
-    pub(crate) fn set_skew(self, edits: &mut Edits) {
-        if self.skew_ms == 0 {
-            edits.remove(&[prop::TIMER_SKEW_MS])
-        } else {
-            edits.set(prop::TIMER_SKEW_MS, &self.skew_ms.to_string())
-        }
-    }
-
-    /// The inverse of [`steady_slot`]. That rounds down, so this rounds up.
-    pub(crate) fn wall_slot(self, slot_ms: i64, precision_ms: i64) -> i64 {
-        floor_ms(slot_ms.saturating_add(shift_ms(self.skew_ms) + precision_ms - 1), precision_ms)
-    }
-}
-
-/// The skew by which slots are shifted. It is rounded to seconds, so that the small difference between the clocks of
-/// two replicas moves no timer.
-pub(super) fn shift_ms(skew_ms: i64) -> i64 {
-    skew_ms.saturating_add(500).div_euclid(1000).saturating_mul(1000)
-}
-
-/// The wheel slot, in steady time, for a `TIMER_OUT_MS`. It subtracts the rounded skew, and rounds down to a multiple
-/// of `precision_ms`.
-pub(crate) fn steady_slot(out_ms: i64, skew_ms: i64, precision_ms: i64) -> i64 {
-    floor_ms(out_ms.saturating_sub(shift_ms(skew_ms)).max(0), precision_ms)
-}
 
 /// The timer properties of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TimerProperties<'a> {
+pub struct TimerProperties<'a> {
     delay_sec: Option<&'a str>,
     delay_ms: Option<&'a str>,
     deliver_ms: Option<&'a str>,
@@ -77,7 +25,7 @@ pub(crate) struct TimerProperties<'a> {
 
 /// Whether a message is delivered immediately or waits as a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TimerDecision {
+pub enum TimerDecision {
     /// Store the message directly in its real topic.
     Now,
     /// Store the message in the timer topic, with the slot time `out_ms` as its `TIMER_OUT_MS`.
@@ -85,14 +33,14 @@ pub(crate) enum TimerDecision {
 }
 
 impl<'a> TimerProperties<'a> {
-    pub(crate) fn of(properties: &'a str) -> Self {
+    pub fn of(properties: &'a str) -> Self {
         let mut requested = TimerProperties::default();
         message::properties(properties).for_each(|(name, value)| requested.take(name, value));
         requested
     }
 
     /// Records one property if it is a timer property. An empty value counts as absent.
-    pub(crate) fn take(&mut self, name: &str, value: &'a str) {
+    pub fn take(&mut self, name: &str, value: &'a str) {
         let value = (!value.is_empty()).then_some(value);
         match name {
             prop::TIMER_DELAY_SEC => self.delay_sec = value,
@@ -104,19 +52,19 @@ impl<'a> TimerProperties<'a> {
         }
     }
 
-    pub(crate) fn is_timer(&self) -> bool {
+    pub fn is_timer(&self) -> bool {
         !self.timed && self.has_time()
     }
 
     /// Whether the message has a delay or a delivery time, even one that has already been applied.
-    pub(crate) fn has_time(&self) -> bool {
+    pub fn has_time(&self) -> bool {
         self.delay_sec.is_some() || self.delay_ms.is_some() || self.deliver_ms.is_some()
     }
 
     /// The requested delivery time of a message stored at `stored_ms`. A huge negative delay yields a past time.
     ///
     /// Returns `None` if the value is missing or not a number, or if the time overflows.
-    pub(crate) fn time(&self, stored_ms: i64) -> Option<i64> {
+    pub fn time(&self, stored_ms: i64) -> Option<i64> {
         let number = |text: &str| text.parse::<i64>().ok();
         match (self.delay_sec, self.delay_ms, self.deliver_ms) {
             (Some(text), ..) => {
@@ -130,11 +78,11 @@ impl<'a> TimerProperties<'a> {
         }
     }
 
-    pub(crate) fn is_recall(&self) -> bool {
+    pub fn is_recall(&self) -> bool {
         self.deletes
     }
 
-    pub(crate) fn is_relative(&self) -> bool {
+    pub fn is_relative(&self) -> bool {
         self.delay_sec.is_some() || self.delay_ms.is_some()
     }
 
@@ -143,7 +91,7 @@ impl<'a> TimerProperties<'a> {
     ///
     /// A `rolled` timer has been stored in the timer topic again. The store time from which its delay counts is then
     /// lost, so `TIMER_DELIVER_MS` is used. Falls back to the end of the slot, so that delivery is never early.
-    pub(crate) fn due_ms(&self, out_ms: i64, stored_ms: i64, rolled: bool, precision_ms: i64) -> i64 {
+    pub fn due_ms(&self, out_ms: i64, stored_ms: i64, rolled: bool, precision_ms: i64) -> i64 {
         let (first, last) = (out_ms.saturating_add(1), out_ms.saturating_add(precision_ms));
         let asked = if rolled && self.is_relative() {
             self.deliver_ms.and_then(|text| text.parse().ok()).filter(|ms| (first..=last).contains(ms))
@@ -157,13 +105,13 @@ impl<'a> TimerProperties<'a> {
     ///
     /// # Errors
     /// Fails if timers are disabled, the time is invalid or too far ahead, or a recall's time has passed.
-    pub(crate) fn decide(&self, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, BrokerError> {
+    pub fn decide(&self, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, Refusal> {
         if !self.is_timer() {
             return Ok(TimerDecision::Now);
         }
         if !config.timer_wheel {
             let remark = "accurate timer message is not enabled, timerWheelEnable is false";
-            return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
+            return Err(Refusal::new(code::SYSTEM_ERROR, remark));
         }
         self.decide_within(config.timer_max_delay_sec, config, now_ms)
     }
@@ -171,22 +119,18 @@ impl<'a> TimerProperties<'a> {
     /// Like [`TimerProperties::decide`], but ignores `timerWheelEnable` and `timerMaxDelaySec`. Used for transaction
     /// commits and POP acknowledgements, which must not fail because these settings changed after the send or pop was
     /// accepted.
-    pub(crate) fn decide_without_limits(
-        &self,
-        config: &BrokerConfig,
-        now_ms: i64,
-    ) -> Result<TimerDecision, BrokerError> {
+    pub fn decide_without_limits(&self, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, Refusal> {
         if self.is_timer() { self.decide_within(i32::MAX.into(), config, now_ms) } else { Ok(TimerDecision::Now) }
     }
 
-    fn decide_within(&self, max_sec: i64, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, BrokerError> {
+    fn decide_within(&self, max_sec: i64, config: &BrokerConfig, now_ms: i64) -> Result<TimerDecision, Refusal> {
         let max_ms = max_sec.saturating_mul(1000);
         let illegal = || {
             let remark = format!(
                 "timer message illegal, the delay time should not be bigger than the max delay {max_ms}ms; or if set del msg, the \
                  delay time should be bigger than the current time"
             );
-            BrokerError::refused(code::MESSAGE_ILLEGAL, remark)
+            Refusal::new(code::MESSAGE_ILLEGAL, remark)
         };
         let deliver_ms = self.time(now_ms).ok_or_else(illegal)?;
         if deliver_ms <= now_ms {
@@ -199,57 +143,23 @@ impl<'a> TimerProperties<'a> {
     }
 }
 
-/// The slot time for `deliver_ms`: the largest multiple of `precision_ms` strictly below it.
-pub(super) fn slot_of(deliver_ms: i64, precision_ms: i64) -> i64 {
-    deliver_ms - 1 - (deliver_ms - 1).rem_euclid(precision_ms)
-}
-
 /// Appends the properties that a message needs in the timer topic: its slot time and its real destination.
-pub(crate) fn push_times(text: &mut String, out_ms: i64, topic: &str, queue: u32) {
+pub fn push_times(text: &mut String, out_ms: i64, topic: &str, queue: u32) {
     message::push_property(text, prop::TIMER_OUT_MS, &out_ms.to_string());
     message::push_property(text, prop::REAL_TOPIC, topic);
     message::push_property(text, prop::REAL_QID, &queue.to_string());
 }
 
 /// Whether `timerCongestNumEachSlot` limits the number of messages per slot.
-pub(crate) fn has_limit(config: &BrokerConfig) -> bool {
+pub fn has_limit(config: &BrokerConfig) -> bool {
     config.timer_congest_each_slot < i64::from(i32::MAX)
-}
-
-/// Applies per-slot flow control to a new timer message. Call on shard 0.
-///
-/// # Errors
-/// Fails if the message's slot is too full to accept it.
-pub(crate) fn check_congestion(timers: &Timers, properties: &str) -> Result<(), BrokerError> {
-    let config = timers.shard.config();
-    let level: i32 = message::property(properties, prop::DELAY).and_then(|text| text.trim().parse().ok()).unwrap_or(0);
-    // A message with a delay level does not go to the wheel.
-    if level > 0 || !has_limit(&config) {
-        return Ok(());
-    }
-    let now = Now::of(&timers.shard);
-    // Other errors are reported later, when the message is stored.
-    let Ok(TimerDecision::Waits { out_ms }) = TimerProperties::of(properties).decide(&config, now.wall_ms) else {
-        return Ok(());
-    };
-    let waiting = timers.waiting_at(steady_slot(out_ms, now.skew_ms, config.timer_precision_ms));
-    if is_congested(waiting, config.timer_congest_each_slot, fastrand::i64(0..1000)) {
-        Err(congested())
-    } else {
-        Ok(())
-    }
 }
 
 /// Whether a slot with `num` messages rejects another: never up to `limit`, and always from twice that. In between, the
 /// probability of rejection falls as `num` grows, as in the Apache broker. `dice` is a random number in `0..1000`.
-fn is_congested(num: i64, limit: i64, dice: i64) -> bool {
+pub fn is_congested(num: i64, limit: i64, dice: i64) -> bool {
     num > limit
         && (num >= limit.saturating_mul(2) || dice as f64 > 1000.0 * (num - limit) as f64 / (limit as f64 + 0.1))
-}
-
-fn congested() -> BrokerError {
-    let remark = "timer message is under flow control, its slot holds more than timerCongestNumEachSlot";
-    BrokerError::refused(code::SYSTEM_ERROR, remark)
 }
 
 #[cfg(test)]
@@ -263,9 +173,7 @@ mod tests {
         for (name, value) in pairs {
             message::push_property(&mut text, name, value);
         }
-        TimerProperties::of(&text)
-            .decide(&BrokerConfig::default(), NOW)
-            .map_err(|e| uringmq_broker_shard::base::responses::code_of(&e))
+        TimerProperties::of(&text).decide(&BrokerConfig::default(), NOW).map_err(|refusal| refusal.code)
     }
 
     /// An overflowing or excessive delay must fail with `MESSAGE_ILLEGAL` (13), and not wrap into the past. All other

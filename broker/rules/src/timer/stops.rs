@@ -1,101 +1,101 @@
 //! Records at a clean shutdown how far delivery got within unfinished slots, so that the next start repeats no
 //! delivery. `timercheck` records only whole slots.
-use super::times::times_of;
-use super::{Timers, carried};
-use crate::control::table_file::{self, TableFile};
-use crate::delivery::escape::{self, Item};
+use super::carried::order_of;
+use super::near::Rank;
 use serde::{Deserialize, Serialize};
-use std::cell::{Cell, RefCell};
-use uringmq_proto::fastjson;
+use std::cell::RefCell;
 use uringmq_proto::record::Record;
-use uringmq_proto::store_files;
-use uringmq_store::StoreError;
-use uringmq_store::timer::timer_check::TimerCheck;
 
-const FILE: &str = store_files::TIMER_STOPS.name();
-
-/// How far timer delivery had got at one clean shutdown. A timer was delivered if its timer queue offset, slot and due
-/// time all precede these fields.
+/// How far timer delivery had got at one clean shutdown. A timer was delivered if its timer queue offset, slot and rank
+/// all precede these fields.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Stop {
-    queue_offset: i64,
+pub struct Stop {
+    pub queue_offset: i64,
     /// The first slot that was not fully loaded.
-    slot_ms: i64,
-    /// The due time and send order of the first undelivered message.
-    next: (i64, u64),
+    pub slot_ms: i64,
+    /// The first undelivered message.
+    pub next: Rank,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Saved {
+pub struct Saved {
     /// Identifies the `timercheck` that was saved together with `stops`. If that file has changed since, by a log
     /// truncation or by replication from a master, `stops` is ignored.
-    check: [i64; 4],
-    stops: Vec<Stop>,
+    pub check: [i64; 4],
+    pub stops: Vec<Stop>,
 }
 
+/// How far delivery had got at earlier shutdowns. There are several entries if the broker stopped again before it
+/// finished the slots left from the previous shutdown.
 #[derive(Default)]
-pub(super) struct Stops {
-    /// How far delivery had got at earlier shutdowns. There are several entries if the broker stopped again before it
-    /// finished the slots left from the previous shutdown.
-    earlier: RefCell<Vec<Stop>>,
-    /// The due time and send order of the first message in the batch that is being delivered.
-    pub unfinished: Cell<Option<(i64, u64)>>,
-    file: TableFile,
-}
+pub struct Stops(RefCell<Vec<Stop>>);
 
-fn identity(check: &TimerCheck) -> [i64; 4] {
-    [check.read_ms, check.log_at, check.queue_offset, check.version.timestamp]
-}
-
-/// Whether a timer on the wheel was delivered before this start: by this broker, by the previous master, or by a slave
-/// that acted for this broker.
-pub(super) fn was_done(timers: &Timers, record: &Record<'_>, slot_ms: i64, due_ms: i64) -> bool {
-    let covers = |stop: &Stop| {
-        slot_ms < stop.slot_ms
-            && record.queue_offset < stop.queue_offset
-            && (due_ms, carried::order_of(record)) < stop.next
-    };
-    let times = || times_of(record, timers.store().wheel.precision_ms());
-    timers.stops.earlier.borrow().iter().any(covers)
-        || (timers.shard.logs_state() && times().is_ok_and(|times| timers.was_finished(record, &times)))
-        || escape::was_done(timers.escape, &Item::Timer(record.queue_offset as u64))
-}
-
-pub(super) async fn load(timers: &Timers, check: &TimerCheck) -> Result<(), StoreError> {
-    let parse = |text: &[u8]| fastjson::from_slice::<Saved>(text);
-    let saved = table_file::load_if_readable(&timers.shard.io, &timers.shard.config(), FILE, parse).await?;
-    if let Some(saved) = saved.filter(|saved| saved.check == identity(check)) {
-        timers.stops.earlier.replace(saved.stops);
+impl Stops {
+    /// Adopts the saved stops, if they belong to the `timercheck` with the identity `check`.
+    pub fn restore(&self, saved: Saved, check: [i64; 4]) {
+        if saved.check == check {
+            self.0.replace(saved.stops);
+        }
     }
-    Ok(())
-}
 
-/// Saves how far delivery got within the partly delivered slots. Call at shutdown, after `check` is saved.
-pub(super) async fn save(timers: &Timers, check: &TimerCheck) -> Result<(), StoreError> {
-    let now_ms = timers.shard.steady_ms();
-    let mut stops = timers.stops.earlier.borrow().clone();
-    let next = [timers.stops.unfinished.get(), timers.near.borrow().next_in_order()].into_iter().flatten().min();
-    let are_deliveries_durable = timers.copied_to.get() <= timers.shard.marks.durable().0;
-    if are_deliveries_durable && let Some(next) = next {
-        stops.push(Stop { queue_offset: check.queue_offset, slot_ms: timers.loaded_to(now_ms), next });
+    /// Whether this timer was delivered before an earlier shutdown.
+    pub fn covers(&self, record: &Record<'_>, slot_ms: i64, due_ms: i64) -> bool {
+        self.0.borrow().iter().any(|stop| {
+            slot_ms < stop.slot_ms
+                && record.queue_offset < stop.queue_offset
+                && Rank { due_ms, order: order_of(record) } < stop.next
+        })
     }
-    stops.retain(|stop| stop.slot_ms > check.read_ms);
-    if !stops.is_empty() {
-        timers.stops.file.mark_changed();
+
+    /// The stops to save: the earlier ones and `latest`, except those that the saved read time covers.
+    pub fn to_save(&self, latest: Option<Stop>, read_ms: i64) -> Vec<Stop> {
+        self.0.borrow().iter().copied().chain(latest).filter(|stop| stop.slot_ms > read_ms).collect()
     }
-    let text = async { Ok(fastjson::to_vec(&Saved { check: identity(check), stops })) };
-    timers.stops.file.save(&timers.control, FILE, text).await.map(drop)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::timer::with_record;
+    use uringmq_proto::fastjson;
+
+    const FORMAT_3: &[u8] = br#"{"check":[1,2,3,4],"stops":[{"queueOffset":5,"slotMs":6,"next":[7,8]}]}"#;
+
+    fn restored(check: [i64; 4]) -> Stops {
+        let stops = Stops::default();
+        stops.restore(fastjson::from_slice(FORMAT_3).unwrap(), check);
+        stops
+    }
 
     #[test]
-    fn format_3_is_read() {
-        let text = br#"{"check":[1,2,3,4],"stops":[{"queueOffset":5,"slotMs":6,"next":[7,8]}]}"#;
-        let Saved { check, stops } = fastjson::from_slice(text).unwrap();
-        assert_eq!((check, stops[0].queue_offset, stops[0].slot_ms, stops[0].next), ([1, 2, 3, 4], 5, 6, (7, 8)));
+    fn format_3_is_read_and_written() {
+        let saved: Saved = fastjson::from_slice(FORMAT_3).unwrap();
+        let stop = saved.stops[0];
+        assert_eq!((saved.check, stop.queue_offset, stop.slot_ms), ([1, 2, 3, 4], 5, 6));
+        assert_eq!(stop.next, Rank { due_ms: 7, order: 8 });
+        assert_eq!(fastjson::to_vec(&saved), FORMAT_3);
+    }
+
+    #[test]
+    fn a_stop_covers_only_timers_that_precede_it_in_every_way() {
+        let stops = restored([1, 2, 3, 4]);
+        for (offset, slot_ms, due_ms, phy, want) in [
+            (4, 5, 7, 7, true),
+            (4, 5, 6, 99, true),
+            (5, 5, 7, 7, false),
+            (4, 6, 7, 7, false),
+            (4, 5, 7, 8, false),
+            (4, 5, 8, 0, false),
+        ] {
+            let found = with_record(offset, phy, "", |timer| stops.covers(&timer, slot_ms, due_ms));
+            assert_eq!(found, want, "{offset} {slot_ms} {due_ms} {phy}");
+        }
+    }
+
+    #[test]
+    fn a_stop_is_kept_while_its_checkpoint_stands_and_its_slots_are_unfinished() {
+        assert_eq!([5, 6].map(|read_ms| restored([1, 2, 3, 4]).to_save(None, read_ms).len()), [1, 0]);
+        assert!(restored([1, 2, 3, 5]).to_save(None, 5).is_empty());
     }
 }

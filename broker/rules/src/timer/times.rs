@@ -12,17 +12,17 @@
 //! A *copy* is a timer that is stored in the timer topic again, because it rolls or is carried. Carrying adds two
 //! properties. `LEVEL` has the delay level of a delayed message that became a timer. `ORDER` has the log offset of the
 //! first record, which orders the timers of one millisecond.
-use super::carried::{LEVEL, ORDER};
-use super::put::{Now, TimerProperties, steady_slot};
-use crate::delivery::append::Edits;
-use uringmq_broker_rules::config::TIMER_PRECISION_MAX_MS;
+use super::carried::LEVEL;
+use super::request::TimerProperties;
+use super::skew::{Now, steady_slot};
+use crate::config::TIMER_PRECISION_MAX_MS;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::Record;
 
 /// A timer's times. Those here are steady times; only `date` has wall times.
 #[derive(Clone, Copy)]
-pub(super) struct Times {
+pub struct Times {
     /// The start of the timer's slot.
     pub out_ms: i64,
     /// The exact time of its delivery.
@@ -37,7 +37,7 @@ pub(super) struct Times {
 
 /// A timer's slot and due time in wall time. [`Times`] keeps them only for a timer that waits for a date.
 #[derive(Clone, Copy)]
-pub(super) struct Date {
+pub struct Date {
     pub out_ms: i64,
     pub due_ms: i64,
 }
@@ -55,20 +55,17 @@ impl Date {
 impl Times {
     /// The times that a copy would have if it were stored with this skew. A date gets new steady times. Those of a
     /// duration do not depend on the skew, so it is returned unchanged, including its `skew_ms`.
-    pub(crate) fn with_skew(self, skew_ms: i64, precision_ms: i64) -> Times {
+    pub fn with_skew(self, skew_ms: i64, precision_ms: i64) -> Times {
         self.date.map_or(self, |date| date.steady(skew_ms, self.stored_ms, precision_ms))
     }
 
-    /// Gives a copy these times: the same date, or for a duration the same steady slot, where its recall finds it.
-    ///
-    /// A record's properties have a size limit, which the producer may have used up. If the exact time does not fit
-    /// within that limit, it is left out, and the copy is due at the end of its slot.
-    pub(crate) fn write(&self, edits: &mut Edits, now: Now, precision_ms: i64) {
-        if self.date.is_none() {
-            edits.set(prop::TIMER_OUT_MS, &now.wall_slot(self.out_ms, precision_ms).to_string());
-            edits.set_if_it_fits(prop::TIMER_DELIVER_MS, &self.due_ms.saturating_add(now.skew_ms).to_string());
+    /// The wall times that a copy must state to keep the steady slot of a duration, where its recall finds it. `None`
+    /// for a date, whose copy keeps the wall times that it has.
+    pub fn restated(&self, now: Now, precision_ms: i64) -> Option<Date> {
+        if self.date.is_some() {
+            return None;
         }
-        now.set_skew(edits);
+        Some(Date { out_ms: now.wall_slot(self.out_ms, precision_ms), due_ms: self.due_ms.saturating_add(now.skew_ms) })
     }
 }
 
@@ -76,12 +73,12 @@ impl Times {
 ///
 /// The slot's width accounts for one `precision_ms`, and rounding to a slot's start for the other. Rounding the skew
 /// adds up to 500 ms when a record is read, and again when its copy is written.
-pub(super) fn spread_ms(precision_ms: i64) -> i64 {
+pub fn spread_ms(precision_ms: i64) -> i64 {
     2 * precision_ms + 1000
 }
 
 /// Returns the times of a timer record, or the reason why it is not a valid timer.
-pub(super) fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'static str> {
+pub fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, &'static str> {
     if record.topic != names::WHEEL_TIMER_TOPIC {
         return Err("record belongs to a different topic");
     }
@@ -103,7 +100,7 @@ pub(super) fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, 
     }
     // The Apache broker stores a client batch with timer properties in the timer topic without `TIMER_OUT_MS`.
     let out_ms: i64 = out_ms.ok_or("TIMER_OUT_MS is missing")?;
-    // Only in a copy can `TIMER_DELIVER_MS` be the exact time that `Times::write` gave it. Elsewhere it is the
+    // Only in a copy can `TIMER_DELIVER_MS` be the exact time that `Times::restated` gave it. Elsewhere it is the
     // producer's, and a delay overrides it. After a clock step the exact time can lie beside its slot, but within the
     // spread, and the broker that stored it may have had the widest slots. A value farther away is stale, for example
     // because the timer was held and got a later slot. In all those other cases, `requested.due_ms` gives the time.
@@ -122,25 +119,10 @@ pub(super) fn times_of(record: &Record<'_>, precision_ms: i64) -> Result<Times, 
     Ok(times)
 }
 
-/// The edits for a timer that is stored in the timer topic again.
-pub(super) fn rolled_edits(record: &Record<'_>, now: Now, precision_ms: i64) -> Edits {
-    let property = |name| message::property(record.properties, name);
-    let rolls: u64 = property(prop::TIMER_ROLL_TIMES).and_then(|text| text.parse().ok()).unwrap_or(0);
-    // The copy loses only the properties that every copy loses, such as the old record's checksum.
-    let mut edits = Edits::removing(&[]);
-    // Both callers have already read this record's times, and skip a record that has none. So this does not fail.
-    if let Ok(times) = times_of(record, precision_ms) {
-        times.write(&mut edits, now, precision_ms);
-    }
-    edits.set_if_it_fits(prop::TIMER_ROLL_TIMES, &rolls.saturating_add(1).to_string());
-    edits.keep_if_they_fit(&[ORDER]);
-    edits
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uringmq_broker_rules::testing;
+    use crate::testing;
     use uringmq_proto::record::{self, Found};
 
     /// The start of a slot for each of the precisions below.
@@ -161,23 +143,25 @@ mod tests {
         }
     }
 
-    #[test]
-    fn copies_keep_a_duration_and_follow_a_date_through_any_steps() {
-        for precision_ms in [100, 1000, 3000] {
-            let mut date = format!("TIMER_OUT_MS\u{1}{AT}\u{2}TIMER_DELIVER_MS\u{1}{}\u{2}", AT + 70);
-            let mut duration = format!("{date}TIMER_DELAY_SEC\u{1}5\u{2}TIMER_ROLL_TIMES\u{1}1\u{2}");
-            for skew_ms in [499, -501, 5000, -3_600_321, 31_536_000_777, -1, 0] {
-                let [of_duration, of_date] = [&mut duration, &mut date].map(|text| {
-                    let mut edits = Edits::removing(&[]);
-                    read(text, precision_ms).write(&mut edits, Now { wall_ms: 0, skew_ms }, precision_ms);
-                    *text = edits.apply(text);
-                    read(text, precision_ms)
-                });
-                assert_eq!((of_duration.out_ms, of_duration.due_ms), (AT, AT + 70), "{duration}");
-                // A date is never early on the wall clock. It is latest with the skew 499, which rounds to 0: the slot
-                // stays at `AT`, so the timer is due at the steady time `AT + 1`, or the wall time `AT + 500`.
-                assert!((AT + 70..=AT + 500).contains(&(of_date.due_ms + skew_ms)), "{date}");
-            }
+    fn times(topic: &str, pairs: &[(&str, &str)]) -> Result<(i64, i64), &'static str> {
+        let mut text = String::new();
+        for (name, value) in pairs {
+            message::push_property(&mut text, name, value);
         }
+        let mut bytes = testing::record(topic, &text);
+        record::patch(&mut bytes, 0, 0, 4250);
+        let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
+        times_of(&record, 1000).map(|times| (times.out_ms, times.due_ms))
+    }
+
+    #[test]
+    fn a_timer_record_needs_the_timer_topic_and_a_valid_slot_time() {
+        let timer = names::WHEEL_TIMER_TOPIC;
+        assert_eq!(times(timer, &[("TIMER_OUT_MS", "9000"), ("TIMER_DELAY_SEC", "5")]), Ok((9000, 9250)));
+        assert_eq!(times(timer, &[("TIMER_OUT_MS", "9000"), ("TIMER_DELIVER_MS", "9001")]), Ok((9000, 9001)));
+        assert_eq!(times(timer, &[("TIMER_OUT_MS", "9000")]), Ok((9000, 10_000)));
+        assert!(times(timer, &[("TIMER_DELAY_SEC", "5")]).is_err());
+        assert!(times(timer, &[("TIMER_OUT_MS", "soon")]).is_err());
+        assert!(times("T", &[("TIMER_OUT_MS", "9000")]).is_err());
     }
 }

@@ -4,7 +4,7 @@
 //! A timer is *settled* once it is known to be finished: delivered, rolled, recalled, skipped or replaced by a copy.
 //! The [`Tracker`] covers every other timer with a [`Span`], and periodically sums those up as [`UnsettledTimers`],
 //! which goes into the state log and the tier's snapshots. A span may cover too much, but never too little.
-use super::Timers;
+use super::cursor::Cursor;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ const KEPT_MS_PER_RANGE: i64 = 10;
 /// out no timer.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct UnsettledTimers {
+pub struct UnsettledTimers {
     /// Nothing is known of the timers from this queue offset on.
     pub enqueued: u64,
     /// The start and end offsets in the commit log, ascending, between which the earlier timers may wait.
@@ -34,70 +34,79 @@ pub(crate) struct UnsettledTimers {
 }
 
 impl UnsettledTimers {
-    pub(crate) fn is_unknown(&self) -> bool {
+    pub fn is_unknown(&self) -> bool {
         self.enqueued == 0
     }
 
     /// The first commit log offset from `phy` on that lies in a range.
-    pub(crate) fn next_from(&self, phy: PhyOffset) -> Option<PhyOffset> {
+    pub fn next_from(&self, phy: PhyOffset) -> Option<PhyOffset> {
         let (start, _) = self.ranges.get(self.ranges.partition_point(|(_, end)| *end <= phy.0))?;
         Some(phy.max(PhyOffset(*start)))
     }
 
     /// Whether the timer with these offsets is known to be finished.
-    pub(crate) fn is_settled(&self, queue_offset: u64, phy: PhyOffset) -> bool {
+    pub fn is_settled(&self, queue_offset: u64, phy: PhyOffset) -> bool {
         queue_offset < self.enqueued && self.next_from(phy) != Some(phy)
     }
 }
 
 #[derive(Default)]
-pub(super) struct Tracker {
+pub struct Tracker {
     spans: RefCell<Spans>,
     /// The end of the timer log at the start. The recount adds the timers before it.
-    pub recounted_to: Cell<u64>,
+    recounted_to: Cell<u64>,
     /// Whether the recount has added them.
-    pub is_complete: Cell<bool>,
+    is_complete: Cell<bool>,
     /// The value from the state log, until `spans` is complete.
     current: RefCell<Arc<UnsettledTimers>>,
     kept_to_ms: Cell<i64>,
 }
 
-/// Where timers may still wait. Call on shard 0, after the state log is replayed.
-pub(crate) fn current(timers: &Timers) -> Arc<UnsettledTimers> {
-    timers.unsettled.current.borrow().clone()
-}
-
-/// Adopts the value from the state log. Call before a master's timer service starts.
-pub(crate) fn inherit(timers: &Timers, logged: Arc<UnsettledTimers>) {
-    timers.unsettled.current.replace(logged);
-}
-
-/// Call once the end of the timer queue is known, and before a timer is enqueued.
-pub(super) fn start(timers: &Timers) {
-    timers.unsettled.recounted_to.set(timers.store().log.end());
-    // If damage has shortened the queue, new timers reuse offsets that count as settled.
-    if Some(current(timers).enqueued) > timers.replay_to.get() {
-        timers.unsettled.current.take();
+impl Tracker {
+    /// Where timers may still wait.
+    pub fn current(&self) -> Arc<UnsettledTimers> {
+        self.current.borrow().clone()
     }
-    timers.carried.prove_replaced_before(PhyOffset(current(timers).replaced_to));
-}
 
-/// Keeps the timer at `phy` unsettled until its slot is finished.
-pub(super) fn add(timers: &Timers, phy: PhyOffset, bytes: u32, slot_ms: i64) {
-    timers.unsettled.spans.borrow_mut().add(Span::of(phy, bytes, slot_ms), timers.read_ms.get());
-}
-
-/// Updates [`current`]. Call right after `sweep`, when the wheel has no slot before its read time.
-pub(super) fn advance(timers: &Timers) {
-    let tracker = &timers.unsettled;
-    let replaced_to = timers.carried.proven_to.get();
-    tracker.spans.borrow_mut().settle(timers.read_ms.get(), replaced_to);
-    if !tracker.is_complete.get() || timers.shard.steady_ms() < tracker.kept_to_ms.get() {
-        return;
+    /// Adopts the value from the state log. Call before [`Tracker::start`].
+    pub fn inherit(&self, logged: Arc<UnsettledTimers>) {
+        self.current.replace(logged);
     }
-    let ranges = tracker.spans.borrow().ranges();
-    tracker.kept_to_ms.set(timers.shard.steady_ms() + ranges.len() as i64 * KEPT_MS_PER_RANGE);
-    tracker.current.replace(Arc::new(UnsettledTimers { enqueued: timers.queue_offset.get(), ranges, replaced_to }));
+
+    /// Call with the ends of the timer log and the timer queue, before a timer is enqueued.
+    pub fn start(&self, timer_log_end: u64, queue_end: u64) {
+        self.recounted_to.set(timer_log_end);
+        // If damage has shortened the queue, new timers reuse offsets that count as settled.
+        if self.current().enqueued > queue_end {
+            self.current.take();
+        }
+    }
+
+    /// Keeps the timer at `phy` unsettled until its slot is finished.
+    pub fn add(&self, phy: PhyOffset, bytes: u32, slot_ms: i64, read_ms: i64) {
+        self.spans.borrow_mut().add(Span::of(phy, bytes, slot_ms), read_ms);
+    }
+
+    /// Whether the recount must add the unit at this timer log position. Later ones were added when they were enqueued.
+    pub fn awaits_recount(&self, position: u64) -> bool {
+        position < self.recounted_to.get()
+    }
+
+    /// Call once the recount has added every timer from before the start.
+    pub fn complete(&self) {
+        self.is_complete.set(true);
+    }
+
+    /// Updates [`Tracker::current`]. Call when the wheel has no slot before the read time of `cursor`.
+    pub fn advance(&self, cursor: &Cursor, replaced_to: u64, now_ms: i64) {
+        self.spans.borrow_mut().settle(cursor.read_ms(), replaced_to);
+        if !self.is_complete.get() || now_ms < self.kept_to_ms.get() {
+            return;
+        }
+        let ranges = self.spans.borrow().ranges();
+        self.kept_to_ms.set(now_ms + ranges.len() as i64 * KEPT_MS_PER_RANGE);
+        self.current.replace(Arc::new(UnsettledTimers { enqueued: cursor.enqueued_to(), ranges, replaced_to }));
+    }
 }
 
 /// A part of the commit log whose timers are all finished once the wheel has been read past `slot_ms`.
@@ -217,5 +226,28 @@ mod tests {
     fn a_timer_that_was_not_enqueued_is_not_settled() {
         let timers = UnsettledTimers { enqueued: 5, ..UnsettledTimers::default() };
         assert_eq!([4, 5].map(|number| timers.is_settled(number, phy(number))), [true, false]);
+    }
+
+    #[test]
+    fn the_inherited_value_stands_until_the_recount_is_complete() {
+        let tracker = Tracker::default();
+        tracker.inherit(Arc::new(UnsettledTimers { enqueued: 5, ..UnsettledTimers::default() }));
+        tracker.start(0, 5);
+        tracker.add(phy(6), BYTES, 9000, 0);
+        let cursor = Cursor::default();
+        cursor.move_to(7);
+        tracker.advance(&cursor, 0, 1);
+        assert_eq!(tracker.current().enqueued, 5);
+        tracker.complete();
+        tracker.advance(&cursor, 0, 1);
+        assert_eq!(*tracker.current(), UnsettledTimers { enqueued: 7, ranges: vec![(6000, 7000)], replaced_to: 0 });
+    }
+
+    #[test]
+    fn a_value_beyond_the_end_of_the_queue_is_dropped() {
+        let tracker = Tracker::default();
+        tracker.inherit(Arc::new(UnsettledTimers { enqueued: 5, ..UnsettledTimers::default() }));
+        tracker.start(0, 4);
+        assert!(tracker.current().is_unknown());
     }
 }

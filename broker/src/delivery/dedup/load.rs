@@ -7,12 +7,12 @@
 //! Resends of older messages are then stored again.
 use super::{LIST_MARK, LIST_QUEUE, list_topic};
 use crate::delivery::system_queue;
-use crate::delivery::timer::carried::LEVEL;
 use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_rules::timer::carried::LEVEL;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};

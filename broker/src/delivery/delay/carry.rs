@@ -2,8 +2,7 @@
 //! wait behind later messages. Each message therefore becomes a timer message with the same due time, and the level's
 //! offset moves past it.
 //!
-//! Runs on shard 0, and takes turns with the level's own task, since both advance that offset. `Delay::carrying` keeps
-//! the task from starting a delivery, and `Delay::delivering` shows whether it has one in progress.
+//! Takes turns with the level's own task, since both advance that offset.
 use super::{Delay, due, queue_of};
 use crate::delivery::append::unless_obsolete;
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
@@ -14,15 +13,15 @@ use uringmq_store::StoreError;
 
 /// Copies or counts, as `segment.mode` says, the delayed messages that wait in the segment.
 pub(crate) async fn carry(delay: &Delay, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    let levels = delay.offsets.borrow().count();
-    for level in 1..=levels {
+    delay.shard.assert_shard_zero();
+    for level in 1..=delay.level_count() as usize {
         let Some((_, key)) = queue_of(&delay.shard, level) else { break };
         let count = || system_queue::count_expiring(&delay.shard, key, delay.offset(level), segment, |_| true);
         let mut left = count().await?;
         if left > 0 && segment.mode == Mode::Copy {
-            delay.carrying.set(Some(level));
+            delay.activity.begin_carrying(level);
             let copied = copy_level(delay, level, key, segment.end, tally).await;
-            delay.carrying.set(None);
+            delay.activity.end_carrying();
             copied?;
             left = count().await?;
         }
@@ -41,7 +40,7 @@ async fn copy_level(
     tally: &mut Tally,
 ) -> Result<(), StoreError> {
     let shard = &delay.shard;
-    while wait_until(shard, || !delay.delivering.borrow().contains(&level)).await {
+    while wait_until(shard, || !delay.activity.is_delivering(level)).await {
         let (first, mut entries) = system_queue::step_below(shard, key, delay.offset(level), end).await?;
         entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
         // From here on, an entry's `tags_code` is its steady due time. The loop ends when no entry is left.
@@ -68,9 +67,9 @@ async fn copy_level(
                 hold.cover(&copy.stored().await?);
                 tally.add_copy(bytes.len());
             } else {
-                delay.skipped.set(delay.skipped.get() + 1);
+                delay.activity.count_skipped();
             }
-            delay.advance(level, offset + 1, shard.config.borrow().delay_offset_version_step, shard.now_ms());
+            delay.advance(level, offset + 1);
         }
     }
     Ok(())

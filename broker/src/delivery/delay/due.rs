@@ -1,9 +1,8 @@
-//! The steady time at which a delayed message is due. Its queue entry holds the store time plus the delay that its
-//! level had then. If `messageDelayLevel` has changed since, the shorter delay applies, so that old messages do not
-//! hold up new ones. A new slave computes entries with the levels of its own file, so the group's replace those.
+//! Finds the steady time at which a delayed message is due, by the rules of [`uringmq_broker_rules::delay::due`].
 use super::Delay;
 use crate::control::confirm;
 use crate::delivery::append;
+use uringmq_broker_rules::delay::due::waits_ms;
 use uringmq_broker_shard::Shard;
 use uringmq_proto::queue_entry::Entry;
 use uringmq_store::StoreError;
@@ -15,13 +14,7 @@ fn delay_ms(shard: &Shard, level: usize) -> Option<i64> {
 
 /// The steady time at which the message with this queue entry and store time is due. Levels count from 1.
 pub(crate) fn due_ms(shard: &Shard, level: usize, entry: &Entry, store_ms: i64) -> i64 {
-    let entry_delay_ms = entry.tags_code.saturating_sub(store_ms);
-    let waits_ms = match delay_ms(shard, level) {
-        // It was sent under the present levels, but a slave may have computed its entry with others.
-        Some(delay_ms) if entry.phy.0 >= shard.config.borrow().delay_levels_since() => delay_ms,
-        Some(delay_ms) => entry_delay_ms.min(delay_ms),
-        None => entry_delay_ms,
-    };
+    let waits_ms = waits_ms(entry, store_ms, delay_ms(shard, level), shard.config.borrow().delay_levels_since());
     shard.steady_of(store_ms, entry.phy).saturating_add(waits_ms)
 }
 

@@ -2,7 +2,7 @@
 //! rules' `pop::record`.
 use crate::delivery::append::void_pop;
 use crate::delivery::pop::Pop;
-use crate::delivery::timer::put::{self, TimerDecision, TimerProperties};
+use crate::delivery::timer::put;
 use crate::delivery::{append, system_queue};
 use std::ops::Range;
 use std::rc::Rc;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::pop::lease::{Grant, Lease};
 use uringmq_broker_rules::pop::record::{ACK_TAG, CARRIED_TAG, CHECK_POINT_TAG, Key, Terms};
+use uringmq_broker_rules::timer::request::{TimerDecision, TimerProperties, push_times};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::appends::{Gathered, Link, NewMessage};
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
@@ -129,7 +130,7 @@ fn new_record(
     mut text: String,
 ) -> Result<ReviveRecord, BrokerError> {
     let config = shard.config();
-    let now = put::Now::of(shard);
+    let now = put::now(shard);
     let revive = names::revive_topic(&config.cluster_name);
     let queues = shard.topics.borrow().get(&revive).map_or(0, |topic| topic.config.read_queue_nums);
     if !(0..queues).contains(&revive_queue) {
@@ -156,7 +157,7 @@ fn new_record(
     let (name, queue) = match decide(&TimerProperties::of(&text), &config, now.wall_ms)? {
         TimerDecision::Now => (revive, queue),
         TimerDecision::Waits { out_ms } => {
-            put::push_times(&mut text, out_ms, &revive, queue);
+            push_times(&mut text, out_ms, &revive, queue);
             now.push_skew(&mut text);
             (names::WHEEL_TIMER_TOPIC.to_owned(), 0)
         }

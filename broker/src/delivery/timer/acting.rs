@@ -4,13 +4,13 @@
 //!
 //! `replication/acting/` calls [`each`] to list them, and sends them to another master when they are due. A *recall* is
 //! a record of the timer queue that cancels a timer of the same slot; [`Recalls`] matches the two.
-use super::follow;
-use super::near::Near;
-use super::times::{Times, spread_ms, times_of};
-use super::{carried, copied_check, queue_of};
-use crate::delivery::timer::Timers;
+use super::{Timers, queue_of, slave};
 use crate::delivery::{append, system_queue};
 use uringmq_broker_rules::config::TIMER_PRECISION_MAX_MS;
+use uringmq_broker_rules::timer::carried;
+use uringmq_broker_rules::timer::near::Near;
+use uringmq_broker_rules::timer::slots::Layout;
+use uringmq_broker_rules::timer::times::{Times, spread_ms, times_of};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::Record;
@@ -37,10 +37,8 @@ pub(crate) async fn each(
     mut each: impl FnMut(u64, &Entry, &Record<'_>, Waits),
 ) -> Result<(), StoreError> {
     let shard = &timers.shard;
-    let config = shard.config();
-    let check = copied_check(timers).await?;
-    // The master had put the queue on its wheel up to the first value, and finished the slots before the second.
-    let progress = (check.master_queue_offset, check.read_ms);
+    let layout = Layout::of(&shard.config());
+    let master = slave::master_progress(timers).await?;
     let key = queue_of(shard)?.1;
     // A carried timer names its original. Timers are carried in log order, so the highest original in the queue is the
     // last of those that are replaced. A first pass finds it.
@@ -51,14 +49,14 @@ pub(crate) async fn each(
     system_queue::each_record(timers.escape, key, 0, find_last_replaced).await?;
     // The wall clock may have stepped since a timer for a date was stored, which changes its steady times.
     let skew_ms = shard.skew_ms();
-    let present = |times: Times| times.with_skew(skew_ms, config.timer_precision_ms);
+    let present = |times: Times| times.with_skew(skew_ms, layout.precision_ms);
     let walked = system_queue::each_record(timers.escape, key, 0, |offset, entry, record| {
         if last_replaced.is_some_and(|last| entry.phy <= last) {
             return;
         }
         let is_recall = message::property(record.properties, prop::TIMER_DEL_UNIQKEY).is_some();
-        let waits = match times_of(record, config.timer_precision_ms) {
-            Ok(times) if follow::master_delivered(&config, progress, record, &times) => Waits::No,
+        let waits = match times_of(record, layout.precision_ms) {
+            Ok(times) if master.has_delivered(layout, record.queue_offset, &times) => Waits::No,
             Ok(_) if append::is_orphan(shard, record) => Waits::No,
             Ok(times) if is_recall => Waits::Recall { due_ms: present(times).out_ms },
             Ok(times) => Waits::Message { due_ms: present(times).due_ms },

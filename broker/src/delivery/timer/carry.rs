@@ -11,36 +11,53 @@
 //! 1. A [`Hold`] pauses the deliveries from the batch's earliest due time on.
 //! 2. The timers that still wait are copied, and each original is retired once its copy is stored.
 //! 3. The timer service puts the copies on the wheel like new timers, which ends the pause.
-use super::carried::{self, LEVEL, ORDER};
-use super::follow::master_delivered;
-use super::put::Now;
-use super::times::{Times, rolled_edits, times_of};
-use super::{Timers, copied_check, is_in_use, log_skip, put, queue_of, stops};
+use super::edits::{rolled_edits, write_times};
+use super::{Timers, is_in_use, log_skip, put, queue_of, slave};
 use crate::delivery::append::{self, Edits, NewCopy, NotStored, PendingCopy, To};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::system_queue;
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use uringmq_broker_rules::timer::carried::{self, LEVEL, ORDER};
+use uringmq_broker_rules::timer::skew::slot_of;
+use uringmq_broker_rules::timer::times::{Times, times_of};
 use uringmq_broker_shard::appends::Receipt;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::{SCHEDULE_TOPIC, WHEEL_TIMER_TOPIC};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
+use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::timer::timer_log::Unit;
+
+/// A master's search for the timers to carry.
+#[derive(Default)]
+pub(super) struct Search {
+    /// Held while timers are copied, which retention and a clock step can ask for at the same time.
+    copying: AsyncLock,
+    /// The timer log position at which the search resumes.
+    searched_to: Cell<u64>,
+}
+
+impl Search {
+    pub(super) fn resume_at(&self, position: u64) {
+        self.searched_to.set(position);
+    }
+}
 
 /// Copies or counts, as `segment.mode` says, the timers that wait in the segment.
 pub(crate) async fn carry(timers: &Timers, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    let Some(store) = timers.store.get() else { return count_on_slave(timers, segment, tally).await };
-    let _turn = timers.carried.copying.take().await;
+    let Some(store) = timers.store.get() else { return slave::count_pending(timers, segment, tally).await };
+    let _turn = timers.search.copying.take().await;
     let key = queue_of(&timers.shard)?.1;
     // A record that is not on the wheel yet has no unit, so it cannot be copied. It keeps the segment for now.
-    let enqueued_to = timers.queue_offset.get();
+    let enqueued_to = timers.cursor.enqueued_to();
     let not_enqueued = system_queue::count_expiring(&timers.shard, key, enqueued_to, segment, |_| true).await?;
     tally.left += not_enqueued;
     if not_enqueued > 0 && segment.mode != Mode::Drop {
         return Ok(());
     }
     // These three are positions in the timer log, not in the commit log.
-    let searched_to = &timers.carried.searched_to;
+    let searched_to = &timers.search.searched_to;
     let mut from = searched_to.get();
     let timer_log_end = store.log.end();
     while from < timer_log_end && !store.wheel.is_empty() {
@@ -73,7 +90,7 @@ pub(crate) async fn carry(timers: &Timers, segment: Expiring, tally: &mut Tally)
 /// A later timer can create it again, but the slot's first unit then follows this one.
 fn is_on_wheel(timers: &Timers, position: u64, unit: &Unit) -> bool {
     let slot = timers.store().wheel.get(unit.slot_ms());
-    slot.is_some_and(|slot| slot.first <= position) && !carried::is_replaced(timers, unit.phy)
+    slot.is_some_and(|slot| slot.first <= position) && !timers.is_replaced(unit.phy)
 }
 
 /// Takes a timer log unit off the wheel. This also disables all earlier units, so any of them that must still be
@@ -116,25 +133,25 @@ impl<'s> Hold<'s> {
     /// Returns `None` if the timer service cannot accept copies now.
     pub(crate) async fn begin(timers: &'s Timers, from_ms: i64) -> Option<Self> {
         let enqueues = timers.store.get().is_some() && !timers.shard.config.borrow().timer_stop_enqueue;
-        if !enqueues || !wait_until(&timers.shard, || timers.recounted.get() && timers.held_from().is_none()).await {
+        if !enqueues
+            || !wait_until(&timers.shard, || timers.resumed.is_recounted() && timers.cursor.held_from().is_none()).await
+        {
             return None;
         }
-        // The pause lasts until the timer queue is enqueued up to the first value. That offset is not known until the
-        // guard is dropped, so it starts out of reach.
-        timers.carried.hold.set((u64::MAX, from_ms));
+        timers.cursor.hold(from_ms);
         Some(Hold { timers, from_ms, queue_end: 0 })
     }
 
     /// Extends the pause until this stored copy is on the wheel. Call it for the copies in order.
     pub(crate) fn cover(&mut self, copy: &Receipt) {
         self.queue_end = copy.queue_offset.0 + 1;
-        self.timers.copied_to.set(self.timers.copied_to.get().max(copy.phy.0 + 1));
+        self.timers.saves.cover(copy.phy);
     }
 }
 
 impl Drop for Hold<'_> {
     fn drop(&mut self) {
-        self.timers.carried.hold.set((self.queue_end, self.from_ms));
+        self.timers.cursor.hold_until(self.from_ms, self.queue_end);
         self.timers.due.set();
     }
 }
@@ -172,10 +189,10 @@ impl<'r> Source<'r> {
     /// Adds a copy of the timer to the append group. Returns `None` if it is already delivered, or undeliverable.
     fn gather(&self, timers: &Timers) -> Result<Option<PendingCopy>, StoreError> {
         let record = &self.record;
-        if !self.unit.deletes() && stops::was_done(timers, record, self.unit.slot_ms(), self.due_ms) {
+        if !self.unit.deletes() && timers.was_done(record, self.unit.slot_ms(), self.due_ms) {
             return Ok(None);
         }
-        let mut edits = rolled_edits(record, Now::of(&timers.shard), timers.store().wheel.precision_ms());
+        let mut edits = rolled_edits(record, put::now(&timers.shard), timers.store().wheel.precision_ms());
         edits.set_if_it_fits(ORDER, &carried::order_of(record).to_string());
         let source = append::Source::Waiting(*record, WHEEL_TIMER_TOPIC);
         let copy = NewCopy::new(timers.copies, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits);
@@ -210,7 +227,7 @@ async fn try_copy(timers: &Timers, units: &[(u64, Unit)], tally: &mut Tally) -> 
     let Some(mut hold) = Hold::begin(timers, from_ms).await else { return Ok(false) };
     // A batch of deliveries that began before the pause may include these timers. Wait for its end, as `still_waits`
     // requires. Nothing awaits between this check and the last call of that.
-    let none_is_firing = || timers.firing.get().is_none_or(|(_, to_ms)| to_ms < from_ms);
+    let none_is_firing = || timers.cursor.firing().is_none_or(|batch| batch.to_ms < from_ms);
     if !wait_until(shard, || is_loaded() && none_is_firing()).await {
         return Ok(false);
     }
@@ -255,17 +272,17 @@ pub(crate) fn delayed_as_timer<'a>(
 ) -> Result<NewCopy<'a>, NotStored> {
     let mut edits =
         Edits::removing(&[prop::DELAY, prop::TIMER_DELAY_SEC, prop::TIMER_DELAY_MS, prop::TIMER_DEL_UNIQKEY]);
-    // `write` takes only the slot and the due time from these, and converts them with the present skew. A delay level
-    // is a duration, so there is no date.
+    // `write_times` takes only the slot and the due time from these, and converts them with the present skew. A delay
+    // level is a duration, so there is no date.
     let times = Times {
-        out_ms: put::slot_of(due_ms, precision_ms),
+        out_ms: slot_of(due_ms, precision_ms),
         due_ms,
         stored_ms: timers.shard.steady_ms(),
         skew_ms: 0,
         date: None,
     };
     edits.set(LEVEL, &(i64::from(record.queue_id) + 1).to_string());
-    times.write(&mut edits, Now::of(&timers.shard), precision_ms);
+    write_times(&mut edits, &times, put::now(&timers.shard), precision_ms);
     edits.set_if_it_fits(ORDER, &record.phy_offset.to_string());
     edits.keep_if_they_fit(&[prop::ORIGIN_MESSAGE_ID, prop::WAIT]);
     let source = append::Source::Waiting(record, SCHEDULE_TOPIC);
@@ -284,43 +301,8 @@ pub(crate) fn may_be_overtaken(timers: &Timers, due_ms: i64) -> bool {
         return true; // the timer service has yet to start, so any timer may wait
     }
     // The wheel does not show which timers were delayed messages, so every timer that is due by `due_ms` counts.
-    let firing_from_ms = timers.firing.get().map(|(from_ms, _)| from_ms);
+    let firing_from_ms = timers.cursor.firing().map(|batch| batch.first.due_ms);
     let next_loaded_ms = timers.near.borrow().next_due();
     let is_paused_or_loading = timers.deliverable_to(shard.steady_ms()) < due_ms;
     is_paused_or_loading || [firing_from_ms, next_loaded_ms].into_iter().flatten().any(|first_ms| first_ms <= due_ms)
-}
-
-/// Counts the pending timers in the segment. A slave has no wheel, so it reads the records and compares them with its
-/// master's progress. Unless the disk is full, it stops at the first pending timer, where the next call resumes.
-async fn count_on_slave(timers: &Timers, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
-    let shard = &timers.shard;
-    if !is_in_use(shard) {
-        return Ok(());
-    }
-    let config = shard.config();
-    let check = copied_check(timers).await?;
-    let key = queue_of(shard)?.1;
-    // On a slave, this is an offset in the timer queue.
-    let searched_to = &timers.carried.searched_to;
-    loop {
-        let (first, entries) = system_queue::step_below(shard, key, searched_to.get(), segment.end).await?;
-        if entries.is_empty() {
-            return Ok(());
-        }
-        for (offset, entry) in (first..).zip(entries) {
-            if !entry.is_hole()
-                && entry.phy >= shard.marks.min()
-                && let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await?
-                && let Ok(Found::Record(record)) = record::parse(&bytes, false)
-                && let Ok(times) = times_of(&record, config.timer_precision_ms)
-                && !master_delivered(&config, (check.master_queue_offset, check.read_ms), &record, &times)
-            {
-                tally.left += 1;
-                if segment.mode != Mode::Drop {
-                    return Ok(());
-                }
-            }
-            searched_to.set(offset + 1);
-        }
-    }
 }

@@ -4,7 +4,7 @@
 //! `timercheck` holds the service's progress, followed by a [`Seal`]: a description of the timer log and the wheel as
 //! they were at that save, by which a start notices damage. Apache's broker rewrites the progress but not the seal,
 //! which then no longer *covers* it.
-use super::{CHECK_FILE, Timers, files_of, path};
+use super::{CHECK_FILE, Timers, check_of, files_of, path};
 use tracing::warn;
 use uringmq_broker_rules::findings::Level;
 use uringmq_broker_shard::Shard;
@@ -31,7 +31,7 @@ pub(super) async fn discard_if_damaged(timers: &Timers) -> Result<(), StoreError
     let path = path(shard, CHECK_FILE);
     let Some(seal) = Seal::read(&shard.io, &path).await? else { return Ok(()) };
     let check = timer_check::read(&shard.io, &path).await?.unwrap_or_default();
-    let logged = timers.sampler.inherited.get().map(|progress| progress.check());
+    let logged = timers.sampler.inherited().map(check_of);
     let is_usable = if seal.covers(&check) {
         files::verify(&shard.io, &files_of(&shard.config()), &check, &seal).await?
     } else {

@@ -2,7 +2,7 @@
 //! which is safe in a crash and in a failover. Deliveries pause meanwhile, so that none is early or misses its recall.
 //!
 //! The wheel runs on steady time. After a step, a timer for a date is therefore in the wrong slot, or *misplaced*,
-//! while one for a duration is not. [`super::carried`] notices that.
+//! while one for a duration is not. `Timers::carried` notices that.
 use super::{RETRY_MS, Timers, carry, log_failure, sleep};
 use crate::delivery::carry::{Expiring, Mode, Tally};
 use tracing::info;
@@ -11,7 +11,7 @@ use tracing::info;
 pub(super) async fn follow_clock(timers: &Timers) {
     timers.carried.observe_skew(timers.shard.skew_ms());
     let Some(end) = timers.carried.misplaced_to() else { return };
-    if !timers.recounted.get() {
+    if !timers.resumed.is_recounted() {
         return;
     }
     let mut tally = Tally::default();

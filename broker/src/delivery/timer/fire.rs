@@ -1,17 +1,17 @@
-//! Delivers due timer messages, as one task on shard 0. It takes them in order from [`super::near`], the slots that are
+//! Delivers due timer messages, as one task on shard 0. It takes them in order from `Timers::near`, the slots that are
 //! loaded into memory, and stores each again under its real topic.
 //!
 //! Two kinds return to the timer topic instead: a timer that *rolls*, because it was due beyond the wheel's window, and
 //! one that is *held*, because its topic's deletion can still be undone. A *recalled* timer, which its producer has
 //! cancelled, is dropped.
-use super::carried::{self, LEVEL, ORDER};
-use super::near::Waiting;
-use super::put::{Now, slot_of};
-use super::times::{Times, rolled_edits, times_of};
-use super::{count, dates, log_failure, log_skip, sleep, sleep_or, stops, sweep};
-use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
+use super::edits::{delivered_edits, held_edits, rolled_edits};
+use super::{CurrentSlot, RETRY_MS, Timers, dates, log_failure, log_skip, put, sleep, sleep_or, sweep};
+use crate::delivery::append::{self, NewCopy, NotStored, Source, To};
 use crate::delivery::delivered::{self, Delivery};
-use crate::delivery::timer::Timers;
+use uringmq_broker_rules::timer::cursor::Firing;
+use uringmq_broker_rules::timer::near::Waiting;
+use uringmq_broker_rules::timer::times::{Times, times_of};
+use uringmq_broker_rules::timer::totals::Step;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::measures::Event;
 use uringmq_proto::message::{self, prop};
@@ -44,24 +44,22 @@ pub(crate) async fn run(timers: &Timers) {
         let to_ms = timers.deliverable_to(now_ms);
         let mut due = timers.near.borrow_mut().take_due(to_ms, BATCH, BATCH_BYTES);
         if due.is_empty() {
-            let wait_ms = next.map_or(CLOCK_CHECK_MS, |(due_ms, _)| due_ms.saturating_sub(now_ms));
+            let wait_ms = next.map_or(CLOCK_CHECK_MS, |next| next.due_ms.saturating_sub(now_ms));
             sleep_or(shard, wait_ms.clamp(1, CLOCK_CHECK_MS), &timers.due).await;
             continue;
         }
-        for (_, replaced) in due.extract_if(.., |(phy, _)| carried::is_replaced(timers, *phy)) {
+        for (_, replaced) in due.extract_if(.., |(phy, _)| timers.is_replaced(*phy)) {
             timers.near.borrow_mut().finish(replaced.slot_ms, None);
         }
         if due.is_empty() {
             yield_to_io().await;
         }
-        timers.firing.set(next.map(|(from_ms, _)| (from_ms, to_ms)));
-        timers.stops.unfinished.set(next);
+        timers.cursor.begin_firing(Firing { first: next.expect("a timer was due"), to_ms });
         if !deliver(timers, due).await {
             return;
         }
-        timers.stops.unfinished.set(None);
-        timers.firing.set(None);
-        sweep(timers, super::CurrentSlot::Open);
+        timers.cursor.end_firing();
+        sweep(timers, CurrentSlot::Open);
     }
 }
 
@@ -75,7 +73,7 @@ async fn deliver(timers: &Timers, mut batch: Vec<(PhyOffset, Waiting)>) -> bool 
             return false;
         }
         log_failure(timers, &e, "failed to store due timer messages");
-        sleep(&timers.shard, super::RETRY_MS).await;
+        sleep(&timers.shard, RETRY_MS).await;
     }
     assert!(batch.is_empty(), "a due timer stays undelivered only after an error");
     true
@@ -117,7 +115,7 @@ async fn try_deliver(timers: &Timers, batch: &mut Vec<(PhyOffset, Waiting)>) -> 
         due.push((phy, waiting, bytes));
     }
     // A timer for a date must not be early on the wall clock; see `SMALL_STEP_MS`.
-    let early_ms = latest_date_ms - Now::of(shard).wall_ms;
+    let early_ms = latest_date_ms - put::now(shard).wall_ms;
     if early_ms > 0 {
         sleep(shard, early_ms.min(SMALL_STEP_MS)).await;
     }
@@ -134,8 +132,8 @@ async fn try_deliver(timers: &Timers, batch: &mut Vec<(PhyOffset, Waiting)>) -> 
         match copy {
             Ok(append::Stored { receipt, waits_again }) => {
                 delivered::record_finished(timers.delivered, phy);
-                timers.copied_to.set(timers.copied_to.get().max(receipt.phy.0 + 1));
-                count(if waits_again { &timers.rolled } else { &timers.fired });
+                timers.saves.cover(receipt.phy);
+                timers.totals.count(if waits_again { Step::Rolled } else { Step::Delivered });
                 let topic = counted(&bytes);
                 if !waits_again {
                     shard.count_timer(Event::TimerDelivered, topic);
@@ -201,7 +199,7 @@ fn times_if_pending(timers: &Timers, phy: PhyOffset, bytes: &[u8], waiting: &Wai
     };
     // A timer that rolls is handled at the start of its earlier slot. Its own due time is still far away.
     let due_ms = if waiting.rolls { waiting.slot_ms } else { times.due_ms };
-    if stops::was_done(timers, &record, waiting.slot_ms, due_ms) {
+    if timers.was_done(&record, waiting.slot_ms, due_ms) {
         timers.near.borrow_mut().finish(waiting.slot_ms, counted(bytes));
         return None;
     }
@@ -210,7 +208,7 @@ fn times_if_pending(timers: &Timers, phy: PhyOffset, bytes: &[u8], waiting: &Wai
     let is_recalled =
         !waiting.rolls && timers.near.borrow().is_deleted(waiting.slot_ms, topic, property(prop::UNIQ_KEY));
     if is_recalled {
-        count(&timers.cancelled);
+        timers.totals.count(Step::Recalled);
         timers.near.borrow_mut().finish(waiting.slot_ms, Some(topic));
         return None;
     }
@@ -222,7 +220,7 @@ fn times_if_pending(timers: &Timers, phy: PhyOffset, bytes: &[u8], waiting: &Wai
 fn due_copy<'a>(timers: &'a Timers, bytes: &'a [u8], waiting: &Waiting) -> Result<NewCopy<'a>, NotStored> {
     let shard = &timers.shard;
     let record = append::parse(bytes)?;
-    let now = Now::of(shard);
+    let now = put::now(shard);
     let (to, edits) = if waiting.rolls {
         let precision_ms = timers.store().wheel.precision_ms();
         (To::Wait(names::WHEEL_TIMER_TOPIC, 0), rolled_edits(&record, now, precision_ms))
@@ -233,57 +231,4 @@ fn due_copy<'a>(timers: &'a Timers, bytes: &'a [u8], waiting: &Waiting) -> Resul
     };
     let copy = NewCopy::new(timers.copies, Source::Waiting(record, names::WHEEL_TIMER_TOPIC), to, edits)?;
     Ok(copy.linked(delivered::link_to(shard, &record)))
-}
-
-/// Moves a timer to the slot of the steady time `until_ms`. The time that its producer requested stays as it is.
-fn held_edits(until_ms: i64, now: Now, precision_ms: i64) -> Edits {
-    let mut edits = Edits::removing(&[]);
-    edits.set(prop::TIMER_OUT_MS, &now.wall_slot(slot_of(until_ms, precision_ms), precision_ms).to_string());
-    now.set_skew(&mut edits);
-    edits
-}
-
-/// A delivered timer message has its original properties, plus its enqueue and dequeue times.
-fn delivered_edits(properties: &str, enqueued_ms: i64, now_ms: i64) -> Edits {
-    let mut edits = Edits::removing(&[ORDER, prop::TIMER_SKEW_MS]);
-    if let Some(level) = message::property(properties, LEVEL) {
-        // Retention turned this delay-level message into a timer. Restore the properties of a delay-level message.
-        edits.remove(&[LEVEL, prop::TIMER_DELIVER_MS, prop::TIMER_OUT_MS, prop::TIMER_ROLL_TIMES]);
-        edits.set(prop::DELAY, level);
-    } else {
-        edits.set_if_it_fits(prop::TIMER_ENQUEUE_MS, &enqueued_ms.to_string());
-        edits.set_if_it_fits(prop::TIMER_DEQUEUE_MS, &now_ms.to_string());
-    }
-    edits
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::delivery::timer::put::TimerProperties;
-    use uringmq_broker_rules::testing;
-
-    #[test]
-    fn a_delivered_message_keeps_its_properties_and_gains_timestamps() {
-        let before = "TAGS\u{1}a\u{2}TIMER_DELAY_SEC\u{1}5\u{2}TIMER_ENQUEUE_MS\u{1}7\u{2}REAL_TOPIC\u{1}T\u{2}";
-        let after = "TAGS\u{1}a\u{2}TIMER_DELAY_SEC\u{1}5\u{2}REAL_TOPIC\u{1}T\u{2}TIMER_ENQUEUE_MS\u{1}1000\u{2}\
-                     TIMER_DEQUEUE_MS\u{1}6001\u{2}";
-        assert_eq!(delivered_edits(before, 1000, 6001).apply(before), after);
-    }
-
-    #[test]
-    fn a_rolled_message_carries_its_exact_due_time() {
-        let rolled = |properties: &str| {
-            let mut bytes = testing::record(names::WHEEL_TIMER_TOPIC, properties);
-            record::patch(&mut bytes, 0, 0, 4250);
-            let Ok(Found::Record(record)) = record::parse(&bytes, false) else { panic!("just encoded") };
-            rolled_edits(&record, Now { wall_ms: 0, skew_ms: 0 }, 1000).apply(properties)
-        };
-        let before = "TIMER_DELAY_SEC\u{1}5\u{2}TIMER_OUT_MS\u{1}9000\u{2}";
-        let once = rolled(before);
-        assert_eq!(once, format!("{before}TIMER_DELIVER_MS\u{1}9250\u{2}TIMER_ROLL_TIMES\u{1}1\u{2}"));
-        let twice = rolled(&once);
-        assert!(twice.contains("TIMER_DELIVER_MS\u{1}9250\u{2}TIMER_ROLL_TIMES\u{1}2\u{2}"), "{twice}");
-        assert_eq!(TimerProperties::of(&twice).due_ms(9000, 8000, true, 1000), 9250);
-    }
 }

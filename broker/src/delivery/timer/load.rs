@@ -1,12 +1,12 @@
-//! Loads the slots that are nearly due into memory ([`super::near`]), as one task on shard 0. A slot's timers are a
+//! Loads the slots that are nearly due into memory (`Timers::near`), as one task on shard 0. A slot's timers are a
 //! chain of *units* in the timer log, newest first. This reads the chain, and then the records, which determine the
 //! delivery order. A unit that `deletes` is a recall, which cancels a timer of its slot.
-use super::near::{LEAD_MS, LEAD_MS_MAX, NEAR_MAX, Waiting};
-use super::times::times_of;
-use super::{carried, log_failure, log_skip, sleep, sleep_or};
-use crate::delivery::timer::Timers;
+use super::{RETRY_MS, Timers, log_failure, log_skip, sleep, sleep_or};
 use futures_util::future::join_all;
 use tracing::error;
+use uringmq_broker_rules::timer::carried;
+use uringmq_broker_rules::timer::near::{LEAD_MS, LEAD_MS_MAX, NEAR_MAX, Waiting};
+use uringmq_broker_rules::timer::times::times_of;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
 use uringmq_store::timer::timer_log::{Unit, Window};
@@ -23,7 +23,7 @@ const ROOM_CHECK_MS: i64 = 10;
 pub(crate) async fn run(timers: &Timers) {
     while !timers.shard.stopping.is_closed() {
         // The slots are not final during the replay at startup, or while dates are moved after a clock step.
-        let is_paused = timers.replay_to.get().is_some() || timers.carried.misplaced_to().is_some();
+        let is_paused = timers.cursor.is_replaying() || timers.carried.misplaced_to().is_some();
         let due = if is_paused { None } else { next(timers) };
         match due {
             Some((slot_ms, slot)) => load(timers, slot_ms, slot).await,
@@ -74,7 +74,7 @@ async fn load(timers: &Timers, slot_ms: i64, slot: Slot) {
         }
         for (unit, bytes) in units.iter().zip(reads) {
             match bytes {
-                _ if carried::is_replaced(timers, unit.phy) => {}
+                _ if timers.is_replaced(unit.phy) => {}
                 Some(bytes) => add(timers, slot_ms, unit, bytes),
                 None => log_skip(timers, unit.phy, "record is missing or corrupt"),
             }
@@ -135,7 +135,7 @@ async fn read(timers: &Timers, unit: &Unit) -> Option<Vec<u8>> {
             Ok(bytes) => return bytes,
             Err(e) => log_failure(timers, &e, "failed to read a timer message"),
         }
-        sleep(shard, super::RETRY_MS).await;
+        sleep(shard, RETRY_MS).await;
     }
     None
 }
@@ -196,7 +196,7 @@ where
             match log.unit(at, &mut self.window).await {
                 // Retention has copied or deleted this timer. It works in log order, so the older units can be ignored
                 // too.
-                Ok(Some(unit)) if carried::is_replaced(timers, unit.phy) => self.next = None,
+                Ok(Some(unit)) if timers.is_replaced(unit.phy) => self.next = None,
                 // A valid unit belongs to this slot and links backward.
                 Ok(Some(unit)) if is_in_slot(&unit) && unit.prev.is_none_or(|prev| prev < at) => {
                     units.push(unit);
@@ -208,7 +208,7 @@ where
                 }
                 Err(e) => {
                     log_failure(timers, &e, "failed to read the timer log");
-                    sleep(&timers.shard, super::RETRY_MS).await;
+                    sleep(&timers.shard, RETRY_MS).await;
                 }
             }
         }

@@ -4,7 +4,7 @@
 //! The timer log has a *unit* for each timer. The wheel points to the newest unit of each slot, and each unit to the
 //! previous one of its slot, which forms the slot's *chain*. A unit that `deletes` is a recall, which cancels a timer.
 //! A unit has only a hash of its topic's name.
-use super::{Timers, carried, unsettled};
+use super::Timers;
 use std::collections::{BTreeMap, BinaryHeap};
 use tracing::warn;
 use uringmq_broker_shard::Shard;
@@ -26,7 +26,7 @@ pub(super) fn start(timers: &'static Timers) {
             warn!(error = %e, "failed to read the timer log; pending timer messages are not counted");
         }
         // Set even after an error, because no timer is carried until then.
-        timers.recounted.set(true);
+        timers.resumed.end_recount();
     })
     .detach();
 }
@@ -44,7 +44,7 @@ async fn recount(timers: &Timers, mut chains: BinaryHeap<u64>, end: u64) -> Resu
     // Timers are replaced by copies in log order, so the first replaced one ends the walk: all older ones are too.
     while let Some(position) = chains.pop()
         && let Some(unit) = store.log.unit(position, &mut window).await?
-        && !carried::is_replaced(timers, unit.phy)
+        && !timers.is_replaced(unit.phy)
     {
         if timers.shard.stopping.is_closed() {
             return Ok(()); // keep the saved counts, plus the changes since startup
@@ -56,14 +56,13 @@ async fn recount(timers: &Timers, mut chains: BinaryHeap<u64>, end: u64) -> Resu
         if !unit.deletes() {
             by_hash.entry(unit.topic_hash).or_insert((0, unit)).0 += 1;
         }
-        // The later units were enqueued since the start, and `follow.rs` has reported them.
-        if position < timers.unsettled.recounted_to.get() {
-            unsettled::add(timers, unit.phy, unit.bytes, unit.slot_ms());
+        if timers.unsettled.awaits_recount(position) {
+            timers.unsettled.add(unit.phy, unit.bytes, unit.slot_ms(), timers.cursor.read_ms());
         }
         // A link that does not point backward is damaged, and could form a loop.
         chains.extend(unit.prev.filter(|prev| *prev < position));
     }
-    timers.unsettled.is_complete.set(true);
+    timers.unsettled.complete();
     correct_slots(timers, by_slot, end).await;
     let by_topic = name_topics(timers, by_hash).await;
     timers.counts.finish(&by_topic, timers.shard.now_ms());

@@ -4,9 +4,11 @@
 use super::properties::SendProps;
 use super::{AdmittedSend, TargetQueue, illegal};
 use crate::delivery::light_queues::{self, LightKeys};
-use crate::delivery::timer::put::{self, Now, TimerDecision};
+use crate::delivery::timer::put;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_rules::timer::request::{TimerDecision, has_limit};
+use uringmq_broker_rules::timer::skew::Now;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::response as code;
@@ -73,7 +75,7 @@ pub(super) fn of_message<'a>(send: &AdmittedSend<'a>, props: &SendProps<'_>) -> 
     let inner_messages = inner_messages(send.header.sys_flag, props.inner_num, topic, waits || props.lights.is_some())?;
     let Some(light_queues) = light_keys(send, props)? else { return Ok(Decision::NeedsLightQueues) };
     let deferral = deferral(send, props, level, is_half)?;
-    if matches!(deferral, Some(Deferral::Timer { .. })) && !send.req.retried && put::has_limit(config) {
+    if matches!(deferral, Some(Deferral::Timer { .. })) && !send.req.retried && has_limit(config) {
         return Ok(Decision::NeedsTimerCheck);
     }
     let priority = props.valid_priority();
@@ -125,7 +127,7 @@ fn deferral(
 ) -> Result<Option<Deferral>, BrokerError> {
     // Validate the timer properties of a half message too, because they are not validated at commit.
     if level == 0 && props.timer.is_timer() {
-        let now = Now::of(send.shard);
+        let now = put::now(send.shard);
         if let TimerDecision::Waits { out_ms } = props.timer.decide(send.config, now.wall_ms)?
             && !is_half
         {

@@ -2,9 +2,9 @@
 //! cannot honour.
 use super::{AdmittedSend, TargetQueue};
 use crate::delivery::light_queues;
-use crate::delivery::timer::put::TimerProperties;
 use crate::handlers::arrival::{self, Arrival};
 use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::timer::request::TimerProperties;
 use uringmq_broker_shard::appends::KeyProps;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::{request, response as code};

@@ -2,10 +2,11 @@
 //!
 //! An *item* is one message of the send. `originals` has an element for each: the message that it repeats, or `None` if
 //! it was stored now.
-use crate::delivery::timer::put::{Now, TimerProperties};
-use crate::delivery::timer::recalls;
 use crate::handlers::send_common::{stored, with_region};
 use uringmq_broker_rules::metadata::mappings::logical_offset;
+use uringmq_broker_rules::timer::recalls;
+use uringmq_broker_rules::timer::request::TimerProperties;
+use uringmq_broker_rules::timer::skew::Now;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::appends::resends::{First, Original};
 use uringmq_broker_shard::appends::{PendingSend, Receipt};

@@ -12,12 +12,15 @@ use super::destination::{BatchForm, Deferral, Destination};
 use super::properties::{self, SendProps};
 use super::{AdmittedSend, TargetQueue, answer, illegal, refuse};
 use crate::delivery::light_queues;
-use crate::delivery::timer::{put, recalls};
+use crate::delivery::timer::recalls;
 use crate::delivery::transaction::senders;
 use crate::handlers::send_common::make_uniq_key;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::timer::recalls::handle_ms;
+use uringmq_broker_rules::timer::request::push_times;
+use uringmq_broker_rules::timer::skew::steady_slot;
 use uringmq_broker_shard::appends::{KeyProps, NewMessage, PendingSend, Refusal, RunBuilder, reserved_bytes};
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::writer::dedup::stamp::{Identity, STAMPS_BYTES_MAX, Stamp};
@@ -77,16 +80,16 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
             }
         }
         Some(Deferral::Timer { out_ms, now }) => {
-            put::push_times(stored.added.to_mut(), out_ms, real_topic, to.real_queue);
+            push_times(stored.added.to_mut(), out_ms, real_topic, to.real_queue);
             now.push_skew(stored.added.to_mut());
             let precision_ms = send.config.timer_precision_ms;
             if !real_topic.starts_with(names::RETRY_PREFIX) {
-                let time_ms = recalls::handle_ms(out_ms, props.timer.is_relative(), now, precision_ms);
+                let time_ms = handle_ms(out_ms, props.timer.is_relative(), now, precision_ms);
                 recall = recall::handle(real_topic, &send.config.broker_name, time_ms, uniq_key).into();
             }
             if props.timer.is_recall() {
                 let pending = pending_send(send, to.target, uniq_key);
-                let slot_ms = put::steady_slot(out_ms, now.skew_ms, precision_ms);
+                let slot_ms = steady_slot(out_ms, now.skew_ms, precision_ms);
                 let due_ms = props.timer.time(now.wall_ms).unwrap_or(out_ms) - now.skew_ms;
                 let record = record(send, to.target, &stored.kept, &stored.added);
                 return store_recall(send, &record, PendingSend { recall, ..pending }, slot_ms, due_ms);

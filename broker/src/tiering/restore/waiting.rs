@@ -10,13 +10,13 @@
 use super::new_log::NewLog;
 use super::tables::Tables;
 use super::{RestoreError, at};
-use crate::delivery::timer::progress as timers;
-use crate::delivery::{pop, timer, transaction};
+use crate::delivery::{pop, transaction};
 use hashbrown::HashMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use uringmq_broker_rules::timer::carried;
 use uringmq_proto::held::{self, Contents};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
@@ -49,7 +49,7 @@ impl<'t> Waiting<'t> {
     pub(crate) fn offer(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         let Some(record) = parse(bytes) else { return Ok(()) };
         if record.topic == names::WHEEL_TIMER_TOPIC {
-            self.replaced_to = self.replaced_to.max(timer::carried_from(&record).map_or(0, |source| source.0 + 1));
+            self.replaced_to = self.replaced_to.max(carried::source_of(&record).map_or(0, |source| source.0 + 1));
         }
         if self.is_finished(&record) { Ok(()) } else { self.spool.write_all(bytes).map_err(at(&self.path)) }
     }
@@ -62,7 +62,7 @@ impl<'t> Waiting<'t> {
         let is_passed_by =
             |group| self.tables.offset(record.topic, record.queue_id, group).is_some_and(|next| offset < next);
         match record.topic {
-            names::WHEEL_TIMER_TOPIC => positions.timers.is_some_and(|progress| timers::is_finished(&progress, record)),
+            names::WHEEL_TIMER_TOPIC => positions.timers.is_some_and(|progress| progress.is_finished(record)),
             // Delay level `n` waits in queue `n - 1`.
             names::SCHEDULE_TOPIC => {
                 positions.delays.iter().any(|(level, next)| *level as i32 == record.queue_id + 1 && offset < *next)

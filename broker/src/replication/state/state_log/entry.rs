@@ -1,7 +1,5 @@
 //! The entries of the state log, which are a stored format. Each is a line of JSON, and [`Lines`] puts those in records.
 use crate::delivery::delivered::Finished;
-use crate::delivery::timer::progress::TimerProgress;
-use crate::delivery::timer::unsettled::UnsettledTimers;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tracing::error;
@@ -11,6 +9,8 @@ use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::state_log::lines::{AUTHENTIC_MARK, Assembler, Lines, NextRecord, USERS_CHANGED};
 use uringmq_broker_rules::state_log::start::DeliveryProgress;
+use uringmq_broker_rules::timer::progress::TimerProgress;
+use uringmq_broker_rules::timer::unsettled::UnsettledTimers;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::appends::NewMessage;
 use uringmq_broker_shard::base::off_shard::run_off_shard;

@@ -7,12 +7,13 @@ use super::StateLog;
 use super::entry::{self, Entry, Progress, push_rows};
 use crate::delivery::carry::batch_len;
 use crate::delivery::delivered::{self, Finished};
-use crate::delivery::timer::progress::{self as timers, TimerProgress};
-use crate::delivery::timer::unsettled;
+use crate::delivery::timer::progress as timers;
+use crate::delivery::timer::{check_of, unsettled};
 use crate::delivery::{system_queue, transaction};
 use std::sync::Arc;
 use tracing::warn;
 use uringmq_broker_rules::state_log::lines::{Assembler, Lines};
+use uringmq_broker_rules::timer::progress::TimerProgress;
 use uringmq_broker_shard::Shard;
 use uringmq_proto::message::sys_flag;
 use uringmq_proto::record::{self, Found};
@@ -34,7 +35,7 @@ pub(super) async fn collect(state_log: &StateLog, last: Option<&Progress>, lines
     let lists_from =
         transaction::lists_from(state_log.transactions).min(timers.map_or(u64::MAX, |timers| timers.lists_from));
     let is_known = |last: &Progress| {
-        let check = |timers: Option<TimerProgress>| timers.map(|timers| timers.check());
+        let check = |timers: Option<TimerProgress>| timers.map(check_of);
         is_unsettled_logged
             && last.delays == delays
             && check(last.timers) == check(timers)

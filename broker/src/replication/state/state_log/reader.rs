@@ -202,7 +202,7 @@ async fn apply(state_log: &StateLog, entry: Entry, phy: u64) -> Result<(), Store
 async fn copy_progress(state_log: &StateLog, progress: &Progress) -> Result<(), StoreError> {
     state_log.delay.copy_levels(&progress.delays);
     match progress.timers {
-        Some(timers) => timer::copy_unsaved(state_log.timers, &timers.check()).await,
+        Some(timers) => timer::copy_unsaved(state_log.timers, &timer::check_of(timers)).await,
         None => Ok(()),
     }
 }
