@@ -187,8 +187,6 @@ impl<P> Position<P> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     type Position = super::Position<u64>;
 
     fn member() -> Position {
