@@ -32,6 +32,7 @@ SOURCES = {
         "broker/rules/src/metadata/attributes.rs",
         "broker/rules/src/state_log/start.rs",
         "broker/rules/src/state_log/verify.rs",
+        "broker/rules/src/transaction/stuck.rs",
         "broker/src/replication/peers/agree.rs",
         "broker/src/replication/election/controller/agent.rs",
         "broker/src/replication/election/controller/leader.rs",

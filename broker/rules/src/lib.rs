@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod clock;
 pub mod config;
+pub mod copies;
 pub mod delay;
 pub mod findings;
 pub mod lease;
@@ -15,9 +16,10 @@ pub mod pop;
 pub mod quiet;
 pub mod refusal;
 pub mod repair;
-pub mod state_log;
 pub mod replication;
+pub mod state_log;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod timer;
+pub mod transaction;
 pub mod unlogged;

@@ -13,20 +13,19 @@
 //! 2. [`NewCopy::gather`] adds it to the shard's append group, which `Shard::push_appends` submits to the writer.
 //! 3. [`PendingCopy::stored`] waits for the result. Only then may the caller count the source as done.
 mod deleted_topics;
-mod edits;
 mod moved;
 pub(crate) mod void_pop;
 
 pub(crate) use deleted_topics::{held_until, is_held};
-pub(crate) use edits::Edits;
 
 use crate::control::Control;
-use crate::delivery::light_queues::LightQueues;
-use crate::delivery::light_queues::{self, LightKeys, Limits};
+use crate::delivery::light_queues::{self, LightKeys, LightQueues, Limits};
 use moved::Place;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::copies::destination::{destination, properties_room};
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::placement::{self, ShardId};
 use uringmq_broker_shard::Shard;
@@ -37,7 +36,7 @@ use uringmq_broker_shard::writer::dedup::stamp::{OWN_COPY, Stamp};
 use uringmq_proto::held::Contents;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
-use uringmq_proto::record::{self, BLANK_BYTES_MIN, Found, PROPERTIES_BYTES_MAX, RECORD_BYTES_MIN, Record};
+use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
@@ -59,8 +58,6 @@ impl Copies {
 /// The smallest batch of due messages that shard 0 hands to another shard for encoding. Encoding fewer messages takes
 /// less time than waking that shard.
 const SHARED_BATCH_MIN: usize = 16;
-/// How much longer a record's born host or store host is with an IPv6 address than with an IPv4 address.
-const IPV6_EXTRA_BYTES: usize = 12;
 
 /// The record to copy. The copy gets its flags, born time, born host and reconsume count.
 #[derive(Clone, Copy)]
@@ -166,7 +163,9 @@ impl<'a> NewCopy<'a> {
         let mut lights = light_queues::keys_for(copies.light_queues, &topic, source.properties, Limits::AlreadyMet)?;
 
         // The properties share their room with what is added later: the offsets in the light queues, and checksums.
-        let room = properties_room(shard, &Record { body: &contents.body, ..source }, &topic);
+        let segment_bytes = shard.config.borrow().segment_bytes as usize;
+        let copy = Record { topic: &topic.name, store_host: shard.store_host, body: &contents.body, ..source };
+        let room = properties_room(&copy, segment_bytes);
         let offsets_bytes =
             if lights.is_empty() { 0 } else { reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, lights.len()) };
         let checksum_bytes = checksums(&shard.config.borrow()).bytes();
@@ -280,18 +279,6 @@ impl PendingCopy {
     }
 }
 
-/// The most bytes of properties with which a copy fits into a record, and the record into a segment. `maxMessageSize`
-/// applies only to sends.
-fn properties_room(shard: &Shard, source: &Record<'_>, topic: &Topic) -> usize {
-    let ipv6_hosts = [source.born_host, shard.store_host].iter().filter(|host| host.is_ipv6()).count();
-    // A long name has a second byte for its length.
-    let topic_bytes = topic.name.len() + usize::from(topic.name.len() > names::PLAIN_TOPIC_BYTES_MAX);
-    let record_bytes = RECORD_BYTES_MIN + IPV6_EXTRA_BYTES * ipv6_hosts + topic_bytes + source.body.len();
-    // Every segment ends with a blank record.
-    let others = record_bytes + BLANK_BYTES_MIN;
-    (shard.config.borrow().segment_bytes as usize).saturating_sub(others).min(PROPERTIES_BYTES_MAX)
-}
-
 /// Parses a source. Callers pass an empty slice for a record that is missing.
 pub(crate) fn parse(stored: &[u8]) -> Result<Record<'_>, NotStored> {
     match record::parse(stored, false) {
@@ -352,30 +339,6 @@ pub(super) async fn store_batch<S, T: Send + 'static>(
     stored.await.ok_or_else(stopping)
 }
 
-/// Returns the real topic and queue of a message that waits in the system topic `waits_in`, or the reason why it can
-/// never be delivered. The properties can stay unchanged: a leftover `DELAY` does not delay the message again, because
-/// only send requests are checked for it.
-pub(crate) fn destination(
-    record: &Record<'_>,
-    waits_in: &str,
-    topic: impl FnOnce(&str) -> Option<Arc<Topic>>,
-) -> Result<(Arc<Topic>, u32), &'static str> {
-    let name = real_topic(record, waits_in)?;
-    let property = |name| message::property(record.properties, name);
-    let queue = property(prop::REAL_QID).and_then(|queue| queue.parse::<u32>().ok());
-    let queue = queue.filter(|queue| *queue <= i32::MAX as u32).ok_or("REAL_QID is not a valid queue id")?;
-    let topic = topic(name).ok_or("REAL_TOPIC does not exist")?;
-    let queue = readable_queue(&topic, queue);
-    Ok((topic, queue))
-}
-
-/// Returns `queue` if the topic still has it, and otherwise maps it to a readable queue. The topic may have shrunk
-/// while the message waited.
-fn readable_queue(topic: &Topic, queue: u32) -> u32 {
-    let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums).max(1) as u32;
-    if queue < queues { queue } else { queue % topic.config.read_queue_nums.max(1) as u32 }
-}
-
 /// Like [`destination`], but also rejects an [orphan](is_orphan).
 fn live_destination(shard: &Shard, record: &Record<'_>, waits_in: &str) -> Result<(Arc<Topic>, u32), NotStored> {
     let found = destination(record, waits_in, |name| shard.topic(name)).map_err(NotStored::Obsolete)?;
@@ -393,16 +356,6 @@ pub(crate) fn is_orphan(shard: &Shard, record: &Record<'_>) -> bool {
     let phy = PhyOffset(deleted_topics::generation_offset(shard, record));
     message::property(properties, prop::REAL_TOPIC)
         .is_some_and(|topic| shard.generations.borrow().is_orphan(topic, properties, phy))
-}
-
-/// Returns the `REAL_TOPIC` of a message that waits in the system topic `waits_in`, or the reason why it can never be
-/// delivered.
-pub(crate) fn real_topic<'r>(record: &Record<'r>, waits_in: &str) -> Result<&'r str, &'static str> {
-    if record.topic != waits_in {
-        return Err("record belongs to a different topic");
-    }
-    let name = message::property(record.properties, prop::REAL_TOPIC).ok_or("REAL_TOPIC is missing")?;
-    if names::is_send_forbidden(name) { Err("REAL_TOPIC does not accept messages") } else { Ok(name) }
 }
 
 /// Submits one message to the writer immediately, and waits until it is stored.

@@ -16,7 +16,7 @@ mod level;
 
 use crate::control::Control;
 use crate::control::table_file::{self, TableFile};
-use crate::delivery::append::{Copies, Edits};
+use crate::delivery::append::Copies;
 use crate::delivery::delivered::Delivered;
 use crate::delivery::escape::{self, Escape};
 use crate::delivery::timer::Timers;
@@ -26,6 +26,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::delay::activity::Activity;
 use uringmq_broker_rules::delay::offsets::{LevelOffsets, Progress, master_offset, slave_offset};
 use uringmq_broker_rules::placement::ShardId;
@@ -251,8 +252,8 @@ pub(crate) async fn save_periodically(delay: &Delay) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery::append::destination;
     use std::sync::Arc;
+    use uringmq_broker_rules::copies::destination::destination;
     use uringmq_broker_rules::metadata::snapshot::Topic;
     use uringmq_broker_rules::testing;
     use uringmq_proto::body::topic::TopicConfig;

@@ -12,16 +12,17 @@
 //! Every send to a retry topic takes this way too, and so does a timer while the slots of the timer wheel have a limit.
 //! The first `DEDUP_KEY` of a topic does too, even if it was retried before.
 use crate::control;
+use crate::delivery::append;
 use crate::delivery::pop::ask::no_pop;
 use crate::delivery::pop::retry::dead_letter_topic;
 use crate::delivery::timer::put;
-use crate::delivery::{append, light_queues};
 use crate::handlers::Services;
 use crate::handlers::arrival::Arrival;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::send_common::{make_uniq_key, stored, with_region};
 use std::sync::Arc;
 use tracing::{info, warn};
+use uringmq_broker_rules::copies::light_queues;
 use uringmq_broker_rules::metadata::ranges;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::metadata::topics::{self, Template};

@@ -2,7 +2,7 @@
 //! topic, or is moved to the group's dead-letter topic.
 use crate::access::Sender;
 use crate::control::confirm::check_message_receipt;
-use crate::delivery::append::{self, Edits, NewCopy, Source, To};
+use crate::delivery::append::{self, NewCopy, Source, To};
 use crate::delivery::delay;
 use crate::delivery::pop::{retry, source};
 use crate::handlers::Services;
@@ -10,6 +10,7 @@ use crate::handlers::create::retry_limit;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{create, query};
 use std::sync::Arc;
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::metadata::snapshot::{Group, Topic};
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::responses;

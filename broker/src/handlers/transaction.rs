@@ -5,23 +5,25 @@
 //! has already ended succeeds and changes nothing.
 use crate::access::Sender;
 use crate::control::confirm::confirm;
-use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To};
+use crate::delivery::append::{self, NewCopy, NotStored, Source, To};
 use crate::delivery::delay;
 use crate::delivery::timer::edits::set_skew;
 use crate::delivery::timer::put;
 use crate::delivery::timer::recalls;
-use crate::delivery::transaction;
-use crate::delivery::transaction::Transactions;
 use crate::delivery::transaction::ending::Ending;
-use crate::delivery::transaction::halves::Claim;
+use crate::delivery::transaction::{self, Transactions};
 use crate::handlers::Services;
 use crate::handlers::query::read_for;
 use crate::handlers::request::{Answer, Request};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{debug, warn};
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::timer::request::{TimerDecision, TimerProperties};
 use uringmq_broker_rules::timer::skew::steady_slot;
+use uringmq_broker_rules::transaction::end_request::{self, HalfMessageRef, Outcome};
+use uringmq_broker_rules::transaction::half::{OF_CHECKS, half_in, real_topic};
+use uringmq_broker_rules::transaction::halves::Claim;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_broker_shard::base::poll;
@@ -38,15 +40,6 @@ use uringmq_proto::record::{self, Found, Record};
 use uringmq_runtime::spawn_unboxed;
 use uringmq_security::acl::Actions;
 
-/// The `END_TRANSACTION` fields that identify the half message, copied for the async task. `phy` is its commit log
-/// offset.
-#[derive(Clone, Copy, Debug)]
-struct HalfMessageRef {
-    half_offset: i64,
-    phy: i64,
-    from_check: bool,
-}
-
 fn failed(remark: impl Into<String>) -> BrokerError {
     BrokerError::refused(code::SYSTEM_ERROR, remark.into())
 }
@@ -62,17 +55,8 @@ pub(crate) fn end_transaction(services: &'static Services, req: &Request<'_>) ->
     if h.from_transaction_check {
         transaction::senders::note_answer(services.transactions, req.origin.conn);
     }
-    let commit = match h.commit_or_rollback {
-        // The outcome is unknown, so a transaction check will resolve it. No response is expected, and Apache sends
-        // none.
-        sys_flag::TRANSACTION_NONE => return Ok(Answer::Later),
-        sys_flag::TRANSACTION_COMMIT => true,
-        sys_flag::TRANSACTION_ROLLBACK => false,
-        other => {
-            let remark = format!("{} commitOrRollback field wrong: {other}, not 0, 8 or 12", h.producer_group);
-            return Err(failed(remark));
-        }
-    };
+    // A transaction check will resolve an unknown outcome. No response is expected, and Apache sends none.
+    let Some(outcome) = Outcome::of(h.commit_or_rollback, h.producer_group)? else { return Ok(Answer::Later) };
     let named = HalfMessageRef {
         half_offset: h.tran_state_table_offset,
         phy: h.commit_log_offset,
@@ -86,11 +70,11 @@ pub(crate) fn end_transaction(services: &'static Services, req: &Request<'_>) ->
         let _task = task;
         shard.await_append_memory().await;
         let confirmed = async {
-            let response = end(services, &sender, &group, named, commit).await?;
+            let response = end(services, &sender, &group, named, outcome).await?;
             if origin.oneway { Ok(response) } else { confirm(&services.control).await.map(|()| response) }
         };
         let response = confirmed.await.unwrap_or_else(|e| {
-            debug!(group, ?named, commit, error = %e, "failed to end transaction");
+            debug!(group, ?named, ?outcome, error = %e, "failed to end transaction");
             responses::of_error(&e)
         });
         shard.respond(origin, response);
@@ -104,15 +88,16 @@ async fn end(
     sender: &Sender,
     group: &str,
     named: HalfMessageRef,
-    commit: bool,
+    outcome: Outcome,
 ) -> Result<Response, BrokerError> {
     let shard = &services.shard;
+    let commit = outcome == Outcome::Commit;
     let (named, bytes) = read_half(services, sender, named).await?;
-    let half = bytes.as_deref().and_then(transaction::half_in);
+    let half = bytes.as_deref().and_then(half_in);
     let half = half.ok_or_else(|| failed("Find prepared transaction message failed"))?;
     sender.check(services.access, |judge| judge.topic(real_topic(&half), Actions::PUB))?;
     let timeout_ms = shard.config.borrow().transaction_timeout_ms as i64;
-    check(&half, group, named, transaction::age_ms(shard, &half), timeout_ms)?;
+    end_request::check(&half, group, named, transaction::age_ms(shard, &half), timeout_ms)?;
     // `Ending::claim` waits for shard 0 to reserve the transaction for this request. Meanwhile, charge the half message
     // to the memory budget for appends, so that concurrent requests wait for memory.
     let charge = shard.appends.memory.pool().charge(half.bytes);
@@ -127,7 +112,7 @@ async fn end(
         warn!(group, ?named, error = %e, "failed to store committed message; its half message stays open");
         return Err(e);
     }
-    if !ending.was_discarded
+    if !ending.was_discarded()
         && let Some(topic) = shard.topic(real_topic(&half))
     {
         shard.count_transaction_end(topic.id, commit);
@@ -155,7 +140,7 @@ async fn read_half(
         transaction::carry::copy_of_expired(transactions, named.half_offset, named.phy).await
     };
     let copy = Box::pin(services.transactions.shards.run_on(0, find)).await.ok_or_else(stopping)??;
-    Ok(match copy.as_deref().and_then(transaction::half_in) {
+    Ok(match copy.as_deref().and_then(half_in) {
         Some(half) => (HalfMessageRef { half_offset: half.queue_offset, phy: half.phy_offset, ..named }, copy),
         None => (named, original),
     })
@@ -169,47 +154,10 @@ async fn await_readable(shard: &Shard, phy: u64) {
     poll::until(timeout, || !is_unconfirmed() || shard.stopping.is_closed()).await;
 }
 
-fn real_topic<'a>(half: &Record<'a>) -> &'a str {
-    message::property(half.properties, prop::REAL_TOPIC).unwrap_or(half.topic)
-}
-
 fn refuse_orphan(shard: &Shard, half: &Record<'_>) -> Result<(), BrokerError> {
     if append::is_orphan(shard, half) {
         let remark = format!("topic[{}] was deleted after the half message was sent", real_topic(half));
         return Err(BrokerError::refused(code::TOPIC_NOT_EXIST, remark));
-    }
-    Ok(())
-}
-
-/// Checks that the half message matches the request's group and offsets. Once its immunity time has passed, only the
-/// response to a transaction check may end it.
-fn check(
-    half: &Record<'_>,
-    group: &str,
-    named: HalfMessageRef,
-    age_ms: i64,
-    timeout_ms: i64,
-) -> Result<(), BrokerError> {
-    let property = |name| message::property(half.properties, name);
-    if !named.from_check
-        && let Some(text) = property(prop::CHECK_IMMUNITY_TIME_IN_SECONDS)
-    {
-        let limit_ms = transaction::immunity_ms(text, timeout_ms).max(timeout_ms);
-        if age_ms > limit_ms {
-            let remark = format!(
-                "the half message is older than its immunity time of {limit_ms} ms; the transaction check will decide"
-            );
-            return Err(BrokerError::refused(code::ILLEGAL_OPERATION, remark));
-        }
-    }
-    if property(prop::PGROUP) != Some(group) {
-        return Err(failed("The producer group wrong"));
-    }
-    if half.queue_offset != named.half_offset {
-        return Err(failed("The transaction state table offset wrong"));
-    }
-    if half.phy_offset != named.phy {
-        return Err(failed("The commit log offset wrong"));
     }
     Ok(())
 }
@@ -223,9 +171,10 @@ async fn commit_half(services: &Services, half: &Record<'_>, stored: &[u8]) -> R
     if encoder == shard.id {
         return store_committed(services, half).await;
     }
-    let (stored, _charge) = (stored.to_vec(), shard.appends.memory.pool().charge(stored.len()));
+    let stored = stored.to_vec();
+    let _charge = shard.appends.memory.pool().charge(stored.len());
     let store = move |services: &'static Services| async move {
-        store_committed(services, &transaction::half_in(&stored).expect("the caller has parsed it")).await
+        store_committed(services, &half_in(&stored).expect("the caller has parsed it")).await
     };
     Box::pin(services.shards.run_on(encoder, store)).await.ok_or_else(stopping)?
 }
@@ -235,7 +184,7 @@ async fn store_committed(services: &Services, half: &Record<'_>) -> Result<(), B
     let shard = &services.shard;
     let topic = shard.topic(real_topic(half)).ok_or_else(|| BrokerError::NoTopic(real_topic(half).to_owned()))?;
     let mut edits = Edits::removing(&[prop::TRAN_FIRST_STORE_MS, prop::TRAN_SENDER]);
-    edits.keep_if_they_fit(transaction::OF_CHECKS);
+    edits.keep_if_they_fit(OF_CHECKS);
     let levels = shard.appends.delay_levels_ms().len();
     let level: i32 = message::property(half.properties, prop::DELAY).and_then(|level| level.parse().ok()).unwrap_or(0);
     let timer = TimerProperties::of(half.properties);
@@ -295,60 +244,4 @@ pub(crate) async fn resume_check(services: &Services, req: &Request<'_>) -> Resu
     refuse_orphan(&services.shard, &discarded)?;
     transaction::resume(services.transactions, &discarded).await?;
     Ok(Response::ok())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use uringmq_broker_rules::testing;
-
-    fn outcome(properties: &[(&str, &str)], group: &str, named: HalfMessageRef, now_ms: i64) -> (i32, String) {
-        let mut text = String::new();
-        for (name, value) in properties {
-            message::push_property(&mut text, name, value);
-        }
-        let mut bytes = testing::record(names::TRANS_HALF_TOPIC, &text);
-        record::patch(&mut bytes, 5, 700, 1);
-        let half = transaction::half_in(&bytes).expect("a half");
-        match check(&half, group, named, now_ms - 1, 6000) {
-            Ok(()) => (code::SUCCESS, String::new()),
-            Err(e) => (responses::code_of(&e), e.to_string()),
-        }
-    }
-
-    #[test]
-    fn end_transaction_must_match_the_half_messages_group_and_offsets() {
-        let named = HalfMessageRef { half_offset: 5, phy: 700, from_check: false };
-        let of_group = [(prop::PGROUP, "p")];
-        assert_eq!(outcome(&of_group, "p", named, 1).0, code::SUCCESS);
-        for (properties, group, named, remark) in [
-            (&of_group[..], "q", named, "The producer group wrong"),
-            (&[], "p", named, "The producer group wrong"),
-            (&of_group, "p", HalfMessageRef { half_offset: 4, ..named }, "The transaction state table offset wrong"),
-            (&of_group, "p", HalfMessageRef { phy: 701, ..named }, "The commit log offset wrong"),
-        ] {
-            assert_eq!(outcome(properties, group, named, 1), (code::SYSTEM_ERROR, remark.to_owned()));
-        }
-    }
-
-    #[test]
-    fn after_the_immunity_time_only_a_check_response_ends_a_transaction() {
-        let immune = |seconds, from_check, now_ms| {
-            let named = HalfMessageRef { half_offset: 5, phy: 700, from_check };
-            outcome(&[(prop::PGROUP, "p"), (prop::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)], "p", named, now_ms).0
-        };
-        for (seconds, now_ms, want) in [
-            ("10", 10_001, code::SUCCESS),
-            ("10", 10_002, code::ILLEGAL_OPERATION),
-            ("1", 6001, code::SUCCESS), // the immunity time is at least `transactionTimeOut`
-            ("1", 6002, code::ILLEGAL_OPERATION),
-            ("x", 6002, code::ILLEGAL_OPERATION),
-        ] {
-            assert_eq!(
-                (immune(seconds, false, now_ms), immune(seconds, true, now_ms)),
-                (want, code::SUCCESS),
-                "{seconds}"
-            );
-        }
-    }
 }

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The approximate limit on the JSON size of a `Done` set, so that it fits into one remoting frame.
-pub(crate) const BYTES_MAX: usize = 4 << 20;
+pub const BYTES_MAX: usize = 4 << 20;
 /// The maximum JSON size of one 64-bit word of the [`Offsets`] bitmap: two numbers and their punctuation.
 const WORD_BYTES: usize = 42;
 
 /// Identifies a pending item that either the acting slave or its master should process, but not both.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Item {
+pub enum Item {
     /// A timer message, identified by its offset in the timer queue.
     Timer(u64),
     /// A half message, identified by its offset in the half queue.
@@ -40,7 +40,7 @@ impl Offsets {
 
 /// The timer messages, half messages and POP checkpoints that an acting slave has processed for its master.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Done {
+pub struct Done {
     timers: Offsets,
     halves: Offsets,
     pops: BTreeSet<String>,
@@ -50,7 +50,7 @@ pub(crate) struct Done {
 }
 
 impl Done {
-    pub(crate) fn has(&self, item: &Item) -> bool {
+    pub fn has(&self, item: &Item) -> bool {
         match item {
             Item::Timer(offset) => self.timers.has(*offset),
             Item::Half(offset) => self.halves.has(*offset),
@@ -58,7 +58,7 @@ impl Done {
         }
     }
 
-    pub(crate) fn add(&mut self, item: Item) {
+    pub fn add(&mut self, item: Item) {
         match item {
             Item::Timer(offset) => self.timers.add(offset),
             Item::Half(offset) => self.halves.add(offset),
@@ -69,14 +69,14 @@ impl Done {
         }
     }
 
-    pub(crate) fn merge(&mut self, other: Done) {
+    pub fn merge(&mut self, other: Done) {
         self.timers.merge(other.timers);
         self.halves.merge(other.halves);
         other.pops.into_iter().for_each(|key| self.add(Item::Pop(key)));
     }
 
     /// Whether the estimated JSON size has reached [`BYTES_MAX`].
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         (self.timers.0.len() + self.halves.0.len()) * WORD_BYTES + self.pop_bytes >= BYTES_MAX
     }
 }

@@ -1,5 +1,5 @@
 //! The changes to the properties of a message that is stored again. The service that copies the message builds them,
-//! and [`super::NewCopy`] applies them.
+//! and the broker's `NewCopy` applies them.
 //!
 //! A producer may have filled the properties to their limit, and the copy must still be stored. So properties are
 //! dropped until the rest fits: first the [`INFORMATIONAL`] ones, then those that the service has marked as optional.
@@ -19,7 +19,7 @@ const INFORMATIONAL: &[&str] = &[
     prop::MSG_REGION,
 ];
 
-pub(crate) struct Edits {
+pub struct Edits {
     removed: SmallVec<[&'static str; 12]>,
     /// The new properties, encoded.
     added: String,
@@ -28,38 +28,38 @@ pub(crate) struct Edits {
 }
 
 impl Edits {
-    pub(crate) fn removing(names: &[&'static str]) -> Self {
+    pub fn removing(names: &[&'static str]) -> Self {
         let removed = OF_ONE_RECORD.iter().chain(names).copied().collect();
         Edits { removed, added: String::new(), optional: SmallVec::new() }
     }
 
-    pub(crate) fn remove(&mut self, names: &[&'static str]) {
+    pub fn remove(&mut self, names: &[&'static str]) {
         self.removed.extend_from_slice(names);
     }
 
     /// Replaces a property of the source. Call at most once for a name.
-    pub(crate) fn set(&mut self, name: &'static str, value: &str) {
+    pub fn set(&mut self, name: &'static str, value: &str) {
         self.removed.push(name);
         message::push_property(&mut self.added, name, value);
     }
 
-    pub(crate) fn set_if_it_fits(&mut self, name: &'static str, value: &str) {
+    pub fn set_if_it_fits(&mut self, name: &'static str, value: &str) {
         self.set(name, value);
         self.keep_if_they_fit(&[name]);
     }
 
     /// Makes properties optional. Those that are named later give way first.
-    pub(crate) fn keep_if_they_fit(&mut self, names: &[&'static str]) {
+    pub fn keep_if_they_fit(&mut self, names: &[&'static str]) {
         self.optional.extend_from_slice(names);
     }
 
-    pub(crate) fn apply(&self, properties: &str) -> String {
+    pub fn apply(&self, properties: &str) -> String {
         self.apply_within(properties, PROPERTIES_BYTES_MAX, 0)
     }
 
     /// Returns the edited properties. They exceed `room` bytes only if nothing optional is left. Informational
     /// ones also give way to leave `spare` bytes of that room for checksums.
-    pub(super) fn apply_within(&self, properties: &str, room: usize, spare: usize) -> String {
+    pub fn apply_within(&self, properties: &str, room: usize, spare: usize) -> String {
         let mut text = message::without(properties, &self.removed) + &self.added;
         for name in INFORMATIONAL {
             if text.len() + spare <= room {

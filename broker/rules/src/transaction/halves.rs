@@ -25,7 +25,7 @@ enum EndState {
 
 /// The result of trying to reserve a half message, so that only one request commits or rolls it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub enum Claim {
     /// The half message is now reserved for the caller, which must call `end` or `give_back`.
     Open,
     /// The transaction is already ended, or another request is ending it.
@@ -36,7 +36,7 @@ pub(crate) enum Claim {
 
 /// The state of a half queue entry, as the check scan sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub enum State {
     Open,
     /// A commit or rollback is in progress and may still fail, so the scan must not move past this entry.
     Claimed,
@@ -45,7 +45,7 @@ pub(crate) enum State {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Halves {
+pub struct Halves {
     /// The half queue offset at which the periodic check resumes. No earlier entry awaits a commit or rollback.
     next: u64,
     /// The half messages at or after `next` whose commit or rollback is in progress or complete, by queue offset.
@@ -64,17 +64,17 @@ pub(crate) struct Halves {
 
 impl Halves {
     /// Creates the state for a scan that resumes at the half queue offset `next` and the op queue offset `op_next`.
-    pub(crate) fn starting_at(next: u64, op_next: u64) -> Self {
+    pub fn starting_at(next: u64, op_next: u64) -> Self {
         Halves { next, op_next, ..Halves::default() }
     }
 
-    pub(crate) fn next(&self) -> u64 {
+    pub fn next(&self) -> u64 {
         self.next
     }
 
     /// The op queue offset from which a restart must read. Earlier op messages list only half messages that the scan
     /// has passed.
-    pub(crate) fn op_progress(&mut self) -> u64 {
+    pub(super) fn op_progress(&mut self) -> u64 {
         while let Some(first) = self.ops.first_entry().filter(|first| *first.get() == 0) {
             first.remove();
         }
@@ -82,7 +82,7 @@ impl Halves {
     }
 
     /// Yields `(older offset, newest offset)` for the requeued half messages.
-    pub(crate) fn copies(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn copies(&self) -> impl Iterator<Item = (u64, u64)> {
         self.newest.iter().map(|(older, newest)| (*older, *newest))
     }
 
@@ -91,7 +91,7 @@ impl Halves {
     }
 
     /// Whether the entry at this offset is open, being ended, or needs no further checks.
-    pub(crate) fn state(&self, offset: u64) -> State {
+    pub fn state(&self, offset: u64) -> State {
         match self.ended.get(&offset) {
             _ if self.newest.contains_key(&offset) => State::Settled,
             Some(EndState::Ended | EndState::Written(_)) => State::Settled,
@@ -100,7 +100,7 @@ impl Halves {
         }
     }
 
-    pub(crate) fn claim(&mut self, offset: u64) -> Claim {
+    pub(super) fn claim(&mut self, offset: u64) -> Claim {
         let newest = self.newest(offset);
         if newest < self.next {
             return Claim::Past;
@@ -115,7 +115,7 @@ impl Halves {
     }
 
     /// Undoes `claim` after a failed commit or rollback, so that the transaction can be checked or ended again.
-    pub(crate) fn give_back(&mut self, offset: u64) {
+    pub(super) fn give_back(&mut self, offset: u64) {
         let newest = self.newest(offset);
         if self.ended.get(&newest) == Some(&EndState::Claimed) {
             self.ended.remove(&newest);
@@ -124,7 +124,7 @@ impl Halves {
 
     /// Marks a half message that `claim` reserved as committed or rolled back, and queues its offset for the next op
     /// message.
-    pub(crate) fn end(&mut self, offset: u64) {
+    pub(super) fn end(&mut self, offset: u64) {
         let newest = self.newest(offset);
         if self.ended.get(&newest) == Some(&EndState::Claimed) {
             self.ended.insert(newest, EndState::Ended);
@@ -152,12 +152,12 @@ impl Halves {
     }
 
     /// The number of ended half messages that no op message lists yet.
-    pub(crate) fn unwritten(&self) -> usize {
+    pub fn unwritten(&self) -> usize {
         self.unwritten.len()
     }
 
     /// Takes the offsets for the next op message. Their text exceeds `bytes` by at most one offset.
-    pub(crate) fn take_unwritten(&mut self, bytes: usize) -> Vec<u64> {
+    pub(super) fn take_unwritten(&mut self, bytes: usize) -> Vec<u64> {
         let mut text = 0;
         let fits = self.unwritten.iter().take_while(|offset| {
             let before = text;
@@ -169,13 +169,13 @@ impl Halves {
     }
 
     /// Requeues the offsets from `take_unwritten` after their op message could not be stored.
-    pub(crate) fn put_back_unwritten(&mut self, offsets: Vec<u64>) {
+    pub(super) fn put_back_unwritten(&mut self, offsets: Vec<u64>) {
         self.unwritten.splice(0..0, offsets);
     }
 
     /// Records that the op message at the op queue offset `op` lists these half messages. Called after storing it, or
     /// on reading it at startup.
-    pub(crate) fn written(&mut self, op: u64, offsets: &[u64]) {
+    pub fn written(&mut self, op: u64, offsets: &[u64]) {
         let mut listed = 0;
         for offset in offsets.iter().filter(|offset| **offset >= self.next) {
             // A half message that several op messages list counts only for the first.
@@ -190,7 +190,7 @@ impl Halves {
 
     /// Records that the half message at `old` was copied to `new`. If a commit or rollback started or completed
     /// meanwhile, the copy inherits that state.
-    pub(crate) fn moved(&mut self, old: u64, new: u64) {
+    pub(super) fn moved(&mut self, old: u64, new: u64) {
         match self.ended.get(&old) {
             // During recovery, an op message may list the copy already; keep that state.
             _ if matches!(self.ended.get(&new), Some(EndState::Written(_))) => {}
@@ -214,7 +214,7 @@ impl Halves {
     }
 
     /// During recovery, records that the half message at `offset` is a copy of the original at `first`.
-    pub(crate) fn found_copy(&mut self, first: u64, offset: u64) {
+    pub fn found_copy(&mut self, first: u64, offset: u64) {
         let before = self.newest(first);
         if before < offset {
             self.moved(before, offset);
@@ -234,7 +234,7 @@ impl Halves {
 
     /// Advances the check scan past `offset` and drops its state. That half message and all earlier ones must have been
     /// committed, rolled back, requeued or discarded.
-    pub(crate) fn pass(&mut self, offset: u64) {
+    fn pass(&mut self, offset: u64) {
         debug_assert_ne!(self.state(offset), State::Claimed, "the scan must not pass a claimed half message");
         self.next = self.next.max(offset + 1);
         if let Some(EndState::Written(op)) = self.ended.remove(&offset)

@@ -16,18 +16,18 @@ pub(super) struct Passed {
 }
 
 impl Passed {
-    pub(crate) fn new(known_from: u64, inherited: impl Iterator<Item = u64>) -> Self {
+    pub(super) fn new(known_from: u64, inherited: impl Iterator<Item = u64>) -> Self {
         Passed { known_from, inherited: inherited.collect(), discarded: HashSet::new() }
     }
 
     /// Records that this half message was ended, not discarded, before the broker started.
-    pub(crate) fn inherit(&mut self, first: u64) {
+    pub(super) fn inherit(&mut self, first: u64) {
         self.inherited.insert(first);
     }
 
     /// Records that the scan has given up on this half message. A full set is forgotten, and `known_from` moves past
     /// it.
-    pub(crate) fn discard(&mut self, first: u64) {
+    pub(super) fn discard(&mut self, first: u64) {
         if self.discarded.len() >= DISCARDED_MAX {
             self.known_from = self.discarded.drain().map(|old| old.saturating_add(1)).fold(self.known_from, u64::max);
             self.inherited.clear();
@@ -37,7 +37,7 @@ impl Passed {
 
     /// Returns whether the half message may have been discarded, and counts it as ended from now on. Returns true if
     /// its outcome is unknown, because a duplicate is better than a lost commit.
-    pub(crate) fn reclaim(&mut self, first: u64) -> bool {
+    pub(super) fn reclaim(&mut self, first: u64) -> bool {
         let is_unknown = first < self.known_from && !self.inherited.contains(&first);
         if is_unknown && self.inherited.len() < DISCARDED_MAX {
             self.inherited.insert(first);

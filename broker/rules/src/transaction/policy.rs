@@ -1,7 +1,6 @@
 //! Decides whether an open half message waits, is checked or is discarded.
-use super::number_of;
-use uringmq_broker_rules::config::UNLIMITED_CHECKS;
-use uringmq_broker_shard::Shard;
+use super::half::{checks_of, real_queue};
+use crate::config::{BrokerConfig, UNLIMITED_CHECKS};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
 
@@ -16,7 +15,7 @@ const FIRST_STORE_BYTES: usize = prop::TRAN_FIRST_STORE_MS.len() + 15;
 
 /// What the check scan should do with an open half message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CheckAction {
+pub enum CheckAction {
     /// Stop the scan: this message, and therefore every later one, is too recent to check.
     Wait,
     /// Requeue the message without a check, because the immunity time that its producer set has not elapsed.
@@ -30,7 +29,7 @@ pub(super) enum CheckAction {
 
 /// The configured limits for transaction checks.
 #[derive(Clone, Copy)]
-pub(super) struct Policy {
+pub struct Policy {
     timeout_ms: i64,
     interval_ms: u64,
     checks_max: u64,
@@ -38,11 +37,11 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    pub(super) fn of(shard: &Shard) -> Self {
-        let config = shard.config.borrow();
+    /// `with_downtime` lengthens a retention time in ms by the broker's downtime.
+    pub fn new(config: &BrokerConfig, with_downtime: impl FnOnce(i64) -> i64) -> Self {
         let reserved_hours = config.file_reserved_hours.max(RESERVED_HOURS_MIN);
         let has_limit = config.transaction_checks_max < UNLIMITED_CHECKS;
-        let reserved_ms = shard.clock.with_downtime(i64::from(reserved_hours) * 3_600_000);
+        let reserved_ms = with_downtime(i64::from(reserved_hours) * 3_600_000);
         Policy {
             timeout_ms: config.transaction_timeout_ms as i64,
             interval_ms: config.transaction_check_ms,
@@ -53,23 +52,27 @@ impl Policy {
 }
 
 /// Whether the message has had all the checks that follow each other without a pause.
-pub(super) fn is_long_undecided(half: &Record<'_>) -> bool {
-    number_of(half, prop::TRANSACTION_CHECK_TIMES).is_some_and(|checks| checks >= PROMPT_CHECKS)
+pub fn is_long_undecided(half: &Record<'_>) -> bool {
+    checks_of(half) >= PROMPT_CHECKS
 }
 
 /// The age, in intervals, before which a message with this many checks gets no further one.
 fn rests_until(checks: u64) -> u64 {
-    let Some(pauses) = checks.checked_sub(PROMPT_CHECKS - 1).filter(|pauses| *pauses > 0) else { return 0 };
+    if checks < PROMPT_CHECKS {
+        return 0;
+    }
+    let pauses = checks - (PROMPT_CHECKS - 1);
     let growing = pauses.min(PAUSE_INTERVALS_MAX - 1);
     PROMPT_CHECKS - 1 + (2..=growing + 1).sum::<u64>() + (pauses - growing) * PAUSE_INTERVALS_MAX
 }
 
-pub(super) fn action_for(half: &Record<'_>, age_ms: i64, policy: &Policy) -> CheckAction {
+/// What is due for an open half message whose transaction began `age_ms` ago.
+pub fn action_for(half: &Record<'_>, age_ms: i64, policy: &Policy) -> CheckAction {
     let property = |name| message::property(half.properties, name);
-    if property(prop::REAL_TOPIC).is_none_or(str::is_empty) || number_of(half, prop::REAL_QID).is_none() {
+    if property(prop::REAL_TOPIC).is_none_or(str::is_empty) || real_queue(half).is_none() {
         return CheckAction::Discard("REAL_TOPIC or REAL_QID is missing or invalid");
     }
-    let checks = number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0);
+    let checks = checks_of(half);
     if checks >= policy.checks_max {
         return CheckAction::Discard("transactionCheckMax reached");
     }
@@ -105,7 +108,7 @@ pub(super) fn action_for(half: &Record<'_>, age_ms: i64, policy: &Policy) -> Che
 }
 
 /// Converts a `CHECK_IMMUNITY_TIME_IN_SECONDS` value to ms. Returns `timeout_ms` if the value is -1 or not a number.
-pub(crate) fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
+pub(super) fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
     match text.trim().parse::<i64>() {
         Ok(-1) | Err(_) => timeout_ms,
         Ok(seconds) => seconds.saturating_mul(1000),
@@ -115,8 +118,8 @@ pub(crate) fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery::transaction::half_in;
-    use uringmq_broker_rules::testing;
+    use crate::testing;
+    use crate::transaction::half::half_in;
     use uringmq_proto::names;
 
     const POLICY: Policy = Policy { timeout_ms: 6000, interval_ms: 30_000, checks_max: 3, reserved_ms: 3_600_000 };
@@ -141,6 +144,20 @@ mod tests {
             assert_eq!(action(now, &[]), want, "{now}");
         }
         assert!(matches!(action(3_600_002, &[]), CheckAction::Discard(_)));
+    }
+
+    #[test]
+    fn age_discards_a_half_message_only_with_a_check_limit_and_never_before_72_hours() {
+        const HOUR_MS: i64 = 3_600_000;
+        for (transaction_checks_max, file_reserved_hours, want_ms) in
+            [(15, 1, 73 * HOUR_MS), (15, 100, 101 * HOUR_MS), (UNLIMITED_CHECKS, 100, i64::MAX)]
+        {
+            let mut config = BrokerConfig::default();
+            config.transaction_checks_max = transaction_checks_max;
+            config.file_reserved_hours = file_reserved_hours;
+            let policy = Policy::new(&config, |ms| ms + HOUR_MS);
+            assert_eq!(policy.reserved_ms, want_ms, "{transaction_checks_max} checks, {file_reserved_hours} h");
+        }
     }
 
     #[test]

@@ -5,16 +5,12 @@
 //! A record belongs to a deleted topic if its log offset is below that of the deletion, and a copy's is not. So each
 //! held copy keeps the offset from before the deletion in [`prop::HELD_FROM`], and never belongs to a recreated topic.
 //! [`super::NewCopy`] sets that property, and removes it from the first copy that is no longer held.
+use uringmq_broker_rules::copies::destination::next_due_while_held;
 use uringmq_broker_shard::Shard;
 use uringmq_proto::held;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
-
-/// A due message waits again for as long as its topic has been deleted, within these limits. So it follows an early
-/// undelete soon, and is copied at most 33 times in a day.
-const WAIT_MS_MIN: i64 = 10_000;
-const WAIT_MS_MAX: i64 = 3_600_000;
 
 /// Whether the commit log can have held copies. They can remain after a broker has stopped using its tier.
 pub(super) fn may_have_held_copies(shard: &Shard) -> bool {
@@ -44,9 +40,7 @@ pub(crate) fn held_until(shard: &Shard, record: &Record<'_>) -> Option<i64> {
     if !is_gone {
         return None;
     }
-    let now_ms = shard.steady_ms();
-    let wait_ms = now_ms.saturating_sub(deleted_ms).clamp(WAIT_MS_MIN, WAIT_MS_MAX);
-    Some(now_ms + wait_ms)
+    Some(next_due_while_held(deleted_ms, shard.steady_ms()))
 }
 
 pub(crate) fn is_held(shard: &Shard, record: &Record<'_>) -> bool {

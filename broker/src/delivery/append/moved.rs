@@ -7,9 +7,9 @@ use crate::delivery::append::Copies;
 use crate::delivery::escape;
 use std::path::PathBuf;
 use std::time::Duration;
+use uringmq_broker_rules::copies::forwarding::leader_of;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
-use uringmq_proto::body::route::TopicRouteData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::held::Contents;
@@ -18,8 +18,6 @@ use uringmq_proto::record::Record;
 use uringmq_store::StoreError;
 
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(2);
-/// The broker id under which a route lists a master.
-const MASTER_ID: i64 = 0;
 
 /// Where a message goes that waited for a physical queue of this broker.
 pub(super) enum Place {
@@ -104,13 +102,4 @@ impl Due {
         let source = std::io::Error::other(format!("queue {} of {}: {why}", self.logical_queue, self.topic));
         StoreError::File { op: "delivery to a moved queue", path: PathBuf::new(), source }
     }
-}
-
-/// The name and address of the master that claims a logical queue with the newest mapping.
-fn leader_of(route: &TopicRouteData, queue: i32) -> Option<(&str, &str)> {
-    let claims = route.topic_queue_mapping_by_broker.iter().flatten();
-    let (name, _) =
-        claims.filter(|(_, info)| info.curr_id_map.contains_key(&queue)).max_by_key(|(_, info)| info.epoch)?;
-    let broker = route.broker_datas.iter().find(|broker| broker.broker_name == *name)?;
-    Some((name, broker.broker_addrs.0.get(&MASTER_ID)?))
 }

@@ -1,7 +1,7 @@
 //! The task that delivers one delay level. It reads the level's queue ahead, sleeps until the first entry is due, and
 //! stores a batch of due messages again, or on an acting slave sends them to another master.
 use super::{Delay, due, queue_of, set_level};
-use crate::delivery::append::{self, Edits, NewCopy, NotStored, Source, To, real_topic};
+use crate::delivery::append::{self, NewCopy, NotStored, Source, To};
 use crate::delivery::delivered::{self, Delivery};
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
@@ -11,6 +11,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use thiserror::Error;
 use tracing::{error, warn};
+use uringmq_broker_rules::copies::destination::real_topic;
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::delay::due::{due_count, retry_ms, sleep_ms};
 use uringmq_broker_rules::quiet::SharedLogLimiter;
 use uringmq_proto::names;

@@ -4,26 +4,22 @@
 //!
 //! A slave's commit log is a copy of its master's, so nothing is written locally. A message that cannot be sent waits:
 //! a task's progress advances only past messages that another master has acknowledged.
-pub(crate) mod done;
-
-pub(crate) use done::Item;
-
 use crate::control::Control;
-use std::cell::{Cell, RefCell};
+use crate::control::table_file::TableFile;
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use thiserror::Error;
 use uringmq_base::wake::Event;
+use uringmq_broker_rules::copies::done::{Done, Item};
+use uringmq_broker_rules::copies::forwarding::{Target, pick, targets};
 use uringmq_broker_rules::quiet::SharedLogLimiter;
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::sharded::Remote;
-use uringmq_broker_shard::sharded::Sharded;
-use uringmq_proto::body::route::TopicRouteData;
+use uringmq_broker_shard::sharded::{Remote, Sharded};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::held::Contents;
-use uringmq_proto::message::{self, java_hash, prop, sys_flag};
-use uringmq_proto::names::perm;
+use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_remoting::connection::CallError;
@@ -105,15 +101,16 @@ pub(crate) struct Escape {
     pub(crate) shard: Rc<Shard>,
     pub(crate) shards: Sharded<Escape>,
     control: Remote<Control>,
-    pub(crate) acting: Cell<bool>,
+    acting: Cell<bool>,
     /// Serializes connection attempts, so that concurrent sends share one connection.
     connecting: AsyncLock,
     /// The number of failed sends. It shifts the choice of target queue, so that a retry goes elsewhere.
     failures: Cell<usize>,
     /// The number of sends that are awaiting a response.
-    pub(crate) under_way: Cell<usize>,
-    pub(crate) done: RefCell<done::Done>,
-    pub(crate) file: crate::control::table_file::TableFile,
+    under_way: Cell<usize>,
+    done: RefCell<Done>,
+    /// The file in which `done` is saved.
+    pub(crate) file: TableFile,
     pub(crate) save_failures: SharedLogLimiter,
     /// Set when the broker group's membership may have changed, to trigger an immediate NameServer query.
     pub news: Event,
@@ -134,6 +131,31 @@ impl Escape {
             save_failures: Default::default(),
             news: Default::default(),
         }
+    }
+
+    /// Sets whether this slave acts for its master, and returns the previous value.
+    pub(crate) fn replace_acting(&self, acts: bool) -> bool {
+        self.acting.replace(acts)
+    }
+
+    /// Whether no send is awaiting a response.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.under_way.get() == 0
+    }
+
+    /// What an acting slave has sent to other masters.
+    pub(crate) fn done(&self) -> Ref<'_, Done> {
+        self.done.borrow()
+    }
+
+    pub(crate) fn set_done(&self, done: Done) {
+        self.done.replace(done);
+    }
+
+    /// Records that another master has acknowledged `item`. The next save includes it.
+    pub(crate) fn add_done(&self, item: Item) {
+        self.done.borrow_mut().add(item);
+        self.file.mark_changed();
     }
 }
 
@@ -157,27 +179,6 @@ pub(crate) fn acting(escape: &Escape) -> bool {
 pub(crate) fn may_act(shard: &Shard) -> bool {
     let config = shard.config.borrow();
     config.slave_acting_master && config.broker_id != 0 && !config.controller_mode && shard.is_slave()
-}
-
-/// Lists the route's writable queues on masters in `cluster` with a broker name other than `own`, as sorted
-/// `(broker name, address, queue id)` tuples.
-fn targets(route: &TopicRouteData, cluster: &str, own: &str) -> Vec<(String, String, i32)> {
-    let mut all = Vec::new();
-    for queues in route.queue_datas.iter().filter(|queues| queues.perm & perm::WRITE != 0 && queues.broker_name != own)
-    {
-        let broker = route.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name);
-        let Some(broker) = broker.filter(|broker| broker.cluster == cluster) else { continue };
-        let Some(addr) = broker.broker_addrs.0.get(&0) else { continue };
-        all.extend((0..queues.write_queue_nums).map(|queue| (queues.broker_name.clone(), addr.clone(), queue)));
-    }
-    all.sort();
-    all
-}
-
-/// Picks a target by the hash of topic and store host. Each failure moves the choice to the next target.
-fn pick<'t, T>(targets: &'t [T], topic: &str, store_host: &str, failures: usize) -> Option<&'t T> {
-    let hash = java_hash(store_host, java_hash(topic, 0)) as u32 as usize;
-    (!targets.is_empty()).then(|| &targets[(hash.wrapping_add(failures)) % targets.len()])
 }
 
 /// Reads the commit log record that `entry` points to.
@@ -219,17 +220,18 @@ async fn try_send(escape: &Escape, record: &Record<'_>, topic: &str, form: Form<
         Form::Due | Form::Half => (topic, None),
     };
     let route = escape.control.local().registration.route_within(routed, ROUTE_AGE_MAX).await;
-    let all = route.map(|route| targets(&route, &config.cluster_name, &config.broker_name)).unwrap_or_default();
+    let all =
+        route.as_deref().map(|route| targets(route, &config.cluster_name, &config.broker_name)).unwrap_or_default();
     let store_host = escape.shard.store_host.to_string();
     let target = pick(&all, topic, &store_host, escape.failures.get());
-    let (broker, addr, queue) = target.ok_or_else(|| EscapeError::NoTarget(routed.to_owned()))?;
+    let &Target { broker, address, queue } = target.ok_or_else(|| EscapeError::NoTarget(routed.to_owned()))?;
     let conn = {
-        let _turn = escape.connecting.take().await;
+        let _lock = escape.connecting.take().await;
         // Check after taking the lock: the master may have returned during a long wait.
         if !acting(escape) {
             return Err(EscapeError::NotActing);
         }
-        let connected = escape.control.local().peers.connect(broker, addr, TIMEOUT).await;
+        let connected = escape.control.local().peers.connect(broker, address, TIMEOUT).await;
         connected.map_err(|e| EscapeError::Peer(broker.to_string(), e.to_string()))?
     };
     let half = form == Form::Half;
@@ -243,7 +245,7 @@ async fn try_send(escape: &Escape, record: &Record<'_>, topic: &str, form: Form<
         topic,
         default_topic: "TBW102",
         default_topic_queue_nums: 4,
-        queue_id: only_queue.unwrap_or(*queue),
+        queue_id: only_queue.unwrap_or(queue),
         sys_flag: record.sys_flag & !sys_flag::OF_BROKER | if half { sys_flag::TRANSACTION_PREPARED } else { 0 },
         born_timestamp_ms: record.born_timestamp_ms,
         flag: record.flag,
@@ -268,31 +270,5 @@ async fn try_send(escape: &Escape, record: &Record<'_>, topic: &str, form: Form<
             let remark = answer.remark.unwrap_or_default();
             Err(EscapeError::Refused { broker: broker.to_string(), code, remark })
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use uringmq_proto::body::route::{BrokerData, QueueData};
-
-    #[test]
-    fn only_masters_of_other_names_in_the_cluster_are_targets() {
-        let mut route = TopicRouteData::default();
-        for (name, cluster, id, perm) in
-            [("own", "c", 0, 6), ("b", "c", 0, 6), ("other", "d", 0, 6), ("slave", "c", 1, 6), ("acting", "c", 0, 4)]
-        {
-            let mut broker = BrokerData { broker_name: name.into(), cluster: cluster.into(), ..BrokerData::default() };
-            broker.broker_addrs.0.insert(id, format!("{name}:1"));
-            route.broker_datas.push(broker);
-            let queues = QueueData { broker_name: name.into(), perm, write_queue_nums: 2, ..QueueData::default() };
-            route.queue_datas.push(queues);
-        }
-        let all = targets(&route, "c", "own");
-        assert_eq!(all, [("b".into(), "b:1".into(), 0), ("b".into(), "b:1".into(), 1)]);
-        let of = |failures| pick(&all, "T", "127.0.0.1:1", failures).map(|target| target.2);
-        assert_eq!(of(0), of(2));
-        assert_ne!(of(0), of(1), "a failure selects another target");
-        assert_eq!(pick::<i32>(&[], "T", "h", 0), None);
     }
 }

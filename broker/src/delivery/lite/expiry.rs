@@ -5,13 +5,13 @@
 //! new sends to the idle topics, and reports those that it sent to recently. The reported topics are kept. A blocked
 //! send waits on shard 0 until the deletion is over, and then recreates the topic.
 use crate::control::making;
-use crate::delivery::light_queues::MINUTE_MS;
 use crate::delivery::lite::Lite;
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::copies::light_queues::MINUTE_MS;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_shard::Shard;
@@ -127,7 +127,7 @@ async fn close_all(lite: &Lite, queues: HashSet<TopicId>, now_ms: i64) -> Result
     let used = lite
         .light_queues
         .shards
-        .run_on_all(move |light_queues| std::future::ready(light_queues.sends.close(queues.clone(), now_ms)))
+        .run_on_all(move |light_queues| std::future::ready(light_queues.close(queues.clone(), now_ms)))
         .await;
     if used.len() == usize::from(lite.shard.shards) {
         Ok(used.into_iter().flatten().collect())

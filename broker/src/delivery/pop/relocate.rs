@@ -4,12 +4,13 @@
 //! A pulling group reads its retries from `%RETRY%group`, where `RETRY_TOPIC` names each one's original topic. A
 //! popping group has a *POP retry topic* for each original topic, where `ORIGIN_GROUP` names each retry's group.
 //! `handover.rs` moves retries between the two kinds, and `carry.rs` moves them out of an expiring segment.
-use crate::delivery::append::{self, Edits, NewCopy, Source, To};
+use crate::delivery::append::{self, NewCopy, Source, To};
 use crate::delivery::carry::Tally;
 use crate::delivery::pop::busy::Busy;
 use crate::delivery::pop::{Pop, retry};
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_shard::addresses::is_address;
 use uringmq_broker_shard::base::error::BrokerError;

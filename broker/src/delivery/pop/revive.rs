@@ -15,7 +15,6 @@ mod copy;
 
 use crate::delivery::append::void_pop;
 use crate::delivery::carry::{batch_len, wait_until};
-use crate::delivery::escape::Item;
 use crate::delivery::pop::{Pop, log, progress};
 use crate::delivery::system_queue::{self, Step};
 use crate::delivery::timer;
@@ -27,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{error, info, warn};
+use uringmq_broker_rules::copies::done::Item;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::pop::record::{Entry, Key, Route, is_carried};
 use uringmq_broker_rules::pop::revive::{Open, Position, Table};

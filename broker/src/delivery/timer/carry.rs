@@ -13,11 +13,12 @@
 //! 3. The timer service puts the copies on the wheel like new timers, which ends the pause.
 use super::edits::{rolled_edits, write_times};
 use super::{Timers, is_in_use, log_skip, put, queue_of, slave};
-use crate::delivery::append::{self, Edits, NewCopy, NotStored, PendingCopy, To};
+use crate::delivery::append::{self, NewCopy, NotStored, PendingCopy, To};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::system_queue;
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::timer::carried::{self, LEVEL, ORDER};
 use uringmq_broker_rules::timer::skew::slot_of;
 use uringmq_broker_rules::timer::times::{Times, times_of};

@@ -1,5 +1,5 @@
 //! The changes to a timer's properties when it is stored again: in the timer topic, or at last in its real topic.
-use crate::delivery::append::Edits;
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::timer::carried::{LEVEL, ORDER};
 use uringmq_broker_rules::timer::skew::{Now, slot_of};
 use uringmq_broker_rules::timer::times::{Times, times_of};

@@ -1,7 +1,8 @@
 //! Exchanges the timers' progress with the state log, so that neither a restart nor a failover repeats a delivery.
 use super::damage::enqueue_again;
 use super::{Timers, check_of, is_in_use};
-use crate::delivery::escape::{self, Item};
+use crate::delivery::escape;
+use uringmq_broker_rules::copies::done::Item;
 use uringmq_broker_rules::timer::progress::{Observation, TimerProgress};
 use uringmq_broker_rules::timer::slots::Layout;
 use uringmq_broker_rules::timer::times::{Times, times_of};
@@ -26,7 +27,7 @@ pub(super) fn advance(timers: &Timers) {
         read_ms: timers.cursor.read_ms(),
         current_slot_ms: floor_ms(timers.shard.steady_ms(), wheel.precision_ms()),
         last_slot_ms: wheel.last_ms(),
-        next_list: timers.delivered.next_list.get(),
+        next_list: timers.delivered.next_list(),
         work: timers.totals.work(),
     };
     timers.sampler.advance(seen, Layout::of(&timers.shard.config()));

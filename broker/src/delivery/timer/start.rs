@@ -66,7 +66,7 @@ pub(crate) async fn start(timers: &'static Timers, log_end: PhyOffset) -> Result
     checkpoint::load_carried(timers, log_end).await?;
     checkpoint::load_stops(timers, &check).await?;
     let progress = MasterProgress { enqueued_to: check.master_queue_offset, done_ms: check.read_ms };
-    timers.sampler.start(progress, timers.delivered.next_list.get(), Layout::of(&shard.config()));
+    timers.sampler.start(progress, timers.delivered.next_list(), Layout::of(&shard.config()));
     timers.unsettled.start(store.log.end(), queue_end);
     timers.carried.prove_replaced_before(PhyOffset(timers.unsettled.current().replaced_to));
     // A damaged timer log does not fail the start. It pauses deliveries until a restart replaces it.

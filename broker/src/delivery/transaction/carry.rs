@@ -4,13 +4,14 @@
 //!
 //! Runs on shard 0, and advances the same scan of the half queue as the checks do, under their `scan_lock`. An entry is
 //! *claimed* while its commit or rollback is in progress, and *settled* once it has ended or has a newer copy.
-use super::halves::State;
-use super::{Requeue, Transactions, flush_ops, half_in, queue_of, requeue};
+use super::requeue::requeue;
+use super::{Transactions, flush_ops, queue_of};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
-use crate::delivery::escape::{self, Item};
 use crate::delivery::system_queue;
 use futures_util::future::join_all;
 use std::time::Duration;
+use uringmq_broker_rules::transaction::half::{Requeue, half_in};
+use uringmq_broker_rules::transaction::halves::State;
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
@@ -22,10 +23,10 @@ const ENTRY_PAUSE: Duration = Duration::from_millis(10);
 /// Copies or counts, as `segment.mode` says, the half messages that wait in the segment.
 pub(crate) async fn carry(transactions: &Transactions, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     let shard = &transactions.shard;
-    let key = queue_of(shard, names::TRANS_HALF_TOPIC)?.2;
+    let key = queue_of(shard, names::TRANS_HALF_TOPIC)?.key;
     let count = |from| {
         system_queue::count_expiring(shard, key, from, segment, |offset| {
-            transactions.halves.borrow().state(offset) != State::Settled
+            transactions.ledger().halves().state(offset) != State::Settled
         })
     };
     if shard.config().broker_id != 0 {
@@ -34,16 +35,16 @@ pub(crate) async fn carry(transactions: &Transactions, segment: Expiring, tally:
         tally.left += count(system_queue::stored_progress(shard, key, names::TRANS_CONSUMER).await?).await?;
         return Ok(());
     }
-    let scan_offset = || transactions.halves.borrow().next();
+    let scan_offset = || transactions.ledger().halves().next();
     if segment.mode == Mode::Copy && count(scan_offset()).await? > 0 {
-        let _turn = transactions.scan_lock.take().await;
+        let _lock = transactions.scan_lock.take().await;
         while copy_batch(transactions, key, segment.end, tally).await? {}
         // If a transaction ended while its half message was being copied, an op message must list the copy too.
         // Otherwise a restart would take the copy for a pending transaction.
         flush_ops(transactions).await?;
     }
     tally.left += count(scan_offset()).await?;
-    transactions.carried_to.set(segment.end.0);
+    transactions.ledger_mut().carried(segment.end.0);
     Ok(())
 }
 
@@ -56,14 +57,13 @@ async fn copy_batch(
     tally: &mut Tally,
 ) -> Result<bool, StoreError> {
     let shard = &transactions.shard;
-    let halves = &transactions.halves;
-    let scan_offset = halves.borrow().next();
-    let state = |offset| halves.borrow().state(offset);
+    let scan_offset = transactions.ledger().halves().next();
+    let state = |offset| transactions.ledger().halves().state(offset);
     let (first, mut entries) = system_queue::step_below(shard, key, scan_offset, end).await?;
     entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
     // A half message whose commit or rollback is in progress is copied too, because that operation may fail.
     // One that an acting slave has sent to another master is not.
-    let waits = |offset| state(offset) != State::Settled && !escape::was_done(transactions.escape, &Item::Half(offset));
+    let waits = |offset| state(offset) != State::Settled && !transactions.was_forwarded(offset);
     let open = (first..).zip(&entries).filter(|(offset, entry)| !entry.is_hole() && waits(*offset));
     let records = system_queue::read_in_order(shard, open.map(|(_, entry)| (entry.phy, entry.bytes))).await?;
     // A transaction can have ended during the reads, so ask again.
@@ -77,7 +77,7 @@ async fn copy_batch(
     }
     // This includes the offsets before `first`, whose entries retention has already deleted.
     for offset in scan_offset..first + entries.len() as u64 {
-        if !wait_until(shard, || state(offset) != State::Claimed).await || !halves.borrow_mut().try_pass(offset) {
+        if !wait_until(shard, || state(offset) != State::Claimed).await || !transactions.ledger_mut().try_pass(offset) {
             return Ok(false);
         }
     }
@@ -94,13 +94,8 @@ pub(crate) async fn copy_of_expired(
     let shard = &transactions.shard;
     let (Ok(offset), Ok(phy)) = (u64::try_from(offset), u64::try_from(phy)) else { return Ok(None) };
     for _ in 0..ENTRY_TRIES {
-        let newest = transactions.halves.borrow().newest(offset);
-        // The segment that was last carried may still exist, but can be deleted at any moment.
-        let has_expired = phy < transactions.carried_to.get().max(shard.marks.min().0);
-        if newest == offset || !has_expired {
-            break;
-        }
-        let key = queue_of(shard, names::TRANS_HALF_TOPIC)?.2;
+        let Some(newest) = transactions.ledger().copy_of_expired(offset, phy, shard.marks.min().0) else { break };
+        let key = queue_of(shard, names::TRANS_HALF_TOPIC)?.key;
         if let Some(entry) = system_queue::step(shard, key, newest).await?.into_entries().first() {
             return shard.stored_record(entry.phy, entry.bytes).await;
         }

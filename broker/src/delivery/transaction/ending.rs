@@ -4,10 +4,12 @@
 //! Each transaction check stores an open half message again at the end of the half queue, so one transaction can have
 //! several records. It is identified by `first`, the queue offset of the original one. A transaction that the checks
 //! have discarded can still be committed late, once.
-use super::halves::Claim;
-use super::{Transactions, first_offset, flush_ops, has_escaped, op_search};
-use crate::delivery::delivered;
+use super::{Transactions, flush_ops, op_search};
 use std::time::Duration;
+use uringmq_broker_rules::copies::deliveries::Ticket;
+use uringmq_broker_rules::transaction::half::first_offset;
+use uringmq_broker_rules::transaction::halves::Claim;
+use uringmq_broker_rules::transaction::ledger::Grant;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::poll;
 use uringmq_proto::record::Record;
@@ -21,22 +23,17 @@ const CLOSE_WAIT: Duration = Duration::from_secs(5);
 /// Lets the commits, rollbacks and check scan in progress finish, and writes their op messages, so that a clean restart
 /// commits no transaction twice. Later requests fail, and are settled by a check. Call before the writer stops.
 pub(crate) async fn close(transactions: &Transactions) -> Result<(), StoreError> {
-    transactions.is_closed.set(true);
+    transactions.ledger_mut().close();
     poll::until(CLOSE_WAIT, || transactions.delivered.is_idle()).await;
-    let _turn = timeout(CLOSE_WAIT, Box::pin(transactions.scan_lock.take())).await;
+    let _lock = timeout(CLOSE_WAIT, Box::pin(transactions.scan_lock.take())).await;
     flush_ops(transactions).await
 }
 
 /// An exclusive claim to end a transaction. The holder must call `finish` or `give_back`.
 pub(crate) struct Ending {
-    /// The half queue offset at which the message was first stored. `claimed` is the offset that was reserved for this
-    /// commit or rollback: either `first`, or that of a requeued copy.
-    first: u64,
-    claimed: u64,
-    /// The periodic transaction check has given up on the half message and discarded it, or may have done so.
-    pub was_discarded: bool,
+    grant: Grant,
     /// The ticket of this commit among the deliveries in progress, for which a shutdown and the state log wait.
-    delivery: usize,
+    delivery: Ticket,
 }
 
 impl Ending {
@@ -47,43 +44,44 @@ impl Ending {
         half: &Record<'_>,
     ) -> Result<Result<Self, Claim>, StoreError> {
         let first = first_offset(half);
-        let own = half.queue_offset as u64;
+        let named = half.queue_offset as u64;
         let phy = PhyOffset(half.phy_offset as u64);
         let asked = transactions.shards.run_on(0, move |transactions| async move {
-            if transactions.is_closed.get() {
+            if transactions.ledger().is_closed() {
                 return None;
             }
-            // If the half message was requeued again after this record, identify it by its original offset. That offset
-            // always maps to the newest copy, whereas the offsets of intermediate copies may have been forgotten.
-            let claimed = if transactions.halves.borrow().newest(first) > own { first } else { own };
-            let claim = if has_escaped(transactions, claimed) { Claim::Ended } else { transactions.claim(claimed) };
-            let was_discarded = claim == Claim::Past && transactions.passed.borrow_mut().reclaim(first);
-            if claim != Claim::Open && !was_discarded {
-                return Some(Err(claim));
-            }
+            let granted = transactions.ledger_mut().claim(first, named, |offset| transactions.was_forwarded(offset));
+            let grant = match granted {
+                Ok(grant) => grant,
+                Err(claim) => return Some(Err(claim)),
+            };
             let delivery = transactions.delivered.begin();
             // If the search fails, a duplicate is better than a lost commit.
-            if was_discarded && Box::pin(op_search::has_ended(&transactions.shard, first, phy)).await.unwrap_or(false) {
+            if grant.was_discarded()
+                && Box::pin(op_search::has_ended(&transactions.shard, first, phy)).await.unwrap_or(false)
+            {
                 transactions.delivered.end(delivery);
-                return Some(Err(claim));
+                return Some(Err(Claim::Past));
             }
-            Some(Ok(Ending { first, claimed, was_discarded, delivery }))
+            Some(Ok(Ending { grant, delivery }))
         });
         asked.await.flatten().ok_or_else(stopping)
+    }
+
+    /// See [`Grant::was_discarded`].
+    pub(crate) fn was_discarded(&self) -> bool {
+        self.grant.was_discarded()
     }
 
     /// Marks the transaction as ended, without waiting. Shard 0 applies this before any later message from this shard.
     pub(crate) fn finish(self, transactions: &Transactions) {
         transactions.shards.spawn_on(0, move |transactions| async move {
-            delivered::half_finished(transactions.delivered, self.first);
-            if self.was_discarded || transactions.halves.borrow().newest(self.claimed) != self.first {
-                transactions.halves.borrow_mut().list_original(self.first);
-            }
-            if !self.was_discarded {
-                // The periodic check may have discarded the message meanwhile. Clear that mark, or a repeated commit
-                // would store the message a second time.
-                transactions.passed.borrow_mut().reclaim(self.first);
-                transactions.end(self.claimed, transactions.shard.config.borrow().transaction_op_bytes);
+            let is_late = self.was_discarded();
+            transactions.delivered.half_finished(self.grant.first());
+            transactions.ledger_mut().finish(self.grant);
+            let op_bytes = transactions.shard.config.borrow().transaction_op_bytes;
+            if !is_late && transactions.ledger().fills_op(op_bytes) {
+                transactions.ops.write_soon();
             }
             transactions.delivered.end(self.delivery);
         });
@@ -92,10 +90,7 @@ impl Ending {
     /// Leaves the transaction as it was before the claim, because its commit could not be stored.
     pub(crate) async fn give_back(self, transactions: &Transactions) {
         let give_back = move |transactions: &'static Transactions| async move {
-            if self.was_discarded {
-                transactions.passed.borrow_mut().discard(self.first);
-            }
-            transactions.give_back(self.claimed);
+            transactions.ledger_mut().give_back(self.grant);
             transactions.delivered.end(self.delivery);
         };
         transactions.shards.run_on(0, give_back).await;

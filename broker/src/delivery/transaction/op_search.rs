@@ -2,9 +2,10 @@
 //!
 //! Each op message lists the half queue offsets of some ended transactions. `ending.rs` searches them before it grants
 //! a late commit, one for a half message that the checks have already passed.
-use super::{parse_op_body, queue_of};
+use super::{Queue, queue_of};
 use crate::delivery::system_queue;
 use std::rc::Rc;
+use uringmq_broker_rules::transaction::op::parse_op_body;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::queue_info::bounds;
@@ -22,7 +23,7 @@ const CHUNK: u64 = 16;
 /// Whether an op message lists `first`, the queue offset of a transaction's original half message. `half` is the log
 /// offset of that record or of a copy. Searches from the newest op message back to that record, so false is no proof.
 pub(super) async fn has_ended(shard: &Rc<Shard>, first: u64, half: PhyOffset) -> Result<bool, StoreError> {
-    let (_, owner, key) = queue_of(shard, names::TRANS_OP_HALF_TOPIC)?;
+    let Queue { owner, key, .. } = queue_of(shard, names::TRANS_OP_HALF_TOPIC)?;
     let ends = shard.run_on(owner, move |owner| async move { bounds(&owner, key) }).await;
     let (min, mut to) = ends.ok_or_else(stopping)?;
     let floor = to.saturating_sub(SEARCHED_MAX).max(min);

@@ -3,10 +3,11 @@
 //! Only a producer that knows the transaction can answer. So the members of its group are ranked by closeness: the
 //! client that sent it comes first, then those that send to its topic, then the others.
 //! A farther member is asked only if all closer ones are *silent*, which means that they leave checks unanswered.
-use super::{Transactions, age_ms, first_offset, number_of};
+use super::{Transactions, age_ms};
 use crate::access;
 use uringmq_broker_rules::metadata::clients::Client;
 use uringmq_broker_rules::metadata::senders::{Candidate, Member, Transaction, to_ask};
+use uringmq_broker_rules::transaction::half::{next_to_ask, real_queue};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::appends::Receipt;
 use uringmq_proto::codes::request;
@@ -33,7 +34,7 @@ fn producers_of(transactions: &Transactions, half: &Record<'_>) -> Vec<ConnId> {
         born_host: half.born_host,
         sender: property(prop::TRAN_SENDER).parse().ok(),
     };
-    let pass = transactions.passes.get();
+    let pass = transactions.totals.passes();
     let rank = |client: &Client| {
         let member = Member { conn: client.conn, peer: client.peer, client_id: &client.client_id };
         let closeness = clients.senders.closeness(&member, &asked)?;
@@ -45,16 +46,15 @@ fn producers_of(transactions: &Transactions, half: &Record<'_>) -> Vec<ConnId> {
 /// Whether the message's producer group has no eligible connection right now. False for a message without a group: no
 /// producer will ever appear for it, so its checks must count toward the limit.
 ///
-/// A message that has missed a check for this reason is remembered for [`stuck::report`](super::stuck::report).
+/// A message that has missed a check for this reason is remembered for a finding.
 pub(super) fn lacks_producer(transactions: &Transactions, half: &Record<'_>) -> bool {
     if message::property(half.properties, prop::PGROUP).is_none() || !producers_of(transactions, half).is_empty() {
         return false;
     }
     let config = transactions.shard.config.borrow();
-    if age_ms(&transactions.shard, half) as u64
-        >= config.transaction_timeout_ms.saturating_add(config.transaction_check_ms)
-    {
-        transactions.unanswered.add(half);
+    let first_check_ms = config.transaction_timeout_ms.saturating_add(config.transaction_check_ms);
+    if age_ms(&transactions.shard, half) as u64 >= first_check_ms {
+        transactions.stuck.add_unanswered(half);
     }
     true
 }
@@ -65,12 +65,10 @@ pub(super) fn send_check(transactions: &Transactions, half: &Record<'_>, propert
     let shard = &transactions.shard;
     let property = |name| message::property(properties, name);
     let producers = producers_of(transactions, half);
-    // The producers take turns for each message, and different messages begin with different ones.
-    let turn = first_offset(half).wrapping_add(number_of(half, prop::TRANSACTION_CHECK_TIMES).unwrap_or(0));
-    let Some(conn) = producers.get(turn as usize % producers.len().max(1)) else { return };
+    let Some(conn) = next_to_ask(half, &producers) else { return };
     let Some(body) = check_request_body(shard, half, properties, copy) else { return };
-    transactions.checks.set(transactions.checks.get() + 1);
-    transactions.control.local().clients.borrow_mut().senders.asked(*conn, transactions.passes.get());
+    transactions.totals.add_check();
+    transactions.control.local().clients.borrow_mut().senders.asked(*conn, transactions.totals.passes());
     let mut offset_id = String::new();
     message::write_offset_id(&mut offset_id, shard.store_host, copy.phy.0);
     let key = property(prop::UNIQ_KEY).unwrap_or_default().to_owned();
@@ -90,7 +88,7 @@ pub(super) fn send_check(transactions: &Transactions, half: &Record<'_>, propert
 fn check_request_body(shard: &Shard, half: &Record<'_>, properties: &str, copy: &Receipt) -> Option<Vec<u8>> {
     let real = NewRecord {
         topic: message::property(properties, prop::REAL_TOPIC)?,
-        queue_id: number_of(half, prop::REAL_QID)? as u32,
+        queue_id: real_queue(half)? as u32,
         flag: half.flag,
         sys_flag: half.sys_flag & !sys_flag::TRANSACTION_MASK,
         born_timestamp_ms: half.born_timestamp_ms,

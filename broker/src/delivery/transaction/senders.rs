@@ -2,26 +2,20 @@
 //! producer of a check by that. In turn it tells a connection's shard the client's id, for the half messages.
 use super::Transactions;
 use uringmq_broker_rules::metadata::senders::client_hash;
-use uringmq_proto::types::ConnId;
-use uringmq_proto::types::TopicId;
+use uringmq_proto::types::{ConnId, TopicId};
 
-/// A shard that has reported this many forgets them, and reports each again.
-const REPORTED_MAX: usize = 4096;
 /// Shard 0 gets no longer message id, which bounds the memory that a client can make it keep.
 const ID_BYTES_MAX: usize = 64;
 
 /// Call on the connection's shard for each half message, with its real topic and its message id. Only the first one of
 /// a connection and topic is reported.
 pub(crate) fn note(transactions: &Transactions, conn: ConnId, topic: TopicId, id: &str) {
-    let mut reported = transactions.reported.borrow_mut();
+    let mut connections = transactions.connections.borrow_mut();
     // Shard 0 has already heard of the end of a closed connection, and would keep its row for ever.
-    if reported.contains(&(conn, topic)) || transactions.shard.conns.get(conn).is_none() {
+    if connections.is_reported(conn, topic) || transactions.shard.conns.get(conn).is_none() {
         return;
     }
-    if reported.len() >= REPORTED_MAX {
-        reported.clear();
-    }
-    reported.insert((conn, topic));
+    connections.add_reported(conn, topic);
     let id = if id.len() <= ID_BYTES_MAX { id.to_owned() } else { String::new() };
     transactions.control.tell(move |service| service.clients.borrow_mut().senders.note(conn, topic, &id));
 }
@@ -36,17 +30,17 @@ pub(crate) fn note_client(transactions: &Transactions, conn: ConnId, client_id: 
     let hash = client_hash(client_id);
     transactions.shards.tell(conn.shard, move |transactions| {
         if transactions.shard.conns.get(conn).is_some() {
-            transactions.clients.borrow_mut().insert(conn, hash);
+            transactions.connections.borrow_mut().set_client(conn, hash);
         }
     });
 }
 
 /// The value of `TRAN_SENDER` for a connection of this shard, once it has sent a heartbeat.
 pub(crate) fn client_of(transactions: &Transactions, conn: ConnId) -> Option<u32> {
-    transactions.clients.borrow().get(&conn).copied()
+    transactions.connections.borrow().client_of(conn)
 }
 
 /// Call on the connection's shard when it closes.
 pub(crate) fn forget(transactions: &Transactions, conn: ConnId) {
-    transactions.clients.borrow_mut().remove(&conn);
+    transactions.connections.borrow_mut().forget_client(conn);
 }

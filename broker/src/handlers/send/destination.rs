@@ -3,8 +3,9 @@
 //! An *inner batch* is one record that holds several messages. Only a topic with `queue.type=BatchCQ` can have one.
 use super::properties::SendProps;
 use super::{AdmittedSend, TargetQueue, illegal};
-use crate::delivery::light_queues::{self, LightKeys};
+use crate::delivery::light_queues::LightKeys;
 use crate::delivery::timer::put;
+use uringmq_broker_rules::copies::light_queues;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::timer::request::{TimerDecision, has_limit};
@@ -155,7 +156,7 @@ fn light_keys(send: &AdmittedSend<'_>, props: &SendProps<'_>) -> Result<Option<L
         return Ok(Some(LightKeys::new()));
     };
     light_queues::check(lights)?;
-    let keys = light_queues::keys(send.services.light_queues, send.topics, lights);
+    let keys = send.services.light_queues.keys(send.topics, lights);
     // A light queue that is still missing after the control shard tried to create it is an error. A lite topic is
     // exempt: it may have expired in between, so its creation is requested again.
     if keys.is_none() && send.req.retried && names::lite_parts(lights).is_none() {

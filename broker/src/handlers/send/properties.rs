@@ -1,8 +1,8 @@
 //! Reads the properties of a sent message, removes those that only the broker may set, and refuses those that a batch
 //! cannot honour.
 use super::{AdmittedSend, TargetQueue};
-use crate::delivery::light_queues;
 use crate::handlers::arrival::{self, Arrival};
+use uringmq_broker_rules::copies::light_queues;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::timer::request::TimerProperties;
 use uringmq_broker_shard::appends::KeyProps;

@@ -6,7 +6,6 @@ use crate::control::peers::PeerError;
 use crate::control::table_file;
 use crate::delivery::delay;
 use crate::delivery::escape::TIMEOUT;
-use crate::delivery::escape::done::Done;
 use crate::replication::acting::Acting;
 use crate::replication::peers::agree;
 use crate::replication::peers::calls::{self, SyncError};
@@ -18,6 +17,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{info, warn};
+use uringmq_broker_rules::copies::done::Done;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::poll;
 use uringmq_proto::codes::request;
@@ -94,7 +94,7 @@ impl Report {
     /// Builds the JSON report of the work that this slave did while acting as master.
     async fn text(acting: &Acting) -> Result<Vec<u8>, StoreError> {
         let mut levels = BTreeMap::new();
-        let done = acting.escape.done.borrow().clone();
+        let done = acting.escape.done().clone();
         for (level, offset) in acting.delay.progress() {
             // Clamp to the end of the level's local queue. The report must describe only this slave's log, but a delay
             // offset copied from the master may be ahead of that log.
@@ -128,7 +128,7 @@ pub(crate) async fn save(acting: &Acting) {
 /// Stops acting as master until the next check of the group's members, and waits briefly for in-flight sends.
 pub(crate) async fn stop_acting(acting: &Acting) {
     crate::replication::acting::set_acting(acting, false);
-    poll::until(SETTLE_MAX, || acting.escape.under_way.get() == 0).await;
+    poll::until(SETTLE_MAX, || acting.escape.is_idle()).await;
 }
 
 /// Returns this slave's hand-over report for its master. The slave stops acting first, so that the report is complete.
@@ -175,7 +175,14 @@ pub(crate) async fn take(acting: &Acting) -> Result<BTreeMap<u32, u64>, StoreErr
             }
         }
     }
-    acting.escape.shards.run_on_all(move |escape| future::ready(escape.done.replace(done.clone()))).await;
+    acting
+        .escape
+        .shards
+        .run_on_all(move |escape| {
+            escape.set_done(done.clone());
+            future::ready(())
+        })
+        .await;
     Ok(levels)
 }
 

@@ -71,7 +71,7 @@ pub(crate) async fn follow(acting: &'static Acting) {
 }
 
 fn set_acting(acting: &Acting, acts: bool) {
-    match (acting.escape.acting.replace(acts), acts) {
+    match (acting.escape.replace_acting(acts), acts) {
         (false, true) => info!("no master is alive; this slave is acting as master"),
         (true, false) => info!("this slave is no longer acting as master"),
         _ => {}

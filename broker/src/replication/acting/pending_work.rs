@@ -5,8 +5,6 @@
 //! The slave cannot store a message, so it sends it to the master of another group, which Apache calls *escaping*. It
 //! records each finished item, and [`hand_over`] reports those to the returning master.
 use super::hand_over;
-use crate::delivery::append::real_topic;
-use crate::delivery::escape::done::{self, Done, Item};
 use crate::delivery::escape::{self, AT_ONCE, EscapeError, Form, parsed, read, send};
 use crate::delivery::pop::revive;
 use crate::delivery::pop::revive::acting::Unsettled;
@@ -19,6 +17,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
+use uringmq_broker_rules::copies::destination::real_topic;
+use uringmq_broker_rules::copies::done::{self, Done, Item};
 use uringmq_broker_rules::pop::revive::Open;
 use uringmq_broker_rules::quiet::SharedLogLimiter;
 use uringmq_proto::names;
@@ -134,7 +134,7 @@ async fn list_jobs(acting: &Acting) -> Result<PendingJobs, StoreError> {
         .await?;
         pops.finish(acting.pop).await?.for_each(|open| add(open.visible_ms(), Job::Pop(Box::new(open))));
     }
-    *acting.escape.done.borrow_mut() = done;
+    acting.escape.set_done(done);
     info!(
         open = pending.added,
         taken = pending.jobs.len(),
@@ -161,7 +161,7 @@ impl<'s> ActingPeriod<'s> {
     async fn work(&self, mut pending: PendingJobs, is_valid: impl Fn() -> bool) {
         let mut saved = Instant::now();
         while is_valid() {
-            if !pending.jobs.is_empty() && self.acting.escape.done.borrow().is_full() {
+            if !pending.jobs.is_empty() && self.acting.escape.done().is_full() {
                 let left = pending.jobs.len();
                 let limit_bytes = done::BYTES_MAX;
                 warn!(left, limit_bytes, "hand-over record is full; leaving the remaining work for the master");
@@ -213,8 +213,7 @@ impl<'s> ActingPeriod<'s> {
     async fn attempt(&self, job: &mut Job) -> bool {
         let Err(e) = self.execute(job).await else {
             if let Some(item) = job.item() {
-                self.acting.escape.done.borrow_mut().add(item);
-                self.acting.escape.file.mark_changed();
+                self.acting.escape.add_done(item);
             }
             return true;
         };

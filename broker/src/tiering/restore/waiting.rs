@@ -10,13 +10,15 @@
 use super::new_log::NewLog;
 use super::tables::Tables;
 use super::{RestoreError, at};
-use crate::delivery::{pop, transaction};
+use crate::delivery::pop;
 use hashbrown::HashMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use uringmq_broker_rules::timer::carried;
+use uringmq_broker_rules::transaction::half::first_offset;
+use uringmq_broker_rules::transaction::op::{op_body, op_properties};
 use uringmq_proto::held::{self, Contents};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
@@ -122,7 +124,7 @@ impl<'t> Waiting<'t> {
                 names::TRANS_HALF_TOPIC => {
                     transactions.append_half(&record, log)?;
                     if is_orphan {
-                        transactions.to_end.push(transaction::first_offset(&record));
+                        transactions.to_end.push(first_offset(&record));
                     }
                 }
                 _ if is_orphan => continue,
@@ -217,8 +219,8 @@ fn read_record(spool: &mut impl BufRead, bytes: &mut Vec<u8>) -> std::io::Result
 fn append_ops(log: &mut NewLog, halves: &[u64], op_end: i64, last: &Record<'_>) -> Result<(), RestoreError> {
     const OFFSETS_PER_OP: usize = 128;
     for (queue_offset, halves) in (op_end..).zip(halves.chunks(OFFSETS_PER_OP)) {
-        let body = transaction::op_body(halves);
-        let properties = transaction::op_properties();
+        let body = op_body(halves);
+        let properties = op_properties();
         let topic = names::TRANS_OP_HALF_TOPIC;
         let body = body.as_bytes();
         let properties = properties.as_str();

@@ -5,11 +5,12 @@
 //! messages for which the revive queue has shown no acknowledgement. The table of leases can be newer than that, but
 //! can also lack leases. It has them all for a pop that it `has_tracked`.
 use super::{item_of, log_failure, popped_queue};
-use crate::delivery::append::{self, Edits, NewCopy, PendingCopy, Source, To};
+use crate::delivery::append::{self, NewCopy, PendingCopy, Source, To};
 use crate::delivery::pop::{Pop, log, next_leases, retry, source};
 use crate::delivery::{escape, timer};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::pop::lease::Lease;
 use uringmq_broker_rules::pop::record::Route;

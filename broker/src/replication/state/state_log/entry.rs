@@ -1,10 +1,10 @@
 //! The entries of the state log, which are a stored format. Each is a line of JSON, and [`Lines`] puts those in records.
-use crate::delivery::delivered::Finished;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tracing::error;
 use uringmq_broker_rules::clock::LogSteps;
 use uringmq_broker_rules::config::group::table::Table as SettingsTable;
+use uringmq_broker_rules::copies::deliveries::Finished;
 use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::state_log::lines::{AUTHENTIC_MARK, Assembler, Lines, NextRecord, USERS_CHANGED};

@@ -33,7 +33,7 @@ pub(crate) async fn recover(state_log: &StateLog, opened: &Opened) -> Result<Opt
     unless_full(deletion::finish_unlogged(state_log).await)?;
     let start = survey(state_log, opened).await?;
     state_log.reader().set_opened_end(start.log_end);
-    state_log.delivered.next_list.set(start.queue.end);
+    state_log.delivered.set_next_list(start.queue.end);
     let corrected = match &loaded {
         Some(loaded) => verify::corrected(state_log, loaded, &start).await?,
         None => None,

@@ -216,7 +216,7 @@ async fn write(state_log: &StateLog, round: &mut Round) -> Result<(), StoreError
             if let Some(progress) = round.progress.take() {
                 position.set_progress(progress);
             }
-            state_log.delivered.next_list.set(next);
+            state_log.delivered.set_next_list(next);
             state_log.control().log_queue.logged_to.set(shard.marks.written.load(Ordering::Acquire));
         }
     }

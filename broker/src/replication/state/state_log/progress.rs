@@ -6,14 +6,16 @@
 use super::StateLog;
 use super::entry::{self, Entry, Progress, push_rows};
 use crate::delivery::carry::batch_len;
-use crate::delivery::delivered::{self, Finished};
 use crate::delivery::timer::progress as timers;
 use crate::delivery::timer::{check_of, unsettled};
 use crate::delivery::{system_queue, transaction};
 use std::sync::Arc;
 use tracing::warn;
+use uringmq_broker_rules::copies::deliveries::Finished;
+use uringmq_broker_rules::copies::deliveries::source_of;
 use uringmq_broker_rules::state_log::lines::{Assembler, Lines};
 use uringmq_broker_rules::timer::progress::TimerProgress;
+use uringmq_broker_rules::transaction::half::{first_offset, half_in};
 use uringmq_broker_shard::Shard;
 use uringmq_proto::message::sys_flag;
 use uringmq_proto::record::{self, Found};
@@ -101,7 +103,7 @@ async fn find_unlisted(shard: &Shard, from: PhyOffset) -> Result<Finished, Store
     let mut committed = Vec::new();
     let scan = shard.scan_log(from, |record| {
         let is_commit = record.sys_flag & sys_flag::TRANSACTION_MASK == sys_flag::TRANSACTION_COMMIT;
-        match delivered::source_of(record) {
+        match source_of(record) {
             Some(source) => finished.records.push(source),
             // A commit's prepared transaction offset points to its half message. Skip later copies of a committed
             // message, which keep the commit flag but have an offset of 0.
@@ -116,7 +118,7 @@ async fn find_unlisted(shard: &Shard, from: PhyOffset) -> Result<Finished, Store
     }
     for phy in committed {
         let bytes = shard.stored_record(phy, 0).await?.unwrap_or_default();
-        finished.halves.extend(transaction::half_in(&bytes).map(|half| transaction::first_offset(&half)));
+        finished.halves.extend(half_in(&bytes).map(|half| first_offset(&half)));
     }
     Ok(finished)
 }

@@ -1,0 +1,56 @@
+//! Collects the producer groups whose transactions stay open, for a finding.
+use std::collections::BTreeSet;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::record::Record;
+
+/// The number of producer groups that a finding names. One more is collected, to tell whether there are more.
+const NAMED_MAX: usize = 5;
+
+/// The first few producer groups, with their topics, that a pass has found in some state.
+#[derive(Default)]
+pub struct Groups(BTreeSet<String>);
+
+impl Groups {
+    pub fn add(&mut self, half: &Record<'_>) {
+        let property = |name| message::property(half.properties, name).unwrap_or_default();
+        let groups = &mut self.0;
+        groups.insert(format!("{:?} (topic {:?})", property(prop::PGROUP), property(prop::REAL_TOPIC)));
+        if groups.len() > NAMED_MAX + 1 {
+            groups.pop_last();
+        }
+    }
+
+    /// The names as one text, unless there are none.
+    pub fn into_text(self) -> Option<String> {
+        let mut groups = Vec::from_iter(self.0);
+        if let Some(more) = groups.get_mut(NAMED_MAX) {
+            "and more".clone_into(more);
+        }
+        (!groups.is_empty()).then(|| groups.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transaction::half::half_in;
+    use crate::transaction::half::tests::stored;
+
+    #[test]
+    fn the_first_five_groups_are_named_once_each() {
+        let five = r#""a" (topic "T"), "b" (topic "T"), "c" (topic "T"), "d" (topic "T"), "e" (topic "T")"#;
+        for (names, want) in [
+            ("", None),
+            ("a a", Some(r#""a" (topic "T")"#.to_owned())),
+            ("e d c b a", Some(five.to_owned())),
+            ("g f e d c b a", Some(format!("{five}, and more"))),
+        ] {
+            let mut groups = Groups::default();
+            for name in names.split_whitespace() {
+                let bytes = stored(&[(prop::PGROUP, name), (prop::REAL_TOPIC, "T")]);
+                groups.add(&half_in(&bytes).unwrap());
+            }
+            assert_eq!(groups.into_text(), want);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The check scan. Each pass walks the half queue, asks the policy what is due for each open half message, and does it.
+//! Runs on a master's shard 0.
+use super::producers::{lacks_producer, send_check};
+use super::requeue::{discard, requeue};
+use super::{Queue, Transactions, age_ms, policy_of, queue_of};
+use crate::delivery::append;
+use crate::delivery::system_queue::{self, Step};
+use std::time::Duration;
+use tracing::warn;
+use uringmq_broker_rules::transaction::half::{Requeue, half_in};
+use uringmq_broker_rules::transaction::halves::State;
+use uringmq_broker_rules::transaction::ledger::Progress;
+use uringmq_broker_rules::transaction::lookahead::Lookahead;
+use uringmq_broker_rules::transaction::policy::{CheckAction, Policy, action_for, is_long_undecided};
+use uringmq_broker_shard::base::error::stopping;
+use uringmq_broker_shard::periodic::Task;
+use uringmq_broker_shard::queue_info::bounds;
+use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry;
+use uringmq_proto::record::Record;
+use uringmq_proto::types::QueueKey;
+use uringmq_runtime::yield_to_io;
+use uringmq_store::StoreError;
+
+pub(super) async fn check_periodically(transactions: &Transactions) {
+    let shard = &transactions.shard;
+    let pause = || Duration::from_millis(shard.config.borrow().transaction_check_ms.max(1));
+    shard.sleep(pause()).await; // lets producers reconnect before they are asked
+    shard.every(Task::CheckTransactions, pause, async || check(transactions).await).await;
+}
+
+/// Asks producers about their open transactions. A failed pass keeps its progress, and the next one resumes it.
+async fn check(transactions: &Transactions) -> Result<(), StoreError> {
+    transactions.totals.add_pass();
+    let passed = pass(transactions).await;
+    transactions.stuck.report(&transactions.shard);
+    let saved = save_progress(transactions).await;
+    passed.and(saved)
+}
+
+/// Commits the transaction service's consumer offsets on the half and op queues.
+async fn save_progress(transactions: &Transactions) -> Result<(), StoreError> {
+    let Progress { half, op } = transactions.ledger_mut().progress();
+    for (topic, offset) in [(names::TRANS_HALF_TOPIC, half), (names::TRANS_OP_HALF_TOPIC, op)] {
+        let Queue { owner, key, .. } = queue_of(&transactions.shard, topic)?;
+        let commit = transactions.shard.run_on(owner, move |owner| async move {
+            // Do not create a consumer offset for an unused queue.
+            if offset > 0 {
+                owner.offsets.commit(key, names::TRANS_CONSUMER, offset as i64);
+            }
+        });
+        commit.await.ok_or_else(stopping)?;
+    }
+    Ok(())
+}
+
+/// Runs one check pass over the half queue, from where the last pass stopped to the queue's end as of this call.
+async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
+    let shard = &transactions.shard;
+    let Queue { owner, key, .. } = queue_of(shard, names::TRANS_HALF_TOPIC)?;
+    let end = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await.ok_or_else(stopping)?;
+    let _lock = transactions.scan_lock.take().await;
+    if only_lacks_producers(transactions, key).await? {
+        return Ok(());
+    }
+    loop {
+        let mut offset = transactions.ledger().halves().next();
+        let entries = match system_queue::step(shard, key, offset).await? {
+            Step::Entries(entries) if !entries.is_empty() => entries,
+            // Retention has deleted the entries before `first`.
+            Step::Outside(first) if first > offset => {
+                if (offset..first).any(|gone| transactions.ledger().halves().state(gone) != State::Settled) {
+                    warn!(from = offset, to = first, "half messages were removed with the oldest log files");
+                }
+                for gone in offset..first {
+                    if !transactions.ledger_mut().try_pass(gone) {
+                        return Ok(());
+                    }
+                }
+                continue;
+            }
+            _ => return Ok(()),
+        };
+        for entry in &entries {
+            if offset >= end || shard.stopping.is_closed() || !visit(transactions, offset, entry).await? {
+                return Ok(());
+            }
+            // A commit or rollback may have started during the visit.
+            if !transactions.ledger_mut().try_pass(offset) {
+                return Ok(());
+            }
+            offset += 1;
+        }
+    }
+}
+
+/// Whether a pass would do nothing but copy half messages that rest, are held or have no connected producer. These can wait
+/// for days, so they are left in place until a later half message needs processing.
+async fn only_lacks_producers(transactions: &Transactions, key: QueueKey) -> Result<bool, StoreError> {
+    let shard = &transactions.shard;
+    let policy = policy_of(shard);
+    let mut offset = transactions.ledger().halves().next();
+    let mut ahead = Lookahead::default();
+    let first = offset;
+    while !shard.stopping.is_closed() {
+        let entries = system_queue::step(shard, key, offset).await?.into_entries();
+        if entries.is_empty() {
+            break;
+        }
+        for entry in &entries {
+            if entry.is_hole() || transactions.ledger().halves().state(offset) != State::Open {
+                ahead.add_settled();
+                if ahead.is_worth_a_pass() {
+                    return Ok(false);
+                }
+            } else {
+                ahead.add_open();
+                let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
+                let Some(half) = bytes.as_deref().and_then(half_in) else { return Ok(false) };
+                match review(transactions, &half, &policy) {
+                    // A pass would stop here, having done nothing else.
+                    CheckAction::Wait => return Ok(true),
+                    _ if append::is_held(shard, &half) => {}
+                    CheckAction::Rest if !append::is_orphan(shard, &half) => {}
+                    CheckAction::Check if lacks_producer(transactions, &half) && !append::is_orphan(shard, &half) => {}
+                    _ => return Ok(false),
+                }
+            }
+            offset += 1;
+        }
+        yield_to_io().await;
+    }
+    // If nothing could be read, the offset may be outside the queue, which a pass corrects.
+    Ok(offset > first)
+}
+
+/// What is due for an open half message. One that many checks have not decided is remembered for a finding.
+fn review(transactions: &Transactions, half: &Record<'_>, policy: &Policy) -> CheckAction {
+    let action = action_for(half, age_ms(&transactions.shard, half), policy);
+    if is_long_undecided(half) && !matches!(action, CheckAction::Discard(_)) {
+        transactions.stuck.add_undecided(half);
+    }
+    action
+}
+
+/// Skips, checks, requeues or discards one half message. Returns whether the pass may move past it.
+async fn visit(transactions: &Transactions, offset: u64, entry: &Entry) -> Result<bool, StoreError> {
+    let shard = &transactions.shard;
+    let state = || transactions.ledger().halves().state(offset);
+    if entry.is_hole() {
+        return Ok(true);
+    }
+    match state() {
+        State::Settled => return Ok(true),
+        State::Claimed => return Ok(false),
+        State::Open if transactions.was_forwarded(offset) => return Ok(true),
+        State::Open => {}
+    }
+    let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
+    let Some(half) = bytes.as_deref().and_then(half_in) else {
+        warn!(offset, phy = %entry.phy, "half message is missing or corrupt; skipping it");
+        return Ok(true);
+    };
+    // A commit or rollback may have started or completed while the record was read.
+    match state() {
+        State::Settled => return Ok(true),
+        State::Claimed => return Ok(false),
+        State::Open => {}
+    }
+    // A held message can be an orphan too, so this test comes first. It is neither checked nor discarded.
+    if append::is_held(shard, &half) {
+        requeue(transactions, &half, Requeue::WithoutCheck).await?;
+        return Ok(true);
+    }
+    if append::is_orphan(shard, &half) {
+        return Ok(true);
+    }
+    match review(transactions, &half, &policy_of(shard)) {
+        CheckAction::Wait => return Ok(false),
+        CheckAction::Check if !lacks_producer(transactions, &half) => {
+            // The request names the copy, so that is stored first. The transaction can end meanwhile.
+            if let Some(copy) = requeue(transactions, &half, Requeue::ForCheck).await?
+                && transactions.ledger().halves().state(copy.receipt.queue_offset.0) == State::Open
+            {
+                send_check(transactions, &half, &copy.properties, &copy.receipt);
+            }
+        }
+        CheckAction::Immune | CheckAction::Rest | CheckAction::Check => {
+            requeue(transactions, &half, Requeue::WithoutCheck).await?;
+        }
+        CheckAction::Discard(why) => discard(transactions, &half, why).await?,
+    }
+    Ok(true)
+}
