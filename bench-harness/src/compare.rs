@@ -50,7 +50,8 @@ pub(crate) struct CompareArgs {
     /// The rmqload binary, to generate the load in place of this binary
     #[arg(long)]
     rmqload: Option<PathBuf>,
-    /// Directory with the jars of Apache's broker and their dependencies; for --loads protocols and for gRPC, those of its proxy
+    /// Directory with the jars of Apache's broker and their dependencies; for --loads protocols and for gRPC, those of
+    /// its proxy
     #[arg(long)]
     apache_lib: Option<PathBuf>,
     /// Directory to download those jars into with Maven, unless already present

@@ -148,7 +148,8 @@ fn repeated<T: PartialEq>(items: impl Iterator<Item = T>) -> Option<T> {
     None
 }
 
-/// What runs on each combination, in this order. The closed loop follows the open ones, because it leaves the disk busy.
+/// What runs on each combination, in this order. The closed loop follows the open ones, because it leaves the disk
+/// busy.
 struct Jobs {
     open: Vec<Job>,
     closed: Job,

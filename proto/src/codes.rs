@@ -305,7 +305,8 @@ pub mod response {
         POLICY_NOT_EXIST = 3002,
     }
 
-    /// The remark of the `SYSTEM_ERROR` that a send gets in place of `status`, where an election can discard its message.
+    /// The remark of the `SYSTEM_ERROR` that a send gets in place of `status`, where an election can discard its
+    /// message.
     pub fn unconfirmed_remark(status: i32) -> String {
         format!("[{}]the message is not confirmed, and may or may not be delivered; send it again", name(status))
     }

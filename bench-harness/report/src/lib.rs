@@ -1,5 +1,5 @@
-//! The reports of `uringmq bench`. The runner of `bench-harness` yields a [`result::Run`], which can be saved. Verdicts,
-//! tables and charts are derived from one run, or from two for `bench report`.
+//! The reports of `uringmq bench`. The runner of `bench-harness` yields a [`result::Run`], which can be saved.
+//! Verdicts, tables and charts are derived from one run, or from two for `bench report`.
 //!
 //! Nothing here runs during a measurement or does any I/O, so a release builds this crate for size.
 //!

@@ -148,7 +148,8 @@ impl<'a, 't> Bench<'a, 't> {
         Job { topic: topic.to_owned(), backlog: 0, ..self.job(table::named("drain")) }
     }
 
-    /// Comes before a job's rounds. It lets the disk rest before a backlog is stored, and a JVM compile the job's paths.
+    /// Comes before a job's rounds. It lets the disk rest before a backlog is stored, and a JVM compile the job's
+    /// paths.
     pub(super) fn rehearse(&self, target: &Target, job: &Job) -> Result<(), BenchError> {
         if job.backlog > 0 {
             self.await_idle();

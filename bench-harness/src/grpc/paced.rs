@@ -1,4 +1,5 @@
-//! Sends by gRPC in an open or a closed loop. Each body starts with its intended send time, from which latency is measured.
+//! Sends by gRPC in an open or a closed loop. Each body starts with its intended send time, from which latency is
+//! measured.
 use super::session::Session;
 use crate::load::Pace;
 use crate::support::error::BenchError;

@@ -90,7 +90,8 @@ async fn send(gateway: SocketAddr, job: &Job) -> Result<Sample, BenchError> {
     Ok(Sample { assignments: consumer.as_ref().map(PushConsumer::assignments), ..sample })
 }
 
-/// Counts a send, and returns its code. A refusal is how an overloaded server responds, so only a failed call is an error.
+/// Counts a send, and returns its code. A refusal is how an overloaded server responds, so only a failed call is an
+/// error.
 fn count_in_totals(tally: &mut Tally, outcome: Result<(), BenchError>) -> Result<i32, BenchError> {
     let totals = tally.totals.as_mut().expect("a load that sends has totals");
     let code = match outcome {

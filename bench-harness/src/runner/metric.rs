@@ -99,7 +99,8 @@ pub(crate) enum Goal {
     /// At most Apache's result divided by this number.
     Part(f64),
     AtMost(f64),
-    /// A multiple of UringMQ's own result under another load: the factor, that load's title, and the text for the table.
+    /// A multiple of UringMQ's own result under another load: the factor, that load's title, and the text for the
+    /// table.
     Own(f64, &'static str, &'static str),
     /// At least this fraction of fio's result for the disk.
     Disk(f64),

@@ -1,5 +1,5 @@
-//! `--tls` and `--secure` of the presets that start their own servers: the files of `uringmq admin secure`, and the user
-//! as whom the loads run.
+//! `--tls` and `--secure` of the presets that start their own servers: the files of `uringmq admin secure`, and the
+//! user as whom the loads run.
 use crate::support::error::BenchError;
 use crate::support::login::{self, Identity};
 use crate::support::process::{output, this_binary};

@@ -1,6 +1,6 @@
 //! Measures filter cost per consume queue entry: tag filters on tag hash codes, SQL92 filters on message properties.
-//! Run with `cargo bench -p uringmq-broker-rules --bench filter`. Under `cargo test` it runs only a few rounds, to check that
-//! it still works.
+//! Run with `cargo bench -p uringmq-broker-rules --bench filter`. Under `cargo test` it runs only a few rounds, to
+//! check that it still works.
 use std::hint::black_box;
 use std::time::Instant;
 use uringmq_broker_rules::metadata::snapshot::Subscription;

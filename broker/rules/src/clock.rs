@@ -6,12 +6,7 @@
 //!
 //! A *step* is a jump of the wall clock against the monotonic one. The *skew* is wall time minus steady time, so only a
 //! step changes it. The [`Timeline`] holds the steps: any reader of the wall clock that notices one swaps in a new
-//! timeline, and `shard/clock_file.rs` saves it.
-//!
-//! Suppose that the skew is 0 at 12:00, when one timer is sent for the date 12:10, and one with a delay of 10 minutes.
-//! Both are due at steady 12:10. The clock is then set 5 minutes ahead, which makes the skew 5 minutes. The first timer
-//! is stored again for steady 12:05, which is 12:10 on the wall clock. The second stays, and fires at 12:15 on the wall
-//! clock.
+//! timeline, and `broker/shard/src/clock_file.rs` saves it.
 mod eras;
 mod timeline;
 

@@ -1,5 +1,5 @@
-//! The data path of one core: appends, dispatch, queues, offsets and pulls, and the writer. State is held in cells, which are never
-//! borrowed across an await.
+//! The data path of one core: appends, dispatch, queues, offsets and pulls, and the writer. State is held in cells,
+//! which are never borrowed across an await.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod addresses;
 mod append_messages;

@@ -476,7 +476,8 @@ impl Offsets {
         }
     }
 
-    /// Removes the rows of deleted groups that only record pulls. Committed offsets stay unless the deletion asks for them.
+    /// Removes the rows of deleted groups that only record pulls. Committed offsets stay unless the deletion asks for
+    /// them.
     pub(super) fn remove_uncommitted<'a>(&self, groups: impl Iterator<Item = &'a str>) {
         let mut tables = self.tables.borrow_mut();
         let gone: HashSet<GroupNo> = groups.filter_map(|group| tables.numbers.get(group)).collect();

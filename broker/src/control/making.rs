@@ -96,8 +96,8 @@ impl Deletions {
         deleting
     }
 
-    /// Like [`Deletions::over`], for a retry or dead-letter topic. Its name contains those of its group and of the original
-    /// topic, so it need not wait while many others are deleted.
+    /// Like [`Deletions::over`], for a retry or dead-letter topic. Its name contains those of its group and of the
+    /// original topic, so it need not wait while many others are deleted.
     pub(crate) async fn over_for(&self, derived: &str) {
         let must_wait = || {
             let running = self.begun.get() - self.ended.at();
@@ -195,7 +195,8 @@ pub(crate) async fn purge(
     if let Err(error) = write_checkpoint(shard).await {
         warn!(%error, "failed to write the checkpoint after a deletion");
     }
-    // A light queue cannot be hidden, so it took messages until its removal. Lite topics take them through their parent.
+    // A light queue cannot be hidden, so it took messages until its removal. Lite topics take them through their
+    // parent.
     let lights = gone.iter().filter(|name| names::is_light_queue(name) && names::lite_parts(name).is_none());
     record(control, &Vec::from_iter(lights.cloned()), |_| shard.marks.durable().0).await;
     // Wait until every shard has dispatched the deleted topics' records. Dispatch looks up queues by topic name, so a
@@ -236,7 +237,8 @@ async fn remove_queues(control: &Control, topics: &[Arc<str>]) {
 
 async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
     control.log_queue.push(StateEvent::TopicsDeleted(topics.to_vec(), begins));
-    // Log each topic's current state after the deletion, because the broker may already have recreated a topic of its own.
+    // Log each topic's current state after the deletion, because the broker may already have recreated a topic of its
+    // own.
     for name in topics {
         control.topics.borrow_mut().unlogged.add(|| name.clone());
     }

@@ -434,7 +434,8 @@ impl Control {
         self.modes_file.want();
     }
 
-    /// Whether the group holds an unexpired queue lock, which indicates orderly consumption. `now_ms` is the steady time.
+    /// Whether the group holds an unexpired queue lock, which indicates orderly consumption. `now_ms` is the steady
+    /// time.
     pub(crate) fn is_locked(&self, group: &str, now_ms: i64) -> bool {
         self.locks.borrow().any_live(group, now_ms)
     }

@@ -492,8 +492,8 @@ async fn register_pending(control: &Control, server: &Rc<Server>, pending: Pendi
     let conn = server.connect(&registration.conns, &limits, connect_timeout).await?;
     let timeout = Duration::from_millis(config.register_timeout_ms);
     if !["", address.as_str()].contains(&server.address.borrow().as_str()) {
-        // The old address would time out at the NameServer, which then closes the connection. This comes first, because a
-        // NameServer may remove a broker by its id.
+        // The old address would time out at the NameServer, which then closes the connection. This comes first, because
+        // a NameServer may remove a broker by its id.
         conn.call(request::UNREGISTER_BROKER, &identity(shard, server), &[], timeout).await?;
     }
     server.address.replace(address);

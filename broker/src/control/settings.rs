@@ -1,7 +1,7 @@
 //! Changes the running configuration on all shards, and keeps the group's settings. Runs on shard 0.
 //!
-//! The [group's settings](uringmq_broker_rules::config::group) are the keys that all replicas share. They are kept in two places: in
-//! this store's files by [`save`], and in the state log, which fetches them with [`take_unlogged`].
+//! The [group's settings](uringmq_broker_rules::config::group) are the keys that all replicas share. They are kept in
+//! two places: in this store's files by [`save`], and in the state log, which fetches them with [`take_unlogged`].
 //!
 //! `config.group` is shared by all copies of the configuration, and only this module changes it at run time:
 //!

@@ -6,7 +6,7 @@
 //! [`Stamps`] is the part that is stored.
 //!
 //! The state log's *position* says up to where the table files reflect the log, so a start replays only what follows.
-//! If a file is older than that, the changes in between would be missed. `replication/state_log/verify.rs` therefore
+//! If a file is older than that, the changes in between would be missed. `state_log/verify.rs` therefore
 //! asks for [`Files::differences`] at each start. The *logged* files are those whose tables the state log carries.
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};

@@ -90,8 +90,8 @@ impl LightQueues {
         LightQueues { shard: shards.shard().clone(), shards, control, sends: RefCell::default() }
     }
 
-    /// Resolves a validated list of light queue names. Returns `None` if any queue is not yet known on this shard, or is
-    /// about to expire.
+    /// Resolves a validated list of light queue names. Returns `None` if any queue is not yet known on this shard, or
+    /// is about to expire.
     pub(crate) fn keys(&self, topics: &TopicTable, lights: &str) -> Option<LightKeys> {
         let open = |name| topics.get(name).filter(|queue| admit(self, queue));
         lights.split(',').map(|name| Some(QueueKey { topic: open(name)?.id, queue: 0 })).collect()

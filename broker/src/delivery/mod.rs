@@ -18,11 +18,6 @@
 //! - A new master repeats no delivery (`delivered.rs`). The state log holds each service's progress, and lists what
 //!   finished ahead of it. A scan of the log's end finds the rest, because each delivered copy names its source in its
 //!   *prepared transaction offset*.
-//! - A queue's owner decides every acknowledgement, renewal and revival of its messages. Its table of leases is only an
-//!   index: a popped message that it lacks is still revived from the log.
-//! - A group's offset passes a popped message only once the POP checkpoint is stored, because otherwise nothing would
-//!   revive it. If a checkpoint cannot be stored, no later one of that queue is: a start resumes behind the highest,
-//!   and would skip the gap.
 //!
 //! The modules are layers, listed from the lowest. A layer imports only those before it.
 pub(crate) mod light_queues;

@@ -1,7 +1,7 @@
 //! The requests that read and change the broker's configuration. Keys in `configBlackList` cannot be changed.
 //!
-//! Most keys concern only this broker. The [group's keys](uringmq_broker_rules::config::group) are also replicated, so their update
-//! may wait for the slaves: see [`Replicas`].
+//! Most keys concern only this broker. The [group's keys](uringmq_broker_rules::config::group) are also replicated, so
+//! their update may wait for the slaves: see [`Replicas`].
 use crate::control::registration::moving;
 use crate::control::{confirm, registration, settings};
 use crate::handlers::Services;

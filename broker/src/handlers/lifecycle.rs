@@ -2,8 +2,8 @@
 //! module, on shard 0.
 //!
 //! Table entries are removed here. Pending records in the commit log, such as timer messages and POP checkpoints,
-//! cannot be removed, so a new [generation](uringmq_broker_rules::metadata::generations) marks them as obsolete. Both changes are
-//! durable before the response.
+//! cannot be removed, so a new [generation](uringmq_broker_rules::metadata::generations) marks them as obsolete. Both
+//! changes are durable before the response.
 //!
 //! A group that pops has a *POP retry topic* for each topic that it consumes. The name joins those of the group and the
 //! topic, so two groups can [share](is_shared) one. A shared retry topic is not deleted; the group only [`skip`]s it.

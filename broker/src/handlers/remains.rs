@@ -1,8 +1,8 @@
 //! Records a topic's configuration and offsets at its deletion, for `admin tier undelete`, and forgets deletions
 //! that are no longer needed. Runs on shard 0.
 //!
-//! That record is a topic's [remains](uringmq_broker_rules::metadata::generations::remains). `lifecycle.rs` collects them before a
-//! deletion, and stores them together with it.
+//! That record is a topic's [remains](uringmq_broker_rules::metadata::generations::remains). `lifecycle.rs` collects
+//! them before a deletion, and stores them together with it.
 use crate::control::{deletions_file, generations};
 use crate::delivery::pop;
 use crate::handlers::Services;

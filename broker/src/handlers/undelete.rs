@@ -1,7 +1,7 @@
 //! UringMQ's requests that undo a topic's deletion from the tier, or make removals final. They run on shard 0.
 //!
-//! A deleted topic leaves [remains](uringmq_broker_rules::metadata::generations::remains), and its messages stay in the tier for a
-//! grace period. An undelete has three steps:
+//! A deleted topic leaves [remains](uringmq_broker_rules::metadata::generations::remains), and its messages stay in the
+//! tier for a grace period. An undelete has three steps:
 //!
 //! 1. [`begin`] has the tier list the messages again.
 //! 2. It then records the undelete in the generations.
@@ -132,7 +132,9 @@ async fn begin(services: &Services, tier: &Tier, h: &UndeleteTopic<'_>) -> Resul
         all.push((name, undeleted));
     }
     generations::change(services.control.local(), |table| {
-        all.into_iter().for_each(|(name, undeleted)| table.undelete(name, undeleted))
+        for (name, undeleted) in all {
+            table.undelete(name, undeleted);
+        }
     })
     .await;
     Ok(creations_wait)

@@ -4,9 +4,10 @@
 //! - `home`: `Local` is the connection's shard and `Control` is shard 0. `Owner` is the shard that owns the queue named
 //!   by the header fields `topic` and `queueId`; for an unknown topic it is the connection's shard, where the handler
 //!   reports the error.
-//! - `form`: a `sync` handler responds before it returns, or keeps the [`Origin`](uringmq_broker_shard::clients::Origin) and
-//!   responds later. A `task` handler is async and gets its own copy of the frame. An `edit` handler is a task on shard
-//!   0 that changes replicated state; its response waits for the replicas.
+//! - `form`: a `sync` handler responds before it returns, or keeps the
+//!   [`Origin`](uringmq_broker_shard::clients::Origin) and responds later. A `task` handler is async and gets its own
+//!   copy of the frame. An `edit` handler is a task on shard 0 that changes replicated state; its response waits for
+//!   the replicas.
 //! - `rule`: the rights that the request needs, from [`rules`].
 use crate::access::rules::{self, Rule};
 use crate::handlers as h;

@@ -1,5 +1,6 @@
 //! The broker's side of tiered storage: supplies the state that uploads need, and restores a store from the tier.
-//! Uploads and object formats are in the crate `uringmq-tier`, and the broker's reads are in `shard/tiered.rs`.
+//! Uploads and object formats are in the crate `uringmq-tier`, and the broker's reads are in
+//! `broker/shard/src/tiered.rs`.
 //!
 //! - The master uploads its commit log in *rounds*. The *manifest* lists the tier's objects, and each change to it is a
 //!   *commit*. It has a *row* for each queue.

@@ -68,7 +68,8 @@ impl Client {
     }
 
     /// Sends all requests at once, and calls `each` with the index and the response of each, as they arrive. The server
-    /// may run them in any order. The responses must fit into the socket's buffers, since none is read during the write.
+    /// may run them in any order. The responses must fit into the socket's buffers, since none is read during the
+    /// write.
     pub fn call_all(
         &mut self,
         requests: &[Request<'_>],

@@ -7,7 +7,6 @@
 //! Each call starts a [`Lookup`] of its name, or joins the one that is running. A lookup has two threads: one asks the
 //! system, and the other measures the time, in place of a timer. Each signals by dropping the sender of a channel,
 //! which wakes all of its receivers, now and later.
-#![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 pub mod addresses;
 use crate::addresses::Addresses;
 use arc_swap::ArcSwap;

@@ -62,8 +62,8 @@ impl Stream {
         }))
     }
 
-    /// Takes `bytes`, to send them in one system call with the other requests of this event loop iteration. The result is
-    /// how many the socket took without waiting, and the vector. Write nothing else until then.
+    /// Takes `bytes`, to send them in one system call with the other requests of this event loop iteration. The result
+    /// is how many the socket took without waiting, and the vector. Write nothing else until then.
     ///
     /// Returns `None`, and leaves `bytes` alone, if the executor has no ring of its own.
     pub fn queue_send(

@@ -80,8 +80,8 @@ listed_config! {
     "useTLS" => outgoing_alias: bool = false;
     /// The CA certificates for verifying other servers. Outgoing TLS needs them, except on loopback.
     "tls.client.trustCertPath" => trusted_for_servers: PathBuf = PathBuf::new();
-    /// `true` makes `tls.client.trustCertPath` mandatory in any case. A written `false` lets outgoing connections accept
-    /// any certificate without it.
+    /// `true` makes `tls.client.trustCertPath` mandatory in any case. A written `false` lets outgoing connections
+    /// accept any certificate without it.
     "tls.client.authServer" => verifies_servers: bool = false;
     /// The certificate chain that outgoing connections present.
     "tls.client.certPath" => client_chain: PathBuf = PathBuf::new();

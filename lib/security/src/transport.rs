@@ -268,7 +268,8 @@ impl Transport {
         self.config.node_addresses.is_empty() && (!is_checked || self.config.is_being_secured)
     }
 
-    /// Like [`Transport::load`], for a NameServer or controller. `risk` describes what any host could do without a login.
+    /// Like [`Transport::load`], for a NameServer or controller. `risk` describes what any host could do without a
+    /// login.
     pub fn load_for(server: &str, config: &SecurityConfig, bound: IpAddr, risk: &str) -> Result<Arc<Self>, TlsError> {
         let transport = Self::load(config)?;
         transport.review_exposure(server, bound, transport.is_open_to_nodes(Purpose::Remoting).then_some(risk))?;

@@ -1,9 +1,10 @@
 //! A blocking admin client for a UringMQ or Apache cluster. It manages connections, looks up routes and discovers
 //! brokers.
 //!
-//! The subcommands (`uringmq_cli`) and the console (`calls`) share it, and each module below adds the methods of one subject.
-//! A method that can do only a part of its work records a warning with [`Cluster::warn`], which the caller shows later.
-//! The console shows these texts too, so each needs a Chinese one in `tools/console/assets/` (`scripts/translations.py`).
+//! The subcommands (`uringmq_cli`) and the console (`calls`) share it, and each module below adds the methods of one
+//! subject. A method that can do only a part of its work records a warning with [`Cluster::warn`], which the caller
+//! shows later. The console shows these texts too, so each needs a Chinese one in `tools/console/assets/`
+//! (`scripts/translations.py`).
 //!
 //! A *broker group* is the replicas of one broker name. Its *leader* is its master, or else its first slave. A topic's
 //! *holders* are the leaders of the groups that have it, each with its number of read queues.

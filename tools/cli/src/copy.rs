@@ -32,7 +32,8 @@ pub(crate) struct CopyArgs {
     /// Replace what the target has with other values
     #[arg(long)]
     overwrite: bool,
-    /// If a topic of -t has another cleanup.policy or queue.type on the target, first delete it there, with its messages
+    /// If a topic of -t has another cleanup.policy or queue.type on the target, first delete it there, with its
+    /// messages
     #[arg(long, requires = "topics", conflicts_with = "allTopics")]
     recreate: bool,
     /// Only show the differences. The right to copy them is not checked

@@ -117,7 +117,8 @@ impl Eras {
     }
 
     /// The steady time of a date that a user gave. Unless the clock has shown it since its last step, it may be the
-    /// true time or a store time of a clock that was wrong. The earliest meaning counts, so that a search skips nothing.
+    /// true time or a store time of a clock that was wrong. The earliest meaning counts, so that a search skips
+    /// nothing.
     pub(crate) fn steady_of_date(&self, date_ms: i64, now_ms: i64) -> i64 {
         let by_present_ms = date_ms.saturating_sub(self.skew_ms());
         if self.steps.last().is_none_or(|era| (era.noticed_ms..=now_ms + AHEAD_MS).contains(&by_present_ms)) {

@@ -42,8 +42,8 @@ impl BrokerConfig {
         GROUP_KEYS.contains_key(key) && !(self.has_own_retention() && is_retention(key))
     }
 
-    /// Whether this broker's own value of a key counts for the group. The default of `inSyncReplicas` follows the role, so
-    /// a change to a role that waits for no slave must not pass for an edit.
+    /// Whether this broker's own value of a key counts for the group. The default of `inSyncReplicas` follows the role,
+    /// so a change to a role that waits for no slave must not pass for an edit.
     pub fn has_say_in(&self, key: &str, own: &Own) -> bool {
         let is_unwritten = !self.is_given(key) && !own.is_requested(key);
         let is_idle_quorum = key == "inSyncReplicas" && is_unwritten && !self.controller_mode && !self.counts_copies();

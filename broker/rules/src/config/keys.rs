@@ -67,13 +67,14 @@ listed_config! {
     "brokerClusterName" => cluster_name: String = "DefaultCluster".to_owned(), Restart, Limit::Name(108);
     /// 0 for a master, above 0 for a slave.
     "brokerId" => broker_id: i64 = 0, Restart;
-    /// A SYNC_MASTER waits for `inSyncReplicas` copies before it acknowledges a message. So does a master without this key.
+    /// A SYNC_MASTER waits for `inSyncReplicas` copies before it acknowledges a message. So does a master without this
+    /// key.
     "brokerRole" => role: BrokerRole = BrokerRole::AsyncMaster, Restart;
     /// The host name or address given to clients, as written. Empty: the address that it listens on, or else the source
     /// address of the default route. An update changes a lone broker's route at once.
     "brokerIP1" => broker_ip1: String = String::new(), Restart;
-    /// The host name or address given to slaves. Empty: the address that it listens on, or else `brokerIP1` if that is an
-    /// address of this host, or else the source address of the default route.
+    /// The host name or address given to slaves. Empty: the address that it listens on, or else `brokerIP1` if that is
+    /// an address of this host, or else the source address of the default route.
     "brokerIP2" => broker_ip2: String = String::new(), Restart;
     /// The port for clients; the fast (VIP) port is 2 below it. 0 takes a free port. An update changes a lone broker's
     /// route at once.
@@ -168,7 +169,8 @@ listed_config! {
     "priorityOrderAsc" => priority_order_asc: bool = true, AtOnce;
     /// Gives the POP retry topics of a priority topic a queue for each priority, so that retries keep their rank.
     "useSeparateRetryQueue" => separate_retry_queues: bool = false, AtOnce;
-    /// How a client that lets the broker assign its queues reads, unless `mqadmin setConsumeMode` has set its group's mode.
+    /// How a client that lets the broker assign its queues reads, unless `mqadmin setConsumeMode` has set its group's
+    /// mode.
     "defaultMessageRequestMode" => default_request_mode: RequestMode = RequestMode::Pull, AtOnce;
     /// With that default, the number of other members whose queues a POP consumer also reads; 0 or less for all.
     "defaultPopShareQueueNum" => default_pop_share: i32 = -1, AtOnce;
@@ -272,8 +274,8 @@ listed_config! {
     ["Transactions"]
     /// The age of a half message at which it is first checked, in ms.
     "transactionTimeOut" => transaction_timeout_ms: u64 = 6_000, AtOnce;
-    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`; the default is no limit. With one, it
-    /// also moves after `fileReservedTime`, but at least 72 hours. Waiting for a producer uses no checks.
+    /// The checks after which a half message moves to `TRANS_CHECK_MAX_TIME_TOPIC`; the default is no limit. With one,
+    /// it also moves after `fileReservedTime`, but at least 72 hours. Waiting for a producer uses no checks.
     "transactionCheckMax" => transaction_checks_max: u32 = UNLIMITED_CHECKS, AtOnce;
     /// The time between checks, in ms. After the 15th check of a message it grows, to 20 times as much.
     "transactionCheckInterval" => transaction_check_ms: u64 = 30_000, AtOnce, 1..;
@@ -522,7 +524,8 @@ listed_config! {
     "brokerHeartbeatInterval" => broker_heartbeat_ms: u64 = 1_000, Restart, 1..;
     /// The controller considers this broker dead after this long without a heartbeat.
     "controllerHeartBeatTimeoutMills" => controller_heartbeat_timeout_ms: u64 = 10_000, Restart, 1..;
-    /// UringMQ only. Replaces `controllerHeartBeatTimeoutMills` if it is longer, while this broker restarts for a new role.
+    /// UringMQ only. Replaces `controllerHeartBeatTimeoutMills` if it is longer, while this broker restarts for a new
+    /// role.
     "restartHeartbeatTimeoutMillis" => restart_heartbeat_timeout_ms: u64 = 0, Restart;
     /// How often the controller is asked for the master, in ms.
     "syncBrokerMetadataPeriod" => sync_broker_metadata_ms: u64 = 5_000, Restart, 1..;
@@ -584,8 +587,8 @@ listed_config! {
     /// `auto` uses io_uring and direct I/O where it can, and otherwise warns and falls back to epoll or to buffered
     /// writes. `io_uring` refuses to start without both. `epoll` never uses io_uring.
     "ioBackend" => io_backend: IoBackend = IoBackend::Auto, Restart;
-    /// The executor threads. 0: one for each core of `cpuSet`, or for each usable core (one of two) up to 16, within the
-    /// CPU quota, the memory ceiling and, on io_uring, the locked-memory limit.
+    /// The executor threads. 0: one for each core of `cpuSet`, or for each usable core (one of two) up to 16, within
+    /// the CPU quota, the memory ceiling and, on io_uring, the locked-memory limit.
     "shards" => shards: usize = 0, Restart, 0..=1024;
     /// The cores to run on. Empty: all that the process may use.
     "cpuSet" => cpu_set: CpuSet = CpuSet::default(), Restart;

@@ -1,9 +1,9 @@
 //! The snapshot of a group whose members cannot be treated alike: they broadcast, they disagree, or the group is strict.
 //!
 //! Control builds it from the members (`control/members.rs`), and the shards check pulls and pops against it
-//! (`shard/rosters.rs`). Members *disagree* if their [`Terms`] differ. Those that share offsets then skip each other's
-//! messages, and their subscriptions are *rivals*. A *strict* group prevents that: it admits only the members that have
-//! the terms it requires.
+//! (`broker/shard/src/rosters.rs`). Members *disagree* if their [`Terms`] differ. Those that share offsets then skip
+//! each other's messages, and their subscriptions are *rivals*. A *strict* group prevents that: it admits only the
+//! members that have the terms it requires.
 //!
 //! A member's *terms* are its filter on each topic, and whether it broadcasts. A member is *known* once it has named a
 //! topic. Retry topics are never compared, because only some clients name them.

@@ -44,7 +44,8 @@ pub struct Transaction<'a> {
     pub topic: TopicId,
     pub id: &'a str,
     pub born_host: SocketAddr,
-    /// The [`client_hash`]. It is unknown before the sender's first heartbeat, which Java sends after its first message.
+    /// The [`client_hash`]. It is unknown before the sender's first heartbeat, which Java sends after its first
+    /// message.
     pub sender: Option<u32>,
 }
 

@@ -1,5 +1,5 @@
-//! Fits the corrections of a [`Window`] to the disk, which is read and written in whole blocks. `stored` is the window's
-//! content on this replica's disk.
+//! Fits the corrections of a [`Window`] to the disk, which is read and written in whole blocks. `stored` is the
+//! window's content on this replica's disk.
 use super::reconcile::{Reconciled, Window};
 use uringmq_proto::record;
 

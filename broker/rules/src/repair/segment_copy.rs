@@ -61,8 +61,8 @@ impl Window {
         Ok(())
     }
 
-    /// Copies the peer's complete records into `own`. Returns true once it has copied the head of the closing blank record,
-    /// which `taken` does not count.
+    /// Copies the peer's complete records into `own`. Returns true once it has copied the head of the closing blank
+    /// record, which `taken` does not count.
     pub fn take_records(&mut self, segment_end: u64) -> Result<bool, Unusable> {
         loop {
             let at = self.from + self.taken as u64;

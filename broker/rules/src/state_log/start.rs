@@ -41,7 +41,8 @@ pub enum Plan<P> {
 
 impl Start {
     pub fn plan<P: DeliveryProgress>(&self, stored: Position<P>) -> Plan<P> {
-        // Such a slave requests a snapshot later, instead of replaying the master's whole history over its newer tables.
+        // Such a slave requests a snapshot later, instead of replaying the master's whole history over its newer
+        // tables.
         let is_slave_without_records = self.is_slave && self.queue.end == 0;
         match stored.next {
             None if self.replicate_state && !self.is_slave => {

@@ -1,4 +1,5 @@
-//! The tables and decisions of transactions. The broker's `delivery/transaction.rs` defines the terms, and does the I/O.
+//! The tables and decisions of transactions. The broker's `delivery/transaction.rs` defines the terms, and does the
+//! I/O.
 //!
 //! - [`half`] and [`op`] are the formats of the two queues.
 //! - [`ledger`] knows which transactions are open, and lets only one request end each.

@@ -1,8 +1,8 @@
 //! Consumer offsets as rows of the state log.
 //!
-//! `replication/state_log/queue_rows.rs` calls this. On a master, the *unlogged* rows are those that have changed since
-//! they were last written to the log. A replica that reads a snapshot uses the same set for the rows that the snapshot
-//! has not named yet.
+//! `broker/src/replication/state/state_log/queue_rows.rs` calls this. On a master, the *unlogged* rows are those that
+//! have changed since they were last written to the log. A replica that reads a snapshot uses the same set for the rows
+//! that the snapshot has not named yet.
 use super::{GroupNo, NONE, Offsets, Tables};
 use hashbrown::HashSet;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Appends replicated data to a slave's commit log. The master's bytes are written unchanged, with the same direct
-//! writes that a master uses, and the shards are notified as for any batch. [`uringmq_broker::replication::log_copy::slave`] passes in
-//! chunks of whole records, and [`pipeline`] writes them.
+//! writes that a master uses, and the shards are notified as for any batch.
+//! [`uringmq_broker::replication::log_copy::slave`] passes in chunks of whole records, and [`pipeline`] writes them.
 mod pipeline;
 
 use super::marks;

@@ -1,5 +1,5 @@
-//! Fills the writer's [table of recent messages](uringmq_broker_shard::writer::dedup) at the start of a master, while sends that must
-//! be checked wait.
+//! Fills the writer's [table of recent messages](uringmq_broker_shard::writer::dedup) at the start of a master, while
+//! sends that must be checked wait.
 //!
 //! It goes from the end of the commit log backwards, until it has passed every topic's window. It takes the entries of
 //! a range from its *list* (see [`super`]), and scans the ranges that no intact list covers. It skips no range, because

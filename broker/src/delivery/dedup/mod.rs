@@ -1,5 +1,5 @@
-//! Keeps the writer's [table of recent messages](uringmq_broker_shard::writer::dedup) over a restart or a failover, and expires its
-//! entries. One task does both, on a master's writer shard.
+//! Keeps the writer's [table of recent messages](uringmq_broker_shard::writer::dedup) over a restart or a failover, and
+//! expires its entries. One task does both, on a master's writer shard.
 //!
 //! The stamps in the commit log are the only truth. A *list* is a record with the table's entries for one range of the
 //! log, and spares a start from scanning that range ([`load`]). Lists are in a second queue of the state log's topic,

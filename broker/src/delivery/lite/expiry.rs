@@ -120,8 +120,8 @@ async fn expire(lite: &Lite) -> Result<(), BrokerError> {
     purged
 }
 
-/// Blocks sends to `queues` on every shard, and unblocks all others (`RecentSends::close`). Returns those of `queues` that
-/// any shard sent to recently.
+/// Blocks sends to `queues` on every shard, and unblocks all others (`RecentSends::close`). Returns those of `queues`
+/// that any shard sent to recently.
 async fn close_all(lite: &Lite, queues: HashSet<TopicId>, now_ms: i64) -> Result<HashSet<TopicId>, BrokerError> {
     let queues = Arc::new(queues);
     let used = lite

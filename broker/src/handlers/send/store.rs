@@ -159,13 +159,13 @@ fn store_recall(
             wait_durable: true,
         };
         if let Some(stored) = recalls::store(timers, recall, slot_ms, due_ms).await {
-            return answer(&shard, pending, stored.map_err(|e| Refusal::of(&e)));
+            return answer(shard, pending, stored.map_err(|e| Refusal::of(&e)));
         }
         pending.conn.release(pending.held_bytes);
         if !pending.oneway {
             let late =
                 BrokerError::refused(code::MESSAGE_ILLEGAL, "the message that TIMER_DEL_UNIQKEY names is already due");
-            pending.conn.respond(pending.opaque, &refuse(&shard, &late));
+            pending.conn.respond(pending.opaque, &refuse(shard, &late));
         }
     })
     .detach();

@@ -35,6 +35,7 @@ pub(crate) struct Acting {
 }
 
 impl Acting {
+    #[expect(clippy::too_many_arguments, reason = "it names each service that it uses")]
     pub(crate) fn new(
         shard: Rc<Shard>,
         control: Remote<Control>,

@@ -1,6 +1,7 @@
 //! The tasks of controller mode, on the replication shard. Every broker applies the controller's views, refreshes its
 //! heartbeats and saves its replica state. A master also takes over (`take_over.rs`), and then watches its members and
-//! changes the SyncStateSet ([`changes`]). [`uringmq_broker_rules::replication::sync_set`] has the set's terms and rules.
+//! changes the SyncStateSet ([`changes`]). [`uringmq_broker_rules::replication::sync_set`] has the set's terms and
+//! rules.
 //!
 //! A *learner* is a slave that copies the log, but is never added to the set. `switch` is the [`ControllerModeState`],
 //! named after Apache's auto-switch HA protocol. `replicas.look()` has the controller polled at once.

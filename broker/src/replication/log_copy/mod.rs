@@ -35,6 +35,7 @@ pub(crate) struct LogCopy {
 }
 
 impl LogCopy {
+    #[expect(clippy::too_many_arguments, reason = "it names each service that it uses")]
     pub(crate) fn new(
         shards: Sharded<LogCopy>,
         access: &'static Access,

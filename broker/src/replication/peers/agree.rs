@@ -28,8 +28,8 @@ pub(crate) enum Disagreement {
     Behind { own: u64, master: u64 },
     #[error("commit logs have diverged: the record at {0} differs from the master's")]
     Diverged(PhyOffset),
-    /// The slave's log is ahead or has diverged, and [`crate::replication::log_copy::truncate`] has examined it. The text says that a
-    /// truncation is scheduled, or why none is.
+    /// The slave's log is ahead or has diverged, and [`crate::replication::log_copy::truncate`] has examined it. The
+    /// text says that a truncation is scheduled, or why none is.
     #[error("{0}")]
     Settled(String),
     /// The logs could not be compared this time.
@@ -105,8 +105,8 @@ impl<'a> MasterLogClient<'a> {
         if let Some(theirs) = self.record_at(at).await? {
             return Ok(theirs == ours);
         }
-        // To a user who is not a super user, a UringMQ broker reports the records that are in no queue as absent, such as
-        // those of the state log. The second read covers rights that were granted just now.
+        // To a user who is not a super user, a UringMQ broker reports the records that are in no queue as absent, such
+        // as those of the state log. The second read covers rights that were granted just now.
         self.check_super_user().await?;
         Ok(self.record_at(at).await?.is_some_and(|theirs| theirs == ours))
     }

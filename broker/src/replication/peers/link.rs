@@ -38,8 +38,8 @@ impl Link {
         self.secure(session).await
     }
 
-    /// Performs a master's TLS handshake with a slave, if `haTlsEnable` is set. A node that is being secured also admits
-    /// a slave without TLS.
+    /// Performs a master's TLS handshake with a slave, if `haTlsEnable` is set. A node that is being secured also
+    /// admits a slave without TLS.
     pub(crate) async fn secure_as_master(self, transport: &Transport) -> io::Result<Self> {
         let mut received = Vec::new();
         if transport.is_being_secured() {

@@ -1,5 +1,5 @@
-//! The client of `READ_COMMIT_LOG`, by which a replica asks another about its log, and reads it. [`crate::replication::repair::log_reads`]
-//! is the server.
+//! The client of `READ_COMMIT_LOG`, by which a replica asks another about its log, and reads it.
+//! [`crate::replication::repair::log_reads`] is the server.
 //!
 //! A replica's *lineage* names the master and epoch whose log it is known to match. Two replicas with the same lineage
 //! have the same bytes at the same offsets, so a peer refuses a request with another one.

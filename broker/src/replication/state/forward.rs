@@ -1,9 +1,9 @@
 //! Forwards the consumer offsets committed at this slave to its master, before the master's offsets overwrite them.
 //! Runs on shard 0.
 //!
-//! A starting master also fetches such offsets itself ([`crate::replication::acting::pre_online`]). Forwarding covers the remaining cases:
-//! clients still use an old topic route after the master has started; the master was only partitioned, or could not
-//! reach this slave; or the master is an Apache broker.
+//! A starting master also fetches such offsets itself ([`crate::replication::acting::pre_online`]). Forwarding covers
+//! the remaining cases: clients still use an old topic route after the master has started; the master was only
+//! partitioned, or could not reach this slave; or the master is an Apache broker.
 //!
 //! A queue's owner tracks each offset that was committed at this slave, and does not let a copy from the master
 //! overwrite it: the commit is *protected*. To *settle* it is to end that tracking. Each poll of the master's offsets

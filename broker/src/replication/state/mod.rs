@@ -33,6 +33,7 @@ pub(crate) struct TableSync {
 }
 
 impl TableSync {
+    #[expect(clippy::too_many_arguments, reason = "it names each service that it uses")]
     pub(crate) fn new(
         shard: Rc<Shard>,
         control: Remote<Control>,

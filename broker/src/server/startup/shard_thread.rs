@@ -17,7 +17,6 @@ use tracing::{info, warn};
 use uringmq_base::store_reads;
 use uringmq_broker_rules::config::{BrokerConfig, BrokerRole, FlushDiskType};
 use uringmq_broker_rules::placement::{self, ShardId};
-use uringmq_broker_shard as shard;
 use uringmq_broker_shard::appends::Appends;
 use uringmq_broker_shard::memory::Memory;
 use uringmq_broker_shard::mesh::Mesh;
@@ -25,6 +24,7 @@ use uringmq_broker_shard::queues::Tiering;
 use uringmq_broker_shard::stages::Stages;
 use uringmq_broker_shard::writer::copy::Copier;
 use uringmq_broker_shard::writer::{self, Writer, compaction, held, upkeep};
+use uringmq_broker_shard::{Counters, dispatch, offsets, queues, tail_cache};
 use uringmq_broker_shard::{Index, Io, Log, LogReader};
 use uringmq_broker_shard::{Shard, clock_file};
 use uringmq_proto::store_files;
@@ -104,7 +104,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<&'static Servi
     } else {
         None
     };
-    let dispatch = shard::dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms);
+    let dispatch = dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms);
     let stopping = Gate::new();
     let generations = Rc::<RefCell<_>>::default();
     let tiering = parts.tier.clone().map(|tier| Tiering { tier, generations: generations.clone() });
@@ -147,14 +147,14 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<&'static Servi
         prefetch: Default::default(),
         cold_pace: Default::default(),
         reader: LogReader::new(io.clone(), &parts.store).verifying_prop_crc(config.verify_prop_crc),
-        tail: RefCell::new(shard::tail_cache::TailCache::new(parts.pools.plan.tail_cache)),
+        tail: RefCell::new(tail_cache::TailCache::new(parts.pools.plan.tail_cache)),
         appends: Appends::new(parts.store.delay_levels_ms.clone(), parts.pools.sends.clone()),
-        queues: shard::queues::Queues::new(io.clone(), parts.store.clone(), tiering),
-        offsets: shard::offsets::Offsets::default(),
+        queues: queues::Queues::new(io.clone(), parts.store.clone(), tiering),
+        offsets: offsets::Offsets::default(),
         dispatch,
         group_filters: RefCell::default(),
         filters: uringmq_filter::Cache::default(),
-        counters: shard::Counters::default(),
+        counters: Counters::default(),
         traffic: Default::default(),
         stages: Stages::default(),
         slow: Default::default(),
@@ -208,13 +208,13 @@ fn spawn_roles(services: &'static Services, log: Option<Log>, config: &BrokerCon
         spawn_local(async move { shard.mesh.run_outbox(to).await }).detach();
     }
     let background = Background::create();
-    background.spawn(shard::upkeep::tick(shard.clone()));
+    background.spawn(uringmq_broker_shard::upkeep::tick(shard.clone()));
     background.spawn(compaction::compact(shard.clone()));
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     if sync_flush {
         spawn_local(watch_flushes(shard.clone())).detach();
     }
-    if shard.writer.as_ref().is_none() {
+    if shard.writer.is_none() {
         return;
     }
     match log {

@@ -171,8 +171,8 @@ impl<'a, S: Service> Reader<'a, S> {
         Ok(())
     }
 
-    /// Dispatches the first `filled` bytes of the shard's buffer. If a full read has cut a frame, the socket probably has
-    /// its rest, so that is read into the same buffer. Returns the number of bytes that this adds.
+    /// Dispatches the first `filled` bytes of the shard's buffer. If a full read has cut a frame, the socket probably
+    /// has its rest, so that is read into the same buffer. Returns the number of bytes that this adds.
     fn dispatch_read(&mut self, cx: &mut Context<'_>, scratch: &mut Vec<u8>, filled: usize) -> Result<usize, End> {
         let frame_start = self.dispatch_frames(&scratch[..filled])?;
         let full_read_bytes = self.conn.limits().read_bytes;

@@ -1,5 +1,6 @@
 //! The commit log as one consume queue sees it when it checks and repairs its entries. The broker implements it, in
-//! `shard/dispatch/source.rs`. To *derive* an entry is to compute it from its record, as when it was first appended.
+//! `broker/shard/src/dispatch/source.rs`. To *derive* an entry is to compute it from its record, as when it was first
+//! appended.
 use crate::StoreError;
 use futures_util::future::LocalBoxFuture;
 use std::ops::Range;

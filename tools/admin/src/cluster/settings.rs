@@ -109,8 +109,8 @@ impl Cluster {
         Ok(table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(name)).map(Value::take))
     }
 
-    /// Reads a topic's settings from all `masters`, and refuses an edit that would leave one of them with queues that no
-    /// consumer reads. Call it before any master is changed.
+    /// Reads a topic's settings from all `masters`, and refuses an edit that would leave one of them with queues that
+    /// no consumer reads. Call it before any master is changed.
     pub fn check_topic_edit(
         &self,
         masters: &[Broker],

@@ -1,4 +1,5 @@
-//! The presets of the bench's runner take the same loads, protocols and kinds of connection. These tests judge no timing.
+//! The presets of the bench's runner take the same loads, protocols and kinds of connection. These tests judge no
+//! timing.
 use crate::common::tool::{Ran, Run, command};
 use crate::common::{Server, test_dir};
 use serde_json::Value;

@@ -2,8 +2,8 @@
 //!
 //! A *member* is a broker of the replica group. An *edit* is a change of a key in its own configuration: between two
 //! starts, or by a request. Each member finds its edits in [`Own`], and describes itself as a [`Member`]. The master
-//! passes those to [`settle`] (`replication/group_settings.rs`). A value *keeps more* if it protects more data, such as
-//! a longer retention: see [`Keeps`].
+//! passes those to [`settle`] (`broker/src/replication/state/group_settings.rs`). A value *keeps more* if it protects
+//! more data, such as a longer retention: see [`Keeps`].
 use super::table::{Keys, Source, Table, Values};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -238,8 +238,8 @@ impl ConsumerGroup {
         merged
     }
 
-    /// Records a heartbeat that no other broker forwarded. Returns true if it reveals that two connections share a client
-    /// id, which shows when they take turns: a client that has reconnected never uses its old connection again.
+    /// Records a heartbeat that no other broker forwarded. Returns true if it reveals that two connections share a
+    /// client id, which shows when they take turns: a client that has reconnected never uses its old connection again.
     pub fn record_direct_beat(&mut self, conn: ConnId) -> bool {
         let Some(member) = self.members.get_mut(&conn) else { return false };
         if member.subscriptions.is_broadcasting || member.subscriptions.are_from_gateway() {

@@ -1,4 +1,5 @@
-//! The entries of the state log, which are a stored format. Each is a line of JSON, and [`Lines`] puts those in records.
+//! The entries of the state log, which are a stored format. Each is a line of JSON, and [`Lines`] puts those in
+//! records.
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tracing::error;

@@ -95,6 +95,7 @@ struct State {
 }
 
 impl StateLog {
+    #[expect(clippy::too_many_arguments, reason = "it names each service that it uses")]
     pub(crate) fn new(
         shards: Sharded<StateLog>,
         control: Remote<Control>,

@@ -1,4 +1,5 @@
-//! Keeps the position, and saves it in `config/stateLog.json` with the state that has no other file, such as queue locks.
+//! Keeps the position, and saves it in `config/stateLog.json` with the state that has no other file, such as queue
+//! locks.
 use super::StateLog;
 use super::entry::{LockRow, PAGE_ROWS, Progress};
 use crate::control::stamps::{POSITION as FILE, Stamps};

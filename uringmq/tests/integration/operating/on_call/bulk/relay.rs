@@ -12,8 +12,8 @@ const OWN_CODES: std::ops::Range<i32> = 31000..32000;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Fault {
-    /// As the Apache broker does, knows none of UringMQ's requests. Runs requests that arrive together in reverse order,
-    /// as its thread pool may.
+    /// As the Apache broker does, knows none of UringMQ's requests. Runs requests that arrive together in reverse
+    /// order, as its thread pool may.
     LikeApache,
     /// Closes the connection in place of the response to its second `SEND_COPIES`.
     LosesResponse,
