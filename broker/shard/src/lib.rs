@@ -357,6 +357,13 @@ impl Shard {
         self.mesh.push(to, Msg::Run(Box::new(job)));
     }
 
+    /// Posts `job` to every shard but this one.
+    pub fn post_to_others(&self, job: impl FnOnce(Rc<Shard>) + Clone + Send + 'static) {
+        for to in (0..self.shards).filter(|to| *to != self.id) {
+            self.post(to, job.clone());
+        }
+    }
+
     /// As [`Shard::post`], but a job for this shard is called at once.
     pub fn tell(self: &Rc<Self>, to: ShardId, job: impl FnOnce(Rc<Shard>) + Send + 'static) {
         if to == self.id {

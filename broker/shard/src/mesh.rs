@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use uringmq_base::memory::Pool;
 use uringmq_base::wake::Event;
-use uringmq_broker_rules::metadata::snapshot::{GroupTable, TopicTable};
 use uringmq_broker_rules::placement::ShardId;
 use uringmq_proto::command::Response;
 use uringmq_runtime::{spawn_local, yield_to_io};
@@ -55,9 +54,6 @@ pub enum Msg {
     Respond(Box<(Origin, Response)>),
     /// A request to run again, because the metadata that it lacked has been created.
     Retry(Box<Forward>),
-    /// The initial topic table, sent by shard 0 to every shard at startup. Later changes travel as `Run` jobs.
-    Topics(Arc<TopicTable>),
-    Groups(Arc<GroupTable>),
     /// A closure to run on the receiving shard. Used by [`Shard::run_on`], whose caller treats a lost job as shutdown.
     Run(Job),
 }

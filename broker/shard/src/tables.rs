@@ -1,10 +1,14 @@
-//! Applies topic and group changes to a shard's copy of the metadata, and to its queues, consumer offsets and held
-//! pulls.
+//! Changes a shard's copies of what shard 0 publishes: the configuration and the tables. A change of a topic or a group
+//! also reaches the shard's queues, consumer offsets and held pulls.
 use crate::Shard;
 use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::metadata::generations::Generations;
+use uringmq_broker_rules::metadata::mappings::MappingTable;
 use uringmq_broker_rules::metadata::roster::Roster;
+use uringmq_broker_rules::metadata::snapshot::{FilterTable, GroupTable};
 use uringmq_broker_rules::metadata::snapshot::{Group, Topic, TopicChange, TopicTable};
 use uringmq_proto::names::{DRAIN_TOPIC, perm};
 use uringmq_proto::types::QueueKey;
@@ -34,6 +38,34 @@ impl Shard {
         self.is_draining.set(is_draining(&topics));
         self.topic_ids.replace(topics.by_id.iter().flatten().map(|topic| topic.id).collect());
         self.topics.replace(topics);
+    }
+
+    pub fn set_groups(&self, groups: Arc<GroupTable>) {
+        self.groups.replace(groups);
+    }
+
+    pub fn set_mappings(&self, mappings: Arc<MappingTable>) {
+        self.mappings.replace(mappings);
+    }
+
+    pub fn set_group_filters(&self, filters: Arc<FilterTable>) {
+        self.group_filters.replace(filters);
+    }
+
+    pub fn set_generations(&self, generations: Arc<Generations>) {
+        self.generations.replace(generations);
+    }
+
+    pub fn set_config(&self, config: Arc<BrokerConfig>) {
+        self.config.replace(config);
+    }
+
+    pub fn set_has_state_log(&self, has_state_log: bool) {
+        self.has_state_log.set(has_state_log);
+    }
+
+    pub fn set_replicated(&self, is_replicated: bool) {
+        self.is_replicated.set(is_replicated);
     }
 
     /// Iterates over all topics in id order, including unlisted ones. Deleted topics take no time. The iterator may be

@@ -14,6 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use tracing::info;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::sharded::Sharded;
@@ -166,6 +167,20 @@ impl Access {
             || conns.iter().filter_map(|conn| Some((*conn, clients.get(conn).filter(|client| &*client.id == id)?)));
         let owner = &claims().min_by_key(|claim| claim.1.since)?.1.sender.name;
         claims().rfind(|claim| claim.1.sender.name == *owner).map(|claim| claim.0)
+    }
+
+    /// Closes the connections that await deliveries for a user who may have lost a right.
+    fn close_unauthorized(&self) {
+        let table = self.keeper.table();
+        for (id, users) in self.delivery_conns.borrow_mut().iter_mut() {
+            if let Some(conn) = self.shard.conns.get(*id)
+                && conn.is_open()
+                && !users.renew(&table, conn.peer().ip())
+            {
+                info!(peer = %conn.peer(), "closing a connection whose user's credentials or rights have changed");
+                conn.close("its user has changed");
+            }
+        }
     }
 }
 

@@ -7,7 +7,6 @@ use super::{Access, ConnectionUsers};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing::info;
 use uringmq_base::kept_files;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_runtime::sleep;
@@ -32,7 +31,7 @@ pub(crate) async fn with_keeper<T: Send + 'static>(
     };
     let (outcome, has_changed) = run_off_shard(usize::MAX, work).await;
     if has_changed {
-        access.shards.run_on_all(|access| async move { review(access) }).await;
+        access.shards.run_on_all(|access| async move { access.close_unauthorized() }).await;
     }
     outcome
 }
@@ -50,21 +49,9 @@ fn reload(users: &AclStore) {
     let _ = kept_files::reload(|| if users.reload() { Ok(()) } else { Err(()) });
 }
 
-fn review(access: &Access) {
-    let table = access.keeper.table();
-    for (id, users) in access.delivery_conns.borrow_mut().iter_mut() {
-        if let Some(conn) =
-            access.shard.conns.get(*id).filter(|conn| conn.is_open() && !users.renew(&table, conn.peer().ip()))
-        {
-            info!(peer = %conn.peer(), "closing a connection whose user's credentials or rights have changed");
-            conn.close("its user has changed");
-        }
-    }
-}
-
 impl ConnectionUsers {
     /// Replaces the connection's users with their versions in `table`. Returns false if a user may have lost a right.
-    fn renew(&mut self, table: &Table, peer: IpAddr) -> bool {
+    pub(super) fn renew(&mut self, table: &Table, peer: IpAddr) -> bool {
         let is_white = matches!(table.caller(None, peer), Caller::WhiteAddress);
         let are_kept = self.users.iter_mut().all(|old| {
             let new = table.user(old.name()).filter(|new| Arc::ptr_eq(new, old) || new.extends(old));

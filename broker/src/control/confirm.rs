@@ -1,13 +1,9 @@
 //! Lets a request that changes metadata or offsets wait for the commit log and the replicas, as a send does. Such
 //! changes become records in the commit log (the state log), which `replication/state_log` writes.
 use crate::control::Control;
-use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::rc::Rc;
-use std::sync::Arc;
-use uringmq_base::wake::{Event, Progress};
 use uringmq_broker_rules::config::FlushDiskType;
-use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::appends::Receipt;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
@@ -16,71 +12,10 @@ use uringmq_broker_shard::writer::replicated::{Unreplicated, await_replicated};
 use uringmq_broker_shard::writer::sync_log;
 use uringmq_proto::codes::response as code;
 
-/// The maximum number of events queued for the state log. Further events are dropped, and a snapshot of all replicated
-/// state is requested instead.
-const EVENTS_MAX: usize = 4096;
-
-/// A change that must be queued for the state log, because it cannot be derived from the current tables.
-pub(crate) enum StateEvent {
-    Generations(Generations),
-    /// The deleted topics, and the commit log offset before which their messages count as deleted.
-    TopicsDeleted(Vec<Arc<str>>, u64),
-}
-
-/// Pending work for the task that writes the state log. Lives on shard 0.
-#[derive(Default)]
-pub(crate) struct LogQueue {
-    pub is_running: Cell<bool>,
-    pub events: RefCell<Vec<StateEvent>>,
-    pub wants_snapshot: Cell<bool>,
-    /// Requests a state log record even if nothing has changed. Its replication proves that this broker is still the
-    /// master.
-    pub wants_record: Cell<bool>,
-    pub users_changed: Cell<bool>,
-    pub wakeup: Event,
-    /// The sequence number of the latest write request. `served` is the latest that has been processed.
-    pub wanted: Cell<u64>,
-    pub served: Progress,
-    /// Whether the last attempt to write state log records failed.
-    pub is_failing: Cell<bool>,
-    /// The commit log offset that the replicas must reach to have the last state log record.
-    pub logged_to: Cell<u64>,
-}
-
-impl LogQueue {
-    /// Wakes the state log task to write all changes so far. Returns the sequence number to wait for on `served`.
-    pub(crate) fn wake(&self) -> u64 {
-        self.wanted.set(self.wanted.get() + 1);
-        self.wakeup.set();
-        self.wanted.get()
-    }
-
-    /// Waits until all state changes so far have been appended to the state log, or the append has failed.
-    pub(crate) async fn flush(&self) {
-        if self.is_running.get() {
-            self.served.reached(self.wake()).await;
-        }
-    }
-
-    pub(super) fn push(&self, event: StateEvent) {
-        let mut events = self.events.borrow_mut();
-        if events.len() >= EVENTS_MAX {
-            self.wants_snapshot.set(true);
-        } else if self.is_running.get() {
-            events.push(event);
-        }
-        self.wake();
-    }
-}
-
 /// Whether this broker shares its state log with other replicas. That is false on a lone master, and on one whose
 /// slaves all poll its tables, as Apache's do.
 pub(crate) fn is_replicated(shard: &Shard) -> bool {
     shard.is_replicated.get()
-}
-
-pub(crate) async fn set_replicated(shard: &Rc<Shard>, is_replicated: bool) {
-    shard.run_on_all(move |each| async move { each.is_replicated.set(is_replicated) }).await;
 }
 
 fn not_replicated(why: impl Display) -> BrokerError {
@@ -113,18 +48,18 @@ async fn flush_and_wait(control: &Control) -> Result<(), Unreplicated> {
     let shard = &control.shard;
     let queue = &control.log_queue;
     queue.flush().await;
-    if queue.is_running.get() && !is_replicated(shard) {
+    if queue.is_running() && !is_replicated(shard) {
         // If the log has no space, the change still holds: the logger retries, and the tables have their files.
         let is_sync = shard.config.borrow().flush_disk_type == FlushDiskType::SyncFlush;
-        if is_sync && shard.marks.durable().0 < queue.logged_to.get() {
+        if is_sync && shard.marks.durable().0 < queue.logged_to() {
             sync_log(shard).await.map_err(|_| Unreplicated::NotWritten)?;
         }
         return Ok(());
     }
-    if queue.is_failing.get() || !queue.is_running.get() {
+    if !queue.is_writable() {
         return Err(Unreplicated::NotWritten);
     }
-    await_replicated(shard, queue.logged_to.get()).await
+    await_replicated(shard, queue.logged_to()).await
 }
 
 /// As [`confirm`], for a change that was appended as its own commit log record with `wait_durable` set. That append
@@ -137,4 +72,8 @@ pub(crate) fn check_receipt(shard: &Shard, receipt: Receipt) -> Result<(), Broke
 /// send needs, also without a state log.
 pub(crate) fn check_message_receipt(receipt: Receipt) -> Result<(), BrokerError> {
     if receipt.replicated { Ok(()) } else { Err(not_replicated(Unreplicated::Timeout)) }
+}
+
+pub(crate) async fn set_replicated(shard: &Rc<Shard>, is_replicated: bool) {
+    shard.run_on_all(move |each| async move { each.set_replicated(is_replicated) }).await;
 }

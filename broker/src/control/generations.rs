@@ -1,7 +1,7 @@
 //! Updates the [`Generations`], which distinguish a deleted topic or group from its recreated successor. Publishes them
 //! to every shard and persists them in `config/generations.json`. Runs on shard 0.
 use super::Control;
-use super::confirm::StateEvent;
+use super::log_queue::StateEvent;
 use super::rows_file::{RowsFile, Table};
 use super::table_file;
 use std::collections::BTreeSet;
@@ -199,7 +199,7 @@ async fn publish(shard: &Rc<Shard>, table: Generations, replaced: usize) {
     let table = Arc::new(table);
     let former = shard.generations.borrow().clone();
     let show = move |s: Rc<Shard>| {
-        *s.generations.borrow_mut() = table.clone();
+        s.set_generations(table.clone());
         async {}
     };
     shard.run_on_all_at_once(show).await;
@@ -238,7 +238,7 @@ pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
     let config = shard.config();
     let mut table = match table_file::load(&shard.io, &config, FILE, Versioned::<Generations>::parse).await? {
         Some(mut table) => {
-            control.files.replayed_generations.set(table.replay(&shard.io, &config.store_root).await?);
+            control.files.record_replayed_generations(table.replay(&shard.io, &config.store_root).await?);
             table.rows
         }
         None => from_deleted_topics(shard).await?,

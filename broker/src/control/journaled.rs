@@ -7,7 +7,7 @@
 //! save, and the table's new data version. At each *tick*, a period of `RETRY`, the task also starts a fold.
 use crate::control::Control;
 use crate::control::listing::{self, Range};
-use crate::control::persist::{RETRY, Saver};
+use crate::control::saver::{RETRY, Saver};
 use crate::control::table_file;
 use futures_lite::future::{self, or};
 use std::cell::Cell;
@@ -44,13 +44,13 @@ trait Table: Journaled + Send + 'static {
 
 impl Table for TopicConfigSerializeWrapper {
     fn file(control: &Control) -> &JournaledFile {
-        &control.topics_file
+        &control.topics.file
     }
     fn count(control: &Control) -> usize {
         control.topics.borrow().count()
     }
     fn take_patch(control: &Control) -> Option<Patch<Self>> {
-        control.topics.borrow_mut().take_patch(PATCH_ENTRIES_MAX)
+        control.topics.take_patch(PATCH_ENTRIES_MAX)
     }
     async fn copy(control: &Control) -> Self {
         listing::topics(control, Range::ALL).await
@@ -59,13 +59,13 @@ impl Table for TopicConfigSerializeWrapper {
 
 impl Table for SubscriptionGroupWrapper {
     fn file(control: &Control) -> &JournaledFile {
-        &control.groups_file
+        &control.groups.file
     }
     fn count(control: &Control) -> usize {
         control.groups.borrow().count()
     }
     fn take_patch(control: &Control) -> Option<Patch<Self>> {
-        control.groups.borrow_mut().take_patch(PATCH_ENTRIES_MAX)
+        control.groups.take_patch(PATCH_ENTRIES_MAX)
     }
     async fn copy(control: &Control) -> Self {
         listing::groups(control, Range::ALL).await

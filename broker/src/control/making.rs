@@ -6,7 +6,8 @@
 //!
 //! A deletion first hides the topic from clients, then is recorded, and removes the queues last. So after a kill, either
 //! the queues are whole or recovery knows that they are deleted.
-use crate::control::confirm::{self, StateEvent};
+use crate::control::confirm;
+use crate::control::log_queue::StateEvent;
 use crate::control::{Change, Control, deletions_file, generations, persist};
 use hashbrown::{HashMap, HashSet};
 use std::cell::{Cell, RefCell};
@@ -228,10 +229,7 @@ async fn dispatched_to(shard: &Rc<Shard>, topics: Arc<HashSet<TopicId>>) -> u64 
 
 /// Frees the ids of the `topics` that have no configuration, and waits until their queue files are removed.
 async fn remove_queues(control: &Control, topics: &[Arc<str>]) {
-    for name in topics {
-        control.topics.borrow_mut().remove_unlisted(name);
-    }
-    control.publish_topics();
+    control.topics.remove_unlisted(topics);
     control.shard.await_queue_removal().await;
 }
 
@@ -240,7 +238,7 @@ async fn log_deletion(control: &Control, topics: &[Arc<str>], begins: u64) {
     // Log each topic's current state after the deletion, because the broker may already have recreated a topic of its
     // own.
     for name in topics {
-        control.topics.borrow_mut().unlogged.add(|| name.clone());
+        control.topics.log_again(name);
     }
     control.log_queue.flush().await;
 }

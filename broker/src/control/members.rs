@@ -12,7 +12,7 @@ mod conflicts;
 mod file;
 mod grace;
 
-use super::{Control, SCAN, is_stopping};
+use super::{Control, is_stopping};
 use grace::Grace;
 use hashbrown::{HashMap, HashSet};
 use std::cell::RefCell;
@@ -39,6 +39,8 @@ use uringmq_store::StoreError;
 
 /// How often grace periods are checked, and changes of membership saved.
 const TICK: Duration = Duration::from_secs(1);
+/// The interval between scans for expired clients and queue locks.
+const SCAN: Duration = Duration::from_secs(10);
 /// The causes of a notification, for [`notify_members`]: a client's request, or something that the broker has noticed.
 const BY_REQUEST: bool = true;
 const BY_BROKER: bool = false;
@@ -52,7 +54,7 @@ pub(crate) struct Members {
     deadlines: RefCell<BTreeSet<(i64, Arc<str>)>>,
     pub conflicts: conflicts::Conflicts,
     /// The groups for which a check for untaken offset resets is scheduled, by `handlers/untaken_resets.rs`.
-    pub reset_checks: RefCell<HashSet<Arc<str>>>,
+    reset_checks: RefCell<HashSet<Arc<str>>>,
     file: file::MembersFile,
     /// Set by each [`review`], to wake [`end_graces_and_save`].
     changed: Event,
@@ -85,6 +87,15 @@ impl Members {
 
     fn next_due(&self, now_ms: i64) -> Option<Arc<str>> {
         self.deadlines.borrow().first().filter(|(due_ms, _)| *due_ms <= now_ms).map(|(_, name)| name.clone())
+    }
+
+    /// Schedules a group's check for untaken offset resets. Returns false if one is scheduled already.
+    pub(crate) fn schedule_reset_check(&self, group: &str) -> bool {
+        self.reset_checks.borrow_mut().insert(group.into())
+    }
+
+    pub(crate) fn begin_reset_check(&self, group: &str) {
+        self.reset_checks.borrow_mut().remove(group);
     }
 }
 
@@ -173,14 +184,13 @@ async fn end_graces_and_save(control: &Control) {
 }
 
 /// Removes a closed connection's client from its groups and notifies the remaining members. Must run on shard 0.
-pub(crate) fn on_conn_closed(service: &Control, conn: ConnId) {
-    let Some(control) = service.remote.try_local() else { return };
-    if service.shard.stopping.is_closed() {
+pub(crate) fn on_conn_closed(control: &Control, conn: ConnId) {
+    if control.shard.stopping.is_closed() {
         return; // the broker has closed the connection, and its next start awaits the client
     }
     control.redrives.release(conn);
-    let left = control.clients.borrow_mut().close(conn);
-    members_left(service, &left, BY_BROKER);
+    let left = control.clients.close(conn);
+    members_left(control, &left, BY_BROKER);
 }
 
 /// Publishes the groups that lost a member, and notifies their remaining members. `by_request` means that the client
@@ -190,7 +200,7 @@ pub(crate) fn members_left(control: &Control, left: &[Left], by_request: bool) {
         return;
     }
     for left in left.iter().filter(|left| left.gone) {
-        control.filters.borrow_mut().left(&left.group, control.shard.now_ms());
+        control.filters.record_unused(&left.group);
     }
     let names = Vec::from_iter(BTreeSet::from_iter(left.iter().map(|left| left.group.clone())));
     control.publish_groups(&names);
@@ -225,19 +235,13 @@ async fn scan_periodically(control: &Control) {
         if is_stopping(control) {
             return;
         }
-        scan(control, control.shard.steady_ms());
+        scan(control);
     }
 }
 
-fn scan(control: &Control, now_ms: i64) {
-    let shard = &control.shard;
-    // A slave's copies of its master's queue locks do not expire while it follows that master.
-    if shard.master_is_there() {
-        control.locks.borrow_mut().renew_copies(now_ms);
-    }
-    control.locks.borrow_mut().drop_dead(now_ms);
-    let expiry_ms = i64::try_from(shard.config.borrow().client_expiry_ms).unwrap_or(i64::MAX);
-    let (left, conns) = control.clients.borrow_mut().expire(expiry_ms, now_ms);
+fn scan(control: &Control) {
+    control.locks.expire();
+    let (left, conns) = control.clients.expire();
     members_left(control, &left, BY_BROKER);
     for conn in conns {
         debug!(?conn, "client heartbeat timed out");
@@ -246,6 +250,6 @@ fn scan(control: &Control, now_ms: i64) {
                 conn.close("client heartbeat timed out");
             }
         };
-        shard.tell(conn.shard, close);
+        control.shard.tell(conn.shard, close);
     }
 }

@@ -1,41 +1,32 @@
-//! Persists the tables in `<root>/config/` in Apache's JSON formats, each through a [`TableFile`]. Request modes,
-//! mappings and filters are saved as soon as they change, and so are topics and groups (`journaled.rs`). One save runs
-//! at a time, and changes made during it go into the next one. Consumer offsets are collected from all shards and saved
-//! every `flushConsumerOffsetInterval`.
-use crate::control::offsets_file::OffsetsFile;
-use crate::control::offsets_file::{step_offsets_version, step_version};
+//! Loads and saves the consumer offsets, in Apache's JSON format. They are collected from all shards, and saved every
+//! `flushConsumerOffsetInterval`.
+use crate::control::offsets_file::{AtStart, OffsetsFile};
+
 use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
-use crate::control::table_file::TableFile;
 use crate::control::table_file::path;
 use crate::control::{
-    Control, deletions_file, generations, is_stopping, pending_resets, resets, restore_light_queues, slave_commits,
-    table_file,
+    Control, deletions_file, generations, is_stopping, pending_resets, resets, slave_commits, table_file,
 };
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::info;
-use uringmq_base::wake::Event;
-use uringmq_base::wake::Progress;
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_broker_shard::offsets::Rows;
 use uringmq_broker_shard::periodic::Task;
 use uringmq_broker_shard::sharded::Remote;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
-use uringmq_proto::codes::response as code;
 use uringmq_proto::{fastjson, names};
 use uringmq_runtime::{sleep, spawn_local, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 
-/// The interval at which a failed save is retried, and at which a table file is checked for outside modification.
-pub(super) const RETRY: Duration = Duration::from_secs(5);
 /// The longest delay before the first periodic save of consumer offsets; the same as in the Apache broker.
 const OFFSETS_FIRST: Duration = Duration::from_secs(10);
 /// A request waits for a group's initial offset to be saved only if its shard has at most this many offsets.
@@ -54,7 +45,7 @@ const STATE_LOG_MARK: &[u8] = b"{\n\t\"stateLog\":true,";
 
 /// Whether the offsets file found at startup was last saved by a broker that uses the state log.
 pub(crate) fn offsets_follow_state_log(control: &Control) -> bool {
-    control.offsets_file.was_marked.get()
+    control.offsets_file.at_start().is_marked
 }
 
 /// Whether a broker that does not use the state log has saved the offsets, and so may have changed any table.
@@ -77,90 +68,6 @@ fn offsets_file(config: &BrokerConfig) -> &'static str {
     if config.light_queues() { LIGHT_OFFSETS } else { OFFSETS }
 }
 
-/// Saves a [`TableFile`] as soon as its table changes, for requests that wait for the save.
-pub(crate) struct Saver {
-    file: &'static str,
-    pub(super) table: TableFile,
-    wanted: Cell<u64>,
-    /// The latest ticket whose save has finished, successfully or not.
-    done: Progress,
-    /// The error of the last save, if it failed.
-    failed: RefCell<Option<String>>,
-    wakeup: Event,
-}
-
-impl Saver {
-    pub(crate) fn new(file: &'static str) -> Self {
-        Saver {
-            file,
-            table: TableFile::default(),
-            wanted: Cell::new(0),
-            done: Progress::default(),
-            failed: RefCell::default(),
-            wakeup: Event::default(),
-        }
-    }
-
-    /// Marks the table as changed and requests a save. Returns a ticket for [`Saver::saved`].
-    pub(crate) fn want(&self) -> u64 {
-        self.wanted.set(self.wanted.get() + 1);
-        self.table.mark_changed();
-        self.wakeup.set();
-        self.wanted.get()
-    }
-
-    /// Waits until the change with `ticket` is on stable storage.
-    ///
-    /// # Errors
-    /// Fails if the save failed. The change stays in memory, and the save is retried.
-    pub(crate) async fn saved(&self, ticket: u64) -> Result<(), BrokerError> {
-        self.done.reached(ticket).await;
-        match &*self.failed.borrow() {
-            None => Ok(()),
-            Some(why) => {
-                let remark = format!("{} cannot be saved: {why}", self.file);
-                Err(BrokerError::refused(code::SYSTEM_ERROR, remark))
-            }
-        }
-    }
-
-    /// Like [`Self::saved`], for all changes so far. Repeats a failed save at once.
-    pub(super) async fn all_saved(&self) -> Result<(), BrokerError> {
-        let has_failed = self.failed.borrow().is_some();
-        self.saved(if has_failed { self.want() } else { self.ticket() }).await
-    }
-
-    /// Returns the ticket of the latest change, without requesting a save.
-    pub(super) fn ticket(&self) -> u64 {
-        self.wanted.get()
-    }
-
-    /// Waits until a save is requested. Returns immediately if a request is pending.
-    pub(super) async fn due(&self) {
-        if self.wanted.get() <= self.done.at() {
-            self.wakeup.wait().await;
-        }
-    }
-
-    pub(super) fn finish(&self, ticket: u64, outcome: Result<(), StoreError>) {
-        *self.failed.borrow_mut() = outcome.err().map(|e| e.to_string());
-        self.done.raise(ticket);
-    }
-}
-
-/// Runs a saver until the executor ends.
-pub(crate) async fn run(control: &Control, saver: fn(&Control) -> &Saver, text: fn(&Control) -> Vec<u8>) {
-    let saver = saver(control);
-    saver.table.note(&control.shard, saver.file).await;
-    loop {
-        timeout(RETRY, saver.due()).await;
-        let ticket = saver.ticket();
-        let outcome = saver.table.save(&control.remote, saver.file, async { Ok(text(control)) }).await;
-        control.shard.report(Task::Save(saver.file), &outcome);
-        saver.finish(ticket, outcome.map(drop));
-    }
-}
-
 /// Loads `consumerOffset.json` and gives each shard the offsets of its queues. Call on shard 0, before serving
 /// requests.
 pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
@@ -169,8 +76,9 @@ pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
     let config = shard.config();
     let name = offsets_file(&shard.config());
     let file = &control.offsets_file;
+    let was_marked = Cell::new(false);
     let parse_own = |text: &[u8]| {
-        file.was_marked.set(has_mark(text));
+        was_marked.set(has_mark(text));
         parse(text)
     };
     let own = table_file::load(&shard.io, &config, name, parse_own).await?;
@@ -187,15 +95,13 @@ pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
         },
     };
     let found = shard.io.metadata(&path(&config.store_root, source)).await;
-    file.stored_ms.set(found.ok().map(|found| found.modified_ms));
+    let modified_ms = found.ok().map(|found| found.modified_ms);
+    file.begin(AtStart { version: stored.data_version, modified_ms, is_marked: was_marked.get() }, shard.now_ms());
     file.table.note(shard, name).await;
-    file.stored_version.set(stored.data_version);
-    file.version.set(stored.data_version);
-    step_offsets_version(control);
     if config.light_queues() {
         // An empty light queue has no files, so recreate it here to keep its consumer offsets.
         let topics = stored.rows().filter_map(|(name, ..)| Some(names::split_topic_group(name)?.0));
-        restore_light_queues(control, topics);
+        control.topics.restore_light_queues(topics);
     }
     let stored = Arc::new(stored);
     let count: usize = stored.offset_table.values().map(|queues| queues.len()).sum();
@@ -209,7 +115,7 @@ pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
     if shard.run_on_all(import).await.len() < shard.shards as usize {
         return Err(stopping());
     }
-    info!(entries = count, version = file.version.get().counter, "consumer offsets loaded");
+    info!(entries = count, version = file.version().counter, "consumer offsets loaded");
     generations::load(control).await?;
     deletions_file::load(control).await?;
     pending_resets::load(control).await?;
@@ -226,7 +132,7 @@ fn with_light_offsets(mut newer: ConsumerOffsetTable, older: ConsumerOffsetTable
 
 /// The steady time at which the offsets that this start has loaded were saved, if that is known.
 pub(crate) fn offsets_saved_ms(control: &Control) -> Option<i64> {
-    let modified_ms = control.offsets_file.stored_ms.get()?;
+    let modified_ms = control.offsets_file.at_start().modified_ms?;
     Some(control.shard.clock.steady_of_file(modified_ms, control.shard.marks.readable()))
 }
 
@@ -249,7 +155,7 @@ pub(crate) async fn save_offsets(control: &Control) -> Result<(), StoreError> {
     };
     if file.table.save(&control.remote, name, text).await? {
         let (entries, commits) = counts;
-        info!(entries, version = file.version.get().counter, commits, "consumer offsets saved");
+        info!(entries, version = file.version().counter, commits, "consumer offsets saved");
     }
     Ok(())
 }
@@ -272,7 +178,7 @@ async fn offsets_text(
         return Err(stopping()); // Some shards have stopped, and saving only the others' offsets would lose the rest.
     }
     let commits = parts.iter().map(|(_, commits)| commits).sum();
-    step_version(file, commits, shard.config().consumer_offset_version_step, shard.now_ms());
+    file.count_commits(commits, shard.config().consumer_offset_version_step, shard.now_ms());
     let mut parts: Vec<Rows> = parts.into_iter().map(|(rows, _)| rows).collect();
     pending_resets::save(control, parts.iter_mut().flat_map(|rows| std::mem::take(&mut rows.resets)).collect()).await?;
     *counts = (parts.iter().map(Rows::count).sum(), commits);
@@ -281,7 +187,7 @@ async fn offsets_text(
         let text = fastjson::to_vec_pretty(&table);
         if is_marked { [STATE_LOG_MARK, &text[1..]].concat() } else { text }
     };
-    Ok(with_table(parts, file.version.get(), name == LIGHT_OFFSETS, encode).await)
+    Ok(with_table(parts, file.version(), name == LIGHT_OFFSETS, encode).await)
 }
 
 /// Builds the offset table from the shards' rows and passes it to `then`. For a large table, both run on another
@@ -330,7 +236,7 @@ pub(crate) async fn with_offsets_table<T: Send + 'static>(
     then: impl FnOnce(ConsumerOffsetTable) -> T + Send + 'static,
 ) -> T {
     let parts = control.shard.run_on_all(|s| async move { s.offsets.rows(&s.topics.borrow()) }).await;
-    with_table(parts, control.offsets_file.version.get(), control.shard.config().light_queues(), then).await
+    with_table(parts, control.offsets_file.version(), control.shard.config().light_queues(), then).await
 }
 
 /// Persists a group's initial offset on a queue of this shard. Losing a later offset only repeats messages, but losing
@@ -394,41 +300,6 @@ pub(crate) async fn save_offsets_periodically(control: &Control) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_lite::future::{block_on, poll_once};
-
-    fn refused() -> StoreError {
-        StoreError::Refused { path: "topics.json".into(), what: "no space".into() }
-    }
-
-    #[test]
-    fn a_change_is_saved_when_its_own_ticket_is_done() {
-        block_on(async {
-            let saver = Saver::new("topics.json");
-            let first = saver.want();
-            let second = saver.want();
-            saver.due().await;
-            saver.finish(first, Ok(()));
-            assert!(poll_once(saver.saved(first)).await.is_some_and(|r| r.is_ok()));
-            assert!(poll_once(saver.saved(second)).await.is_none(), "it came while the first was being saved");
-            saver.due().await;
-            saver.finish(second, Err(refused()));
-            let error = saver.saved(second).await.unwrap_err().to_string();
-            assert!(error.starts_with("topics.json cannot be saved: ") && error.ends_with("no space"), "{error}");
-        });
-    }
-
-    #[test]
-    fn save_is_due_only_after_a_change() {
-        block_on(async {
-            let saver = Saver::new("topics.json");
-            assert!(poll_once(saver.due()).await.is_none());
-            let ticket = saver.want();
-            assert!(poll_once(saver.due()).await.is_some());
-            saver.finish(ticket, Ok(()));
-            saver.wakeup.wait().await; // consume the notification left by `want`
-            assert!(poll_once(saver.due()).await.is_none());
-        });
-    }
 
     #[test]
     fn the_offsets_file_has_apaches_shape_and_is_read_back() {

@@ -1,7 +1,7 @@
 //! Persists, in `config/offsetResets.json`, the consumer offset resets that slaves may not have copied yet. Otherwise a
 //! restarting master would mistake a slave's older, larger offset for progress.
 use super::Control;
-use super::offsets_file::step_offsets_version;
+
 use super::table_file::{self, TableFile};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,7 +74,7 @@ pub(crate) fn record(control: &Control, topic: Option<&str>, group: &str) {
         let resets = &control.resets;
         resets.add(format!("{}@{group}", topic.unwrap_or_default()), Instant::now());
         resets.file.mark_changed();
-        step_offsets_version(control);
+        control.offsets_file.step_version(control.shard.now_ms());
     }
 }
 

@@ -24,11 +24,8 @@ const UNSAVED: &str = "groupSettingsFile";
 /// Publishes `config`, with the group's values, to every shard. Shard 0 sees it immediately.
 pub(crate) fn publish(shard: &Shard, config: &BrokerConfig) {
     let config = Arc::new(config.with_group_values());
-    *shard.config.borrow_mut() = config.clone();
-    for other in 1..shard.shards {
-        let config = config.clone();
-        shard.post(other, move |shard| *shard.config.borrow_mut() = config);
-    }
+    shard.set_config(config.clone());
+    shard.post_to_others(move |other| other.set_config(config));
 }
 
 pub(crate) fn stored(shard: &Shard) -> Arc<Stored> {

@@ -3,7 +3,7 @@
 //!
 //! A [`Stamp`] is a file's checksum with the time of its save. Topics, groups and generations also have journals, which
 //! extend their files, so the stamps include how far those reached. [`Files`] is the running broker's record;
-//! [`Stamps`] is the part that is stored.
+//! [`TableStamps`] is the part that is stored.
 //!
 //! The state log's *position* says up to where the table files reflect the log, so a start replays only what follows.
 //! If a file is older than that, the changes in between would be missed. `state_log/verify.rs` therefore
@@ -47,7 +47,7 @@ fn logged_files() -> impl Iterator<Item = &'static str> {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Stamps {
+pub(crate) struct TableStamps {
     files: BTreeMap<String, Stamp>,
     counters: Counters,
     /// The number of rows in the journal that extends this version of `generations.json`.
@@ -61,12 +61,12 @@ pub(crate) struct Files {
     /// The counters that the start found.
     pub loaded: Counters,
     /// The number of rows that the start found in the journal of `generations.json`.
-    pub replayed_generations: Cell<usize>,
+    replayed_generations: Cell<usize>,
     /// The stamp of each logged file as it is on disk now.
     latest: RefCell<BTreeMap<String, Stamp>>,
     /// The files that must be written again even if their tables do not change. The start adds those that differ, and
     /// each save removes its file.
-    pub stale: RefCell<BTreeSet<&'static str>>,
+    stale: RefCell<BTreeSet<&'static str>>,
 }
 
 fn stamp_of(condition: Condition) -> Option<Stamp> {
@@ -114,13 +114,13 @@ impl Files {
         }
     }
 
-    pub(crate) fn stamps(&self, counters: Counters, journaled_generations: usize) -> Stamps {
-        Stamps { files: self.latest.borrow().clone(), counters, journaled_generations }
+    pub(crate) fn stamps(&self, counters: Counters, journaled_generations: usize) -> TableStamps {
+        TableStamps { files: self.latest.borrow().clone(), counters, journaled_generations }
     }
 
     /// The files that the start found neither as `expected` nor in a later version that this broker saved. `expected`
     /// is `None` if no stamps were stored.
-    pub(crate) fn differences(&self, expected: Option<&Stamps>) -> BTreeMap<&'static str, Difference> {
+    pub(crate) fn differences(&self, expected: Option<&TableStamps>) -> BTreeMap<&'static str, Difference> {
         let mut found: BTreeMap<_, _> =
             logged_files().filter_map(|file| Some((file, self.difference(file, expected)?))).collect();
         let Some(expected) = expected else { return found };
@@ -137,12 +137,12 @@ impl Files {
 
     /// Whether the journal of `generations.json` has lost rows. A rewrite of that file starts a new journal, so the
     /// numbers can be compared only if the file is the expected one.
-    fn has_lost_generations(&self, expected: &Stamps) -> bool {
+    fn has_lost_generations(&self, expected: &TableStamps) -> bool {
         let is_same_file = stamp_of(self.at_start(GENERATIONS)).as_ref() == expected.files.get(GENERATIONS);
         is_same_file && self.replayed_generations.get() < expected.journaled_generations
     }
 
-    fn difference(&self, file: &str, expected: Option<&Stamps>) -> Option<Difference> {
+    fn difference(&self, file: &str, expected: Option<&TableStamps>) -> Option<Difference> {
         let stored = expected.and_then(|stamps| stamps.files.get(file));
         let differs = match self.at_start(file) {
             Condition::Damaged => return Some(Difference::Damaged),
@@ -161,5 +161,17 @@ impl Files {
             return None;
         }
         Some(if is_editable(file) { Difference::Edited } else { Difference::Damaged })
+    }
+
+    pub(crate) fn mark_stale(&self, files: impl Iterator<Item = &'static str>) {
+        self.stale.borrow_mut().extend(files);
+    }
+
+    pub(super) fn is_stale(&self, file: &str) -> bool {
+        self.stale.borrow().contains(file)
+    }
+
+    pub(super) fn record_replayed_generations(&self, rows: usize) {
+        self.replayed_generations.set(rows);
     }
 }

@@ -126,7 +126,7 @@ impl TableFile {
 
     /// Whether another process has modified the file since this broker saved it.
     pub(super) async fn is_foreign(&self, service: &Remote<Control>, file: &str) -> bool {
-        let is_stale = service.try_local().is_some_and(|control| control.files.stale.borrow().contains(file));
+        let is_stale = service.try_local().is_some_and(|control| control.files.is_stale(file));
         is_stale || (self.watched.get() && self.watch.is_foreign(&service.shard, file).await)
     }
 

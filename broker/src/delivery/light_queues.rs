@@ -1,6 +1,6 @@
 //! Light queues (LMQ): determines which light queues a message belongs to in addition to its own queue. A light queue
 //! has no topic configuration of its own. It is created when a message or a reader names it, and it has only queue 0.
-use crate::control::{self, Control};
+use crate::control::Control;
 use hashbrown::HashSet;
 use smallvec::SmallVec;
 use std::cell::RefCell;
@@ -70,8 +70,8 @@ pub(super) fn keys_for(
         return Err(refused("create a light queue during a deletion"));
     }
     if limits == Limits::AlreadyMet {
-        control::restore_light_queues(control, lights.split(','));
-    } else if let Err(e) = control::create_light_queues(control, lights.split(',')) {
+        control.topics.restore_light_queues(lights.split(','));
+    } else if let Err(e) = control.topics.create_light_queues(lights.split(',')) {
         warn!(error = %e, topic = %topic.name, lights, "failed to create light queues; the message is not added to any of them");
     }
     Ok(light_queues.keys(&shard.topics.borrow(), lights).unwrap_or_default())

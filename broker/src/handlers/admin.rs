@@ -59,7 +59,7 @@ pub(crate) async fn clean_unused_topics(services: &Services, _: &Request<'_>) ->
     let gone = control.topics.borrow().unused();
     if !gone.is_empty() {
         info!(topics = ?gone, "removing queues of unknown topics");
-        making::finish_deletion(services.control.local(), deleting, &gone, None, |_| None).await?;
+        making::finish_deletion(control, deleting, &gone, None, |_| None).await?;
     }
     Ok(Response::ok())
 }
@@ -135,7 +135,7 @@ fn add_process(table: &mut Table, services: &Services) {
     let shard = &services.shard;
     let config = shard.config();
     let now_ms = shard.now_ms();
-    let started_ms = match services.admin.started_ms.get() {
+    let started_ms = match services.admin.started_ms() {
         0 => now_ms,
         ms => ms,
     };

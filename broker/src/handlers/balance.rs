@@ -22,7 +22,7 @@ pub(crate) async fn query_assignment(services: &Services, req: &Request<'_>) -> 
     let ask: QueryAssignmentRequest = body(req)?;
     not_blank("topic", &ask.topic)?;
     not_blank("consumerGroup", &ask.consumer_group)?;
-    let (mode, share_with) = control::request_mode(services.control.local(), &ask.topic, &ask.consumer_group);
+    let (mode, share_with) = services.control.local().modes.of(&ask.topic, &ask.consumer_group);
     let queues = queues_of(services, &ask.topic).await;
     let members = control::members::sharing_ids(services.control.local(), &ask.consumer_group);
     let shared = share(&ask, queues, members, (mode, share_with));
@@ -97,11 +97,10 @@ pub(crate) async fn set_request_mode(services: &Services, req: &Request<'_>) -> 
     if control.topics.borrow().get(&mode.topic).is_none() {
         return Err(BrokerError::NoTopic(mode.topic));
     }
-    if control::ensure_group(services.control.local(), &mode.consumer_group).is_none() {
+    if control::ensure_group(control, &mode.consumer_group).is_none() {
         return Err(BrokerError::NoGroup(mode.consumer_group));
     }
-    control.modes.borrow_mut().set(mode);
-    control.modes_changed().await?;
+    control.modes.set([mode]).await?;
     Ok(Response::ok())
 }
 

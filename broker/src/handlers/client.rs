@@ -82,19 +82,15 @@ pub(crate) fn heart_beat(services: &'static Services, req: &Request<'_>) -> Resu
         if !(reject_pulling && consumer.consume_type == ConsumeType::Actively) {
             // A heartbeat that a slave forwards, or that is replayed after a change of role, is one-way.
             let is_direct = !req.origin.oneway;
-            register_consumer(services, &beat, consumer, is_direct, &mut changes);
+            if let Err(refusal) = register_consumer(services, &beat, consumer, is_direct, &mut changes) {
+                changes.refused = Some(refusal);
+            }
         }
     }
     let control = services.control.local();
-    let now_ms = shard.steady_ms();
     for producer in data.producer_data_set.iter().filter(|producer| !producer.group_name.trim().is_empty()) {
-        let mut clients = control.clients.borrow_mut();
-        let name = &producer.group_name;
-        let is_new = clients.producers(name).is_none();
-        let allowed = ranges::check_group_count(&shard.config.borrow(), clients.producer_group_count(), is_new.into());
-        match allowed.and_then(|()| ranges::check_length("groupName", name)) {
-            Ok(()) => clients.register_producer(&beat, name, now_ms),
-            Err(e) => changes.refused = Some(e.into()),
+        if let Err(refusal) = control.clients.register_producer(&beat, &producer.group_name) {
+            changes.refused = Some(refusal);
         }
     }
     if !data.producer_data_set.is_empty() {
@@ -108,7 +104,7 @@ pub(crate) fn heart_beat(services: &'static Services, req: &Request<'_>) -> Resu
         control.publish_groups(&changes.groups);
     }
     let by_request = true;
-    changes.notify.iter().for_each(|group| control::notify_members(services.control.local(), group, by_request));
+    changes.notify.iter().for_each(|group| control::notify_members(control, group, by_request));
     if let Some(refusal) = changes.refused {
         return Err(refusal);
     }
@@ -143,13 +139,13 @@ fn ensure_retry_topic(
     let order = (!beat.without_sub).then(|| consumer.subscription_data_set.iter().any(|sub| ordered(&sub.topic)));
     let flag = if consumer.unit_mode { topics::UNIT_SUB } else { 0 };
     let retry_topic = names::retry_topic(&consumer.group_name);
-    if control::making::is_purging(services.control.local(), &retry_topic) {
+    if control::making::is_purging(control, &retry_topic) {
         return; // the next heartbeat or retry creates it
     }
-    let mut topics = control.topics.borrow_mut();
-    let new = topics.get(&retry_topic).is_none().then_some((retry_topic.as_str(), queues.max(1) as u64));
-    let allowed = ranges::check_topic_count(&services.shard.config.borrow(), &topics, new);
-    match allowed.map(|()| topics.ensure(&retry_topic, queues, flag, order, services.shard.now_ms())) {
+    let new =
+        control.topics.borrow().get(&retry_topic).is_none().then_some((retry_topic.as_str(), queues.max(1) as u64));
+    let allowed = ranges::check_topic_count(&services.shard.config.borrow(), &control.topics.borrow(), new);
+    match allowed.map(|()| control.topics.ensure(&retry_topic, queues, flag, order)) {
         Ok(Ok((topic, has_changed))) => {
             if has_changed {
                 changes.topics.push(topic.name.clone());
@@ -168,41 +164,25 @@ fn register_consumer(
     consumer: &ConsumerData,
     is_direct: bool,
     changes: &mut Changes,
-) {
-    let shard = &services.shard;
+) -> Result<(), BrokerError> {
     let control = services.control.local();
-    let found = control::try_ensure_group(services.control.local(), &consumer.group_name)
-        .map_err(|e| changes.refused = Some(e));
-    let Ok(Some(config)) = found else { return };
-    let now_ms = shard.now_ms();
+    let group = consumer.group_name.as_str();
+    let Some(config) = control::try_ensure_group(control, group)? else { return Ok(()) };
     ensure_retry_topic(services, beat, consumer, config.retry_queue_nums, changes);
-    let mut clients = control.clients.borrow_mut();
-    let memory = &shard.memory.subscriptions;
-    let Ok(outcome) = clients.register_consumer(beat, consumer, shard.steady_ms(), memory) else {
-        let remark = format!(
-            "no memory for the subscriptions of consumer group[{}]: all subscriptions take {} KiB of {}; raise \
-             memoryLimitBytes",
-            consumer.group_name,
-            memory.used() >> 10,
-            memory.limit() >> 10
-        );
-        changes.refused = Some(BrokerError::refused(code::SYSTEM_ERROR, remark));
-        return;
-    };
-    let group = clients.group_mut(&consumer.group_name);
-    let shares_id = is_direct && group.is_some_and(|group| group.record_direct_beat(beat.conn));
-    drop(clients);
+    let outcome = control.clients.register_consumer(beat, consumer)?;
+    let shares_id = is_direct && control.clients.record_direct_beat(group, beat.conn);
     if !beat.without_sub {
-        control.filters_heard(consumer, now_ms);
+        control.filters.update(consumer);
     }
     changes.send_all |= outcome.send_all;
     if outcome.visible || shares_id {
-        changes.groups.push(consumer.group_name.as_str().into());
+        changes.groups.push(group.into());
     }
     if outcome.notify {
-        untaken_resets::remind_lock_holders(services, &consumer.group_name);
-        changes.notify.push(consumer.group_name.as_str().into());
+        untaken_resets::remind_lock_holders(services, group);
+        changes.notify.push(group.into());
     }
+    Ok(())
 }
 
 /// Handles `UNREGISTER_CLIENT`. Succeeds even if the client is not registered.
@@ -210,12 +190,12 @@ pub(crate) fn unregister_client(services: &Services, req: &Request<'_>) -> Resul
     let h = UnregisterClient::decode(req.cmd)?;
     let control = services.control.local();
     if let Some(group) = h.producer_group {
-        control.clients.borrow_mut().leave_producer(req.origin.conn, group);
+        control.clients.leave_producer(req.origin.conn, group);
     }
     if let Some(group) = h.consumer_group {
-        let left = control.clients.borrow_mut().leave_consumer(req.origin.conn, group);
-        control::members_left(services.control.local(), left.as_slice(), true);
-        members::stop_awaiting(services.control.local(), group, h.client_id);
+        let left = control.clients.leave_consumer(req.origin.conn, group);
+        control::members_left(control, left.as_slice(), true);
+        members::stop_awaiting(control, group, h.client_id);
     }
     Ok(Response::ok().into())
 }

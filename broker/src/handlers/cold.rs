@@ -13,8 +13,6 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::fastjson;
 
-/// The maximum number of groups with their own cold read threshold.
-const GROUPS_MAX: usize = 100_000;
 /// The header field of `SET_COMMITLOG_READ_MODE`.
 const READ_AHEAD_MODE: &str = "READ_AHEAD_MODE";
 
@@ -37,15 +35,10 @@ fn text<'a>(req: &Request<'a>) -> Result<&'a str, BrokerError> {
 /// skipped.
 pub(crate) fn update_thresholds(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let pairs = properties::parse(text(req)?).map_err(|e| BrokerError::Body(e.to_string()))?;
-    let mut table = services.control.local().cold.borrow_mut();
     for pair in pairs {
         let Ok(bytes) = pair.value.trim().parse::<i64>() else { continue };
-        if table.len() >= GROUPS_MAX && !table.contains_key(&pair.key) {
-            let remark = format!("too many cold read thresholds: the limit is {GROUPS_MAX} groups");
-            return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));
-        }
+        services.control.local().cold_thresholds.set(&pair.key, bytes)?;
         info!(group = pair.key, bytes, by = %req.origin.peer, "cold read threshold set");
-        table.insert(pair.key, bytes);
     }
     Ok(Response::ok().into())
 }
@@ -53,7 +46,7 @@ pub(crate) fn update_thresholds(services: &Services, req: &Request<'_>) -> Resul
 /// Handles `REMOVE_COLD_DATA_FLOW_CTR_CONFIG`. The body is a group name. Succeeds even if the group has no threshold.
 pub(crate) fn remove_threshold(services: &Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let group = text(req)?;
-    if services.control.local().cold.borrow_mut().remove(group).is_some() {
+    if services.control.local().cold_thresholds.remove(group) {
         info!(group, by = %req.origin.peer, "cold read threshold removed");
     }
     Ok(Response::ok().into())
@@ -62,7 +55,7 @@ pub(crate) fn remove_threshold(services: &Services, req: &Request<'_>) -> Result
 /// Handles `GET_COLD_DATA_FLOW_CTR_INFO`.
 pub(crate) fn thresholds(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
     let config = services.shard.config();
-    let table = services.control.local().cold.borrow();
+    let table = services.control.local().cold_thresholds.borrow();
     let info = Info {
         runtime_table: BTreeMap::new(),
         config_table: &table,

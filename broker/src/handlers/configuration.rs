@@ -53,12 +53,9 @@ pub(crate) async fn update_config(services: &Services, req: &Request<'_>) -> Res
     if text.trim().is_empty() {
         return Err(BrokerError::Body("no configuration to set".to_owned()));
     }
-    let admin_state = &services.admin;
-    if admin_state.config_saving.replace(true) {
+    let Some(outcome) = services.admin.update_config_alone(apply_config(services, text)).await else {
         return Err(BrokerError::Busy("[OVERLOAD]another update of the configuration is being written".into()));
-    }
-    let outcome = apply_config(services, text).await;
-    admin_state.config_saving.set(false);
+    };
     let (mut response, replicas) = outcome?;
     if let Some(note) = await_replicas(services, replicas).await? {
         response = with_note(response, note).with("replicated", false);
@@ -138,8 +135,7 @@ async fn apply_config(services: &Services, text: &str) -> Result<(Response, Repl
     let (new, changes) = BrokerConfig::after(update);
     settings::publish(shard, &new);
     uringmq_monitor::logs::follow(&old.monitor, &new.monitor);
-    let version = services.admin.config_version.get();
-    services.admin.config_version.set(version.next(version.state_version, shard.now_ms()));
+    services.admin.step_config_version(shard.now_ms());
     follow_changed_keys(services, &old, &new).await;
     let moved = update_routes(services, &old).await;
     info!(?keys, "configuration updated");
@@ -212,7 +208,7 @@ async fn update_template(services: &Services, old: &BrokerConfig, new: &BrokerCo
         },
         _ => return,
     };
-    let template = control.topics.borrow_mut().store(template, services.shard.now_ms());
+    let template = control.topics.store(template);
     let change = control.topics_changed(std::slice::from_ref(&template.name));
     let _ = control.settle(change).await; // a failed save is logged and retried
 }
@@ -264,7 +260,7 @@ pub(crate) fn get_config(services: &Services, req: &Request<'_>) -> Result<Answe
     if req.cmd.ext.get(report::FIELD) == Some("true") {
         return Ok(report::respond(services.table_sync).into());
     }
-    let version = fastjson::to_vec(&services.admin.config_version.get());
+    let version = fastjson::to_vec(&services.admin.config_version());
     let version = String::from_utf8(version).expect("JSON is UTF-8");
     let mut config = shard.config();
     if let Some(at) = config.moved_to.load_full() {

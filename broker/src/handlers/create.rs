@@ -12,6 +12,7 @@
 //! Every send to a retry topic takes this way too, and so does a timer while the slots of the timer wheel have a limit.
 //! The first `DEDUP_KEY` of a topic does too, even if it was retried before.
 use crate::control;
+use crate::control::tables::topics::TopicRegistry;
 use crate::delivery::append;
 use crate::delivery::pop::ask::no_pop;
 use crate::delivery::pop::retry::dead_letter_topic;
@@ -67,7 +68,7 @@ fn make_for_pull(services: &'static Services, req: &Request<'_>) -> Result<Answe
         if waits_for_deletions(services, req) {
             return Ok(Answer::Later);
         }
-        control::create_light_queues(services.control.local(), std::iter::once(pulled_topic))?;
+        services.control.local().topics.create_light_queues(std::iter::once(pulled_topic))?;
     }
     ensure_group(services, h.consumer_group)?;
     Ok(Answer::Retry)
@@ -104,7 +105,7 @@ fn make_for_send(services: &'static Services, req: &Request<'_>) -> Result<Answe
         return Ok(Answer::Later);
     }
     let make = || -> Result<Answer, BrokerError> {
-        control::create_light_queues(services.control.local(), wanted_queues.split(','))?;
+        services.control.local().topics.create_light_queues(wanted_queues.split(','))?;
         put::check_congestion(services.timers, h.properties)?;
         match h.topic.strip_prefix(names::RETRY_PREFIX) {
             Some(rest) => retry_send(services, req, &h, rest),
@@ -147,12 +148,12 @@ fn waits_for_deletions(services: &'static Services, req: &Request<'_>) -> bool {
 fn first_send(services: &'static Services, req: &Request<'_>, h: &SendMessage<'_>) -> Result<Answer, BrokerError> {
     let shard = &services.shard;
     let control = services.control.local();
-    if has_dedup_key(req, h) && !control.making.has(h.topic) {
-        let changed = control.topics.borrow_mut().admit_dedup_keys(h.topic, shard.now_ms());
-        if let Some(topic) = changed {
-            retry_when_published(services, req, topic);
-            return Ok(Answer::Later);
-        }
+    if has_dedup_key(req, h)
+        && !control.making.has(h.topic)
+        && let Some(topic) = control.topics.admit_dedup_keys(h.topic)
+    {
+        retry_when_published(services, req, topic);
+        return Ok(Answer::Later);
     }
     if control.topics.borrow().get(h.topic).is_none() {
         ranges::check_new_topic(&shard.config(), h.topic)?;
@@ -160,11 +161,10 @@ fn first_send(services: &'static Services, req: &Request<'_>, h: &SendMessage<'_
     let default_topic = h.default_topic;
     let enabled = shard.config().auto_create_topic;
     let template = Template { default_topic, queues: h.default_topic_queue_nums, unit: h.unit_mode, enabled };
-    let now_ms = shard.now_ms();
     // The client's default topic is the template, and a new topic gets no more queues than that has.
     let template_queues = shard.topic(h.default_topic).map_or(0, |topic| topic.config.write_queue_nums);
     with_topic(services, req, (h.topic, h.default_topic_queue_nums.min(template_queues)), |topics| {
-        topics.auto_create(h.topic, template, now_ms)
+        topics.auto_create(h.topic, template)
     })
 }
 
@@ -182,9 +182,8 @@ fn topic_for_retries(
     unit: bool,
 ) -> Result<Answer, BrokerError> {
     let flag = if unit { topics::UNIT_SUB } else { 0 };
-    let now_ms = services.shard.now_ms();
     with_topic(services, req, (name, queues), |topics| {
-        topics.ensure(name, queues, flag, None, now_ms).map(|(topic, _)| Some(topic))
+        topics.ensure(name, queues, flag, None).map(|(topic, _)| Some(topic))
     })
 }
 
@@ -198,7 +197,7 @@ fn with_topic(
     services: &'static Services,
     req: &Request<'_>,
     (name, queues): (&str, i32),
-    make: impl FnOnce(&mut topics::Topics) -> Result<Option<Arc<Topic>>, topics::TopicError>,
+    make: impl FnOnce(&TopicRegistry) -> Result<Option<Arc<Topic>>, topics::TopicError>,
 ) -> Result<Answer, BrokerError> {
     let control = services.control.local();
     if control.making.join(name, forward_of(req)).is_ok() {
@@ -212,7 +211,7 @@ fn with_topic(
         return Ok(Answer::Later);
     }
     ranges::check_topic_count(&services.shard.config(), &control.topics.borrow(), [(name, queues.max(0) as u64)])?;
-    let made = make(&mut control.topics.borrow_mut()).map_err(refused)?;
+    let made = make(&control.topics).map_err(refused)?;
     let Some(topic) = made else { return Err(BrokerError::NoTopic(name.to_owned())) };
     info!(topic = %topic.name, queues = topic.config.write_queue_nums, by = %req.origin.peer, "topic auto-created by a send");
     retry_when_published(services, req, topic);
@@ -227,7 +226,7 @@ fn retry_when_published(services: &'static Services, req: &Request<'_>, topic: A
     control.making.count(&topic.name, services.shard.memory.task(req.frame.len()));
     let saved = control.topics_made();
     spawn_local(async move {
-        let control = services.control.local();
+        let control = control;
         // A failed save does not block the sends: the topic stays in memory, and the save is retried.
         if let Err(e) = control.topics_saved(saved).await {
             warn!(topic = %topic.name, error = %e, "failed to save new topic; will retry");
@@ -262,7 +261,7 @@ fn retry_send(
     let config = ensure_group(services, name)?;
     let limit = retry_limit(h.max_reconsume_times, &config, req.origin.version);
     // A group that holds a queue lock consumes in order.
-    if h.reconsume_times > limit || services.control.local().is_locked(name, services.shard.steady_ms()) {
+    if h.reconsume_times > limit || services.control.local().locks.has_any(name) {
         if req.cmd.code == request::SEND_COPIES {
             let remark = format!("group {name} takes no retries now, so the messages would become dead letters");
             return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));

@@ -51,10 +51,7 @@ pub(crate) async fn drain(services: &Services, req: &Request<'_>) -> Result<Resp
 
 async fn set(services: &Services, draining: bool) -> Result<Response, BrokerError> {
     let (control, perm) = (services.control.local(), if draining { perm::READ } else { perm::READ | perm::WRITE });
-    control
-        .topics
-        .borrow_mut()
-        .store(TopicConfig { perm, ..TopicConfig::new(DRAIN_TOPIC, 1) }, services.shard.now_ms());
+    control.topics.store(TopicConfig { perm, ..TopicConfig::new(DRAIN_TOPIC, 1) });
     // A draining broker registers its topics without write permission, so register all of them again.
     control.registration.announce_all();
     control.settle(control.topics_changed(&[DRAIN_TOPIC.into()])).await?;

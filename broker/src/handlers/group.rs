@@ -44,23 +44,14 @@ async fn create_all(
     if !req.sender().is_super(services.access) {
         wanted.iter().try_for_each(|config| judge::check_new_group(services.access, &config.group_name))?;
     }
-    let changed = {
-        let mut groups = control.groups.borrow_mut();
-        for config in &wanted {
-            groups.check(config.clone()).map_err(refused)?;
-            ranges::check_group(config)?;
+    check_all(services, &wanted)?;
+    let mut changed: Vec<Arc<str>> = Vec::new();
+    for config in wanted {
+        let name = config.group_name.as_str().into();
+        if control.groups.put(config).map_err(refused)? {
+            changed.push(name);
         }
-        let new = wanted.iter().filter(|config| groups.get(&config.group_name).is_none()).count();
-        ranges::check_group_count(&shard.config(), groups.count(), new)?;
-        let mut changed: Vec<Arc<str>> = Vec::new();
-        for config in wanted {
-            let name: Arc<str> = config.group_name.as_str().into();
-            if groups.put(config, shard.now_ms()).map_err(refused)? {
-                changed.push(name);
-            }
-        }
-        changed
-    };
+    }
     if !changed.is_empty() {
         info!(groups = ?changed, by = %req.origin.peer, "groups created or updated");
         let ticket = control.groups_changed(&changed);
@@ -70,6 +61,16 @@ async fn create_all(
         control.changes_saved().await?;
     }
     Ok(Response::ok())
+}
+
+fn check_all(services: &Services, wanted: &[SubscriptionGroupConfig]) -> Result<(), BrokerError> {
+    let groups = services.control.local().groups.borrow();
+    for config in wanted {
+        groups.check(config.clone()).map_err(refused)?;
+        ranges::check_group(config)?;
+    }
+    let new = wanted.iter().filter(|config| groups.get(&config.group_name).is_none()).count();
+    Ok(ranges::check_group_count(&services.shard.config(), groups.count(), new)?)
 }
 
 /// Handles `DELETE_SUBSCRIPTIONGROUP`. Succeeds even if the group does not exist.
@@ -119,7 +120,7 @@ pub(crate) async fn group_forbidden(services: &Services, req: &Request<'_>) -> R
         if shard.topic(h.topic).is_none() && !readable && !is_light {
             names::check_topic(h.topic).map_err(|e| refused(e.into()))?;
         }
-        let changed = control.groups.borrow_mut().set_readable(h.group, h.topic, readable, shard.now_ms());
+        let changed = control.groups.set_readable(h.group, h.topic, readable);
         if changed {
             let ticket = control.groups_changed(&[h.group.into()]);
             control.groups_saved(ticket).await?;

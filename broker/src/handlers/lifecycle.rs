@@ -77,12 +77,12 @@ pub(super) async fn delete_topic(services: &Services, name: &str) -> Result<Vec<
         }
     }
     to_delete.extend(control.topics.borrow().lites_of(name).map(|queue| queue.name.clone()));
-    services.lite.registry.borrow_mut().retain(|parent, _| parent != name);
+    services.lite.registry().retain(|parent, _| parent != name);
     let removed = remove_topics(services, &deleting, &to_delete, consumers.clone()).await;
     if removed.as_ref().is_ok_and(Vec::is_empty) {
         // The topic is gone already. This request may repeat one that deleted it but failed to save that.
         control.changes_saved().await?;
-        deletions_file::save(services.control.local()).await?;
+        deletions_file::save(control).await?;
         return removed;
     }
     // Finish the in-memory cleanup even if a save fails.
@@ -91,7 +91,7 @@ pub(super) async fn delete_topic(services: &Services, name: &str) -> Result<Vec<
         done = done.and(skip(services, group, None, vec![retry], END).await);
     }
     pop::forget(services.pop, &Ended::Topics).await?;
-    persist::save_offsets(services.control.local()).await?;
+    persist::save_offsets(control).await?;
     done.and(removed)
 }
 
@@ -107,11 +107,11 @@ pub(super) async fn delete_group(services: &Services, name: &str, with_offsets: 
     if is_known {
         let group = group.clone();
         let next = generations::next(shard);
-        generations::change(services.control.local(), move |table| table.end_group(group, next)).await;
+        generations::change(control, move |table| table.end_group(group, next)).await;
     }
-    let existed = control.groups.borrow_mut().delete(name, shard.now_ms());
+    let existed = control.groups.delete(name);
     let ticket = existed.then(|| control.groups_changed(std::slice::from_ref(&group)));
-    control.cold.borrow_mut().remove(name);
+    control.cold_thresholds.remove(name);
     lite::forget_group(services.lite, name).await;
     if with_offsets {
         remove_offsets(services, name).await;
@@ -126,7 +126,7 @@ pub(super) async fn delete_group(services: &Services, name: &str, with_offsets: 
         skip(services, &group, None, shared, END).await,
     ];
     pop::forget(services.pop, &Ended::Group(group)).await?;
-    persist::save_offsets(services.control.local()).await?;
+    persist::save_offsets(control).await?;
     match ticket {
         Some(ticket) => control.groups_saved(ticket).await?,
         None => control.changes_saved().await?,
@@ -176,11 +176,11 @@ async fn remove_topics(
             return Ok(gone);
         }
         for name in &gone {
-            control.topics.borrow_mut().unlist(name, shard.now_ms());
+            control.topics.unlist(name);
         }
-        let were_static = control.mappings.borrow_mut().remove(gone.iter().map(|name| &**name), shard.now_ms());
+        let were_static = control.mappings.remove(&gone);
         let change = control.topics_removed(&gone);
-        let unmapped = if were_static { control.mappings_changed().await } else { Ok(()) };
+        let unmapped = if were_static { control.mappings.publish_and_save().await } else { Ok(()) };
         let consumed = names[0].clone();
         let remember = move |table: &mut Generations| {
             table.add_former_consumers(&consumed, former_consumers);
@@ -192,7 +192,7 @@ async fn remove_topics(
             }
         };
         let at_log_end = |_: &str| None;
-        let purged = making::purge(services.control.local(), deleting, &gone, Some(change), at_log_end, remember).await;
+        let purged = making::purge(control, deleting, &gone, Some(change), at_log_end, remember).await;
         purged.and(unmapped).map(|()| gone)
     };
     state_log::with_intent(services.state_log, names, for_restart, deletion).await

@@ -35,9 +35,7 @@ pub(crate) async fn lock_batch(services: &Services, req: &Request<'_>) -> Result
     for (field, name) in names.chain([("clientId", client_id), ("consumerGroup", consumer_group)]) {
         ranges::check_length(field, name)?;
     }
-    ranges::check_lock_count(services.control.local().locks.borrow().count_with(consumer_group, mq_set))?;
-    let mut locked =
-        services.control.local().locks.borrow_mut().lock(consumer_group, client_id, mq_set, shard.steady_ms());
+    let mut locked = services.control.local().locks.lock(&ask)?;
     if confirm::is_needed(shard) {
         keep_confirmed(services, &ask, &mut locked).await;
     }
@@ -53,19 +51,16 @@ pub(crate) async fn lock_batch(services: &Services, req: &Request<'_>) -> Result
 /// Keeps in `locked` only the locks that are replicated, and so survive a failover. New locks wait for the replicas;
 /// renewals do not. A master whose lease has expired may have been replaced, so it keeps none.
 async fn keep_confirmed(services: &Services, ask: &LockBatchRequest, locked: &mut Vec<MessageQueue>) {
-    // Whether the client's lock is known to be replicated. With `is_replicated`, this records that first.
-    let is_confirmed = |queue: &MessageQueue, is_replicated| {
-        services.control.local().locks.borrow_mut().confirm(&ask.consumer_group, &ask.client_id, queue, is_replicated)
-    };
-    let has_new_locks = locked.iter().any(|queue| !is_confirmed(queue, false));
+    let locks = &services.control.local().locks;
+    let has_new_locks = locked.iter().any(|queue| !locks.confirm(ask, queue, false));
     let is_replicated = has_new_locks && confirm::confirm(&services.control).await.is_ok();
-    locked.retain(|queue| is_confirmed(queue, is_replicated) && services.shard.holds_lease());
+    locked.retain(|queue| locks.confirm(ask, queue, is_replicated) && services.shard.holds_lease());
 }
 
 /// Handles `UNLOCK_BATCH_MQ` on shard 0. In strict mode, it also unlocks on the other replicas.
 pub(crate) async fn unlock_batch(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let ask = parse_request(&services.shard, req)?;
-    services.control.local().locks.borrow_mut().unlock(&ask.consumer_group, &ask.client_id, &ask.mq_set);
+    services.control.local().locks.unlock(&ask);
     if is_strict(&services.shard, &ask) {
         call_replicas(services, request::UNLOCK_BATCH_MQ, ask).await;
     }

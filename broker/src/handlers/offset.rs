@@ -6,7 +6,7 @@
 //!
 //! A consumer that keeps running while its topic is deleted and recreated still has the old topic's offsets. So a group
 //! that consumed the deleted topic *inherits* the start of each new queue, and `reset_if_stale` moves it back there.
-use crate::control::{self, confirm, persist, resets};
+use crate::control::{confirm, persist, resets};
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::reset_notice::reset_body;
@@ -223,7 +223,7 @@ fn commit_early(services: &'static Services, origin: Origin, h: &UpdateConsumerO
         let name = topic.clone();
         let made = services.control.run(move |control| async move {
             control.deletions.over().await;
-            control::create_light_queues(control, std::iter::once(name.as_str()))?;
+            control.topics.create_light_queues(std::iter::once(name.as_str()))?;
             Ok::<_, BrokerError>(queue_key(&control.shard, &name, 0))
         });
         let response = match made.await.unwrap_or_else(|| Err(stopping().into())) {

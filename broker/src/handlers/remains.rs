@@ -26,7 +26,7 @@ pub(super) async fn collect(services: &Services, topics: &[Arc<str>]) -> Vec<Rem
     let tiered = Vec::from_iter(tiered.filter_map(|name| shard.topic(name)));
     if !tiered.is_empty() {
         let deleting = tiered.iter().map(|topic| topic.name.clone()).collect();
-        generations::change(services.control.local(), move |table| table.set_deleting(deleting)).await;
+        generations::change(control, move |table| table.set_deleting(deleting)).await;
     }
     for topic in tiered {
         let id = topic.id;

@@ -37,7 +37,7 @@ pub(super) async fn settle(services: &Services, response: Response) -> Result<Re
         services.state_log.record_local_change();
         return Ok(response.with("replicated", false));
     }
-    services.control.local().log_queue.wants_record.set(true);
+    services.control.local().log_queue.request_record();
     let confirmed = confirm::confirm(&services.control).await;
     state_log::make_durable(services.state_log).await;
     confirmed.map(|()| response)

@@ -69,11 +69,11 @@ pub(crate) async fn create(services: &Services, req: &Request<'_>) -> Result<Res
     // Check again, because another request may have changed the mapping during the await.
     control.mappings.borrow().check(h.topic, &detail, h.force).map_err(refused)?;
     info!(topic = h.topic, epoch = detail.epoch, queues = detail.total_queues, by = %req.origin.peer, "static topic mapping updated");
-    control.mappings.borrow_mut().put(detail, shard.now_ms());
-    control.topics.borrow_mut().unlogged.add(|| h.topic.into());
-    control.mappings_changed().await?;
+    control.mappings.put(detail);
+    control.topics.log_again(h.topic);
+    control.mappings.publish_and_save().await?;
     // NameServers accept a mapping only if the topic table's data version has changed.
-    control.topics.borrow_mut().step_version(shard.now_ms());
+    control.topics.step_version();
     let change = control.topics_changed(&[h.topic.into()]);
     control.settle(change).await?;
     shard.barrier().await;

@@ -48,10 +48,9 @@ pub(super) async fn create_all(
     control.deletions.over().await;
     // Other requests may have changed the table meanwhile.
     check_all(services, req, &wanted)?;
-    let policy = control::policy(&shard.config());
     let mut changed: Vec<Arc<str>> = Vec::new();
     for config in wanted {
-        let topic = control.topics.borrow_mut().put(config, policy, shard.now_ms()).map_err(refused)?;
+        let topic = control.topics.put(config).map_err(refused)?;
         changed.extend(topic.map(|topic| topic.name.clone()));
     }
     if !changed.is_empty() {
@@ -70,7 +69,7 @@ pub(super) async fn create_all(
 fn check_all(services: &Services, req: &Request<'_>, wanted: &[TopicConfig]) -> Result<(), BrokerError> {
     let shard = &services.shard;
     let control = services.control.local();
-    let policy = control::policy(&shard.config());
+    let policy = control::tables::topics::policy(&shard.config());
     let can_forward = shard.config().controller_mode && shard.config().forward_to_master;
     let topics = control.topics.borrow();
     for config in wanted {
@@ -114,7 +113,7 @@ fn check_delete(services: &Services, name: &str) -> Result<(), BrokerError> {
         .local()
         .topics
         .borrow()
-        .check_delete(name, control::policy(&services.shard.config()))
+        .check_delete(name, control::tables::topics::policy(&services.shard.config()))
         .map_err(refused)
 }
 

@@ -131,7 +131,7 @@ async fn begin(services: &Services, tier: &Tier, h: &UndeleteTopic<'_>) -> Resul
         };
         all.push((name, undeleted));
     }
-    generations::change(services.control.local(), |table| {
+    generations::change(control, |table| {
         for (name, undeleted) in all {
             table.undelete(name, undeleted);
         }
@@ -298,8 +298,8 @@ async fn restore_queues(
 ) -> Result<(), BrokerError> {
     let shard = &services.shard;
     let control = services.control.local();
-    control.topics.borrow_mut().adopt([(name.to_string(), 1, attributes::form_of(&remains.config))]);
-    control.publish_topics();
+    control.topics.adopt([(name.to_string(), 1, attributes::form_of(&remains.config))]);
+
     shard.barrier().await;
     let topic = shard.topics.borrow().stored(name).ok_or_else(|| BrokerError::NoTopic(name.to_string()))?.id;
     let next = ends.iter().map(|&(queue, end)| (QueueKey { topic, queue }, QueueOffset(end))).collect();
@@ -321,20 +321,19 @@ async fn restore_queues(
     };
     shard.run_on_all(set_offsets).await;
     control.log_queue.flush().await;
-    Ok(persist::save_offsets(services.control.local()).await?)
+    Ok(persist::save_offsets(control).await?)
 }
 
 async fn restore_tables(services: &Services, name: &Arc<str>, remains: &Remains) -> Result<(), BrokerError> {
     let shard = &services.shard;
     let control = services.control.local();
-    remains.modes.iter().for_each(|mode| control.modes.borrow_mut().set(mode.clone()));
-    control.modes_changed().await?;
+    control.modes.set(remains.modes.iter().cloned()).await?;
     let mapping = remains.mapping.as_ref().and_then(|text| serde_json::from_str(text).ok());
-    let is_static = control.mappings.borrow_mut().apply(name, mapping, shard.now_ms());
+    let is_static = control.mappings.apply(name, mapping);
     if is_static {
-        control.mappings_changed().await?;
+        control.mappings.publish_and_save().await?;
     }
-    control.topics.borrow_mut().store(remains.config.clone(), shard.now_ms());
+    control.topics.store(remains.config.clone());
     control.settle(control.topics_changed(std::slice::from_ref(name))).await?;
     shard.barrier().await;
     Ok(())

@@ -3,7 +3,6 @@
 //!
 //! A reset is *untaken* while no pull has received it. After [`PULL_WAIT`], the member that has such a queue gets
 //! `RESET_CONSUMER_CLIENT_OFFSET` instead (`reset_notice.rs`).
-use crate::control;
 use crate::handlers::Services;
 use crate::handlers::reset_notice;
 use std::collections::BTreeMap;
@@ -66,17 +65,16 @@ pub(super) fn announce(services: &'static Services, topic: &Arc<Topic>, group: A
 /// Called when a member joins. An orderly consumer may have missed a reset while it was disconnected.
 pub(super) fn remind_lock_holders(services: &'static Services, group: &str) {
     let control = services.control.local();
-    if !control.is_locked(group, services.shard.steady_ms()) {
+    if !control.locks.has_any(group) {
         return;
     }
-    let is_first_check = control.members.reset_checks.borrow_mut().insert(group.into());
-    if !is_first_check {
+    if !control.members.schedule_reset_check(group) {
         return;
     }
     let group = Arc::<str>::from(group);
     spawn_local(async move {
         services.shard.sleep(PULL_WAIT).await;
-        services.control.local().members.reset_checks.borrow_mut().remove(&group);
+        control.members.begin_reset_check(&group);
         for (index, topic) in topics_of(services, &group).into_iter().enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
             notify(services, &group, &topic, Among::LockHolders).await;
@@ -137,7 +135,7 @@ async fn untaken(services: &Services, group: &Arc<str>, topic: &Arc<Topic>, amon
     let asked = (group.clone(), topic.clone());
     let pending = shard.run_on_all(move |owner| pending_on(owner, asked.0.clone(), asked.1.clone())).await;
     // A member that pops has no offsets of its own.
-    let pulls = control::request_mode(services.control.local(), &topic.name, group).0 == MessageRequestMode::Pull;
+    let pulls = services.control.local().modes.of(&topic.name, group).0 == MessageRequestMode::Pull;
     let mut members = Vec::from_iter(
         readers(services, group, topic, MessageModel::Clustering).into_iter().map(|it| (it, Offsets::new())),
     );

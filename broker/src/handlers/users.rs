@@ -51,7 +51,7 @@ pub(crate) async fn change(services: &Services, req: &Request<'_>) -> Result<Res
     let response = read(services, req).await?;
     log_change(req, &response);
     if response.code == response::SUCCESS {
-        services.control.local().log_queue.users_changed.set(true);
+        services.control.local().log_queue.request_users_notice();
     }
     replicated::settle(services, response).await
 }

@@ -19,7 +19,7 @@ pub(crate) mod acting;
 use crate::replication::election::state::ControllerModeState;
 use crate::replication::log_copy::slave::Following;
 use crate::replication::log_copy::truncate;
-use crate::replication::peers::connected_slave::Slave;
+use crate::replication::peers::connected_slave::ConnectedSlave;
 use crate::replication::peers::slaves::Slaves;
 use smallvec::SmallVec;
 use std::rc::Rc;
@@ -86,9 +86,9 @@ impl Replication {
             }
             return;
         }
-        let progress = |slave: &Rc<Slave>| SlaveProgress {
-            replica: slave.replica.get(),
-            brought: slave.brought.get(),
+        let progress = |slave: &Rc<ConnectedSlave>| SlaveProgress {
+            replica: slave.id(),
+            brought: slave.brought(),
             confirmed: slave.confirmed(shard),
         };
         let all_progress: SmallVec<[SlaveProgress; 8]> = self.slaves.all().iter().map(progress).collect();
@@ -106,7 +106,7 @@ impl Replication {
             return;
         }
         let least = least_in_sync(&self.shard);
-        let is_in_sync = |slave: &&Rc<Slave>| slave.has_reported() && slave.acked.get() >= least;
+        let is_in_sync = |slave: &&Rc<ConnectedSlave>| slave.has_reported() && slave.acked() >= least;
         let slaves = self.slaves.all().iter().filter(is_in_sync).count() as u64;
         self.shard.marks.in_sync.store(1 + slaves, Ordering::Relaxed);
     }
@@ -123,25 +123,25 @@ impl Replication {
         in_sync.filter(|confirmed| *confirmed >= least).min().unwrap_or(u64::MAX)
     }
 
-    fn add_slave(&self, slave: Rc<Slave>) {
+    fn add_slave(&self, slave: Rc<ConnectedSlave>) {
         self.slaves.add(slave);
         self.slaves.publish_count(&self.shard);
     }
 
-    fn remove_slave(&self, slave: &Rc<Slave>) {
+    fn remove_slave(&self, slave: &Rc<ConnectedSlave>) {
         let shard = &self.shard;
         if let Some(switch) = &self.switch {
             switch.record_copied(shard, &self.slaves);
         }
         self.slaves.remove(slave);
-        if let (Some(switch), Some(id)) = (&self.switch, slave.replica.get())
+        if let (Some(switch), Some(id)) = (&self.switch, slave.id())
             && !self.slaves.is_connected(id)
         {
             switch.note_gone(id);
             switch.renew_lease(shard);
             // Shrink the SyncStateSet at once, unless the slave was a learner. A learner disconnects on purpose once it
             // has caught up, and reconnects to join the set.
-            if !slave.learner.get() && shard.config.borrow().shrink_on_disconnect {
+            if !slave.is_learner() && shard.config.borrow().shrink_on_disconnect {
                 switch.departed.set();
             }
         }
@@ -153,7 +153,7 @@ impl Replication {
 impl Replication {
     /// Returns the value of [`uringmq_proto::ha::SLAVE_IDS_FIELD`].
     pub(crate) fn slave_ids(&self) -> String {
-        let pair = |slave: &Rc<Slave>| Some(format!("{}={}", slave.link.peer, slave.replica.get()?));
+        let pair = |slave: &Rc<ConnectedSlave>| Some(format!("{}={}", slave.link.peer, slave.id()?));
         Vec::from_iter(self.slaves.all().iter().filter_map(pair)).join(",")
     }
 
@@ -163,9 +163,9 @@ impl Replication {
         let end = shard.marks.written.load(Ordering::Acquire) as i64;
         if shard.is_slave() {
             let client = HaClientRuntimeInfo {
-                last_read_timestamp: self.following.last_read_ms.get(),
-                last_write_timestamp: self.following.last_write_ms.get(),
-                master_addr: self.following.master.borrow().clone(),
+                last_read_timestamp: self.following.last_read_ms(),
+                last_write_timestamp: self.following.last_write_ms(),
+                master_addr: self.following.master(),
                 master_flush_offset: 0,
                 max_offset: end,
                 transferred_byte_in_second: self.following.received.per_second() as i64,
@@ -175,14 +175,14 @@ impl Replication {
         let gap_max = shard.config.borrow().ha_gap_bytes_max as i64;
         let slaves = self.slaves.all();
         let connections = slaves.iter().map(|slave| {
-            let acked = slave.acked.get() as i64;
+            let acked = slave.acked() as i64;
             HaConnectionInfo {
                 addr: slave.link.peer.to_string(),
                 // An empty slave reports 0, but the log may start much later: a restored one starts beyond 1 TiB.
                 diff: end - acked.max(shard.marks.min().0 as i64),
                 in_sync: end - acked <= gap_max,
                 slave_ack_offset: acked,
-                transfer_from_where: slave.next.get().map_or(-1, |next| next as i64),
+                transfer_from_where: slave.next().map_or(-1, |next| next as i64),
                 transferred_byte_in_second: slave.sent.per_second() as i64,
             }
         });

@@ -44,8 +44,6 @@ pub(crate) fn handle(services: &'static Services, msg: Msg) {
         Msg::Forward(f) => intake::on_forward(services, *f),
         Msg::Respond(answer) => shard.respond(answer.0, answer.1),
         Msg::Retry(f) => intake::on_retry(services, *f),
-        Msg::Topics(t) => shard.set_topics(t),
-        Msg::Groups(g) => *shard.groups.borrow_mut() = g,
         Msg::Run(job) => job(shard.clone()),
     }
 }

@@ -77,7 +77,7 @@ pub(super) async fn prepare(services: &'static Services, req: &Request<'_>) -> R
         return Ok(Response::ok());
     }
     // `quiesce` changes the forwarding mode once.
-    let switch = services.forwarding.switches.get() + 1;
+    let switch = services.forwarding.switches() + 1;
     let end = quiesce(services).await;
     spawn_local(serve_after(services, switch, sleep(ELECTION_MAX))).detach();
     let holders = services
@@ -92,7 +92,7 @@ pub(super) async fn prepare(services: &'static Services, req: &Request<'_>) -> R
 /// Resumes serving after `wait`, unless the forwarding mode has changed again since change number `switch`.
 async fn serve_after(services: &Services, switch: u64, wait: impl Future) {
     wait.await;
-    if services.forwarding.switches.get() == switch {
+    if services.forwarding.switches() == switch {
         forwarding::set_mode(services, Mode::Serve).await;
     }
 }
@@ -114,7 +114,7 @@ pub(super) async fn start_control(services: &'static Services, former: Vec<Socke
     // A broker that restarted as a slave registers only once the new master is serving. If a former master registered
     // as a slave earlier, the topic routes would have no master.
     let waits = services.shard.is_slave() && !former.is_empty() && services.shard.config().controller_mode;
-    services.control.local().registration.former.replace(former.into_iter().map(|socket| socket.fd).collect());
+    services.control.local().registration.hold_former(former.into_iter().map(|socket| socket.fd).collect());
     if waits {
         control::start_unregistered(services.control.local())
     } else {
@@ -126,7 +126,7 @@ pub(super) async fn start_control(services: &'static Services, former: Vec<Socke
             registration::start(services.control.local());
         }
         sleep(REGISTRATION_MAX).await;
-        services.control.local().registration.former.take();
+        services.control.local().registration.close_former();
     })
     .detach();
 }
@@ -178,7 +178,7 @@ impl ShutdownContext {
             pops::finish_all(services, POPS_MAX).await;
         }
         if forwards {
-            services.shards.run_on_all(|services| async move { parting::begin(services) }).await;
+            services.shards.run_on_all(|services| async move { services.forwarding.begin_stop() }).await;
         }
     }
 

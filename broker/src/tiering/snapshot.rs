@@ -89,7 +89,7 @@ pub(super) async fn begin(tiering: &Tiering) -> Result<Begun, BrokerError> {
     control.deletions.over().await;
     let generations = shard.generations.borrow().clone();
     control.tables_saved().await?;
-    persist::save_offsets(tiering.control.local()).await?;
+    persist::save_offsets(control).await?;
     pop::save_orders(tiering.pop).await?;
     let settings = settings::stored(shard).table.clone();
     Ok(Begun { root: shard.config().store_root.clone(), log_min, positions, generations, settings })

@@ -69,7 +69,7 @@ impl Aliases {
 
     /// Warns if a topic asks for aliases that one of `servers` cannot list.
     pub(crate) fn check(&self, shard: &Shard, servers: &[Rc<Server>]) {
-        let lacking = servers.iter().find_map(|server| Some((&server.at, server.alias_obstacle.get()?)));
+        let lacking = servers.iter().find_map(|server| Some((&server.at, server.accepted().alias_obstacle?)));
         let (Some(topic), Some((address, why))) = (self.any_topic(shard), lacking) else {
             shard.findings.clear(FINDING);
             return;

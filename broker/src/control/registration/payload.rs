@@ -52,7 +52,7 @@ pub(super) struct Parts {
 impl Parts {
     pub(super) fn new(control: &Control, names: Option<BTreeSet<Arc<str>>>) -> Self {
         let version = control.topics.borrow().version();
-        control.registration.sent_version.set(Some(version));
+        control.registration.record_sent(version);
         Parts { names, version, is_new: true, built: 0, after: None }
     }
 

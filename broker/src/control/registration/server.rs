@@ -1,7 +1,7 @@
 //! The broker's state for one NameServer: the connection, the changes not yet registered, and whether it responds. Each
 //! NameServer has its own task, so an unreachable NameServer does not delay the others.
 use crate::control::registration::resolve::{SILENCE_MAX, close_if_moved, look_up};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeSet;
 use std::io;
 use std::rc::{Rc, Weak};
@@ -53,19 +53,25 @@ pub(crate) enum Health {
     Down,
 }
 
+/// What the last registration that a NameServer accepted has shown.
+#[derive(Default)]
+pub(super) struct Accepted {
+    /// The `outsideAddress` that it was sent.
+    pub outside_address: String,
+    /// Why it lists no aliases of this group.
+    pub alias_obstacle: Option<&'static str>,
+    /// The field `WANTS_WHOLE_TABLE` of its response; `None` if it ignores a registration's coverage.
+    pub wants_whole_table: Option<bool>,
+}
+
 pub(crate) struct Server {
     pub at: HostPort,
     /// The latest change ticket whose registration has finished, successfully or not.
     pub done: Progress,
-    pub health: Cell<Health>,
+    health: Cell<Health>,
     /// The broker's address in the latest registration; empty before the first.
-    pub(super) address: RefCell<String>,
-    /// The `outsideAddress` that this NameServer last accepted.
-    pub(super) outside_address: RefCell<String>,
-    /// Why this NameServer lists no aliases of this group, by its last response.
-    pub(super) alias_obstacle: Cell<Option<&'static str>>,
-    /// The field `WANTS_WHOLE_TABLE` of the last response; `None` if this NameServer ignores a registration's coverage.
-    pub(super) wants_whole_table: Cell<Option<bool>>,
+    address: RefCell<String>,
+    accepted: RefCell<Accepted>,
     conn: RefCell<Option<Rc<Conn>>>,
     pending: RefCell<PendingChanges>,
     wakeup: Event,
@@ -101,9 +107,7 @@ impl Server {
             done: Progress::default(),
             health: Cell::new(Health::New),
             address: RefCell::default(),
-            outside_address: RefCell::default(),
-            alias_obstacle: Cell::new(None),
-            wants_whole_table: Cell::new(None),
+            accepted: RefCell::default(),
             conn: RefCell::default(),
             pending: RefCell::new(PendingChanges::Everything),
             wakeup: Event::default(),
@@ -111,6 +115,31 @@ impl Server {
             failures: Cell::new(0),
             not_before: Cell::new(None),
         })
+    }
+
+    pub(super) fn health(&self) -> Health {
+        self.health.get()
+    }
+
+    /// Takes this NameServer for down until its next successful registration.
+    pub(super) fn mark_down(&self) {
+        self.health.set(Health::Down);
+    }
+
+    pub(super) fn address(&self) -> String {
+        self.address.borrow().clone()
+    }
+
+    pub(super) fn set_address(&self, address: String) {
+        self.address.replace(address);
+    }
+
+    pub(super) fn accepted(&self) -> Ref<'_, Accepted> {
+        self.accepted.borrow()
+    }
+
+    pub(super) fn record_accepted(&self, accepted: Accepted) {
+        self.accepted.replace(accepted);
     }
 
     /// Queues `topics` for registration and wakes this NameServer's task.
@@ -251,7 +280,7 @@ mod tests {
         assert!(server.failed(false), "the first of a row");
         assert!(!server.failed(false));
         assert_eq!(server.take_pending(), PendingChanges::Everything);
-        assert_eq!(server.health.get(), Health::Down);
+        assert_eq!(server.health(), Health::Down);
         assert!(server.succeeded(), "it is back");
         assert_eq!((pause_after(0), pause_after(1), pause_after(30)), (PAUSE_FIRST, PAUSE_FIRST * 2, PAUSE_LAST));
     }

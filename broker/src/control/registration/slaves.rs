@@ -52,7 +52,7 @@ pub(crate) async fn find(control: &'static Control, limit: Duration) -> Option<B
     };
     future::or(all, future::or(enough, shard.sleep(limit))).await;
     conns.close_all("the slaves are known");
-    control.registration.waited.set(begun.elapsed());
+    control.registration.record_startup_wait(begun.elapsed());
     found.take()
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn find(control: &'static Control, limit: Duration) -> Option<B
 async fn ask(conns: &Rc<Conns>, at: &HostPort, broker: &str, limit: Duration) -> Result<Vec<(i64, String)>, LinkError> {
     let conn = Server::new(at.clone()).connect(conns, &Limits::default(), limit).await?;
     let answer = conn.call(request::GET_BROKER_CLUSTER_INFO, &[], &[], limit).await?;
-    let answer = super::expect_ok(answer)?;
+    let answer = super::requests::expect_ok(answer)?;
     let cluster: ClusterInfo = fastjson::from_slice(&answer.body)?;
     let replicas = cluster.broker_addr_table.get(broker).into_iter().flat_map(|group| group.broker_addrs.iter());
     Ok(replicas.map(|(id, addr)| (*id, addr.clone())).collect())

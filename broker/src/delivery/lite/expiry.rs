@@ -44,10 +44,10 @@ pub(crate) async fn follow(lite: &Lite, lives: LiteStartOffsets) {
 pub(crate) async fn end_at_slave(lite: &Lite, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
     let control = lite.control.local();
     let deleting = control.deletions.begin();
-    making::record(lite.control.local(), gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
-    control.topics.borrow_mut().delete(gone.iter().map(|name| &**name), lite.shard.now_ms());
-    control.publish_topics();
-    if let Err(e) = making::finish_deletion(lite.control.local(), deleting, gone, None, next_life).await {
+    making::record(control, gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
+    control.topics.delete(gone.iter().map(|name| &**name));
+
+    if let Err(e) = making::finish_deletion(control, deleting, gone, None, next_life).await {
         warn!(error = %e, "failed to delete a lite topic that the master has deleted");
     }
 }
@@ -65,7 +65,7 @@ async fn drop_inactive_clients(lite: &Lite) {
     let shard = &lite.shard;
     while !shard.stopping.is_closed() {
         let config = shard.config();
-        lite.registry.borrow_mut().drop_silent(shard.steady_ms().saturating_sub(config.lite_client_expiry_ms));
+        lite.registry().drop_silent(shard.steady_ms().saturating_sub(config.lite_client_expiry_ms));
         shard.sleep(Duration::from_millis(config.lite_client_check_ms)).await;
     }
 }
@@ -112,7 +112,7 @@ async fn expire(lite: &Lite) -> Result<(), BrokerError> {
     let gone: Vec<Arc<str>> = idle.iter().map(|queue| queue.name.clone()).collect();
     let mut purged = Ok(());
     if !gone.is_empty() {
-        purged = making::purge(lite.control.local(), &deleting, &gone, None, |_| recreated_from, |_| {}).await;
+        purged = making::purge(control, &deleting, &gone, None, |_| recreated_from, |_| {}).await;
         info!(count = gone.len(), "lite topics expired");
     }
     // Unblock all sends, even if the deletion has failed.
@@ -159,7 +159,7 @@ async fn find_idle(lite: &Lite, now_ms: i64) -> Result<Vec<Arc<Topic>>, BrokerEr
         let (queue, ttl_ms) = expirable.remove(&key.topic)?;
         let idle = match facts.last_ms {
             Some(last_ms) => now_ms - shard.steady_of(last_ms, unknown_phy) > ttl_ms,
-            None => facts.min == facts.max && lite.registry.borrow().subscribers(&queue.name).is_empty(),
+            None => facts.min == facts.max && lite.registry().subscribers(&queue.name).is_empty(),
         };
         idle.then_some(queue)
     });

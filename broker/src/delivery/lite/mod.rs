@@ -13,6 +13,7 @@ use crate::delivery::light_queues::LightQueues;
 use crate::delivery::lite::waiters::Waiters;
 use crate::delivery::pop::Pop;
 use std::cell::RefCell;
+use std::cell::RefMut;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,8 +37,8 @@ pub(crate) struct Lite {
     control: Remote<Control>,
     light_queues: &'static LightQueues,
     pop: &'static Pop,
-    /// All clients' subscriptions. Used on shard 0 only.
-    pub registry: RefCell<Registry>,
+
+    registry: RefCell<Registry>,
     /// Long-polling lite pop requests. Used on shard 0 only.
     pub(crate) waiters: Waiters,
     /// Held while subscriptions change, which may take several awaits; shard 0 only.
@@ -62,6 +63,13 @@ impl Lite {
             subscribing: Default::default(),
         }
     }
+
+    /// All clients' subscriptions.
+    #[track_caller]
+    pub(crate) fn registry(&self) -> RefMut<'_, Registry> {
+        self.shard.assert_shard_zero();
+        self.registry.borrow_mut()
+    }
 }
 
 /// If `queue` is a lite topic, notifies shard 0 that its subscribers should check it for messages. At most one
@@ -82,14 +90,13 @@ pub(crate) fn announce(lite: &Lite, queue: &Queue) {
 }
 
 fn notify_subscribers(lite: &Lite, queue: &Arc<str>) {
-    lite.shard.assert_shard_zero();
-    lite.registry.borrow_mut().announce(queue, |group, client| lite.waiters.wake(group, client));
+    lite.registry().announce(queue, |group, client| lite.waiters.wake(group, client));
 }
 
 /// Makes `client`, or every client of the group if `None`, check all its subscribed lite topics for messages again.
 /// Call on shard 0.
 pub(crate) fn look_again(lite: &Lite, parent: &str, group: &str, client: Option<&str>) {
-    if let Some(members) = lite.registry.borrow_mut().members_mut(parent, group) {
+    if let Some(members) = lite.registry().members_mut(parent, group) {
         members.look_again(client, lite.control.local().topics.borrow().lites_of(parent).map(|topic| &topic.name));
     }
     lite.waiters.wake(group, None);
@@ -102,8 +109,7 @@ pub(crate) fn is_lite(owner: &Shard, key: QueueKey) -> bool {
 
 /// Removes a deleted group's lite subscriptions and its in-flight state on lite topics. Call on shard 0.
 pub(crate) async fn forget_group(lite: &Lite, group: &str) {
-    lite.shard.assert_shard_zero();
-    lite.registry.borrow_mut().retain(|_, known| known != group);
+    lite.registry().retain(|_, known| known != group);
     lite.waiters.wake(group, None);
     let group: Arc<str> = group.into();
     let forget = move |pop: &'static Pop| {

@@ -2,7 +2,6 @@
 //! consumers read one retry topic per topic. Shard 0 tracks which of these are in use, and drains the others into them.
 //! Retries therefore survive a change of consumption mode or client, and a dead letter that is resent to `%RETRY%group`
 //! reaches a POP group.
-use crate::control;
 use crate::delivery::carry::Tally;
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::relocate::{self, Move};
@@ -136,7 +135,7 @@ async fn move_retries(pop: &Pop, name: &Name, reads: &Reads) -> Result<(), Broke
         // Move the POP retries to `%RETRY%group` once the topic has not been popped for `quiet`. A group whose request
         // mode is POP gets a longer wait, but its retries are moved too, because a client that rebalances by itself
         // pulls even in that mode.
-        let quiet = match control::request_mode(pop.control.local(), topic, name).0 {
+        let quiet = match pop.control.local().modes.of(topic, name).0 {
             MessageRequestMode::Pop => REMEMBERED_FOR,
             MessageRequestMode::Pull => INACTIVE_AFTER,
         };

@@ -68,7 +68,7 @@ pub(super) fn send_check(transactions: &Transactions, half: &Record<'_>, propert
     let Some(conn) = next_to_ask(half, &producers) else { return };
     let Some(body) = check_request_body(shard, half, properties, copy) else { return };
     transactions.totals.add_check();
-    transactions.control.local().clients.borrow_mut().senders.asked(*conn, transactions.totals.passes());
+    transactions.control.local().clients.record_check(*conn, transactions.totals.passes());
     let mut offset_id = String::new();
     message::write_offset_id(&mut offset_id, shard.store_host, copy.phy.0);
     let key = property(prop::UNIQ_KEY).unwrap_or_default().to_owned();

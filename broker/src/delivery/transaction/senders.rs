@@ -17,12 +17,12 @@ pub(crate) fn note(transactions: &Transactions, conn: ConnId, topic: TopicId, id
     }
     connections.add_reported(conn, topic);
     let id = if id.len() <= ID_BYTES_MAX { id.to_owned() } else { String::new() };
-    transactions.control.tell(move |service| service.clients.borrow_mut().senders.note(conn, topic, &id));
+    transactions.control.tell(move |control| control.clients.record_half(conn, topic, &id));
 }
 
 /// Call on the connection's shard for each answer to a check, also one that decides nothing.
 pub(crate) fn note_answer(transactions: &Transactions, conn: ConnId) {
-    transactions.control.tell(move |service| service.clients.borrow_mut().senders.answered(conn));
+    transactions.control.tell(move |control| control.clients.record_check_answer(conn));
 }
 
 /// Call on shard 0 for each heartbeat of a producer.

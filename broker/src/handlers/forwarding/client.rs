@@ -1,5 +1,5 @@
 //! The forwarding state of one client connection: its pending requests, and the heartbeat that registers the client.
-use super::aliases;
+use super::{NOT_MASTER, aliases, rules};
 use crate::handlers::request::Request;
 use serde::Deserialize;
 use std::cell::{Cell, RefCell};
@@ -10,7 +10,7 @@ use uringmq_base::memory::Charge;
 use uringmq_base::wake::Event;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::clients::Origin;
-use uringmq_proto::codes::request as code;
+use uringmq_proto::codes::{request as code, response};
 use uringmq_proto::command::{self, Response};
 use uringmq_proto::fastjson;
 use uringmq_remoting::connection::Conn;
@@ -48,14 +48,14 @@ impl Drop for Held {
 pub(super) struct Client {
     pub conn: Rc<Conn>,
     /// Requests for the master, in order.
-    pub queue: RefCell<VecDeque<Held>>,
+    queue: RefCell<VecDeque<Held>>,
     /// Requests for this broker that arrived while it was stopping.
-    pub deferred: RefCell<Vec<Held>>,
+    deferred: RefCell<Vec<Held>>,
     /// The connection to the master, kept until all requests on it are completed or requeued.
-    pub link: RefCell<Option<Rc<Conn>>>,
+    link: RefCell<Option<Rc<Conn>>>,
     /// Whether the client has been registered with the master over `link`.
-    pub is_registered: Cell<bool>,
-    pub has_task: Cell<bool>,
+    is_registered: Cell<bool>,
+    has_task: Cell<bool>,
     /// Wakes this client's forwarding task.
     pub wakeup: Event,
     /// The last full heartbeat and any later unregistrations, as one-way frames that are replayed to register the
@@ -77,7 +77,85 @@ impl Client {
         Client { conn, queue, deferred, link, is_registered, has_task, wakeup, registration, count }
     }
 
-    pub(crate) fn hold(&self, shard: &Shard, req: &Request<'_>) -> Held {
+    pub(super) fn has_task(&self) -> bool {
+        self.has_task.get()
+    }
+
+    pub(super) fn set_has_task(&self, has_task: bool) {
+        self.has_task.set(has_task);
+    }
+
+    pub(super) fn has_link(&self) -> bool {
+        self.link.borrow().is_some()
+    }
+
+    pub(super) fn end_forwarded_pops(&self) {
+        if let Some(link) = self.link.borrow().as_ref() {
+            link.oneway(code::END_POPS, &[], &[]);
+        }
+    }
+
+    /// Begins to use a connection to the master, on which the client is not registered yet.
+    pub(super) fn attach_link(&self, link: Rc<Conn>) {
+        self.is_registered.set(false);
+        self.link.replace(Some(link));
+    }
+
+    /// Gives up the connection to the master. Its `unanswered` requests return to the front of the queue.
+    pub(super) fn detach_link(&self, mut unanswered: Vec<Held>) {
+        unanswered.sort_by_key(|held| held.number);
+        let mut queue = self.queue.borrow_mut();
+        unanswered.into_iter().rev().for_each(|held| queue.push_front(held));
+        self.link.take();
+    }
+
+    /// Queues a request for the master.
+    pub(super) fn enqueue(&self, shard: &Shard, req: &Request<'_>) {
+        self.queue.borrow_mut().push_back(self.hold(shard, req));
+    }
+
+    /// Keeps a request for this broker's next start.
+    pub(super) fn defer(&self, shard: &Shard, req: &Request<'_>) {
+        self.deferred.borrow_mut().push(self.hold(shard, req));
+    }
+
+    /// When the first queued request began to wait; `None` if there is none.
+    pub(super) fn waiting_since(&self) -> Option<Instant> {
+        self.queue.borrow().front().map(|first| first.since)
+    }
+
+    /// Takes requests from the front of the queue, as long as `is_due`.
+    pub(super) fn take_while(&self, is_due: impl Fn(&Held) -> bool) -> Vec<Held> {
+        let mut queue = self.queue.borrow_mut();
+        let due = queue.iter().take_while(|held| is_due(held)).count();
+        queue.drain(..due).collect()
+    }
+
+    /// Takes the whole queue, to be sent on `link`. First registers the client there, unless it only queries: a
+    /// registration makes its group rebalance, which must not follow from the queries of a rebalance.
+    pub(super) fn take_to_send(&self, link: &Conn) -> VecDeque<Held> {
+        let queue = self.queue.take();
+        if queue.iter().any(|held| !held.is_alias_query) && !self.is_registered.replace(true) {
+            link.write(|out| self.write_registration(out));
+        }
+        queue
+    }
+
+    /// Drops the queued requests of a disconnected client, except one-way requests. The client will resend them elsewhere,
+    /// so these copies would arrive out of order. Refuses the queued pops of a client that has sent `END_POPS`.
+    pub(super) fn drop_abandoned(&self, shard: &Shard) {
+        if !self.conn.is_open() {
+            self.queue.borrow_mut().retain(|held| held.origin.oneway);
+        } else if self.conn.is_leaving() {
+            let (pops, others) = self.queue.take().into_iter().partition(|held| rules::is_pop(held.code));
+            self.queue.replace(others);
+            for pop in pops {
+                pop.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER);
+            }
+        }
+    }
+
+    fn hold(&self, shard: &Shard, req: &Request<'_>) -> Held {
         self.conn.hold(req.frame.len());
         Held {
             frame: req.frame.to_vec(),

@@ -125,8 +125,7 @@ impl Link {
         let exchange =
             Rc::new(Exchange { client: client.clone(), sent: RefCell::default(), returned: RefCell::default() });
         let conn = connect_for(shard, conns, master, client.conn.peer(), exchange.clone()).await?;
-        client.is_registered.set(false);
-        client.link.replace(Some(conn.0.clone()));
+        client.attach_link(conn.0.clone());
         Ok(Link { conn, exchange, _permit })
     }
 
@@ -141,14 +140,9 @@ impl Link {
     /// Sends the client's queued requests and returns their number. One-way requests are wrapped as two-way, so that
     /// the master can reject them with `GO_AWAY`.
     pub(crate) fn send_queue(&self) -> usize {
-        let client = &self.exchange.client;
-        let mut queue = client.queue.borrow_mut();
-        // A registration makes the client's group rebalance, which must not follow from the queries of a rebalance.
-        if queue.iter().any(|held| !held.is_alias_query) && !client.is_registered.replace(true) {
-            self.conn.0.write(|out| client.write_registration(out));
-        }
+        let queue = self.exchange.client.take_to_send(&self.conn.0);
         let count = queue.len();
-        for held in queue.drain(..) {
+        for held in queue {
             // Negative, unlike those of this broker's own calls, whose responses arrive on the same connection.
             let opaque = held.number as i32 | i32::MIN;
             let wrap =
@@ -191,8 +185,6 @@ impl Link {
             poll.since = std::time::Instant::now();
         }
         again.append(&mut returned.borrow_mut());
-        again.sort_by_key(|held| held.number);
-        again.into_iter().rev().for_each(|held| client.queue.borrow_mut().push_front(held));
-        client.link.take();
+        client.detach_link(again);
     }
 }

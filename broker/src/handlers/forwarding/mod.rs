@@ -53,7 +53,7 @@ pub(crate) struct Forwarding {
     /// listeners stay open while the store closes.
     pub ports: Rc<Gate>,
     /// The number of changes of `mode`, so that a delayed switch can detect that another has happened since.
-    pub switches: Cell<u64>,
+    switches: Cell<u64>,
     mode: Cell<Mode>,
     is_stopping: Cell<bool>,
     clients: RefCell<HashMap<ConnId, Rc<Client>>>,
@@ -64,29 +64,23 @@ pub(crate) struct Forwarding {
     outage: Outage,
     /// Incremented when the mode or the master changes.
     changes: Progress,
-    tasks: Cell<usize>,
-    is_watching: Cell<bool>,
+    tasks: task::Tasks,
     intake: Intake,
 }
 
 impl Forwarding {
     pub(crate) fn new(mode: Mode, links: Conns, intake: Intake) -> Self {
-        let (ports, switches, is_stopping, clients, dismissed, outage, changes, tasks, is_watching) =
-            Default::default();
-        let mode = Cell::new(mode);
-        let links = Rc::new(links);
         Forwarding {
-            ports,
-            switches,
-            mode,
-            is_stopping,
-            clients,
-            dismissed,
-            links,
-            outage,
-            changes,
-            tasks,
-            is_watching,
+            ports: Default::default(),
+            switches: Cell::new(0),
+            mode: Cell::new(mode),
+            is_stopping: Cell::new(false),
+            clients: Default::default(),
+            dismissed: Default::default(),
+            links: Rc::new(links),
+            outage: Default::default(),
+            changes: Default::default(),
+            tasks: Default::default(),
             intake,
         }
     }
@@ -115,6 +109,18 @@ impl Forwarding {
             held.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER);
         } else {
             (self.intake)(services, &client.conn, &held.frame, held.origin);
+        }
+    }
+
+    pub(crate) fn switches(&self) -> u64 {
+        self.switches.get()
+    }
+
+    /// Starts shutdown on this shard. Afterwards, no new request reaches the store.
+    pub(crate) fn begin_stop(&self) {
+        self.is_stopping.set(true);
+        if self.mode.get() != Mode::Forward {
+            self.switch(Mode::Forward);
         }
     }
 
@@ -169,8 +175,7 @@ pub(crate) fn diverts(
         conn.reset_on_crash();
     }
     // A request must not overtake pending requests from the same connection.
-    let has_task =
-        state.tasks.get() > 0 && state.clients.borrow().get(&conn.id()).is_some_and(|client| client.has_task.get());
+    let has_task = state.tasks.any() && state.clients.borrow().get(&conn.id()).is_some_and(|client| client.has_task());
     if serves && !has_task {
         return false;
     }
@@ -179,14 +184,13 @@ pub(crate) fn diverts(
     let is_for_master = rules::is_for_master(row, req.cmd, own) || (reads && aliases::is_query(shard, req.cmd));
     if is_for_master && !conn.is_servers_own() {
         let client = state.client(conn);
-        client.queue.borrow_mut().push_back(client.hold(shard, req));
+        client.enqueue(shard, req);
         task::wake(services, client);
         return true;
     }
     let is_deferred = is_stopping && !rules::is_served_while_stopping(row.code);
     if is_deferred {
-        let client = state.client(conn);
-        client.deferred.borrow_mut().push(client.hold(shard, req));
+        state.client(conn).defer(shard, req);
     }
     is_deferred
 }

@@ -19,15 +19,6 @@ const PROBE: Duration = Duration::from_millis(20);
 /// Clients newer than this version resend a request on a new connection after `GO_AWAY`.
 const LAST_VERSION_WITHOUT_GO_AWAY: i32 = 475;
 
-/// Starts shutdown on this shard. Afterwards, no new request reaches the store.
-pub(crate) fn begin(services: &Services) {
-    let state = &services.forwarding;
-    state.is_stopping.set(true);
-    if state.mode.get() != Mode::Forward {
-        state.switch(Mode::Forward);
-    }
-}
-
 /// Waits up to `limit` until another broker serves as master, and so has replaced this broker in the routes.
 pub(crate) async fn await_successor(services: &Services, limit: Duration) {
     let served = async {
@@ -52,7 +43,7 @@ pub(crate) async fn await_successor(services: &Services, limit: Duration) {
 /// Waits briefly until queued client requests have been forwarded to the master. Connections that survive the restart
 /// keep their requests, and are not waited for.
 pub(crate) async fn flush(services: &Services, restarts: bool) {
-    let is_done = |client: &Rc<Client>| client.queue.borrow().is_empty() || (restarts && client.conn.is_detachable());
+    let is_done = |client: &Rc<Client>| client.waiting_since().is_none() || (restarts && client.conn.is_detachable());
     let clients = &services.forwarding.clients;
     poll::until(link::SETTLE_MAX, || task::target(services).is_none() || clients.borrow().values().all(is_done)).await;
 }
@@ -62,7 +53,7 @@ pub(crate) async fn finish(services: &Services, restarts: bool) -> Vec<Socket> {
     let shard = &services.shard;
     let state = &services.forwarding;
     state.switch(Mode::Hold);
-    poll::until(link::SETTLE_MAX + DRAIN_MAX, || state.clients.borrow().values().all(|it| it.link.borrow().is_none()))
+    poll::until(link::SETTLE_MAX + DRAIN_MAX, || state.clients.borrow().values().all(|client| !client.has_link()))
         .await;
     state.ports.close();
     let (mut kept, mut clients) = (Vec::new(), Vec::new());

@@ -6,7 +6,6 @@ use crate::handlers::request::Request;
 use std::time::{Duration, Instant};
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::poll;
-use uringmq_proto::codes::request;
 use uringmq_proto::command::Response;
 
 /// Handles `END_POPS`: the connection's waiting pops respond now, and its later pops get no messages.
@@ -16,10 +15,8 @@ pub(crate) async fn end(services: &Services, req: &Request<'_>) -> Result<Respon
     };
     conn.set_leaving();
     // The pops that were forwarded wait on the master.
-    if let Some(client) = services.forwarding.clients.borrow().get(&conn.id())
-        && let Some(link) = client.link.borrow().as_ref()
-    {
-        link.oneway(request::END_POPS, &[], &[]);
+    if let Some(client) = services.forwarding.clients.borrow().get(&conn.id()) {
+        client.end_forwarded_pops();
     }
     park::wake_wait_lists(services.pop, None);
     services.lite.shards.run_on(0, |lite| async move { lite.waiters.wake_all() }).await;

@@ -1,15 +1,15 @@
 //! The per-client task that forwards queued requests to the master.
 use super::client::Client;
 use super::link::Link;
-use super::{HOLD_MAX, Mode, NOT_MASTER, rules};
+use super::{HOLD_MAX, Mode};
 use crate::handlers::Services;
 use crate::replication::peers::calls::SyncError;
 use futures_lite::future;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
-use uringmq_broker_shard::Shard;
 use uringmq_proto::codes::response;
 use uringmq_runtime::{sleep, spawn_local};
 
@@ -19,13 +19,28 @@ const RETRY_MAX: Duration = Duration::from_millis(200);
 /// An idle forwarding connection to the master is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
+/// The forwarding tasks of one shard.
+#[derive(Default)]
+pub(super) struct Tasks {
+    running: Cell<usize>,
+    /// Whether [`watch_master`] runs.
+    is_watching: Cell<bool>,
+}
+
+impl Tasks {
+    pub(super) fn any(&self) -> bool {
+        self.running.get() > 0
+    }
+}
+
 pub(super) fn wake(services: &'static Services, client: Rc<Client>) {
     let state = &services.forwarding;
-    if client.has_task.replace(true) {
+    if client.has_task() {
         return client.wakeup.set();
     }
-    state.tasks.update(|count| count + 1);
-    if !state.is_watching.replace(true) {
+    client.set_has_task(true);
+    state.tasks.running.update(|count| count + 1);
+    if !state.tasks.is_watching.replace(true) {
         spawn_local(watch_master(services)).detach();
     }
     spawn_local(run(services, client)).detach();
@@ -33,7 +48,7 @@ pub(super) fn wake(services: &'static Services, client: Rc<Client>) {
 
 /// Returns the address of the master to forward to; `None` if there is none or the broker is not forwarding.
 pub(super) fn target(services: &Services) -> Option<String> {
-    let master = services.replicas.as_ref().expect("controller mode").other_master()?;
+    let master = services.replicas.as_ref()?.other_master()?;
     if services.forwarding.mode.get() == Mode::Forward { Some(master) } else { None }
 }
 
@@ -41,7 +56,7 @@ pub(super) fn target(services: &Services) -> Option<String> {
 async fn watch_master(services: &Services) {
     let state = &services.forwarding;
     let mut known = target(services);
-    while state.tasks.get() > 0 {
+    while state.tasks.any() {
         sleep(RETRY_MIN).await;
         let current = target(services);
         if known != current {
@@ -49,7 +64,7 @@ async fn watch_master(services: &Services) {
             state.changes.increment();
         }
     }
-    state.is_watching.set(false);
+    state.tasks.is_watching.set(false);
 }
 
 async fn run(services: &'static Services, client: Rc<Client>) {
@@ -82,8 +97,8 @@ async fn run(services: &'static Services, client: Rc<Client>) {
         }
         uringmq_runtime::timeout((waited / 8).clamp(RETRY_MIN, RETRY_MAX), changed()).await;
     }
-    client.has_task.set(false);
-    state.tasks.update(|count| count - 1);
+    client.set_has_task(false);
+    state.tasks.running.update(|count| count - 1);
 }
 
 /// Takes the queued requests that should no longer wait for a master, and serves or refuses them on this broker.
@@ -99,28 +114,12 @@ fn end_waits(services: &'static Services, client: &Client) -> Option<Duration> {
             !shard.config.borrow().forward_to_master || state.outage.should_fail_fast(target(services).as_deref(), now)
         }
     };
-    drop_abandoned(shard, client);
-    let due = client.queue.borrow().iter().take_while(|held| ends_all || now >= held.since + HOLD_MAX).count();
-    let due = Vec::from_iter(client.queue.borrow_mut().drain(..due));
-    for held in due {
+    client.drop_abandoned(shard);
+    for held in client.take_while(|held| ends_all || now >= held.since + HOLD_MAX) {
         state.serve_here(services, client, held);
     }
     shard.push_appends();
-    client.queue.borrow().front().map(|first| now.saturating_duration_since(first.since))
-}
-
-/// Drops the queued requests of a disconnected client, except one-way requests. The client will resend them elsewhere,
-/// so these copies would arrive out of order. Refuses the queued pops of a client that has sent `END_POPS`.
-fn drop_abandoned(shard: &Shard, client: &Client) {
-    if !client.conn.is_open() {
-        client.queue.borrow_mut().retain(|held| held.origin.oneway);
-    } else if client.conn.is_leaving() {
-        let (pops, others) = client.queue.take().into_iter().partition(|held| rules::is_pop(held.code));
-        client.queue.replace(others);
-        for pop in pops {
-            pop.refuse(shard, response::SERVICE_NOT_AVAILABLE, NOT_MASTER);
-        }
-    }
+    client.waiting_since().map(|since| now.saturating_duration_since(since))
 }
 
 fn record_failure(services: &Services, master: &str, error: Option<SyncError>) {
@@ -138,13 +137,11 @@ fn record_failure(services: &Services, master: &str, error: Option<SyncError>) {
 /// Forwards the client's requests until the link fails or goes idle, or the client disconnects.
 async fn forward(services: &Services, client: &Client, link: &Link) {
     while link.is_usable() {
-        drop_abandoned(&services.shard, client);
-        services
-            .replicas
-            .as_ref()
-            .expect("controller mode")
-            .forwarded
-            .fetch_add(link.send_queue() as u64, Ordering::Relaxed);
+        client.drop_abandoned(&services.shard);
+        let sent = link.send_queue();
+        if let Some(replicas) = &services.replicas {
+            replicas.forwarded.fetch_add(sent as u64, Ordering::Relaxed);
+        }
         if !client.conn.is_open()
             || (uringmq_runtime::timeout(IDLE_MAX, client.wakeup.wait()).await.is_none() && link.is_idle())
         {

@@ -76,7 +76,7 @@ pub(crate) async fn broker_info(services: &Services, _: &Request<'_>) -> Result<
         persist::with_offsets_table(services.control.local(), |table| table.offset_table.len()).await;
     let orders = services.pop.shards.run_on_all(|pop| async move { pop.orders.count(|key| is_lite(&pop.shard, key)) });
     let order_info_count = orders.await.into_iter().sum();
-    let (event_map_size, lite_subscription_count) = services.lite.registry.borrow().counts();
+    let (event_map_size, lite_subscription_count) = services.lite.registry().counts();
     let topics = services.control.local().topics.borrow();
     let parents = topics.all().filter(|topic| attributes::is_lite(&topic.config));
     Ok(Response::ok().body(fastjson::to_vec(&BrokerLiteInfo {
@@ -121,7 +121,7 @@ pub(crate) async fn topic_info(services: &Services, req: &Request<'_>) -> Result
         lite_topic: h.lite_topic.to_owned(),
         parent_topic: h.parent_topic.to_owned(),
         sharding_to_broker: home.is_none_or(|queue| queue.broker_name == shard.config().broker_name),
-        subscriber: services.lite.registry.borrow().subscribers(&queue),
+        subscriber: services.lite.registry().subscribers(&queue),
         topic_offset: facts.topic_offset(),
     })))
 }
@@ -134,7 +134,7 @@ pub(crate) fn client_info(services: &Services, req: &Request<'_>) -> Result<Answ
     find_parent(shard, h.parent_topic)?;
     find_group(services.lite, h.group)?;
     check_bound(shard, h.group, h.parent_topic)?;
-    let mut registry = services.lite.registry.borrow_mut();
+    let mut registry = services.lite.registry();
     let client = registry.members_mut(h.parent_topic, h.group).and_then(|members| members.client(h.client_id));
     Ok(json_answer(&LiteClientInfo {
         client_id: h.client_id.to_owned(),

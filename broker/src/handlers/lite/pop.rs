@@ -165,7 +165,7 @@ async fn is_connected(shard: &Rc<Shard>, origin: Origin) -> bool {
 }
 
 fn with_members<T>(services: &Services, h: &PopLiteMessage<'_>, f: impl FnOnce(&mut Members) -> T) -> Option<T> {
-    services.lite.registry.borrow_mut().members_mut(h.topic, h.consumer_group).map(f)
+    services.lite.registry().members_mut(h.topic, h.consumer_group).map(f)
 }
 
 fn answer(code: i32, attempt: &Attempt, popped: PoppedMessages) -> Response {

@@ -1,6 +1,6 @@
 //! Handles `LITE_SUBSCRIPTION_CTL`, and sends `NOTIFY_UNSUBSCRIBE_LITE` to a client that loses an exclusive lite topic.
 //! Runs on the control shard.
-use crate::control::{self, confirm};
+use crate::control::confirm;
 use crate::delivery::lite::{find_group, invalid, look_again, queue_name};
 use crate::delivery::pop::notify_queue_changed;
 use crate::handlers::Services;
@@ -50,7 +50,7 @@ pub(crate) async fn change_subscriptions(services: &Services, req: &Request<'_>)
             Action::PartialRemove => remove(services, change).await?,
             Action::CompleteAdd => replace(services, change, req.origin.conn)?,
             Action::CompleteRemove => {
-                let mut registry = services.lite.registry.borrow_mut();
+                let mut registry = services.lite.registry();
                 if let Some(members) = registry.members_mut(&change.topic, &change.group) {
                     members.leave(&change.client_id);
                 }
@@ -89,7 +89,7 @@ fn admit(services: &Services, change: &SubscriptionChange) -> Result<LiteRules, 
 /// Fails if the change would raise the number of clients or subscriptions above `maxLiteSubscriptionCount`.
 fn check_quota(services: &Services, change: &SubscriptionChange, queues: &Queues) -> Result<(), BrokerError> {
     let max = services.shard.config.borrow().lite_subscriptions_max;
-    let mut registry = services.lite.registry.borrow_mut();
+    let mut registry = services.lite.registry();
     let (clients, subscriptions) = registry.counts();
     let client = registry.members_mut(&change.topic, &change.group).and_then(|all| all.client(&change.client_id));
     let more = match (client, change.action) {
@@ -124,7 +124,7 @@ async fn add(services: &Services, change: &SubscriptionChange, conn: ConnId) -> 
     let sets_offset = change.offset_option.is_some_and(|option| target(option, None, 0).is_some());
     if sets_offset && shard.config().light_queues() && shard.topic(&change.topic).is_some() {
         services.control.local().deletions.over().await;
-        control::create_light_queues(services.control.local(), queues.iter().map(|queue| &**queue))?;
+        services.control.local().topics.create_light_queues(queues.iter().map(|queue| &**queue))?;
     }
     for queue in &queues {
         if rules.exclusive && evict(services, change, queue) && rules.reset_on_eviction {
@@ -142,12 +142,7 @@ fn replace(services: &Services, change: &SubscriptionChange, conn: ConnId) -> Re
     let rules = admit(services, change)?;
     let queues = if rules.wildcard { Queues::new() } else { queues_of(change)? };
     check_quota(services, change, &queues)?;
-    services
-        .lite
-        .registry
-        .borrow_mut()
-        .members_or_new(&change.topic, &change.group)
-        .keep_only(&change.client_id, &queues);
+    services.lite.registry().members_or_new(&change.topic, &change.group).keep_only(&change.client_id, &queues);
     register(services, change, conn, &queues, rules);
     Ok(())
 }
@@ -156,7 +151,7 @@ fn replace(services: &Services, change: &SubscriptionChange, conn: ConnId) -> Re
 fn register(services: &Services, change: &SubscriptionChange, conn: ConnId, queues: &Queues, rules: LiteRules) {
     let id: Arc<str> = change.client_id.as_str().into();
     let wildcard_changed = {
-        let mut registry = services.lite.registry.borrow_mut();
+        let mut registry = services.lite.registry();
         let members = registry.members_or_new(&change.topic, &change.group);
         members.join(&id, conn, services.shard.steady_ms());
         for queue in queues {
@@ -173,7 +168,7 @@ fn register(services: &Services, change: &SubscriptionChange, conn: ConnId, queu
 
 async fn remove(services: &Services, change: &SubscriptionChange) -> Result<(), BrokerError> {
     let mut queues = queues_of(change)?;
-    match services.lite.registry.borrow_mut().members_mut(&change.topic, &change.group) {
+    match services.lite.registry().members_mut(&change.topic, &change.group) {
         Some(members) => queues.retain(|queue| members.remove(&change.client_id, queue)),
         None => return Ok(()),
     }
@@ -187,7 +182,7 @@ async fn remove(services: &Services, change: &SubscriptionChange) -> Result<(), 
 
 /// Unsubscribes the group's other clients from `queue` and notifies them. Returns whether there were any.
 fn evict(services: &Services, change: &SubscriptionChange, queue: &str) -> bool {
-    let mut registry = services.lite.registry.borrow_mut();
+    let mut registry = services.lite.registry();
     let Some(members) = registry.members_mut(&change.topic, &change.group) else { return false };
     let evicted = members.evict_others(&change.client_id, queue);
     let (_, lite) = names::lite_parts(queue).unwrap_or_default();

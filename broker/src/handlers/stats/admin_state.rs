@@ -3,8 +3,11 @@ use super::expired::Unconsumed;
 use super::expiring::{self, Risks};
 use super::traffic_history::TrafficHistory;
 use crate::handlers::Services;
+use std::cell::Ref;
 use std::cell::{Cell, RefCell};
 use std::time::Instant;
+use uringmq_broker_shard::Shard;
+use uringmq_monitor::metrics::Metrics;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_runtime::spawn_local;
 use uringmq_store::io::turn::AsyncLock;
@@ -13,19 +16,70 @@ use uringmq_store::io::turn::AsyncLock;
 #[derive(Default)]
 pub(crate) struct AdminState {
     pub(crate) history: TrafficHistory,
-    pub started_ms: Cell<i64>,
+    started_ms: Cell<i64>,
     /// Raised by each `UPDATE_BROKER_CONFIG`.
-    pub config_version: Cell<DataVersion>,
+    config_version: Cell<DataVersion>,
     /// Whether an `UPDATE_BROKER_CONFIG` is being saved.
-    pub config_saving: Cell<bool>,
+    config_saving: Cell<bool>,
     /// When a slave last relayed a change of users.
-    pub(crate) users_relayed: Cell<Option<Instant>>,
+    users_relayed: Cell<Option<Instant>>,
     /// Held during `PROBE_SERVERS`, which bounds the connections of probes.
     pub(crate) probe_lock: AsyncLock,
     /// The result of the last check for expiring messages.
-    pub(super) expiring: RefCell<Risks>,
+    expiring: RefCell<Risks>,
     /// The unconsumed messages that retention has removed since startup.
-    pub(super) expired: RefCell<Unconsumed>,
+    expired: RefCell<Unconsumed>,
+}
+
+impl AdminState {
+    pub(crate) fn started_ms(&self) -> i64 {
+        self.started_ms.get()
+    }
+
+    pub(crate) fn config_version(&self) -> DataVersion {
+        self.config_version.get()
+    }
+
+    pub(crate) fn step_config_version(&self, now_ms: i64) {
+        self.config_version.update(|version| version.next(version.state_version, now_ms));
+    }
+
+    /// Runs an update of the configuration. Returns `None` while another one runs.
+    pub(crate) async fn update_config_alone<T>(&self, update: impl Future<Output = T>) -> Option<T> {
+        if self.config_saving.replace(true) {
+            return None;
+        }
+        let outcome = update.await;
+        self.config_saving.set(false);
+        Some(outcome)
+    }
+
+    pub(crate) fn users_relayed(&self) -> Option<Instant> {
+        self.users_relayed.get()
+    }
+
+    pub(crate) fn record_users_relayed(&self) {
+        self.users_relayed.set(Some(Instant::now()));
+    }
+
+    pub(super) fn expiring(&self) -> Ref<'_, Risks> {
+        self.expiring.borrow()
+    }
+
+    pub(super) fn set_expiring(&self, risks: Risks) {
+        self.expiring.replace(risks);
+    }
+
+    pub(super) fn count_expired(&self, shard: &Shard, lost: Unconsumed) {
+        let mut expired = self.expired.borrow_mut();
+        expired.drop_deleted(shard);
+        expired.absorb(lost);
+    }
+
+    pub(super) fn add_expiry_metrics(&self, shard: &Shard, out: &mut Metrics) {
+        self.expiring.borrow().add_metrics(out);
+        self.expired.borrow_mut().add_metrics(shard, out);
+    }
 }
 
 /// Samples the traffic every 10 s until shutdown, and starts a master's check for expiring messages. Runs on shard 0.

@@ -29,11 +29,11 @@ impl Unconsumed {
         *self.0.entry(if fits { pair } else { (OTHERS.into(), OTHERS.into()) }).or_default() += messages;
     }
 
-    fn absorb(&mut self, more: Self) {
+    pub(super) fn absorb(&mut self, more: Self) {
         more.0.into_iter().for_each(|(pair, messages)| self.add(pair, messages));
     }
 
-    fn drop_deleted(&mut self, shard: &Shard) {
+    pub(super) fn drop_deleted(&mut self, shard: &Shard) {
         let is_sum = |name: &str| name == OTHERS || name == names::LMQ_PREFIX;
         self.0.retain(|(topic, group), _| {
             (is_sum(topic) || shard.topic(topic).is_some())
@@ -104,7 +104,5 @@ pub(crate) fn report_expired(services: &Services, lost: Unconsumed) {
     for ((topic, group), &messages) in losses {
         warn!(%group, %topic, messages, "retention removed unconsumed messages");
     }
-    let mut expired = services.admin.expired.borrow_mut();
-    expired.drop_deleted(&services.shard);
-    expired.absorb(lost);
+    services.admin.count_expired(&services.shard, lost);
 }

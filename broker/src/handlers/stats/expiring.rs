@@ -79,7 +79,7 @@ impl Risks {
 
 /// Describes the earliest expected loss of unconsumed messages, for the runtime info. Must run on shard 0.
 pub(crate) fn unconsumed_expiry(services: &Services) -> Option<String> {
-    let all = services.admin.expiring.borrow().first();
+    let all = services.admin.expiring().first();
     let ((topic, group), Risk { removal, messages }) = all.first()?;
     let minutes = removal.in_ms / 60_000;
     let cause = removal.cause.name();
@@ -99,7 +99,7 @@ pub(super) async fn watch(services: &Services) {
     let publish_risks = async || {
         check(shard, &mut growth).await.map(|risks| {
             warn_of(&risks, &mut warned);
-            services.admin.expiring.replace(risks);
+            services.admin.set_expiring(risks);
         })
     };
     shard.every(Task::CheckExpiringMessages, pause, publish_risks).await;

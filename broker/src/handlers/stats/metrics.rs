@@ -64,8 +64,7 @@ async fn answer_one(services: &Services, question: Question) {
         services.admin.history.by_topic.add_metrics(shard, &mut server_status.metrics).await;
         waiting_metrics::add_metrics(services, &mut server_status.metrics).await;
         add_broker_metrics(services, &mut server_status.metrics).await;
-        services.admin.expiring.borrow().add_metrics(&mut server_status.metrics);
-        services.admin.expired.borrow_mut().add_metrics(shard, &mut server_status.metrics);
+        services.admin.add_expiry_metrics(shard, &mut server_status.metrics);
         services.repair.healing().add_metrics(&mut server_status.metrics);
         shard.findings.add_metrics(&mut server_status.metrics);
         carry::add_metrics(shard, &mut server_status.metrics);

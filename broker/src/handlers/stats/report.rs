@@ -83,7 +83,7 @@ pub(super) async fn gather(services: &Services, scope: &Scope, scrape: Option<&m
         address: broker_addr(shard),
         role: config.role.show(),
         version: concat!("UringMQ ", env!("CARGO_PKG_VERSION")).to_owned(),
-        start_time: services.admin.started_ms.get(),
+        start_time: services.admin.started_ms(),
         sent: history.traffic(&Series::Sent),
         delivered: history.traffic(&Series::Delivered),
         cores: shard.run_on_all(|each| async move { core(&each) }).await,

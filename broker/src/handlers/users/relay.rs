@@ -4,7 +4,7 @@ use crate::handlers::Services;
 use crate::handlers::request::Request;
 use crate::replication::peers::calls::{self, SyncError};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::{request, response};
@@ -23,12 +23,12 @@ const REPEATS_FOR: Duration = Duration::from_secs(30);
 
 /// On the master, on any shard: notes that a slave is about to relay a change.
 pub(crate) fn expect(services: &Services) {
-    services.shards.tell(0, |services| services.admin.users_relayed.set(Some(Instant::now())));
+    services.shards.tell(0, |services| services.admin.record_users_relayed());
 }
 
 /// Whether a change that is already in effect succeeds: see [`REPEATS_FOR`].
 pub(super) fn may_repeat(services: &Services) -> bool {
-    services.shard.is_slave() || services.admin.users_relayed.get().is_some_and(|at| at.elapsed() < REPEATS_FOR)
+    services.shard.is_slave() || services.admin.users_relayed().is_some_and(|at| at.elapsed() < REPEATS_FOR)
 }
 
 /// Returns the master's response; `None` if it is Apache's broker, which takes no relayed change.

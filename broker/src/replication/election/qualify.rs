@@ -19,9 +19,9 @@ pub(crate) async fn until_able_to_lead(election: &Election, master_end: u64) {
     while shard.marks.written.load(Ordering::Acquire) < master_end || switch.replica_state.get().lacks_older_data {
         sleep(POLL).await;
     }
-    // Have `tables.rs` sync and save all metadata now. It wakes on `new_topic`, and calls `copy_saved`.
+    // Have `tables.rs` sync and save all metadata now. It wakes on `topics.adopted`, and calls `copy_saved`.
     let ticket = switch.copy_tickets.request();
-    election.control.run(|control| async move { control.new_topic.set() }).await;
+    election.control.run(|control| async move { control.topics.adopted.set() }).await;
     switch.copy_tickets.until_saved(ticket).await;
     // Check `lacks_older_data` again: the metadata sync may have restored a deleted topic, whose data from before this
     // log must then be copied too. Also sync the log to disk, so that a power cut cannot shorten it after `unverified`

@@ -7,7 +7,7 @@
 //! which the slave signs as a super user in a [`Proof`], and then sends a line that admits the slave.
 use crate::control::identity::OwnGroup;
 use crate::replication::log_copy::LogCopy;
-use crate::replication::peers::connected_slave::Slave;
+use crate::replication::peers::connected_slave::ConnectedSlave;
 use crate::replication::peers::link::Link;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -140,22 +140,22 @@ async fn read_line<T: DeserializeOwned>(shard: &Shard, link: &Link) -> io::Resul
 }
 
 /// On a master: responds if `received` is the query at the start of a connection, and returns whether it was.
-pub(super) async fn respond(shard: &Shard, slave: &Slave, received: &[u8]) -> io::Result<bool> {
-    if slave.has_reported() || received != QUERY || slave.has_greeted.get() {
+pub(super) async fn respond(shard: &Shard, slave: &ConnectedSlave, received: &[u8]) -> io::Result<bool> {
+    if slave.has_reported() || received != QUERY || slave.has_greeted() {
         return Ok(false);
     }
-    slave.has_greeted.set(true);
+    slave.record_greeting();
     write_line(&slave.link, &own_greeting(shard, None)).await.map(|()| true)
 }
 
 /// Refuses the report of a slave that has not greeted, if one that has is connected with the same broker id.
-pub(super) fn check_report(log_copy: &LogCopy, slave: &Slave) -> io::Result<()> {
-    if slave.has_greeted.get() {
+pub(super) fn check_report(log_copy: &LogCopy, slave: &ConnectedSlave) -> io::Result<()> {
+    if slave.has_greeted() {
         return Ok(());
     }
-    let Some(id) = slave.replica.get() else { return Ok(()) };
+    let Some(id) = slave.id() else { return Ok(()) };
     let slaves = log_copy.replication.local().slaves.all();
-    match slaves.iter().find(|other| other.has_greeted.get() && other.replica.get() == Some(id)) {
+    match slaves.iter().find(|other| other.has_greeted() && other.id() == Some(id)) {
         Some(holder) => Err(io::Error::other(format!("broker id {id} belongs to the slave at {}", holder.link.peer))),
         None => Ok(()),
     }
@@ -164,7 +164,7 @@ pub(super) fn check_report(log_copy: &LogCopy, slave: &Slave) -> io::Result<()> 
 /// Names the connected slaves that have not greeted.
 pub(super) fn update_finding(log_copy: &LogCopy) {
     let slaves = log_copy.replication.local().slaves.all();
-    let unknown = slaves.iter().filter(|slave| slave.has_reported() && !slave.has_greeted.get());
+    let unknown = slaves.iter().filter(|slave| slave.has_reported() && !slave.has_greeted());
     let hosts = Vec::from_iter(unknown.map(|slave| slave.link.peer.ip().to_string())).join(", ");
     if hosts.is_empty() {
         log_copy.shard.findings.clear(FINDING);

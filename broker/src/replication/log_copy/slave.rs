@@ -50,10 +50,34 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// The status of a slave's connection to its master, as reported to operators.
 #[derive(Default)]
 pub(crate) struct Following {
-    pub master: RefCell<Option<String>>,
-    pub last_read_ms: Cell<i64>,
-    pub last_write_ms: Cell<i64>,
+    master: RefCell<Option<String>>,
+    last_read_ms: Cell<i64>,
+    last_write_ms: Cell<i64>,
     pub received: Rate,
+}
+
+impl Following {
+    /// The master's HA address while this slave is connected to it.
+    pub(crate) fn master(&self) -> Option<String> {
+        self.master.borrow().clone()
+    }
+
+    pub(crate) fn last_read_ms(&self) -> i64 {
+        self.last_read_ms.get()
+    }
+
+    pub(crate) fn last_write_ms(&self) -> i64 {
+        self.last_write_ms.get()
+    }
+
+    fn record_read(&self, bytes: usize, now_ms: i64) {
+        self.last_read_ms.set(now_ms);
+        self.received.add(bytes);
+    }
+
+    fn record_write(&self, now_ms: i64) {
+        self.last_write_ms.set(now_ms);
+    }
 }
 
 /// Why a connection to the master ended.

@@ -11,28 +11,25 @@ use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
 use uringmq_broker_rules::replication::progress::CatchUp;
 use uringmq_broker_shard::Shard;
+use uringmq_proto::ha_switch::Handshake;
 
 /// One connection from a slave.
-pub(crate) struct Slave {
+pub(crate) struct ConnectedSlave {
     pub link: Link,
     /// The first log offset that the slave reported: where its log ended when it connected. Without controllers, slaves
     /// have no ids, and this is how the master avoids counting a reconnected slave twice (`confirmed_per_slave`).
-    pub brought: Cell<u64>,
+    brought: Cell<u64>,
     /// The latest log offset that the slave reported.
-    pub acked: Cell<u64>,
+    acked: Cell<u64>,
     /// The log offset of the next byte to send; `None` until the slave's first report.
-    pub next: Cell<Option<u64>>,
+    next: Cell<Option<u64>>,
     /// Wakes the sending task when the log grows or the slave's first report arrives.
     pub bell: Event,
     pub sent: Rate,
-    /// Controller mode: the slave's broker id, known after the handshake.
-    pub replica: Cell<Option<i64>>,
-    /// From the handshake: the slave copies the log, but must not join the SyncStateSet.
-    pub learner: Cell<bool>,
-    /// From the handshake: if the slave is empty, it wants the log only from the last segment (`syncFromLastFile`).
-    pub(crate) from_last_file: Cell<bool>,
+    /// Controller mode: the slave's broker id and its flags.
+    handshake: Cell<Option<Handshake>>,
     /// The slave has checked that this master belongs to its group.
-    pub(crate) has_greeted: Cell<bool>,
+    has_greeted: Cell<bool>,
     catch_up: RefCell<CatchUp>,
 }
 
@@ -70,21 +67,74 @@ impl Rate {
     }
 }
 
-impl Slave {
+impl ConnectedSlave {
     pub(crate) fn new(link: Link) -> Self {
-        Slave {
+        ConnectedSlave {
             link,
             acked: Cell::default(),
             next: Cell::default(),
             bell: Event::default(),
             sent: Rate::default(),
-            replica: Cell::default(),
+            handshake: Cell::default(),
             brought: Cell::default(),
-            learner: Cell::default(),
-            from_last_file: Cell::default(),
+
             has_greeted: Cell::default(),
             catch_up: RefCell::new(CatchUp::new(Instant::now())),
         }
+    }
+
+    pub(crate) fn has_greeted(&self) -> bool {
+        self.has_greeted.get()
+    }
+
+    pub(crate) fn record_greeting(&self) {
+        self.has_greeted.set(true);
+    }
+
+    pub(crate) fn record_handshake(&self, handshake: Handshake) {
+        self.handshake.set(Some(handshake));
+    }
+
+    /// The slave's broker id. Only the handshake of controller mode gives it.
+    pub(crate) fn id(&self) -> Option<i64> {
+        self.handshake.get().map(|handshake| handshake.broker_id)
+    }
+
+    /// Whether the slave copies the log, but must not join the SyncStateSet.
+    pub(crate) fn is_learner(&self) -> bool {
+        self.handshake.get().is_some_and(|handshake| handshake.learner)
+    }
+
+    /// Whether the slave, if it is empty, wants the log only from the last segment (`syncFromLastFile`).
+    pub(crate) fn wants_last_file(&self) -> bool {
+        self.handshake.get().is_some_and(|handshake| handshake.from_last_file)
+    }
+
+    pub(crate) fn brought(&self) -> u64 {
+        self.brought.get()
+    }
+
+    pub(crate) fn acked(&self) -> u64 {
+        self.acked.get()
+    }
+
+    pub(crate) fn next(&self) -> Option<u64> {
+        self.next.get()
+    }
+
+    pub(crate) fn record_report(&self, end: u64) {
+        self.acked.set(end);
+    }
+
+    /// After the first report: has the sending task begin at `start`.
+    pub(crate) fn begin_at(&self, start: u64) {
+        self.brought.set(self.acked.get());
+        self.next.set(Some(start));
+        self.bell.set();
+    }
+
+    pub(crate) fn record_sent_to(&self, next: u64) {
+        self.next.set(Some(next));
     }
 
     pub(crate) fn has_reported(&self) -> bool {

@@ -64,7 +64,7 @@ async fn copy_from_peers(repair: &Repair) {
     if let Some((_, conn)) = offers.max_by_key(|(revision, _)| *revision)
         && copy(repair, &conn, NO_VERSION).await.is_ok()
     {
-        repair.control.local().log_queue.users_changed.set(true);
+        repair.control.local().log_queue.request_users_notice();
     }
     conns.close_all("asked");
 }

@@ -1,6 +1,6 @@
 //! Gives a slave the end offsets of the queues that have no message in its log. As a master it would otherwise number
 //! their messages from 0 again, below the offsets of their consumers. Runs on shard 0.
-use crate::control::restore_light_queues;
+
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::peers::calls::{self, CopyError, SyncError};
 use crate::replication::state::TableSync;
@@ -98,7 +98,7 @@ async fn add_light_queues(table_sync: &TableSync, conn: &Conn) -> Result<(), Syn
     let (offsets, _) = calls::offsets(conn, calls::TIMEOUT).await?;
     for (index, (name, ..)) in offsets.rows().enumerate() {
         yield_periodically(index, AT_ONCE).await;
-        restore_light_queues(table_sync.control.local(), names::split_topic_group(name).map(|(topic, _)| topic));
+        table_sync.control.local().topics.restore_light_queues(names::split_topic_group(name).map(|(topic, _)| topic));
     }
     table_sync.shard.barrier().await;
     Ok(())

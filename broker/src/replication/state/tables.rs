@@ -92,7 +92,7 @@ pub(crate) async fn follow(table_sync: &'static TableSync) {
         }
         let woken = async {
             // Wake early if the log names a topic that the master is just creating, or if a full sync is requested.
-            table_sync.control.local().new_topic.wait().await;
+            table_sync.control.local().topics.adopted.wait().await;
             if qualify::wanted_copy(table_sync.election).await.is_none_or(|wanted| Some(wanted) == ticket) {
                 sleep(MASTER_POLL).await;
             }

@@ -60,7 +60,7 @@ pub(super) fn open_store(
             if is_fixed_master {
                 cancel_truncation(&io, &store).await?;
             }
-            store.topic_forms = control::topic_forms(&io, &config).await?;
+            store.topic_forms = control::tables::topics::topic_forms(&io, &config).await?;
             let checkpoint_ms =
                 io.metadata(&store_files::CHECKPOINT.path(&store.root)).await.map_or(0, |found| found.modified_ms);
             let synced = last_synced_record(&io, &store).await?;

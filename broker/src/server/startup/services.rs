@@ -72,7 +72,7 @@ async fn load(services: &Services, parts: &ShardContext) -> Result<(), RunError>
     if let Some((replicas, _)) = &parts.replicas
         && !shard.is_slave()
     {
-        services.control.local().topics.borrow_mut().begin_epoch(replicas.first.epoch, shard.now_ms());
+        services.control.local().topics.begin_epoch(replicas.first.epoch);
         own_writes::forget(&shard.io, &parts.store.root).await;
     }
     services.control.local().publish();

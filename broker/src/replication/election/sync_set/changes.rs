@@ -4,7 +4,7 @@
 use super::{ack_of, replication, standing, switch};
 use crate::replication::election::Election;
 use crate::replication::election::controller::AlterError;
-use crate::replication::peers::connected_slave::Slave;
+use crate::replication::peers::connected_slave::ConnectedSlave;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -57,19 +57,19 @@ pub(super) fn consider_all(election: &'static Election) {
 }
 
 /// Handles a replica's offset report: if it has caught up and is not a member, starts adding it to the SyncStateSet.
-pub(crate) fn consider(election: &'static Election, slave: &Slave) {
+pub(crate) fn consider(election: &'static Election, slave: &ConnectedSlave) {
     let shard = &election.shard;
     let switch = switch(election);
-    let Some(id) = slave.replica.get() else { return };
+    let Some(id) = slave.id() else { return };
     let is_member = switch.sync_set().is_member(id);
     // A lagging member that could not be removed may have caught up.
     if is_member && (shard.marks.in_sync() as usize) < switch.view().set.len() {
         switch.count_in_sync(shard);
     }
-    if !slave.learner.get() && switch.note_qualified(id) {
+    if !slave.is_learner() && switch.note_qualified(id) {
         standing::publish(election);
     }
-    if slave.learner.get() || is_member || switch.is_changing() {
+    if slave.is_learner() || is_member || switch.is_changing() {
         return;
     }
     let candidate = Candidate {

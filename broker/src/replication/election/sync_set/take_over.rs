@@ -54,7 +54,7 @@ fn can_serve(election: &Election) -> bool {
     let switch = switch(election);
     let config = election.shard.config.borrow();
     let slaves = replication(election).slaves.all();
-    let candidates = slaves.iter().filter(|slave| !slave.learner.get()).filter_map(|slave| slave.replica.get());
+    let candidates = slaves.iter().filter(|slave| !slave.is_learner()).filter_map(|slave| slave.id());
     let winner = Winner {
         id: switch.replicas.id,
         members: switch.view().set.clone(),
@@ -75,7 +75,7 @@ async fn resign_if_unfollowed(election: &Election, unfollowed: &mut Unfollowed) 
     let switch = switch(election);
     let config = election.shard.config();
     let runs_elsewhere = !switch.replicas.reach.responding().is_disjoint(&switch.view().set);
-    let has_slave = replication(election).slaves.all().iter().any(|slave| slave.replica.get().is_some());
+    let has_slave = replication(election).slaves.all().iter().any(|slave| slave.id().is_some());
     let is_unfollowed = config.all_in_sync() && config.monitor.watch.has_started() && runs_elsewhere && !has_slave;
     let heartbeat_timeout = Duration::from_millis(config.controller_heartbeat_timeout_ms);
     if unfollowed.should_resign(is_unfollowed, heartbeat_timeout, Instant::now()) {

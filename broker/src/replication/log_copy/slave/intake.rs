@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
 use uringmq_broker_shard::writer::copy;
 use uringmq_proto::epochs::Epoch;
+use uringmq_proto::ha::TransferHead;
 use uringmq_proto::ha_switch;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::{spawn_local, timeout, yield_to_io};
@@ -81,11 +82,34 @@ impl Intake {
         self.has_qualified.set(true);
         self.filled.set();
     }
+
+    /// Takes the header of a frame, which must start where the previous one ended.
+    fn begin_frame(&self, head: &TransferHead) -> Result<(), Ended> {
+        match self.next.get() {
+            Some(wanted) if wanted != head.at => return Err(Ended::WrongOffset { got: head.at, wanted }),
+            None if head.body_bytes > 0 => self.next.set(Some(head.at)),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn add_bytes(&self, body: &[u8]) {
+        self.received.borrow_mut().bytes.extend_from_slice(body);
+        self.next.update(|next| next.map(|next| next + body.len() as u64));
+    }
+
+    fn add_epoch(&self, epoch: Epoch) {
+        self.new_epochs.borrow_mut().push(epoch);
+    }
+
+    fn raise_confirm(&self, confirm: u64) {
+        self.confirm.update(|known| known.max(confirm));
+    }
 }
 
 pub(super) async fn report(log_copy: &LogCopy, link: &Link, intake: &Intake) -> Result<(), Ended> {
     intake.last_report.set(Instant::now());
-    following(log_copy).last_write_ms.set(log_copy.shard.now_ms());
+    following(log_copy).record_write(log_copy.shard.now_ms());
     match switch(log_copy) {
         Some(_) => link.write_all(&ha_switch::report(intake.end.get())).await?,
         None => link.write_all(&intake.end.get().to_be_bytes()).await?,
@@ -112,8 +136,7 @@ pub(super) async fn receive(log_copy: &LogCopy, link: &Link, intake: &Intake) ->
             continue;
         };
         let got = timeout(limit, link.read(&mut buffer[..room])).await.ok_or(Ended::Silent(limit))??;
-        following(log_copy).last_read_ms.set(shard.now_ms());
-        following(log_copy).received.add(got);
+        following(log_copy).record_read(got, shard.now_ms());
         frames.take(&buffer[..got], intake)?;
         check(log_copy, intake).await?;
         intake.filled.set();
@@ -302,7 +325,7 @@ async fn wait_while_idle(
     // A master that sends only heartbeats has sent all its records in full. If the last record is still incomplete, its
     // size field is corrupt.
     let next = intake.next.get();
-    let read_ms = following(log_copy).last_read_ms.get();
+    let read_ms = following(log_copy).last_read_ms();
     let incomplete_bytes = intake.received.borrow().bytes.len() as u64;
     let got_only_heartbeats = last_heartbeat.is_some_and(|last| last.next == next && last.read_ms != read_ms);
     *last_heartbeat = Some(AtHeartbeat { next, read_ms });

@@ -16,6 +16,7 @@ pub(crate) use repair::{ask_master, record, repair_from};
 pub(crate) use upkeep::{LOST_END, adopt, report_lost_end, run};
 
 use std::cell::{Cell, OnceCell};
+use std::time::Duration;
 use std::time::Instant;
 use uringmq_broker_rules::repair::damage::Damage;
 use uringmq_broker_rules::repair::peer_wait::PeerWait;
@@ -50,5 +51,32 @@ impl Healing {
         out.set(names::UNREPAIRED, self.damage.total() as f64);
         out.set(names::SCRUBBED, self.scrubbed_bytes.get() as f64);
         out.set(names::LOGS_SET_ASIDE, self.logs_set_aside.get() as f64);
+    }
+
+    /// Records that the broker can reach its peers.
+    fn begin(&self) {
+        self.is_running.set(true);
+    }
+
+    /// How long ago a read first waited for [`Self::begin`]. The first call starts that time.
+    fn waited(&self) -> Duration {
+        self.first_wait.get_or_init(Instant::now).elapsed()
+    }
+
+    fn count_repaired(&self, places: usize) {
+        self.repaired.update(|count| count + places as u64);
+    }
+
+    fn count_scrubbed(&self, bytes: u64) {
+        self.scrubbed_bytes.update(|count| count + bytes);
+    }
+
+    fn record_logs_set_aside(&self, count: u64) {
+        self.logs_set_aside.set(count);
+    }
+
+    /// Records that this slave has refused the record at `at`. Returns whether it refused the same one last time.
+    fn record_refusal(&self, at: PhyOffset) -> bool {
+        self.refused.replace(Some(at)) == Some(at)
     }
 }

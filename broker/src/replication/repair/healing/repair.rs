@@ -184,7 +184,7 @@ fn have_all_responded(repair: &Repair, responses: &[Option<Vec<u8>>]) -> bool {
 fn report(repair: &Repair, checked_from: u64, result: &Reconciled, replaced_blocks: &[u64]) {
     let healing = repair.healing();
     let places = result.repaired.len() + replaced_blocks.len();
-    healing.repaired.update(|count| count + places as u64);
+    healing.count_repaired(places);
     healing.damage.replace(&repair.shard.findings, checked_from..result.next, &result.unrepaired);
     if let Some(first) = result.repaired.first().or(replaced_blocks.first()) {
         warn!(first, places, "repaired the commit log from other replicas; check this disk");
@@ -245,8 +245,7 @@ pub(crate) async fn record(repair: &Repair, phy: PhyOffset, bytes: u32) -> Resul
 /// to read shortly before that, so on a broker with replicas their reads wait. They share one `START_WAIT`.
 async fn await_start(repair: &Repair) -> bool {
     let healing = repair.healing();
-    let since = *healing.first_wait.get_or_init(Instant::now);
-    while !healing.is_running.get() && confirm::is_replicated(&repair.shard) && since.elapsed() < START_WAIT {
+    while !healing.is_running.get() && healing.waited() < START_WAIT && confirm::is_replicated(&repair.shard) {
         sleep(START_POLL).await;
     }
     healing.is_running.get()
@@ -273,10 +272,10 @@ pub(crate) async fn repair_from(repair: &Repair, from: u64) {
 /// Asks the master to repair its log at `at`, after this slave received a damaged record.
 pub(crate) async fn ask_master(repair: &Repair, at: PhyOffset) {
     let Some(master) = repair.control.local().registration.master() else { return };
-    let previous = repair.healing().refused.replace(Some(at));
+    let is_repeated = repair.healing().record_refusal(at);
     // The second refusal of a record shows that the first repair has not helped. `upkeep.rs` clears the finding once
     // this log has grown past the record.
-    if previous == Some(at) {
+    if is_repeated {
         let text = format!(
             "this slave does not copy the invalid record at offset {at} of its master {}; compare their \
              mappedFileSizeCommitLog, start any stopped replica, or restore that segment on the master",

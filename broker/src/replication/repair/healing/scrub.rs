@@ -73,7 +73,7 @@ async fn scrub(repair: &Repair, range: Range<u64>, fronts: &mut QueueFronts) -> 
                 continue;
             }
         }
-        repair.healing().scrubbed_bytes.update(|bytes| bytes + next - at);
+        repair.healing().count_scrubbed(next - at);
         shard.sleep(Duration::from_secs_f64((next - at) as f64 / rate as f64).min(SLEEP_MAX)).await;
     }
 }

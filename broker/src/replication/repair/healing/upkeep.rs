@@ -38,12 +38,12 @@ pub(crate) fn report_lost_end(findings: &Findings, at: u64) {
 pub(crate) async fn run(repair: &'static Repair) {
     let shard = &repair.shard;
     let healing = repair.healing();
-    healing.is_running.set(true);
+    healing.begin();
     if shard.is_slave() {
         spawn_local(copies::announce_periodically(repair)).detach();
     }
     spawn_local(scrub::run(repair)).detach();
-    healing.logs_set_aside.set(fresh_start::count(shard).await);
+    healing.record_logs_set_aside(fresh_start::count(shard).await);
     while !shard.stopping.is_closed() {
         healing.damage.expire(&shard.findings, shard.marks.min().0);
         for at in healing.damage.sample(PLACES_PER_RETRY) {

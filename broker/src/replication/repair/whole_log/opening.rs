@@ -12,7 +12,7 @@
 //! - `lost_record` is the checkpoint's last record if the files no longer have it, and `suspect` the newest segment if
 //!   its file was too short. Either means a *damaged end*.
 //! - `unindexed` has the holes that the queues were built without.
-use super::extent::{self, Extent};
+use super::extent_file;
 use super::fetch::Fetcher;
 use super::peers::{self, Peer};
 use super::{FINDING, Files, rivals};
@@ -26,6 +26,7 @@ use std::rc::Rc;
 use tracing::warn;
 use uringmq_broker_rules::config::{BrokerConfig, BrokerRole};
 use uringmq_broker_rules::findings::{Findings, Level};
+use uringmq_broker_rules::repair::extent::Extent;
 use uringmq_broker_shard::Io;
 use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_proto::record::{BLANK_BYTES_MIN, RECORD_BYTES_MIN};
@@ -66,7 +67,7 @@ impl<'a> Opening<'a> {
         findings: &'a Findings,
         synced: u64,
     ) -> Result<Option<Self>, StoreError> {
-        let Some(extent) = Extent::load(io, config).await else { return Ok(None) };
+        let Some(extent) = extent_file::load(io, config).await else { return Ok(None) };
         let files = Files::new(io.clone(), &config.to_store_config());
         // Recovery creates or reports a missing directory.
         let Ok(sizes) = files.list().await else { return Ok(None) };
@@ -229,7 +230,7 @@ impl<'a> Opening<'a> {
                  or remove this file to go on without those messages",
                 self.extent.peers.join(", ")
             );
-            return Err(StoreError::Refused { path: extent::path(self.config), what });
+            return Err(StoreError::Refused { path: extent_file::path(self.config), what });
         }
         self.extent.suspect.take_if(|suspect| !self.holes.contains(suspect));
         self.files.order_rebuild(from, NOTHING_SYNCED).await
@@ -324,7 +325,7 @@ impl<'a> Opening<'a> {
         if self.extent == self.stored {
             return;
         }
-        match self.extent.save(self.io, self.config).await {
+        match extent_file::save(self.io, self.config, &self.extent).await {
             Ok(()) => self.stored = self.extent.clone(),
             Err(error) => warn!(%error, "failed to save the extent of the commit log"),
         }

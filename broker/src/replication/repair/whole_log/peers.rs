@@ -8,14 +8,11 @@ use crate::replication::peers::replica::{Replica, Status};
 use crate::replication::repair::Repair;
 use crate::replication::repair::healing::copies;
 use futures_util::future::join_all;
-use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_shard::base::store_settings::StoreSettings;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a peer that does not respond counts as one that may have the log, and room for it.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Peer {
     pub replica: Replica,
@@ -29,7 +26,7 @@ pub(super) struct Peer {
 pub(super) struct Poll {
     /// Those that responded, and have the same master.
     pub peers: Vec<Peer>,
-    /// The number of the others, or 0 once they have been silent for `PATIENCE`.
+    /// The number of the others, or 0 once they have been silent for too long.
     pub awaited: usize,
     /// Every known replica has responded.
     pub has_all: bool,
@@ -48,33 +45,21 @@ pub(super) async fn poll(repair: &Repair) -> Poll {
     let ask_one = async |address: &String| ask(repair, address, Some(lineage.clone()?)).await;
     let peers = Vec::from_iter(join_all(addresses.iter().map(ask_one)).await.into_iter().flatten());
 
-    let state = repair.whole_log();
-    let mut extent = state.extent.borrow_mut();
-    for peer in &peers {
-        extent.expire(peer.status.expired);
-    }
-    // A replica that is no longer listed may only be restarting.
-    let silent = addresses.len().max(extent.peers.len()) - peers.len();
-    state.silent_since.update(|since| (silent > 0).then(|| since.unwrap_or_else(Instant::now)));
-    let is_patient = state.silent_since.get().is_some_and(|since| since.elapsed() < PATIENCE);
-    if !peers.is_empty() && (addresses.len() >= extent.peers.len() || !is_patient) {
-        extent.peers = addresses;
-    }
-    Poll { peers, awaited: if is_patient { silent } else { 0 }, has_all: silent == 0, own_end }
+    let expired = Vec::from_iter(peers.iter().map(|peer| peer.status.expired));
+    let silent = repair.whole_log().record_poll(addresses, &expired);
+    Poll { peers, awaited: if silent.are_awaited { silent.count } else { 0 }, has_all: silent.count == 0, own_end }
 }
 
 /// Returns `None` if the replica does not respond, or has another `lineage`.
 pub(super) async fn ask(repair: &Repair, address: &str, lineage: Option<String>) -> Option<Peer> {
     let replica = Replica::connect(repair.control.local(), address, TIMEOUT).await.ok()?.with_lineage(lineage);
-    let apache_conns = &repair.whole_log().apache_conns;
-    apache_conns.borrow_mut().retain(|conn| conn.is_open());
-    let mut is_apache = apache_conns.borrow().iter().any(|conn| Rc::ptr_eq(conn, &replica.conn));
+    let mut is_apache = repair.whole_log().is_apache(&replica.conn);
     if !is_apache {
         match replica.status().await {
             Ok(Some(status)) => return Some(Peer { replica, status, serves_segments: true }),
             Ok(None) => {}
             Err(error) if error.is_unsupported() => {
-                apache_conns.borrow_mut().push(replica.conn.clone());
+                repair.whole_log().record_apache(replica.conn.clone());
                 is_apache = true;
             }
             Err(_) => return None,
@@ -113,7 +98,7 @@ fn has_small_records(config: &BrokerConfig) -> bool {
 pub(in crate::replication) async fn own_status(repair: &Repair) -> Status {
     let shard = &repair.shard;
     let has_room = Disks::measure(shard).await.room() > 0;
-    let extent = repair.whole_log().extent.borrow();
+    let extent = repair.whole_log().extent();
     Status {
         min: shard.marks.min().0,
         end: shard.files_end().0,

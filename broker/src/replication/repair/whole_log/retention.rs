@@ -7,7 +7,6 @@
 //! retention* expires its log by its own configuration, not the group's, and does not wait for its master.
 use super::peers;
 use crate::replication::repair::Repair;
-use std::time::Duration;
 use tracing::warn;
 use uringmq_broker_rules::repair::forced_expiry::{FullMaster, Member, Verdict};
 use uringmq_proto::types::PhyOffset;
@@ -16,19 +15,19 @@ use uringmq_proto::types::PhyOffset;
 pub(crate) async fn permits(repair: &Repair, end: PhyOffset, is_forced: bool) -> bool {
     let shard = &repair.shard;
     let state = repair.whole_log();
-    state.is_kept_by_slaves.set(false);
-    if state.is_fetching.get() {
+    state.set_kept_by_slaves(false);
+    if state.is_fetching() {
         return false;
     }
     if shard.is_slave() {
         return shard.config().has_own_retention() || is_deleted_by_master(repair, end.0).await;
     }
-    let is_alone = state.extent.borrow().peers.is_empty() && shard.marks.in_sync() <= 1;
+    let is_alone = state.extent().peers.is_empty() && shard.marks.in_sync() <= 1;
     !is_forced || is_alone || permits_force(repair, end.0).await
 }
 
 async fn is_deleted_by_master(repair: &Repair, end: u64) -> bool {
-    if end <= repair.whole_log().extent.borrow().expired {
+    if end <= repair.whole_log().extent().expired {
         return true;
     }
     let Some(master) = repair.control.local().registration.master() else {
@@ -44,7 +43,7 @@ async fn permits_force(repair: &Repair, end: u64) -> bool {
     let poll = peers::poll(repair).await;
     let state = repair.whole_log();
     let config = repair.shard.config();
-    if end <= state.extent.borrow().expired {
+    if end <= state.extent().expired {
         return true;
     }
     let statuses = poll.peers.iter().map(|peer| peer.status).filter(|status| !status.has_own_retention);
@@ -55,11 +54,11 @@ async fn permits_force(repair: &Repair, end: u64) -> bool {
         awaited: poll.awaited,
         controller_mode: config.controller_mode,
         successors_min: config.min_in_sync_replicas.max(1) as usize,
-        full_for: state.full_since.get().map_or(Duration::ZERO, |since| since.elapsed()),
+        full_for: state.full_for(),
     };
     let verdict = master.verdict();
     if verdict != Verdict::DeleteInGroup {
-        state.is_kept_by_slaves.set(true);
+        state.set_kept_by_slaves(true);
     }
     verdict != Verdict::AwaitSuccessor
 }
@@ -67,19 +66,10 @@ async fn permits_force(repair: &Repair, end: u64) -> bool {
 /// Records that the permitted segment is deleted next. Returns false if it must stay, because a fetch has begun since.
 pub(crate) async fn release(repair: &Repair, end: PhyOffset) -> bool {
     let state = repair.whole_log();
-    if state.is_fetching.get() {
+    if state.is_fetching() {
         return false;
     }
-    state.released.set(end.0);
-    {
-        let mut extent = state.extent.borrow_mut();
-        if repair.shard.config().has_own_retention() {
-            extent.start = end.0;
-        } else if !state.is_kept_by_slaves.get() {
-            // The peers adopt this offset, so it must not pass a segment that the slaves are to keep.
-            extent.expire(end.0);
-        }
-    }
+    state.release(end.0, repair.shard.config().has_own_retention());
     if let Err(error) = state.save(&repair.shard).await {
         warn!(%error, "failed to save the extent of the commit log; retrying");
     }

@@ -30,7 +30,7 @@ pub(in crate::replication) async fn ask(repair: &Repair, mut addresses: Vec<Stri
 pub(super) async fn watch(repair: &Repair) {
     let shard = &repair.shard;
     while !shard.stopping.is_closed() {
-        let addresses = repair.whole_log().extent.borrow().peers.clone();
+        let addresses = repair.whole_log().extent().peers.clone();
         match ask(repair, addresses).await {
             Some(text) => shard.findings.set(FINDING, Level::Fault, text),
             None => shard.findings.clear(FINDING),

@@ -1,18 +1,8 @@
 //! The task that compares this log with what it should contain, reports the difference and fetches it. Runs on shard 0.
 //!
-//! What it should contain is its [`Extent`]. Each round surveys the files, asks the peers if that is due, updates the
+//! What it should contain is its *extent*. Each round surveys the files, asks the peers if that is due, updates the
 //! extent, and fetches what is missing: *holes*, which are segments that lack records, and segments before the first.
 //! The broker restarts if its queues were built without the fetched records, or if the writer's own file is lost.
-//!
-//! A segment is named by its start offset. The conditions here use these fields of the extent:
-//!
-//! - `start` is where the log should begin, and `expired` how far the group's retention has deleted it.
-//! - `suspect` is a segment that lost bytes while it was appended to. It counts as a hole even if it looks whole.
-//! - `unindexed` has the holes that the queues were built without, so fetching one needs a restart.
-//! - `lost_record` is a synced record that was lost with the end of the log.
-//!
-//! [`WholeLog::first`] is where the log begins once the deletion that retention has begun is over.
-use super::extent::Extent;
 use super::peers::{self, Poll};
 use super::source_choice::{Outcome, SourceChoice};
 use super::space::Disks;
@@ -27,6 +17,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
 use uringmq_broker_rules::findings::Level;
+use uringmq_broker_rules::repair::extent::{MasterLog, Observed};
 use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_broker_shard::periodic::Task;
 use uringmq_runtime::spawn_local;
@@ -41,14 +32,9 @@ const POLL_PERIOD: Duration = Duration::from_secs(10);
 /// Call it before retention may delete a segment.
 pub(crate) async fn start(repair: &'static Repair) {
     let shard = &repair.shard;
-    let state = repair.whole_log();
-    let config = shard.config();
-    let stored = Extent::load(&shard.io, &config).await.filter(|extent| extent.start <= shard.settled_end().0);
-    state.saved.replace(stored.clone().unwrap_or_default());
-    state.extent.replace(stored.unwrap_or_else(|| Extent::new(&config, shard.marks.min().0)));
-    state.is_running.set(true);
+    repair.whole_log().load(shard).await;
     spawn_local(run(repair)).detach();
-    if !config.controller_mode && !shard.is_slave() {
+    if !shard.config().controller_mode && !shard.is_slave() {
         spawn_local(super::rivals::watch(repair)).detach();
     }
 }
@@ -73,7 +59,7 @@ async fn run(repair: &Repair) {
             repair.replication.run(|replication| async move { replication.stop.request_restart() }).await;
             return;
         }
-        watch.state.is_fetching.set(false);
+        watch.state.set_fetching(false);
         let is_urgent = shard.findings.level(FINDING) == Some(Level::Incomplete) || watch.awaits_master();
         shard.sleep(if is_urgent { SHORT_PERIOD } else { PERIOD }).await;
     }
@@ -96,7 +82,7 @@ impl Watch<'_> {
     async fn round(&mut self) -> Result<(), StoreError> {
         let shard = &self.repair.shard;
         let is_full = shard.marks.disk_full.load(Ordering::Relaxed) != 0;
-        self.state.full_since.update(|since| is_full.then(|| since.unwrap_or_else(Instant::now)));
+        self.state.record_disk(is_full);
         self.survey.round(self.repair, &self.files).await?;
         let poll = if self.is_poll_due() { self.poll().await } else { Poll::default() };
         self.update_extent(&poll);
@@ -121,12 +107,12 @@ impl Watch<'_> {
             return Ok(()); // nobody was asked in this round, or the log is still empty
         }
         // Keeps retention from deleting a segment. `run` clears it, also after an error.
-        self.state.is_fetching.set(true);
+        self.state.set_fetching(true);
         let outcome = match self.survey.broken_active {
             Some(start) => self.reopen(&poll, start).await?,
             None => self.fill_holes(&poll).await?.max(self.fetch_older(&poll).await?),
         };
-        let awaits_end = self.state.extent.borrow().lost_record.is_some();
+        let awaits_end = self.state.extent().lost_record.is_some();
         if let Some(lack) = self.lack() {
             self.report_lack(&lack, if self.needs_restart || awaits_end { Outcome::Later } else { outcome });
         }
@@ -134,7 +120,7 @@ impl Watch<'_> {
     }
 
     fn has_peers(&self) -> bool {
-        !self.state.extent.borrow().peers.is_empty()
+        !self.state.extent().peers.is_empty()
     }
 
     fn awaits_master(&self) -> bool {
@@ -144,7 +130,7 @@ impl Watch<'_> {
     fn is_poll_due(&self) -> bool {
         let slaves = self.repair.shard.marks.slaves.load(Ordering::Relaxed) as usize;
         let is_connected = slaves > 0 || calls::followed_master(self.repair.control.local()).is_some();
-        let has_news = self.awaits_master() || slaves > self.state.extent.borrow().peers.len();
+        let has_news = self.awaits_master() || slaves > self.state.extent().peers.len();
         let is_stale = self.polled.is_none_or(|polled| polled.elapsed() >= POLL_PERIOD);
         (is_connected && (has_news || is_stale)) || (self.has_peers() && self.lack().is_some())
     }
@@ -156,27 +142,20 @@ impl Watch<'_> {
 
     fn update_extent(&mut self, poll: &Poll) {
         let shard = &self.repair.shard;
-        let mut extent = self.state.extent.borrow_mut();
-        let first = self.state.first(shard);
-        let end = shard.files_end().0;
         let followed = calls::followed_master(self.repair.control.local()).map(|master| master.broker);
-        let master =
-            poll.peers.iter().find(|peer| Some(&peer.replica.address) == followed.as_ref()).map(|peer| peer.status);
-        if let Some(master) = master {
-            extent.start = self.files.start_of(master.start).max(extent.expired);
-            self.knows_master = true;
-        }
-        // Such a broker decides alone what it keeps, so it never lacks older segments.
-        if shard.config().has_own_retention() || extent.peers.is_empty() {
-            extent.start = first;
-        }
-        extent.indexed_from = shard.marks.min().0;
-        extent.unindexed.retain(|start| *start >= first);
-        extent.suspect.take_if(|start| *start < first);
+        let master = poll.peers.iter().find(|peer| Some(&peer.replica.address) == followed.as_ref());
+        self.knows_master |= master.is_some();
+        let seen = Observed {
+            min: shard.marks.min().0,
+            first: self.state.first(shard),
+            end: shard.files_end().0,
+            has_own_retention: shard.config().has_own_retention(),
+            master: master
+                .map(|peer| MasterLog { start: self.files.start_of(peer.status.start), end: peer.status.end }),
+        };
         if shard.is_slave() {
-            // The loss is over once this log has passed the record again, or has all that the master has.
-            extent.lost_record.take_if(|at| *at < end || master.is_some_and(|master| master.end <= end));
-        } else if let Some(at) = extent.lost_record.take() {
+            self.state.follow_as_slave(&seen);
+        } else if let Some(at) = self.state.follow_as_master(&seen) {
             let text = format!(
                 "this master began to serve without the record at {at}, which its checkpoint named; check this disk, and \
                  whether a slave reports that it is ahead. A restart clears this finding"
@@ -187,14 +166,14 @@ impl Watch<'_> {
 
     /// The incomplete segments that have not expired.
     fn holes(&self) -> BTreeSet<u64> {
-        let extent = self.state.extent.borrow();
+        let extent = self.state.extent();
         let from = extent.start.max(self.state.first(&self.repair.shard));
         let all = self.survey.holes.iter().chain(&extent.suspect).chain(&self.survey.broken_active);
         all.copied().filter(|start| *start >= from).collect()
     }
 
     fn lack(&self) -> Option<String> {
-        self.state.extent.borrow().describe_lack(self.repair.shard.marks.min().0, &self.holes())
+        self.state.extent().describe_lack(self.repair.shard.marks.min().0, &self.holes())
     }
 
     fn report_whole(&self) {
@@ -209,7 +188,7 @@ impl Watch<'_> {
                 format!("{text}, but the master may have older ones; {remedy}"),
             );
         } else {
-            let peers = self.state.extent.borrow().peers.len();
+            let peers = self.state.extent().peers.len();
             shard.findings.set(FINDING, Level::Fine, format!("{text}; known peers: {peers}"));
         }
     }
@@ -236,7 +215,7 @@ impl Watch<'_> {
     /// The writer has the lost file open, so only a restart helps. That file may be the only copy until a peer has
     /// caught up.
     async fn reopen(&mut self, poll: &Poll, start: u64) -> Result<Outcome, StoreError> {
-        self.state.extent.borrow_mut().suspect = Some(start);
+        self.state.record_suspect(start);
         self.state.save(&self.repair.shard).await?;
         // An Apache broker serves no segments, but as a master it sends the end of the log again by replication.
         let can_supply = |peer: &&peers::Peer| peer.serves_segments || self.repair.shard.is_slave();
@@ -255,7 +234,7 @@ impl Watch<'_> {
         for start in self.holes() {
             self.files.restore_length(start, shard.config().retention_policy().space_limits()).await?;
             if self.files.is_blank(start).await? {
-                self.state.extent.borrow_mut().unindexed.insert(start);
+                self.state.record_unindexed(start);
                 self.state.save(shard).await?;
             }
             if Disks::measure(shard).await.are_full() {
@@ -265,9 +244,7 @@ impl Watch<'_> {
             let outcome = self.source_choice.fetch(shard, &self.files, poll, start).await?;
             if outcome == Outcome::Fetched {
                 self.survey.forget(start);
-                let mut extent = self.state.extent.borrow_mut();
-                extent.suspect.take_if(|suspect| *suspect == start);
-                self.needs_restart |= extent.unindexed.contains(&start);
+                self.needs_restart |= self.state.record_fetched(start);
             } else if outcome == Outcome::NobodyHasIt && self.survey.holes.contains(&start) {
                 self.files.make_blank_if_empty(start).await?;
             }
@@ -280,7 +257,7 @@ impl Watch<'_> {
     async fn fetch_older(&mut self, poll: &Poll) -> Result<Outcome, StoreError> {
         let shard = &self.repair.shard;
         let segment_bytes = self.files.segment_bytes();
-        let wanted = self.state.extent.borrow().start;
+        let wanted = self.state.extent().start;
         let min = shard.marks.min().0;
         if wanted >= min {
             return Ok(Outcome::Fetched);
@@ -289,7 +266,7 @@ impl Watch<'_> {
         let offered =
             poll.peers.iter().map(|peer| self.files.start_of(peer.status.min)).fold(min, u64::min).max(wanted);
         if offered == min && poll.has_all && !shard.is_slave() {
-            self.state.extent.borrow_mut().start = min;
+            self.state.give_up_before(min);
             let text = format!(
                 "no replica has the segments from {wanted} to {min}, and none knows that they expired; if they are \
                  needed, restore the files. A restart clears this finding"
@@ -301,7 +278,7 @@ impl Watch<'_> {
         if Disks::measure(shard).await.room() < min - offered {
             return Ok(Outcome::NoRoom);
         }
-        if self.state.first(shard) != self.state.saved.borrow().indexed_from {
+        if self.state.is_deleting(shard) {
             return Ok(Outcome::Later); // retention is deleting the first segment
         }
         if offered < min {

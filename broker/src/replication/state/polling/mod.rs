@@ -167,7 +167,7 @@ async fn copy_versioned(
     if let Some(mut table) = fetch::<SubscriptionGroupWrapper>(conn, seen.groups, &mut seen.unpaged, timeout).await? {
         seen.groups = Some(table.versions());
         seen.deletions.keep_groups(table_sync, &mut table);
-        let changed = table_sync.control.local().groups.borrow_mut().copy(table);
+        let changed = table_sync.control.local().groups.copy(table);
         if !changed.is_empty() {
             table_sync.control.local().groups_changed(&changed);
         }
@@ -192,10 +192,7 @@ async fn copy_progress(
     let answer = call(conn, request::GET_ALL_MESSAGE_REQUEST_MODE, &[]).await?;
     let code = request::GET_ALL_MESSAGE_REQUEST_MODE;
     let table = modes::decode_file(&answer.body).map_err(SyncError::body(code))?;
-    let changed = table_sync.control.local().modes.borrow_mut().copy(table);
-    if changed {
-        table_sync.control.local().modes_copied();
-    }
+    table_sync.control.local().modes.copy(table);
     Ok(())
 }
 
@@ -342,20 +339,17 @@ async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrap
     let mappings = table.mapping_data_version.zip(table.topic_queue_mapping_detail_map.take());
     let deleting = control.deletions.begin();
     let missing = control.topics.borrow().missing_from(&table);
-    making::record(table_sync.control.local(), &missing, |_| stored.0).await;
-    let (changed, deleted) = control.topics.borrow_mut().copy(table);
+    making::record(control, &missing, |_| stored.0).await;
+    let (changed, deleted) = control.topics.copy(table);
     if !changed.is_empty() || !deleted.is_empty() {
         info!(changed = changed.len(), ?deleted, "synced topics from master");
     }
     if !deleted.is_empty() {
         // Remove the deleted topics' static mappings explicitly. If only this slave still had a topic, the master's
         // mapping version does not change, so the copy below would not remove its mapping.
-        control.mappings.borrow_mut().remove(deleted.iter().map(|name| &**name), table_sync.shard.now_ms());
+        control.mappings.remove(&deleted);
         let change = control.topics_removed(&[&deleted[..], &changed[..]].concat());
-        if let Err(e) =
-            making::finish_deletion(table_sync.control.local(), deleting, &deleted, Some(change), |_| Some(stored))
-                .await
-        {
+        if let Err(e) = making::finish_deletion(control, deleting, &deleted, Some(change), |_| Some(stored)).await {
             warn!(error = %e, "failed to save topics synced from master");
         }
     } else if !changed.is_empty() {
@@ -363,8 +357,8 @@ async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrap
     }
     // A master without static topics, such as Apache 4.9, sends no mapping version.
     let Some((version, mappings)) = mappings else { return };
-    if control.mappings.borrow_mut().copy(version, mappings)
-        && let Err(e) = control.mappings_changed().await
+    if control.mappings.copy(version, mappings)
+        && let Err(e) = control.mappings.publish_and_save().await
     {
         warn!(error = %e, "failed to save static topic mappings synced from master");
     }

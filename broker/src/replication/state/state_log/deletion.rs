@@ -110,9 +110,7 @@ async fn forget_unused_lites(state_log: &StateLog, topics: &[Arc<str>]) -> Resul
     let queues = facts_of(shard, keys, None, Wanted::default()).await?;
     let unused = queues.into_iter().filter(|(_, facts)| facts.max == 0);
     let unused: Vec<_> = unused.filter_map(|(key, _)| shard.topics.borrow().by_id(key.topic).cloned()).collect();
-    let control = state_log.control();
-    control.topics.borrow_mut().delete(unused.iter().map(|topic| &*topic.name), shard.now_ms());
-    control.publish_topics();
+    state_log.control().topics.delete(unused.iter().map(|topic| &*topic.name));
     Ok(())
 }
 
@@ -121,11 +119,10 @@ async fn forget_unused_lites(state_log: &StateLog, topics: &[Arc<str>]) -> Resul
 pub(super) async fn unlist(state_log: &StateLog, topics: &[Arc<str>]) {
     let shard = &state_log.shard;
     let control = state_log.control();
-    let now_ms = shard.now_ms();
-    if control.mappings.borrow_mut().remove(topics.iter().map(|name| &**name), now_ms) {
-        control.mappings_copied();
+    if control.mappings.remove(topics) {
+        control.mappings.publish();
     }
-    let unlisted: Vec<_> = topics.iter().filter(|name| control.topics.borrow_mut().unlist(name, now_ms)).collect();
+    let unlisted: Vec<_> = topics.iter().filter(|name| control.topics.unlist(name)).collect();
     if !unlisted.is_empty() {
         info!(topics = ?unlisted, "applied the deletion of topics");
         let _ = control.topics_removed(topics);

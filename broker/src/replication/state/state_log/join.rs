@@ -55,27 +55,26 @@ pub(crate) async fn serve(state_log: &StateLog, request: &Command<'_>) -> Result
     }
     // Make the slave fetch the users and policies again, by logging that they have changed. It may have passed an
     // earlier such record at a time when it could not fetch them.
-    queue.users_changed.update(|changed| changed || shard.config().security.authentication);
+    if shard.config().security.authentication {
+        queue.request_users_notice();
+    }
     let is_first = state_log.position().is_alone();
     state_log.position_mut().share();
     if is_first || request.ext.get(WANTS_SNAPSHOT) == Some("true") {
-        queue.wants_snapshot.set(true);
+        queue.request_snapshot();
     }
     confirm::set_replicated(shard, true).await;
     queue.flush().await;
     // The file must say that a slave follows this master, so that it waits for its slaves after a restart too.
     let was_saved = state_log.saved_position().is_shared();
     let is_saved = was_saved || position::save(state_log).await.is_ok();
-    let is_writable = is_saved && queue.is_running.get() && !queue.is_failing.get();
+    let is_writable = is_saved && queue.is_writable();
     let next = match state_log.position().next() {
         Some(next) if is_writable => next,
         _ => return Err(BrokerError::Busy("[REJECTREQUEST]the state log cannot be written".into())),
     };
     let response = master_clock::add_to(shard, Response::ok());
-    Ok(response
-        .with(SNAPSHOT, state_log.logger().snapshot_offset())
-        .with(NEXT, next)
-        .with(LOG_END, queue.logged_to.get()))
+    Ok(response.with(SNAPSHOT, state_log.logger().snapshot_offset()).with(NEXT, next).with(LOG_END, queue.logged_to()))
 }
 
 /// A slave's state for one connection to its master's broker port.
@@ -255,6 +254,6 @@ async fn leave(state_log: &StateLog) -> Result<(), CopyError> {
     doubt::settle(state_log);
     position::set_in_use(shard, false).await;
     confirm::set_replicated(shard, false).await;
-    state_log.control().locks.borrow_mut().own_copies(shard.steady_ms());
+    state_log.control().locks.own_copies();
     Ok(position::amend(state_log, |position| *position = Position::default()).await?)
 }

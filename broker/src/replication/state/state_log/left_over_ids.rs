@@ -47,15 +47,14 @@ async fn release(state_log: &StateLog, ids: HashSet<TopicId>) -> Option<()> {
     for owner in 0..shard.shards {
         let ids = ids.clone();
         for recreated in shard.run_on(owner, move |owner| in_use(owner, ids)).await? {
-            control.topics.borrow_mut().left_over.remove(&recreated);
+            control.topics.keep_id(recreated);
         }
     }
     // A link that is refused an id waits for this guard, and then gets a new one.
     let _deleting = control.deletions.begin();
-    for id in state_log.shards.run_on(shard.ha_shard, |state_log| async move { state_log.id_watch().close() }).await? {
-        control.topics.borrow_mut().release(id);
-    }
-    control.publish_topics();
+    let unused =
+        state_log.shards.run_on(shard.ha_shard, |state_log| async move { state_log.id_watch().close() }).await?;
+    control.topics.release_ids(unused);
     shard.await_queue_removal().await;
     watch(state_log, HashSet::new()).await.map(drop)
 }

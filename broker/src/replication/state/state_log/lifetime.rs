@@ -150,10 +150,10 @@ pub(crate) async fn begin(state_log: &'static StateLog) -> Result<(), StoreError
     if !state_log.shard.logs_state() {
         return Ok(());
     }
-    // Lock renewals are not logged, so every known lock gets a full expiry time.
-    state_log.control().locks.borrow_mut().own_copies(state_log.shard.steady_ms());
-    let wants_snapshot = state_log.position().leads_with_snapshot();
-    state_log.control().log_queue.wants_snapshot.set(wants_snapshot);
+    state_log.control().locks.own_copies();
+    if state_log.position().leads_with_snapshot() {
+        state_log.control().log_queue.request_snapshot();
+    }
     logger::start(state_log).await;
     amend_unless_full(state_log, Position::lead).await?;
     if !persist::offsets_follow_state_log(state_log.control()) {
@@ -211,7 +211,7 @@ pub(crate) async fn save(state_log: &StateLog) {
 /// Ensures that no replay undoes the changes that a master has saved in its files. That would happen if the log had an
 /// earlier value of a row, but lost the latest in a power cut or had no space for it. Call it after `confirm`.
 pub(crate) async fn make_durable(state_log: &StateLog) {
-    let is_failing = state_log.control().log_queue.is_failing.get();
+    let is_failing = state_log.control().log_queue.is_failing();
     if state_log.shard.logs_state() && (is_failing || sync_log(&state_log.shard).await.is_err()) {
         save(state_log).await;
     }
@@ -228,6 +228,5 @@ pub(crate) async fn hand_over(state_log: &StateLog) {
 pub(crate) async fn close(state_log: &StateLog) {
     let queue = &state_log.control().log_queue;
     queue.flush().await;
-    queue.is_running.set(false);
-    queue.served.raise(u64::MAX); // ends every wait for the logger
+    queue.close();
 }

@@ -1,11 +1,9 @@
 //! The one task of a master that writes the state log. Each round logs all rows that have changed since the last.
-//!
-//! A handler that needs its change in the log raises `wanted` in the control's `log_queue`, and waits until `served`
-//! reaches that *ticket*. A round serves the tickets from before it began, even if its write fails.
+//! Handlers wake it, and wait for it, through `control/log_queue.rs`.
 use super::entry::{self, Entry, Progress, SnapshotHead};
 use super::{StateLog, control_rows, doubt, identity_rows, progress, queue_rows};
 use crate::control;
-use crate::control::confirm::StateEvent;
+use crate::control::log_queue::StateEvent;
 use crate::delivery::append;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -56,7 +54,7 @@ pub(super) async fn start(state_log: &'static StateLog) {
     let queue = &state_log.control().log_queue;
     control::adopt_topics(state_log.control(), [(names::STATE_LOG_TOPIC.to_owned(), (1, QueueType::Plain))].into())
         .await;
-    queue.is_running.set(true);
+    queue.open();
     state_log.shards.run_on_all(|state_log| async move { drop(spawn_local(watch_offsets(state_log)).detach()) }).await;
     spawn_local(run(state_log)).detach();
     queue.flush().await;
@@ -93,12 +91,12 @@ async fn run(state_log: &StateLog) {
     let mut round = Round::default();
     let progress = state_log.position().progress().cloned();
     let mut last = Logged { progress, clock_steps: state_log.shard.clock.steps_to_log() };
-    while queue.is_running.get() {
-        let ticket = queue.wanted.get();
+    while queue.is_running() {
+        let ticket = queue.last_ticket();
         let written = async {
             // First retry the entries left by a failed write, to preserve the order.
             write(state_log, &mut round).await?;
-            let was_woken = ticket > queue.served.at() || queue.is_failing.get();
+            let was_woken = !queue.is_served(ticket) || queue.is_failing();
             round = collect(state_log, was_woken, &mut last).await;
             write(state_log, &mut round).await
         };
@@ -108,9 +106,8 @@ async fn run(state_log: &StateLog) {
         {
             error!(%error, times, "failed to write the state log; retrying");
         }
-        queue.is_failing.set(written.is_err());
-        queue.served.raise(ticket);
-        timeout(TICK, queue.wakeup.wait()).await;
+        queue.end_round(ticket, written.is_err());
+        timeout(TICK, queue.woken()).await;
     }
 }
 
@@ -121,14 +118,14 @@ async fn collect(state_log: &StateLog, was_woken: bool, last: &mut Logged) -> Ro
     let shard = &state_log.shard;
     let control = state_log.control();
     let mut lines = Lines::default();
-    let queue = &control.log_queue;
+    let requested = control.log_queue.take_requested();
     // Records without rows matter only to slaves.
     let is_followed = !state_log.position().is_alone();
     let is_complete = !doubt::exists(state_log);
-    let is_snapshot = queue.wants_snapshot.take() || (is_followed && is_complete && is_snapshot_outdated(state_log));
-    let events = queue.events.take();
-    let names_users = (queue.users_changed.take() || is_snapshot) && is_followed;
-    let wants_record = queue.wants_record.take() && is_followed;
+    let is_snapshot = requested.snapshot || (is_followed && is_complete && is_snapshot_outdated(state_log));
+
+    let names_users = (requested.users_notice || is_snapshot) && is_followed;
+    let wants_record = requested.record && is_followed;
     let generations = shard.generations.borrow().clone();
     if let Some(steps) = shard.clock.steps_to_log()
         && (is_snapshot || last.clock_steps.as_ref() != Some(&steps))
@@ -136,7 +133,7 @@ async fn collect(state_log: &StateLog, was_woken: bool, last: &mut Logged) -> Ro
         lines.push(&Entry::ClockSteps(steps.clone()));
         last.clock_steps = Some(steps);
     }
-    for event in events {
+    for event in requested.events {
         match event {
             StateEvent::Generations(patch) => lines.push(&Entry::Generations(patch)),
             StateEvent::TopicsDeleted(topics, begins) => lines.push(&Entry::TopicsDeleted(topics, begins)),
@@ -217,7 +214,7 @@ async fn write(state_log: &StateLog, round: &mut Round) -> Result<(), StoreError
                 position.set_progress(progress);
             }
             state_log.delivered.set_next_list(next);
-            state_log.control().log_queue.logged_to.set(shard.marks.written.load(Ordering::Acquire));
+            state_log.control().log_queue.record_logged_to(shard.marks.written.load(Ordering::Acquire));
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //! locks.
 use super::StateLog;
 use super::entry::{LockRow, PAGE_ROWS, Progress};
-use crate::control::stamps::{POSITION as FILE, Stamps};
+use crate::control::stamps::{POSITION as FILE, TableStamps};
 use crate::control::table_file::{self, TableFile};
 use crate::control::{generations, persist};
 use crate::delivery::{delay, pop, timer};
@@ -26,7 +26,7 @@ pub(super) struct Stored {
     pub position: Position,
     pub locks: Arc<Vec<LockRow>>,
     /// The versions of the table files that cover the position. A start compares them with the files that it finds.
-    pub stamps: Option<Stamps>,
+    pub stamps: Option<TableStamps>,
 }
 
 #[derive(Default)]
@@ -129,7 +129,7 @@ async fn write(state_log: &StateLog, stored: Stored) -> Result<(), StoreError> {
 /// Tells every shard whether metadata is kept in the state log.
 pub(super) async fn set_in_use(shard: &Rc<Shard>, is_used: bool) {
     if shard.has_state_log.get() != is_used {
-        shard.run_on_all(move |each| async move { each.has_state_log.set(is_used) }).await;
+        shard.run_on_all(move |each| async move { each.set_has_state_log(is_used) }).await;
         shard.offsets.mark_dirty(); // the consumer offset file stores this flag
     }
 }

@@ -62,13 +62,13 @@ async fn remove_missing(state_log: &StateLog, removes_all: bool) {
     let table = shard.generations.borrow().clone();
     let was_deleted = |generation| generation != Generation::default();
 
-    let mut topics = control.topics.borrow_mut().unlogged.finish();
+    let mut topics = control.topics.finish_tracking();
     topics.retain(|name| shard.topic(name).is_some() && !control.topics.borrow().is_system(name));
     let in_use = with_messages(shard, &topics).await;
     let gone = topics.extract_if(|name| !in_use.contains(name) && (removes_all || was_deleted(table.topic(name))));
     deletion::unlist(state_log, &gone.collect::<Vec<_>>()).await;
 
-    let mut groups = control.groups.borrow_mut().unlogged.finish();
+    let mut groups = control.groups.finish_tracking();
     let gone = groups.extract_if(|name| removes_all || was_deleted(table.group(name)));
     control_rows::apply_groups(state_log, gone.map(|name| (name, None, Vec::new())));
     outdated::warn_of_kept(topics.iter().chain(&groups));
@@ -77,9 +77,9 @@ async fn remove_missing(state_log: &StateLog, removes_all: bool) {
     let is_gone = move |topic: &str, group: &str| {
         !kept.contains(topic) && (removes_all || was_deleted(table.topic(topic)) || was_deleted(table.group(group)))
     };
-    let modes = control.modes.borrow_mut().unlogged.finish().into_iter();
+    let modes = control.modes.finish_tracking().into_iter();
     control_rows::apply_modes(state_log, modes.filter(|(topic, group)| is_gone(topic, group)).map(|key| (key, None)));
-    let locks = control.locks.borrow_mut().unlogged.finish();
+    let locks = control.locks.finish_tracking();
     control_rows::apply_locks(state_log, locks.into_iter().map(|key| (key, None)));
     let remove = move |state_log: &'static StateLog| {
         let is_gone = is_gone.clone();

@@ -42,7 +42,7 @@ fn differences(state_log: &StateLog, stored: &Stored, start: &Start) -> Differen
     let files = &state_log.control().files;
     let mut found = files.differences(stored.stamps.as_ref());
     found.remove(persist::other_offsets_file(&state_log.shard.config()));
-    files.stale.borrow_mut().extend(found.keys());
+    files.mark_stale(found.keys().copied());
     let is_lost = match files.at_start(stamps::POSITION) {
         Condition::Current(_) | Condition::Unchecked(_) => false,
         Condition::Absent => start.queue.end > 0,

@@ -35,8 +35,7 @@ impl Frames {
         while !bytes.is_empty() {
             if self.body_left > 0 {
                 let (body, rest) = bytes.split_at(bytes.len().min(self.body_left));
-                intake.received.borrow_mut().bytes.extend_from_slice(body);
-                intake.next.set(intake.next.get().map(|next| next + body.len() as u64));
+                intake.add_bytes(body);
                 self.body_left -= body.len();
                 bytes = rest;
                 continue;
@@ -50,11 +49,7 @@ impl Frames {
             bytes = rest;
             let Some(head) = self.head(intake)? else { continue };
             self.head.clear();
-            match intake.next.get() {
-                Some(wanted) if wanted != head.at => return Err(Ended::WrongOffset { got: head.at, wanted }),
-                None if head.body_bytes > 0 => intake.next.set(Some(head.at)),
-                _ => {}
-            }
+            intake.begin_frame(&head)?;
             self.body_left = head.body_bytes;
         }
         Ok(())
@@ -66,10 +61,10 @@ impl Frames {
         let Protocol::Switch { last_epoch } = &mut self.protocol else { return Ok(TransferHead::decode(&self.head)?) };
         let Some(head) = Head::decode(&self.head)? else { return Ok(None) };
         if last_epoch.is_none_or(|last| last.epoch < head.epoch.epoch) {
-            intake.new_epochs.borrow_mut().push(head.epoch);
+            intake.add_epoch(head.epoch);
             *last_epoch = Some(head.epoch);
         }
-        intake.confirm.set(intake.confirm.get().max(head.confirm));
+        intake.raise_confirm(head.confirm);
         Ok(Some(TransferHead { at: head.at, body_bytes: head.body_bytes }))
     }
 }
