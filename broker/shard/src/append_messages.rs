@@ -91,7 +91,7 @@ pub struct AppendGroup {
     /// assigns.
     pub lights: Vec<(QueueKey, QueueOffset)>,
     pub runs: Vec<Run>,
-    pub stamps: Stamps,
+    pub times: StageTimes,
 }
 
 impl AppendGroup {
@@ -120,7 +120,7 @@ impl AppendGroup {
             bytes,
             records,
             hashes,
-            stamps: self.stamps,
+            times: self.times,
         }
     }
 
@@ -146,14 +146,14 @@ impl AppendGroup {
             hashes: self.hashes.split_off(hash_from as usize),
             lights: self.lights.split_off(late.first_light as usize),
             runs,
-            stamps: self.stamps,
+            times: self.times,
         }
     }
 }
 
 /// When an `AppendGroup` got its first record, was sent to the writer, and was received there.
 #[derive(Clone, Copy, Debug)]
-pub struct Stamps {
+pub struct StageTimes {
     pub begun: Instant,
     pub pushed: Instant,
     pub taken: Instant,
@@ -171,7 +171,7 @@ pub struct Receipt {
 
 /// Why the writer refused an append. It crosses cores, so the store's error is reduced to what the sender needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum NotAppended {
     TooLarge {
         bytes: usize,
         max: usize,
@@ -187,28 +187,30 @@ pub enum Refusal {
     TooFewReplicas,
 }
 
-impl Refusal {
+impl NotAppended {
     pub fn of(e: &StoreError) -> Self {
         match e {
-            StoreError::TooLarge { bytes, max } => Refusal::TooLarge { bytes: *bytes, max: *max },
-            StoreError::NoSpace(at) => Refusal::NoSpace(*at),
-            StoreError::DiskFull => Refusal::DiskFull,
-            StoreError::Slave => Refusal::Slave,
-            StoreError::TooFewReplicas => Refusal::TooFewReplicas,
-            StoreError::Poisoned { op, at } | StoreError::Io { op, at, .. } => Refusal::Poisoned { op, at: *at },
-            StoreError::Corrupt { at, .. } | StoreError::OutOfRange(at) => Refusal::Poisoned { op: "append", at: *at },
-            StoreError::File { op, .. } => Refusal::Poisoned { op, at: PhyOffset(0) },
-            StoreError::Refused { .. } => Refusal::Poisoned { op: "append", at: PhyOffset(0) },
+            StoreError::TooLarge { bytes, max } => NotAppended::TooLarge { bytes: *bytes, max: *max },
+            StoreError::NoSpace(at) => NotAppended::NoSpace(*at),
+            StoreError::DiskFull => NotAppended::DiskFull,
+            StoreError::Slave => NotAppended::Slave,
+            StoreError::TooFewReplicas => NotAppended::TooFewReplicas,
+            StoreError::Poisoned { op, at } | StoreError::Io { op, at, .. } => NotAppended::Poisoned { op, at: *at },
+            StoreError::Corrupt { at, .. } | StoreError::OutOfRange(at) => {
+                NotAppended::Poisoned { op: "append", at: *at }
+            }
+            StoreError::File { op, .. } => NotAppended::Poisoned { op, at: PhyOffset(0) },
+            StoreError::Refused { .. } => NotAppended::Poisoned { op: "append", at: PhyOffset(0) },
         }
     }
     pub fn to_error(self) -> StoreError {
         match self {
-            Refusal::TooLarge { bytes, max } => StoreError::TooLarge { bytes, max },
-            Refusal::NoSpace(at) => StoreError::NoSpace(at),
-            Refusal::Poisoned { op, at } => StoreError::Poisoned { op, at },
-            Refusal::DiskFull => StoreError::DiskFull,
-            Refusal::Slave => StoreError::Slave,
-            Refusal::TooFewReplicas => StoreError::TooFewReplicas,
+            NotAppended::TooLarge { bytes, max } => StoreError::TooLarge { bytes, max },
+            NotAppended::NoSpace(at) => StoreError::NoSpace(at),
+            NotAppended::Poisoned { op, at } => StoreError::Poisoned { op, at },
+            NotAppended::DiskFull => StoreError::DiskFull,
+            NotAppended::Slave => StoreError::Slave,
+            NotAppended::TooFewReplicas => StoreError::TooFewReplicas,
         }
     }
 }
@@ -216,5 +218,5 @@ impl Refusal {
 pub struct Appended {
     /// When the writer sent these acknowledgements.
     pub sent: Instant,
-    pub acks: Vec<(u32, Result<Receipt, Refusal>)>,
+    pub acks: Vec<(u32, Result<Receipt, NotAppended>)>,
 }

@@ -9,7 +9,7 @@ pub mod resends;
 use crate::Shard;
 pub use crate::append_messages::Link;
 pub(crate) use crate::append_messages::{AppendGroup, RecordMeta, WriterProperties};
-pub use crate::append_messages::{Appended, Receipt, Refusal, Run, Stamps};
+pub use crate::append_messages::{Appended, NotAppended, Receipt, Run, StageTimes};
 use crate::append_messages::{CHECKED, TOKEN_INDEX};
 use crate::base::responses;
 use crate::mesh::Msg;
@@ -73,14 +73,14 @@ pub struct PendingSend {
     pub held_bytes: usize,
 }
 
-enum Pending {
+enum Waiter {
     Send(PendingSend),
-    Wait(flume::Sender<Result<Receipt, Refusal>>),
+    Wait(flume::Sender<Result<Receipt, NotAppended>>),
 }
 
 /// An append that the writer has not acknowledged yet.
 struct InFlight {
-    pending: Pending,
+    pending: Waiter,
     topic: TopicId,
     messages: u32,
     bytes: usize,
@@ -121,7 +121,7 @@ impl Appends {
         self.in_flight_bytes.get()
     }
     pub fn sends_in_flight(&self) -> u64 {
-        self.pending.borrow().iter().filter(|(_, run)| matches!(run.pending, Pending::Send(_))).count() as u64
+        self.pending.borrow().iter().filter(|(_, run)| matches!(run.pending, Waiter::Send(_))).count() as u64
     }
 
     pub fn delay_levels_ms(&self) -> &[u64] {
@@ -169,13 +169,23 @@ impl Appends {
         Box::new(AppendGroup {
             from,
             bytes,
-            stamps: Stamps { begun: now, pushed: now, taken: now },
+            times: StageTimes { begun: now, pushed: now, taken: now },
             lens: Vec::with_capacity(64),
             records: Vec::with_capacity(64),
             hashes: Vec::with_capacity(128),
             lights: Vec::new(),
             runs: Vec::with_capacity(64),
         })
+    }
+
+    /// Records a report that some items of `run`, with `bytes` in all, are duplicates.
+    pub(crate) fn record_originals(&self, run: Run, found: Vec<Option<Original>>, bytes: usize) {
+        let send = &mut self.pending.borrow_mut()[(run.token & TOKEN_INDEX) as usize];
+        send.messages = found.iter().filter(|original| original.is_none()).count() as u32;
+        send.bytes -= bytes;
+        self.in_flight_bytes.set(self.in_flight_bytes.get() - bytes);
+        self.memory.sub(bytes);
+        resends::merge(&mut send.originals, found);
     }
 }
 
@@ -249,18 +259,18 @@ impl<'a> NewMessage<'a> {
 }
 
 /// A handle for awaiting the append of a message that the broker itself stores.
-pub struct Gathered(flume::Receiver<Result<Receipt, Refusal>>);
+pub struct Gathered(flume::Receiver<Result<Receipt, NotAppended>>);
 
 impl Gathered {
     pub async fn stored(self) -> Result<Receipt, StoreError> {
         match self.outcome().await {
-            Some(outcome) => outcome.map_err(Refusal::to_error),
+            Some(outcome) => outcome.map_err(NotAppended::to_error),
             None => Err(StoreError::Poisoned { op: "append while stopping", at: PhyOffset(0) }),
         }
     }
 
     /// The writer's response, or `None` if the shard has stopped without one.
-    pub async fn outcome(self) -> Option<Result<Receipt, Refusal>> {
+    pub async fn outcome(self) -> Option<Result<Receipt, NotAppended>> {
         self.0.recv_async().await.ok()
     }
 }
@@ -397,16 +407,16 @@ impl<'s> RunBuilder<'s> {
     }
 
     /// Adds the run to the group. Returns whether the group is full, so that the caller must push it now.
-    fn finish(mut self, pending: Pending, numbered: bool, wait_durable: bool) -> bool {
+    fn finish(mut self, pending: Waiter, numbered: bool, wait_durable: bool) -> bool {
         let bytes = self.start.bytes as usize;
         let group = self.group.as_mut().expect("held until drop");
         if group.runs.is_empty() {
-            group.stamps.begun = Instant::now();
+            group.times.begun = Instant::now();
         }
         let topic = self.start.key.topic;
         let messages = self.start.record_count.max(self.start.late.messages.into());
         let in_flight =
-            InFlight { pending, topic, messages, bytes, since: group.stamps.begun, originals: Box::default() };
+            InFlight { pending, topic, messages, bytes, since: group.times.begun, originals: Box::default() };
         let token = self.appends.pending.borrow_mut().insert(in_flight) as u32;
         self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() + bytes);
         self.appends.memory.add(bytes + RUN_BYTES);
@@ -492,8 +502,8 @@ impl Shard {
             if self.appends.in_flight_bytes() > BACKLOG_BYTES && group.bytes.len() < group.bytes.capacity() / 2 {
                 self.appends.shrink(&mut group);
             }
-            group.stamps.pushed = Instant::now();
-            self.stages.took(Stage::Gather, group.stamps.pushed - group.stamps.begun);
+            group.times.pushed = Instant::now();
+            self.stages.took(Stage::Gather, group.times.pushed - group.times.begun);
             self.mesh.push(self.writer_shard, Msg::Append(group));
         }
     }
@@ -536,7 +546,7 @@ impl Shard {
     pub fn append_send(&self, run: RunBuilder<'_>, pending: PendingSend) {
         let numbered = true;
         let wait_durable = true;
-        let is_group_full = run.finish(Pending::Send(pending), numbered, wait_durable);
+        let is_group_full = run.finish(Waiter::Send(pending), numbered, wait_durable);
         if is_group_full {
             self.push_appends();
         }
@@ -603,7 +613,7 @@ impl Shard {
             max: record::PROPERTIES_BYTES_MAX,
         })?;
         let numbered = true;
-        let is_group_full = run.finish(Pending::Wait(tx), numbered, m.wait_durable);
+        let is_group_full = run.finish(Waiter::Wait(tx), numbered, m.wait_durable);
         if is_group_full {
             self.push_appends();
         }
@@ -616,7 +626,7 @@ impl Shard {
         let now = Instant::now();
         let mut count = 0;
         for (_, InFlight { pending, since, .. }) in self.appends.pending.borrow_mut().iter_mut() {
-            if let Pending::Send(send) = pending
+            if let Waiter::Send(send) = pending
                 && !send.oneway
                 && now - *since > timeout
             {
@@ -637,7 +647,7 @@ impl Shard {
     pub fn on_appended(
         self: &Rc<Self>,
         appended: Appended,
-        answer: impl Fn(PendingSend, Result<Receipt, Refusal>, &[Option<Original>]),
+        answer: impl Fn(PendingSend, Result<Receipt, NotAppended>, &[Option<Original>]),
     ) {
         let arrived = Instant::now();
         self.stages.took(Stage::Back, arrived - appended.sent);
@@ -646,9 +656,9 @@ impl Shard {
             let InFlight { pending, topic, messages, bytes, since, originals } =
                 self.appends.pending.borrow_mut().remove((token & TOKEN_INDEX) as usize);
             if outcome.is_ok() && messages > 0 {
-                let waited = matches!(pending, Pending::Send(_)).then(|| arrived - since);
+                let waited = matches!(pending, Waiter::Send(_)).then(|| arrived - since);
                 self.count_stored(topic, Count::of(messages.into(), bytes), waited);
-                if let Pending::Send(send) = &pending
+                if let Waiter::Send(send) = &pending
                     && waited >= Some(slow)
                 {
                     self.log_slow_send(send.conn.peer(), topic, since, appended.sent);
@@ -657,7 +667,7 @@ impl Shard {
             self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() - bytes);
             self.appends.memory.sub(bytes + RUN_BYTES);
             match pending {
-                Pending::Send(send) => {
+                Waiter::Send(send) => {
                     let code = match outcome {
                         Ok(receipt) if receipt.replicated => response::SUCCESS,
                         Ok(_) => response::FLUSH_SLAVE_TIMEOUT,
@@ -666,7 +676,7 @@ impl Shard {
                     self.count_request(RequestOutcome::of_send(code, send.oneway), arrived - since);
                     answer(send, outcome, &originals);
                 }
-                Pending::Wait(tx) => {
+                Waiter::Wait(tx) => {
                     let _ = tx.send(outcome);
                 }
             }

@@ -61,11 +61,11 @@ pub struct Cursor {
     got_entries: Cell<bool>,
     /// The timer topic's queue. Each batch that adds entries to it causes one call of
     /// `ShardEvents::watched_queue_grew`.
-    pub watched: Cell<Option<QueueKey>>,
+    watched: Cell<Option<QueueKey>>,
     watched_grew: Cell<bool>,
     /// On a slave: the commit log offset at which each recreated lite topic starts again. Dispatch from the log finds
     /// queues by topic name, and needs these offsets to skip the records of an expired topic with the same name.
-    pub lite_starts: RefCell<LiteStartOffsets>,
+    lite_starts: RefCell<LiteStartOffsets>,
 }
 
 impl Cursor {
@@ -101,6 +101,17 @@ impl Cursor {
     pub fn last(&self) -> (PhyOffset, i64) {
         self.last.get()
     }
+
+    pub fn watch(&self, key: QueueKey) {
+        self.watched.set(Some(key));
+    }
+
+    /// Remembers where recreated lite topics begin, and forgets the starts that the log, which begins at `min`, has passed.
+    pub fn add_lite_starts(&self, starts: LiteStartOffsets, min: PhyOffset) {
+        let mut known = self.lite_starts.borrow_mut();
+        known.retain(|_, start| *start > min);
+        known.extend(starts);
+    }
 }
 
 /// Builds the consume queue and key index data for a record that was read from the log.
@@ -125,7 +136,7 @@ pub fn entry_of(d: &dispatch::Dispatch<'_>, topic: TopicId, hash_from: u32, hash
 #[cold]
 fn fill_gap(queue: &Queue, next: QueueOffset, log_min: PhyOffset) {
     let expected = queue.cq.max();
-    let phy = PhyOffset(queue.known_to.get().0.saturating_sub(1)).max(log_min);
+    let phy = PhyOffset(queue.known_to().0.saturating_sub(1)).max(log_min);
     let Some(missing) = u16::try_from(next.0 - expected.0).ok().filter(|count| *count <= BATCH_COUNT_MAX) else {
         return;
     };
@@ -286,7 +297,7 @@ impl Shard {
         let Some(mut queue) = self.queues.get_or_make(e.key, &self.topics.borrow()) else {
             return; // the topic was deleted meanwhile
         };
-        if e.phy < queue.known_to.get() {
+        if e.phy < queue.known_to() {
             return;
         }
         match e.queue_offset.0 {
@@ -307,7 +318,7 @@ impl Shard {
         if e.queue_offset > queue.cq.max() {
             fill_gap(&queue, e.queue_offset, self.marks.min());
         }
-        queue.known_to.set(PhyOffset(e.phy.0 + 1));
+        queue.set_known_to(PhyOffset(e.phy.0 + 1));
         let entry = QueueEntry::new(e.phy, e.bytes, e.tags_code);
         let entry = match queue.cq.form() {
             QueueType::Plain => entry,

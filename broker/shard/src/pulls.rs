@@ -8,7 +8,7 @@ use crate::property_filter::Excluded;
 pub use crate::pull_messages::{Held, Positions, PullAsk, PullFound, PullStatus, SysFlags};
 use crate::queues::Queue;
 use crate::records::Records;
-use crate::traffic::{Count, Source};
+use crate::traffic::{Count, ReadFrom};
 use futures_lite::future::poll_once;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -435,7 +435,7 @@ impl Shard {
             }
         }
         if chunks.len() == found.positions.len() {
-            self.count_read(Source::TailCache);
+            self.count_read(ReadFrom::TailCache);
             return self.write_found(&found, &chunks);
         }
         drop(chunks);
@@ -443,7 +443,7 @@ impl Shard {
         let mut records = Records::default();
         let cached = self.gather_cached(&found.positions, &mut records);
         if cached == found.positions.len() {
-            self.count_read(Source::BlockCache);
+            self.count_read(ReadFrom::BlockCache);
             return self.answer_cold(found, &records);
         }
         let shard = self.clone();
@@ -470,7 +470,7 @@ impl Shard {
         let has_waited = records.wait_for(self.admit_consumer(positions)).await;
         let mut read = std::pin::pin!(self.gather_records(positions, records));
         if !has_waited && let Some(ready) = poll_once(&mut read).await {
-            self.count_read(Source::PageCache);
+            self.count_read(ReadFrom::PageCache);
             return ready;
         }
         let outcome = read.await;

@@ -40,10 +40,10 @@ pub struct Queue {
     pub topic: Arc<Topic>,
     pub cq: ConsumeQueue,
     /// This queue's records that start below this log offset are already dispatched.
-    pub known_to: Cell<PhyOffset>,
+    known_to: Cell<PhyOffset>,
     pub held: RefCell<Vec<Held>>,
     /// The shards on which pops wait for this queue. Each is notified once.
-    pub pollers: RefCell<SmallVec<[placement::ShardId; 2]>>,
+    pollers: RefCell<SmallVec<[placement::ShardId; 2]>>,
     /// For a lite topic: whether a notification for its subscribers is on its way to shard 0.
     pub lite_notice: Option<Arc<AtomicBool>>,
     /// The compacted messages. Set only for a compaction topic.
@@ -61,6 +61,28 @@ pub struct Queue {
 impl Queue {
     pub fn compacted(&self) -> Option<&CompactionStore> {
         self.compacted.get().map(|compacted| &**compacted)
+    }
+
+    #[inline]
+    pub fn known_to(&self) -> PhyOffset {
+        self.known_to.get()
+    }
+
+    #[inline]
+    pub fn set_known_to(&self, phy: PhyOffset) {
+        self.known_to.set(phy);
+    }
+
+    pub fn add_poller(&self, shard: placement::ShardId) {
+        let mut pollers = self.pollers.borrow_mut();
+        if !pollers.contains(&shard) {
+            pollers.push(shard);
+        }
+    }
+
+    #[inline]
+    pub fn take_pollers(&self) -> SmallVec<[placement::ShardId; 2]> {
+        self.pollers.take()
     }
 
     pub fn id(&self) -> QueueId {

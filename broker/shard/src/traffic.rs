@@ -127,7 +127,7 @@ impl RequestOutcome {
 
 /// Where a pull found its messages.
 #[derive(Clone, Copy)]
-pub enum Source {
+pub enum ReadFrom {
     TailCache,
     BlockCache,
     PageCache,
@@ -141,7 +141,7 @@ pub struct Distributions {
     pub sends: Buckets,
     /// The latencies of other sends, of async handlers, and of refusals.
     pub others: Vec<(RequestOutcome, Buckets)>,
-    /// The number of pull reads, indexed by [`Source`].
+    /// The number of pull reads, indexed by [`ReadFrom`].
     pub reads: [u64; 4],
 }
 
@@ -265,12 +265,12 @@ impl Shard {
         self.traffic.borrow_mut().distributions.of(outcome).record(took.as_micros() as u64, 1);
     }
 
-    pub(crate) fn count_read(&self, source: Source) {
+    pub(crate) fn count_read(&self, source: ReadFrom) {
         self.traffic.borrow_mut().distributions.reads[source as usize] += 1;
     }
 
     pub(crate) fn count_disk_read(&self, took: Duration) {
-        self.count_read(Source::Disk);
+        self.count_read(ReadFrom::Disk);
         let longest = &mut self.traffic.borrow_mut().longest_read;
         *longest = took.max(*longest);
     }

@@ -221,7 +221,7 @@ async fn dispatched_to(shard: &Rc<Shard>, topics: Arc<HashSet<TopicId>>) -> u64 
         async move {
             owner.caught_up().await;
             let queues = owner.queues.all().into_iter().filter(|queue| topics.contains(&queue.key.topic));
-            queues.map(|queue| queue.known_to.get().0).max()
+            queues.map(|queue| queue.known_to().0).max()
         }
     };
     shard.run_on_all_at_once(of_owner).await.into_iter().flatten().max().unwrap_or(0)

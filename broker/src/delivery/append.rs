@@ -32,7 +32,7 @@ use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::appends::{Gathered, NewMessage, Receipt, checksums, reserved_bytes};
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::sharded::{Remote, Sharded};
-use uringmq_broker_shard::writer::dedup::stamp::{OWN_COPY, Stamp};
+use uringmq_broker_shard::writer::dedup::stamp::{DedupStamp, OWN_COPY};
 use uringmq_proto::held::Contents;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
@@ -61,7 +61,7 @@ const SHARED_BATCH_MIN: usize = 16;
 
 /// The record to copy. The copy gets its flags, born time, born host and reconsume count.
 #[derive(Clone, Copy)]
-pub(crate) enum Source<'a> {
+pub(crate) enum CopyOf<'a> {
     /// A record that waits in the given system topic. It belongs to its `REAL_TOPIC`.
     Waiting(Record<'a>, &'static str),
     /// A record that belongs to the topic in which it is stored.
@@ -70,7 +70,7 @@ pub(crate) enum Source<'a> {
 
 /// Where a copy goes.
 pub(crate) enum To {
-    /// The `REAL_TOPIC` and `REAL_QID` of the source, which must be [`Source::Waiting`].
+    /// The `REAL_TOPIC` and `REAL_QID` of the source, which must be [`CopyOf::Waiting`].
     Real,
     /// A queue of the system topic in which the copy waits.
     Wait(&'static str, u32),
@@ -127,12 +127,12 @@ impl<'a> NewCopy<'a> {
     ///
     /// A held source survives only with [`To::Wait`]; with any other destination it is obsolete. So the caller must ask
     /// [`is_held`] or [`held_until`] before it chooses `to`.
-    pub(crate) fn new(copies: &'a Copies, source: Source<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
+    pub(crate) fn new(copies: &'a Copies, source: CopyOf<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
         let shard = &copies.shard;
         let waits_again = matches!(to, To::Wait(..));
-        let stays_held = waits_again && matches!(&source, Source::Waiting(record, _) if is_held(shard, record));
+        let stays_held = waits_again && matches!(&source, CopyOf::Waiting(record, _) if is_held(shard, record));
         let real_queue = if stays_held { None } else { check_source(shard, &source, waits_again)? };
-        let (Source::Waiting(source, _) | Source::Queued(source)) = source;
+        let (CopyOf::Waiting(source, _) | CopyOf::Queued(source)) = source;
 
         // Undo what an earlier hold did to the source. A copy that stays held is marked again below.
         let mut contents = Contents::as_stored(&source);
@@ -146,7 +146,7 @@ impl<'a> NewCopy<'a> {
         // The table of resends must not take a copy for a new send, so the copy loses its source's `DEDUP_STAMP`.
         // A half message keeps its stamp, because it is checked for resends at its commit.
         let is_half = matches!(source.topic, names::TRANS_HALF_TOPIC | names::TRANS_CHECK_MAX_TIME_TOPIC);
-        if !is_half && Stamp::find(source.properties).is_some() {
+        if !is_half && DedupStamp::find(source.properties).is_some() {
             edits.set(prop::DEDUP_STAMP, OWN_COPY);
         }
 
@@ -246,11 +246,11 @@ impl<'a> NewCopy<'a> {
 
 /// Fails if the source's topic or group was deleted, or if it names no valid destination. For a waiting source, returns
 /// its real topic and queue.
-fn check_source(shard: &Shard, source: &Source<'_>, waits_again: bool) -> Result<Option<(Arc<Topic>, u32)>, NotStored> {
+fn check_source(shard: &Shard, source: &CopyOf<'_>, waits_again: bool) -> Result<Option<(Arc<Topic>, u32)>, NotStored> {
     match source {
-        Source::Queued(record) if is_deleted(shard, record.topic, record) => Err(DELETED),
-        Source::Queued(_) => Ok(None),
-        Source::Waiting(record, waits_in) => {
+        CopyOf::Queued(record) if is_deleted(shard, record.topic, record) => Err(DELETED),
+        CopyOf::Queued(_) => Ok(None),
+        CopyOf::Waiting(record, waits_in) => {
             let (topic, queue) = live_destination(shard, record, waits_in)?;
             // The real topic of a POP checkpoint is the revive topic. The topic that was popped is in its body.
             let is_pop_record = topic.name.starts_with(names::REVIVE_LOG_PREFIX);

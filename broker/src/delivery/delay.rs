@@ -18,7 +18,7 @@ use crate::control::Control;
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::append::Copies;
 use crate::delivery::delivered::Delivered;
-use crate::delivery::escape::{self, Escape};
+use crate::delivery::escape::Escape;
 use crate::delivery::timer::Timers;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -156,9 +156,9 @@ pub(crate) async fn save(delay: &Delay) -> Result<(), StoreError> {
     delay.file.save(&delay.control, FILE, async { Ok(table_text(delay)) }).await.map(drop)
 }
 
-/// Loads the delay offsets and starts one task per level, which runs until shutdown begins. Call on shard 0, after
-/// every shard has loaded its queues. `handed_over` maps each level to the offset that acting slaves reached.
-pub(crate) async fn start(delay: &'static Delay, handed_over: &BTreeMap<u32, u64>) -> Result<(), StoreError> {
+/// Loads the delay offsets. Call on shard 0, after every shard has loaded its queues.
+/// `handed_over` maps each level to the offset that acting slaves reached.
+pub(crate) async fn load(delay: &Delay, handed_over: &BTreeMap<u32, u64>) -> Result<LevelDelays, StoreError> {
     let shard = &delay.shard;
     shard.assert_shard_zero();
     let config = shard.config();
@@ -191,13 +191,17 @@ pub(crate) async fn start(delay: &'static Delay, handed_over: &BTreeMap<u32, u64
         levels.push(Progress { offset, used: found.is_some() });
     }
     delay.offsets.replace(LevelOffsets::new(levels, stored.data_version));
-    if config.broker_id != 0 && !escape::may_act(shard) {
-        return Ok(());
-    }
-    for (number, delay_ms) in (1..).zip(&delays_ms) {
+    Ok(LevelDelays(delays_ms))
+}
+
+/// The delay of each level that is configured or still has messages, in milliseconds.
+pub(crate) struct LevelDelays(Vec<u64>);
+
+/// Starts the task of each level, on a master or on a slave that may act for one.
+pub(crate) fn start(delay: &'static Delay, delays: &LevelDelays) {
+    for (number, delay_ms) in (1..).zip(&delays.0) {
         spawn_local(level::run(delay, number, *delay_ms as i64)).detach();
     }
-    Ok(())
 }
 
 /// The highest level that has a queue, which `messageDelayLevel` may no longer list.

@@ -159,15 +159,13 @@ fn policy_of(shard: &Shard) -> Policy {
 /// messages. Call on shard 0, after every shard has loaded its queues and offsets, and before serving clients.
 pub(crate) async fn load(transactions: &'static Transactions) -> Result<(), StoreError> {
     transactions.shard.assert_shard_zero();
-    if transactions.shard.config().broker_id == 0 {
-        let halves = read_halves(transactions).await?;
-        let ended = transactions.delivered.take_inherited_halves();
-        transactions.ledger_mut().recover(halves, &ended);
-        if transactions.ledger().halves().unwritten() > 0 {
-            transactions.ops.write_soon();
-        }
-        spawn_local(ops::write_periodically(transactions)).detach();
+    let halves = read_halves(transactions).await?;
+    let ended = transactions.delivered.take_inherited_halves();
+    transactions.ledger_mut().recover(halves, &ended);
+    if transactions.ledger().halves().unwritten() > 0 {
+        transactions.ops.write_soon();
     }
+    spawn_local(ops::write_periodically(transactions)).detach();
     Ok(())
 }
 
@@ -175,10 +173,8 @@ pub(crate) async fn load(transactions: &'static Transactions) -> Result<(), Stor
 /// other masters.
 pub(crate) fn start_checks(transactions: &'static Transactions) {
     transactions.shard.assert_shard_zero();
-    if transactions.shard.config().broker_id == 0 {
-        transactions.ledger_mut().mark_escaped(|offset| transactions.was_forwarded(offset));
-        spawn_local(checks::check_periodically(transactions)).detach();
-    }
+    transactions.ledger_mut().mark_escaped(|offset| transactions.was_forwarded(offset));
+    spawn_local(checks::check_periodically(transactions)).detach();
 }
 
 /// Determines which half messages await a commit or rollback, by scanning the op and half queues from their saved

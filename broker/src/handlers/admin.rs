@@ -67,7 +67,7 @@ pub(crate) async fn clean_unused_topics(services: &Services, _: &Request<'_>) ->
 /// Handles `DELETE_EXPIRED_COMMITLOG`: the next retention run deletes expired segments regardless of `deleteWhen`.
 pub(crate) async fn delete_expired_log(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
     let asked = services.shard.run_on(services.shard.writer_shard, |s| async move {
-        s.writer().clean_now.set(true);
+        s.writer().request_cleaning();
     });
     asked.await.ok_or_else(stopping)?;
     Ok(Response::ok())

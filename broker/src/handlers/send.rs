@@ -17,7 +17,7 @@ use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_rules::metadata::mappings::logical_offset;
 use uringmq_broker_rules::metadata::snapshot::{Topic, TopicTable};
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::appends::{PendingSend, Receipt, Refusal};
+use uringmq_broker_shard::appends::{NotAppended, PendingSend, Receipt};
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::responses;
 use uringmq_proto::codes::{request, response as code};
@@ -215,7 +215,7 @@ pub(crate) fn answer_overdue(shard: &Shard, send: &PendingSend) {
 }
 
 /// Writes the response to a send, given the log writer's result.
-pub(crate) fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Receipt, Refusal>) {
+pub(crate) fn answer(shard: &Rc<Shard>, send: PendingSend, outcome: Result<Receipt, NotAppended>) {
     send.conn.release(send.held_bytes);
     if send.oneway {
         return;

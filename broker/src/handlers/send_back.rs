@@ -2,7 +2,7 @@
 //! topic, or is moved to the group's dead-letter topic.
 use crate::access::Sender;
 use crate::control::confirm::check_message_receipt;
-use crate::delivery::append::{self, NewCopy, Source, To};
+use crate::delivery::append::{self, CopyOf, NewCopy, To};
 use crate::delivery::delay;
 use crate::delivery::pop::{retry, source};
 use crate::handlers::Services;
@@ -185,7 +185,7 @@ impl SendBack {
         let refused = |e: StoreError| BrokerError::refused(code::SYSTEM_ERROR, put_status(&e));
         let counted = record.reconsume_times;
         let reconsume_times = self.failures.unwrap_or(counted.saturating_add(1)).max(counted);
-        let source = Source::Queued(Record { reconsume_times, ..record });
+        let source = CopyOf::Queued(Record { reconsume_times, ..record });
         let copy = append::unless_obsolete(NewCopy::new(services.copies, source, to, edits)).map_err(refused)?;
         let Some(copy) = copy else { return Ok(()) };
         let receipt = copy.durable(true).store().await.map_err(refused)?;

@@ -4,7 +4,7 @@ mod backlog;
 mod backlog_details;
 mod by_topic;
 mod expired;
-mod expiring;
+pub(crate) mod expiring;
 mod forecast;
 mod lag_history;
 mod lite_lags;

@@ -53,7 +53,7 @@ async fn try_recall(services: &Services, req: &Request<'_>) -> Result<Response, 
         return refused(code::NO_PERMISSION, "operation is forbidden (recallMessageEnable)");
     }
     let unavailable = "broker service not available";
-    if config.broker_id != 0 {
+    if shard.is_slave() {
         return refused(code::SLAVE_NOT_AVAILABLE, unavailable);
     }
     let now = put::now(shard);

@@ -5,7 +5,7 @@
 //! has already ended succeeds and changes nothing.
 use crate::access::Sender;
 use crate::control::confirm::confirm;
-use crate::delivery::append::{self, NewCopy, NotStored, Source, To};
+use crate::delivery::append::{self, CopyOf, NewCopy, NotStored, To};
 use crate::delivery::delay;
 use crate::delivery::timer::edits::set_skew;
 use crate::delivery::timer::put;
@@ -208,7 +208,7 @@ async fn store_committed(services: &Services, half: &Record<'_>) -> Result<(), B
     if topic.config.topic_filter_type == TopicFilterType::MultiTag {
         flags |= sys_flag::MULTI_TAGS;
     }
-    let source = Source::Waiting(Record { sys_flag: flags, ..*half }, names::TRANS_HALF_TOPIC);
+    let source = CopyOf::Waiting(Record { sys_flag: flags, ..*half }, names::TRANS_HALF_TOPIC);
     let gathered = match NewCopy::new(services.copies, source, to, edits) {
         Ok(copy) => copy.linked(half.phy_offset).durable(true).gather()?,
         Err(NotStored::Later(e)) => return Err(e.into()),

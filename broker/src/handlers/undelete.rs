@@ -145,9 +145,6 @@ pub(crate) async fn resume(services: &Services) {
     let shard = &services.shard;
     const PERIOD: Duration = Duration::from_secs(3);
     const RETRY: Duration = Duration::from_secs(600);
-    if shard.is_slave() {
-        return;
-    }
     if shard.generations.borrow().undeleting().next().is_some() {
         let deletions = &services.control.local().deletions;
         deletions.over().await;

@@ -28,7 +28,7 @@ const PULL_WAIT: Duration = Duration::from_secs(2);
 type Offsets = BTreeMap<u32, u64>;
 
 /// A queue whose reset no pull has taken.
-struct Pending {
+struct UntakenReset {
     queue: u32,
     offset: u64,
     /// The serial of the connection that last pulled the queue.
@@ -139,7 +139,7 @@ async fn untaken(services: &Services, group: &Arc<str>, topic: &Arc<Topic>, amon
     let mut members = Vec::from_iter(
         readers(services, group, topic, MessageModel::Clustering).into_iter().map(|it| (it, Offsets::new())),
     );
-    for (index, Pending { queue, offset, puller }) in pending.into_iter().flatten().enumerate() {
+    for (index, UntakenReset { queue, offset, puller }) in pending.into_iter().flatten().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         let holder = lock_holder(services, group, topic, queue);
         let puller = puller.filter(|serial| members.iter().any(|(member, _)| member.conn.serial == *serial));
@@ -161,7 +161,7 @@ fn lock_holder(services: &Services, group: &str, topic: &Topic, queue: u32) -> O
     services.control.local().locks.borrow().holder(group, &queue, services.shard.steady_ms()).map(|(holder, _)| holder)
 }
 
-async fn pending_on(owner: Rc<Shard>, group: Arc<str>, topic: Arc<Topic>) -> Vec<Pending> {
+async fn pending_on(owner: Rc<Shard>, group: Arc<str>, topic: Arc<Topic>) -> Vec<UntakenReset> {
     let mut pending = Vec::new();
     for queue in 0..topic.config.read_queue_nums.max(0) as u32 {
         yield_periodically(queue as usize, STATISTICS_ROWS).await;
@@ -169,7 +169,7 @@ async fn pending_on(owner: Rc<Shard>, group: Arc<str>, topic: Arc<Topic>) -> Vec
         if let Some(offset) = owner.offsets.get(key, &group)
             && owner.offsets.reset_waits(key, &group)
         {
-            pending.push(Pending { queue, offset: offset as u64, puller: owner.offsets.last_puller(key, &group) });
+            pending.push(UntakenReset { queue, offset: offset as u64, puller: owner.offsets.last_puller(key, &group) });
         }
     }
     pending

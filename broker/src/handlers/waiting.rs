@@ -26,7 +26,7 @@ const RESPONSE_BYTES: usize = 4 << 20;
 /// Longer ids, keys and tags are truncated, so that a page fits into `RESPONSE_BYTES`.
 const TEXT_BYTES_MAX: usize = 128;
 
-/// The numbers by which a cursor names each [`Source`]. They are scanned in this order, and the delay levels follow:
+/// The numbers by which a cursor names each [`WaitingQueue`]. They are scanned in this order, and the delay levels follow:
 /// level `n` is `TIMERS + n`.
 const HALVES: u32 = 0;
 const DISCARDED: u32 = 1;
@@ -35,7 +35,7 @@ const FIRST_DELAY_LEVEL: u32 = TIMERS + 1;
 
 /// A system queue in which messages wait.
 #[derive(Clone, Copy)]
-enum Source {
+enum WaitingQueue {
     Halves,
     /// The half messages that the broker has stopped checking.
     Discarded,
@@ -43,15 +43,15 @@ enum Source {
     DelayLevel(u32),
 }
 
-impl Source {
+impl WaitingQueue {
     fn numbered(services: &Services, number: u32) -> Option<Self> {
         match number {
-            HALVES => Some(Source::Halves),
-            DISCARDED => Some(Source::Discarded),
-            TIMERS => Some(Source::Timers),
+            HALVES => Some(WaitingQueue::Halves),
+            DISCARDED => Some(WaitingQueue::Discarded),
+            TIMERS => Some(WaitingQueue::Timers),
             _ => {
                 let level = number - TIMERS;
-                (level <= services.delay.level_count()).then_some(Source::DelayLevel(level))
+                (level <= services.delay.level_count()).then_some(WaitingQueue::DelayLevel(level))
             }
         }
     }
@@ -59,10 +59,12 @@ impl Source {
     /// Returns the key of this system queue, and the first offset at which a message may still be waiting.
     fn start(self, services: &Services) -> Option<(QueueKey, u64)> {
         let (topic, queue, first) = match self {
-            Source::Halves => (names::TRANS_HALF_TOPIC, 0, transaction::first_unchecked(services.transactions)),
-            Source::Discarded => (names::TRANS_CHECK_MAX_TIME_TOPIC, 0, 0),
-            Source::Timers => (names::WHEEL_TIMER_TOPIC, 0, timer::pending::first_offset(services.timers)?),
-            Source::DelayLevel(level) => (names::SCHEDULE_TOPIC, level - 1, services.delay.offset(level as usize)),
+            WaitingQueue::Halves => (names::TRANS_HALF_TOPIC, 0, transaction::first_unchecked(services.transactions)),
+            WaitingQueue::Discarded => (names::TRANS_CHECK_MAX_TIME_TOPIC, 0, 0),
+            WaitingQueue::Timers => (names::WHEEL_TIMER_TOPIC, 0, timer::pending::first_offset(services.timers)?),
+            WaitingQueue::DelayLevel(level) => {
+                (names::SCHEDULE_TOPIC, level - 1, services.delay.offset(level as usize))
+            }
         };
         Some((QueueKey { topic: services.shard.topic(topic)?.id, queue }, first))
     }
@@ -77,18 +79,19 @@ impl Source {
         row.id = text(prop::UNIQ_KEY).unwrap_or_else(|| row.offset_id.clone());
         (row.tags, row.keys, row.born_time) = (text(prop::TAGS), text(prop::KEYS), record.born_timestamp_ms);
         match self {
-            Source::Halves if !transaction::is_open(services.transactions, entry.base) => return None,
-            Source::Halves | Source::Discarded => {
-                row.kind = if matches!(self, Source::Halves) { WaitingKind::Half } else { WaitingKind::Discarded };
+            WaitingQueue::Halves if !transaction::is_open(services.transactions, entry.base) => return None,
+            WaitingQueue::Halves | WaitingQueue::Discarded => {
+                row.kind =
+                    if matches!(self, WaitingQueue::Halves) { WaitingKind::Half } else { WaitingKind::Discarded };
                 row.checks = property(prop::TRANSACTION_CHECK_TIMES).and_then(|text| text.parse().ok()).or(Some(0));
                 row.producer_group = text(prop::PGROUP);
             }
-            Source::DelayLevel(level) => {
+            WaitingQueue::DelayLevel(level) => {
                 row.kind = WaitingKind::Delayed;
                 let due_ms = due::due_ms(shard, level as usize, entry, record.store_timestamp_ms);
                 row.due_time = Some(due_ms.saturating_add(shard.skew_ms()));
             }
-            Source::Timers => {
+            WaitingQueue::Timers => {
                 let (handle_ms, due_ms) = timer::pending::times(services.timers, record)?;
                 // A recall cancels the timer that it names as `TOPIC+ID` or `ID`. The client matches the two.
                 if let Some(key) = property(prop::TIMER_DEL_UNIQKEY) {
@@ -125,7 +128,7 @@ pub(crate) async fn waiting_messages(services: &Services, req: &Request<'_>) -> 
     let mut page = WaitingPage::default();
     let mut scanned = 0;
     let mut read_bytes = 0;
-    while let Some(source) = Source::numbered(services, number) {
+    while let Some(source) = WaitingQueue::numbered(services, number) {
         if shard.stopping.is_closed() {
             return Err(stopping().into());
         }
@@ -164,7 +167,11 @@ fn parse_cursor(text: &str) -> Result<(u32, u64), HeaderError> {
 
 /// Reads the next batch of entries at or after `offset` whose messages may still be waiting. Returns the queue offset
 /// of the first entry, and the entries.
-async fn next_entries(services: &Services, source: Source, offset: u64) -> Result<(u64, Vec<Entry>), BrokerError> {
+async fn next_entries(
+    services: &Services,
+    source: WaitingQueue,
+    offset: u64,
+) -> Result<(u64, Vec<Entry>), BrokerError> {
     let Some((key, first)) = source.start(services) else { return Ok((0, Vec::new())) };
     let mut from = offset.max(first);
     let mut step = system_queue::step(&services.shard, key, from).await?;

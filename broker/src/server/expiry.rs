@@ -53,7 +53,7 @@ async fn carry_kind(services: &Services, kind: Kind, segment: Expiring, tally: &
 pub(super) async fn vacate(services: &Services, expiring: ExpiringSegment) -> Vacated {
     let shard = &services.shard;
     let mut copied_bytes = 0;
-    let outcome = if shard.is_slave() || shard.config().broker_id != 0 {
+    let outcome = if shard.is_slave() {
         follow_master(services, expiring.end).await
     } else {
         carry_all(services, expiring, &mut copied_bytes).await

@@ -1,4 +1,5 @@
 //! Starts a broker from its configuration: which role runs on which core, and the order in which components open.
+mod duties;
 mod ha_port;
 mod probe;
 mod recovery;
@@ -14,6 +15,7 @@ use crate::replication::election::controller::{HeartbeatSockets, Replicas};
 use crate::server::cores::Cores;
 use crate::server::embedded::{EmbeddedService, Host};
 use crate::server::error::RunError;
+use crate::server::startup::duties::Role;
 use crate::server::succession::ShutdownContext;
 use crate::server::{kept_config, security, start_checks};
 use crate::tiering::start as tiering;
@@ -315,6 +317,10 @@ impl ShardContext {
             cpus,
             pools: [&self.pools.requests, &self.pools.responses, &self.pools.held].map(Arc::clone),
         }
+    }
+
+    fn role(&self) -> Role {
+        if self.config.role == BrokerRole::Slave { Role::Slave } else { Role::Master }
     }
 }
 

@@ -13,6 +13,7 @@ use crate::handlers::replicas;
 use crate::handlers::request::Request;
 use crate::inherited::{Kind, RestartSockets, Socket};
 use crate::replication::election::Election;
+use crate::replication::election::controller::Replicas;
 use crate::replication::election::{last_copies, sync_set};
 use futures_util::future::join_all;
 use std::sync::atomic::Ordering;
@@ -99,10 +100,9 @@ async fn serve_after(services: &Services, switch: u64, wait: impl Future) {
 
 /// Starts serving on a new master once enough replicas are in sync, or after `HOLD_MAX`. Until then it might have to
 /// refuse writes.
-pub(super) fn begin_serving(services: &'static Services) {
+pub(super) fn begin_serving(services: &'static Services, replicas: &'static Replicas) {
     let joined = poll::until(HOLD_MAX, move || {
-        !services.replicas.as_ref().expect("controller mode").is_taking_over()
-            && !services.shard.config.borrow().too_few(services.shard.marks.in_sync())
+        !replicas.is_taking_over() && !services.shard.config.borrow().too_few(services.shard.marks.in_sync())
     });
     let no_switch_yet = 0;
     spawn_local(serve_after(services, no_switch_yet, joined)).detach();
@@ -161,7 +161,10 @@ impl ShutdownContext {
         let shard = &services.shard;
         let forwards = shard.config().controller_mode;
         let is_exiting_master = !shard.is_slave() && !self.stop.should_restart();
-        if forwards && is_exiting_master && has_other_members(services).await {
+        if let Some(replicas) = &services.replicas
+            && is_exiting_master
+            && has_other_members(services).await
+        {
             info!("handing over to another member of the SyncStateSet");
             let end = quiesce(services).await;
             services
@@ -171,7 +174,7 @@ impl ShutdownContext {
                 .await;
             // The last upload to the tier needs this offset, which cannot be computed once the epoch has ended.
             services.replication.run(|replication| async move { replication.copied_by_all() }).await;
-            uringmq_runtime::timeout(ELECTION_MAX, services.replicas.as_ref().expect("controller mode").resign()).await;
+            uringmq_runtime::timeout(ELECTION_MAX, replicas.resign()).await;
         } else if !forwards || is_exiting_master {
             // No other broker will take the gateway's last requests.
             self.stop_embedded().await;

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
-struct Pending {
+struct SlotRecalls {
     /// The number of recalls that are still being appended to the commit log.
     storing: usize,
     /// The timer queue offset after the newest stored recall.
@@ -18,7 +18,7 @@ struct Pending {
 
 /// The recalls that may not be on the wheel yet, by the time of their slot in ms.
 #[derive(Default)]
-pub struct Recalls(RefCell<BTreeMap<i64, Pending>>);
+pub struct Recalls(RefCell<BTreeMap<i64, SlotRecalls>>);
 
 impl Recalls {
     /// Call before a recall for this slot is appended to the commit log.

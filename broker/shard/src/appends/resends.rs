@@ -2,14 +2,8 @@
 //!
 //! An *item* is one message of a send: a batch has several. `writer/dedup/` finds the duplicates, and
 //! `handlers/send/resent.rs` builds the response from what is recorded here.
-//!
-//! The writer's report reaches the sending shard before the send's acknowledgement. Until that, the send waits in
-//! `Appends::pending`, at the index in its run's token, with these fields:
-//!
-//! - `messages`, `bytes`: what is still to be stored. The bytes also count in `in_flight_bytes` and `memory`.
-//! - `originals`: what each item repeats. It is empty until the first report.
-use super::{Appends, Receipt, Run};
-use crate::append_messages::TOKEN_INDEX;
+//! The writer's report reaches the sending shard before the send's acknowledgement.
+use super::Receipt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::snapshot::Topic;
@@ -43,28 +37,39 @@ impl Original {
     }
 }
 
-impl Appends {
-    /// Records a report that some items of `run`, with `bytes` in all, are duplicates.
-    ///
-    /// The writer then takes the other items as a shorter send, and may find duplicates among those too. So `found` has
-    /// an element only for each item that no earlier report has named, and its positions count only those items.
-    pub(crate) fn record_originals(&self, run: Run, found: Vec<Option<Original>>, bytes: usize) {
-        let send = &mut self.pending.borrow_mut()[(run.token & TOKEN_INDEX) as usize];
-        send.messages = found.iter().filter(|original| original.is_none()).count() as u32;
-        send.bytes -= bytes;
-        self.in_flight_bytes.set(self.in_flight_bytes.get() - bytes);
-        self.memory.sub(bytes);
-        if send.originals.is_empty() {
-            send.originals = found.into();
-            return;
-        }
-        // For each position in `found`, the item's position in the whole send.
-        let positions = Vec::from_iter((0..send.originals.len()).filter(|item| send.originals[*item].is_none()));
-        for (item, original) in positions.iter().zip(found) {
-            send.originals[*item] = match original {
-                Some(Original::Item(earlier)) => Some(Original::Item(positions[earlier])),
-                other => other,
-            };
-        }
+/// Adds a report to what is `known` of a send's items.
+///
+/// After a report the writer takes the other items as a shorter send, and may find duplicates among those too. So
+/// `found` has an element only for each item that no earlier report has named, and its positions count only those items.
+pub(super) fn merge(known: &mut Box<[Option<Original>]>, found: Vec<Option<Original>>) {
+    if known.is_empty() {
+        *known = found.into();
+        return;
+    }
+    // For each position in `found`, the item's position in the whole send.
+    let positions = Vec::from_iter((0..known.len()).filter(|item| known[*item].is_none()));
+    for (item, original) in positions.iter().zip(found) {
+        known[*item] = match original {
+            Some(Original::Item(earlier)) => Some(Original::Item(positions[earlier])),
+            other => other,
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_report_counts_only_the_items_that_are_left() {
+        let report = |items: &[Option<usize>]| Vec::from_iter(items.iter().map(|item| item.map(Original::Item)));
+        let mut known = Box::default();
+        merge(&mut known, report(&[None, Some(0), None, None]));
+        merge(&mut known, report(&[None, None, Some(1)]));
+        let repeated = known.iter().map(|item| match item {
+            Some(Original::Item(earlier)) => Some(*earlier),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(repeated), [None, Some(0), None, Some(2)]);
     }
 }

@@ -19,9 +19,9 @@ impl Default for DiskWatch {
 }
 
 /// A guard that counts a disk operation as pending until it is dropped.
-pub struct Pending<'a>(&'a DiskWatch);
+pub struct Operation<'a>(&'a DiskWatch);
 
-impl Drop for Pending<'_> {
+impl Drop for Operation<'_> {
     fn drop(&mut self) {
         self.0.record_progress();
         self.0.pending.fetch_sub(1, Relaxed);
@@ -33,12 +33,12 @@ impl DiskWatch {
         self.progress_ms.store(self.origin.elapsed().as_millis() as u64, Relaxed);
     }
 
-    pub fn begin(&self) -> Pending<'_> {
+    pub fn begin(&self) -> Operation<'_> {
         if self.pending.load(Relaxed) == 0 {
             self.record_progress();
         }
         self.pending.fetch_add(1, Relaxed);
-        Pending(self)
+        Operation(self)
     }
 
     /// Records that the commit log has failed and accepts no more writes until a restart.

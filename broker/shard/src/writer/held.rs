@@ -2,7 +2,7 @@
 //! order when the replicated offset passes their batch or `slaveTimeout` expires. The messages are stored in either
 //! case. The writer continues in the meantime; the shards' limit on in-flight appends bounds the number held here.
 use crate::Shard;
-use crate::appends::{Appended, Receipt, Refusal};
+use crate::appends::{Appended, NotAppended, Receipt};
 use crate::mesh::Msg;
 use crate::slow::Wait;
 use futures_lite::future;
@@ -21,7 +21,7 @@ use uringmq_runtime::sleep;
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// The `(token, result)` pairs of appends, indexed by the requesting shard.
-pub(crate) type Acks = Vec<Vec<(u32, Result<Receipt, Refusal>)>>;
+pub(crate) type Acks = Vec<Vec<(u32, Result<Receipt, NotAppended>)>>;
 
 /// The held acknowledgements of one write batch.
 struct Batch {
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
     use uringmq_proto::types::{PhyOffset, QueueOffset};
 
-    fn ack(token: u32) -> (u32, Result<Receipt, Refusal>) {
+    fn ack(token: u32) -> (u32, Result<Receipt, NotAppended>) {
         let phy = PhyOffset(token.into());
         (token, Ok(Receipt { phy, queue_offset: QueueOffset(0), store_timestamp_ms: 0, replicated: true }))
     }
@@ -138,13 +138,13 @@ mod tests {
         let timeout = Duration::from_secs(3);
         held.hold(100, vec![vec![ack(1)], vec![]], timeout);
         held.hold(200, vec![vec![ack(2)], vec![ack(3)]], timeout);
-        held.hold(300, vec![vec![], vec![(4, Err(Refusal::DiskFull)), ack(5)]], timeout);
+        held.hold(300, vec![vec![], vec![(4, Err(NotAppended::DiskFull)), ack(5)]], timeout);
         let now = Instant::now();
         assert_eq!(held.take_due(99, now, 2), (vec![vec![], vec![]], 0));
         assert_eq!(held.take_due(250, now, 2), (vec![vec![ack(1), ack(2)], vec![ack(3)]], 0));
         let (due, late) = held.take_due(250, now + 2 * timeout, 2);
         assert_eq!(late, 2);
-        assert!(matches!(due[1][..], [(4, Err(Refusal::DiskFull)), (5, Ok(Receipt { replicated: false, .. }))]));
+        assert!(matches!(due[1][..], [(4, Err(NotAppended::DiskFull)), (5, Ok(Receipt { replicated: false, .. }))]));
         assert_eq!(held.next_deadline(), None);
     }
 }

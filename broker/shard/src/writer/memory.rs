@@ -41,7 +41,7 @@ impl WriteBehind {
     pub(super) fn start(shard: &Rc<Shard>, log: SharedLog) -> &WriteBehind {
         let (since, awaited) = Default::default();
         let new = WriteBehind { log, since, awaited, wake: Event::default(), writes: Progress::default() };
-        let behind = shard.writer().behind.get_or_init(|| new);
+        let behind = shard.writer().begin_write_behind(new);
         let shard = shard.clone();
         spawn_local(async move { shard.writer().behind.get().expect("set above").run(&shard).await }).detach();
         behind
@@ -174,7 +174,7 @@ pub async fn run(shard: Rc<Shard>, log: Log) {
     let behind = WriteBehind::start(&shard, Rc::new(RefCell::new(Some(log))));
     loop {
         behind.with_log(|log| acknowledge_arrived(&shard, behind, log));
-        let left = writer.inbox.borrow().front().map(|group| group.bytes.len());
+        let left = writer.inbox.first_bytes();
         match left {
             // Bypass the shared-memory ring if it cannot take these records. That includes a failed write of the ring
             // to disk, after which the commit log rejects them with an error.
@@ -197,11 +197,9 @@ fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
     next_offsets::update(shard, writer, log);
     let mut waiting = PendingBatch::new();
     let refused = refused_now(shard);
-    let mut inbox = writer.inbox.borrow_mut();
-    while inbox.front().is_some_and(|group| log.ring_takes(group.bytes.len())) {
-        waiting.place(shard, log, *inbox.pop_front().expect("front was there"), refused);
+    while let Some(group) = writer.inbox.pop_if(|bytes| log.ring_takes(bytes)) {
+        waiting.place(shard, log, *group, refused);
     }
-    drop(inbox);
     if !waiting.refused.is_empty() {
         waiting.answer_refused(shard);
     }
@@ -214,7 +212,7 @@ fn acknowledge_arrived(shard: &Rc<Shard>, behind: &WriteBehind, log: &mut Log) {
 async fn write_alone(shard: &Rc<Shard>, behind: &WriteBehind) {
     let writer = shard.writer();
     await_checkpoint(shard, writer).await;
-    let group = writer.inbox.borrow_mut().pop_front().expect("only this task takes groups");
+    let group = writer.inbox.pop().expect("only this task takes groups");
     let mut waiting = PendingBatch::new();
     behind.with_log(|log| waiting.place(shard, log, *group, refused_now(shard)));
     waiting.answer_refused(shard);

@@ -14,6 +14,7 @@ pub mod copy;
 pub mod dedup;
 pub mod held;
 mod hints;
+mod inbox;
 mod marks;
 pub mod memory;
 pub mod next_offsets;
@@ -24,7 +25,7 @@ pub mod unconfirmed;
 pub mod upkeep;
 
 use crate::Shard;
-use crate::appends::{AppendGroup, Receipt, Refusal, Run};
+use crate::appends::{AppendGroup, NotAppended, Receipt, Run};
 use crate::committed::{Committed, Entry, Span};
 use crate::{Keeper, Log};
 use chains::Chains;
@@ -33,8 +34,7 @@ use dedup::Dedup;
 use held::{Acks, HeldAcks};
 use pipeline::Pipeline;
 use smallvec::SmallVec;
-use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::VecDeque;
+use std::cell::{Cell, OnceCell};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ const KEEPER_STEP_BYTES: u64 = 64 * 1024;
 
 /// The writer's inbox, and the state that it shares with other tasks on the writer shard.
 pub struct Writer {
-    inbox: RefCell<VecDeque<Box<AppendGroup>>>,
+    inbox: inbox::Inbox,
     /// Wakes the writer loop. Set it after each addition to `inbox` or change of `stopping`.
     ready: Event,
     next: next_offsets::NextOffsets,
@@ -79,9 +79,9 @@ pub struct Writer {
     checkpoint_tried: Event,
     checkpoint_failed: Cell<bool>,
     /// Set by a `DELETE_EXPIRED_COMMITLOG` request. Takes effect at the next retention run.
-    pub clean_now: Cell<bool>,
+    clean_now: Cell<bool>,
     /// Creating a segment failed for lack of disk space. `space_short` wakes retention to free some.
-    pub no_space: Cell<bool>,
+    no_space: Cell<bool>,
     pub space_short: Event,
     /// The disk is too full even for the records that consuming needs. Producers were stopped long before.
     is_reserve_spent: Cell<bool>,
@@ -114,7 +114,7 @@ impl Writer {
             held: HeldAcks::default(),
             releases: Progress::default(),
             unconfirmed: Unconfirmed::default(),
-            inbox: RefCell::default(),
+            inbox: inbox::Inbox::default(),
             ready: Event::default(),
             next: next_offsets::NextOffsets::default(),
             stopping: Cell::new(false),
@@ -133,15 +133,15 @@ impl Writer {
     }
     /// Queues a group of records that one shard submitted for writing. Returns the time since the submission.
     pub fn take(&self, mut group: Box<AppendGroup>) -> Duration {
-        group.stamps.taken = Instant::now();
-        let transit = group.stamps.taken - group.stamps.pushed;
-        self.inbox.borrow_mut().push_back(group);
+        group.times.taken = Instant::now();
+        let transit = group.times.taken - group.times.pushed;
+        self.inbox.push(group);
         self.ready.set();
         transit
     }
     /// Queues a send that has already waited once, ahead of the others.
     fn take_first(&self, send: AppendGroup) {
-        self.inbox.borrow_mut().push_front(Box::new(send));
+        self.inbox.push_first(Box::new(send));
         self.ready.set();
     }
     /// Wakes the segment preparation and sync tasks as needed, after the log has grown from `from` to `to`.
@@ -160,7 +160,7 @@ impl Writer {
         flush_bytes > 0 && unsynced >= flush_bytes
     }
     pub fn set_next(&self, next: Vec<(QueueKey, QueueOffset)>) {
-        self.next.given.borrow_mut().extend(next);
+        self.next.give(next);
     }
     /// Call when the replicated or confirmed offset advances. Makes the covered batches readable, then sends their held
     /// acknowledgements.
@@ -186,6 +186,31 @@ impl Writer {
         self.ready.set();
         self.stopped.wait().await;
     }
+
+    fn begin_write_behind(&self, behind: memory::WriteBehind) -> &memory::WriteBehind {
+        self.behind.get_or_init(|| behind)
+    }
+
+    pub fn request_cleaning(&self) {
+        self.clean_now.set(true);
+    }
+
+    fn take_cleaning_request(&self) -> bool {
+        self.clean_now.take()
+    }
+
+    fn record_no_space(&self) {
+        self.no_space.set(true);
+    }
+
+    fn take_no_space(&self) -> bool {
+        self.no_space.take()
+    }
+
+    /// Returns the former value.
+    fn set_reserve_spent(&self, is_spent: bool) -> bool {
+        self.is_reserve_spent.replace(is_spent)
+    }
 }
 
 /// The appends of one write batch that await their results, in log order.
@@ -195,7 +220,7 @@ struct PendingBatch {
     /// assigned a commit log offset.
     placed: Vec<(u32, u32, Receipt)>,
     /// The requesting shard, the token and the reason for each refused run that has no response yet.
-    refused: Vec<(ShardId, u32, Refusal)>,
+    refused: Vec<(ShardId, u32, NotAppended)>,
 }
 
 impl PendingBatch {
@@ -241,7 +266,7 @@ impl PendingBatch {
     }
 
     /// Places or refuses each run of `group`. `refused` is the reason if the broker takes no messages at present.
-    fn place(&mut self, shard: &Shard, log: &mut Log, group: AppendGroup, refused: Option<Refusal>) {
+    fn place(&mut self, shard: &Shard, log: &mut Log, group: AppendGroup, refused: Option<NotAppended>) {
         assert!(!shard.is_slave(), "only the master adds to a slave's log");
         log.set_store_timestamp(shard.clock.store_ms());
         self.placed.reserve(group.runs.len());
@@ -273,7 +298,7 @@ impl PendingBatch {
             let refusal = if refused.is_some() && is_state_log(shard, run.key) { None } else { refused };
             let outcome = match chains.check(from, run.link()).or(refusal) {
                 Some(refusal) => Err(refusal),
-                None => log.place_stamped((run.key, count), records, lens).map_err(|e| Refusal::of(&e)),
+                None => log.place_stamped((run.key, count), records, lens).map_err(|e| NotAppended::of(&e)),
             };
             match outcome {
                 Ok(p) => {
@@ -306,7 +331,7 @@ impl PendingBatch {
 
     /// Collects results by requesting shard: all rejections, and the accepted appends that `which` selects. If `failed`
     /// is set, the selected appends get that error.
-    fn acks(&mut self, shard: &Shard, failed: Option<Refusal>, which: impl Fn(&Run) -> bool) -> Acks {
+    fn acks(&mut self, shard: &Shard, failed: Option<NotAppended>, which: impl Fn(&Run) -> bool) -> Acks {
         let mut acks: Acks = vec![Vec::new(); shard.shards as usize];
         for &(g, r, receipt) in &self.placed {
             let group = &self.groups[g as usize];
@@ -362,7 +387,7 @@ impl PendingBatch {
             shard.on_disk.watch.record_failure();
         }
         Dedup::of(shard).write_failed(shard);
-        let refusal = Refusal::of(e);
+        let refusal = NotAppended::of(e);
         for &(group, run, _) in &self.placed {
             let group = &self.groups[group as usize];
             shard.writer().chains.record_failure(group.from, group.runs[run as usize].link(), refusal);
@@ -474,11 +499,12 @@ fn is_state_log(shard: &Shard, key: QueueKey) -> bool {
 }
 
 /// The reason why appends are currently rejected, if any.
-fn refused_now(shard: &Shard) -> Option<Refusal> {
+fn refused_now(shard: &Shard) -> Option<NotAppended> {
     if shard.writer().is_reserve_spent.get() {
-        return Some(Refusal::DiskFull);
+        return Some(NotAppended::DiskFull);
     }
-    (shard.config.borrow().too_few(shard.marks.in_sync()) || !shard.holds_lease()).then_some(Refusal::TooFewReplicas)
+    (shard.config.borrow().too_few(shard.marks.in_sync()) || !shard.holds_lease())
+        .then_some(NotAppended::TooFewReplicas)
 }
 
 /// The writer loop of a slave. Rejects all local appends, because only the [`Copier`] may add to a slave's log. Runs
@@ -487,9 +513,9 @@ pub async fn refuse_appends(shard: Rc<Shard>) {
     let writer = shard.writer();
     while !writer.stopping.get() {
         let mut waiting = PendingBatch::new();
-        let groups = std::mem::take(&mut *writer.inbox.borrow_mut());
+        let groups = writer.inbox.take_all();
         for group in groups {
-            waiting.refused.extend(group.runs.iter().map(|run| (group.from, run.token, Refusal::Slave)));
+            waiting.refused.extend(group.runs.iter().map(|run| (group.from, run.token, NotAppended::Slave)));
         }
         waiting.answer_refused(&shard);
         writer.ready.wait().await;
@@ -553,7 +579,7 @@ async fn sync_written(shard: &Shard) -> Result<PhyOffset, StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::appends::{RecordMeta, Stamps, WriterProperties};
+    use crate::appends::{RecordMeta, StageTimes, WriterProperties};
     use uringmq_proto::types::TopicId;
 
     fn key(queue: u32) -> QueueKey {
@@ -591,7 +617,7 @@ mod tests {
             hashes: records.map(|n| first + n).collect(),
             lights: (0..runs).map(|n| (key(first + n), QueueOffset(0))).collect(),
             runs: (0..runs).map(run).collect(),
-            stamps: Stamps { begun: now, pushed: now, taken: now },
+            times: StageTimes { begun: now, pushed: now, taken: now },
         }
     }
 

@@ -20,11 +20,17 @@ const STEP_QUEUES: usize = 1024;
 #[derive(Default)]
 pub(super) struct NextOffsets {
     /// The offsets that recovery or an undelete has found.
-    pub given: RefCell<Vec<(QueueKey, QueueOffset)>>,
+    given: RefCell<Vec<(QueueKey, QueueOffset)>>,
     /// The deleted queues, each with the steady time at which it is forgotten, in that order.
     deleted: RefCell<VecDeque<(i64, QueueKey)>>,
     /// The size of the table at the last update.
     count: Cell<usize>,
+}
+
+impl NextOffsets {
+    pub(super) fn give(&self, next: Vec<(QueueKey, QueueOffset)>) {
+        self.given.borrow_mut().extend(next);
+    }
 }
 
 /// Applies the changes that are due. Call before placing records.
@@ -36,7 +42,7 @@ pub(super) fn update(shard: &Shard, writer: &Writer, log: &mut Log) {
     if !deleted.is_empty() {
         // While the disk stalls, a send from before a deletion can wait in the inbox for longer than `KEPT_MS`. So the
         // deadlines are compared with the time at which the oldest waiting group was sent, not with the present.
-        let waited_ms = writer.inbox.borrow().front().map_or(0, |group| group.stamps.pushed.elapsed().as_millis());
+        let waited_ms = writer.inbox.longest_wait().as_millis();
         let oldest_sent_ms = shard.steady_ms() - waited_ms as i64;
         let due = deleted.iter().take(STEP_QUEUES).take_while(|(due_ms, _)| *due_ms <= oldest_sent_ms).count();
         for (_, key) in deleted.drain(..due) {

@@ -93,7 +93,7 @@ impl Pipeline {
                 continue;
             }
             let busy = !self.flights.is_empty() || self.sync.is_some();
-            if !busy && writer.inbox.borrow().is_empty() && writer.stopping.get() {
+            if !busy && writer.inbox.is_empty() && writer.stopping.get() {
                 break;
             }
             self.wait_for_event(writer).await;
@@ -105,7 +105,7 @@ impl Pipeline {
     /// Yields for one event loop iteration if appends are pending and no write is in flight. The shard can then send
     /// responses and read more requests into the next batch.
     async fn yield_before_write(&self, writer: &Writer) {
-        let awaited = self.log.pending() || !writer.inbox.borrow().is_empty();
+        let awaited = self.log.pending() || !writer.inbox.is_empty();
         if awaited && self.flights.is_empty() {
             yield_to_io().await;
         }
@@ -115,12 +115,7 @@ impl Pipeline {
     fn place_arrived(&mut self, writer: &Writer) {
         next_offsets::update(&self.shard, writer, &mut self.log);
         let refused = refused_now(&self.shard);
-        loop {
-            let fits = writer.inbox.borrow().front().is_some_and(|group| self.log.fits(group.bytes.len()));
-            if !fits {
-                break;
-            }
-            let group = writer.inbox.borrow_mut().pop_front().expect("front was there");
+        while let Some(group) = writer.inbox.pop_if(|bytes| self.log.fits(bytes)) {
             self.filling.place(&self.shard, &mut self.log, *group, refused);
         }
         if !self.filling.refused.is_empty() {
@@ -152,7 +147,7 @@ impl Pipeline {
         let large_bytes = if self.sync_flush { SYNC_FLUSH_BYTES_MIN } else { CONCURRENT_WRITE_BYTES_MIN };
         let is_large = self.filling.bytes() >= large_bytes;
         // `place_arrived` leaves a group in the inbox only if the batch has no room for it.
-        let is_full = !writer.inbox.borrow().is_empty();
+        let is_full = !writer.inbox.is_empty();
         let in_flight = self.flights.len();
         let writes_max = if is_full { FULL_WRITES_MAX } else { WRITES_MAX };
         let is_disk_busy = in_flight > 0 || self.sync.is_some();
@@ -197,7 +192,7 @@ impl Pipeline {
     /// Records how long the batch's groups waited for their write, and returns the write's start time.
     fn begin(&self, waiting: &PendingBatch) -> Instant {
         let begun = Instant::now();
-        waiting.groups.iter().for_each(|g| self.shard.stages.took(Stage::Wait, begun - g.stamps.taken));
+        waiting.groups.iter().for_each(|g| self.shard.stages.took(Stage::Wait, begun - g.times.taken));
         begun
     }
 

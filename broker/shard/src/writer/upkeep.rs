@@ -77,7 +77,7 @@ pub async fn keep_segments(shard: Rc<Shard>) {
             Ok(false) => failing = false,
             Err(e) => {
                 if e.is_no_space() && shard.config().clean_forcibly {
-                    writer(&shard).no_space.set(true);
+                    writer(&shard).record_no_space();
                     writer(&shard).space_short.set();
                 }
                 if !failing {
@@ -132,7 +132,7 @@ pub async fn retain(shard: Rc<Shard>) {
             if shard.gate.is_closed() {
                 return;
             }
-            match retain_once(&shard, writer(&shard).clean_now.take(), &mut disks).await {
+            match retain_once(&shard, writer(&shard).take_cleaning_request(), &mut disks).await {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(e) => warn!(error = %e, "retention failed; trying again at the next interval"),
@@ -158,7 +158,7 @@ async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Resu
         now_ms: shard.steady_ms(),
         local_hour: local_hour(shard.now_ms()),
         space,
-        no_space: writer(shard).no_space.take(),
+        no_space: writer(shard).take_no_space(),
         manual,
     };
     let decision = retention::decide(&policy, &situation);
@@ -205,7 +205,7 @@ fn publish_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, e
         }
     }
     let is_spent = full && free < (space.total_bytes / 100 * UNUSED_PERCENT).min(UNUSED_BYTES_MAX);
-    let was_spent = writer(shard).is_reserve_spent.replace(is_spent);
+    let was_spent = writer(shard).set_reserve_spent(is_spent);
     if is_spent && !was_spent {
         error!(used, free, "disk full: pops, retries and the delivery of waiting messages stop too");
     }

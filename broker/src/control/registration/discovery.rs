@@ -44,18 +44,18 @@ enum LookupError {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
+enum Method {
     Configured,
     Dns,
     AddressServer,
 }
 
-impl Source {
+impl Method {
     fn of(config: &BrokerConfig) -> Self {
         match config.namesrv_addr.0.is_empty() {
-            true if config.namesrv_by_address_server => Source::AddressServer,
-            false if config.namesrv_by_dns => Source::Dns,
-            _ => Source::Configured,
+            true if config.namesrv_by_address_server => Method::AddressServer,
+            false if config.namesrv_by_dns => Method::Dns,
+            _ => Method::Configured,
         }
     }
 }
@@ -75,7 +75,7 @@ pub(super) struct Discovery {
 
 /// Whether the NameServer list comes from DNS or an address server, instead of directly from `namesrvAddr`.
 pub(super) fn is_on(config: &BrokerConfig) -> bool {
-    Source::of(config) != Source::Configured
+    Method::of(config) != Method::Configured
 }
 
 fn state(control: &Control) -> &Discovery {
@@ -140,10 +140,10 @@ async fn run(control: &'static Control) {
     while !is_stopping(control) {
         let config = shard.config();
         let mut period = super::resolve_period(&shard.config());
-        let (list, mut why) = match Source::of(&config) {
-            Source::Configured => (config.namesrv_addr.0.clone(), None),
-            Source::Dns => by_dns(&config.namesrv_addr.0, &mut resolved).await,
-            Source::AddressServer => {
+        let (list, mut why) = match Method::of(&config) {
+            Method::Configured => (config.namesrv_addr.0.clone(), None),
+            Method::Dns => by_dns(&config.namesrv_addr.0, &mut resolved).await,
+            Method::AddressServer => {
                 period = Duration::from_millis(config.namesrv_fetch_ms).max(FETCH_PERIOD_MIN);
                 by_address_server(&config).await.map_or_else(|why| (Vec::new(), Some(why)), |list| (list, None))
             }

@@ -35,11 +35,8 @@ const LIST_BYTES: usize = 48 << 10;
 const SCANNED_BYTES_TO_LIST: u64 = 1 << 20;
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 
-/// Begins to load the table. Call before the broker accepts sends.
+/// Begins to load the table. Call before a master accepts sends.
 pub(crate) async fn start(copies: &Copies) {
-    if copies.shard.is_slave() {
-        return;
-    }
     let spawn = |copies: &'static Copies| async move {
         spawn_local(run(copies)).detach();
     };

@@ -1,7 +1,7 @@
 //! The task that delivers one delay level. It reads the level's queue ahead, sleeps until the first entry is due, and
 //! stores a batch of due messages again, or on an acting slave sends them to another master.
 use super::{Delay, due, queue_of, set_level};
-use crate::delivery::append::{self, NewCopy, NotStored, Source, To};
+use crate::delivery::append::{self, CopyOf, NewCopy, NotStored, To};
 use crate::delivery::delivered::{self, Delivery};
 use crate::delivery::escape::{self, EscapeError, Form};
 use crate::delivery::system_queue::{self, Step};
@@ -253,7 +253,7 @@ impl Level {
 fn due_copy<'a>(delay: &'a Delay, stored: &'a [u8]) -> Result<NewCopy<'a>, NotStored> {
     let shard = &delay.shard;
     let record = append::parse(stored)?;
-    let source = Source::Waiting(record, names::SCHEDULE_TOPIC);
+    let source = CopyOf::Waiting(record, names::SCHEDULE_TOPIC);
     let mut edits = Edits::removing(&[]);
     let copy = match append::held_until(shard, &record) {
         None => NewCopy::new(delay.copies, source, To::Real, edits)?,

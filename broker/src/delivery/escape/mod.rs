@@ -166,7 +166,7 @@ pub(crate) fn was_done(escape: &Escape, item: &Item) -> bool {
 
 /// Whether this broker runs a master's background tasks, as a master or as an acting slave. Call on shard 0.
 pub(crate) fn is_master_or_acting(escape: &Escape) -> bool {
-    escape.shard.config.borrow().broker_id == 0 || acting(escape)
+    !escape.shard.is_slave() || acting(escape)
 }
 
 /// Whether this slave is acting for its dead master. False as soon as replication from the master resumes. Call on
@@ -178,7 +178,7 @@ pub(crate) fn acting(escape: &Escape) -> bool {
 /// Whether this broker is a slave that is configured to act as master when its master dies.
 pub(crate) fn may_act(shard: &Shard) -> bool {
     let config = shard.config.borrow();
-    config.slave_acting_master && config.broker_id != 0 && !config.controller_mode && shard.is_slave()
+    config.slave_acting_master && !config.controller_mode && shard.is_slave()
 }
 
 /// Reads the commit log record that `entry` points to.

@@ -28,9 +28,7 @@ pub(crate) async fn follow(lite: &Lite, lives: LiteStartOffsets) {
     // Every shard remembers the offsets, until the log no longer has a record of the deleted topic.
     let next_starts = lives.clone();
     let record = move |s: Rc<Shard>| {
-        let mut known = s.dispatch.lite_starts.borrow_mut();
-        known.retain(|_, start| *start > s.marks.min());
-        known.extend(next_starts.clone());
+        s.dispatch.add_lite_starts(next_starts.clone(), s.marks.min());
         std::future::ready(())
     };
     lite.shard.run_on_all(record).await;

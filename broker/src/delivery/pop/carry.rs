@@ -122,7 +122,7 @@ async fn carry_leases(pop: &Pop, segment: Expiring, tally: &mut Tally) -> Result
             let lease = Lease { carried: Some(Carried { from, to: 0 }), ..lease };
             let gathered = log::gather_carried(pop, &lease, &bytes)?;
             shard.push_appends();
-            copies.push(Pending { key, lease, from, bytes: bytes.len(), gathered });
+            copies.push(LeasedCopy { key, lease, from, bytes: bytes.len(), gathered });
             if copies.iter().map(|copy| copy.bytes).sum::<usize>() >= BYTES_ENOUGH {
                 await_copies(pop, std::mem::take(&mut copies), tally).await?;
             }
@@ -149,7 +149,7 @@ async fn needs_segment(owner: &Shard, key: QueueKey, lease: &Lease, end: PhyOffs
 }
 
 /// The copy of a leased message, on its way to the writer.
-struct Pending {
+struct LeasedCopy {
     key: QueueKey,
     lease: Lease,
     /// The commit log offset of the original.
@@ -159,9 +159,9 @@ struct Pending {
 }
 
 /// Waits until the copies are stored, and points each lease that still exists to its copy.
-async fn await_copies(pop: &Pop, copies: Vec<Pending>, tally: &mut Tally) -> Result<(), StoreError> {
+async fn await_copies(pop: &Pop, copies: Vec<LeasedCopy>, tally: &mut Tally) -> Result<(), StoreError> {
     let leases = &pop.leases;
-    for Pending { key, lease, from, bytes, gathered } in copies {
+    for LeasedCopy { key, lease, from, bytes, gathered } in copies {
         let to = match gathered.stored().await {
             Err(StoreError::TooLarge { .. }) => {
                 warn!(topic = %lease.grant.topic, bytes, "a popped message is too large to copy; its segment is kept");

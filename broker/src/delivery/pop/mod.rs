@@ -90,7 +90,7 @@ use uringmq_broker_rules::pop::remaining::RemainingCache;
 use uringmq_broker_rules::pop::rotation::Rotations;
 use uringmq_broker_rules::quiet::SharedLogLimiter;
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::appends::Refusal;
+use uringmq_broker_shard::appends::NotAppended;
 use uringmq_broker_shard::sharded::Remote;
 use uringmq_broker_shard::sharded::Sharded;
 use uringmq_proto::types::QueueKey;
@@ -112,7 +112,7 @@ pub(crate) struct Pop {
     timers: &'static Timers,
     busy: busy::BusyQueues,
     cursors: Cursors,
-    chain: Chain<Refusal>,
+    chain: Chain<NotAppended>,
     acks: settle::AckRecords,
     parked: Parked,
     pause: pause::Pause,

@@ -359,10 +359,7 @@ fn check_queues(
         };
         let Some(queue) = queue else { continue };
         if let Some(from) = from {
-            let mut pollers = queue.pollers.borrow_mut();
-            if !pollers.contains(&from) {
-                pollers.push(from);
-            }
+            queue.add_poller(from);
         }
         let min = queue.min() as i64;
         let max = queue.cq.max().0 as i64;
@@ -418,7 +415,7 @@ pub(crate) fn parked(pop: &Pop, topic: &Arc<str>, group: &str, queue_id: i32) ->
 
 /// Wakes the pops that wait for `queue`, on every shard. Call on the queue's owner.
 pub(crate) fn wake_pollers(pop: &Pop, queue: &Queue) {
-    for to in queue.pollers.take() {
+    for to in queue.take_pollers() {
         let topic = queue.key.topic;
         if to == pop.shard.id {
             wake_wait_lists(pop, Some(topic));

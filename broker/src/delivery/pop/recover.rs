@@ -29,7 +29,7 @@ pub(crate) async fn restore(pop: &Pop) -> Result<(), StoreError> {
 
 /// Like [`restore`], for offsets that were saved, or written to the state log, at the steady time `saved_ms`.
 pub(crate) async fn restore_since(shard: &Rc<Shard>, saved_ms: i64) -> Result<(), StoreError> {
-    if shard.config().broker_id != 0 || !timer::is_in_use(shard) {
+    if !timer::is_in_use(shard) {
         return Ok(());
     }
     let since_ms = saved_ms - MARGIN_MS;

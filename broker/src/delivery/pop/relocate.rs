@@ -4,7 +4,7 @@
 //! A pulling group reads its retries from `%RETRY%group`, where `RETRY_TOPIC` names each one's original topic. A
 //! popping group has a *POP retry topic* for each original topic, where `ORIGIN_GROUP` names each retry's group.
 //! `handover.rs` moves retries between the two kinds, and `carry.rs` moves them out of an expiring segment.
-use crate::delivery::append::{self, NewCopy, Source, To};
+use crate::delivery::append::{self, CopyOf, NewCopy, To};
 use crate::delivery::carry::Tally;
 use crate::delivery::pop::busy::Busy;
 use crate::delivery::pop::{Pop, retry};
@@ -93,7 +93,7 @@ pub(super) async fn step(
     let mut copies = Vec::with_capacity(records.len());
     for (bytes, (topic, edits)) in records.iter().zip(destinations) {
         let copy =
-            append::parse(bytes).and_then(|it| NewCopy::new(pop.copies, Source::Queued(it), To::Topic(topic), edits));
+            append::parse(bytes).and_then(|it| NewCopy::new(pop.copies, CopyOf::Queued(it), To::Topic(topic), edits));
         copies.extend(append::unless_obsolete(copy)?.map(|copy| (bytes.len(), copy.durable(true))));
     }
     let gathered = Vec::from_iter(copies.into_iter().map(|(bytes, copy)| (bytes, copy.gather())));

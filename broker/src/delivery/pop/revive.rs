@@ -50,10 +50,9 @@ const LOOK_BACK_ENTRIES: u64 = 256;
 /// How long a checkpoint whose revival failed is postponed, so that it does not hold up the others.
 const RETRY_MS: i64 = 1000;
 
-/// Starts the revive tasks on every shard, if this broker is a master that uses timers. They run until shutdown begins.
+/// Starts the revive tasks on every shard of a master, if it uses timers. They run until shutdown begins.
 pub(crate) async fn start(pop: &Pop) {
-    let config = pop.shard.config();
-    if config.broker_id != 0 || !timer::is_in_use(&pop.shard) {
+    if !timer::is_in_use(&pop.shard) {
         return;
     }
     let spawn = |pop: &'static Pop| async move {

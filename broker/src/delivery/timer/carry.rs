@@ -158,7 +158,7 @@ impl Drop for Hold<'_> {
 }
 
 /// A timer to be copied: its timer log unit and its commit log record.
-struct Source<'r> {
+struct StoredTimer<'r> {
     /// The unit's position in the timer log.
     position: u64,
     unit: Unit,
@@ -167,11 +167,11 @@ struct Source<'r> {
     due_ms: i64,
 }
 
-impl<'r> Source<'r> {
+impl<'r> StoredTimer<'r> {
     fn of(timers: &Timers, (position, unit): (u64, Unit), bytes: &'r [u8]) -> Result<Self, &'static str> {
         let Ok(Found::Record(record)) = record::parse(bytes, false) else { return Err("record is missing or corrupt") };
         let times = times_of(&record, timers.store().wheel.precision_ms())?;
-        Ok(Source { position, unit, record, due_ms: if unit.rolls() { unit.slot_ms() } else { times.due_ms } })
+        Ok(StoredTimer { position, unit, record, due_ms: if unit.rolls() { unit.slot_ms() } else { times.due_ms } })
     }
 
     /// Whether the timer is still pending. Valid only while its slot is not loading and it is not being delivered.
@@ -195,7 +195,7 @@ impl<'r> Source<'r> {
         }
         let mut edits = rolled_edits(record, put::now(&timers.shard), timers.store().wheel.precision_ms());
         edits.set_if_it_fits(ORDER, &carried::order_of(record).to_string());
-        let source = append::Source::Waiting(*record, WHEEL_TIMER_TOPIC);
+        let source = append::CopyOf::Waiting(*record, WHEEL_TIMER_TOPIC);
         let copy = NewCopy::new(timers.copies, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits);
         if let Err(NotStored::Obsolete(why)) = &copy {
             log_skip(timers, self.unit.phy, why);
@@ -211,7 +211,7 @@ async fn try_copy(timers: &Timers, units: &[(u64, Unit)], tally: &mut Tally) -> 
     let records = system_queue::read_in_order(shard, units.iter().map(|(_, unit)| (unit.phy, unit.bytes))).await?;
     let mut sources = Vec::with_capacity(units.len());
     for (&(position, unit), bytes) in units.iter().zip(&records) {
-        match Source::of(timers, (position, unit), bytes) {
+        match StoredTimer::of(timers, (position, unit), bytes) {
             Ok(source) => sources.push(source),
             Err(why) => log_skip(timers, unit.phy, why),
         }
@@ -286,7 +286,7 @@ pub(crate) fn delayed_as_timer<'a>(
     write_times(&mut edits, &times, put::now(&timers.shard), precision_ms);
     edits.set_if_it_fits(ORDER, &record.phy_offset.to_string());
     edits.keep_if_they_fit(&[prop::ORIGIN_MESSAGE_ID, prop::WAIT]);
-    let source = append::Source::Waiting(record, SCHEDULE_TOPIC);
+    let source = append::CopyOf::Waiting(record, SCHEDULE_TOPIC);
     NewCopy::new(timers.copies, source, To::Wait(WHEEL_TIMER_TOPIC, 0), edits)
 }
 
@@ -295,7 +295,7 @@ pub(crate) fn delayed_as_timer<'a>(
 pub(crate) fn may_be_overtaken(timers: &Timers, due_ms: i64) -> bool {
     let shard = &timers.shard;
     let config = shard.config();
-    if config.broker_id != 0 || config.timer_stop_enqueue || config.timer_stop_dequeue || !is_in_use(shard) {
+    if shard.is_slave() || config.timer_stop_enqueue || config.timer_stop_dequeue || !is_in_use(shard) {
         return false;
     }
     if timers.store.get().is_none() {

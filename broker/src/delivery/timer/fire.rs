@@ -6,7 +6,7 @@
 //! cancelled, is dropped.
 use super::edits::{delivered_edits, held_edits, rolled_edits};
 use super::{CurrentSlot, RETRY_MS, Timers, dates, log_failure, log_skip, put, sleep, sleep_or, sweep};
-use crate::delivery::append::{self, NewCopy, NotStored, Source, To};
+use crate::delivery::append::{self, CopyOf, NewCopy, NotStored, To};
 use crate::delivery::delivered::{self, Delivery};
 use uringmq_broker_rules::timer::cursor::Firing;
 use uringmq_broker_rules::timer::near::Waiting;
@@ -229,6 +229,6 @@ fn due_copy<'a>(timers: &'a Timers, bytes: &'a [u8], waiting: &Waiting) -> Resul
     } else {
         (To::Real, delivered_edits(record.properties, waiting.write_ms + now.skew_ms, now.wall_ms))
     };
-    let copy = NewCopy::new(timers.copies, Source::Waiting(record, names::WHEEL_TIMER_TOPIC), to, edits)?;
+    let copy = NewCopy::new(timers.copies, CopyOf::Waiting(record, names::WHEEL_TIMER_TOPIC), to, edits)?;
     Ok(copy.linked(delivered::link_to(shard, &record)))
 }

@@ -36,12 +36,12 @@ pub(crate) async fn cut(io: &Io, files: &TimerFiles, opened: &Opened) -> Result<
 
 /// Loads the timer files, reconciles them with the commit log, and starts the timer tasks, which run until shutdown
 /// begins. `log_end` is where the commit log ended when the store was opened. Call on shard 0, after every shard has
-/// loaded its queues. Does nothing on a slave, or if timers are not in use.
+/// loaded its queues. Does nothing if timers are not in use.
 pub(crate) async fn start(timers: &'static Timers, log_end: PhyOffset) -> Result<(), StoreError> {
     let shard = &timers.shard;
     shard.assert_shard_zero();
     let config = shard.config();
-    if config.broker_id != 0 || !is_in_use(shard) {
+    if !is_in_use(shard) {
         return Ok(());
     }
     damage::discard_if_damaged(timers).await?;
@@ -85,7 +85,7 @@ pub(crate) async fn start(timers: &'static Timers, log_end: PhyOffset) -> Result
         "timer state loaded"
     );
     let (_, key) = queue_of(shard)?;
-    shard.run_on_all(move |s| async move { s.dispatch.watched.set(Some(key)) }).await;
+    shard.run_on_all(move |s| async move { s.dispatch.watch(key) }).await;
     spawn_local(follow::run(timers)).detach();
     spawn_local(load::run(timers)).detach();
     spawn_local(fire::run(timers)).detach();

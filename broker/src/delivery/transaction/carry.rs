@@ -29,7 +29,7 @@ pub(crate) async fn carry(transactions: &Transactions, segment: Expiring, tally:
             transactions.ledger().halves().state(offset) != State::Settled
         })
     };
-    if shard.config().broker_id != 0 {
+    if shard.is_slave() {
         // A slave knows only how far its master's transaction checks have got, so it counts all later half messages as
         // pending.
         tally.left += count(system_queue::stored_progress(shard, key, names::TRANS_CONSUMER).await?).await?;

@@ -1,7 +1,7 @@
 //! Stores a half message again: at the end of the half queue, or among the discarded ones. Runs on shard 0.
 use super::{Transactions, first_store_ms};
 use crate::control;
-use crate::delivery::append::{self, NewCopy, NotStored, Source, To};
+use crate::delivery::append::{self, CopyOf, NewCopy, NotStored, To};
 use tracing::{error, warn};
 use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::transaction::half::{OF_CHECKS, Requeue, first_offset, requeue_edits, unflagged};
@@ -25,7 +25,7 @@ pub(super) async fn requeue(
     how: Requeue,
 ) -> Result<Option<Requeued>, StoreError> {
     let edits = requeue_edits(half, how, first_store_ms(&transactions.shard, half));
-    let source = Source::Waiting(unflagged(half), names::TRANS_HALF_TOPIC);
+    let source = CopyOf::Waiting(unflagged(half), names::TRANS_HALF_TOPIC);
     let why = match NewCopy::new(transactions.copies, source, To::Wait(names::TRANS_HALF_TOPIC, 0), edits) {
         Ok(copy) => {
             let receipt = copy.store().await?;
@@ -49,7 +49,7 @@ async fn transfer(
     to: &'static str,
     edits: Edits,
 ) -> Result<(), StoreError> {
-    let copy = NewCopy::new(transactions.copies, Source::Queued(unflagged(half)), To::Wait(to, 0), edits);
+    let copy = NewCopy::new(transactions.copies, CopyOf::Queued(unflagged(half)), To::Wait(to, 0), edits);
     if let Some(copy) = append::unless_obsolete(copy)? {
         copy.store().await?;
     }

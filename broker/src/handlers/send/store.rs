@@ -21,9 +21,9 @@ use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::timer::recalls::handle_ms;
 use uringmq_broker_rules::timer::request::push_times;
 use uringmq_broker_rules::timer::skew::steady_slot;
-use uringmq_broker_shard::appends::{KeyProps, NewMessage, PendingSend, Refusal, RunBuilder, reserved_bytes};
+use uringmq_broker_shard::appends::{KeyProps, NewMessage, NotAppended, PendingSend, RunBuilder, reserved_bytes};
 use uringmq_broker_shard::base::error::BrokerError;
-use uringmq_broker_shard::writer::dedup::stamp::{Identity, STAMPS_BYTES_MAX, Stamp};
+use uringmq_broker_shard::writer::dedup::stamp::{DedupStamp, Identity, STAMPS_BYTES_MAX};
 use uringmq_proto::body::topic::TopicFilterType;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop, sys_flag};
@@ -159,7 +159,7 @@ fn store_recall(
             wait_durable: true,
         };
         if let Some(stored) = recalls::store(timers, recall, slot_ms, due_ms).await {
-            return answer(shard, pending, stored.map_err(|e| Refusal::of(&e)));
+            return answer(shard, pending, stored.map_err(|e| NotAppended::of(&e)));
         }
         pending.conn.release(pending.held_bytes);
         if !pending.oneway {
@@ -301,7 +301,7 @@ fn record<'a>(send: &AdmittedSend<'a>, target: TargetQueue<'a>, kept: &'a str, a
 
 /// Keeps users apart, so that none can suppress another's message or get its recall handle. Also keeps the `KEYS` of a
 /// compaction topic apart, since each has its own state.
-fn with_context(stamp: Stamp, send: &AdmittedSend<'_>, sent: &str) -> Stamp {
+fn with_context(stamp: DedupStamp, send: &AdmittedSend<'_>, sent: &str) -> DedupStamp {
     let needs_keys = stamp.name.is_key() && attributes::is_compaction(&send.requested.topic.config);
     let keys = if needs_keys { message::property(sent, prop::KEYS) } else { None };
     stamp.with_detail(ACCESS_KEY, send.req.cmd.ext.get(ACCESS_KEY)).with_detail(prop::KEYS, keys)

@@ -25,7 +25,7 @@ const WATCH_PERIOD: Duration = Duration::from_secs(5);
 /// A new part starts at a multiple of this.
 const OFFSET_BLOCK: i64 = 10_000;
 
-/// Runs on shard 0.
+/// A master's task, on shard 0.
 pub(crate) async fn watch_moves(services: &Services) {
     let shard = &services.shard;
     let mut before = Vec::new();
@@ -50,11 +50,8 @@ pub(crate) async fn watch_moves(services: &Services) {
     }
 }
 
-/// The mappings in which this broker leads a queue whose start is undecided. A slave leaves them to its master.
+/// The mappings in which this broker leads a queue whose start is undecided.
 fn undecided_mappings(services: &Services) -> Vec<TopicQueueMappingDetail> {
-    if services.shard.is_slave() {
-        return Vec::new();
-    }
     let (published, stored) = (services.shard.mappings.borrow(), services.control.local().mappings.borrow());
     let undecided = published.iter().filter(|(_, mapping)| mapping.is_undecided());
     undecided.filter_map(|(topic, _)| stored.get(topic).cloned()).collect()

@@ -1,6 +1,6 @@
 //! The statistics and administrative state on shard 0, and the task that updates them.
 use super::expired::Unconsumed;
-use super::expiring::{self, Risks};
+use super::expiring::Risks;
 use super::traffic_history::TrafficHistory;
 use crate::handlers::Services;
 use std::cell::Ref;
@@ -9,7 +9,6 @@ use std::time::Instant;
 use uringmq_broker_shard::Shard;
 use uringmq_monitor::metrics::Metrics;
 use uringmq_proto::body::topic::DataVersion;
-use uringmq_runtime::spawn_local;
 use uringmq_store::io::turn::AsyncLock;
 
 /// Statistics and configuration update state for administrative requests. Lives on shard 0.
@@ -82,13 +81,11 @@ impl AdminState {
     }
 }
 
-/// Samples the traffic every 10 s until shutdown, and starts a master's check for expiring messages. Runs on shard 0.
+/// Samples the traffic every 10 s until shutdown. Runs on shard 0.
 pub(crate) async fn sample(services: &'static Services) {
     let shard = &services.shard;
     shard.assert_shard_zero();
-    if !shard.is_slave() {
-        spawn_local(expiring::watch(services)).detach();
-    }
+
     services.admin.started_ms.set(shard.now_ms());
     let history = &services.admin.history;
     while !shard.stopping.is_closed() {

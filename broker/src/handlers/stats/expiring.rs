@@ -91,7 +91,7 @@ pub(crate) fn unconsumed_expiry(services: &Services) -> Option<String> {
 }
 
 /// Periodically checks for unconsumed messages that are about to expire, until shutdown.
-pub(super) async fn watch(services: &Services) {
+pub(crate) async fn watch(services: &Services) {
     let shard = &services.shard;
     let mut growth = Growth::default();
     let mut warned = HashMap::new();

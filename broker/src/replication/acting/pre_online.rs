@@ -74,7 +74,7 @@ struct Accepted {
 pub(crate) async fn meet_replicas(acting: &Acting) -> Result<(), StoreError> {
     let shard = &acting.shard;
     let config = shard.config();
-    if shard.is_slave() || config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {
+    if config.controller_mode || config.skip_pre_online || shard.marks.readable().0 == 0 {
         return Ok(());
     }
     let expects_slaves = config.total_replicas > 1 || config.in_sync_replicas > 1 || config.slave_acting_master;

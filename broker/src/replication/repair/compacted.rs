@@ -68,7 +68,7 @@ async fn fill(repair: &Repair, master: &Master, key: QueueKey, topic: &str) -> R
         return Ok(());
     }
     let client = MasterLogClient::connect(&repair.shard, master).await?;
-    let source = Source { conn: client.conn(), topic, queue: key.queue };
+    let source = MasterQueue { conn: client.conn(), topic, queue: key.queue };
     while let Some(gap) = kept.gap_below(queue.cq.min().0) {
         let mut draft = kept.draft(gap.start).await?;
         let to = source.pull_into(&mut draft, &gap, Draft::is_full).await?;
@@ -88,7 +88,7 @@ pub(super) async fn pull_all(
     draft: &mut Draft<Io>,
 ) -> Result<(), CopyError> {
     let client = MasterLogClient::connect(&repair.shard, master).await?;
-    Source { conn: client.conn(), topic, queue }.pull_into(draft, offsets, |_| false).await.map(drop)
+    MasterQueue { conn: client.conn(), topic, queue }.pull_into(draft, offsets, |_| false).await.map(drop)
 }
 
 /// Adds the records of a response to request `code` to `draft`, as far as they lie within `offsets`.
@@ -113,13 +113,13 @@ pub(super) async fn add_records(
 }
 
 /// The master's queue that messages are pulled from.
-struct Source<'a> {
+struct MasterQueue<'a> {
     conn: Rc<Conn>,
     topic: &'a str,
     queue: u32,
 }
 
-impl Source<'_> {
+impl MasterQueue<'_> {
     /// Pulls the messages at the queue offsets `gap` into `draft`, the compacted file being built, until all are copied
     /// or the file is full. Returns the next queue offset to pull.
     async fn pull_into(

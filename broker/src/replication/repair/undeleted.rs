@@ -92,7 +92,7 @@ async fn begin(owner: &Rc<Shard>, key: QueueKey, end: QueueOffset, from: PhyOffs
     let is_short = queue.cq.min() == queue.cq.max() && queue.cq.max() < end;
     if is_short || first.is_some_and(|first| !first.is_hole() && first.phy < from) {
         let queue = owner.queues.begin_anew(queue);
-        queue.known_to.set(from);
+        queue.set_known_to(from);
         queue.cq.begin_at(end);
         owner.dispatch_again();
         return Ok(true);

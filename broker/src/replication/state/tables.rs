@@ -20,7 +20,7 @@ const SYNC_PAUSE: Duration = Duration::from_millis(500);
 const MASTER_POLL: Duration = Duration::from_millis(50);
 
 /// A connection to a master.
-struct Source {
+struct MasterLink {
     address: String,
     conn: Rc<Conn>,
     session: Session,
@@ -28,7 +28,7 @@ struct Source {
     polled: Option<Polled>,
 }
 
-impl Source {
+impl MasterLink {
     /// Syncs once. A `ticket` is a request of [`qualify`] to copy and save all tables.
     async fn round(&mut self, table_sync: &TableSync, ticket: Option<u64>) -> Result<(), CopyError> {
         if self.polled.is_none() || self.session.may_ask_again() {
@@ -52,7 +52,7 @@ impl Source {
 pub(crate) async fn follow(table_sync: &'static TableSync) {
     let shard = &table_sync.shard;
     let conns = Rc::new(Conns::default());
-    let mut source = None::<Source>;
+    let mut source = None::<MasterLink>;
     let mut failing = false;
     let mut older_data = Some(older_data::follow(table_sync));
     while !shard.stopping.is_closed() {
@@ -71,7 +71,7 @@ pub(crate) async fn follow(table_sync: &'static TableSync) {
                 if source.is_none() {
                     let address = master.broker.clone();
                     let conn = connect(shard, &conns, &master.broker).await?;
-                    source = Some(Source { address, conn, session: Session::default(), polled: None });
+                    source = Some(MasterLink { address, conn, session: Session::default(), polled: None });
                 }
                 source.as_mut().expect("set above").round(table_sync, ticket).await
             };

@@ -1,30 +1,20 @@
 //! Starts the broker's services on shard 0, once the store is open and every shard runs. The order matters: each phase
-//! says what it needs from those before it.
+//! says what it needs from those before it. `duties.rs` lists what only a master or only a slave does.
 use super::{EmbeddedServer, ShardContext};
 use crate::access;
 use crate::control;
-use crate::delivery::dedup;
 use crate::delivery::delay;
-use crate::delivery::escape;
 use crate::delivery::lite;
 use crate::delivery::pop;
-use crate::delivery::timer;
-use crate::delivery::transaction;
 use crate::handlers::Services;
-use crate::handlers::{remains, static_topic, stats, undelete};
+use crate::handlers::{remains, stats};
 use crate::inherited::{Kind, Socket};
-use crate::replication::acting::pre_online;
-use crate::replication::acting::{self, hand_over};
 use crate::replication::election::node_members;
-use crate::replication::election::own_writes;
-use crate::replication::log_copy::LogCopy;
-use crate::replication::log_copy::slave;
 use crate::replication::repair::derived;
 use crate::replication::repair::healing;
 use crate::replication::repair::undeleted;
 use crate::replication::state::group_settings;
 use crate::replication::state::state_log;
-use crate::replication::state::tables;
 use crate::server::error::RunError;
 use crate::server::expiry;
 use crate::server::succession;
@@ -53,28 +43,36 @@ pub(super) async fn start_services(
 ) -> Result<SocketAddr, RunError> {
     let addr = bound.addr;
     let (name_servers, clients) = inherited.into_iter().partition(|socket| socket.kind == Kind::NameServer);
+    let role = parts.role();
     let after_recovery = store_reads::total_bytes();
+    role.begin(services, parts).await;
     load(services, parts).await?;
     let after_load = store_reads::total_bytes();
-    replay(services, parts).await?;
+    let logged_ms = replay(services, parts).await?;
+    role.recover(services, parts, logged_ms).await?;
     info!(after_recovery, after_load, after_replay = store_reads::total_bytes(), "bytes read by this start");
-    prepare(services, embedded_server).await?;
+    // The embedded NameServer comes first, because the broker asks NameServers for its replicas.
+    if let Some(embedded_server) = embedded_server {
+        embedded_server(services.shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
+    }
+    role.prepare(services).await?;
     listen(services, parts, bound, fast, name_servers).await;
-    deliver(services, parts).await?;
+    role.deliver(services, parts).await?;
+    // The state log carries the progress of the delivery services.
+    state_log::start(services.state_log);
+    role.finish_interrupted(services);
     maintain(services, parts).await;
-    serve(services, parts, clients).await;
+    role.maintain(services);
+    resume(parts, clients).await;
+    role.serve(services);
+    parts.config.monitor.watch.start();
+    spawn_local(checkpoint_periodically(services.shard.clone())).detach();
     Ok(addr)
 }
 
 /// Gives the shards their topics and queues, and then the saved state that refers to those.
 async fn load(services: &Services, parts: &ShardContext) -> Result<(), RunError> {
     let shard = &services.shard;
-    if let Some((replicas, _)) = &parts.replicas
-        && !shard.is_slave()
-    {
-        services.control.local().topics.begin_epoch(replicas.first.epoch);
-        own_writes::forget(&shard.io, &parts.store.root).await;
-    }
     services.control.local().publish();
     let topics = shard.topics.borrow().clone();
     let opened = parts.opened.clone();
@@ -94,8 +92,9 @@ async fn load(services: &Services, parts: &ShardContext) -> Result<(), RunError>
     Ok(())
 }
 
-/// Brings the loaded state up to the end of the commit log, because the files may be older than the log.
-async fn replay(services: &Services, parts: &ShardContext) -> Result<(), RunError> {
+/// Brings the loaded state up to the end of the commit log, because the files may be older than the log. Returns what
+/// [`state_log::recover`] does.
+async fn replay(services: &Services, parts: &ShardContext) -> Result<Option<i64>, RunError> {
     let shard = &services.shard;
     let logged_ms = state_log::recover(services.state_log, &parts.opened).await?;
     group_settings::start(services.table_sync).await;
@@ -113,28 +112,7 @@ async fn replay(services: &Services, parts: &ShardContext) -> Result<(), RunErro
     } else if shard.findings.level(healing::LOST_END).is_some() {
         finish_truncation(services, &parts.store.root).await?;
     }
-
-    // Consumer offsets must pass the messages that were popped after the offsets were last recorded.
-    match logged_ms {
-        Some(logged_ms) => pop::recover::restore_since(shard, logged_ms).await?,
-        None if !parts.opened.clean => pop::recover::restore(services.pop).await?,
-        None => {}
-    }
-    transaction::load(services.transactions).await?;
-    Ok(())
-}
-
-/// Does what must precede a client's first change: a master takes its slaves' offsets, begins its state log, and loads
-/// the table of recent sends. It needs the replayed state, and a writer that knows the queues' ends.
-async fn prepare(services: &Services, embedded_server: Option<EmbeddedServer>) -> Result<(), RunError> {
-    // The embedded NameServer comes first, because the broker asks NameServers for its replicas.
-    if let Some(embedded_server) = embedded_server {
-        embedded_server(services.shard.gate.clone()).await.map_err(RunError::EmbeddedServer)?;
-    }
-    pre_online::meet_replicas(services.acting).await?;
-    state_log::begin(services.state_log).await?;
-    dedup::start(services.copies).await;
-    Ok(())
+    Ok(logged_ms)
 }
 
 /// Accepts connections, and only then registers with the NameServers, which send clients here.
@@ -154,38 +132,11 @@ async fn listen(
     succession::start_control(services, name_servers).await;
 }
 
-/// Starts the services that deliver waiting messages, and a slave's replication. They follow the registration, because
-/// a master first asks its slaves what they have delivered in its place.
-async fn deliver(services: &Services, parts: &ShardContext) -> Result<(), RunError> {
-    let levels = hand_over::take(services.acting).await?;
-    transaction::start_checks(services.transactions);
-    delay::start(services.delay, &levels).await?;
-    if services.shard.is_slave() {
-        follow_master(services).await;
-    }
-    timer::start(services.timers, parts.opened.end).await?;
-    pop::revive::start(services.pop).await;
-    // The state log carries the progress of the services above.
-    state_log::start(services.state_log);
-    Ok(())
-}
-
-async fn follow_master(services: &Services) {
-    let copy_log = |log_copy: &'static LogCopy| async move { drop(spawn_local(slave::follow(log_copy)).detach()) };
-    services.log_copy.shards.run_on(services.shard.ha_shard, copy_log).await;
-    spawn_local(tables::follow(services.table_sync)).detach();
-    spawn_local(state_log::left_over_ids::release_periodically(services.state_log)).detach();
-    if escape::may_act(&services.shard) {
-        spawn_local(acting::follow(services.acting)).detach();
-    }
-}
-
 /// Starts expiry, the tier, periodic saves, repairs and statistics. The delivery services must run, because expiry asks
 /// them to store again what waits in a segment.
 async fn maintain(services: &'static Services, parts: &ShardContext) {
-    spawn_local(undelete::resume(services)).detach();
     spawn_local(remains::forget_periodically(services)).detach();
-    spawn_local(static_topic::watch_moves(services)).detach();
+
     lite::expiry::start(services.lite);
     expiry::start(services).await;
     tiering::start(services.tiering, parts.wires.sender(0));
@@ -193,7 +144,6 @@ async fn maintain(services: &'static Services, parts: &ShardContext) {
     spawn_local(delay::save_periodically(services.delay)).detach();
     spawn_local(pop::save_orders_periodically(services.pop)).detach();
     spawn_local(pop::lease_file::save_periodically(services.pop)).detach();
-    spawn_local(pop::handover::run(services.pop)).detach();
 
     healing::adopt(services.repair, &parts.opened);
     spawn_local(healing::run(services.repair)).detach();
@@ -203,17 +153,8 @@ async fn maintain(services: &'static Services, parts: &ShardContext) {
     spawn_local(stats::metrics::answer(services)).detach();
 }
 
-/// Resumes the connections that were kept through a change of role, and lets health checks and checkpoints begin. This
-/// comes last, because those clients send their next request at once and expect every service.
-async fn serve(services: &'static Services, parts: &ShardContext, clients: Vec<Socket>) {
-    resume(parts, clients).await;
-    if parts.replicas.is_some() && !services.shard.is_slave() {
-        succession::begin_serving(services);
-    }
-    parts.config.monitor.watch.start();
-    spawn_local(checkpoint_periodically(services.shard.clone())).detach();
-}
-
+/// Resumes the connections that were kept through a change of role. Those clients send their next request at once, and
+/// expect every service.
 async fn resume(parts: &ShardContext, clients: Vec<Socket>) {
     for Socket { kind, fd, unread } in clients {
         if let Kind::Client { peer, fast } = kind {

@@ -2,7 +2,6 @@
 use super::services::start_services;
 use super::{ShardContext, ShardZeroContext, wiring};
 use crate::handlers::Services;
-use crate::replication::election::sync_set;
 use crate::replication::log_copy::master;
 use crate::server::embedded;
 use crate::server::error::{OpenError, RunError};
@@ -49,11 +48,7 @@ pub(super) async fn run_shard(id: ShardId, parts: ShardContext, first: Option<Sh
                 spawn_local(master::serve(services.log_copy, ha)).detach();
             }
             if id == parts.ha_shard && parts.replicas.is_some() {
-                spawn_local(sync_set::watch(services.election)).detach();
-                spawn_local(sync_set::refresh_periodically(services.election)).detach();
-                if !services.shard.is_slave() {
-                    spawn_local(sync_set::check(services.election)).detach();
-                }
+                parts.role().watch_group(services);
             }
             serve(services, parts, first).await;
         }

@@ -1,5 +1,6 @@
 //! Builds a shard's services, each from those that it uses. A service can name only those that are built before it.
 use super::ShardContext;
+use super::duties::Role;
 use crate::access::Access;
 use crate::control::Control;
 use crate::delivery::append::Copies;
@@ -152,7 +153,10 @@ pub(super) async fn build(shard: &Rc<Shard>, parts: &ShardContext) -> Result<&'s
         Tiering::new(shards, control.clone(), timers, delay, pop, replication.clone(), replicas.clone())
     });
 
-    let mode = if shard.is_slave() { Mode::Forward } else { Mode::Hold };
+    let mode = match parts.role() {
+        Role::Master => Mode::Hold,
+        Role::Slave => Mode::Forward,
+    };
     Ok(all.services.build(shard, |shards| Services {
         shard: shard.clone(),
         shards,

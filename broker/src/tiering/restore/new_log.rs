@@ -4,7 +4,7 @@ use hashbrown::HashSet;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
-use uringmq_broker_shard::writer::dedup::stamp::Stamp;
+use uringmq_broker_shard::writer::dedup::stamp::DedupStamp;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Checksums, NewRecord, Record};
@@ -40,7 +40,7 @@ impl NewLog {
         let mut properties = message::without(of.properties, &[prop::CRC32]);
         // This log lacks most messages, so a `DEDUP_STAMP` would not prove that its record is the latest with its id or
         // key. A half message keeps it, because it is checked for resends only at its commit.
-        if of.topic != names::TRANS_HALF_TOPIC && Stamp::find(&properties).is_some() {
+        if of.topic != names::TRANS_HALF_TOPIC && DedupStamp::find(&properties).is_some() {
             properties = message::without(&properties, &[prop::DEDUP_STAMP]);
             message::push_property(&mut properties, prop::DEDUP_STAMP, message::DEDUP_COPY);
         }

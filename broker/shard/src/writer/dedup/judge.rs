@@ -6,7 +6,7 @@
 //! record replaces the entry of its name, even one that can never be a resend itself: a send is compared only with the
 //! latest message of its name.
 use super::index::Entry;
-use super::stamp::{self, Identity, Name, Stamp};
+use super::stamp::{self, DedupStamp, Identity, Name};
 use super::table::{RECALLS, Table, Window};
 use crate::appends::AppendGroup;
 use hashbrown::HashMap;
@@ -54,7 +54,7 @@ pub(super) fn entries(
     let topic = group.runs[n].key.topic;
     let window = table.windows.get(&topic).filter(|window| window.length_ms > 0 && !holds_waiting(&window.topic));
     encoded_records(group, n).map(move |bytes| {
-        let Some((window, stamp)) = window.zip(Stamp::at_end(bytes)) else {
+        let Some((window, stamp)) = window.zip(DedupStamp::at_end(bytes)) else {
             return entry_of(table, topics, &record::parse_encoded(bytes));
         };
         let body_crc = u32::from_be_bytes(*bytes[BODY_CRC_AT..].first_chunk()?);
@@ -78,7 +78,7 @@ pub(super) fn real_topic<'a>(record: &Record<'a>) -> &'a str {
 /// Returns a new record's entry, without its offset and time. A message without a stamp is the latest of its name too.
 /// It is a copy that a client sent, or had no room for a stamp.
 fn entry_of(table: &Table, topics: &TopicTable, record: &Record<'_>) -> Option<Entry> {
-    entry_with(table, topics, record, || match Stamp::find(record.properties) {
+    entry_with(table, topics, record, || match DedupStamp::find(record.properties) {
         Some(stamp) => Some((stamp.name, content(stamp, record.body_crc))),
         None => Some((name_of(record)?, UNSTAMPED)),
     })
@@ -99,7 +99,7 @@ pub fn entry_of_stored(
             return None;
         }
         let name = name_of(record)?;
-        let own = value.and_then(Stamp::parse).filter(|stamp| stamp.name == name && !has_waited());
+        let own = value.and_then(DedupStamp::parse).filter(|stamp| stamp.name == name && !has_waited());
         Some((name, own.map_or(UNSTAMPED, |stamp| content(stamp, record.body_crc))))
     })
 }
@@ -146,7 +146,7 @@ fn name_of(record: &Record<'_>) -> Option<Name> {
 }
 
 /// The [`Entry::content`] of a stamped record. It is never [`UNSTAMPED`].
-fn content(stamp: Stamp, body_crc: u32) -> u32 {
+fn content(stamp: DedupStamp, body_crc: u32) -> u32 {
     (stamp.details as u32 ^ body_crc).max(UNSTAMPED + 1)
 }
 

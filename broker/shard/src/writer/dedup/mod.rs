@@ -30,7 +30,7 @@ use crate::appends::{AppendGroup, Receipt};
 use crate::mesh::Msg;
 use resend::Resend;
 use smallvec::SmallVec;
-use stamp::{Name, Stamp};
+use stamp::{DedupStamp, Name};
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering;
 use uringmq_base::wake::Event;
@@ -165,7 +165,7 @@ impl Dedup {
 /// Prefetches the table's buckets for the last records of the group's next runs, from the `n`th on.
 fn prefetch_runs(table: &Table, group: &AppendGroup, n: usize) {
     let runs = group.runs[n..].iter().take(PREFETCHED_RUNS);
-    let stamps = runs.filter_map(|run| Stamp::at_end(group.bytes.get(..(run.at + run.bytes) as usize)?));
+    let stamps = runs.filter_map(|run| DedupStamp::at_end(group.bytes.get(..(run.at + run.bytes) as usize)?));
     let names: SmallVec<[Name; PREFETCHED_RUNS]> = stamps.map(|stamp| stamp.name).collect();
     table.prefetch(names.into_iter());
 }

@@ -9,7 +9,7 @@ use super::stamp::{self, Name};
 use super::{Dedup, RECALLS};
 use crate::Shard;
 use crate::appends::resends::{First, Original};
-use crate::appends::{AppendGroup, Appended, Receipt, Refusal};
+use crate::appends::{AppendGroup, Appended, NotAppended, Receipt};
 use crate::mesh::Msg;
 use crate::writer::replicated::{Unreplicated, await_replicated};
 use std::rc::Rc;
@@ -151,7 +151,7 @@ fn is_current(shard: &Shard, entry: &Entry, first: &Record<'_>) -> bool {
 }
 
 /// Waits until the first message meets the conditions under which a new one would be acknowledged.
-async fn confirm(shard: &Rc<Shard>, first: &First) -> Result<Receipt, Refusal> {
+async fn confirm(shard: &Rc<Shard>, first: &First) -> Result<Receipt, NotAppended> {
     let keeper = &shard.writer().keeper;
     let confirmed = await_replicated(shard, first.end).await;
     if confirmed.is_ok() {
@@ -159,13 +159,13 @@ async fn confirm(shard: &Rc<Shard>, first: &First) -> Result<Receipt, Refusal> {
         wait_until(|| shard.marks.readable().0 >= first.end || is_over()).await;
     }
     if let Some((op, at)) = keeper.poisoned() {
-        return Err(Refusal::Poisoned { op, at });
+        return Err(NotAppended::Poisoned { op, at });
     }
     match confirmed {
         Ok(()) => Ok(first.receipt),
         Err(Unreplicated::Timeout) => Ok(Receipt { replicated: false, ..first.receipt }),
-        Err(Unreplicated::NotWritten) => Err(Refusal::Poisoned { op: "sync", at: first.receipt.phy }),
-        Err(Unreplicated::TooFewReplicas | Unreplicated::NoLease) => Err(Refusal::TooFewReplicas),
+        Err(Unreplicated::NotWritten) => Err(NotAppended::Poisoned { op: "sync", at: first.receipt.phy }),
+        Err(Unreplicated::TooFewReplicas | Unreplicated::NoLease) => Err(NotAppended::TooFewReplicas),
     }
 }
 

@@ -1,11 +1,11 @@
 //! What makes two messages the same. The connection's shard reads a send's properties into an [`Identity`], and stores
-//! their hashes as the property `DEDUP_STAMP`. A [`Stamp`] has two parts: the [`Name`], under which the writer looks
+//! their hashes as the property `DEDUP_STAMP`. A [`DedupStamp`] has two parts: the [`Name`], under which the writer looks
 //! for an earlier message, and the details, which must be equal too. [`is_resend`] makes the final comparison.
 //!
 //! Consumers receive the stamp with the message. So a send that already has one forwards a message on purpose, and is
 //! not a resend ([`Identity::is_copy`]).
 //!
-//! Stamps are stored, so the hashes must not change between releases.
+//! StageTimes are stored, so the hashes must not change between releases.
 use std::net::{IpAddr, SocketAddr};
 use uringmq_proto::message::{self, NAME_END, VALUE_END, prop};
 use uringmq_proto::record::Record;
@@ -43,17 +43,17 @@ impl Name {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct DedupStamp {
     pub name: Name,
     /// The hash of what else must be equal, apart from the body.
     pub details: u64,
 }
 
-impl Stamp {
+impl DedupStamp {
     /// Adds something that must be equal too, or absent in both messages.
     pub fn with_detail(self, name: &str, value: Option<&str>) -> Self {
         let Some(value) = value else { return self };
-        Stamp { details: hash(&[&self.details.to_le_bytes(), name.as_bytes(), value.as_bytes()]), ..self }
+        DedupStamp { details: hash(&[&self.details.to_le_bytes(), name.as_bytes(), value.as_bytes()]), ..self }
     }
 
     /// Appends the property. Each letter from `a` to `p` stands for four bits. The first eight letters are the low
@@ -89,11 +89,11 @@ impl Stamp {
         if has_other_letters {
             return None;
         }
-        Some(Stamp { name: Name(name_low | (name_high << 4)), details: details_low | (details_high << 4) })
+        Some(DedupStamp { name: Name(name_low | (name_high << 4)), details: details_low | (details_high << 4) })
     }
 
     pub fn find(properties: &str) -> Option<Self> {
-        message::property(properties, prop::DEDUP_STAMP).and_then(Stamp::parse)
+        message::property(properties, prop::DEDUP_STAMP).and_then(DedupStamp::parse)
     }
 }
 
@@ -156,7 +156,7 @@ impl<'a> Identity<'a> {
         if self.key.is_none() {
             return true;
         }
-        match (self.inherited_key_hash, Stamp::parse(inherited)) {
+        match (self.inherited_key_hash, DedupStamp::parse(inherited)) {
             (Some(former_key_hash), _) => former_key_hash == self.key_hash(),
             // Without that hash, the key is surely new only if the stamp was made from an id, or is the broker's.
             (None, Some(stamp)) => stamp.name.is_key(),
@@ -175,16 +175,16 @@ impl<'a> Identity<'a> {
 
     /// Returns `None` for a message that has neither a key nor an id. The same key in other light queues is another
     /// name. With a key, fewer details count, because the application may have built its message again.
-    pub fn stamp(&self, topic: &str, client: IpAddr, flag: i32) -> Option<Stamp> {
-        let in_group = |stamp: Stamp| stamp.with_detail(prop::SHARDING_KEY, self.message_group);
+    pub fn stamp(&self, topic: &str, client: IpAddr, flag: i32) -> Option<DedupStamp> {
+        let in_group = |stamp: DedupStamp| stamp.with_detail(prop::SHARDING_KEY, self.message_group);
         if let Some(key) = self.key {
             let name = Name(hash(&[topic, self.lights, key].map(str::as_bytes)) | KEY_BIT);
-            let stamp = Stamp { name, details: hash(&[self.tags.as_bytes()]) };
+            let stamp = DedupStamp { name, details: hash(&[self.tags.as_bytes()]) };
             return Some(in_group(stamp).with_detail(prop::DELAY, self.is_timed.then_some("")));
         }
         let name = self.name_by_id(topic, client)?;
         let details = hash(&[self.tags.as_bytes(), self.lights.as_bytes(), &flag.to_le_bytes()]);
-        Some(in_group(Stamp { name, details: details.wrapping_add(self.others) }))
+        Some(in_group(DedupStamp { name, details: details.wrapping_add(self.others) }))
     }
 
     pub(crate) fn name_by_id(&self, topic: &str, client: IpAddr) -> Option<Name> {
@@ -212,7 +212,7 @@ fn is_for_tracing(name: &str) -> bool {
 
 /// Whether `later` repeats `first`. The key or id, the tag, the delay and the body are compared byte for byte.
 pub(super) fn is_resend(later: &Record<'_>, first: &Record<'_>) -> bool {
-    let Some(stamp) = Stamp::find(later.properties) else { return false };
+    let Some(stamp) = DedupStamp::find(later.properties) else { return false };
     let named_by = if stamp.name.is_key() { prop::DEDUP_KEY } else { prop::UNIQ_KEY };
     let is_equal = |name| message::property(later.properties, name) == message::property(first.properties, name);
     later.body == first.body

@@ -1,5 +1,5 @@
 use super::judge::{Suspect, suspects};
-use super::stamp::{Identity, Name, STAMP_BYTES, Stamp};
+use super::stamp::{DedupStamp, Identity, Name, STAMP_BYTES};
 use super::{Entry, List, RECALLS, Table};
 use std::collections::{HashMap, HashSet};
 use uringmq_broker_rules::metadata::snapshot::Topic;
@@ -14,7 +14,7 @@ fn encoded(properties: &str) -> String {
     properties.replace('=', "\u{1}").replace(',', "\u{2}")
 }
 
-fn stamp(properties: &str) -> Stamp {
+fn stamp(properties: &str) -> DedupStamp {
     Identity::of(&encoded(properties)).stamp("T", [10, 0, 0, 1].into(), 0).unwrap()
 }
 
@@ -47,13 +47,13 @@ fn a_stamp_is_read_back_and_no_other_text_is_taken_for_one() {
     let mut text = String::new();
     stamp("UNIQ_KEY=A").push(&mut text);
     assert_eq!(text.len(), STAMP_BYTES);
-    assert_eq!(Stamp::find(&text), Some(stamp("UNIQ_KEY=A")));
-    assert_eq!(Stamp::at_end(format!("A\u{1}b\u{2}{text}").as_bytes()), Some(stamp("UNIQ_KEY=A")));
+    assert_eq!(DedupStamp::find(&text), Some(stamp("UNIQ_KEY=A")));
+    assert_eq!(DedupStamp::at_end(format!("A\u{1}b\u{2}{text}").as_bytes()), Some(stamp("UNIQ_KEY=A")));
     for properties in [format!("\u{2}MY_{text}"), format!("\u{2}A\u{1}{text}"), format!("\u{2}{text}A\u{1}b\u{2}")] {
-        assert_eq!(Stamp::at_end(properties.as_bytes()), None, "{properties:?}");
+        assert_eq!(DedupStamp::at_end(properties.as_bytes()), None, "{properties:?}");
     }
     for other in ["copy".to_owned(), "a".repeat(31) + "q", "é".repeat(16), "a".repeat(33)] {
-        assert_eq!(Stamp::parse(&other), None, "{other}");
+        assert_eq!(DedupStamp::parse(&other), None, "{other}");
     }
 }
 

@@ -5,7 +5,7 @@
 //! messages for which the revive queue has shown no acknowledgement. The table of leases can be newer than that, but
 //! can also lack leases. It has them all for a pop that it `has_tracked`.
 use super::{item_of, log_failure, popped_queue};
-use crate::delivery::append::{self, NewCopy, PendingCopy, Source, To};
+use crate::delivery::append::{self, CopyOf, NewCopy, PendingCopy, To};
 use crate::delivery::pop::{Pop, log, next_leases, retry, source};
 use crate::delivery::{escape, timer};
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl Revival {
             };
             let source = Record { reconsume_times: retry_count(&record, open), born_host: shard.store_host, ..record };
             let edits = retry_edits(&record, open);
-            let copy = NewCopy::new(pop.copies, Source::Queued(source), To::Queue(topic.clone(), *queue), edits);
+            let copy = NewCopy::new(pop.copies, CopyOf::Queued(source), To::Queue(topic.clone(), *queue), edits);
             retries.extend(append::unless_obsolete(copy)?);
         }
         let mut gathered =

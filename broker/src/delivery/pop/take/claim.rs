@@ -11,7 +11,7 @@ use std::sync::Arc;
 use uringmq_broker_rules::pop::chain::Place;
 use uringmq_broker_rules::pop::cursor::Reservation;
 use uringmq_broker_rules::pop::lease::{Grant, Lease};
-use uringmq_broker_shard::appends::{Link, Receipt, Refusal};
+use uringmq_broker_shard::appends::{Link, NotAppended, Receipt};
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_broker_shard::traffic::Count;
 use uringmq_proto::types::QueueKey;
@@ -22,7 +22,7 @@ pub(crate) struct Claim {
     /// Must not be sent before it is confirmed.
     pub taken: Taken,
     /// For an unordered pop: the checkpoint of each part, in the order of `taken.parts`.
-    pub(super) check_points: Vec<Pending>,
+    pub(super) check_points: Vec<CheckPointInFlight>,
     /// For an ordered pop: the queues that it has locked.
     pub(super) locked: Vec<QueueKey>,
 }
@@ -102,9 +102,9 @@ enum Verdict {
 }
 
 /// A checkpoint in flight. Any shard may wait for it.
-pub(super) struct Pending(flume::Receiver<Verdict>);
+pub(super) struct CheckPointInFlight(flume::Receiver<Verdict>);
 
-impl Pending {
+impl CheckPointInFlight {
     async fn verdict(self) -> Verdict {
         self.0.recv_async().await.unwrap_or_else(|_| Verdict::Failed(stopping().into()))
     }
@@ -112,7 +112,7 @@ impl Pending {
 
 /// Adds a checkpoint to the append group, and hides its messages from other pops. A task applies the result, whether or
 /// not the pop waits for it. The caller must call `push_appends`.
-pub(super) fn gather_check_point(pop: &'static Pop, popped: Popped) -> Result<Pending, BrokerError> {
+pub(super) fn gather_check_point(pop: &'static Pop, popped: Popped) -> Result<CheckPointInFlight, BrokerError> {
     let shard = &pop.shard;
     let Popped { key, grant, offsets, next, .. } = &popped;
     let link = match pop.chain.next_place() {
@@ -139,10 +139,15 @@ pub(super) fn gather_check_point(pop: &'static Pop, popped: Popped) -> Result<Pe
         }
     })
     .detach();
-    Ok(Pending(receiver))
+    Ok(CheckPointInFlight(receiver))
 }
 
-fn apply_outcome(pop: &Pop, popped: Popped, reservation: Reservation, outcome: Result<Receipt, Refusal>) -> Verdict {
+fn apply_outcome(
+    pop: &Pop,
+    popped: Popped,
+    reservation: Reservation,
+    outcome: Result<Receipt, NotAppended>,
+) -> Verdict {
     let shard = &pop.shard;
     let Popped { key, grant, offsets, count: found, .. } = popped;
     pop.chain.remove(outcome.err());

@@ -63,7 +63,7 @@ pub(in crate::replication) fn take_announcement(repair: &Repair, address: &str) 
 }
 
 /// Announces this slave to each master that it follows, until shutdown begins.
-pub(super) async fn announce_periodically(repair: &Repair) {
+pub(crate) async fn announce_periodically(repair: &Repair) {
     let shard = &repair.shard;
     while !shard.stopping.is_closed() {
         let master = calls::followed_master(repair.control.local()).map(|master| master.broker);

@@ -1,6 +1,6 @@
 //! Starts the background tasks of repairs, and retries the places that could not be repaired.
 use super::repair::{self, REFUSED_RECORD, Start, WINDOW_BYTES};
-use super::{copies, fresh_start, scrub};
+use super::{fresh_start, scrub};
 use crate::replication::repair::Repair;
 use std::time::Duration;
 use tracing::debug;
@@ -39,9 +39,7 @@ pub(crate) async fn run(repair: &'static Repair) {
     let shard = &repair.shard;
     let healing = repair.healing();
     healing.begin();
-    if shard.is_slave() {
-        spawn_local(copies::announce_periodically(repair)).detach();
-    }
+
     spawn_local(scrub::run(repair)).detach();
     healing.record_logs_set_aside(fresh_start::count(shard).await);
     while !shard.stopping.is_closed() {

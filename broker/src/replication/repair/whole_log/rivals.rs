@@ -27,7 +27,7 @@ pub(in crate::replication) async fn ask(repair: &Repair, mut addresses: Vec<Stri
 }
 
 /// Runs on shard 0 of such a master, until shutdown begins.
-pub(super) async fn watch(repair: &Repair) {
+pub(crate) async fn watch(repair: &Repair) {
     let shard = &repair.shard;
     while !shard.stopping.is_closed() {
         let addresses = repair.whole_log().extent().peers.clone();

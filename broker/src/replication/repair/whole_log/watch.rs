@@ -34,9 +34,6 @@ pub(crate) async fn start(repair: &'static Repair) {
     let shard = &repair.shard;
     repair.whole_log().load(shard).await;
     spawn_local(run(repair)).detach();
-    if !shard.config().controller_mode && !shard.is_slave() {
-        spawn_local(super::rivals::watch(repair)).detach();
-    }
 }
 
 async fn run(repair: &Repair) {
