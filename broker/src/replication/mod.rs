@@ -112,6 +112,7 @@ impl Replication {
     }
 
     /// On a master: the offset up to which every replica in sync has the log, so that no election can take it back.
+    /// In controller mode this also records the offset; see [`Self::record_last_upload_offset`].
     pub(crate) fn copied_by_all(&self) -> u64 {
         let shard = &self.shard;
         if let Some(switch) = &self.switch {
@@ -121,6 +122,15 @@ impl Replication {
         let least = least_in_sync(shard);
         let in_sync = slaves.iter().filter(|slave| slave.has_reported()).map(|slave| slave.confirmed(shard));
         in_sync.filter(|confirmed| *confirmed >= least).min().unwrap_or(u64::MAX)
+    }
+
+    /// Records the offset that all members have, so that [`Self::copied_by_all`] still returns it for the last upload
+    /// to the tier. Call it before a stopping master resigns: the offset cannot be computed once its epoch has ended.
+    /// Does nothing outside controller mode.
+    pub(crate) fn record_last_upload_offset(&self) {
+        if let Some(switch) = &self.switch {
+            switch.record_copied(&self.shard, &self.slaves);
+        }
     }
 
     fn add_slave(&self, slave: Rc<ConnectedSlave>) {

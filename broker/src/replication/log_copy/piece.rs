@@ -91,19 +91,12 @@ impl Received {
         let fresh = &self.bytes[self.whole..];
         let from = end - fresh.len() as u64;
         let (entries, hashes) = (&mut self.entries, &mut self.hashes);
-        let before = (entries.len(), hashes.len());
+        let (entries_before, hashes_before) = (entries.len(), hashes.len());
         let mut needs = Needs::default();
-        // The end of the last whole record so far. The walk skips blanks, so a gap after this offset is one.
-        let mut records_to = from;
-        // `misfit` is the offset of the first record or blank that does not fit this broker's segments, which happens
-        // if the master's segment size differs.
-        let (mut misfit, room) = (None, |at: u64| rules.segment_bytes - at % rules.segment_bytes);
-        let is_stray_blank = |from: u64, to: u64| to > from && !to.is_multiple_of(rules.segment_bytes);
-        let walked = dispatch::walk(fresh, PhyOffset(from), rules.delay_levels_ms, true, |d| {
-            if is_stray_blank(records_to, d.phy.0) || u64::from(d.bytes) + BLANK_BYTES > room(d.phy.0) {
-                misfit.get_or_insert(records_to);
-            }
-            records_to = d.phy.0 + u64::from(d.bytes);
+        let mut fit = SegmentFit { segment_bytes: rules.segment_bytes, records_end: from, first_misfit: None };
+        let check_crc = true;
+        let walked = dispatch::walk(fresh, PhyOffset(from), rules.delay_levels_ms, check_crc, |d| {
+            fit.add_record(d.phy.0, u64::from(d.bytes));
             self.names_users |= state_log::names_users(&d);
             let hash_from = hashes.len();
             record::index_key_hashes(d.topic, d.properties, d.sys_flag, |hash| hashes.push(hash));
@@ -121,26 +114,20 @@ impl Received {
                 dispatch::for_each_light_queue(&d, |d| enter(d, 0));
             }
         });
-        let whole_to = walked.and_then(|to| {
-            let misfit = misfit.or(is_stray_blank(records_to, to.0).then_some(records_to));
-            // An end-of-segment blank is complete only once all its padding has arrived.
-            let to = if to.0 <= end { to.0 } else { records_to };
-            // A record that is still incomplete although the rest of the segment has arrived does not fit either.
-            match misfit.or((end - to >= room(to)).then_some(to)) {
-                // Otherwise the slave would wait for the rest of a record that has already ended.
-                None if record::has_wrong_size(&fresh[(to - from) as usize..]) => {
-                    Err(StoreError::Corrupt { at: PhyOffset(to), what: WRONG_SIZE })
-                }
-                None => Ok(to),
-                Some(at) => Err(StoreError::Corrupt { at: PhyOffset(at), what: BEYOND_SEGMENT }),
+        let whole_to = walked.and_then(|walked_to| {
+            let to = fit.whole_end(walked_to.0, end)?;
+            // Otherwise the slave would wait for the rest of a record that has already ended.
+            if record::has_wrong_size(&fresh[(to - from) as usize..]) {
+                return Err(StoreError::Corrupt { at: PhyOffset(to), what: WRONG_SIZE });
             }
+            Ok(to)
         });
         match whole_to {
             Ok(to) if needs.topics.is_empty() => self.whole += (to - from) as usize,
             // Nothing is accepted, so take back what this walk has added.
             _ => {
-                entries.truncate(before.0);
-                hashes.truncate(before.1);
+                entries.truncate(entries_before);
+                hashes.truncate(hashes_before);
             }
         }
         whole_to.map(|_| needs)
@@ -161,6 +148,51 @@ impl Received {
         };
         let (entries, hashes) = (self.entries.drain(..).collect(), self.hashes.drain(..).collect());
         Piece { at, bytes, entries, hashes }
+    }
+}
+
+/// Checks that the records and blanks of one walk fit this broker's segments.
+struct SegmentFit {
+    segment_bytes: u64,
+    /// The end of the last whole record so far. The walk skips blanks, so a gap after this offset is one.
+    records_end: u64,
+    /// The offset of the first record or blank that does not fit.
+    first_misfit: Option<u64>,
+}
+
+impl SegmentFit {
+    fn add_record(&mut self, at: u64, bytes: u64) {
+        if self.has_stray_blank_before(at) || bytes + BLANK_BYTES > self.rest_of_segment(at) {
+            self.first_misfit.get_or_insert(self.records_end);
+        }
+        self.records_end = at + bytes;
+    }
+
+    /// Returns the end of the complete records and blanks. Fails with `Corrupt` if anything does not fit.
+    fn whole_end(&self, walked_to: u64, received_end: u64) -> Result<u64, StoreError> {
+        let misfit = |at: u64| StoreError::Corrupt { at: PhyOffset(at), what: BEYOND_SEGMENT };
+        if let Some(at) = self.first_misfit {
+            return Err(misfit(at));
+        }
+        if self.has_stray_blank_before(walked_to) {
+            return Err(misfit(self.records_end));
+        }
+        // An end-of-segment blank is complete only once all its padding has arrived.
+        let whole_end = if walked_to <= received_end { walked_to } else { self.records_end };
+        // A record that is still incomplete although the rest of the segment has arrived does not fit either.
+        if received_end - whole_end >= self.rest_of_segment(whole_end) {
+            return Err(misfit(whole_end));
+        }
+        Ok(whole_end)
+    }
+
+    /// Whether a blank follows the last record, and ends at `at` although no segment does.
+    fn has_stray_blank_before(&self, at: u64) -> bool {
+        at > self.records_end && !at.is_multiple_of(self.segment_bytes)
+    }
+
+    fn rest_of_segment(&self, at: u64) -> u64 {
+        self.segment_bytes - at % self.segment_bytes
     }
 }
 

@@ -125,12 +125,9 @@ impl Ended {
 /// Replicates from the master, reconnecting as needed, until shutdown begins.
 pub(crate) async fn follow(log_copy: &LogCopy) {
     let shard = &log_copy.shard;
-    let mut last_error = String::new();
-    let mut last_master = String::new();
-    // When the master last changed, or replication last ended with a new error.
-    let mut last_change = Instant::now();
+    let mut history = History { last_error: String::new(), last_master: String::new(), last_change: Instant::now() };
     while !shard.stopping.is_closed() {
-        if let Some(master) = master_name(log_copy).await {
+        if let Some(master) = address_to_follow(log_copy).await {
             let ended = future::or(follow_master(log_copy, &master), async {
                 future::or(shard.stopping.closed(), another_master(log_copy)).await;
                 Err(if shard.stopping.is_closed() { Ended::Stopping } else { Ended::AnotherMaster })
@@ -140,25 +137,43 @@ pub(crate) async fn follow(log_copy: &LogCopy) {
             let error = ended.map(|e| e.to_string()).unwrap_or_default();
             *following(log_copy).master.borrow_mut() = None;
             let has_followed = shard.marks.following.swap(0, Ordering::Relaxed) != 0;
-            if master != last_master || (has_followed && error != last_error) {
-                last_master.clone_from(&master);
-                last_change = Instant::now();
-            }
-            // Log repeats of the same error only at debug level.
-            if error == last_error {
-                debug!(master, error, "not replicating from master");
-            } else {
-                warn!(master, error, "not replicating from master; retrying");
-            }
-            last_error = error;
+            history.record_and_log(&master, error, has_followed);
         }
         if log_copy.replication.try_local().is_some_and(|replication| replication.stop.requested()) {
             return; // the log must not change once a shutdown or a truncation is scheduled
         }
-        // The pause grows with the time for which nothing has changed.
-        let pause =
-            if switch(log_copy).is_some() { (last_change.elapsed() / 4).clamp(RETRY_MIN, RETRY) } else { RETRY };
+        let pause = if switch(log_copy).is_some() { history.growing_pause() } else { RETRY };
         future::or(shard.sleep(pause), another_master(log_copy)).await;
+    }
+}
+
+/// How the earlier connections ended.
+struct History {
+    last_error: String,
+    last_master: String,
+    /// When the master last changed, or replication last ended with a new error.
+    last_change: Instant,
+}
+
+impl History {
+    /// `has_followed` says that the connection got as far as replicating.
+    fn record_and_log(&mut self, master: &str, error: String, has_followed: bool) {
+        let is_new_error = error != self.last_error;
+        if master != self.last_master || (has_followed && is_new_error) {
+            master.clone_into(&mut self.last_master);
+            self.last_change = Instant::now();
+        }
+        if is_new_error {
+            warn!(master, error, "not replicating from master; retrying");
+        } else {
+            debug!(master, error, "not replicating from master");
+        }
+        self.last_error = error;
+    }
+
+    /// The pause before reconnecting, which grows with the time for which nothing has changed.
+    fn growing_pause(&self) -> Duration {
+        (self.last_change.elapsed() / 4).clamp(RETRY_MIN, RETRY)
     }
 }
 
@@ -199,19 +214,19 @@ async fn another_master(log_copy: &LogCopy) {
 
 /// Returns the master's HA address. In controller mode returns its broker address instead, where the HA address can be
 /// queried.
-async fn master_name(log_copy: &LogCopy) -> Option<String> {
+async fn address_to_follow(log_copy: &LogCopy) -> Option<String> {
     match switch(log_copy) {
         Some(switch) => {
             let view = switch.view();
             let other = view.master.as_ref().filter(|master| master.id != switch.replicas.id);
             other.map(|master| master.address.clone())
         }
-        None => master_address(log_copy).await,
+        None => master_ha_address(log_copy).await,
     }
 }
 
 /// Returns `haMasterAddress` if set, or else the HA address that a NameServer returned at registration.
-async fn master_address(log_copy: &LogCopy) -> Option<String> {
+async fn master_ha_address(log_copy: &LogCopy) -> Option<String> {
     let configured = log_copy.shard.config().ha_master_address.clone();
     if !configured.is_empty() {
         return Some(configured);
@@ -231,7 +246,8 @@ enum Phase {
 /// The outcome of a handshake.
 #[derive(Default)]
 struct HandshakeOutcome {
-    /// Whether the handshake showed that the logs match. False if the epochs do not describe this log.
+    /// Whether the handshake showed that the logs match. False if the epochs do not describe this log, and
+    /// outside controller mode, which has no handshake. The caller must then compare records.
     logs_agree: bool,
     master_end: u64,
 }
@@ -253,17 +269,17 @@ async fn shake_hands(log_copy: &LogCopy, link: &Link, end: u64, phase: Phase) ->
     let id = switch.replicas.id;
     let qualifying = phase == Phase::Qualifying;
     let is_anonymous = qualifying && config.all_in_sync() && !switch.view().set.contains(&id);
-    let own = Handshake {
+    let handshake = Handshake {
         from_last_file: config.sync_from_last_file,
         learner: config.learner || qualifying,
         broker_id: if is_anonymous { -id } else { id },
     };
-    link.write_all(&own.encode()).await?;
+    link.write_all(&handshake.encode()).await?;
     let reply = read_reply(link, Duration::from_millis(config.ha_housekeeping_ms)).await?;
     // Drop an earlier master's epoch for which no data arrived. It would claim the records that this master sends.
-    switch.epochs.edit(|own| {
-        let is_unknown_to_master = own.last().is_some_and(|last| !reply.epochs.entries().contains(&last));
-        is_unknown_to_master && own.cut(end)
+    switch.epochs.edit(|epochs| {
+        let is_unknown_to_master = epochs.last().is_some_and(|last| !reply.epochs.entries().contains(&last));
+        if is_unknown_to_master { epochs.cut(end) } else { false }
     });
     let epochs = switch.epochs.get().clone();
     info!(end, own = ?epochs.entries(), there = reply.end, epochs = ?reply.epochs.entries(), "handshake from master");
@@ -302,23 +318,26 @@ async fn read_reply(link: &Link, silence_max: Duration) -> Result<Reply, Ended> 
     }
 }
 
-async fn start_afresh_if_behind(log_copy: &LogCopy, own: u64) -> Result<(), Ended> {
-    let broker = master_broker(log_copy).await.ok_or(Ended::Stopping)?;
+/// If the master's log starts after `own_end`, orders a restart with an empty log, and fails with `FreshStart`.
+async fn start_afresh_if_behind(log_copy: &LogCopy, own_end: u64) -> Result<(), Ended> {
+    let broker = registered_master(log_copy).await.ok_or(Ended::Stopping)?;
     let bounds = async { agree::MasterLogClient::connect(&log_copy.shard, &broker).await?.bounds().await };
-    let master = bounds.await.map_err(Disagreement::from)?.min;
-    if own < master {
-        fresh_start::order(log_copy.repair, own).await?;
-        return Err(Ended::FreshStart { own, master });
+    let master_start = bounds.await.map_err(Disagreement::from)?.min;
+    if own_end < master_start {
+        fresh_start::order(log_copy.repair, own_end).await?;
+        return Err(Ended::FreshStart { own: own_end, master: master_start });
     }
     Ok(())
 }
 
-async fn master_broker(log_copy: &LogCopy) -> Option<Master> {
+/// Both addresses of the master, as a NameServer or, in controller mode, the master itself has reported them.
+async fn registered_master(log_copy: &LogCopy) -> Option<Master> {
     log_copy.control.run(|control| async move { control.registration.master() }).await?
 }
 
-async fn follow_master(log_copy: &LogCopy, name: &str) -> Result<(), Ended> {
-    let master = KnownMaster::identify(log_copy, name).await?;
+/// Replicates from the master at `address` until that fails. A candidate for the SyncStateSet qualifies first.
+async fn follow_master(log_copy: &LogCopy, address: &str) -> Result<(), Ended> {
+    let master = KnownMaster::identify(log_copy, address).await?;
     if !log_copy.shard.config().learner
         && let Some(switch) = switch(log_copy)
     {

@@ -64,7 +64,9 @@ pub(crate) async fn follow(table_sync: &'static TableSync) {
         let master = followed_master(table_sync.control.local());
         let pause = if master.is_some() { SYNC_PAUSE } else { MASTER_POLL };
         if let Some(master) = master {
-            if source.take_if(|source| source.address != master.broker || !source.conn.is_open()).is_some() {
+            let is_stale = source.as_ref().is_some_and(|link| link.address != master.broker || !link.conn.is_open());
+            if is_stale {
+                source = None;
                 conns.close_all("the master has changed");
             }
             let round = async {
@@ -90,14 +92,18 @@ pub(crate) async fn follow(table_sync: &'static TableSync) {
                 Err(e) => warn!(master = master.broker, error = %e, "failed to sync metadata from master; retrying"),
             }
         }
-        let woken = async {
-            // Wake early if the log names a topic that the master is just creating, or if a full sync is requested.
-            table_sync.control.local().topics.adopted.wait().await;
-            if qualify::wanted_copy(table_sync.election).await.is_none_or(|wanted| Some(wanted) == ticket) {
-                sleep(MASTER_POLL).await;
-            }
-        };
-        future::or(shard.sleep(pause), woken).await;
+        future::or(shard.sleep(pause), early_wake_up(table_sync, ticket)).await;
     }
     conns.close_all("the broker is stopping");
+}
+
+/// Resolves shortly after the log names a topic that the master is just creating, and at once if a full sync is
+/// requested. `last_ticket` is the request that the last round has already tried.
+async fn early_wake_up(table_sync: &TableSync, last_ticket: Option<u64>) {
+    table_sync.control.local().topics.adopted.wait().await;
+    let ticket = qualify::wanted_copy(table_sync.election).await;
+    let is_new_request = ticket.is_some() && ticket != last_ticket;
+    if !is_new_request {
+        sleep(MASTER_POLL).await;
+    }
 }

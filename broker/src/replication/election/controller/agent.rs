@@ -4,6 +4,10 @@
 //! [`Agent::launch`] polls on the calling thread until the controller names a master, which gives this broker its role.
 //! The agent then moves to its own thread. A *view* is the group's master and SyncStateSet, as the controller reports
 //! them. The agent passes each new view to the shards, and restarts the broker if that implies another role.
+//!
+//! On its thread, [`Agent::run`] also carries out the shards' orders, such as a change of the SyncStateSet. The
+//! submodules do the rest: `check_in.rs` proves that this store holds its broker id, `resign.rs` gives up the
+//! master's role, and `resume.rs` follows the last known master while the controllers are down.
 #![expect(clippy::disallowed_methods, reason = "runs on the main thread or the agent's threads")]
 mod check_in;
 mod resign;
@@ -20,6 +24,7 @@ use flume::RecvTimeoutError;
 use resign::Resignation;
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -133,8 +138,8 @@ impl Agent {
     /// Registers this broker, waits until the controller assigns it a role, and then starts the agent thread. Returns
     /// `Ok(None)` if shutdown is requested first.
     ///
-    /// `offsets` holds the log state that heartbeats report. `own` is the log's last epoch, in which this broker must
-    /// not be master again.
+    /// `offsets` holds the log state that heartbeats report. `last_epoch` is the log's last epoch, in which this
+    /// broker must not be master again.
     ///
     /// # Errors
     /// Fails if the identity file is unusable or belongs to another broker, or if a thread cannot be started.
@@ -142,7 +147,7 @@ impl Agent {
         config: &BrokerConfig,
         endpoint: BrokerEndpoint,
         offsets: Arc<HeartbeatOffsets>,
-        own: Option<i32>,
+        last_epoch: Option<i32>,
         stop: &StopHandle,
         findings: Arc<Findings>,
     ) -> Result<Option<(Role, Replicas)>, AgentError> {
@@ -150,32 +155,12 @@ impl Agent {
         let (to_shards, views) = flume::bounded(ORDERS_MAX);
         let mut agent =
             Agent::new(config, endpoint, offsets.clone(), to_agent, to_shards).map_err(AgentError::HeartbeatThreads)?;
-        agent.spent_epoch = own;
+        agent.spent_epoch = last_epoch;
         agent.findings = findings;
         let standing = Standing { is_incomplete: agent.findings.missing().is_some(), ..Standing::default() };
         agent.beats.standing().store(Arc::new(standing));
         agent.is_starting = true;
-        let role = loop {
-            if stop.requested() {
-                return Ok(None);
-            }
-            match agent.poll() {
-                Ok(()) => agent.last_error.clear(),
-                Err(AskError::Identity(e)) => return Err(AgentError::Identity(e)),
-                Err(e @ (AskError::NoLeader(_) | AskError::Call(_))) => {
-                    agent.log_failure(&e);
-                    agent.resume(&config.store_root);
-                }
-                Err(e) => agent.log_failure(&e),
-            }
-            agent.beat();
-            if !agent.awaits_new_epoch()
-                && let Some(role) = agent.id.and_then(|id| agent.view.role_of(id))
-            {
-                break role;
-            }
-            std::thread::sleep(FAST_POLL.min(agent.times.poll));
-        };
+        let Some(role) = agent.poll_until_role(&config.store_root, stop)? else { return Ok(None) };
         agent.spent_epoch = None;
         agent.is_starting = false;
         let id = agent.id.expect("a broker with a role has an id");
@@ -206,6 +191,29 @@ impl Agent {
         let thread = std::thread::Builder::new().name("replicas".to_owned());
         thread.spawn(move || agent.run(running, &stop)).map_err(AgentError::AgentThread)?;
         Ok(Some((role, replicas)))
+    }
+
+    /// Polls and sends heartbeats until this broker has a role. Returns `Ok(None)` if shutdown is requested first.
+    fn poll_until_role(&mut self, store_root: &Path, stop: &StopHandle) -> Result<Option<Role>, AgentError> {
+        while !stop.requested() {
+            match self.poll() {
+                Ok(()) => self.last_error.clear(),
+                Err(AskError::Identity(e)) => return Err(AgentError::Identity(e)),
+                Err(e @ (AskError::NoLeader(_) | AskError::Call(_))) => {
+                    self.log_failure(&e);
+                    self.resume(store_root);
+                }
+                Err(e) => self.log_failure(&e),
+            }
+            self.beat();
+            if !self.awaits_new_epoch()
+                && let Some(role) = self.id.and_then(|id| self.view.role_of(id))
+            {
+                return Ok(Some(role));
+            }
+            std::thread::sleep(FAST_POLL.min(self.times.poll));
+        }
+        Ok(None)
     }
 
     fn new(
@@ -270,23 +278,25 @@ impl Agent {
         self.last_error = text;
     }
 
+    /// The agent thread's loop, until the shards end it. `running` is the role that this broker started with.
     fn run(mut self, running: Role, stop: &StopHandle) {
         let id = self.id.expect("a running agent has an id");
         self.beats.start_periodic(id);
-        let mut reported = self.beats.standing().load_full();
+        let mut reported_standing = self.beats.standing().load_full();
         let now = Instant::now();
         if running != Role::Slave {
             self.times.poll = self.times.poll.min(self.times.lease / RENEWALS);
         }
-        let (mut poll, mut leader) = (now + self.times.poll, now + self.times.leader);
+        let mut next_poll = now + self.times.poll;
+        let mut next_leader_lookup = now + self.times.leader;
         let mut was_unverified = self.beats.reports_unverified();
         loop {
             let now = Instant::now();
-            if now >= leader {
+            if now >= next_leader_lookup {
                 self.leader = None;
-                leader = now + self.times.leader;
+                next_leader_lookup = now + self.times.leader;
             }
-            if now >= poll {
+            if now >= next_poll {
                 // Send a heartbeat as soon as this replica's log is verified, which means that it has caught up with a
                 // master after an empty or unclean start. The replica is about to join the SyncStateSet, and cannot
                 // replace its master until the controller knows this.
@@ -295,21 +305,22 @@ impl Agent {
                     self.beat();
                 }
                 let standing = self.beats.standing().load_full();
-                if standing != reported {
-                    reported = standing;
+                if standing != reported_standing {
+                    reported_standing = standing;
                     self.beats.request(id);
                 }
                 self.poll_and_publish(&running, stop);
-                poll = Instant::now() + if self.view.master.is_none() { FAST_POLL } else { self.times.poll };
+                let interval = if self.view.master.is_none() { FAST_POLL } else { self.times.poll };
+                next_poll = Instant::now() + interval;
             }
             self.check_in_if_due(stop);
-            let wait = poll.saturating_duration_since(Instant::now());
+            let wait = next_poll.saturating_duration_since(Instant::now());
             match self.orders.recv_timeout(wait) {
-                Ok(Order::Look) => poll = Instant::now(),
+                Ok(Order::Look) => next_poll = Instant::now(),
                 Ok(Order::Alter { change, done }) => {
                     let altered = self.alter_or_poll(change);
                     // A refusal may mean that another broker is the master, so poll soon.
-                    poll = poll.min(Instant::now() + FAST_POLL);
+                    next_poll = next_poll.min(Instant::now() + FAST_POLL);
                     let _ = done.send(altered); // the caller may have stopped waiting
                 }
                 Ok(Order::End(done)) => {
@@ -345,8 +356,11 @@ impl Agent {
         }
     }
 
+    /// Resigns if that is due, polls, and passes a changed view to the shards. Requests a restart if the view gives
+    /// this broker a role other than `running`.
     fn poll_and_publish(&mut self, running: &Role, stop: &StopHandle) {
         let before = self.view.clone();
+        // Dropping a request wakes its sender, so they are kept until the poll has shown the outcome.
         let requests = Vec::from_iter(self.resignation.requests.drain());
         if *running != Role::Slave {
             self.resign_if_due(!requests.is_empty());
@@ -367,7 +381,11 @@ impl Agent {
             }
             _ => {}
         }
-        if self.view != before && self.to_shards.try_send(self.view.clone()).is_err() {
+        if self.view == before {
+            return;
+        }
+        let sent = self.to_shards.try_send(self.view.clone());
+        if sent.is_err() {
             self.view = before; // makes the next poll send the change again
         }
     }
@@ -381,18 +399,7 @@ impl Agent {
         let id = self.claim_id()?;
         self.id = Some(id);
         if self.spent_epoch.is_some() || self.is_starting {
-            // Query before registering: the response to a registration depends on whether the controller considers this
-            // broker alive.
-            match self.fetch_view() {
-                Ok(()) | Err(AskError::Refused { .. }) => {} // the controller may not know the group yet
-                Err(e) => return Err(e),
-            }
-            if self.is_starting && !self.registered {
-                self.decline_if_damaged(id);
-            }
-            if self.awaits_new_epoch() {
-                return Err(AskError::AwaitsNewEpoch(self.view.epoch));
-            }
+            self.check_earlier_election(id)?;
         }
         if !self.registered {
             self.register(id)?;
@@ -409,12 +416,30 @@ impl Agent {
             self.lease.renew_by_controller(asked + self.times.lease);
         }
         if self.leads() && self.taking_over.load(Ordering::Acquire) {
-            self.fetch_dead().unwrap_or_else(|e| self.log_failure(&e));
+            self.update_dead_replicas().unwrap_or_else(|e| self.log_failure(&e));
         }
         Ok(())
     }
 
-    fn fetch_dead(&mut self) -> Result<(), AskError> {
+    /// Handles an election of this broker from before its start. Declines it if the log may be damaged, and fails while
+    /// the controller lists this broker as master of a spent epoch.
+    fn check_earlier_election(&mut self, id: i64) -> Result<(), AskError> {
+        // Query before registering: the response to a registration depends on whether the controller considers this
+        // broker alive.
+        match self.fetch_view() {
+            Ok(()) | Err(AskError::Refused { .. }) => {} // the controller may not know the group yet
+            Err(e) => return Err(e),
+        }
+        if self.is_starting && !self.registered {
+            self.decline_if_damaged(id);
+        }
+        if self.awaits_new_epoch() {
+            return Err(AskError::AwaitsNewEpoch(self.view.epoch));
+        }
+        Ok(())
+    }
+
+    fn update_dead_replicas(&mut self) -> Result<(), AskError> {
         let code = request::CONTROLLER_GET_SYNC_STATE_DATA;
         let names = fastjson::to_vec(&[&self.endpoint.broker]);
         let answer = expect_ok(code, self.ask(code, &[], &names)?)?;
@@ -426,6 +451,8 @@ impl Agent {
         Ok(())
     }
 
+    /// Adopts the view in the response to request `code`, unless it is stale. `set` and `set_epoch` come from the
+    /// response's body. If `set_epoch` is `None`, it is read from the header, or else stays as it is.
     fn apply_view(
         &mut self,
         answer: &OwnedCommand,
@@ -451,6 +478,8 @@ impl Agent {
         Ok(())
     }
 
+    /// Reads the broker id from its file, or else applies for one. A poll uses `claim_id`, which also checks that this
+    /// store may use the id.
     fn obtain_id(&mut self) -> Result<i64, AskError> {
         let endpoint = self.endpoint.clone();
         if let Some(known) = identity::read(&self.files.kept, &endpoint.cluster, &endpoint.broker)? {
@@ -460,7 +489,7 @@ impl Agent {
             let asking = match identity::read(&self.files.asking, &endpoint.cluster, &endpoint.broker)? {
                 Some(asking) if asking.check_code.is_some() => asking,
                 _ => {
-                    let asking = self.propose()?;
+                    let asking = self.propose_identity()?;
                     identity::write(&self.files.asking, &asking)?;
                     asking
                 }
@@ -489,7 +518,7 @@ impl Agent {
         Err(AskError::Taken(ID_TRIES))
     }
 
-    fn propose(&mut self) -> Result<Identity, AskError> {
+    fn propose_identity(&mut self) -> Result<Identity, AskError> {
         let (cluster, broker) = (self.endpoint.cluster.clone(), self.endpoint.broker.clone());
         let header = GetNextBrokerId { cluster_name: &cluster, broker_name: &broker };
         let code = request::CONTROLLER_GET_NEXT_BROKER_ID;
@@ -563,11 +592,11 @@ impl Agent {
     /// controller for that state. The controller may still apply a change whose response was lost, so the outcome stays
     /// unknown unless the change was refused or the set that it was based on has been replaced.
     fn alter_or_poll(&mut self, change: Change) -> Result<View, AlterError> {
-        let of = change.of;
+        let based_on = change.of;
         if let Err(e) = self.alter(change) {
             info!(error = %e, "failed to alter the SyncStateSet");
             self.poll().map_err(|e| {
-                if in_sync::is_settled(self.unanswered, of) {
+                if in_sync::is_settled(self.unanswered, based_on) {
                     AlterError::NotMade(e.to_string()) // the change was refused or never sent
                 } else {
                     AlterError::Unknown(e.to_string())
@@ -606,8 +635,8 @@ impl Agent {
         if answer.code != response::CONTROLLER_NOT_LEADER {
             self.leader = Some(conn);
         }
-        let now = set_of(code, &expect_ok(code, answer)?)?;
-        let (set, set_epoch) = (now.sync_state_set, now.sync_state_set_epoch);
+        let altered = set_of(code, &expect_ok(code, answer)?)?;
+        let (set, set_epoch) = (altered.sync_state_set, altered.sync_state_set_epoch);
         self.view.renew(View { set, epoch: change.of.epoch, set_epoch, ..self.view.clone() });
         Ok(())
     }
@@ -615,10 +644,10 @@ impl Agent {
     /// Sends a request to the controller leader. Looks the leader up first if it is unknown, and retries once if it has
     /// changed or is unreachable.
     fn ask(&mut self, code: i32, ext: &[(&str, Value<'_>)], body: &[u8]) -> Result<OwnedCommand, AskError> {
-        for last in [false, true] {
+        for is_last_try in [false, true] {
             let mut conn = self.take_leader()?;
             match conn.call(code, ext, body) {
-                Ok(answer) if answer.code == response::CONTROLLER_NOT_LEADER && !last => {}
+                Ok(answer) if answer.code == response::CONTROLLER_NOT_LEADER && !is_last_try => {}
                 Ok(answer) => {
                     if answer.code != response::CONTROLLER_NOT_LEADER {
                         self.leader = Some(conn);
@@ -629,7 +658,7 @@ impl Agent {
                     }
                     return Ok(answer);
                 }
-                Err(e) if last => return Err(e.into()),
+                Err(e) if is_last_try => return Err(e.into()),
                 Err(e) => debug!(error = %e, code, "controller request failed; looking up the leader again"),
             }
         }

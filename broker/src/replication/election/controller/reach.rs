@@ -96,10 +96,15 @@ impl Reach {
 
 /// A response with any code counts.
 fn keep_asking(peer: &Weak<Peer>, transport: &Arc<Transport>, at: &HostPort, period: Duration) {
-    let mut open = None;
+    let mut open: Option<ControllerConnection> = None;
     loop {
         open = open.or_else(|| ControllerConnection::connect(transport, at).ok());
-        open.take_if(|conn| conn.call(request::GET_BROKER_EPOCH_CACHE, &[], &[]).is_err());
+        if let Some(conn) = &mut open {
+            let response = conn.call(request::GET_BROKER_EPOCH_CACHE, &[], &[]);
+            if response.is_err() {
+                open = None;
+            }
+        }
         let Some(peer) = peer.upgrade() else { return };
         let contact = if open.is_some() { Contact::responded(Instant::now()) } else { peer.contact.load().failed() };
         peer.contact.store(Arc::new(contact));

@@ -1,6 +1,6 @@
 //! Finds the ports of a slave's master, and checks that this master belongs to the slave's group (`master_identity.rs`,
 //! `greeting.rs`). The log comes from its *HA port*, and all other requests go to its *broker port*.
-use super::{Ended, master_broker, switch};
+use super::{Ended, registered_master, switch};
 use crate::control::registration::Master;
 use crate::control::registration::resolve::look_up;
 use crate::replication::log_copy::LogCopy;
@@ -56,7 +56,7 @@ impl KnownMaster {
     /// with `haMasterAddress`, for a master without the greeting, until a NameServer has responded.
     pub(crate) async fn addresses(&self, log_copy: &LogCopy) -> Option<Master> {
         let named_by_itself = || Some(Master { ha: self.ha_address.clone(), broker: self.broker_address.clone()? });
-        master_broker(log_copy).await.or_else(named_by_itself)
+        registered_master(log_copy).await.or_else(named_by_itself)
     }
 }
 
@@ -73,7 +73,7 @@ async fn ask_group(log_copy: &LogCopy, master: &str) -> Result<Option<(String, G
     }
     let address = match switch(log_copy) {
         Some(_) => Some(master.to_owned()),
-        None => master_broker(log_copy).await.map(|named| named.broker),
+        None => registered_master(log_copy).await.map(|named| named.broker),
     };
     let Some(address) = address else { return Ok(None) };
     Ok(master_identity::ask(&log_copy.shard, &address).await?.map(|group| (address, group)))

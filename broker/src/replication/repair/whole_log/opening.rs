@@ -169,7 +169,7 @@ impl<'a> Opening<'a> {
     async fn fetch_from_slaves(&mut self, sizes: &BTreeMap<u64, u64>, newest: Option<u64>) -> Result<(), StoreError> {
         let kept_from = self.extent.start.max(self.extent.indexed_from);
         // If no file has data, `fetch_end` fetches the whole log.
-        let lost_start = match sizes.keys().next() {
+        let lost_front = match sizes.keys().next() {
             Some(first) if newest.is_some() => kept_from..*first,
             _ => kept_from..kept_from,
         };
@@ -189,13 +189,15 @@ impl<'a> Opening<'a> {
             self.extent.expire(slave.status.expired);
         }
         for start in self.holes.clone() {
-            if self.fetch(&slaves, start).await {
+            let is_fetched = self.fetch_segment(&slaves, start).await;
+            if is_fetched {
                 self.holes.remove(&start);
             }
         }
         // Newest first, so that the files never have a gap.
-        for start in self.starts(lost_start).into_iter().rev().filter(|start| *start >= self.extent.start) {
-            if !self.fetch(&slaves, start).await {
+        for start in self.starts(lost_front).into_iter().rev().filter(|start| *start >= self.extent.start) {
+            let is_fetched = self.fetch_segment(&slaves, start).await;
+            if !is_fetched {
                 break;
             }
         }
@@ -205,14 +207,18 @@ impl<'a> Opening<'a> {
     }
 
     /// Fetches the longest log of any slave, from the segment at `from` on, if this log has lost its end.
+    /// `slaves` is sorted by the end of their logs, the longest first.
     async fn fetch_end(&mut self, slaves: &[Peer], from: u64) -> Result<(), StoreError> {
         let end = slaves.first().map_or(0, |longest| longest.status.end);
         // Only a slave can show a loss beyond the checkpoint, or that this store is an old copy. After a crash, a ring
         // has the last records itself.
         let has_ring =
             self.config.uses_ring() && checkpoint::is_marked_running(self.io, &self.config.store_root).await?;
-        if !self.has_damaged_end() && (has_ring || end <= from || self.reaches(end).await?) {
-            return Ok(());
+        if !self.has_damaged_end() {
+            let lacks_nothing = has_ring || end <= from || self.reaches(end).await?;
+            if lacks_nothing {
+                return Ok(());
+            }
         }
         if self.config.security.authentication
             && let Some(longest) = slaves.first()
@@ -220,10 +226,7 @@ impl<'a> Opening<'a> {
         {
             warn!(from = longest.replica.address, %error, "failed to copy a slave's users; check listUser for revoked ones");
         }
-        let mut has_all = !slaves.is_empty();
-        for start in self.starts(from..end) {
-            has_all = has_all && self.fetch(slaves, start).await;
-        }
+        let has_all = self.fetch_segments(slaves, from..end).await;
         if !has_all && self.has_damaged_end() {
             let what = format!(
                 "the commit log has lost its end, and no slave ({}) has supplied it; start a slave first, promote one, \
@@ -232,7 +235,9 @@ impl<'a> Opening<'a> {
             );
             return Err(StoreError::Refused { path: extent_file::path(self.config), what });
         }
-        self.extent.suspect.take_if(|suspect| !self.holes.contains(suspect));
+        if self.extent.suspect.is_some_and(|suspect| !self.holes.contains(&suspect)) {
+            self.extent.suspect = None;
+        }
         self.files.order_rebuild(from, NOTHING_SYNCED).await
     }
 
@@ -261,8 +266,22 @@ impl<'a> Opening<'a> {
         (slave.replica.read(start, RECORD_BYTES_MIN).await.ok()? == own).then_some(slave)
     }
 
+    /// Fetches the segments of `log` in order, up to the first failure. Returns whether the slaves have supplied all.
+    async fn fetch_segments(&self, slaves: &[Peer], log: Range<u64>) -> bool {
+        if slaves.is_empty() {
+            return false;
+        }
+        for start in self.starts(log) {
+            let is_fetched = self.fetch_segment(slaves, start).await;
+            if !is_fetched {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Returns whether one of the slaves has supplied all that the longest log has of this segment.
-    async fn fetch(&self, slaves: &[Peer], start: u64) -> bool {
+    async fn fetch_segment(&self, slaves: &[Peer], start: u64) -> bool {
         let fetcher = Fetcher { files: &self.files, limits: self.limits(), is_log_open: false };
         let end = slaves.first().map_or(0, |longest| longest.status.end).min(start + self.config.segment_bytes);
         if start >= end {

@@ -24,10 +24,16 @@ pub(super) struct Survey {
     examined: BTreeMap<u64, Option<Metadata>>,
     /// The closed segment at which the next round continues.
     next: u64,
-    /// The end of the log and the active segment's file at the previous look.
-    active: Option<(u64, Option<Metadata>)>,
+    last_look: Option<ActiveLook>,
     /// The last record at the previous look at the active segment.
     last_record: Option<u64>,
+}
+
+/// What a look at the active segment has found.
+#[derive(Clone, Copy, PartialEq)]
+struct ActiveLook {
+    log_end: u64,
+    file: Option<Metadata>,
 }
 
 impl Survey {
@@ -80,8 +86,9 @@ impl Survey {
             return Ok(());
         }
         let found = files.metadata(start).await?;
-        let previous = self.active.replace((end, found));
-        if previous == self.active {
+        let look = ActiveLook { log_end: end, file: found };
+        let previous = self.last_look.replace(look);
+        if previous == Some(look) {
             return Ok(()); // neither the log nor the file has changed
         }
         let mut is_intact = has_length(files, found);
@@ -92,7 +99,10 @@ impl Survey {
             let is_there = files.has_data_at(last).await?;
             self.last_record = is_there.then_some(last);
             // A record that was missing from the beginning is no reason for another restart.
-            is_intact &= is_there || previous.is_none_or(|(previous_end, _)| last < previous_end);
+            let is_new_record = previous.is_some_and(|previous| last >= previous.log_end);
+            if is_new_record && !is_there {
+                is_intact = false;
+            }
         }
         self.broken_active = (!is_intact).then_some(start);
         Ok(())

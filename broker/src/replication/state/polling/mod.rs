@@ -52,7 +52,7 @@ pub(super) struct Polled {
     unpaged: bool,
     users: users::Copied,
     /// When all tables were last copied.
-    all: Option<Instant>,
+    last_full_sync: Option<Instant>,
     backoff: Backoff,
     deletions: Deletions,
 }
@@ -78,8 +78,12 @@ impl Backoff {
     }
 }
 
-/// The version of a table and, for topics, the version of the static topic mappings.
-type Versions = [DataVersion; 2];
+#[derive(Clone, Copy, PartialEq)]
+struct Versions {
+    table: DataVersion,
+    /// The version of the static topic mappings. The default value for groups.
+    mappings: DataVersion,
+}
 
 impl Polled {
     pub(super) async fn round(
@@ -102,45 +106,59 @@ impl Polled {
 
 /// Copies topics and groups, and the other tables when they are due. A `ticket` means that this slave waits to join the
 /// SyncStateSet; all tables are then copied and saved.
-async fn copy(table_sync: &TableSync, conn: &Conn, seen: &mut Polled, ticket: Option<u64>) -> Result<(), CopyError> {
+async fn copy(table_sync: &TableSync, conn: &Conn, polled: &mut Polled, ticket: Option<u64>) -> Result<(), CopyError> {
     let shard = &table_sync.shard;
     let period = Duration::from_millis(shard.config().slave_tables_period_ms);
-    let due = ticket.is_some() || seen.all.is_none_or(|at| at.elapsed() >= period);
+    let is_full_sync = ticket.is_some() || polled.last_full_sync.is_none_or(|at| at.elapsed() >= period);
     // Record the log's end and the next topic id before querying the master. Its response may not reflect later
     // messages and topics, so deletions must not affect them.
-    let stored = PhyOffset(shard.marks.written.load(Ordering::Acquire));
+    let log_end = PhyOffset(shard.marks.written.load(Ordering::Acquire));
     let new_ids = table_sync.control.local().topics.borrow().next_id();
-    seen.users.renew(table_sync, conn, due).await;
-    if due || !seen.unpaged {
-        copy_versioned(table_sync, conn, seen, stored).await?;
+    polled.users.renew(table_sync, conn, is_full_sync).await;
+    if is_full_sync || !polled.unpaged {
+        copy_topics_and_groups(table_sync, conn, polled, log_end).await?;
     }
-    if due {
-        delete_orphans(table_sync, new_ids, stored).await;
-        let timeout = seen.backoff.scale(TIMEOUT);
-        let sent_ms = shard.steady_ms();
-        let (mut offsets, mut header) = calls::offsets(conn, timeout).await?;
-        master_clock::follow(shard, &header, sent_ms).await;
-        if let Some(version) = header.get(generations::FIELD).and_then(|text| text.parse().ok())
-            && seen.deletions.copy_generations(table_sync, conn, version, timeout).await?
-        {
-            // Forget the versions, so that both tables are applied again, now without the deleted names.
-            (seen.topics, seen.groups) = (None, None);
-            copy_versioned(table_sync, conn, seen, stored).await?;
-        }
-        seen.deletions.warn_of_kept();
-        // Fetch the consumer offsets again if the record of deletions (`generations`) has changed since they were
-        // fetched, because deleting a topic or group removes offsets.
-        let version = shard.generations.borrow().version().to_string();
-        if header.get(generations::FIELD).is_some_and(|then| then != version) {
-            (offsets, header) = calls::offsets(conn, timeout).await?;
-        }
-        copy_progress(table_sync, conn, offsets, header.get(forward::HAS_RESETS).is_some()).await?;
-        seen.all = Some(Instant::now());
+    if is_full_sync {
+        delete_orphans(table_sync, new_ids, log_end).await;
+        copy_deletions_and_progress(table_sync, conn, polled, log_end).await?;
+        polled.last_full_sync = Some(Instant::now());
     }
     if let Some(ticket) = ticket {
         save(table_sync).await?;
         qualify::copy_saved(table_sync.election, ticket).await;
     }
+    Ok(())
+}
+
+/// Copies the master's clock, its record of deletions, and then the tables of [`copy_progress`]. The response with the
+/// consumer offsets comes first, because its header has the clock and the version of that record.
+async fn copy_deletions_and_progress(
+    table_sync: &TableSync,
+    conn: &Conn,
+    polled: &mut Polled,
+    log_end: PhyOffset,
+) -> Result<(), CopyError> {
+    let shard = &table_sync.shard;
+    let timeout = polled.backoff.scale(TIMEOUT);
+    let sent_ms = shard.steady_ms();
+    let (mut offsets, mut header) = calls::offsets(conn, timeout).await?;
+    master_clock::follow(shard, &header, sent_ms).await;
+    if let Some(master_version) = header.get(generations::FIELD).and_then(|text| text.parse().ok()) {
+        let has_names_to_remove = polled.deletions.copy_generations(table_sync, conn, master_version, timeout).await?;
+        if has_names_to_remove {
+            // Forget the versions, so that both tables are applied again, without the deleted names.
+            (polled.topics, polled.groups) = (None, None);
+            copy_topics_and_groups(table_sync, conn, polled, log_end).await?;
+        }
+    }
+    polled.deletions.warn_of_kept();
+    // Fetch the consumer offsets again if the record of deletions (`generations`) has changed since they were
+    // fetched, because deleting a topic or group removes offsets.
+    let own_version = shard.generations.borrow().version().to_string();
+    if header.get(generations::FIELD).is_some_and(|fetched| fetched != own_version) {
+        (offsets, header) = calls::offsets(conn, timeout).await?;
+    }
+    copy_progress(table_sync, conn, offsets, header.get(forward::HAS_RESETS).is_some()).await?;
     Ok(())
 }
 
@@ -151,22 +169,23 @@ async fn save(table_sync: &TableSync) -> Result<(), CopyError> {
     Ok(delay::save(table_sync.delay).await?)
 }
 
-async fn copy_versioned(
+async fn copy_topics_and_groups(
     table_sync: &TableSync,
     conn: &Conn,
-    seen: &mut Polled,
-    stored: PhyOffset,
+    polled: &mut Polled,
+    log_end: PhyOffset,
 ) -> Result<(), SyncError> {
-    let timeout = seen.backoff.scale(TIMEOUT);
-    if let Some(mut table) = fetch::<TopicConfigSerializeWrapper>(conn, seen.topics, &mut seen.unpaged, timeout).await?
-    {
-        seen.topics = Some(table.versions());
-        seen.deletions.keep_topics(table_sync, &mut table);
-        copy_topics(table_sync, table, stored).await;
+    let timeout = polled.backoff.scale(TIMEOUT);
+    let new_topics = fetch::<TopicConfigSerializeWrapper>(conn, polled.topics, &mut polled.unpaged, timeout).await?;
+    if let Some(mut table) = new_topics {
+        polled.topics = Some(table.versions());
+        polled.deletions.keep_topics(table_sync, &mut table);
+        copy_topics(table_sync, table, log_end).await;
     }
-    if let Some(mut table) = fetch::<SubscriptionGroupWrapper>(conn, seen.groups, &mut seen.unpaged, timeout).await? {
-        seen.groups = Some(table.versions());
-        seen.deletions.keep_groups(table_sync, &mut table);
+    let new_groups = fetch::<SubscriptionGroupWrapper>(conn, polled.groups, &mut polled.unpaged, timeout).await?;
+    if let Some(mut table) = new_groups {
+        polled.groups = Some(table.versions());
+        polled.deletions.keep_groups(table_sync, &mut table);
         let changed = table_sync.control.local().groups.copy(table);
         if !changed.is_empty() {
             table_sync.control.local().groups_changed(&changed);
@@ -212,22 +231,31 @@ async fn copy_timers(table_sync: &TableSync, conn: &Conn) -> Result<(), SyncErro
     copied.map_err(|e| SyncError::Body { code, why: format!("failed to save it: {e}") })
 }
 
-/// Fetches a page of up to `most` entries, from index `from` or after the name `after`. Also returns the table's total
-/// entry count; if that is `None`, the response holds the whole table.
-async fn page(
-    conn: &Conn,
-    code: i32,
-    names: [&str; 3],
-    (from, after, most): (usize, &str, i32),
+/// A request for one page. Apache's broker goes by `first_index`, and UringMQ by `after_name`.
+struct PageRequest<'a> {
+    first_index: usize,
+    after_name: &'a str,
+    rows_max: i32,
+    /// The table's version on the first page. `None` in the request for that page.
     version: Option<DataVersion>,
+}
+
+/// Also returns the table's total entry count; if that is `None`, the response holds the whole table.
+async fn fetch_page<T: Paged>(
+    conn: &Conn,
+    page: PageRequest<'_>,
     timeout: Duration,
 ) -> Result<(OwnedCommand, Option<usize>), SyncError> {
-    let [seq, max, total] = names;
-    let mut ext = vec![(seq, Value::I64(from as i64)), (max, Value::I64(most.into())), (AFTER, after.into())];
-    let version = version.map(|version| String::from_utf8_lossy(&fastjson::to_vec(&version)).into_owned());
+    let [index_field, size_field, total_field] = T::NAMES;
+    let mut ext = vec![
+        (index_field, Value::I64(page.first_index as i64)),
+        (size_field, Value::I64(page.rows_max.into())),
+        (AFTER, page.after_name.into()),
+    ];
+    let version = page.version.map(|version| String::from_utf8_lossy(&fastjson::to_vec(&version)).into_owned());
     ext.extend(version.map(|version| ("dataVersion", Value::from(version))));
-    let answer = call_within(conn, code, &ext, timeout).await?;
-    let total = answer.get(total).and_then(|text| text.parse().ok());
+    let answer = call_within(conn, T::CODE, &ext, timeout).await?;
+    let total = answer.get(total_field).and_then(|text| text.parse().ok());
     Ok((answer, total))
 }
 
@@ -250,7 +278,7 @@ impl Paged for TopicConfigSerializeWrapper {
         topics::decode_file(text)
     }
     fn versions(&self) -> Versions {
-        [self.data_version, self.mapping_data_version.unwrap_or_default()]
+        Versions { table: self.data_version, mappings: self.mapping_data_version.unwrap_or_default() }
     }
     fn count(&self) -> usize {
         self.topic_config_table.len()
@@ -271,7 +299,7 @@ impl Paged for SubscriptionGroupWrapper {
         groups::decode_file(text)
     }
     fn versions(&self) -> Versions {
-        [self.data_version, DataVersion::default()]
+        Versions { table: self.data_version, mappings: DataVersion::default() }
     }
     fn count(&self) -> usize {
         self.subscription_group_table.len()
@@ -286,7 +314,7 @@ impl Paged for SubscriptionGroupWrapper {
 }
 
 /// Fetches the whole table, or returns `None` if its versions equal `known`. A one-entry page serves to check the
-/// versions.
+/// versions. Sets `unpaged` to whether the peer lacks paging.
 async fn fetch<T: Paged>(
     conn: &Conn,
     known: Option<Versions>,
@@ -295,8 +323,9 @@ async fn fetch<T: Paged>(
 ) -> Result<Option<T>, SyncError> {
     let parse = |answer: &OwnedCommand| T::parse(&answer.body).map_err(SyncError::body(T::CODE));
     'anew: for _ in 0..PAGE_TRIES {
-        let first_page_rows = if known.is_some() { 1 } else { PAGE };
-        let (answer, total) = page(conn, T::CODE, T::NAMES, (0, "", first_page_rows), None, timeout).await?;
+        let rows_max = if known.is_some() { 1 } else { PAGE };
+        let first_page = PageRequest { first_index: 0, after_name: "", rows_max, version: None };
+        let (answer, total) = fetch_page::<T>(conn, first_page, timeout).await?;
         let mut table: T = parse(&answer)?;
         *unpaged = total.is_none();
         if Some(table.versions()) == known {
@@ -308,18 +337,20 @@ async fn fetch<T: Paged>(
         // A response without a total holds the whole table.
         let total = total.unwrap_or(0);
         while by_name || table.count() < total {
-            let before = table.count();
-            let [version, _] = table.versions();
-            let after = table.last_name().map_or("", String::as_str);
-            let (answer, _) = page(conn, T::CODE, T::NAMES, (before, after, PAGE), Some(version), timeout).await?;
+            let first_index = table.count();
+            let version = Some(table.versions().table);
+            let after_name = table.last_name().map_or("", String::as_str);
+            let next_page = PageRequest { first_index, after_name, rows_max: PAGE, version };
+            let (answer, _) = fetch_page::<T>(conn, next_page, timeout).await?;
             let next: T = parse(&answer)?;
-            let steady = next.versions() == table.versions();
+            let has_changed = next.versions() != table.versions();
             table.add(next);
-            if by_name && table.count() - before < PAGE as usize {
+            let added_rows = table.count() - first_index;
+            if by_name && added_rows < PAGE as usize {
                 break;
             }
             // Paging by index may skip or repeat rows of a table that has changed, so start again.
-            if !by_name && (!steady || table.count() == before) {
+            if !by_name && (has_changed || added_rows == 0) {
                 continue 'anew;
             }
         }
@@ -333,13 +364,13 @@ pub(crate) async fn groups(conn: &Conn) -> Result<SubscriptionGroupWrapper, Sync
     Ok(fetch(conn, None, &mut false, TIMEOUT).await?.unwrap_or_default())
 }
 
-/// Applies the master's topics and static topic mappings. `stored` is where this log ended when they were requested.
-async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrapper, stored: PhyOffset) {
+/// Applies the master's topics and static topic mappings. `log_end` is where this log ended when they were requested.
+async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrapper, log_end: PhyOffset) {
     let control = table_sync.control.local();
     let mappings = table.mapping_data_version.zip(table.topic_queue_mapping_detail_map.take());
     let deleting = control.deletions.begin();
     let missing = control.topics.borrow().missing_from(&table);
-    making::record(control, &missing, |_| stored.0).await;
+    making::record(control, &missing, |_| log_end.0).await;
     let (changed, deleted) = control.topics.copy(table);
     if !changed.is_empty() || !deleted.is_empty() {
         info!(changed = changed.len(), ?deleted, "synced topics from master");
@@ -349,7 +380,7 @@ async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrap
         // mapping version does not change, so the copy below would not remove its mapping.
         control.mappings.remove(&deleted);
         let change = control.topics_removed(&[&deleted[..], &changed[..]].concat());
-        if let Err(e) = making::finish_deletion(control, deleting, &deleted, Some(change), |_| Some(stored)).await {
+        if let Err(e) = making::finish_deletion(control, deleting, &deleted, Some(change), |_| Some(log_end)).await {
             warn!(error = %e, "failed to save topics synced from master");
         }
     } else if !changed.is_empty() {
@@ -365,12 +396,12 @@ async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrap
 }
 
 /// Deletes the lite topics whose parent topic appeared in the log but is missing from the master's topic table. This
-/// slave never had the parent's configuration, so comparing tables cannot reveal the deletion. `new_ids` and `stored`
+/// slave never had the parent's configuration, so comparing tables cannot reveal the deletion. `new_ids` and `log_end`
 /// are the next topic id and the log's end from before the table was fetched; newer topics and messages are kept.
-async fn delete_orphans(table_sync: &TableSync, new_ids: TopicId, stored: PhyOffset) {
+async fn delete_orphans(table_sync: &TableSync, new_ids: TopicId, log_end: PhyOffset) {
     let orphans = table_sync.control.local().topics.borrow().orphans(new_ids);
     if !orphans.is_empty() {
-        expiry::end_at_slave(table_sync.lite, &orphans, |_| Some(stored)).await;
+        expiry::end_at_slave(table_sync.lite, &orphans, |_| Some(log_end)).await;
     }
 }
 
