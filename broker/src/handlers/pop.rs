@@ -1,7 +1,7 @@
 //! Validates `POP_MESSAGE`, `PEEK_MESSAGE`, `NOTIFICATION` and `POLLING_INFO` requests before they go to the shards
 //! that own the queues. The order of the checks was compared with the Apache broker 5.5.0.
 use crate::delivery::pop::ask::{Job, no_pop};
-use crate::delivery::pop::park::{self, Waiter, notified};
+use crate::delivery::pop::park::{self, Notice, Waiter};
 use crate::delivery::pop::pause;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
@@ -249,14 +249,16 @@ fn try_notify(services: &'static Services, req: &Request<'_>, h: &Notification<'
     };
     spawn_local(async move {
         let response = match park::available(services.pop, &job).await {
-            Some(false) if job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
+            Some(false) if job.may_wait(shard) => {
                 let origin = job.origin;
-                if !park::enter(services.pop, Rc::new(Waiter::Notify(job))) {
-                    shard.respond(origin, notified(false, true));
+                let is_parked = park::try_park(services.pop, Rc::new(Waiter::Notify(job)));
+                if !is_parked {
+                    shard.respond(origin, Notice::PollingFull.response());
                 }
                 return;
             }
-            found => notified(found == Some(true), false),
+            Some(true) => Notice::HasMessage.response(),
+            Some(false) | None => Notice::NoMessage.response(),
         };
         shard.respond(job.origin, response);
     })

@@ -102,6 +102,11 @@ impl Job {
         Ok(())
     }
 
+    /// Whether the request may begin to long poll.
+    pub(crate) fn may_wait(&self, shard: &Shard) -> bool {
+        self.until_ms > shard.steady_ms() && !shard.stopping.is_closed()
+    }
+
     /// Builds an empty response without reading any queue.
     pub(crate) fn nothing(&self, pop: &Pop) -> Response {
         let attempt = self.new_attempt(pop);
@@ -180,7 +185,7 @@ impl Job {
         let own = self.queues_of(&topic, Source::Topic, turn.queue, order);
         // A retry topic that is popped directly has no retry topic of its own. An ordered pop stores no retries, but
         // still reads resent dead letters and retries from before its group became ordered.
-        let plain = !topic.name.starts_with(names::RETRY_PREFIX);
+        let has_retry_topics = !topic.name.starts_with(names::RETRY_PREFIX);
         // Read both retry topic name formats, since either may hold messages. Only the ambiguous V1 format can be
         // disabled.
         let retry_topic = |source| {
@@ -188,8 +193,8 @@ impl Job {
             topics.get(&name).cloned()
         };
         let reads_v1 = config.pop_retry_v1 || !config.pop_retry_v2;
-        let v1 = if plain && reads_v1 { retry_topic(Source::RetryV1) } else { None };
-        let v2 = if plain { retry_topic(Source::RetryV2) } else { None };
+        let v1 = if has_retry_topics && reads_v1 { retry_topic(Source::RetryV1) } else { None };
+        let v2 = if has_retry_topics { retry_topic(Source::RetryV2) } else { None };
         let mut retries = [(v1, Source::RetryV1), (v2, Source::RetryV2)];
         if !Choice::RetryV1First.is_made(turn.pop, RETRY_V1_FIRST_PERCENT) {
             retries.reverse();
@@ -248,27 +253,16 @@ impl Job {
         let wanted = permit.messages();
         // A pass that cannot take anything must not rotate, or some queues might never come first.
         let turn = if wanted == 0 { Turn::at(0) } else { pop.rotations.next_turn(reader()) };
-        let ranked = self.by_priority(turn.pop);
-        let retry_first = {
-            let config = shard.config.borrow();
-            let percent = if ranked { config.pop_retry_percent_for_priority } else { config.pop_retry_percent };
-            Choice::RetriesFirst.is_made(turn.pop, percent)
-        };
-        let mut targets = self.targets(shard, turn, retry_first || self.mode == Mode::Ordered);
-        let repeats = self.put_held_first(pop, &mut targets).await;
-        let mut attempt = self.new_attempt(pop);
-        // A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. Raise the pop
-        // time so that this cannot happen to a new pop, even within the same millisecond.
-        for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
-            let moved_ms = shard.generations.borrow().moved_before_ms(&of_topic[0].topic.name, &self.group.name);
-            attempt.raise_to(moved_ms);
-        }
-        let attempt = Arc::new(attempt);
+        let by_priority = self.by_priority(turn.pop);
+        let retry_first = self.reads_retries_first(shard, turn.pop, by_priority);
+        let mut targets = self.targets(shard, turn, retry_first);
+        let repeats_attempt = self.put_held_first(pop, &mut targets).await;
+        let attempt = Arc::new(self.attempt_after_resets(pop, &targets));
         if self.mode != Mode::Peek {
             handover::note_reader(pop, &self.group.name, &self.topic().name);
         }
         // Grouping by owner saves visits, but changes the order of the queues, which these two cases must keep.
-        let visits = if ranked || repeats {
+        let visits = if by_priority || repeats_attempt {
             queues::visits_in_order(targets, |target| shard.owner(target.key()))
         } else {
             by_owner(shard, targets)
@@ -276,12 +270,30 @@ impl Job {
         let (mut claim, progress) = take_all(pop, &attempt, visits, wanted).await;
         let taken = &mut claim.taken;
         let is_full = wanted > 0 && progress.wanted == 0;
-        if is_full && taken.parts.iter().all(|part| part.source != Source::Topic) {
+        let is_filled_by_retries = is_full && taken.parts.iter().all(|part| part.source != Source::Topic);
+        if is_filled_by_retries {
             pop.rotations.give_back(&reader());
         }
         let is_scanning = progress.is_scanning && taken.parts.is_empty() && self.mode != Mode::Peek;
         taken.fail_if_empty()?;
         Ok(Pass { attempt, claim, permit, is_scanning })
+    }
+
+    fn reads_retries_first(&self, shard: &Shard, turn: u32, by_priority: bool) -> bool {
+        let config = shard.config.borrow();
+        let percent = if by_priority { config.pop_retry_percent_for_priority } else { config.pop_retry_percent };
+        Choice::RetriesFirst.is_made(turn, percent) || self.mode == Mode::Ordered
+    }
+
+    /// A pop dated before the last offset reset, or deletion of its topic or group, counts as stale. The pop time is
+    /// raised so that this cannot happen to a new pop, even within the same millisecond.
+    fn attempt_after_resets(&self, pop: &Pop, targets: &[Target]) -> Attempt {
+        let mut attempt = self.new_attempt(pop);
+        for of_topic in targets.chunk_by(|one, next| one.source == next.source) {
+            let moved_ms = pop.shard.generations.borrow().moved_before_ms(&of_topic[0].topic.name, &self.group.name);
+            attempt.raise_to(moved_ms);
+        }
+        attempt
     }
 
     /// Moves the queues that hold a batch under this pop's attempt id to the front, and returns whether there are any.

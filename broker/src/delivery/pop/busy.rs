@@ -13,13 +13,16 @@ type QueueOfGroup = (QueueKey, Arc<str>);
 pub(super) struct BusyQueues(RefCell<HashMap<QueueOfGroup, bool>>);
 
 impl BusyQueues {
-    /// Whether a pop of the group is reading the queue. If so, the queue's long polls will be woken when that read
-    /// ends.
-    pub(super) fn wait_if_busy(&self, key: QueueKey, group: &Arc<str>) -> bool {
-        let mut busy = self.0.borrow_mut();
-        let Some(is_awaited) = busy.get_mut(&(key, group.clone())) else { return false };
-        *is_awaited = true;
-        true
+    /// Whether a pop of the group is reading the queue.
+    pub(super) fn is_busy(&self, key: QueueKey, group: &Arc<str>) -> bool {
+        self.0.borrow().contains_key(&(key, group.clone()))
+    }
+
+    /// Has the queue's long polls woken when the group's current read ends.
+    pub(super) fn wake_when_free(&self, key: QueueKey, group: &Arc<str>) {
+        if let Some(is_awaited) = self.0.borrow_mut().get_mut(&(key, group.clone())) {
+            *is_awaited = true;
+        }
     }
 }
 

@@ -4,6 +4,9 @@
 //! and the registration.
 //!
 //! A pop that has messages but lacks credit under its group's rate limit leaves the list, and waits in its own task.
+//!
+//! A pop begins in [`start`], and joins a list through [`try_park`], as does a `NOTIFICATION`. [`serve`] is the list's
+//! task. [`check_queues`] and [`wake_pollers`] are the owners' side.
 use crate::delivery::pop::ask::{ANY_QUEUE, Job, Outcome, Pass, by_owner, no_pop};
 use crate::delivery::pop::take::{self, Target};
 use crate::delivery::pop::{Pop, pause, position};
@@ -49,15 +52,15 @@ impl Waiter {
         }
     }
 
-    /// The reply at the long-polling deadline. A pop makes one last attempt, unless pops are paused (`stops`).
-    async fn expired(&self, pop: &Pop, stops: bool) -> Reply {
+    /// The reply at the long-polling deadline. A pop makes one last attempt, unless pops are paused.
+    async fn last_attempt(&self, pop: &Pop, is_paused: bool) -> Reply {
         match self {
-            Waiter::Pop(job) if stops || job.refresh(&pop.shard).is_err() => Reply::Ready(job.nothing(pop)),
+            Waiter::Pop(job) if is_paused || job.refresh(&pop.shard).is_err() => Reply::Ready(job.nothing(pop)),
             Waiter::Pop(job) => match job.take(pop, job.permit_now(&pop.shard).await).await {
                 Ok(pass) => Reply::Taken(pass),
                 Err(e) => Reply::Ready(refused(&e)),
             },
-            Waiter::Notify(_) => Reply::Ready(notified(false, false)),
+            Waiter::Notify(_) => Reply::Ready(Notice::NoMessage.response()),
         }
     }
 }
@@ -68,8 +71,18 @@ enum Reply {
     Taken(Pass),
 }
 
-pub(crate) fn notified(has_message: bool, full: bool) -> Response {
-    Response::ok().with("hasMsg", has_message).with("pollingFull", full)
+/// The result of a `NOTIFICATION` request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Notice {
+    HasMessage,
+    NoMessage,
+    PollingFull,
+}
+
+impl Notice {
+    pub(crate) fn response(self) -> Response {
+        Response::ok().with("hasMsg", self == Notice::HasMessage).with("pollingFull", self == Notice::PollingFull)
+    }
 }
 
 fn refused(e: &BrokerError) -> Response {
@@ -122,29 +135,73 @@ impl QueueState {
 /// Serves a pop in a new task, and parks it if it finds nothing and may wait.
 pub(crate) fn start(pop: &'static Pop, job: Job, request_bytes: usize) {
     let shard = &pop.shard;
-    let task = shard.memory.task(request_bytes);
+    let task_memory = shard.memory.task(request_bytes);
     spawn_unboxed(async move {
         let _counted = pause::count_task(pop);
-        let origin = job.origin;
         let permit = job.permit_now(shard).await;
         let lacks_credit = permit.is_empty();
         let mut outcome = job.run_with(pop, permit).await;
-        drop(task);
-        if lacks_credit && outcome.is_ok() && shard.memory.hold(origin.conn, job.bytes()).is_ok() {
-            outcome = Box::pin(run_when_permitted(pop, &job)).await.unwrap_or(outcome);
-            shard.memory.release(origin.conn, job.bytes());
+        drop(task_memory);
+        if lacks_credit && outcome.is_ok() {
+            outcome = hold_for_credit(pop, &job).await.unwrap_or(outcome);
         }
-        match outcome {
-            Ok(outcome) if !outcome.found && job.until_ms > shard.steady_ms() && !shard.stopping.is_closed() => {
-                if !enter(pop, Rc::new(Waiter::Pop(job))) {
-                    shard.respond(origin, Response { code: code::POLLING_FULL, ..outcome.response });
-                }
-            }
-            Ok(outcome) => shard.respond(origin, outcome.response),
-            Err(e) => shard.respond(origin, refused(&e)),
-        }
+        respond_or_park(pop, job, outcome);
     })
     .detach();
+}
+
+fn respond_or_park(pop: &'static Pop, job: Job, outcome: Result<Outcome, BrokerError>) {
+    let shard = &pop.shard;
+    let origin = job.origin;
+    match outcome {
+        Ok(outcome) if !outcome.found && job.may_wait(shard) => {
+            let is_parked = try_park(pop, Rc::new(Waiter::Pop(job)));
+            if !is_parked {
+                shard.respond(origin, Response { code: code::POLLING_FULL, ..outcome.response });
+            }
+        }
+        Ok(outcome) => shard.respond(origin, outcome.response),
+        Err(e) => shard.respond(origin, refused(&e)),
+    }
+}
+
+/// Parks a request for long polling. Returns false if that would exceed the memory ceiling, `maxPopPollingSize` or
+/// `popPollingSize`. The two settings apply per shard.
+pub(crate) fn try_park(pop: &'static Pop, waiter: Rc<Waiter>) -> bool {
+    let parked = &pop.parked;
+    let key: WaitListKey = {
+        let job = waiter.job();
+        (job.topic().name.clone(), job.group.name.clone(), job.queue_id.max(ANY_QUEUE))
+    };
+    let (total_max, list_max) = {
+        let config = pop.shard.config.borrow();
+        (config.pop_parked_max, config.pop_parked_per_line_max)
+    };
+    let known = parked.lists.borrow().get(&key).cloned();
+    let is_list_full = known.as_ref().is_some_and(|list| list.waiting.borrow().len() > list_max);
+    if is_list_full || parked.total.get() >= total_max {
+        return false;
+    }
+    let job = waiter.job();
+    let Ok(()) = pop.shard.memory.hold(job.origin.conn, job.bytes()) else { return false };
+    parked.total.set(parked.total.get() + 1);
+    if let Some(list) = known {
+        list.waiting.borrow_mut().push_back(waiter);
+        list.woken.set();
+        return true;
+    }
+    let list = Rc::new(WaitList { key: key.clone(), waiting: RefCell::new([waiter].into()), woken: Event::default() });
+    parked.lists.borrow_mut().insert(key, list.clone());
+    spawn_local(serve(pop, list)).detach();
+    true
+}
+
+/// Charges the pop's memory as a long poll's during [`run_when_permitted`]. Also returns `None` if memory is short.
+async fn hold_for_credit(pop: &Pop, job: &Job) -> Option<Result<Outcome, BrokerError>> {
+    pop.shard.memory.hold(job.origin.conn, job.bytes()).ok()?;
+    let outcome = Box::pin(run_when_permitted(pop, job)).await;
+    pop.shard.memory.release(job.origin.conn, job.bytes());
+    outcome
 }
 
 /// Waits for credit under the group's rate limit, and pops. Returns `None` if there is nothing to pop, or no credit in
@@ -154,9 +211,10 @@ async fn run_when_permitted(pop: &Pop, job: &Job) -> Option<Result<Outcome, Brok
     if !can_pop(pop, job).await {
         return None;
     }
+    let queue = u32::try_from(job.queue_id).unwrap_or(u32::MAX); // all pops of any queue share this number
     let demand = Demand {
         group: &job.group.name,
-        reader: (job.origin.conn, QueueKey { topic: job.topic().id, queue: job.queue_id.max(ANY_QUEUE) as u32 }),
+        reader: (job.origin.conn, QueueKey { topic: job.topic().id, queue }),
         wanted: job.max,
         until_ms: (job.until_ms > 0).then_some(job.until_ms),
     };
@@ -175,47 +233,67 @@ async fn can_pop(pop: &Pop, job: &Job) -> bool {
     check_all_queues(pop, job, Asker::Pop, None).await.is_some_and(|state| state.available)
 }
 
+/// What a wait list's task does next. `empty_attempts` counts those since the last progress or sleep.
+enum Step {
+    /// Serve the first waiter. This repeats until an attempt finds nothing.
+    Try { empty_attempts: u32 },
+    /// Register with the queues' owners, and sleep unless they report messages.
+    Watch { empty_attempts: u32 },
+}
+
+/// The result of an attempt to serve the first waiter.
+enum Tried {
+    LeftList,
+    /// The pop skipped messages, and more wait behind them.
+    Scanning,
+    FoundNothing,
+}
+
 /// Serves the requests of a wait list until it is empty, and then removes the list.
 async fn serve(pop: &'static Pop, list: Rc<WaitList>) {
     let _counted = pause::count_task(pop);
     let mut watching = Vec::new();
-    // The task alternates between two steps. While `try_first` is set, it serves the first waiter, until an attempt
-    // finds nothing. It then registers with the queues' owners, and sleeps unless they report messages.
-    let mut try_first = false;
-    let mut empty_attempts = 0;
+    let mut step = Step::Watch { empty_attempts: 0 };
     loop {
         answer_overdue(pop, &list).await;
         if list.waiting.borrow().is_empty() {
             break;
         }
-        if try_first {
-            try_first = try_one(pop, &list).await;
-            empty_attempts = if try_first { 0 } else { empty_attempts + 1 };
-            continue;
-        }
-        let state = watch(pop, &list, &mut watching).await;
-        if state.available && empty_attempts < EMPTY_ATTEMPTS_MAX {
-            try_first = true;
-            continue;
-        }
-        let pause_ms = if state.available { PAUSE_MS } else { RECHECK_MS };
-        let first_ms = list.waiting.borrow().iter().map(|waiter| waiter.job().until_ms).min();
-        let next_ms = first_ms.into_iter().chain(state.again_ms).min();
-        let wait_ms = next_ms.map_or(0, |until| until - pop.shard.steady_ms()).clamp(1, pause_ms);
-        future::or(list.woken.wait(), pop.shard.sleep(Duration::from_millis(wait_ms as u64))).await;
-        try_first = true;
-        empty_attempts = 0;
+        step = match step {
+            Step::Try { empty_attempts } => match try_first_waiter(pop, &list).await {
+                Tried::LeftList | Tried::Scanning => Step::Try { empty_attempts: 0 },
+                Tried::FoundNothing => Step::Watch { empty_attempts: empty_attempts + 1 },
+            },
+            Step::Watch { empty_attempts } => {
+                let state = watch(pop, &list, &mut watching).await;
+                if state.available && empty_attempts < EMPTY_ATTEMPTS_MAX {
+                    Step::Try { empty_attempts }
+                } else {
+                    sleep_until_woken(pop, &list, state).await;
+                    Step::Try { empty_attempts: 0 }
+                }
+            }
+        };
     }
     // Nothing has awaited since the list was found empty, so no waiter can have joined it.
     pop.parked.lists.borrow_mut().remove(&list.key);
     unwatch(pop, &list, &watching);
 }
 
+/// The sleep also ends at a waiter's deadline, when a blocked queue may be popped again, and for a recheck.
+async fn sleep_until_woken(pop: &Pop, list: &WaitList, state: QueueState) {
+    let longest_ms = if state.available { PAUSE_MS } else { RECHECK_MS };
+    let deadline_ms = list.waiting.borrow().iter().map(|waiter| waiter.job().until_ms).min();
+    let next_ms = deadline_ms.into_iter().chain(state.again_ms).min();
+    let wait_ms = next_ms.map_or(0, |until| until - pop.shard.steady_ms()).clamp(1, longest_ms);
+    future::or(list.woken.wait(), pop.shard.sleep(Duration::from_millis(wait_ms as u64))).await;
+}
+
 /// Responds to the waiters whose deadline has passed, or whose pops are paused. Drops those whose connection has
 /// closed.
 async fn answer_overdue(pop: &'static Pop, list: &WaitList) {
     let now_ms = pop.shard.steady_ms();
-    let stops = |waiter: &Waiter| pause::applies_to(pop, waiter.job().origin.conn);
+    let is_paused = |waiter: &Waiter| pause::applies_to(pop, waiter.job().origin.conn);
     let mut overdue = Vec::new();
     {
         let mut waiting = list.waiting.borrow_mut();
@@ -223,7 +301,7 @@ async fn answer_overdue(pop: &'static Pop, list: &WaitList) {
             let Some(waiter) = waiting.pop_front() else { break };
             if pop.shard.conns.get(waiter.job().origin.conn).is_none() {
                 unpark(pop, waiter.job());
-            } else if stops(&waiter) || waiter.job().until_ms <= now_ms {
+            } else if is_paused(&waiter) || waiter.job().until_ms <= now_ms {
                 overdue.push(waiter);
             } else {
                 waiting.push_back(waiter);
@@ -231,18 +309,17 @@ async fn answer_overdue(pop: &'static Pop, list: &WaitList) {
         }
     }
     for waiter in overdue {
-        let last = waiter.expired(pop, stops(&waiter)).await;
+        let last = waiter.last_attempt(pop, is_paused(&waiter)).await;
         answer_waiter(pop, waiter, last);
     }
 }
 
-/// Tries to serve the first waiter, and returns whether it left the list or its scan advanced. Only the list's own
-/// task removes waiters, so the first one stays the same across awaits.
-async fn try_one(pop: &'static Pop, list: &WaitList) -> bool {
-    let Some(waiter) = list.waiting.borrow().front().cloned() else { return false };
-    let answer = match &*waiter {
+/// Only the list's own task removes waiters, so the first one stays the same across awaits.
+async fn try_first_waiter(pop: &'static Pop, list: &WaitList) -> Tried {
+    let Some(waiter) = list.waiting.borrow().front().cloned() else { return Tried::FoundNothing };
+    let reply = match &*waiter {
         Waiter::Pop(job) => match job.refresh(&pop.shard) {
-            Err(e) => Some(Reply::Ready(refused(&e))),
+            Err(e) => Reply::Ready(refused(&e)),
             Ok(()) => {
                 let permit = job.permit_now(&pop.shard).await;
                 // The pop has messages but no credit, so it waits in a task of its own.
@@ -250,28 +327,28 @@ async fn try_one(pop: &'static Pop, list: &WaitList) -> bool {
                     list.waiting.borrow_mut().pop_front();
                     unpark(pop, job);
                     start(pop, job.clone(), 0);
-                    return true;
+                    return Tried::LeftList;
                 }
                 match job.take(pop, permit).await {
                     Ok(pass) if pass.is_scanning => {
                         yield_to_io().await;
-                        return true;
+                        return Tried::Scanning;
                     }
-                    Ok(pass) => (!pass.is_empty()).then_some(Reply::Taken(pass)),
-                    Err(e) => Some(Reply::Ready(refused(&e))),
+                    Ok(pass) if pass.is_empty() => return Tried::FoundNothing,
+                    Ok(pass) => Reply::Taken(pass),
+                    Err(e) => Reply::Ready(refused(&e)),
                 }
             }
         },
         Waiter::Notify(job) => match available(pop, job).await {
-            Some(false) => None,
-            Some(true) => Some(Reply::Ready(notified(true, false))),
-            None => Some(Reply::Ready(notified(false, false))), // shutdown has begun
+            Some(false) => return Tried::FoundNothing,
+            Some(true) => Reply::Ready(Notice::HasMessage.response()),
+            None => Reply::Ready(Notice::NoMessage.response()), // shutdown has begun
         },
     };
-    let Some(reply) = answer else { return false };
     list.waiting.borrow_mut().pop_front();
     answer_waiter(pop, waiter, reply);
-    true
+    Tried::LeftList
 }
 
 /// Checks the wait list's queues, and registers with their owning shards to be woken when they change.
@@ -363,48 +440,22 @@ fn check_queues(
         }
         let min = queue.min() as i64;
         let max = queue.cq.max().0 as i64;
-        let at = position(pop, key, group).unwrap_or(min);
-        let reset = shard.offsets.reset_waits(key, group);
-        if !reset && (max <= at || pop.busy.wait_if_busy(key, group)) {
+        let next_offset = position(pop, key, group).unwrap_or(min);
+        let reset_waits = shard.offsets.reset_waits(key, group);
+        if !reset_waits && max <= next_offset {
+            continue;
+        }
+        if !reset_waits && pop.busy.is_busy(key, group) {
+            pop.busy.wake_when_free(key, group);
             continue;
         }
         // A reset that waits makes even a blocked queue available, so that a pop picks it up.
         match blocked_to(pop, key) {
-            Some(again_ms) if !reset => all.add(QueueState { available: false, again_ms: Some(again_ms) }),
+            Some(again_ms) if !reset_waits => all.add(QueueState { available: false, again_ms: Some(again_ms) }),
             _ => all.available = true,
         }
     }
     all
-}
-
-/// Parks a request for long polling. Returns false if that would exceed the memory ceiling, `maxPopPollingSize` or
-/// `popPollingSize`. The two settings apply per shard.
-pub(crate) fn enter(pop: &'static Pop, waiter: Rc<Waiter>) -> bool {
-    let parked = &pop.parked;
-    let key: WaitListKey = {
-        let job = waiter.job();
-        (job.topic().name.clone(), job.group.name.clone(), job.queue_id.max(ANY_QUEUE))
-    };
-    let (total_max, list_max) = {
-        let config = pop.shard.config.borrow();
-        (config.pop_parked_max, config.pop_parked_per_line_max)
-    };
-    let known = parked.lists.borrow().get(&key).cloned();
-    let full = known.as_ref().is_some_and(|list| list.waiting.borrow().len() > list_max);
-    let job = waiter.job();
-    if full || parked.total.get() >= total_max || pop.shard.memory.hold(job.origin.conn, job.bytes()).is_err() {
-        return false;
-    }
-    parked.total.set(parked.total.get() + 1);
-    if let Some(list) = known {
-        list.waiting.borrow_mut().push_back(waiter);
-        list.woken.set();
-        return true;
-    }
-    let list = Rc::new(WaitList { key: key.clone(), waiting: RefCell::new([waiter].into()), woken: Event::default() });
-    parked.lists.borrow_mut().insert(key, list.clone());
-    spawn_local(serve(pop, list)).detach();
-    true
 }
 
 /// The number of requests that are long polling on this shard for a topic, group and queue id.

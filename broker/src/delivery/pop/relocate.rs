@@ -119,7 +119,7 @@ async fn destination(
     // A topic from which the original one follows. Groups can share a retry topic, and another's retry has none.
     let named_topic = match how {
         Move::ToPop => message::property(record.properties, prop::RETRY_TOPIC),
-        Move::ToPull | Move::Forward(_) => retry::is_for(shard, record, group).then_some(record.topic),
+        Move::ToPull | Move::Forward(_) => retry::is_pop_retry_of(shard, record, group).then_some(record.topic),
     };
     let Some(original) = named_topic.map(|topic| names::retried_topic(group, topic).unwrap_or(topic)) else {
         return Ok(None);

@@ -4,6 +4,12 @@
 //! group `a_b_c`. It is the only form that an Apache broker reads by default, so it is used as long as only one group
 //! fits. Otherwise retries go to the V2 name `%RETRY%a+b_c`. A second matching group may appear later, so readers also
 //! check each message.
+//!
+//! | Question | Function |
+//! | --- | --- |
+//! | Which groups pop from this retry topic? | [`popping_groups`]; [`sole_popping_group`] if it must be just one |
+//! | May it hold another group's messages? | [`may_hold_foreign`]; [`is_shared_with_pops`] for a pull |
+//! | Is this record the group's? | [`is_pop_retry_of`]; [`is_foreign_pop_retry`] asks the opposite for a pull |
 use crate::control;
 use crate::delivery::pop::Pop;
 use std::sync::Arc;
@@ -45,7 +51,7 @@ fn is_group(shard: &Shard, name: &str) -> bool {
     shard.groups.borrow().get(name).is_some()
 }
 
-fn is_of_pull_group(shard: &Shard, retry: &str) -> bool {
+fn is_pull_retry_topic(shard: &Shard, retry: &str) -> bool {
     retry.strip_prefix(names::RETRY_PREFIX).is_some_and(|group| is_group(shard, group))
 }
 
@@ -58,14 +64,14 @@ pub(crate) fn is_shared_with_pops(shard: &Shard, group: &str, topic: &str) -> bo
 /// their messages stay in the retry topic.
 fn may_hold_foreign(shard: &Shard, retry: &str, group: &str) -> bool {
     let generations = shard.generations.borrow();
-    let was_topic = |name: &str| shard.topic(name).is_some() || generations.topic(name) != Generation::default();
-    let was_other = |name: &str| name != group && was_group(shard, name);
-    retry.strip_prefix(names::RETRY_PREFIX).is_some_and(was_other)
-        || possible_pairs(retry).any(|(other, topic)| was_other(other) && was_topic(topic))
+    let is_or_was_topic = |name: &str| shard.topic(name).is_some() || generations.topic(name) != Generation::default();
+    let is_other_group = |name: &str| name != group && is_or_was_group(shard, name);
+    let fits_other_pull_group = retry.strip_prefix(names::RETRY_PREFIX).is_some_and(is_other_group);
+    fits_other_pull_group || possible_pairs(retry).any(|(other, topic)| is_other_group(other) && is_or_was_topic(topic))
 }
 
 /// Whether the group exists, or was deleted while the log may still have its retries.
-fn was_group(shard: &Shard, name: &str) -> bool {
+fn is_or_was_group(shard: &Shard, name: &str) -> bool {
     is_group(shard, name) || shard.generations.borrow().group(name) != Generation::default()
 }
 
@@ -87,8 +93,9 @@ pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, fro
     for entry in entries.iter().filter(|entry| !entry.is_hole()) {
         let Some(bytes) = owner.stored_record(entry.phy, entry.bytes).await? else { continue };
         let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-        foreign +=
-            u64::from(if is_pulled { is_foreign_pop_retry(&record, group) } else { !is_for(owner, &record, group) });
+        let is_foreign =
+            if is_pulled { is_foreign_pop_retry(&record, group) } else { !is_pop_retry_of(owner, &record, group) };
+        foreign += u64::from(is_foreign);
         read += bytes.len();
         if read >= SCANNED_BYTES_ENOUGH {
             break;
@@ -99,16 +106,18 @@ pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, fro
 
 /// Whether a record in one of the group's POP retry topics belongs to that group. Older Apache brokers do not set
 /// `ORIGIN_GROUP`, so their records are judged by other properties.
-pub(super) fn is_for(shard: &Shard, record: &Record<'_>, group: &str) -> bool {
-    let property = |name| message::property(record.properties, name);
-    match property(prop::ORIGIN_GROUP) {
-        _ if record.topic.contains('+') => true,
-        Some(origin) => origin == group,
-        None => {
-            let puller = record.topic.strip_prefix(names::RETRY_PREFIX);
-            property(prop::RETRY_TOPIC).is_none() || !puller.is_some_and(|name| was_group(shard, name))
-        }
+pub(super) fn is_pop_retry_of(shard: &Shard, record: &Record<'_>, group: &str) -> bool {
+    if record.topic.contains('+') {
+        return true; // a V2 name fits only one group
     }
+    let property = |name| message::property(record.properties, name);
+    if let Some(origin) = property(prop::ORIGIN_GROUP) {
+        return origin == group;
+    }
+    let pull_group = record.topic.strip_prefix(names::RETRY_PREFIX);
+    let is_pull_retry =
+        property(prop::RETRY_TOPIC).is_some() && pull_group.is_some_and(|name| is_or_was_group(shard, name));
+    !is_pull_retry
 }
 
 /// The name of the retry topic for the group's messages from `topic`. A retry topic is its own retry topic. If another
@@ -119,35 +128,38 @@ pub(super) fn name(shard: &Shard, topic: &str, group: &str) -> String {
     } else {
         names::pop_retry_topic(group, topic, shard.config.borrow().pop_retry_v2)
     };
-    let is_shared = is_of_pull_group(shard, &usual) || popping_groups(shard, &usual).any(|other| other != group);
+    let is_shared = is_pull_retry_topic(shard, &usual) || popping_groups(shard, &usual).any(|other| other != group);
     match names::retried_topic(group, &usual) {
-        Some(first) if is_shared && shard.topic(first).is_some() => names::pop_retry_topic(group, first, true),
+        Some(original) if is_shared && shard.topic(original).is_some() => {
+            let v2 = true;
+            names::pop_retry_topic(group, original, v2)
+        }
         _ => usual,
     }
 }
 
-/// Returns the retry topic (see [`name`]) for the topic `first`, creating it if needed. Also gives the group an offset
+/// Returns the retry topic (see [`name`]) for `popped_topic`, creating it if needed. Also gives the group an offset
 /// on it, so that its lag is counted.
-pub(super) async fn topic(pop: &Pop, first: &str, group: &str) -> Result<Arc<Topic>, BrokerError> {
-    queue(pop, (first, 0), group).await.map(|(topic, _)| topic)
+pub(super) async fn topic(pop: &Pop, popped_topic: &str, group: &str) -> Result<Arc<Topic>, BrokerError> {
+    queue(pop, (popped_topic, 0), group).await.map(|(topic, _)| topic)
 }
 
-/// As [`topic`], with the queue for the retries from one queue of `first`. With `useSeparateRetryQueue`, the retry
-/// topic of a priority topic has the same queues as that topic. Any other has one.
+/// As [`topic`], with the queue for the retries from one queue of `popped_topic`. With `useSeparateRetryQueue`, the
+/// retry topic of a priority topic has the same queues as that topic. Any other has one.
 pub(super) async fn queue(
     pop: &Pop,
-    (first, popped_queue): (&str, u32),
+    (popped_topic, popped_queue): (&str, u32),
     group: &str,
 ) -> Result<(Arc<Topic>, u32), BrokerError> {
     let shard = &pop.shard;
-    let origin = shard.topic(names::retried_topic(group, first).unwrap_or(first));
-    let queues = match origin {
-        Some(origin) if shard.config.borrow().separate_retry_queues && attributes::is_priority(&origin.config) => {
-            origin.config.read_queue_nums.max(1)
+    let original = shard.topic(names::retried_topic(group, popped_topic).unwrap_or(popped_topic));
+    let queues = match original {
+        Some(original) if shard.config.borrow().separate_retry_queues && attributes::is_priority(&original.config) => {
+            original.config.read_queue_nums.max(1)
         }
         _ => 1,
     };
-    let topic = saved_topic(pop, name(shard, first, group), Some(first.to_owned()), queues).await?;
+    let topic = saved_topic(pop, name(shard, popped_topic, group), Some(popped_topic.to_owned()), queues).await?;
     let key = QueueKey { topic: topic.id, queue: popped_queue.min(queues as u32 - 1) };
     let group = group.to_owned();
     let begun = shard.run_on(shard.owner(key), move |owner| async move {
@@ -164,16 +176,21 @@ pub(crate) async fn dead_letter_topic(pop: &Pop, group: &str) -> Result<Arc<Topi
     saved_topic(pop, names::dlq_topic(group), None, 1).await
 }
 
-/// Like [`control::ensure_saved_topic`], but callable on any shard. Creates nothing if the original topic `first` has
-/// been deleted.
-async fn saved_topic(pop: &Pop, name: String, first: Option<String>, queues: i32) -> Result<Arc<Topic>, BrokerError> {
-    pop.shards.run_on(0, move |pop| create(pop, name, first, queues)).await.ok_or_else(stopping)?
+/// Like [`control::ensure_saved_topic`], but callable on any shard. Creates nothing if `popped_topic` has been
+/// deleted.
+async fn saved_topic(
+    pop: &Pop,
+    name: String,
+    popped_topic: Option<String>,
+    queues: i32,
+) -> Result<Arc<Topic>, BrokerError> {
+    pop.shards.run_on(0, move |pop| create(pop, name, popped_topic, queues)).await.ok_or_else(stopping)?
 }
 
-async fn create(pop: &Pop, name: String, first: Option<String>, queues: i32) -> Result<Arc<Topic>, BrokerError> {
+async fn create(pop: &Pop, name: String, popped_topic: Option<String>, queues: i32) -> Result<Arc<Topic>, BrokerError> {
     pop.control.local().deletions.over_for(&name).await;
-    if let Some(first) = first.filter(|first| pop.shard.topic(first).is_none()) {
-        return Err(BrokerError::NoTopic(first));
+    if let Some(deleted) = popped_topic.filter(|topic| pop.shard.topic(topic).is_none()) {
+        return Err(BrokerError::NoTopic(deleted));
     }
     control::ensure_saved_queues(pop.control.local(), &name, queues).await
 }

@@ -155,10 +155,10 @@ async fn round(pop: &Pop, readers: &mut [ReviveReader]) -> Result<(), BrokerErro
     for reader in readers.iter_mut() {
         let outcome = async {
             reader.read().await?;
-            reader.carry().await
+            reader.copy_expiring().await
         }
         .await;
-        reader.finish_step(outcome);
+        reader.commit_or_log(outcome);
     }
     let now_ms = shard.steady_ms();
     // A new reader keeps the keys of settled checkpoints until the timer service has caught up. Only the steps below
@@ -167,10 +167,25 @@ async fn round(pop: &Pop, readers: &mut [ReviveReader]) -> Result<(), BrokerErro
     if !is_starting && readers.iter().all(|reader| reader.table.due(now_ms).is_empty()) {
         return Ok(());
     }
-    // Only a checkpoint that is due by `delivered_to` has had all its acknowledgements delivered. `None` means that the
-    // timer service has not caught up since the start.
+    let Some(delivered_to) = await_delivered_acks(pop).await? else { return Ok(()) };
+    // Read again, for those acknowledgements.
+    for reader in readers {
+        let outcome = reader.read().await;
+        if outcome.is_ok() {
+            reader.table.end_repeats();
+            reader.revive(delivered_to.min(now_ms)).await;
+        }
+        reader.commit_or_log(outcome);
+    }
+    Ok(())
+}
+
+/// Returns a time such that every checkpoint due by then has all its acknowledgements in this shard's queues. Returns
+/// `None` if the timer service has not caught up since the start, or if the queues do not catch up with the log.
+async fn await_delivered_acks(pop: &Pop) -> Result<Option<i64>, BrokerError> {
+    let shard = &pop.shard;
     let delivered = pop.timers.shards.run_on(0, |timers| async move { timer::delivered_to(timers).await }).await;
-    let Some(delivered_to) = delivered.ok_or_else(stopping)?? else { return Ok(()) };
+    let Some(delivered_to) = delivered.ok_or_else(stopping)?? else { return Ok(None) };
     // Wait until everything written so far is in this shard's queues. An acknowledgement that the timer service has
     // delivered may still await replication or dispatch, and missing it would revive an acknowledged message.
     let written = shard.marks.written.load(Ordering::Acquire);
@@ -179,18 +194,9 @@ async fn round(pop: &Pop, readers: &mut [ReviveReader]) -> Result<(), BrokerErro
         shard.dispatch.at().0 >= written
     };
     if !wait_until(shard, is_dispatched).await {
-        return Ok(());
+        return Ok(None);
     }
-    // Read again, for those acknowledgements.
-    for reader in readers {
-        let outcome = reader.read().await;
-        if outcome.is_ok() {
-            reader.table.end_repeats();
-            reader.revive(delivered_to.min(now_ms)).await;
-        }
-        reader.finish_step(outcome);
-    }
-    Ok(())
+    Ok(Some(delivered_to))
 }
 
 impl ReviveReader {
@@ -290,7 +296,7 @@ impl ReviveReader {
                 if !is_carried(entry)
                     && let Some(bytes) = reads.next()
                 {
-                    self.take(entry, bytes?.as_deref());
+                    self.add_record(entry, bytes?.as_deref());
                 }
                 self.next += 1;
             }
@@ -305,7 +311,7 @@ impl ReviveReader {
     }
 
     /// Adds the record at `self.next` to the table. `bytes` is `None` if it is unreadable.
-    fn take(&mut self, entry: &QueueEntry, bytes: Option<&[u8]>) {
+    fn add_record(&mut self, entry: &QueueEntry, bytes: Option<&[u8]>) {
         let record = bytes.and_then(|bytes| match record::parse(bytes, false) {
             Ok(Found::Record(record)) => Some((Entry::read(record.properties, record.body)?, record)),
             _ => None,
@@ -323,7 +329,7 @@ impl ReviveReader {
 
     /// Copies the checkpoints that still have unacknowledged messages out of the segment that retention is about to
     /// delete, to the end of the revive queue. `carry_before` is the end of that segment, or 0 if there is none.
-    async fn carry(&mut self) -> Result<(), StoreError> {
+    async fn copy_expiring(&mut self) -> Result<(), StoreError> {
         loop {
             let mut expiring = self.table.stored_before(self.pop.carry_before.get());
             if expiring.is_empty() {
@@ -350,7 +356,7 @@ impl ReviveReader {
 
     /// Commits the revive queue's offset, up to the first checkpoint that still has unacknowledged messages. A failure
     /// is only logged, so that the other queues go on.
-    fn finish_step(&self, outcome: Result<(), StoreError>) {
+    fn commit_or_log(&self, outcome: Result<(), StoreError>) {
         if let Err(e) = outcome {
             return log_failure(self.pop, Some(self.key.queue), &e.into());
         }

@@ -183,11 +183,11 @@ pub(crate) async fn take(
 ) -> (Claim, Progress) {
     let shard = &pop.shard;
     shard.caught_up().await;
-    let is_new = |target: &Target| {
+    let lacks_offset = |target: &Target| {
         let is_plain = target.source == Source::Topic && !target.topic.name.starts_with(names::LMQ_PREFIX);
         is_plain && shard.offsets.get(target.key(), &attempt.group.name).is_none()
     };
-    let sets_start = attempt.mode != Mode::Peek && targets.iter().any(is_new);
+    let sets_initial_offset = attempt.mode != Mode::Peek && targets.iter().any(lacks_offset);
     let mut claim = Claim::default();
     for target in targets {
         shard.assert_owns(target.key());
@@ -197,7 +197,7 @@ pub(crate) async fn take(
             shard.offsets.record_pull(target.key(), &attempt.group.name, None, visit);
         }
         let outcome = match progress.wanted {
-            0 => pop_rest(pop, &attempt, &target).await,
+            0 => skip_queue(pop, &attempt, &target).await,
             _ => take_one(pop, &attempt, &target, &mut progress, &mut claim).await,
         };
         match outcome {
@@ -211,7 +211,7 @@ pub(crate) async fn take(
     if !claim.check_points.is_empty() {
         shard.push_appends();
     }
-    if sets_start {
+    if sets_initial_offset {
         persist::save_start(&pop.control).await;
     }
     (claim, progress)
@@ -239,14 +239,14 @@ fn pull_of(shard: &Shard, attempt: &Attempt, target: &Target, offset: i64, want:
     }
 }
 
-/// The number of messages from the group's position to the end of the queue.
-async fn pop_rest(pop: &Pop, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
+/// Takes nothing, but gives a new group its offset. Returns the number of messages from the group's position on.
+async fn skip_queue(pop: &Pop, attempt: &Attempt, target: &Target) -> Result<i64, BrokerError> {
     let offset = pop_offset(pop, attempt, target).await?;
     Ok(remaining(&pop.shard, target.key(), offset))
 }
 
 /// The time until which the queue is blocked for this ordered pop, or `None` if it is not blocked.
-fn blocked(pop: &Pop, attempt: &Attempt, key: QueueKey) -> Option<i64> {
+fn order_blocked_to_ms(pop: &Pop, attempt: &Attempt, key: QueueKey) -> Option<i64> {
     pop.orders.blocked_to_ms(key, &attempt.group.name, attempt.attempt.as_deref(), attempt.popped_ms)
 }
 
@@ -292,7 +292,7 @@ async fn take_one(
         Mode::Ordered => Busy::take_alone(pop, key, group),
     };
     if busy.is_none() && attempt.mode != Mode::Peek {
-        return pop_rest(pop, attempt, target).await;
+        return skip_queue(pop, attempt, target).await;
     }
     let mut offset = pop_offset(pop, attempt, target).await?;
     if attempt.mode != Mode::Peek {
@@ -303,13 +303,31 @@ async fn take_one(
         shard.offsets.record_pull(key, group, None, (attempt.popped_ms, attempt.origin.conn.serial));
     }
     match attempt.mode {
-        Mode::Ordered if blocked(pop, attempt, key).is_some() => return Ok(0),
+        Mode::Ordered if order_blocked_to_ms(pop, attempt, key).is_some() => return Ok(0),
         Mode::Pop if pop_full_to_ms(pop, key, group).is_some() => return Ok(remaining(shard, key, offset)),
         Mode::Pop if pop.cursors.is_full(pop, key, group) => {
             return Ok(remaining(shard, key, offset));
         }
         Mode::Pop | Mode::Ordered | Mode::Peek => {}
     }
+    let next_offset = read_and_record(pop, attempt, target, offset, progress, claim).await?;
+    // Peeked messages still count as remaining.
+    Ok(remaining(shard, key, if attempt.mode == Mode::Peek { offset } else { next_offset }))
+}
+
+/// Reads the queue from `offset`, adds what it finds to `claim`, and returns the offset that it has reached. Except for
+/// a peek, the caller must hold the queue's [`Busy`].
+async fn read_and_record(
+    pop: &'static Pop,
+    attempt: &Attempt,
+    target: &Target,
+    mut offset: i64,
+    progress: &mut Progress,
+    claim: &mut Claim,
+) -> Result<i64, BrokerError> {
+    let shard = &pop.shard;
+    let key = target.key();
+    let group = &attempt.group.name;
     let next_batch = match attempt.mode {
         Mode::Ordered => pop.orders.next_batch(key, group, attempt.attempt.as_deref(), offset),
         Mode::Pop | Mode::Peek => NextBatch::Any,
@@ -319,7 +337,6 @@ async fn take_one(
         NextBatch::Repeated(held) => progress.wanted.min(held),
         NextBatch::Single => 1,
     };
-    let first = offset;
     // Each round reads once, and records what it has found. Another follows only if the offset was out of range, or if
     // the read has passed nothing but messages that the group must not receive.
     for _ in 0..READS_MAX {
@@ -342,8 +359,8 @@ async fn take_one(
                 break;
             }
             let part = record_taken(pop, attempt, target, start, scan, claim)?;
-            let has_failed = part.redeliveries.as_ref().is_some_and(|before| before.least > 0);
-            let has_suspect = has_last_attempt || (has_failed && next_batch == NextBatch::Single);
+            let is_redelivery = part.redeliveries.as_ref().is_some_and(|before| before.least > 0);
+            let has_suspect = has_last_attempt || (is_redelivery && next_batch == NextBatch::Single);
             progress.add(&part, has_suspect);
             claim.taken.parts.push(part);
         }
@@ -360,8 +377,7 @@ async fn take_one(
             break;
         }
     }
-    // Peeked messages still count as remaining.
-    Ok(remaining(shard, key, if attempt.mode == Mode::Peek { first } else { offset }))
+    Ok(offset)
 }
 
 fn classify(pull: &PullAsk, status: PullStatus) -> Read {
@@ -403,7 +419,7 @@ async fn screen_retries(
         if let Some(bytes) = stored?
             && let Ok(Found::Record(record)) = record::parse(&bytes, false)
         {
-            if !retry::is_for(shard, &record, &attempt.group.name) {
+            if !retry::is_pop_retry_of(shard, &record, &attempt.group.name) {
                 continue;
             }
             if attempt.mode == Mode::Pop && record.reconsume_times == attempt.group.config.retry_max_times {

@@ -91,33 +91,27 @@ async fn poll(services: &Services, origin: Origin, h: &PopLiteMessage<'_>) -> Re
         // A pause wakes all waiting pops, and counts that. The count is read before the check for a pause and again
         // before each wait, so a pause that comes in between is not missed.
         let broadcasts = waiters.broadcasts();
-        // `None` if the connection's shard has stopped.
-        let is_paused = services
-            .pop
-            .shards
-            .run_on(origin.conn.shard, move |pop| async move { pause::applies_to(pop, origin.conn) })
-            .await;
+        let is_paused = is_paused(services, origin).await;
         let attempt = Arc::new(check(services, origin, h)?);
-        if is_paused != Some(false) {
+        if is_paused {
             return Ok(answer(code::POLLING_TIMEOUT, &attempt, PoppedMessages::default()));
         }
         let is_due = first_due(services, h).is_some_and(|due| due <= Instant::now());
-        let group = &attempt.group.name;
-        let wanted = h.max_msg_num as usize;
-        let has_waited = awaited.is_some();
         let permit = match awaited.take() {
-            None if is_due => Some(shard.permit_now(group, wanted).await),
-            permit => permit,
-        };
-        if !has_waited && permit.as_ref().is_some_and(Permit::is_empty) {
-            if !shard.memory.work.is_below(WAITING_QUARTERS_MAX) {
-                return Ok(answer(code::POLLING_FULL, &attempt, PoppedMessages::default()));
+            Some(permit) => Some(permit),
+            None if is_due => {
+                let permit = shard.permit_now(&attempt.group.name, h.max_msg_num as usize).await;
+                if permit.is_empty() {
+                    if !shard.memory.work.is_below(WAITING_QUARTERS_MAX) {
+                        return Ok(answer(code::POLLING_FULL, &attempt, PoppedMessages::default()));
+                    }
+                    awaited = Some(await_credit(services, h, &attempt, until_ms, broadcasts).await?);
+                    continue;
+                }
+                Some(permit)
             }
-            let reader = (origin.conn, QueueKey { topic: find_parent(shard, h.topic)?.id, queue: ANY_QUEUE });
-            let demand = Demand { group, reader, wanted, until_ms: (h.poll_ms > 0).then_some(until_ms) };
-            awaited = Some(Box::pin(shard.await_permit(demand, || waiters.broadcasts() != broadcasts)).await);
-            continue;
-        }
+            None => None,
+        };
         let (reserved, popped) = match permit.filter(|permit| !permit.is_empty()) {
             Some(permit) => {
                 let reserved = shard.reserve_response(origin, BODY_BYTES_ENOUGH).await?;
@@ -152,6 +146,31 @@ async fn poll(services: &Services, origin: Origin, h: &PopLiteMessage<'_>) -> Re
             waiters.wait(shard, h, time).await;
         }
     }
+}
+
+/// Also true if the connection's shard has stopped.
+async fn is_paused(services: &Services, origin: Origin) -> bool {
+    let shards = &services.pop.shards;
+    let paused = shards.run_on(origin.conn.shard, move |pop| async move { pause::applies_to(pop, origin.conn) });
+    paused.await.unwrap_or(true)
+}
+
+/// Waits for credit under the group's rate limit. A pause ends the wait, because it changes the count `broadcasts`.
+async fn await_credit(
+    services: &Services,
+    h: &PopLiteMessage<'_>,
+    attempt: &Attempt,
+    until_ms: i64,
+    broadcasts: u64,
+) -> Result<Permit, BrokerError> {
+    let demand = Demand {
+        group: &attempt.group.name,
+        reader: (attempt.origin.conn, QueueKey { topic: find_parent(&services.shard, h.topic)?.id, queue: ANY_QUEUE }),
+        wanted: h.max_msg_num as usize,
+        until_ms: (h.poll_ms > 0).then_some(until_ms),
+    };
+    let must_end = || services.lite.waiters.broadcasts() != broadcasts;
+    Ok(Box::pin(services.shard.await_permit(demand, must_end)).await)
 }
 
 /// When the first queue on the client's agenda is due.

@@ -54,7 +54,7 @@ pub(crate) async fn change_subscriptions(services: &Services, req: &Request<'_>)
                 if let Some(members) = registry.members_mut(&change.topic, &change.group) {
                     members.leave(&change.client_id);
                 }
-                registry.retain(|_, _| true);
+                registry.retain(|_, _| true); // drops the groups that have no client left
             }
         }
     }
@@ -121,14 +121,19 @@ async fn add(services: &Services, change: &SubscriptionChange, conn: ConnId) -> 
         return Err(invalid(format!("offsetOption's value is {value}, not 0 or more")));
     }
     check_quota(services, change, &queues)?;
-    let sets_offset = change.offset_option.is_some_and(|option| target(option, None, 0).is_some());
+    // A lite topic that does not exist yet is created if the option would give the group an offset in it.
+    let (committed, end) = (None, 0);
+    let sets_offset = change.offset_option.is_some_and(|option| selected_offset(option, committed, end).is_some());
     if sets_offset && shard.config().light_queues() && shard.topic(&change.topic).is_some() {
         services.control.local().deletions.over().await;
         services.control.local().topics.create_light_queues(queues.iter().map(|queue| &**queue))?;
     }
     for queue in &queues {
-        if rules.exclusive && evict(services, change, queue) && rules.reset_on_eviction {
-            seek(shard, &change.group, queue, OffsetOption::MIN).await?;
+        if rules.exclusive {
+            let has_evicted = evict(services, change, queue);
+            if has_evicted && rules.reset_on_eviction {
+                seek(shard, &change.group, queue, OffsetOption::MIN).await?;
+            }
         }
         if let Some(option) = change.offset_option {
             seek(shard, &change.group, queue, option).await?;
@@ -196,7 +201,7 @@ fn evict(services: &Services, change: &SubscriptionChange, queue: &str) -> bool 
 
 /// Returns the offset that `option` selects, given the group's offset `now` and the queue's max offset `end`. `None`
 /// means no change.
-fn target(option: OffsetOption, now: Option<i64>, end: i64) -> Option<i64> {
+fn selected_offset(option: OffsetOption, now: Option<i64>, end: i64) -> Option<i64> {
     let to = match option {
         OffsetOption::MIN => 0,
         OffsetOption::MAX => end,
@@ -213,7 +218,7 @@ async fn seek(shard: &Rc<Shard>, group: &str, queue: &str, option: OffsetOption)
     let group = group.to_owned();
     let done = shard.run_on(shard.owner(key), move |owner| async move {
         owner.caught_up().await;
-        if let Some(to) = target(option, owner.offsets.get(key, &group), bounds(&owner, key).1 as i64) {
+        if let Some(to) = selected_offset(option, owner.offsets.get(key, &group), bounds(&owner, key).1 as i64) {
             owner.offsets.reset(key, &group, to);
             notify_queue_changed(&owner, key);
         }

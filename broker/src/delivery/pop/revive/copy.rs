@@ -65,33 +65,15 @@ impl Revival {
         let shard = &pop.shard;
         let Revival { open, key, .. } = &self;
         let c = &open.check_point;
-        let group = open.check_point.group.as_str().into();
+        let group: Arc<str> = c.group.as_str().into();
         let lease = |offset| pop.leases.of_check_point(*key, &group, offset, c.pop_ms);
-        let mut messages = Vec::with_capacity(open.left.len());
-        for offset in open.left.iter().copied() {
-            let read = source::read(shard, *key, offset, lease(offset).and_then(|lease| lease.carried));
-            let bytes = if source::is_tiered(shard, *key, offset) {
-                timeout(TIER_WAIT, Box::pin(read)).await.ok_or_else(still_fetching)??
-            } else {
-                read.await?
-            };
-            messages.extend(bytes.map(|bytes| (offset, bytes)));
-        }
+        let mut messages = self.read_messages(pop, &group).await?;
         // The topic or group can have been deleted during the reads. From here on, nothing awaits until the leases are
         // removed, so no acknowledgement or renewal can come between the checks and the retries.
         if popped_queue(shard, open) != Some(*key) {
             return Ok(());
         }
-        // The deletion of a group drops all its leases, but a setting can ask for its messages to be revived.
-        let are_leases_complete =
-            pop.leases.has_tracked(open.terms.popped_ms) && shard.groups.borrow().get(&c.group).is_some();
-        if are_leases_complete {
-            // A message without a lease was acknowledged, or got a new invisible time, since the revive queue was read.
-            messages.retain(|(offset, _)| lease(*offset).is_some());
-        } else {
-            // A missing lease proves nothing, so skip only the messages that are known to have a newer checkpoint.
-            messages.retain(|(offset, _)| !pop.leases.was_renewed(*key, &group, *offset, c.pop_ms));
-        }
+        self.retain_unsettled(pop, &group, &mut messages);
         let mut retries = Vec::with_capacity(messages.len());
         for (_, bytes) in &messages {
             let (Some((topic, queue)), Ok(Found::Record(record))) = (&self.retry, record::parse(bytes, false)) else {
@@ -122,13 +104,46 @@ impl Revival {
         outcome?;
         pop.count_revived(copies);
         // As for send-backs, repeated failures are counted under the original topic.
-        if let Some(first) = shard.topic(first_topic(&c.topic, &c.group)) {
-            shard.count_event(Event::PopRetry, first.id, Some(&group), copies);
+        if let Some(original) = shard.topic(first_topic(&c.topic, &c.group)) {
+            shard.count_event(Event::PopRetry, original.id, Some(&group), copies);
             for (_, bytes) in &messages {
-                shard.count_sent_back(first.id, &group, bytes.len());
+                shard.count_sent_back(original.id, &group, bytes.len());
             }
         }
         Ok(())
+    }
+
+    /// Returns the queue offset and the record of each unacknowledged message that still exists.
+    async fn read_messages(&self, pop: &Pop, group: &Arc<str>) -> Result<Vec<(i64, Vec<u8>)>, StoreError> {
+        let shard = &pop.shard;
+        let Revival { open, key, .. } = self;
+        let lease = |offset| pop.leases.of_check_point(*key, group, offset, open.check_point.pop_ms);
+        let mut messages = Vec::with_capacity(open.left.len());
+        for offset in open.left.iter().copied() {
+            let read = source::read(shard, *key, offset, lease(offset).and_then(|lease| lease.carried));
+            let bytes = if source::is_tiered(shard, *key, offset) {
+                timeout(TIER_WAIT, Box::pin(read)).await.ok_or_else(still_fetching)??
+            } else {
+                read.await?
+            };
+            messages.extend(bytes.map(|bytes| (offset, bytes)));
+        }
+        Ok(messages)
+    }
+
+    /// Removes the messages that were acknowledged, or got a new invisible time, since the revive queue was read.
+    fn retain_unsettled(&self, pop: &Pop, group: &Arc<str>, messages: &mut Vec<(i64, Vec<u8>)>) {
+        let Revival { open, key, .. } = self;
+        let c = &open.check_point;
+        // The deletion of a group drops all its leases, but a setting can ask for its messages to be revived.
+        let are_leases_complete =
+            pop.leases.has_tracked(open.terms.popped_ms) && pop.shard.groups.borrow().get(&c.group).is_some();
+        if are_leases_complete {
+            messages.retain(|(offset, _)| pop.leases.of_check_point(*key, group, *offset, c.pop_ms).is_some());
+        } else {
+            // A missing lease proves nothing, so skip only the messages that are known to have a newer checkpoint.
+            messages.retain(|(offset, _)| !pop.leases.was_renewed(*key, group, *offset, c.pop_ms));
+        }
     }
 }
 
