@@ -20,7 +20,8 @@ pub(super) type Number = Cell<Option<u32>>;
 #[derive(Default)]
 pub(super) struct Numbers {
     keys: RefCell<HashMap<u32, QueueKey>>,
-    given: Cell<u32>,
+    /// A round-robin counter over the numbers that belong to this shard.
+    next_turn: Cell<u32>,
 }
 
 impl Numbers {
@@ -28,20 +29,25 @@ impl Numbers {
         self.keys.borrow().get(&number).copied()
     }
 
-    pub(super) fn of(&self, (owner, shards): (ShardId, u16), key: QueueKey, given: &Number) -> u32 {
+    /// Returns the number in `assigned`. First assigns one if it has none, or its number went to another queue.
+    pub(super) fn get_or_assign(&self, (owner, shards): (ShardId, u16), key: QueueKey, assigned: &Number) -> u32 {
         let mut keys = self.keys.borrow_mut();
-        if let Some(number) = given.get().filter(|number| keys.get(number) == Some(&key)) {
+        if let Some(number) = assigned.get().filter(|number| keys.get(number) == Some(&key)) {
             return number;
         }
         let shards = u32::from(shards);
-        let number = self.given.replace((self.given.get() + 1) % (NUMBERS / shards)) * shards + u32::from(owner);
+        let turn = self.next_turn.get();
+        self.next_turn.set((turn + 1) % (NUMBERS / shards));
+        let number = turn * shards + u32::from(owner);
         keys.insert(number, key);
-        given.set(Some(number));
+        assigned.set(Some(number));
         number
     }
 
-    pub(super) fn forget(&self, given: &Number) {
-        given.take().map(|number| self.keys.borrow_mut().remove(&number));
+    pub(super) fn forget(&self, assigned: &Number) {
+        if let Some(number) = assigned.take() {
+            self.keys.borrow_mut().remove(&number);
+        }
     }
 }
 

@@ -3,7 +3,14 @@
 //!
 //! A *run* is the records of one send, or of one message of the broker's own. A `RunBuilder` encodes it into the
 //! shard's current *group*. The run then waits in a slab, whose index goes to the writer in the run's *token*, and
-//! returns with the acknowledgement.
+//! returns with the acknowledgement, to [`Shard::on_appended`].
+//!
+//! A client's send is added with [`Shard::append_send`], and a message of the broker's own with [`Shard::gather_in`] or
+//! one of its two variants. Unless that fills the group, nothing goes to the writer until one of these is called:
+//!
+//! - [`Shard::push_appends`] sends the group now.
+//! - [`Shard::push_appends_together`] first lets other ready tasks add to it.
+//! - [`Shard::push_appends_after_reads`], for request intake, first lets other readable connections add to it.
 pub mod resends;
 
 use crate::Shard;
@@ -75,12 +82,13 @@ pub struct PendingSend {
 
 enum Waiter {
     Send(PendingSend),
-    Wait(flume::Sender<Result<Receipt, NotAppended>>),
+    /// A message of the broker's own. Its [`Gathered`] has the receiver.
+    Own(flume::Sender<Result<Receipt, NotAppended>>),
 }
 
 /// An append that the writer has not acknowledged yet.
 struct InFlight {
-    pending: Waiter,
+    waiter: Waiter,
     topic: TopicId,
     messages: u32,
     bytes: usize,
@@ -121,7 +129,7 @@ impl Appends {
         self.in_flight_bytes.get()
     }
     pub fn sends_in_flight(&self) -> u64 {
-        self.pending.borrow().iter().filter(|(_, run)| matches!(run.pending, Waiter::Send(_))).count() as u64
+        self.pending.borrow().iter().filter(|(_, run)| matches!(run.waiter, Waiter::Send(_))).count() as u64
     }
 
     pub fn delay_levels_ms(&self) -> &[u64] {
@@ -407,7 +415,7 @@ impl<'s> RunBuilder<'s> {
     }
 
     /// Adds the run to the group. Returns whether the group is full, so that the caller must push it now.
-    fn finish(mut self, pending: Waiter, numbered: bool, wait_durable: bool) -> bool {
+    fn finish(mut self, waiter: Waiter, numbered: bool, wait_durable: bool) -> bool {
         let bytes = self.start.bytes as usize;
         let group = self.group.as_mut().expect("held until drop");
         if group.runs.is_empty() {
@@ -416,11 +424,11 @@ impl<'s> RunBuilder<'s> {
         let topic = self.start.key.topic;
         let messages = self.start.record_count.max(self.start.late.messages.into());
         let in_flight =
-            InFlight { pending, topic, messages, bytes, since: group.times.begun, originals: Box::default() };
-        let token = self.appends.pending.borrow_mut().insert(in_flight) as u32;
+            InFlight { waiter, topic, messages, bytes, since: group.times.begun, originals: Box::default() };
+        let index = self.appends.pending.borrow_mut().insert(in_flight) as u32;
         self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() + bytes);
         self.appends.memory.add(bytes + RUN_BYTES);
-        group.runs.push(Run { token: token | self.start.token, numbered, wait_durable, ..self.start });
+        group.runs.push(Run { token: index | self.start.token, numbered, wait_durable, ..self.start });
         let (at, first_record) = (group.bytes.len() as u32, group.records.len() as u32);
         let first_light = group.lights.len() as u32;
         self.start.at = at; // so that `drop` rolls nothing back
@@ -512,7 +520,8 @@ impl Shard {
     pub fn push_appends_after_reads(&self) {
         self.appends.cached_now_ms.set(None);
         let has_runs = self.appends.group.borrow().as_ref().is_some_and(|group| !group.runs.is_empty());
-        if has_runs && !self.appends.is_push_queued.replace(true) {
+        if has_runs && !self.appends.is_push_queued.get() {
+            self.appends.is_push_queued.set(true);
             let push = |shard: Rc<Shard>| {
                 shard.appends.is_push_queued.set(false);
                 shard.push_appends();
@@ -613,7 +622,7 @@ impl Shard {
             max: record::PROPERTIES_BYTES_MAX,
         })?;
         let numbered = true;
-        let is_group_full = run.finish(Waiter::Wait(tx), numbered, m.wait_durable);
+        let is_group_full = run.finish(Waiter::Own(tx), numbered, m.wait_durable);
         if is_group_full {
             self.push_appends();
         }
@@ -625,8 +634,8 @@ impl Shard {
     pub fn answer_overdue(&self, timeout: Duration, answer: impl Fn(&PendingSend)) -> usize {
         let now = Instant::now();
         let mut count = 0;
-        for (_, InFlight { pending, since, .. }) in self.appends.pending.borrow_mut().iter_mut() {
-            if let Waiter::Send(send) = pending
+        for (_, InFlight { waiter, since, .. }) in self.appends.pending.borrow_mut().iter_mut() {
+            if let Waiter::Send(send) = waiter
                 && !send.oneway
                 && now - *since > timeout
             {
@@ -653,12 +662,12 @@ impl Shard {
         self.stages.took(Stage::Back, arrived - appended.sent);
         let slow = self.slow_limit();
         for (token, outcome) in appended.acks {
-            let InFlight { pending, topic, messages, bytes, since, originals } =
+            let InFlight { waiter, topic, messages, bytes, since, originals } =
                 self.appends.pending.borrow_mut().remove((token & TOKEN_INDEX) as usize);
             if outcome.is_ok() && messages > 0 {
-                let waited = matches!(pending, Waiter::Send(_)).then(|| arrived - since);
+                let waited = matches!(waiter, Waiter::Send(_)).then(|| arrived - since);
                 self.count_stored(topic, Count::of(messages.into(), bytes), waited);
-                if let Waiter::Send(send) = &pending
+                if let Waiter::Send(send) = &waiter
                     && waited >= Some(slow)
                 {
                     self.log_slow_send(send.conn.peer(), topic, since, appended.sent);
@@ -666,7 +675,7 @@ impl Shard {
             }
             self.appends.in_flight_bytes.set(self.appends.in_flight_bytes.get() - bytes);
             self.appends.memory.sub(bytes + RUN_BYTES);
-            match pending {
+            match waiter {
                 Waiter::Send(send) => {
                     let code = match outcome {
                         Ok(receipt) if receipt.replicated => response::SUCCESS,
@@ -676,7 +685,7 @@ impl Shard {
                     self.count_request(RequestOutcome::of_send(code, send.oneway), arrived - since);
                     answer(send, outcome, &originals);
                 }
-                Waiter::Wait(tx) => {
+                Waiter::Own(tx) => {
                     let _ = tx.send(outcome);
                 }
             }

@@ -59,13 +59,20 @@ impl Committed {
             return;
         }
         let owners = Vec::from_iter(self.entries.iter().map(|entry| usize::from(placement::owner(entry.key, shards))));
+        // For each owner: first the number of its entries, and then the position of its next one.
         let mut next = vec![0; shards.into()];
-        let mut sum = 0;
         for owner in &owners {
             next[*owner] += 1;
         }
-        let (to_last, others) = next.split_at_mut(owners[owners.len() - 1] + 1);
-        others.iter_mut().chain(to_last).for_each(|count| sum += std::mem::replace(count, sum));
+        // The owner of the last record comes last, as in `rank`.
+        let last_owner = owners[owners.len() - 1];
+        let (up_to_last, after_last) = next.split_at_mut(last_owner + 1);
+        let mut position = 0;
+        for slot in after_last.iter_mut().chain(up_to_last) {
+            let count = *slot;
+            *slot = position;
+            position += count;
+        }
         for (entry, owner) in self.entries.clone().into_iter().zip(owners) {
             self.entries[next[owner]] = entry;
             next[owner] += 1;

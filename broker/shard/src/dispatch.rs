@@ -9,6 +9,9 @@
 //! *catches up* by reading the log, and hints wait until it has finished. The two ways may overlap, so applying a
 //! record twice must be harmless: each queue skips the records before its `known_to`, and the key index those before
 //! `indexed`.
+//!
+//! The entry points are [`Shard::on_committed`] for a hint that wakes the shard, [`Shard::take_quiet_hints`] for the
+//! others, and [`Shard::start_catch_up`]. All of them add queue entries through `dispatch_one`.
 mod source;
 
 use crate::Shard;
@@ -37,6 +40,14 @@ const CATCH_UP_BYTES: usize = 1024 * 1024;
 /// The most hints that wait for a catch-up. The batches of further ones are read from the log.
 const WAITING_HINTS_MAX: usize = 64;
 
+/// What `Shard::admit_hint` has decided.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Admission {
+    DispatchNow,
+    /// A catch-up is running. The hint waits for its end, or is dropped if too many wait.
+    Deferred,
+}
+
 pub struct Cursor {
     /// The log offset up to which this shard has dispatched every record.
     at: Cell<u64>,
@@ -57,7 +68,7 @@ pub struct Cursor {
     pub(super) visible: Progress,
     /// Counts the batches that brought entries for this shard's queues.
     pub batches: Progress,
-    /// Set by each new entry, and cleared by `report_watched`, as is `watched_grew`.
+    /// Set by each new entry, and cleared by `report_new_entries`, as is `watched_grew`.
     got_entries: Cell<bool>,
     /// The timer topic's queue. Each batch that adds entries to it causes one call of
     /// `ShardEvents::watched_queue_grew`.
@@ -155,7 +166,7 @@ impl Shard {
     }
 
     /// Wakes the tasks that wait for new entries, once for all that were added since the last call.
-    fn report_watched(&self) {
+    fn report_new_entries(&self) {
         if self.dispatch.got_entries.replace(false) {
             self.dispatch.batches.increment();
             self.timer_wake.set();
@@ -175,24 +186,27 @@ impl Shard {
     /// Handles a hint that has woken this shard. Quiet hints travel separately, so those of earlier batches come first.
     pub fn on_committed(self: &Rc<Self>, c: Arc<Committed>) {
         self.take_quiet_up_to(c.from.0);
-        if self.admit_hint(&c) {
-            self.take_hint(&c);
+        let admission = self.admit_hint(&c);
+        if admission == Admission::DispatchNow {
+            self.dispatch_or_catch_up(&c);
         }
         self.events().log_grew();
         self.take_quiet_hints();
     }
 
-    /// Adds an announced batch to the tail cache. Returns false if its dispatch must wait because the cursor is
-    /// catching up.
-    fn admit_hint(&self, c: &Arc<Committed>) -> bool {
+    /// Adds an announced batch to the tail cache, and defers its dispatch if the cursor is catching up.
+    fn admit_hint(&self, c: &Arc<Committed>) -> Admission {
         let cursor = &self.dispatch;
         self.cache(&c.spans);
         cursor.hinted.set(c.to.0);
         let mut waiting = cursor.waiting.borrow_mut();
-        if cursor.catching_up.get() && waiting.len() < WAITING_HINTS_MAX {
+        if !cursor.catching_up.get() {
+            return Admission::DispatchNow;
+        }
+        if waiting.len() < WAITING_HINTS_MAX {
             waiting.push_back(c.clone());
         }
-        !cursor.catching_up.get()
+        Admission::Deferred
     }
 
     /// Processes the batches that the writer announced without waking this shard. Call it before using the tail cache,
@@ -209,11 +223,14 @@ impl Shard {
         }
         let cursor = &self.dispatch;
         while let Some(c) = cursor.early.take().or_else(|| self.mesh.take_quiet()) {
-            if c.from.0 > from.max(cursor.hinted.get()).max(cursor.at.get()) {
+            let is_early = c.from.0 > from.max(cursor.hinted.get()).max(cursor.at.get());
+            if is_early {
                 cursor.early.set(Some(c));
                 return;
             }
-            if self.admit_hint(&c) && (c.from.0..c.to.0).contains(&cursor.at.get()) {
+            let admission = self.admit_hint(&c);
+            let contains_cursor = (c.from.0..c.to.0).contains(&cursor.at.get());
+            if admission == Admission::DispatchNow && contains_cursor {
                 // A quiet hint has no entries for this shard's queues, so it wakes no pull.
                 self.dispatch_hint(&c, &mut Vec::new());
             }
@@ -227,7 +244,7 @@ impl Shard {
     }
 
     /// Dispatches a batch and wakes its pulls, or starts a catch-up if the batch begins after the cursor.
-    fn take_hint(self: &Rc<Self>, c: &Arc<Committed>) {
+    fn dispatch_or_catch_up(self: &Rc<Self>, c: &Arc<Committed>) {
         let cursor = &self.dispatch;
         let at = cursor.at.get();
         if c.to.0 <= at {
@@ -245,13 +262,13 @@ impl Shard {
             return;
         }
         self.queues.prefetch(c.entries_of(self.id, self.shards).iter().map(|e| e.key));
-        let mut woken = self.queues.touched();
+        let mut woken = self.queues.take_wake_list();
         self.dispatch_hint(c, &mut woken);
         self.stages.since(Stage::Dispatch, c.since);
-        let any = !woken.is_empty();
+        let wakes_consumers = !woken.is_empty();
         self.wake_held(woken);
-        self.report_watched();
-        if any {
+        self.report_new_entries();
+        if wakes_consumers {
             self.stages.since(Stage::Wake, c.since);
         }
     }
@@ -330,7 +347,7 @@ impl Shard {
         };
         match appended {
             Appended::Done => {
-                queue.touch(woken);
+                queue.add_to_wake_list(woken);
                 self.memory.unflushed.add_entry();
                 self.dispatch.got_entries.set(true);
                 if self.dispatch.watched.get() == Some(e.key) {
@@ -393,7 +410,7 @@ impl Shard {
             shard.dispatch.catching_up.set(false);
             loop {
                 let Some(c) = shard.dispatch.waiting.borrow_mut().pop_front() else { break };
-                shard.take_hint(&c);
+                shard.dispatch_or_catch_up(&c);
                 if shard.dispatch.catching_up.get() {
                     break;
                 }
@@ -403,7 +420,7 @@ impl Shard {
     }
 
     async fn catch_up(self: &Rc<Self>) {
-        let light = self.config.borrow().light_queues();
+        let has_light_queues = self.config.borrow().light_queues();
         loop {
             self.take_quiet_hints();
             let limit = self.marks.readable();
@@ -424,39 +441,18 @@ impl Shard {
             if self.dispatch.at() != at {
                 continue; // `dispatch_again` rewound the cursor during the read
             }
-            let mut woken = self.queues.touched();
+            let mut woken = self.queues.take_wake_list();
             let mut hashes = Vec::new();
             let mut last = self.dispatch.last.get();
-            let walked = dispatch::walk(&bytes, at, self.appends.delay_levels_ms(), false, |d| {
-                let topics = self.topics.borrow().clone();
-                // Queues are found by name here, so the records of a deleted topic would enter its successor's.
-                let is_deleted = self.has_state_log.get() && d.phy.0 < self.generations.borrow().topic(d.topic).phy;
-                if is_deleted {
-                    return;
+            let check_crc = false; // `read_intact_records` has verified the records
+            let walked = dispatch::walk(&bytes, at, self.appends.delay_levels_ms(), check_crc, |d| {
+                if let Some(e) = self.dispatch_from_log(&d, has_light_queues, &mut hashes, &mut woken) {
+                    last = (e.phy, e.store_timestamp_ms);
                 }
-                let Some(topic) = topics.stored(d.topic) else { return };
-                hashes.clear();
-                if self.index.is_some() {
-                    record::index_key_hashes(d.topic, d.properties, d.sys_flag, |h| hashes.push(h));
-                }
-                let e = entry_of(&d, topic.id, 0, 0);
-                self.index_one(&e, &hashes);
-                self.dispatch_one(&e, Some(d.properties), &mut woken);
-                if light {
-                    dispatch::for_each_light_queue(&d, |d| {
-                        let former = is_former(&self.dispatch.lite_starts.borrow(), d.topic, d.phy);
-                        if former {
-                            return;
-                        }
-                        let Some(topic) = topics.stored(d.topic) else { return };
-                        self.dispatch_one(&entry_of(&d, topic.id, 0, 0), Some(d.properties), &mut woken);
-                    });
-                }
-                last = (e.phy, e.store_timestamp_ms);
             });
             self.charge_unflushed();
             self.wake_held(woken);
-            self.report_watched();
+            self.report_new_entries();
             match walked {
                 Ok(to) if to > at => {
                     let to = to.0.min(limit.0);
@@ -483,14 +479,50 @@ impl Shard {
             }
         }
     }
+
+    /// Adds a record that the catch-up has read to the key index, its queue and its light queues. Returns its entry, or
+    /// `None` if its topic is unknown or was deleted since. `hashes` is only a reusable buffer.
+    fn dispatch_from_log(
+        &self,
+        d: &dispatch::Dispatch<'_>,
+        has_light_queues: bool,
+        hashes: &mut Vec<u32>,
+        woken: &mut Vec<QueueKey>,
+    ) -> Option<Entry> {
+        let topics = self.topics.borrow().clone();
+        // Queues are found by name here, so the records of a deleted topic would enter its successor's.
+        let is_deleted = self.has_state_log.get() && d.phy.0 < self.generations.borrow().topic(d.topic).phy;
+        if is_deleted {
+            return None;
+        }
+        let topic = topics.stored(d.topic)?;
+        hashes.clear();
+        if self.index.is_some() {
+            record::index_key_hashes(d.topic, d.properties, d.sys_flag, |h| hashes.push(h));
+        }
+        let e = entry_of(d, topic.id, 0, 0);
+        self.index_one(&e, hashes);
+        self.dispatch_one(&e, Some(d.properties), woken);
+        if has_light_queues {
+            dispatch::for_each_light_queue(d, |light| {
+                let has_expired = is_former(&self.dispatch.lite_starts.borrow(), light.topic, light.phy);
+                if has_expired {
+                    return;
+                }
+                let Some(topic) = topics.stored(light.topic) else { return };
+                self.dispatch_one(&entry_of(&light, topic.id, 0, 0), Some(light.properties), woken);
+            });
+        }
+        Some(e)
+    }
 }
 
 /// Lite topics that expired on the master, each with the commit log offset at which the recreated topic starts.
 pub type LiteStartOffsets = HashMap<Arc<str>, PhyOffset>;
 
 /// Whether the record at log offset `phy` was stored before the lite topic `queue` expired and was recreated.
-pub fn is_former(lives: &LiteStartOffsets, queue: &str, phy: PhyOffset) -> bool {
-    lives.get(queue).is_some_and(|begins| phy < *begins)
+pub fn is_former(starts: &LiteStartOffsets, queue: &str, phy: PhyOffset) -> bool {
+    starts.get(queue).is_some_and(|begins| phy < *begins)
 }
 
 #[cfg(test)]

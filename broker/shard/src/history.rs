@@ -48,7 +48,7 @@ impl Shard {
             None => self.logged_or_tiered_entries(queue, from, count, out).await?,
         };
         if has_addresses {
-            let number = self.queues.numbers.of((self.id, self.shards), queue.key, &queue.number);
+            let number = self.queues.numbers.get_or_assign((self.id, self.shards), queue.key, &queue.number);
             out[first..].iter_mut().for_each(|entry| entry.phy = address(number, entry.base));
         }
         Ok(())

@@ -149,14 +149,14 @@ impl Shard {
     pub(super) fn wake_held(self: &Rc<Self>, woken: Vec<QueueKey>) {
         for key in &woken {
             let Some(queue) = self.queues.get(*key) else { continue };
-            queue.untouch(); // so that its next entry puts it on such a list again
+            queue.mark_woken();
             self.events().queue_changed(&queue);
             let all = std::mem::take(&mut *queue.held.borrow_mut());
             for held in all {
                 self.wake_one(&queue, held);
             }
         }
-        self.queues.recycle(woken);
+        self.queues.recycle_wake_list(woken);
     }
 
     /// Scans the new entries for a pull that was taken from the queue's list. Responds, or puts it back.

@@ -22,6 +22,10 @@ pub const TASK_BYTES: usize = 2048;
 /// is half full.
 const HELD_SHARE_BYTES: usize = 256 * 1024;
 const MEMORY_POLL: Duration = Duration::from_millis(5);
+/// Fill levels for [`Account::is_below`], in quarters of a pool's limit.
+const HALF_FULL: usize = 2;
+const FULL: usize = 4;
+const FULL_AND_A_QUARTER: usize = 5;
 
 /// The process's memory pools, which all shards share.
 #[derive(Clone)]
@@ -90,7 +94,7 @@ impl Memory {
     pub fn hold(&self, conn: ConnId, bytes: usize) -> Result<(), BrokerError> {
         let mut held_by = self.held_by.borrow_mut();
         let has_its_share = || held_by.get(&conn).is_some_and(|held| *held >= HELD_SHARE_BYTES);
-        if !self.held.is_below(2) && (!self.held.is_below(4) || has_its_share()) {
+        if !self.held.is_below(HALF_FULL) && (!self.held.is_below(FULL) || has_its_share()) {
             return Err(busy("held pulls and pops", &self.held));
         }
         *held_by.entry(conn).or_default() += bytes;
@@ -148,7 +152,7 @@ impl Shard {
     /// can store a copy of a whole message. They may use 125% of the limit for sends, so they proceed while sends are
     /// refused.
     pub async fn await_append_memory(&self) {
-        while !self.appends.memory.is_below(5) && !self.stopping.is_closed() {
+        while !self.appends.memory.is_below(FULL_AND_A_QUARTER) && !self.stopping.is_closed() {
             sleep(MEMORY_POLL).await;
         }
     }

@@ -3,6 +3,17 @@
 //! handlers check whether an offset is in range.
 //!
 //! Many pulls carry a commit, so committing for a known group costs two lookups and no allocation.
+//!
+//! | To change an offset for | Call |
+//! | --- | --- |
+//! | A client's commit, which a pending reset overrides | [`Offsets::commit`] |
+//! | A reset that the next pull must learn of | [`Offsets::reset`] |
+//! | The broker's own decision, which cancels a pending reset | [`Offsets::set`] |
+//! | The stored table, at startup | [`Offsets::import`] |
+//! | The master's table or state log, on a slave | [`Offsets::copy`], [`Offsets::apply`] |
+//!
+//! A slave's *own* commits are those that clients made there. The master's offsets do not overwrite them until
+//! [`Offsets::settle_own_commit`].
 mod group_numbers;
 pub mod logged;
 
@@ -49,7 +60,7 @@ struct Tables {
     /// The offsets of each queue and group. An `IndexMap`, so that metrics collection can yield and resume at an index.
     progress: IndexMap<(QueueKey, GroupNo), Progress, DefaultHashBuilder>,
     /// The number of `progress` rows per topic, so that deleted topics can be detected without scanning all rows.
-    rows: HashMap<TopicId, usize>,
+    row_counts: HashMap<TopicId, usize>,
     /// Stored offsets of unknown topics, which are saved again unchanged. Shard 0 only.
     unknown: BTreeMap<String, BTreeMap<u32, i64>>,
     /// On a slave: the queues and groups whose offsets clients committed here, and that may not have reached the master
@@ -87,21 +98,21 @@ impl Tables {
         self.progress.get_mut(&(key, self.numbers.get(group)?))
     }
 
-    fn row(&mut self, key: QueueKey, group: &str) -> &mut Progress {
+    fn find_or_insert(&mut self, key: QueueKey, group: &str) -> &mut Progress {
         if let Some(index) = self.numbers.get(group).and_then(|no| self.progress.get_index_of(&(key, no))) {
             return &mut self.progress[index];
         }
-        *self.rows.entry(key.topic).or_default() += 1;
+        *self.row_counts.entry(key.topic).or_default() += 1;
         self.progress.entry((key, self.numbers.add_row(group))).or_insert(NO_PROGRESS)
     }
 
     /// Removes the rows that `gone` selects; true when there were any.
     fn remove(&mut self, mut gone: impl FnMut(QueueKey, GroupNo, &Progress) -> bool) -> bool {
         let before = self.progress.len();
-        let rows = &mut self.rows;
+        let row_counts = &mut self.row_counts;
         self.progress.retain(|(key, no), row| {
             let keep = !gone(*key, *no, row);
-            if !keep && let Some(count) = rows.get_mut(&key.topic) {
+            if !keep && let Some(count) = row_counts.get_mut(&key.topic) {
                 *count -= 1;
                 self.unlogged.remove(&(*key, *no));
                 self.unlogged_removals.add(|| (*key, self.numbers.name(*no)));
@@ -109,7 +120,7 @@ impl Tables {
             }
             keep
         });
-        rows.retain(|_, count| *count > 0);
+        row_counts.retain(|_, count| *count > 0);
         self.own.iter_mut().for_each(|own| own.retain(|row, _| self.progress.contains_key(row)));
         self.progress.len() < before
     }
@@ -193,7 +204,7 @@ impl Offsets {
             return true;
         }
         if is_possible {
-            tables.row(key, group).committed = offset;
+            tables.find_or_insert(key, group).committed = offset;
             tables.track_commit(key, group, NONE);
             self.mark_changed();
         }
@@ -204,7 +215,7 @@ impl Offsets {
     /// offset.
     pub fn set(&self, key: QueueKey, group: &str, offset: i64) {
         let mut tables = self.tables.borrow_mut();
-        let row = tables.row(key, group);
+        let row = tables.find_or_insert(key, group);
         (row.committed, row.reset) = (offset.max(0), NONE);
         tables.mark_unlogged(key, group);
         self.mark_changed();
@@ -215,7 +226,7 @@ impl Offsets {
     pub fn reset(&self, key: QueueKey, group: &str, offset: i64) {
         let offset = offset.max(0);
         let mut tables = self.tables.borrow_mut();
-        let row = tables.row(key, group);
+        let row = tables.find_or_insert(key, group);
         let before = row.committed;
         (row.committed, row.reset, row.pulled) = (offset, offset, row.pulled.min(offset));
         tables.track_commit(key, group, before);
@@ -260,12 +271,13 @@ impl Offsets {
         let mut tables = self.tables.borrow_mut();
         let row = tables.find_mut(key, group)?;
         let target = std::mem::replace(&mut row.reset, NONE);
-        (target != NONE).then(|| {
-            tables.mark_unlogged(key, group);
-            self.changed.set();
-            self.mark_dirty();
-            target
-        })
+        if target == NONE {
+            return None;
+        }
+        tables.mark_unlogged(key, group);
+        self.changed.set();
+        self.mark_dirty();
+        Some(target)
     }
 
     /// Whether the group has an offset reset on this queue that no pull has picked up yet.
@@ -275,14 +287,14 @@ impl Offsets {
 
     /// Records the offset that a pull reached. Not persisted.
     pub fn pulled(&self, key: QueueKey, group: &str, next: i64) {
-        self.tables.borrow_mut().row(key, group).pulled = next;
+        self.tables.borrow_mut().find_or_insert(key, group).pulled = next;
     }
 
     /// Records a pull or a pop. `next` is the offset that a pull reached, and `last_pull` holds the steady time and the
     /// connection's serial number.
     pub fn record_pull(&self, key: QueueKey, group: &str, next: Option<i64>, last_pull: (i64, u64)) {
         let mut tables = self.tables.borrow_mut();
-        let row = tables.row(key, group);
+        let row = tables.find_or_insert(key, group);
         (row.pulled, row.last_pull) = (next.unwrap_or(row.pulled), last_pull);
     }
 
@@ -324,7 +336,7 @@ impl Offsets {
         self.commits.set(self.commits.get() + 1);
     }
 
-    /// Whether the offsets have changed since the last export.
+    /// Whether the offsets have changed since the last [`Offsets::mark_clean`].
     pub fn dirty(&self) -> bool {
         self.dirty.get()
     }
@@ -339,7 +351,7 @@ impl Offsets {
         self.commits.get()
     }
 
-    /// Like `export`, but keeps the dirty flag and leaves the slow formatting of names to [`Rows::into_named`].
+    /// Copies the committed offsets. Keeps the dirty flag, and leaves the slow formatting to [`Rows::into_named`].
     pub fn rows(&self, topics: &TopicTable) -> Rows {
         let tables = self.tables.borrow();
         let mut rows = Vec::with_capacity(tables.progress.len());
@@ -356,7 +368,7 @@ impl Offsets {
         Rows {
             resets,
             rows,
-            topics: tables.rows.keys().filter_map(|id| Some((*id, topics.by_id(*id)?.name.clone()))).collect(),
+            topics: tables.row_counts.keys().filter_map(|id| Some((*id, topics.by_id(*id)?.name.clone()))).collect(),
             groups: tables.numbers.names().clone(),
             unknown: tables.unknown.clone(),
         }
@@ -381,7 +393,7 @@ impl Offsets {
                 Some((topic, group)) => {
                     let key = QueueKey { topic, queue };
                     if placement::owner(key, shards) == me && !tables.is_own(key, group) {
-                        tables.row(key, group).committed = offset;
+                        tables.find_or_insert(key, group).committed = offset;
                     }
                 }
                 None if me == 0 => drop(tables.unknown.entry(name.to_owned()).or_default().insert(queue, offset)),
@@ -435,7 +447,7 @@ impl Offsets {
         let unknown = tables.unknown.len();
         tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(topic, _)| topics.get(topic).is_none()));
         let mut changed = tables.unknown.len() < unknown;
-        if tables.rows.keys().any(|topic| topics.by_id(*topic).is_none()) {
+        if tables.row_counts.keys().any(|topic| topics.by_id(*topic).is_none()) {
             changed |= tables.remove(|key, _, _| topics.by_id(key.topic).is_none());
         }
         if changed {
@@ -498,7 +510,7 @@ impl Offsets {
     /// Groups with a committed offset on any queue of the topic that this shard owns.
     pub fn groups_of(&self, topic: TopicId) -> Vec<Arc<str>> {
         let tables = self.tables.borrow();
-        if !tables.rows.contains_key(&topic) {
+        if !tables.row_counts.contains_key(&topic) {
             return Vec::new();
         }
         let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);

@@ -17,6 +17,7 @@ use uringmq_store::StoreError;
 
 /// The most bytes that one pull reads from the log in search of matches. It then responds with the offset reached.
 const COLD_BYTES: usize = 8 << 20;
+/// Records are read together until they have this many bytes.
 const BATCH_BYTES: usize = 256 * 1024;
 
 /// Whether a record in `%RETRY%group` is really another group's POP retry. The names can collide: `%RETRY%a_b` is both
@@ -61,7 +62,7 @@ impl Excluded {
     pub(crate) fn has(&self, index: usize) -> bool {
         self.0.get(index).copied().unwrap_or(false)
     }
-    fn check(&mut self, filter: &GroupFilter, index: usize, (stored_ms, map): (i64, &[u8])) {
+    fn mark_if_excluded(&mut self, filter: &GroupFilter, index: usize, (stored_ms, map): (i64, &[u8])) {
         if filter.excludes(stored_ms, map) {
             self.0.resize(index + 1, false);
             self.0[index] = true;
@@ -87,8 +88,10 @@ impl Shard {
     pub(super) fn excluded_hot(&self, ask: &PullAsk, queue: &Queue, entries: &[Entry]) -> Option<Excluded> {
         let mut excluded = Excluded::default();
         let Some(filter) = self.bitmap_filter(ask) else { return Some(excluded) };
-        let all = queue.cq.units_hot(entries, |index, stored_ms, map| excluded.check(&filter, index, (stored_ms, map)));
-        all.then_some(excluded)
+        let has_all_bitmaps = queue
+            .cq
+            .units_hot(entries, |index, stored_ms, map| excluded.mark_if_excluded(&filter, index, (stored_ms, map)));
+        has_all_bitmaps.then_some(excluded)
     }
 
     pub(super) async fn excluded_cold(
@@ -99,7 +102,7 @@ impl Shard {
     ) -> Result<Excluded, StoreError> {
         let mut excluded = Excluded::default();
         if let Some(filter) = self.bitmap_filter(ask) {
-            let check = |index, stored_ms, map: &[u8]| excluded.check(&filter, index, (stored_ms, map));
+            let check = |index, stored_ms, map: &[u8]| excluded.mark_if_excluded(&filter, index, (stored_ms, map));
             queue.cq.units(entries, check).await?;
         }
         Ok(excluded)
@@ -126,22 +129,28 @@ impl Shard {
         excluded: &Excluded,
     ) -> Result<Vec<bool>, StoreError> {
         let mut verdicts = Vec::with_capacity(entries.len());
-        let (mut matched, mut read) = (0, 0);
-        while verdicts.len() < entries.len() && matched <= ask.max_count && read < COLD_BYTES {
-            // The indexes of the records that are read together.
-            let (mut unread, enough) = (Vec::new(), read + BATCH_BYTES);
+        let mut matched = 0;
+        let mut read_bytes = 0;
+        while verdicts.len() < entries.len() && matched <= ask.max_count && read_bytes < COLD_BYTES {
+            // First decide what memory can. The other entries count as no match, and their indexes go into `unread`.
+            let mut unread = Vec::new();
+            let batch_end_bytes = read_bytes + BATCH_BYTES;
             while let Some(entry) = entries.get(verdicts.len())
                 && matched + (unread.len() as u32) <= ask.max_count
-                && read < enough
+                && read_bytes < batch_end_bytes
             {
                 let hot = if excluded.has(verdicts.len()) { Some(false) } else { self.matches_hot(ask, entry) };
                 if hot.is_none() {
                     unread.push(verdicts.len());
-                    read += entry.bytes as usize;
+                    read_bytes += entry.bytes as usize;
                 }
-                verdicts.push(hot == Some(true));
-                matched += u32::from(hot == Some(true) && !entry.is_hole() && entry.phy >= self.readable_from());
+                let is_match = hot == Some(true);
+                verdicts.push(is_match);
+                if is_match && !entry.is_hole() && entry.phy >= self.readable_from() {
+                    matched += 1;
+                }
             }
+            // Then read those records together, and correct their verdicts.
             let records =
                 self.stored_records(unread.iter().map(|index| (entries[*index].phy, entries[*index].bytes))).await;
             for (index, stored) in unread.into_iter().zip(records) {

@@ -1,5 +1,10 @@
 //! Serves pull requests. The shard that owns the queue finds the record positions or holds the request
 //! (`long_polling.rs`). The connection's shard reads the records and sends the response.
+//!
+//! On the owner, [`Shard::on_pull`] leads to `look_and_answer`, which *looks*, that is, scans the queue. `look_hot`
+//! uses only memory, and `look_cold` is its fallback, which may read the disk or the tier. Both select the entries with
+//! `choose`. Code that can await calls [`Shard::look`], which tries both. `answer_pull` then passes the positions to
+//! [`Shard::on_pull_found`] on the connection's shard.
 use crate::Shard;
 use crate::base::descriptors;
 use crate::base::error::{BrokerError, tier_cause};
@@ -30,6 +35,8 @@ use uringmq_tier::TierError;
 /// The most entries that one filtered pull scans: Apache's `maxFilterMessageSize` of 16000 bytes, at 20 bytes per
 /// entry.
 const FILTERED_ENTRIES: usize = 800;
+/// A span of queue offsets that is too wide to limit a scan.
+const UNLIMITED_SPAN: u64 = u32::MAX as u64;
 
 /// The result of one scan of a consume queue.
 pub struct ScanResult {
@@ -77,7 +84,7 @@ impl Shard {
         self.assert_owns(ask.key);
         self.reset_if_stale(ask.key, &ask.group.name, ask.offset);
         if self.commits_start(&ask) {
-            self.commit_of(&mut ask);
+            self.apply_commit(&mut ask);
             let shard = self.clone();
             let task = self.memory.task(ask.filter.expression.len());
             let serve = async move {
@@ -89,12 +96,15 @@ impl Shard {
             return drop(spawn_local(serve).detach());
         }
         // If the queue already has enough messages for a full response, do not wait for dispatch to catch up.
-        let is_filled = || ask.offset.saturating_add(ask.max_count.into()) <= self.bounds(ask.key).2;
+        let is_filled = || {
+            let (_, _, max) = self.queue_and_bounds(ask.key);
+            ask.offset.saturating_add(ask.max_count.into()) <= max
+        };
         if self.is_caught_up() || is_filled() {
             return self.serve_pull(ask);
         }
         // Commit before waiting, so that this offset cannot overwrite a later commit.
-        self.commit_of(&mut ask);
+        self.apply_commit(&mut ask);
         let shard = self.clone();
         self.defer_read(ask.filter.expression.len(), move || shard.serve_pull(ask));
     }
@@ -120,7 +130,7 @@ impl Shard {
         match self.look_hot(&ask, ask.offset) {
             Some(scan) => {
                 if attempt == Attempt::First {
-                    self.commit_of(&mut ask);
+                    self.apply_commit(&mut ask);
                 }
                 self.hold_or_answer(ask, scan, attempt);
             }
@@ -129,9 +139,9 @@ impl Shard {
                 let task = self.memory.task(0);
                 spawn_unboxed(async move {
                     let _task = task;
-                    let outcome = shard.look_cold(&ask, u32::MAX.into()).await;
+                    let outcome = shard.look_cold(&ask, UNLIMITED_SPAN).await;
                     if attempt == Attempt::First {
-                        shard.commit_of(&mut ask);
+                        shard.apply_commit(&mut ask);
                     }
                     match outcome {
                         Ok(scan) => shard.hold_or_answer(ask, scan, attempt),
@@ -158,13 +168,14 @@ impl Shard {
         self.answer_pull(ask, ScanResult::nothing(PullStatus::NoMatchedMessage, ask.offset));
     }
 
-    fn commit_of(&self, ask: &mut PullAsk) {
+    /// Stores the consumer offset that the pull carries, at most once.
+    fn apply_commit(&self, ask: &mut PullAsk) {
         if let Some(offset) = ask.commit.take() {
             self.offsets.commit(ask.key, &ask.group.name, offset);
         }
     }
 
-    fn bounds(&self, key: QueueKey) -> (Option<Rc<Queue>>, i64, i64) {
+    fn queue_and_bounds(&self, key: QueueKey) -> (Option<Rc<Queue>>, i64, i64) {
         match self.queues.get(key) {
             Some(q) => {
                 let min = q.min() as i64;
@@ -180,11 +191,12 @@ impl Shard {
     /// A slave's bounds may differ from its master's, so without `offsetCheckInSlave` it does not correct an
     /// out-of-range offset. An Apache slave makes such a consumer retry immediately, and indefinitely if the master is
     /// down. UringMQ treats the pull as if it were at the end of the queue, so it can be held.
-    fn outside(&self, offset: i64, min: i64, max: i64) -> Option<ScanResult> {
+    fn result_from_bounds(&self, offset: i64, min: i64, max: i64) -> Option<ScanResult> {
         let uncorrected = self.is_slave() && !self.config.borrow().offset_check_in_slave;
         // While lost segments are being fetched, no consumer is moved past their messages.
-        let may_return = (0..min).contains(&offset) && self.findings.level("commitLog") == Some(Level::Incomplete);
-        let (status, next) = if may_return || (uncorrected && (offset < min || offset > max)) {
+        let is_being_restored =
+            (0..min).contains(&offset) && self.findings.level("commitLog") == Some(Level::Incomplete);
+        let (status, next) = if is_being_restored || (uncorrected && (offset < min || offset > max)) {
             (PullStatus::OffsetFoundNull, offset)
         } else if max == 0 {
             (PullStatus::NoMessageInQueue, 0)
@@ -200,9 +212,10 @@ impl Shard {
         Some(ScanResult::nothing(status, next))
     }
 
-    fn wanted(ask: &PullAsk, from: i64, max: i64) -> usize {
-        let plain = ask.filter.all && ask.by_properties.is_none();
-        let most = if plain { (ask.max_count as usize).max(1) } else { FILTERED_ENTRIES.max(ask.max_count as usize) };
+    fn entries_to_scan(ask: &PullAsk, from: i64, max: i64) -> usize {
+        let is_unfiltered = ask.filter.all && ask.by_properties.is_none();
+        let requested = ask.max_count as usize;
+        let most = if is_unfiltered { requested.max(1) } else { FILTERED_ENTRIES.max(requested) };
         most.min((max - from).max(0) as usize)
     }
 
@@ -218,8 +231,8 @@ impl Shard {
     /// Scans the queue in memory from `from`, which is at or after the requested offset. Returns `None` if entries or
     /// records would have to be read from disk, as they may to count what the reader skips.
     pub(super) fn look_hot(&self, ask: &PullAsk, from: i64) -> Option<ScanResult> {
-        let (queue, min, max) = self.bounds(ask.key);
-        if let Some(scan) = self.outside(ask.offset, min, max) {
+        let (queue, min, max) = self.queue_and_bounds(ask.key);
+        if let Some(scan) = self.result_from_bounds(ask.offset, min, max) {
             return Some(scan);
         }
         if self.rivals_of(ask).is_some() {
@@ -227,7 +240,7 @@ impl Shard {
         }
         let queue = queue.filter(|queue| queue.compacted().is_none() && from as u64 >= queue.cq.min().0)?;
         let mut entries = Vec::new();
-        if !queue.cq.read_hot(QueueOffset(from as u64), Self::wanted(ask, from, max), &mut entries) {
+        if !queue.cq.read_hot(QueueOffset(from as u64), Self::entries_to_scan(ask, from, max), &mut entries) {
             return None;
         }
         let excluded = self.excluded_hot(ask, &queue, &entries)?;
@@ -246,13 +259,13 @@ impl Shard {
         // A read from the tier opens no file, and must not keep local readers waiting while the bucket is down.
         let is_local = self.queues.get(ask.key).is_none_or(|queue| ask.offset as u64 >= queue.local_min());
         let _permit = if is_local { looks.acquire_permit(1).await.ok() } else { None };
-        let (queue, min, max) = self.bounds(ask.key);
-        if let Some(scan) = self.outside(ask.offset, min, max) {
+        let (queue, min, max) = self.queue_and_bounds(ask.key);
+        if let Some(scan) = self.result_from_bounds(ask.offset, min, max) {
             return Ok(scan);
         }
         let Some(queue) = queue else { return Ok(ScanResult::nothing(PullStatus::NoMessageInQueue, 0)) };
         let mut entries = Vec::new();
-        self.entries(&queue, ask.offset as u64, Self::wanted(ask, ask.offset, max), &mut entries).await?;
+        self.entries(&queue, ask.offset as u64, Self::entries_to_scan(ask, ask.offset, max), &mut entries).await?;
         if queue.compacted().is_some() || (self.tier().is_some() && !entries.is_empty()) {
             let next = entries.first().map_or(max, |first| first.base as i64);
             entries.retain(|entry| entry.base < ask.offset as u64 + span);
@@ -310,11 +323,12 @@ impl Shard {
             if !positions.is_empty() && count > (ask.max_count as usize).max(1) {
                 break;
             }
-            if e.phy >= log_min && !e.is_hole() && !acked.contains(&(e.base as i64)) && matches(index, e)? {
+            let is_deliverable = e.phy >= log_min && !e.is_hole() && !acked.contains(&(e.base as i64));
+            if is_deliverable && matches(index, e)? {
                 let caps = Caps::of(&config, e.phy >= hot_from);
-                let over =
+                let exceeds_caps =
                     (count > caps.count && !is_tool) || bytes + e.bytes as usize > caps.bytes.min(RECORDS_BYTES_MAX);
-                if over && !positions.is_empty() {
+                if exceeds_caps && !positions.is_empty() {
                     break;
                 }
                 positions.push((e.phy, e.bytes, (e.base as i64 - from).max(0) as u32));
@@ -338,7 +352,7 @@ impl Shard {
     /// Returns the broker id that the client should pull from next. Without `slaveReadEnable` that is always the
     /// master. A slave sends consumers that have caught up back to its master, as long as it is connected to the
     /// master.
-    fn suggested(&self, ask: &PullAsk, slow: bool) -> i64 {
+    fn suggested_broker(&self, ask: &PullAsk, slow: bool) -> i64 {
         let config = self.config.borrow();
         match config.role {
             _ if !config.slave_read => 0,
@@ -360,16 +374,16 @@ impl Shard {
     }
 
     pub(super) fn answer_pull(self: &Rc<Self>, ask: &PullAsk, scan: ScanResult) {
-        let (_, min, max) = self.bounds(ask.key);
-        let suggested = self.suggested(ask, scan.slow);
-        let plain = scan.status.code(ask.offset);
-        let corrects = plain == code::PULL_OFFSET_MOVED && self.config.borrow().offset_check_in_slave;
+        let (_, min, max) = self.queue_and_bounds(ask.key);
+        let suggested = self.suggested_broker(ask, scan.slow);
+        let status_code = scan.status.code(ask.offset);
+        let corrects_offset = status_code == code::PULL_OFFSET_MOVED && self.config.borrow().offset_check_in_slave;
         let code = match scan.status {
-            PullStatus::Found => plain,
-            _ if !corrects && self.is_slave() && suggested != self.config.borrow().broker_id => {
+            PullStatus::Found => status_code,
+            _ if !corrects_offset && self.is_slave() && suggested != self.config.borrow().broker_id => {
                 code::PULL_RETRY_IMMEDIATELY
             }
-            _ => plain,
+            _ => status_code,
         };
         self.prefetch_after(ask, &scan.positions, scan.next);
         let bytes = bytes_of(&scan.positions);

@@ -1,4 +1,19 @@
-//! The queues that this shard owns: consume-queue tails and held pulls.
+//! The queues that this shard owns. A [`Queue`] is one consume queue with the consumers that wait on it. Its offsets
+//! can begin below the consume queue's, in compacted files or in the tier: see [`Queue::min`].
+//!
+//! [`Queues`] is their table. For `long_polling.rs`, it also orders the deadlines of held pulls, and pools the *wake
+//! lists*, in which dispatch collects the queues that have both new entries and waiting consumers.
+//!
+//! A queue enters the table by `adopt` at startup, and later by `get_or_make`. It leaves in one of four ways:
+//!
+//! | Method | Use it when | The queue is | Its files are | Its held pulls |
+//! | --- | --- | --- | --- | --- |
+//! | `begin_anew` | It restarts or is rebuilt | Replaced | Deleted in the background | Move over |
+//! | `discard` | It has only deleted messages | Replaced, then removed if unused | Gone on return | Move over |
+//! | `drop_deleted` | Its topic's id is gone | Removed | Deleted in the background | Are left to the caller |
+//! | `drop_changed` | Its topic's type differs | Removed | Kept | Are left to the caller |
+//!
+//! So an `Rc<Queue>` that is kept across an await may be out of the table afterwards: see `Queues::is_stale`.
 use crate::addresses::{Number, Numbers};
 use crate::pull_messages::Held;
 use crate::{CompactionStore, ConsumeQueue, Io};
@@ -28,6 +43,8 @@ use uringmq_tier::{Cursor, QueueId, Row, Tier};
 
 /// Roughly how many actively written queues fit in a core's CPU cache.
 const CACHED_QUEUES_MAX: usize = 256;
+/// The `due_ms` of a queue for which no check is scheduled.
+const NEVER_DUE: i64 = i64::MAX;
 
 /// What a shard's queues need to find their history in the tier.
 pub struct Tiering {
@@ -52,8 +69,7 @@ pub struct Queue {
     tiering: Option<Rc<Tiering>>,
     /// The latest reads from the tier, oldest first.
     pub(super) cursors: RefCell<Vec<Cursor>>,
-    /// Whether the queue is already in the list of queues to wake.
-    touched: Cell<bool>,
+    is_in_wake_list: Cell<bool>,
     /// When this queue's held pulls are checked next.
     due_ms: Cell<i64>,
 }
@@ -127,7 +143,7 @@ impl Queue {
         self.cursors.borrow_mut().retain(Cursor::is_recent);
     }
 
-    async fn destroy_kept(&self) -> Result<(), StoreError> {
+    async fn destroy_compacted(&self) -> Result<(), StoreError> {
         match self.compacted() {
             Some(compacted) => compacted.destroy().await,
             None => Ok(()),
@@ -135,16 +151,20 @@ impl Queue {
     }
 
     /// Adds this queue to `woken` after new entries, at most once and only if a consumer may be waiting.
-    pub fn touch(&self, woken: &mut Vec<QueueKey>) {
-        let awaited =
-            || !self.held.borrow().is_empty() || !self.pollers.borrow().is_empty() || self.lite_notice.is_some();
-        if !self.touched.get() && awaited() {
-            self.touched.set(true);
+    pub fn add_to_wake_list(&self, woken: &mut Vec<QueueKey>) {
+        if !self.is_in_wake_list.get() && self.may_have_waiters() {
+            self.is_in_wake_list.set(true);
             woken.push(self.key);
         }
     }
-    pub(crate) fn untouch(&self) {
-        self.touched.set(false);
+
+    fn may_have_waiters(&self) -> bool {
+        !self.held.borrow().is_empty() || !self.pollers.borrow().is_empty() || self.lite_notice.is_some()
+    }
+
+    /// Lets the next entry add this queue to a wake list again.
+    pub(crate) fn mark_woken(&self) {
+        self.is_in_wake_list.set(false);
     }
 }
 
@@ -157,9 +177,9 @@ pub struct Queues {
     table: RefCell<HashMap<QueueKey, Rc<Queue>>>,
     /// An upper bound on the queue ids of each topic; see [`Queues::width`]. Topics with only queue 0 are left out.
     widths: RefCell<HashMap<TopicId, u32>>,
-    spare: RefCell<Vec<Vec<QueueKey>>>,
+    spare_wake_lists: RefCell<Vec<Vec<QueueKey>>>,
     /// Queues that (may) have held pulls.
-    holding: RefCell<HashSet<QueueKey>>,
+    with_held_pulls: RefCell<HashSet<QueueKey>>,
     /// The queues with held pulls, ordered by their next check: time (ms), topic id, queue id.
     due: RefCell<BTreeSet<(i64, u32, u32)>>,
     /// The number of queues dropped by topic deletions. `removed` counts those whose files are deleted too.
@@ -179,8 +199,8 @@ impl Queues {
             store,
             table: RefCell::default(),
             widths: RefCell::default(),
-            spare: RefCell::default(),
-            holding: RefCell::default(),
+            spare_wake_lists: RefCell::default(),
+            with_held_pulls: RefCell::default(),
             due: RefCell::default(),
             dropped: Cell::new(0),
             removed: Rc::default(),
@@ -239,8 +259,8 @@ impl Queues {
             number: Number::default(),
             tiering: self.tiering.clone(),
             cursors: RefCell::default(),
-            touched: Cell::new(false),
-            due_ms: Cell::new(i64::MAX),
+            is_in_wake_list: Cell::new(false),
+            due_ms: Cell::new(NEVER_DUE),
         };
         if let Some(source_of) = self.source_of.get() {
             queue.cq.check_against(source_of(&queue));
@@ -312,7 +332,7 @@ impl Queues {
         // any can start, until the old files in the same directory are deleted.
         spawn_local(async move {
             let replace = next.cq.replace_former(&former.cq);
-            if let (Err(e), _) | (_, Err(e)) = future::zip(replace, former.destroy_kept()).await {
+            if let (Err(e), _) | (_, Err(e)) = future::zip(replace, former.destroy_compacted()).await {
                 warn!(topic = %next.topic.name, queue = key.queue, error = %e, "failed to delete old queue files of a recreated topic");
             }
         })
@@ -327,7 +347,7 @@ impl Queues {
         let next = self.begin_anew(former.clone());
         next.known_to.set(begins);
         former.cq.destroy().await?;
-        if next.cq.max().0 == 0 && next.held.borrow().is_empty() && !self.has_replaced(&next) {
+        if next.cq.max().0 == 0 && next.held.borrow().is_empty() && !self.is_stale(&next) {
             self.table.borrow_mut().remove(&next.key);
         }
         Ok(())
@@ -337,18 +357,15 @@ impl Queues {
         self.table.borrow().values().cloned().collect()
     }
 
-    pub fn holding(&self, key: QueueKey) {
-        self.holding.borrow_mut().insert(key);
-    }
-
     /// Schedules a check of the queue's held pulls at `due_ms`, unless an earlier check is scheduled.
     pub(super) fn check_at(&self, queue: &Queue, due_ms: i64) {
         if due_ms < queue.due_ms.get() {
             let key = queue.key;
             let mut due = self.due.borrow_mut();
-            due.remove(&(queue.due_ms.replace(due_ms), key.topic.0, key.queue));
+            let former_due_ms = queue.due_ms.replace(due_ms);
+            due.remove(&(former_due_ms, key.topic.0, key.queue));
             due.insert((due_ms, key.topic.0, key.queue));
-            self.holding(key);
+            self.with_held_pulls.borrow_mut().insert(key);
         }
     }
 
@@ -362,9 +379,9 @@ impl Queues {
         while self.next_due_ms()? <= now_ms {
             let (_, topic, queue) = self.due.borrow_mut().pop_first()?;
             let key = QueueKey { topic: TopicId(topic), queue };
-            self.holding.borrow_mut().remove(&key);
+            self.with_held_pulls.borrow_mut().remove(&key);
             if let Some(queue) = self.get(key) {
-                queue.due_ms.set(i64::MAX);
+                queue.due_ms.set(NEVER_DUE);
                 return Some(queue);
             }
         }
@@ -373,17 +390,18 @@ impl Queues {
 
     /// The queues with held pulls.
     pub fn all_holding(&self) -> Vec<Rc<Queue>> {
-        let holding = self.holding.borrow();
+        let holding = self.with_held_pulls.borrow();
         holding.iter().filter_map(|key| self.get(*key)).filter(|queue| !queue.held.borrow().is_empty()).collect()
     }
 
-    /// An empty list for keys of queues to wake.
-    pub fn touched(&self) -> Vec<QueueKey> {
-        self.spare.borrow_mut().pop().unwrap_or_default()
+    /// Takes an empty wake list from the pool. `Shard::wake_held` gives it back.
+    pub fn take_wake_list(&self) -> Vec<QueueKey> {
+        self.spare_wake_lists.borrow_mut().pop().unwrap_or_default()
     }
-    pub(crate) fn recycle(&self, mut list: Vec<QueueKey>) {
+
+    pub(crate) fn recycle_wake_list(&self, mut list: Vec<QueueKey>) {
         list.clear();
-        self.spare.borrow_mut().push(list);
+        self.spare_wake_lists.borrow_mut().push(list);
     }
 
     /// Drops the queues whose topic is not in `topics` any more and removes their files.
@@ -399,7 +417,7 @@ impl Queues {
             self.widths.borrow_mut().remove(&queue.key.topic);
             self.numbers.forget(&queue.number);
             spawn_local(async move {
-                if let (Err(e), _) | (_, Err(e)) = future::zip(queue.cq.destroy(), queue.destroy_kept()).await {
+                if let (Err(e), _) | (_, Err(e)) = future::zip(queue.cq.destroy(), queue.destroy_compacted()).await {
                     warn!(
                         topic = %queue.topic.name, queue = queue.key.queue, error = %e,
                         "failed to delete queue files of a deleted topic"
@@ -423,7 +441,7 @@ impl Queues {
     }
 
     /// Whether this `Queue` instance has been removed, or replaced by a new queue with the same key.
-    pub(super) fn has_replaced(&self, queue: &Rc<Queue>) -> bool {
+    pub(super) fn is_stale(&self, queue: &Rc<Queue>) -> bool {
         self.get(queue.key).is_none_or(|now| !Rc::ptr_eq(&now, queue))
     }
 

@@ -6,6 +6,11 @@
 //! waking this shard, so `take_quiet_hints` comes before a look into it. `shard.reader` reads the files, and has the
 //! block cache. A *position* is a record's log offset, its size, and a queue offset that is not used here. For a
 //! compacted or tiered message, a *virtual address* stands in place of the log offset (`addresses.rs`).
+//!
+//! To read one record, call [`Shard::read_record`], or [`Shard::stored_record`] to get `None` for an expired or damaged
+//! one. A read for a consumer uses their twins in `tiered.rs`, `read_message` and `stored_message`, which also try the
+//! tier. For many records, `gather_records` serves a pull, `stored_records` (`sparse_reads.rs`) takes them in any
+//! order, and [`scan`] reads a range of the log.
 pub mod scan;
 
 use crate::Io;

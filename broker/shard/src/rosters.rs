@@ -79,7 +79,7 @@ impl Rosters {
 
     /// Marks the queue as counted up to the end of `entry`, for the group of `ask`. Returns false if it was already, or
     /// if the group has no roster any more. `entry.base` is the queue offset of the entry's first message.
-    fn is_first_skip(&self, ask: &PullAsk, entry: &Entry) -> bool {
+    fn mark_counted(&self, ask: &PullAsk, entry: &Entry) -> bool {
         let mut by_group = self.by_group.borrow_mut();
         let Some(published) = by_group.get_mut(&ask.group.name) else { return false };
         let counted_to = published.counted_to.entry(ask.key).or_default();
@@ -136,7 +136,8 @@ impl Shard {
         let mut messages = 0;
         // A hole has no record, and an entry before `readable_from` has an expired one. Nobody could have read those.
         for entry in passed.filter(|entry| !entry.is_hole() && entry.phy >= self.readable_from()) {
-            if self.rosters.is_first_skip(ask, entry) && self.matches_any(&filters, entry).await {
+            let is_first_skip = self.rosters.mark_counted(ask, entry);
+            if is_first_skip && self.matches_any(&filters, entry).await {
                 messages += entry.end() - entry.base;
             }
         }

@@ -123,7 +123,7 @@ impl Shard {
             if self.queues.drop_changed(&topics) {
                 self.dispatch_again();
             }
-            let is_dropped = |queue: &&Rc<_>| self.queues.has_replaced(queue);
+            let is_dropped = |queue: &&Rc<_>| self.queues.is_stale(queue);
             holding.iter().filter(is_dropped).for_each(|queue| self.release_held(queue));
         }
         // A recreated topic starts at offset 0. Respond to pulls held on the deleted topic, so that consumers drop

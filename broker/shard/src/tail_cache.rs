@@ -1,5 +1,8 @@
 //! Keeps the newest part of the commit log in memory for pulls near the tail. All shards share the writer's own
 //! buffers, so the memory budget is spent once per process.
+//!
+//! Invariant: the spans ascend by log offset and never overlap, which the binary searches in `get` and `rest` rely on.
+//! They may have gaps, for example after a missed batch, so an offset above `first` is not always cached.
 use crate::committed::Span;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +25,8 @@ impl TailCache {
     }
 
     /// Appends a span, and evicts the oldest spans while over budget. Passes each evicted buffer with no other
-    /// reference to `freed`.
+    /// reference to `freed`. Ignores a span that begins before the end of the newest one, because the replication
+    /// shard can get a batch twice: when it is written, and when it is readable.
     pub fn push(&mut self, span: Span, mut freed: impl FnMut(Vec<u8>)) {
         if self.spans.back().is_some_and(|last| span.phy < last.phy + last.bytes as u64) {
             return;
@@ -41,7 +45,9 @@ impl TailCache {
     /// Returns the record at log offset `phy`, if it is fully cached. `bytes` is its size; pass 0 to read the size from
     /// the record.
     pub fn get(&self, phy: PhyOffset, bytes: u32) -> Option<&[u8]> {
-        self.first().filter(|first| *first <= phy)?;
+        if phy < self.first()? {
+            return None;
+        }
         let index = self.spans.partition_point(|s| s.phy <= phy).checked_sub(1)?;
         let span = &self.spans[index];
         let from = (phy.0 - span.phy.0) as usize;

@@ -24,11 +24,37 @@ const FLUSH_ALL_PERIOD: Duration = Duration::from_secs(60);
 /// A queue that is idle for this long releases its file descriptors and memory.
 const IDLE_RELEASE: Duration = Duration::from_secs(10);
 
+/// Decides when a flush takes all queues, and not only those with [`FLUSH_ENTRIES`].
+struct FullFlushes {
+    /// The checkpoint's log offset at the last flush.
+    checkpointed: u64,
+    /// When all queues were last flushed, here or by a checkpoint.
+    last: Instant,
+}
+
+impl FullFlushes {
+    /// Records a flush that begins `now`. Returns how many unflushed entries a queue needs to take part in it.
+    fn begin_flush(&mut self, now: Instant, checkpointed: u64) -> u64 {
+        if self.checkpointed != checkpointed {
+            self.checkpointed = checkpointed;
+            self.last = now;
+        }
+        if now - self.last < FLUSH_ALL_PERIOD {
+            return FLUSH_ENTRIES;
+        }
+        self.last = now;
+        1
+    }
+}
+
 /// Runs the shard's periodic work until the broker stops.
 pub async fn tick(shard: Rc<Shard>) {
     let mut last_behind_at = PhyOffset(0);
-    let (mut checkpointed, mut reads) = (0, 0);
-    let [mut flushed, mut flushed_all, mut rested] = [Instant::now(); 3];
+    let mut reads = 0;
+    let started = Instant::now();
+    let mut last_flush = started;
+    let mut last_release = started;
+    let mut full_flushes = FullFlushes { checkpointed: 0, last: started };
     while !shard.gate.is_closed() {
         await_tick(&shard).await;
         shard.take_quiet_hints();
@@ -37,26 +63,19 @@ pub async fn tick(shard: Rc<Shard>) {
         shard.events().ticked();
         let dispatched = shard.dispatch.at();
         if dispatched < shard.marks.readable() {
-            if dispatched == last_behind_at {
+            let is_stuck = dispatched == last_behind_at;
+            if is_stuck {
                 shard.start_catch_up();
             }
             last_behind_at = dispatched;
         }
-        if now - flushed >= FLUSH_PERIOD || shard.queues_need_flush() {
-            flushed = now;
-            let covered = shard.marks.checkpointed.load(Ordering::Relaxed);
-            if checkpointed != covered {
-                checkpointed = covered;
-                flushed_all = now;
-            }
-            let all = now - flushed_all >= FLUSH_ALL_PERIOD;
-            if all {
-                flushed_all = now;
-            }
-            shard.release_after(flush(&shard, if all { 1 } else { FLUSH_ENTRIES })).await;
+        if now - last_flush >= FLUSH_PERIOD || shard.queues_need_flush() {
+            last_flush = now;
+            let entries_min = full_flushes.begin_flush(now, shard.marks.checkpointed.load(Ordering::Relaxed));
+            shard.release_after(flush(&shard, entries_min)).await;
         }
-        if now - rested >= IDLE_RELEASE {
-            rested = now;
+        if now - last_release >= IDLE_RELEASE {
+            last_release = now;
             shard.queues.all().iter().for_each(|queue| queue.release_if_idle());
             reads = shard.reader.release_if_idle(reads);
             shard.events().rested(shard.steady_ms());
@@ -78,7 +97,8 @@ async fn await_tick(shard: &Shard) {
             sleep(Duration::from_millis(left_ms.clamp(TICK_MS as i64, IDLE_TICK_MS) as u64)).await;
             false
         };
-        if !futures_lite::future::or(woken, due).await {
+        let was_woken = futures_lite::future::or(woken, due).await;
+        if !was_woken {
             return;
         }
     }

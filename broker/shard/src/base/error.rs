@@ -1,4 +1,6 @@
 //! The errors that a request handler can return. `responses.rs` maps them to response codes.
+//!
+//! An error's text becomes the response's remark. Do not reword one that is marked as Apache's: clients may match it.
 use std::borrow::Cow;
 use std::path::PathBuf;
 use thiserror::Error;
@@ -10,6 +12,7 @@ use uringmq_tier::TierError;
 
 #[derive(Debug, Error)]
 pub enum BrokerError {
+    /// Apache's text, including the leading space.
     #[error(" request type {0} not supported")]
     UnknownCode(i32),
     #[error("{0}")]
@@ -17,8 +20,10 @@ pub enum BrokerError {
     /// The request body is missing or invalid. The string describes the problem.
     #[error("request body: {0}")]
     Body(String),
+    /// Apache's text, including its grammar.
     #[error("topic[{0}] not exist, apply first please!{FAQ}")]
     NoTopic(String),
+    /// The start of Apache's text.
     #[error("subscription group [{0}] does not exist")]
     NoGroup(String),
     /// A send must go to the control shard first; see `TopicConfig::has_dedup_keys`. No client gets this.

@@ -62,13 +62,13 @@ impl Offsets {
             return;
         }
         if let Some(LoggedOffset(offset, is_reset)) = logged {
-            let row = tables.row(key, group);
+            let row = tables.find_or_insert(key, group);
             row.committed = offset;
             row.reset = if is_reset { offset } else { NONE };
         } else if let Some(no) = number {
             tables.progress.swap_remove(&(key, no));
             tables.numbers.remove_row(no);
-            tables.rows.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
+            tables.row_counts.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
         }
         self.mark_changed();
     }
@@ -82,7 +82,7 @@ impl Offsets {
 
     pub fn remove_topics(&self, topics: &HashSet<TopicId>) {
         let mut tables = self.tables.borrow_mut();
-        let has_rows = topics.iter().any(|topic| tables.rows.contains_key(topic));
+        let has_rows = topics.iter().any(|topic| tables.row_counts.contains_key(topic));
         if has_rows && tables.remove(|key, _, _| topics.contains(&key.topic)) {
             self.mark_changed();
         }

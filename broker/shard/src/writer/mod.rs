@@ -6,6 +6,10 @@
 //! one buffer for their bytes. The writer *places* each run: it gives the records their offsets, and copies them into
 //! the log's write buffer. A *batch* is the placed runs of one write. When that has completed, the writer announces the
 //! batch to the shards, and acknowledges each run by its *token*, the number under which its shard waits for it.
+//!
+//! This file has what the loops share: [`Writer`], the state that other tasks can reach; `PendingBatch`, whose methods
+//! `place`, `committed` and `acknowledge` take a batch through those steps; and the syncs of the log. A master starts
+//! in [`run`] or [`memory::run`], and a slave in [`refuse_appends`].
 mod chains;
 pub mod checkpoint;
 mod commit;
@@ -213,12 +217,20 @@ impl Writer {
     }
 }
 
+/// A run that has its commit log offset.
+#[derive(Clone, Copy)]
+struct PlacedRun {
+    /// An index into `PendingBatch::groups`.
+    group: u32,
+    /// An index into that group's `runs`.
+    run: u32,
+    receipt: Receipt,
+}
+
 /// The appends of one write batch that await their results, in log order.
 struct PendingBatch {
     groups: Vec<AppendGroup>,
-    /// `(index in groups, index in that group's runs, receipt)` for each run (a message or a client batch) that was
-    /// assigned a commit log offset.
-    placed: Vec<(u32, u32, Receipt)>,
+    placed: Vec<PlacedRun>,
     /// The requesting shard, the token and the reason for each refused run that has no response yet.
     refused: Vec<(ShardId, u32, NotAppended)>,
 }
@@ -231,13 +243,13 @@ impl PendingBatch {
     /// The size of the log range that the accepted appends occupy.
     fn bytes(&self) -> usize {
         match (self.placed.first(), self.placed.last()) {
-            (Some((_, _, first)), Some(&last)) => (self.end_of(last) - first.phy.0) as usize,
+            (Some(first), Some(&last)) => (self.end_of(last) - first.receipt.phy.0) as usize,
             _ => 0,
         }
     }
 
     /// The log offset at which one append in `placed` ends.
-    fn end_of(&self, (group, run, receipt): (u32, u32, Receipt)) -> u64 {
+    fn end_of(&self, PlacedRun { group, run, receipt }: PlacedRun) -> u64 {
         receipt.phy.0 + u64::from(self.groups[group as usize].runs[run as usize].bytes)
     }
 
@@ -249,18 +261,18 @@ impl PendingBatch {
 
     /// Splits off the appends that start at or after the log offset `to`. Rejected appends stay in `self`.
     fn split_off(&mut self, to: PhyOffset) -> PendingBatch {
-        let keep = self.placed.partition_point(|(_, _, receipt)| receipt.phy < to);
+        let keep = self.placed.partition_point(|placed| placed.receipt.phy < to);
         let mut placed = self.placed.split_off(keep);
-        let Some(&(group, run, _)) = placed.first() else { return PendingBatch::new() };
+        let Some(&PlacedRun { group, run, .. }) = placed.first() else { return PendingBatch::new() };
         let split = self.groups[group as usize].split_off(run as usize);
         let mut groups = vec![split];
         groups.extend(self.groups.drain(group as usize + 1..));
         // Make the indexes relative to the new batch, whose first group is the rest of the one that was split.
-        for (group_index, run_index, _) in &mut placed {
-            if *group_index == group {
-                *run_index -= run;
+        for moved in &mut placed {
+            if moved.group == group {
+                moved.run -= run;
             }
-            *group_index -= group;
+            moved.group -= group;
         }
         PendingBatch { groups, placed, refused: Vec::new() }
     }
@@ -278,11 +290,12 @@ impl PendingBatch {
         for n in 0..group.runs.len() {
             // A run that may be a resend is diverted to a task, which acknowledges it or returns it to the inbox.
             let dedup = (group.runs[n].is_checked() && refused.is_none()).then(|| Dedup::of(shard));
-            if dedup.is_some_and(|dedup| dedup.diverts(shard, group, n)) {
+            let was_diverted = dedup.is_some_and(|dedup| dedup.diverts(shard, group, n));
+            if was_diverted {
                 continue;
             }
             if group.runs[n].late.reserved > 0 {
-                finish(log, group, n);
+                fill_in_offsets(log, group, n);
             }
             let run = &group.runs[n];
             let Run { at, bytes, first_record, record_count, late, .. } = *run;
@@ -311,7 +324,7 @@ impl PendingBatch {
                         store_timestamp_ms: p.store_timestamp_ms,
                         replicated: true,
                     };
-                    self.placed.push((index, n as u32, receipt));
+                    self.placed.push(PlacedRun { group: index, run: n as u32, receipt });
                     if let Some(dedup) = dedup {
                         dedup.placed(shard, group, n, receipt);
                     }
@@ -323,7 +336,7 @@ impl PendingBatch {
             }
         }
         match self.placed.last() {
-            Some(&last) if last.0 == index => shard.clock.stamped_to(self.end_of(last)),
+            Some(&last) if last.group == index => shard.clock.stamped_to(self.end_of(last)),
             // Nothing of this group was placed. Drop it now, since there may be no write whose end would do so.
             _ => drop(self.groups.pop()),
         }
@@ -333,7 +346,7 @@ impl PendingBatch {
     /// is set, the selected appends get that error.
     fn acks(&mut self, shard: &Shard, failed: Option<NotAppended>, which: impl Fn(&Run) -> bool) -> Acks {
         let mut acks: Acks = vec![Vec::new(); shard.shards as usize];
-        for &(g, r, receipt) in &self.placed {
+        for &PlacedRun { group: g, run: r, receipt } in &self.placed {
             let group = &self.groups[g as usize];
             let run = &group.runs[r as usize];
             if which(run) {
@@ -363,7 +376,7 @@ impl PendingBatch {
         }
         if let Some(ops) = shard.writer.as_ref().and_then(|w| w.ops.as_ref()) {
             let no_file: Rc<Path> = Path::new("").into();
-            for &(g, r, receipt) in &self.placed {
+            for &PlacedRun { group: g, run: r, receipt } in &self.placed {
                 let run = &self.groups[g as usize].runs[r as usize];
                 if which(run) {
                     ops.note(kind, &no_file, receipt.phy.0, run.bytes as u64);
@@ -388,7 +401,7 @@ impl PendingBatch {
         }
         Dedup::of(shard).write_failed(shard);
         let refusal = NotAppended::of(e);
-        for &(group, run, _) in &self.placed {
+        for &PlacedRun { group, run, .. } in &self.placed {
             let group = &self.groups[group as usize];
             shard.writer().chains.record_failure(group.from, group.runs[run as usize].link(), refusal);
         }
@@ -398,11 +411,11 @@ impl PendingBatch {
     /// Collects the written batch's queue entries and record buffers for the shards. The buffers are moved out of the
     /// groups, and the shards keep them as their cache of the log's tail.
     fn committed(&mut self, shard: &Shard, from: PhyOffset, to: PhyOffset) -> Committed {
-        let count: usize = self.groups.iter().map(|g| g.records.len()).sum();
-        let mut entries = Vec::with_capacity(count);
+        let record_count: usize = self.groups.iter().map(|g| g.records.len()).sum();
+        let mut entries = Vec::with_capacity(record_count);
         let mut spans: SmallVec<[Span; 4]> = SmallVec::new();
         let mut hashes = Vec::with_capacity(self.groups.iter().map(|g| g.hashes.len()).sum());
-        let mut buffers: Vec<Option<Arc<Vec<u8>>>> = vec![None; self.groups.len()];
+        let mut buffers: Vec<Arc<Vec<u8>>> = Vec::with_capacity(self.groups.len());
         let mut hash_base = vec![0u32; self.groups.len()];
         for (i, g) in self.groups.iter_mut().enumerate() {
             hash_base[i] = hashes.len() as u32;
@@ -414,9 +427,9 @@ impl PendingBatch {
                 let exact = bytes.as_slice().to_vec();
                 shard.appends.recycle(std::mem::replace(&mut bytes, exact));
             }
-            buffers[i] = Some(Arc::new(bytes));
+            buffers.push(Arc::new(bytes));
         }
-        for &(g, r, receipt) in &self.placed {
+        for &PlacedRun { group: g, run: r, receipt } in &self.placed {
             let group = &self.groups[g as usize];
             let run = &group.runs[r as usize];
             let count = run.late.messages.max(1);
@@ -438,26 +451,19 @@ impl PendingBatch {
                 });
                 phy = phy + meta.bytes as u64;
             }
-            let of_record = entries.len();
+            let first_light_entry = entries.len();
             for (key, at) in &group.lights[run.late.first_light as usize..][..run.late.light_count as usize] {
-                let record = entries[of_record - 1];
+                let record = entries[first_light_entry - 1];
                 entries.push(Entry { key: *key, queue_offset: *at, count: 1, hash_count: 0, ..record });
             }
-            // Extend the last span if this run follows it both in the log and in the same buffer.
+            let buffer = &buffers[g as usize];
+            let ends_at_run = |span: &Span| {
+                let is_adjacent_in_log = span.phy + span.bytes as u64 == receipt.phy;
+                is_adjacent_in_log && span.at + span.bytes == run.at && Arc::ptr_eq(buffer, &span.buffer)
+            };
             match spans.last_mut() {
-                Some(s)
-                    if s.phy + s.bytes as u64 == receipt.phy
-                        && s.at + s.bytes == run.at
-                        && buffers[g as usize].as_ref().is_some_and(|b| Arc::ptr_eq(b, &s.buffer)) =>
-                {
-                    s.bytes += run.bytes;
-                }
-                _ => spans.push(Span {
-                    phy: receipt.phy,
-                    at: run.at,
-                    bytes: run.bytes,
-                    buffer: buffers[g as usize].clone().expect("every group has its buffer"),
-                }),
+                Some(last) if ends_at_run(&*last) => last.bytes += run.bytes,
+                _ => spans.push(Span { phy: receipt.phy, at: run.at, bytes: run.bytes, buffer: Arc::clone(buffer) }),
             }
         }
         Committed { since: Instant::now(), from, to, spans, entries, hashes }
@@ -466,7 +472,7 @@ impl PendingBatch {
 
 /// Adds the properties that only the writer knows to the group's `n`th append: an inner batch's base queue offset, and
 /// the record's light queue offsets. The queues' next offsets advance only later, when the record is placed in the log.
-fn finish(log: &Log, group: &mut AppendGroup, n: usize) {
+fn fill_in_offsets(log: &Log, group: &mut AppendGroup, n: usize) {
     let run = &mut group.runs[n];
     let late = run.late;
     let mut text = String::with_capacity(late.reserved as usize);
@@ -626,7 +632,8 @@ mod tests {
     fn waiting() -> PendingBatch {
         let receipt =
             |at| Receipt { phy: PhyOffset(at), queue_offset: QueueOffset(0), store_timestamp_ms: 0, replicated: true };
-        let placed = vec![(0, 0, receipt(1000)), (0, 2, receipt(1020)), (1, 0, receipt(1040))];
+        let placed_at = |group, run, at| PlacedRun { group, run, receipt: receipt(at) };
+        let placed = vec![placed_at(0, 0, 1000), placed_at(0, 2, 1020), placed_at(1, 0, 1040)];
         PendingBatch { groups: vec![group(0, 3), group(100, 1)], placed, refused: Vec::new() }
     }
 
@@ -644,7 +651,7 @@ mod tests {
         let mut kept = waiting();
         let rest = kept.split_off(PhyOffset(1020));
         let tokens = |waiting: &PendingBatch| -> Vec<(u32, u64)> {
-            let token = |&(g, r, receipt): &(u32, u32, Receipt)| {
+            let token = |&PlacedRun { group: g, run: r, receipt }: &PlacedRun| {
                 (waiting.groups[g as usize].runs[r as usize].token, receipt.phy.0)
             };
             waiting.placed.iter().map(token).collect()

@@ -5,7 +5,7 @@
 //! Consumers receive the stamp with the message. So a send that already has one forwards a message on purpose, and is
 //! not a resend ([`Identity::is_copy`]).
 //!
-//! StageTimes are stored, so the hashes must not change between releases.
+//! Stamps are stored, so the hashes must not change between releases.
 use std::net::{IpAddr, SocketAddr};
 use uringmq_proto::message::{self, NAME_END, VALUE_END, prop};
 use uringmq_proto::record::Record;
