@@ -127,63 +127,58 @@ impl<'a> NewCopy<'a> {
     ///
     /// A held source survives only with [`To::Wait`]; with any other destination it is obsolete. So the caller must ask
     /// [`is_held`] or [`held_until`] before it chooses `to`.
-    pub(crate) fn new(copies: &'a Copies, source: CopyOf<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
+    pub(crate) fn new(copies: &'a Copies, copy_of: CopyOf<'a>, to: To, mut edits: Edits) -> Result<Self, NotStored> {
         let shard = &copies.shard;
         let waits_again = matches!(to, To::Wait(..));
-        let stays_held = waits_again && matches!(&source, CopyOf::Waiting(record, _) if is_held(shard, record));
-        let real_queue = if stays_held { None } else { check_source(shard, &source, waits_again)? };
-        let (CopyOf::Waiting(source, _) | CopyOf::Queued(source)) = source;
+        let stays_held = waits_again && matches!(&copy_of, CopyOf::Waiting(record, _) if is_held(shard, record));
+        let real_queue = if stays_held { None } else { check_source(shard, &copy_of, waits_again)? };
+        let (CopyOf::Waiting(source, _) | CopyOf::Queued(source)) = copy_of;
 
-        // Undo what an earlier hold did to the source. A copy that stays held is marked again below.
-        let mut contents = Contents::as_stored(&source);
-        if deleted_topics::may_have_held_copies(shard) {
-            contents = Contents::of(&source);
-            edits.remove(&[prop::HELD_FROM]);
-        }
+        let contents = undo_hold(shard, &source, &mut edits);
         if !waits_again {
             edits.keep_if_they_fit(&[prop::REAL_TOPIC, prop::REAL_QID]);
         }
-        // The table of resends must not take a copy for a new send, so the copy loses its source's `DEDUP_STAMP`.
-        // A half message keeps its stamp, because it is checked for resends at its commit.
-        let is_half = matches!(source.topic, names::TRANS_HALF_TOPIC | names::TRANS_CHECK_MAX_TIME_TOPIC);
-        if !is_half && DedupStamp::find(source.properties).is_some() {
-            edits.set(prop::DEDUP_STAMP, OWN_COPY);
-        }
+        replace_dedup_stamp(&source, &mut edits);
 
-        let (topic, place) = match to {
-            To::Real => {
-                let (topic, queue) = real_queue.expect("only a waiting message has a real topic");
-                let place = moved::place_of(shard, &topic.name, queue);
-                (topic, place)
-            }
-            To::Wait(name, queue) => (shard.topic(name).ok_or_else(stopping)?, Place::Here(queue)),
-            To::Topic(topic) => (topic, Place::Here(0)),
-            To::Queue(topic, queue) => (topic, Place::Here(queue)),
-        };
-        let mut lights = light_queues::keys_for(copies.light_queues, &topic, source.properties, Limits::AlreadyMet)?;
+        let (topic, place) = route(shard, to, real_queue)?;
+        let lights = light_queues::keys_for(copies.light_queues, &topic, source.properties, Limits::AlreadyMet)?;
+        let mut copy =
+            NewCopy { copies, source, topic, place, lights, contents, waits_again, link: 0, wait_durable: false };
+        copy.fit_properties(&edits, stays_held)?;
+        Ok(copy)
+    }
 
-        // The properties share their room with what is added later: the offsets in the light queues, and checksums.
+    /// Applies `edits`, and marks a copy that `stays_held`. Fails if the required properties do not fit into a record.
+    ///
+    /// Two later additions share the room for properties, and neither can fail the copy:
+    /// - The offsets in the light queues. All optional properties give way to them.
+    /// - Checksums, which a record gets only if they fit. Only informational properties give way to them.
+    fn fit_properties(&mut self, edits: &Edits, stays_held: bool) -> Result<(), StoreError> {
+        let NewCopy { copies, source, topic, lights, contents, .. } = self;
+        let shard = &copies.shard;
         let segment_bytes = shard.config.borrow().segment_bytes as usize;
-        let copy = Record { topic: &topic.name, store_host: shard.store_host, body: &contents.body, ..source };
+        let copy = Record { topic: &topic.name, store_host: shard.store_host, body: &contents.body, ..*source };
         let room = properties_room(&copy, segment_bytes);
         let offsets_bytes =
             if lights.is_empty() { 0 } else { reserved_bytes(prop::INNER_MULTI_QUEUE_OFFSET, lights.len()) };
         let checksum_bytes = checksums(&shard.config.borrow()).bytes();
+
         let edited = edits.apply_within(&contents.properties, room.saturating_sub(offsets_bytes), checksum_bytes);
         contents.properties = edited.into();
         if stays_held {
-            contents.hold(deleted_topics::generation_offset(shard, &source), room.saturating_sub(checksum_bytes));
+            contents.hold(deleted_topics::generation_offset(shard, source), room.saturating_sub(checksum_bytes));
         }
+
         let bytes = contents.properties.len();
         if bytes > room {
-            return Err(StoreError::TooLarge { bytes, max: room }.into());
+            return Err(StoreError::TooLarge { bytes, max: room });
         }
         // A send makes sure of this room, unless light queues were disabled at that time.
         if bytes + offsets_bytes > room {
             warn!(topic = %topic.name, "no room for light queue offsets; the message goes only to its topic");
             lights.clear();
         }
-        Ok(NewCopy { copies, source, topic, place, lights, contents, waits_again, link: 0, wait_durable: false })
+        Ok(())
     }
 
     /// Sets the prepared transaction offset, by which a copy names its source.
@@ -260,6 +255,38 @@ fn check_source(shard: &Shard, source: &CopyOf<'_>, waits_again: bool) -> Result
             Ok(Some((topic, queue)))
         }
     }
+}
+
+/// Returns the source's properties and body as they were before any hold, and makes `edits` remove the hold's mark.
+fn undo_hold<'a>(shard: &Shard, source: &Record<'a>, edits: &mut Edits) -> Contents<'a> {
+    if !deleted_topics::may_have_held_copies(shard) {
+        return Contents::as_stored(source);
+    }
+    edits.remove(&[prop::HELD_FROM]);
+    Contents::of(source)
+}
+
+/// The writer's table of resends must not take a copy for a new send, so the copy loses its source's `DEDUP_STAMP`.
+/// A half message keeps its stamp, because it is checked for resends at its commit.
+fn replace_dedup_stamp(source: &Record<'_>, edits: &mut Edits) {
+    let is_half = matches!(source.topic, names::TRANS_HALF_TOPIC | names::TRANS_CHECK_MAX_TIME_TOPIC);
+    if !is_half && DedupStamp::find(source.properties).is_some() {
+        edits.set(prop::DEDUP_STAMP, OWN_COPY);
+    }
+}
+
+/// The topic and queue that `to` stands for. `real_queue` comes from [`check_source`].
+fn route(shard: &Shard, to: To, real_queue: Option<(Arc<Topic>, u32)>) -> Result<(Arc<Topic>, Place), StoreError> {
+    Ok(match to {
+        To::Real => {
+            let (topic, queue) = real_queue.expect("only a waiting message has a real topic");
+            let place = moved::place_of(shard, &topic.name, queue);
+            (topic, place)
+        }
+        To::Wait(name, queue) => (shard.topic(name).ok_or_else(stopping)?, Place::Here(queue)),
+        To::Topic(topic) => (topic, Place::Here(0)),
+        To::Queue(topic, queue) => (topic, Place::Here(queue)),
+    })
 }
 
 /// A copy that is on its way to the writer, or to the broker to which its queue has moved.

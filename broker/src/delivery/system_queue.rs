@@ -1,4 +1,14 @@
-//! Reads the queues of the broker's system topics, in batches of entries or one record at a time.
+//! Reads the queues of the broker's system topics, for the delivery services and the state log. A caller keeps its own
+//! offset, reads a batch of entries with [`step`] or [`step_below`], and then reads their records. It can also resume
+//! at [`stored_progress`], search with [`skip_below`] or [`count_expiring`], and wait with [`await_entry`].
+//!
+//! | Record reader | Use it | A missing or corrupt record |
+//! | --- | --- | --- |
+//! | [`each_record`] | To scan a queue to its end, on a master or an acting slave | Is skipped |
+//! | [`visit_records`] | To look at the records of any number of entries, without keeping them | Is skipped |
+//! | [`records_of`] | To keep the records of one batch of entries, each with its own result | Is `None` |
+//! | [`logged_records_of`] | Like `records_of`, where an unreachable tier must not be an error | Is `None` |
+//! | [`read_in_order`] | To copy records out of an expiring segment; it reads the log ahead | Is an empty buffer |
 use crate::delivery::carry::{Expiring, Mode, batch_len};
 use crate::delivery::escape;
 use crate::delivery::escape::Escape;

@@ -106,19 +106,28 @@ async fn record(tiering: &Tiering) {
     let shard = &tiering.shard;
     let leave = &shard.config().tier.leave;
     let table = &settings::stored(shard).table;
-    let written = shard.tier().filter(|tier| tier.is_writer() && tier.committed_end() > 0);
+    let uploaded_to = shard.tier().filter(|tier| tier.is_writer() && tier.committed_end() > 0);
     // The recorded tier stays until it is left. Only then can the one that this master has written to replace it.
-    let tier = table.tier.as_deref().filter(|place| place != leave).or(written.map(Tier::place));
+    let kept_place = table.tier.as_deref().filter(|place| place != leave);
+    let place = kept_place.or(uploaded_to.map(Tier::place));
     let has_left_tier = table.has_left_tier || !leave.is_empty();
-    let setting = shard.config().tier_grace_hours;
-    let grace = written.map(|tier| table.tier_grace.unwrap_or_default().follow(setting, tier.elapsed_ms()));
-    let grace = grace.or(table.tier_grace);
-    if let Some(grace) = grace.filter(|grace| grace.lowered.is_some() && Some(*grace) != table.tier_grace) {
-        warn!(from = grace.hours, to = setting, "a lower tieredStoreGraceHours applies after the former period");
+
+    let wanted_hours = shard.config().tier_grace_hours;
+    let grace = match uploaded_to {
+        Some(tier) => Some(table.tier_grace.unwrap_or_default().follow(wanted_hours, tier.elapsed_ms())),
+        None => table.tier_grace,
+    };
+    let has_grace_changed = grace != table.tier_grace;
+    if has_grace_changed
+        && let Some(grace) = grace
+        && grace.lowered.is_some()
+    {
+        warn!(from = grace.hours, to = wanted_hours, "a lower tieredStoreGraceHours applies after the former period");
     }
-    if tier != table.tier.as_deref() || has_left_tier != table.has_left_tier || grace != table.tier_grace {
+
+    if place != table.tier.as_deref() || has_left_tier != table.has_left_tier || has_grace_changed {
         settings::change(tiering.control.local(), |stored| {
-            stored.table.tier = tier.map(str::to_owned);
+            stored.table.tier = place.map(str::to_owned);
             stored.table.has_left_tier = has_left_tier;
             stored.table.tier_grace = grace;
             stored.table.version += 1;

@@ -22,7 +22,7 @@ use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_broker_shard::mesh::Msg;
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_runtime::spawn_local;
-use uringmq_tier::{Role, Tier, TierError};
+use uringmq_tier::{Role, Settings, Tier, TierError};
 
 const RETRY: Duration = Duration::from_secs(1);
 /// One in this many failed reads of the manifest is logged.
@@ -60,7 +60,6 @@ pub(crate) fn prepare_restored(config: &mut BrokerConfig, has_namesrv: bool) -> 
 ///
 /// If this store has never read the tier's manifest, blocks until it has, or until `stop` is requested. Without the
 /// manifest, the broker does not know at which offsets its queues continue.
-#[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
 pub(crate) fn open(
     config: &BrokerConfig,
     (memory_bytes, cpus): (usize, &[usize]),
@@ -94,14 +93,28 @@ pub(crate) fn open(
         // retention has already deleted here. Errors are ignored, because the tier's background task reports them.
         let _ = tier.read_manifest();
     }
-    let misses_history = || binding::misses_history(config, &tier);
+    await_manifest(config, &tier, &settings, stop)?;
+    tier.check_store(config.group_ids.known(), log)?;
+    Ok(Some(Arc::new(tier)))
+}
+
+/// Blocks until the tier has a manifest, or until `stop` is requested. Fails after a lasting error, or if the bucket
+/// lacks what the group has uploaded.
+#[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
+fn await_manifest(
+    config: &BrokerConfig,
+    tier: &Tier,
+    settings: &Settings,
+    stop: &StopHandle,
+) -> Result<(), TierStartError> {
+    let misses_history = || binding::misses_history(config, tier);
     for attempt in 0.. {
         let is_known = tier.has_manifest() && !misses_history();
         if is_known || stop.requested() {
             break;
         }
         match tier.read_manifest() {
-            Ok(()) if misses_history() => return Err(TierStartError::OtherTier(binding::missing_history(&tier))),
+            Ok(()) if misses_history() => return Err(TierStartError::OtherTier(binding::missing_history(tier))),
             Ok(()) => break,
             Err(error) if !error.is_transient() => return Err(error.into()),
             Err(error) if attempt % WARN_EVERY == 0 => {
@@ -115,8 +128,7 @@ pub(crate) fn open(
         }
         std::thread::sleep(RETRY);
     }
-    tier.check_store(config.group_ids.known(), log)?;
-    Ok(Some(Arc::new(tier)))
+    Ok(())
 }
 
 /// Refuses to start a master with an empty commit log while the tier has messages. It would number its messages from 0

@@ -45,7 +45,7 @@ struct Level {
 pub(super) async fn run(delay: &'static Delay, number: usize, delay_ms: i64) {
     let level = Level { delay, number, failures: SharedLogLimiter::default(), skips: SharedLogLimiter::default() };
     let mut ahead: VecDeque<Entry> = VecDeque::new();
-    let mut pauses = 0;
+    let mut failed_reads = 0;
     let shard = &delay.shard;
     // `ahead_at` is the queue offset of the first entry in `ahead`. `follows_timers` is true if retention may have
     // turned earlier entries into timers, which must be delivered first.
@@ -66,45 +66,46 @@ pub(super) async fn run(delay: &'static Delay, number: usize, delay_ms: i64) {
         if ahead.is_empty() {
             match level.read_entries().await {
                 Ok(entries) => {
-                    pauses = 0;
+                    failed_reads = 0;
                     ahead.extend(entries);
                 }
                 Err(e) => {
-                    level.failed(&e, "failed to read delay queue");
-                    level.sleep(retry_ms(pauses)).await;
-                    pauses += 1;
+                    level.log_failure(&e, "failed to read delay queue");
+                    level.sleep(retry_ms(failed_reads)).await;
+                    failed_reads += 1;
                     continue;
                 }
             }
         }
         let now_ms = shard.steady_ms();
-        match due_count(&ahead, now_ms) {
-            0 => {
-                level.sleep(sleep_ms(ahead.front(), delay_ms, now_ms)).await;
-                if ahead.is_empty()
-                    && let Some((_, key)) = queue_of(shard, number)
-                {
-                    system_queue::await_entry(shard, key, delay.offset(number)).await;
-                }
-            }
-            // The offset has moved during the read, so the next round reads again.
-            _ if ahead_at != delay.offset(number) => {}
-            _ if delay.activity.is_carrying(number)
-                || (follows_timers && timer::carry::may_be_overtaken(delay.timers, ahead[0].tags_code)) =>
+        let due = due_count(&ahead, now_ms);
+        if due == 0 {
+            level.sleep(sleep_ms(ahead.front(), delay_ms, now_ms)).await;
+            if ahead.is_empty()
+                && let Some((_, key)) = queue_of(shard, number)
             {
-                level.sleep(CARRIED_RECHECK_MS).await;
+                system_queue::await_entry(shard, key, delay.offset(number)).await;
             }
-            due => {
-                let batch: Vec<Entry> = ahead.drain(..due).collect();
-                delay.activity.begin_delivery(number);
-                if !level.deliver(&batch).await {
-                    ahead.clear();
-                }
-                delay.activity.end_delivery(number);
-                ahead_at += due as u64;
-                follows_timers = false;
-            }
+            continue;
         }
+        // The offset has moved during the read, so the next round reads again.
+        if ahead_at != delay.offset(number) {
+            continue;
+        }
+        let overtakes_timer = || follows_timers && timer::carry::may_be_overtaken(delay.timers, ahead[0].tags_code);
+        if delay.activity.is_carrying(number) || overtakes_timer() {
+            level.sleep(CARRIED_RECHECK_MS).await;
+            continue;
+        }
+        let batch: Vec<Entry> = ahead.drain(..due).collect();
+        delay.activity.begin_delivery(number);
+        let is_complete = level.deliver(&batch).await;
+        if !is_complete {
+            ahead.clear();
+        }
+        delay.activity.end_delivery(number);
+        ahead_at += due as u64;
+        follows_timers = false;
     }
 }
 
@@ -113,22 +114,24 @@ impl Level {
         self.delay.shard.sleep(Duration::from_millis(ms.max(1) as u64)).await;
     }
 
-    fn failed(&self, e: &dyn std::error::Error, what: &'static str) {
+    fn log_failure(&self, e: &dyn std::error::Error, what: &'static str) {
         if let Some(times) = self.failures.note(self.delay.shard.now_ms()) {
             error!(level = self.number, error = %e, times, "{what}; retrying");
         }
     }
 
-    fn skipped(&self, offset: u64, entry: &Entry, why: &'static str) {
+    fn record_skip(&self, offset: u64, entry: &Entry, why: &'static str) {
         self.delay.activity.count_skipped();
         if let Some(times) = self.skips.note(self.delay.shard.now_ms()) {
             warn!(level = self.number, offset, phy = %entry.phy, times, why, "skipped delayed message");
         }
     }
 
-    /// Reads the level's next entries, with steady times. If the level's offset is outside its queue (after retention
-    /// or truncation), a master corrects the offset. A slave leaves it and returns nothing, because a corrected offset
-    /// would make its master skip messages that only the master has.
+    /// Reads the level's next entries. The `tags_code` of each is its steady due time.
+    ///
+    /// If the level's offset is outside its queue (after retention or truncation), a master corrects the offset.
+    /// A slave leaves it and returns nothing, because a corrected offset would make its master skip messages that only
+    /// the master has.
     async fn read_entries(&self) -> Result<Vec<Entry>, StoreError> {
         let Some((_, key)) = queue_of(&self.delay.shard, self.number) else { return Ok(Vec::new()) };
         let from = self.delay.offset(self.number);
@@ -149,24 +152,24 @@ impl Level {
     /// completed prefix. Returns false if shutdown begins, or the slave stops acting as master, before the batch is
     /// complete.
     async fn deliver(&self, batch: &[Entry]) -> bool {
-        let first = self.delay.offset(self.number);
+        let batch_start = self.delay.offset(self.number);
         let mut done: Vec<bool> = batch.iter().map(|entry| self.delay.delivered.was_finished(entry.phy)).collect();
         let mut pauses = 0;
         loop {
             let failed = if self.delay.shard.is_slave() {
                 self.try_escape(batch, &mut done).await
             } else {
-                self.try_deliver(first, batch, &mut done).await
+                self.try_deliver(batch_start, batch, &mut done).await
             };
             let finished = done.iter().take_while(|done| **done).count() as u64;
-            if first + finished > self.delay.offset(self.number) {
-                self.delay.advance(self.number, first + finished);
+            if batch_start + finished > self.delay.offset(self.number) {
+                self.delay.advance(self.number, batch_start + finished);
             }
             let Some(e) = failed else { return true };
             if self.delay.shard.stopping.is_closed() || !escape::is_master_or_acting(self.delay.escape) {
                 return false;
             }
-            self.failed(&e, "failed to store delayed messages");
+            self.log_failure(&e, "failed to store delayed messages");
             self.sleep(retry_ms(pauses)).await;
             pauses += 1;
         }
@@ -174,7 +177,7 @@ impl Level {
 
     /// Makes one attempt at the entries not yet marked in `done`: reads their records, submits the copies to the writer
     /// in order, and waits for the results. Returns the first error, if any.
-    async fn try_deliver(&self, first: u64, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
+    async fn try_deliver(&self, batch_start: u64, batch: &[Entry], done: &mut [bool]) -> Option<DeliveryError> {
         let pending: Vec<usize> = (0..batch.len()).filter(|index| !done[*index]).collect();
         let reads =
             system_queue::records_of(&self.delay.shard, &Vec::from_iter(pending.iter().map(|index| batch[*index])))
@@ -188,7 +191,8 @@ impl Level {
                 Err(e) => failed = failed.or(Some(e)),
             }
         }
-        let encoder = append::encoder(&self.delay.shard, due.iter().map(|(_, stored)| stored.as_slice()), false);
+        let waits_again = false;
+        let encoder = append::encoder(&self.delay.shard, due.iter().map(|(_, stored)| stored.as_slice()), waits_again);
         let copies =
             match append::store_batch(&self.delay.shards, encoder, due, |delay, (_, stored)| due_copy(delay, stored))
                 .await
@@ -200,7 +204,7 @@ impl Level {
             match copy {
                 Ok(copy) if copy.waits_again => {}
                 Ok(_) => self.delay.activity.count_delivered(),
-                Err(NotStored::Obsolete(why)) => self.skipped(first + index as u64, &batch[index], why),
+                Err(NotStored::Obsolete(why)) => self.record_skip(batch_start + index as u64, &batch[index], why),
                 Err(NotStored::Later(e)) => {
                     failed = failed.or(Some(e));
                     continue;

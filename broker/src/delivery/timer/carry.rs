@@ -69,22 +69,32 @@ pub(crate) async fn carry(timers: &Timers, segment: Expiring, tally: &mut Tally)
         units.truncate(in_segment);
         let Some(&(last_position, _)) = units.last() else { continue };
         units.retain(|(position, unit)| is_on_wheel(timers, *position, unit));
-        if segment.mode == Mode::Drop {
-            tally.left += forget(timers, &units);
-            units.clear();
-        }
-        let mut rest = units.as_slice();
-        while !rest.is_empty() {
-            let (batch, later) = rest.split_at(batch_len(rest.iter().map(|(_, unit)| unit.bytes)));
-            if segment.mode == Mode::Check || !try_copy(timers, batch, tally).await? {
-                tally.left += rest.len() as u64;
-                return Ok(());
-            }
-            rest = later;
+        let left = match segment.mode {
+            Mode::Copy => copy_in_batches(timers, &units, tally).await?,
+            Mode::Check => units.len() as u64,
+            Mode::Drop => drop_undelivered(timers, &units),
+        };
+        tally.left += left;
+        if left > 0 && segment.mode != Mode::Drop {
+            return Ok(());
         }
         searched_to.set(last_position);
     }
     Ok(())
+}
+
+/// Replaces these timers with copies. Returns how many are left because the timer service was not ready.
+async fn copy_in_batches(timers: &Timers, units: &[(u64, Unit)], tally: &mut Tally) -> Result<u64, StoreError> {
+    let mut rest = units;
+    while !rest.is_empty() {
+        let (batch, later) = rest.split_at(batch_len(rest.iter().map(|(_, unit)| unit.bytes)));
+        let is_copied = try_copy(timers, batch, tally).await?;
+        if !is_copied {
+            break;
+        }
+        rest = later;
+    }
+    Ok(rest.len() as u64)
 }
 
 /// Whether the wheel still leads to the unit at this timer log position. A slot leaves the wheel when it is finished.
@@ -106,7 +116,7 @@ fn retire(timers: &Timers, unit: &Unit) {
 }
 
 /// Drops these timer log units without delivering them, and returns their number.
-fn forget(timers: &Timers, units: &[(u64, Unit)]) -> u64 {
+fn drop_undelivered(timers: &Timers, units: &[(u64, Unit)]) -> u64 {
     let mut by_hash = BTreeMap::<i32, i64>::new();
     for (_, unit) in units {
         retire(timers, unit);
@@ -134,9 +144,11 @@ impl<'s> Hold<'s> {
     /// Returns `None` if the timer service cannot accept copies now.
     pub(crate) async fn begin(timers: &'s Timers, from_ms: i64) -> Option<Self> {
         let enqueues = timers.store.get().is_some() && !timers.shard.config.borrow().timer_stop_enqueue;
-        if !enqueues
-            || !wait_until(&timers.shard, || timers.resumed.is_recounted() && timers.cursor.held_from().is_none()).await
-        {
+        if !enqueues {
+            return None;
+        }
+        let is_ready = || timers.resumed.is_recounted() && timers.cursor.held_from().is_none();
+        if !wait_until(&timers.shard, is_ready).await {
             return None;
         }
         timers.cursor.hold(from_ms);
@@ -219,19 +231,8 @@ async fn try_copy(timers: &Timers, units: &[(u64, Unit)], tally: &mut Tally) -> 
     let earliest_ms = sources.iter().map(|source| source.due_ms.min(source.unit.slot_ms())).min().unwrap_or(i64::MAX);
     // After a clock step, the copy of a timer for a date can be due before its original, so all deliveries pause.
     let from_ms = if timers.carried.misplaced_to().is_some() { i64::MIN } else { earliest_ms };
-    let is_loaded = || !units.iter().any(|(_, unit)| timers.near.borrow().is_loading(unit.slot_ms()));
-    // Let these timers' slots finish loading before deliveries are paused. A large slot loads only as fast as its
-    // messages are delivered, so it could not finish during the pause.
-    if !wait_until(shard, is_loaded).await {
-        return Ok(false);
-    }
-    let Some(mut hold) = Hold::begin(timers, from_ms).await else { return Ok(false) };
-    // A batch of deliveries that began before the pause may include these timers. Wait for its end, as `still_waits`
-    // requires. Nothing awaits between this check and the last call of that.
-    let none_is_firing = || timers.cursor.firing().is_none_or(|batch| batch.to_ms < from_ms);
-    if !wait_until(shard, || is_loaded() && none_is_firing()).await {
-        return Ok(false);
-    }
+    // Nothing may await between this call and the last one of `still_waits`.
+    let Some(mut hold) = pause_deliveries(timers, units, from_ms).await else { return Ok(false) };
     // A stored copy marks all earlier timers as replaced, so none may follow one that has failed. The batch therefore
     // ends at the first error, and goes to the writer in a submission of its own.
     shard.push_appends();
@@ -255,6 +256,24 @@ async fn try_copy(timers: &Timers, units: &[(u64, Unit)], tally: &mut Tally) -> 
         }
     }
     Ok(true)
+}
+
+/// Pauses the deliveries from `from_ms` on, and waits until none of these timers is being loaded or delivered, as
+/// [`StoredTimer::still_waits`] requires. Returns `None` if the timer service is not ready.
+async fn pause_deliveries<'s>(timers: &'s Timers, units: &[(u64, Unit)], from_ms: i64) -> Option<Hold<'s>> {
+    let is_loaded = || !units.iter().any(|(_, unit)| timers.near.borrow().is_loading(unit.slot_ms()));
+    // Let these timers' slots finish loading before deliveries are paused. A large slot loads only as fast as its
+    // messages are delivered, so it could not finish during the pause.
+    if !wait_until(&timers.shard, is_loaded).await {
+        return None;
+    }
+    let hold = Hold::begin(timers, from_ms).await?;
+    // A batch of deliveries that began before the pause may include these timers.
+    let none_is_firing = || timers.cursor.firing().is_none_or(|batch| batch.to_ms < from_ms);
+    if !wait_until(&timers.shard, || is_loaded() && none_is_firing()).await {
+        return None;
+    }
+    Some(hold)
 }
 
 /// Adds a record of the schedule topic to the append group, as a timer message for the steady time `due_ms`.

@@ -83,19 +83,19 @@ async fn deliver(timers: &Timers, mut batch: Vec<(PhyOffset, Waiting)>) -> bool 
 /// writer, and waits for the results. Removes finished messages from `batch`, and returns the first error, if any.
 async fn try_deliver(timers: &Timers, batch: &mut Vec<(PhyOffset, Waiting)>) -> Option<StoreError> {
     let shard = &timers.shard;
-    let reads = records_of(shard, batch).await;
+    let reads = take_records(shard, batch).await;
     assert_eq!(reads.len(), batch.len(), "every due timer has a record or a read error");
     let _delivery = Delivery::begin(timers.delivered);
     let mut failed = None;
     let mut due = Vec::with_capacity(batch.len());
-    let mut left = Vec::new();
+    let mut to_retry = Vec::new();
     let mut latest_date_ms = 0;
     for ((phy, waiting), read) in std::mem::take(batch).into_iter().zip(reads) {
         let bytes = match read {
             Ok(Some(bytes)) => bytes,
             Err(e) => {
                 failed = failed.or(Some(e));
-                left.push((phy, waiting));
+                to_retry.push((phy, waiting));
                 continue;
             }
             Ok(None) => {
@@ -103,7 +103,7 @@ async fn try_deliver(timers: &Timers, batch: &mut Vec<(PhyOffset, Waiting)>) -> 
                 continue;
             }
         };
-        let Some(times) = times_if_pending(timers, phy, &bytes, &waiting) else {
+        let Some(times) = finish_unless_pending(timers, phy, &bytes, &waiting) else {
             delivered::record_finished(timers.delivered, phy);
             continue;
         };
@@ -114,48 +114,55 @@ async fn try_deliver(timers: &Timers, batch: &mut Vec<(PhyOffset, Waiting)>) -> 
         }
         due.push((phy, waiting, bytes));
     }
-    // A timer for a date must not be early on the wall clock; see `SMALL_STEP_MS`.
-    let early_ms = latest_date_ms - put::now(shard).wall_ms;
-    if early_ms > 0 {
-        sleep(shard, early_ms.min(SMALL_STEP_MS)).await;
-    }
+    await_wall_time(shard, latest_date_ms).await;
     let rolls = due.iter().any(|(_, waiting, _)| waiting.rolls);
     let encoder = append::encoder(shard, due.iter().map(|(.., bytes)| &**bytes), rolls);
-    let stored = append::store_batch(&timers.shards, encoder, due, |timers, (_, waiting, bytes)| {
+    let storing = append::store_batch(&timers.shards, encoder, due, |timers, (_, waiting, bytes)| {
         due_copy(timers, bytes, waiting)
     });
-    let copies = match stored.await {
+    let copies = match storing.await {
         Ok(copies) => copies,
         Err(stopping) => return Some(stopping),
     };
     for ((phy, waiting, bytes), copy) in copies {
         match copy {
-            Ok(append::Stored { receipt, waits_again }) => {
-                delivered::record_finished(timers.delivered, phy);
-                timers.saves.cover(receipt.phy);
-                timers.totals.count(if waits_again { Step::Rolled } else { Step::Delivered });
-                let topic = counted(&bytes);
-                if !waits_again {
-                    shard.count_timer(Event::TimerDelivered, topic);
-                }
-                timers.near.borrow_mut().finish(waiting.slot_ms, topic);
-            }
+            Ok(stored) => finish_stored(timers, phy, &waiting, &bytes, &stored),
             Err(NotStored::Obsolete(why)) => {
                 delivered::record_finished(timers.delivered, phy);
-                skip(timers, phy, &waiting, counted(&bytes), why);
+                skip(timers, phy, &waiting, counted_topic(&bytes), why);
             }
             Err(NotStored::Later(e)) => {
                 failed = failed.or(Some(e));
-                left.push((phy, Waiting { record: Some(bytes), ..waiting }));
+                to_retry.push((phy, Waiting { record: Some(bytes), ..waiting }));
             }
         }
     }
-    *batch = left;
+    *batch = to_retry;
     failed
 }
 
+/// Keeps a timer for a date from being early on the wall clock. Waits at most [`SMALL_STEP_MS`].
+async fn await_wall_time(shard: &Shard, wall_ms: i64) {
+    let early_ms = wall_ms - put::now(shard).wall_ms;
+    if early_ms > 0 {
+        sleep(shard, early_ms.min(SMALL_STEP_MS)).await;
+    }
+}
+
+/// Marks the timer at `phy` as finished, because its copy is stored.
+fn finish_stored(timers: &Timers, phy: PhyOffset, waiting: &Waiting, bytes: &[u8], copy: &append::Stored) {
+    delivered::record_finished(timers.delivered, phy);
+    timers.saves.cover(copy.receipt.phy);
+    timers.totals.count(if copy.waits_again { Step::Rolled } else { Step::Delivered });
+    let topic = counted_topic(bytes);
+    if !copy.waits_again {
+        timers.shard.count_timer(Event::TimerDelivered, topic);
+    }
+    timers.near.borrow_mut().finish(waiting.slot_ms, topic);
+}
+
 /// Returns the record of each timer: the one in memory, which it takes out of `batch`, or else one from the log.
-async fn records_of(shard: &Shard, batch: &mut [(PhyOffset, Waiting)]) -> Vec<Result<Option<Box<[u8]>>, StoreError>> {
+async fn take_records(shard: &Shard, batch: &mut [(PhyOffset, Waiting)]) -> Vec<Result<Option<Box<[u8]>>, StoreError>> {
     let missing =
         batch.iter().filter(|(_, waiting)| waiting.record.is_none()).map(|(phy, waiting)| (*phy, waiting.bytes));
     let mut reads = shard.stored_records(missing).await.into_iter().map(|read| Ok(read?.map(Into::into)));
@@ -175,7 +182,7 @@ fn skip(timers: &Timers, phy: PhyOffset, waiting: &Waiting, topic: Option<&str>,
 
 /// The topic whose pending count includes this record. Returns `None` for a rolled recall, since recalls are not
 /// counted.
-fn counted(bytes: &[u8]) -> Option<&str> {
+fn counted_topic(bytes: &[u8]) -> Option<&str> {
     let Ok(Found::Record(record)) = record::parse(bytes, false) else { return None };
     let property = |name| message::property(record.properties, name);
     let is_recall = property(prop::TIMER_DEL_UNIQKEY).is_some();
@@ -184,9 +191,9 @@ fn counted(bytes: &[u8]) -> Option<&str> {
 
 /// Returns the times of a message that still has to be delivered. If it was recalled, was already delivered or is not a
 /// valid timer, marks it as finished.
-fn times_if_pending(timers: &Timers, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> Option<Times> {
+fn finish_unless_pending(timers: &Timers, phy: PhyOffset, bytes: &[u8], waiting: &Waiting) -> Option<Times> {
     let give_up = |why| {
-        skip(timers, phy, waiting, counted(bytes), why);
+        skip(timers, phy, waiting, counted_topic(bytes), why);
         None
     };
     let Ok(Found::Record(record)) = record::parse(bytes, false) else {
@@ -200,7 +207,7 @@ fn times_if_pending(timers: &Timers, phy: PhyOffset, bytes: &[u8], waiting: &Wai
     // A timer that rolls is handled at the start of its earlier slot. Its own due time is still far away.
     let due_ms = if waiting.rolls { waiting.slot_ms } else { times.due_ms };
     if timers.was_done(&record, waiting.slot_ms, due_ms) {
-        timers.near.borrow_mut().finish(waiting.slot_ms, counted(bytes));
+        timers.near.borrow_mut().finish(waiting.slot_ms, counted_topic(bytes));
         return None;
     }
     let property = |name| message::property(record.properties, name).unwrap_or_default();

@@ -14,13 +14,13 @@ use tracing::warn;
 use uringmq_broker_rules::timer::carried;
 use uringmq_broker_rules::timer::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
 use uringmq_broker_rules::timer::slots::{Layout, Placement};
-use uringmq_broker_rules::timer::times::times_of;
+use uringmq_broker_rules::timer::times::{Times, times_of};
 use uringmq_broker_rules::timer::totals;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::measures::{Event, Measure};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::queue_entry::Entry;
-use uringmq_proto::record::{self, Found};
+use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
 use uringmq_store::timer::floor_ms;
 use uringmq_store::timer::timer_log::{DELETE, PLAIN, ROLL, Unit};
@@ -45,7 +45,7 @@ pub(crate) async fn run(timers: &'static Timers) {
             sleep(shard, IDLE_MS).await;
             continue;
         }
-        match step(timers).await {
+        match enqueue_next(timers).await {
             Ok(true) => {}
             Ok(false) => sleep_or(shard, IDLE_MS, &timers.arrived).await,
             Err(_) if shard.stopping.is_closed() => return,
@@ -58,7 +58,7 @@ pub(crate) async fn run(timers: &'static Timers) {
 }
 
 /// Puts the next batch of the timer queue on the wheel. Returns false if the queue has no new entries.
-async fn step(timers: &Timers) -> Result<bool, StoreError> {
+async fn enqueue_next(timers: &Timers) -> Result<bool, StoreError> {
     let shard = &timers.shard;
     let from = timers.cursor.enqueued_to();
     let fetched = match system_queue::step(shard, queue_of(shard)?.1, from).await? {
@@ -77,21 +77,7 @@ async fn step(timers: &Timers) -> Result<bool, StoreError> {
         rest = later;
         let wanted = (timers.cursor.enqueued_to()..).zip(chunk).filter(|(at, entry)| !is_settled(*at, entry));
         let entries = Vec::from_iter(wanted.map(|(_, entry)| *entry));
-        let reads = system_queue::records_of(shard, &entries).await;
-        // A restart treats the slots before the read time in `timercheck` as delivered, so a timer added to such a slot
-        // would be lost. Save a lower read time first. The saved time can be ahead after a clean shutdown.
-        while earliest_slot(timers) < timers.checkpoint.saved().read_ms {
-            sweep(timers, CurrentSlot::Open);
-            checkpoint::save(timers, false).await?;
-        }
-        let mut batch = Batch::new(timers);
-        for (entry, bytes) in entries.iter().zip(reads) {
-            match bytes? {
-                Some(bytes) => batch.take(entry, &bytes),
-                None => skip_unreadable(timers, entry),
-            }
-        }
-        batch.write().await?;
+        enqueue(timers, &entries).await?;
         if timers.paused_from().is_some() {
             timers.due.set();
         }
@@ -110,6 +96,25 @@ async fn step(timers: &Timers) -> Result<bool, StoreError> {
         });
     }
     Ok(true)
+}
+
+/// Reads the records of these entries, and puts their pending timers on the wheel.
+async fn enqueue(timers: &Timers, entries: &[Entry]) -> Result<(), StoreError> {
+    let reads = system_queue::records_of(&timers.shard, entries).await;
+    // A restart treats the slots before the read time in `timercheck` as delivered, so a timer added to such a slot
+    // would be lost. Save a lower read time first. The saved time can be ahead after a clean shutdown.
+    while earliest_slot(timers) < timers.checkpoint.saved().read_ms {
+        sweep(timers, CurrentSlot::Open);
+        checkpoint::save(timers, false).await?;
+    }
+    let mut batch = Batch::new(timers);
+    for (entry, bytes) in entries.iter().zip(reads) {
+        match bytes? {
+            Some(bytes) => batch.add_if_pending(entry, &bytes),
+            None => skip_unreadable(timers, entry),
+        }
+    }
+    batch.write().await
 }
 
 /// Another replica may have the record intact, so it stays unsettled for as long as the timers on the wheel.
@@ -136,12 +141,14 @@ struct Batch<'s> {
 }
 
 struct PendingUnit {
+    /// The unit's position in the timer log.
     at: u64,
     unit: Unit,
     slot_ms: i64,
     due_ms: i64,
     order: u64,
     topic: String,
+    /// For a *recall*, which cancels a timer of its slot, the key of that timer.
     delete_key: Option<String>,
     record: Box<[u8]>,
 }
@@ -155,10 +162,9 @@ impl<'s> Batch<'s> {
     /// Appends a unit for this record to the timer log's buffer, unless the timer is invalid, finished or already on
     /// the wheel. `carried` must see those too, so it comes first: it tracks which timers were replaced by copies, and
     /// which are in the wrong slot after a clock step.
-    fn take(&mut self, entry: &Entry, bytes: &[u8]) {
+    fn add_if_pending(&mut self, entry: &Entry, bytes: &[u8]) {
         let timers = self.timers;
-        let store = timers.store();
-        let precision_ms = store.wheel.precision_ms();
+        let precision_ms = timers.store().wheel.precision_ms();
         let Ok(Found::Record(record)) = record::parse(bytes, false) else {
             return log_skip(timers, entry.phy, "entry does not point to a record");
         };
@@ -185,7 +191,17 @@ impl<'s> Batch<'s> {
         if was_delivered {
             return;
         }
-        let Placement { slot_ms, rolls } = layout.place(&times, self.write_ms, earliest_slot(timers));
+        let placement = layout.place(&times, self.write_ms, earliest_slot(timers));
+        self.append_unit(entry, bytes, &record, &times, placement);
+    }
+
+    /// Appends the timer's unit to the timer log's buffer, and keeps it for [`Batch::write`]. `record` is the parsed
+    /// form of `bytes`.
+    fn append_unit(&mut self, entry: &Entry, bytes: &[u8], record: &Record<'_>, times: &Times, placement: Placement) {
+        let timers = self.timers;
+        let store = timers.store();
+        let precision_ms = store.wheel.precision_ms();
+        let Placement { slot_ms, rolls } = placement;
         // After weeks of downtime, the distance to an overdue slot does not fit into a unit.
         let write_ms = if slot_ms - self.write_ms < i32::MIN.into() { slot_ms } else { self.write_ms };
         let Ok(delay_ms) = i32::try_from(slot_ms - write_ms) else {
@@ -216,16 +232,14 @@ impl<'s> Batch<'s> {
         let at = store.log.append(&unit);
         self.ends.insert(slot_ms, at);
         let due_ms = if rolls { slot_ms } else { times.due_ms };
-        if delete_key.is_none()
-            && property(prop::TIMER_ROLL_TIMES).is_none()
-            && let Some(id) = timers.shard.topic_id(topic)
-        {
-            let delay_ms = times.due_ms.saturating_sub(times.stored_ms).max(0);
-            timers.shard.measure(Measure::DelaySeconds, id, delay_ms as u64 / 1000);
+        let is_new_message = delete_key.is_none() && property(prop::TIMER_ROLL_TIMES).is_none();
+        if is_new_message && let Some(id) = timers.shard.topic_id(topic) {
+            let requested_ms = times.due_ms.saturating_sub(times.stored_ms).max(0);
+            timers.shard.measure(Measure::DelaySeconds, id, requested_ms as u64 / 1000);
         }
         let topic = topic.to_owned();
         let delete_key = delete_key.map(str::to_owned);
-        let order = carried::order_of(&record);
+        let order = carried::order_of(record);
         self.pending.push(PendingUnit { at, unit, slot_ms, due_ms, order, topic, delete_key, record: bytes.into() });
     }
 
@@ -268,11 +282,16 @@ fn add_to_wheel(timers: &Timers, pending: PendingUnit) {
     if !unit.deletes() {
         timers.counts.add(&pending.topic, 1, shard.now_ms());
     }
-    // `near` holds the slots that are loaded into memory, and must get each new timer of those. A slot that this timer
-    // has created, and that is due soon, needs no loading and goes there at once.
+    add_to_near(timers, pending, is_new_slot);
+}
+
+/// `near` holds the slots that are loaded into memory, and must get each new timer of those. A slot that this timer has
+/// created, and that is due soon, needs no loading and goes there at once.
+fn add_to_near(timers: &Timers, pending: PendingUnit, is_new_slot: bool) {
+    let unit = pending.unit;
     let mut near = timers.near.borrow_mut();
     if !near.has(pending.slot_ms) {
-        let ahead_ms = pending.slot_ms - shard.steady_ms();
+        let ahead_ms = pending.slot_ms - timers.shard.steady_ms();
         if !is_new_slot || ahead_ms > LEAD_MS || timers.cursor.is_replaying() {
             // Leave the timer to the loading task, and wake that task if the slot is due soon.
             if ahead_ms <= LEAD_MS_MAX {
@@ -280,7 +299,8 @@ fn add_to_wheel(timers: &Timers, pending: PendingUnit) {
             }
             return;
         }
-        near.begin(pending.slot_ms, false);
+        let is_loading = false;
+        near.begin(pending.slot_ms, is_loading);
     }
     if !unit.rolls()
         && let Some(key) = &pending.delete_key

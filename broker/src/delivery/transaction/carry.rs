@@ -9,10 +9,12 @@ use super::{Transactions, flush_ops, queue_of};
 use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
 use crate::delivery::system_queue;
 use futures_util::future::join_all;
+use std::ops::Range;
 use std::time::Duration;
 use uringmq_broker_rules::transaction::half::{Requeue, half_in};
 use uringmq_broker_rules::transaction::halves::State;
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
 
@@ -24,7 +26,7 @@ const ENTRY_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) async fn carry(transactions: &Transactions, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
     let shard = &transactions.shard;
     let key = queue_of(shard, names::TRANS_HALF_TOPIC)?.key;
-    let count = |from| {
+    let count_waiting = |from| {
         system_queue::count_expiring(shard, key, from, segment, |offset| {
             transactions.ledger().halves().state(offset) != State::Settled
         })
@@ -32,56 +34,86 @@ pub(crate) async fn carry(transactions: &Transactions, segment: Expiring, tally:
     if shard.is_slave() {
         // A slave knows only how far its master's transaction checks have got, so it counts all later half messages as
         // pending.
-        tally.left += count(system_queue::stored_progress(shard, key, names::TRANS_CONSUMER).await?).await?;
+        let checked_to = system_queue::stored_progress(shard, key, names::TRANS_CONSUMER).await?;
+        tally.left += count_waiting(checked_to).await?;
         return Ok(());
     }
     let scan_offset = || transactions.ledger().halves().next();
-    if segment.mode == Mode::Copy && count(scan_offset()).await? > 0 {
+    if segment.mode == Mode::Copy && count_waiting(scan_offset()).await? > 0 {
         let _lock = transactions.scan_lock.take().await;
-        while copy_batch(transactions, key, segment.end, tally).await? {}
+        copy_segment(transactions, key, segment.end, tally).await?;
         // If a transaction ended while its half message was being copied, an op message must list the copy too.
         // Otherwise a restart would take the copy for a pending transaction.
         flush_ops(transactions).await?;
     }
-    tally.left += count(scan_offset()).await?;
+    tally.left += count_waiting(scan_offset()).await?;
+    // The segment can be deleted at any moment from here on, so `copy_of_expired` treats its records as expired.
     transactions.ledger_mut().carried(segment.end.0);
     Ok(())
 }
 
-/// Copies the open half messages among the next entries before the log offset `end`, and advances the scan past them.
-/// Returns whether to continue with another batch.
-async fn copy_batch(
+/// Copies the half messages that wait before the log offset `end`, and advances the scan past them. Stops early if an
+/// entry stays claimed, or shutdown begins.
+async fn copy_segment(
     transactions: &Transactions,
     key: QueueKey,
     end: PhyOffset,
     tally: &mut Tally,
-) -> Result<bool, StoreError> {
-    let shard = &transactions.shard;
-    let scan_offset = transactions.ledger().halves().next();
+) -> Result<(), StoreError> {
+    loop {
+        let scan_offset = transactions.ledger().halves().next();
+        // The batch starts after `scan_offset` if retention has already deleted the entries in between.
+        let (batch_start, mut entries) = system_queue::step_below(&transactions.shard, key, scan_offset, end).await?;
+        entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
+        copy_batch(transactions, batch_start, &entries, tally).await?;
+        let batch_end = batch_start + entries.len() as u64;
+        let has_passed_batch = advance_scan(transactions, scan_offset..batch_end).await;
+        if !has_passed_batch || entries.is_empty() {
+            return Ok(());
+        }
+    }
+}
+
+/// Copies the half messages that wait among `entries`, which begin at the queue offset `batch_start`.
+async fn copy_batch(
+    transactions: &Transactions,
+    batch_start: u64,
+    entries: &[Entry],
+    tally: &mut Tally,
+) -> Result<(), StoreError> {
     let state = |offset| transactions.ledger().halves().state(offset);
-    let (first, mut entries) = system_queue::step_below(shard, key, scan_offset, end).await?;
-    entries.truncate(batch_len(entries.iter().map(|entry| entry.bytes)));
     // A half message whose commit or rollback is in progress is copied too, because that operation may fail.
     // One that an acting slave has sent to another master is not.
     let waits = |offset| state(offset) != State::Settled && !transactions.was_forwarded(offset);
-    let open = (first..).zip(&entries).filter(|(offset, entry)| !entry.is_hole() && waits(*offset));
-    let records = system_queue::read_in_order(shard, open.map(|(_, entry)| (entry.phy, entry.bytes))).await?;
+    let to_read = (batch_start..).zip(entries).filter(|(offset, entry)| !entry.is_hole() && waits(*offset));
+    let places = to_read.map(|(_, entry)| (entry.phy, entry.bytes));
+    let records = system_queue::read_in_order(&transactions.shard, places).await?;
     // A transaction can have ended during the reads, so ask again.
-    let open = records.iter().filter_map(|bytes| half_in(bytes));
-    let open: Vec<_> = open.filter(|half| waits(half.queue_offset as u64)).collect();
-    let copies = join_all(open.iter().map(|half| requeue(transactions, half, Requeue::WithoutCheck))).await;
-    for (half, copy) in open.iter().zip(copies) {
+    let halves = records.iter().filter_map(|bytes| half_in(bytes));
+    let to_copy: Vec<_> = halves.filter(|half| waits(half.queue_offset as u64)).collect();
+    let copies = join_all(to_copy.iter().map(|half| requeue(transactions, half, Requeue::WithoutCheck))).await;
+    for (half, copy) in to_copy.iter().zip(copies) {
         if copy?.is_some() {
             tally.add_copy(half.bytes);
         }
     }
-    // This includes the offsets before `first`, whose entries retention has already deleted.
-    for offset in scan_offset..first + entries.len() as u64 {
-        if !wait_until(shard, || state(offset) != State::Claimed).await || !transactions.ledger_mut().try_pass(offset) {
-            return Ok(false);
+    Ok(())
+}
+
+/// Moves the scan past these queue offsets. It must not pass a claimed entry, whose commit or rollback can still fail,
+/// so it waits for each. Returns false if such a wait times out, or shutdown begins.
+async fn advance_scan(transactions: &Transactions, offsets: Range<u64>) -> bool {
+    for offset in offsets {
+        let is_unclaimed = || transactions.ledger().halves().state(offset) != State::Claimed;
+        if !wait_until(&transactions.shard, is_unclaimed).await {
+            return false;
+        }
+        let has_advanced = transactions.ledger_mut().try_pass(offset);
+        if !has_advanced {
+            return false;
         }
     }
-    Ok(!entries.is_empty())
+    true
 }
 
 /// The newest copy of the half message with this queue offset, if its record at the log offset `phy` has expired. Both

@@ -1,6 +1,6 @@
 //! The check scan. Each pass walks the half queue, asks the policy what is due for each open half message, and does it.
 //! Runs on a master's shard 0.
-use super::producers::{lacks_producer, send_check};
+use super::producers::{lacks_producer, record_missed_check, send_check};
 use super::requeue::{discard, requeue};
 use super::{Queue, Transactions, age_ms, policy_of, queue_of};
 use crate::delivery::append;
@@ -60,7 +60,7 @@ async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
     let Queue { owner, key, .. } = queue_of(shard, names::TRANS_HALF_TOPIC)?;
     let end = shard.run_on(owner, move |owner| async move { bounds(&owner, key).1 }).await.ok_or_else(stopping)?;
     let _lock = transactions.scan_lock.take().await;
-    if only_lacks_producers(transactions, key).await? {
+    if can_skip_pass(transactions, key).await? {
         return Ok(());
     }
     loop {
@@ -73,7 +73,8 @@ async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
                     warn!(from = offset, to = first, "half messages were removed with the oldest log files");
                 }
                 for gone in offset..first {
-                    if !transactions.ledger_mut().try_pass(gone) {
+                    let has_advanced = transactions.ledger_mut().try_pass(gone);
+                    if !has_advanced {
                         return Ok(());
                     }
                 }
@@ -82,11 +83,16 @@ async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
             _ => return Ok(()),
         };
         for entry in &entries {
-            if offset >= end || shard.stopping.is_closed() || !visit(transactions, offset, entry).await? {
+            if offset >= end || shard.stopping.is_closed() {
                 return Ok(());
             }
-            // A commit or rollback may have started during the visit.
-            if !transactions.ledger_mut().try_pass(offset) {
+            let may_advance = visit(transactions, offset, entry).await?;
+            if !may_advance {
+                return Ok(());
+            }
+            // The scan stays here if a commit or rollback has started during the visit.
+            let has_advanced = transactions.ledger_mut().try_pass(offset);
+            if !has_advanced {
                 return Ok(());
             }
             offset += 1;
@@ -94,14 +100,15 @@ async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
     }
 }
 
-/// Whether a pass would do nothing but copy half messages that rest, are held or have no connected producer. These can wait
-/// for days, so they are left in place until a later half message needs processing.
-async fn only_lacks_producers(transactions: &Transactions, key: QueueKey) -> Result<bool, StoreError> {
+/// Whether a pass would do nothing but copy half messages that rest, are held or have no connected producer. These can
+/// wait for days, so they are left in place until a later half message needs processing. Like a pass, this records the
+/// stuck transactions that it sees, for the findings.
+async fn can_skip_pass(transactions: &Transactions, key: QueueKey) -> Result<bool, StoreError> {
     let shard = &transactions.shard;
     let policy = policy_of(shard);
     let mut offset = transactions.ledger().halves().next();
     let mut ahead = Lookahead::default();
-    let first = offset;
+    let scan_offset = offset;
     while !shard.stopping.is_closed() {
         let entries = system_queue::step(shard, key, offset).await?.into_entries();
         if entries.is_empty() {
@@ -117,12 +124,17 @@ async fn only_lacks_producers(transactions: &Transactions, key: QueueKey) -> Res
                 ahead.add_open();
                 let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
                 let Some(half) = bytes.as_deref().and_then(half_in) else { return Ok(false) };
-                match review(transactions, &half, &policy) {
+                match decide_and_record(transactions, &half, &policy) {
                     // A pass would stop here, having done nothing else.
                     CheckAction::Wait => return Ok(true),
                     _ if append::is_held(shard, &half) => {}
                     CheckAction::Rest if !append::is_orphan(shard, &half) => {}
-                    CheckAction::Check if lacks_producer(transactions, &half) && !append::is_orphan(shard, &half) => {}
+                    CheckAction::Check if lacks_producer(transactions, &half) => {
+                        record_missed_check(transactions, &half);
+                        if append::is_orphan(shard, &half) {
+                            return Ok(false);
+                        }
+                    }
                     _ => return Ok(false),
                 }
             }
@@ -131,11 +143,11 @@ async fn only_lacks_producers(transactions: &Transactions, key: QueueKey) -> Res
         yield_to_io().await;
     }
     // If nothing could be read, the offset may be outside the queue, which a pass corrects.
-    Ok(offset > first)
+    Ok(offset > scan_offset)
 }
 
 /// What is due for an open half message. One that many checks have not decided is remembered for a finding.
-fn review(transactions: &Transactions, half: &Record<'_>, policy: &Policy) -> CheckAction {
+fn decide_and_record(transactions: &Transactions, half: &Record<'_>, policy: &Policy) -> CheckAction {
     let action = action_for(half, age_ms(&transactions.shard, half), policy);
     if is_long_undecided(half) && !matches!(action, CheckAction::Discard(_)) {
         transactions.stuck.add_undecided(half);
@@ -175,9 +187,13 @@ async fn visit(transactions: &Transactions, offset: u64, entry: &Entry) -> Resul
     if append::is_orphan(shard, &half) {
         return Ok(true);
     }
-    match review(transactions, &half, &policy_of(shard)) {
+    match decide_and_record(transactions, &half, &policy_of(shard)) {
         CheckAction::Wait => return Ok(false),
-        CheckAction::Check if !lacks_producer(transactions, &half) => {
+        CheckAction::Check if lacks_producer(transactions, &half) => {
+            record_missed_check(transactions, &half);
+            requeue(transactions, &half, Requeue::WithoutCheck).await?;
+        }
+        CheckAction::Check => {
             // The request names the copy, so that is stored first. The transaction can end meanwhile.
             if let Some(copy) = requeue(transactions, &half, Requeue::ForCheck).await?
                 && transactions.ledger().halves().state(copy.receipt.queue_offset.0) == State::Open
@@ -185,7 +201,7 @@ async fn visit(transactions: &Transactions, offset: u64, entry: &Entry) -> Resul
                 send_check(transactions, &half, &copy.properties, &copy.receipt);
             }
         }
-        CheckAction::Immune | CheckAction::Rest | CheckAction::Check => {
+        CheckAction::Immune | CheckAction::Rest => {
             requeue(transactions, &half, Requeue::WithoutCheck).await?;
         }
         CheckAction::Discard(why) => discard(transactions, &half, why).await?,

@@ -45,18 +45,17 @@ fn producers_of(transactions: &Transactions, half: &Record<'_>) -> Vec<ConnId> {
 
 /// Whether the message's producer group has no eligible connection right now. False for a message without a group: no
 /// producer will ever appear for it, so its checks must count toward the limit.
-///
-/// A message that has missed a check for this reason is remembered for a finding.
 pub(super) fn lacks_producer(transactions: &Transactions, half: &Record<'_>) -> bool {
-    if message::property(half.properties, prop::PGROUP).is_none() || !producers_of(transactions, half).is_empty() {
-        return false;
-    }
+    message::property(half.properties, prop::PGROUP).is_some() && producers_of(transactions, half).is_empty()
+}
+
+/// Remembers a message that [`lacks_producer`] for a finding, if it is old enough to have missed a check.
+pub(super) fn record_missed_check(transactions: &Transactions, half: &Record<'_>) {
     let config = transactions.shard.config.borrow();
     let first_check_ms = config.transaction_timeout_ms.saturating_add(config.transaction_check_ms);
     if age_ms(&transactions.shard, half) as u64 >= first_check_ms {
         transactions.stuck.add_unanswered(half);
     }
-    true
 }
 
 /// Sends `CHECK_TRANSACTION_STATE` to one producer of the message's group. The producer replies with an
