@@ -1,4 +1,4 @@
-//! Tracks topics whose creation or deletion is in progress.
+//! Tracks topics whose creation or deletion is in progress, and carries out a deletion ([`purge`]).
 //!
 //! A topic must be on stable storage before any of its messages is acknowledged, and requests on one connection must
 //! stay in order while they wait for that. The files of a deleted topic must be removed before the topic is recreated,
@@ -56,7 +56,7 @@ impl PendingCreations {
     }
 
     /// Keeps a waiting request charged to the memory budget until the topic is created.
-    pub(crate) fn count(&self, topic: &str, charge: Charge) {
+    pub(crate) fn charge(&self, topic: &str, charge: Charge) {
         self.charges.borrow_mut().entry_ref(topic).or_default().push(charge);
     }
 
@@ -83,12 +83,19 @@ pub(crate) struct Deleting {
 }
 
 impl Deletions {
+    /// Begins a deletion at once, beside any others. Creations of topics wait until the guard is dropped.
     pub(crate) fn begin(self: &Rc<Self>) -> Deleting {
         self.begun.set(self.begun.get() + 1);
         Deleting { deletions: self.clone(), has_subject: false }
     }
 
-    /// Waits for the other deletions, and begins that of one topic or group.
+    /// Waits for the other deletions, and begins one that may concern any topic.
+    pub(crate) async fn begin_after_others(self: &Rc<Self>) -> Deleting {
+        self.over().await;
+        self.begin()
+    }
+
+    /// As [`Deletions::begin_after_others`], for the deletion of one topic or group.
     pub(crate) async fn begin_alone(self: &Rc<Self>, subject: &str) -> Deleting {
         self.over().await;
         self.subject.replace(Some(subject.into()));

@@ -41,9 +41,15 @@ use uringmq_store::StoreError;
 const TICK: Duration = Duration::from_secs(1);
 /// The interval between scans for expired clients and queue locks.
 const SCAN: Duration = Duration::from_secs(10);
-/// The causes of a notification, for [`notify_members`]: a client's request, or something that the broker has noticed.
-const BY_REQUEST: bool = true;
-const BY_BROKER: bool = false;
+
+/// Why the members of a group are notified.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// A client's heartbeat or unregistration. Only then does the group's `notifyConsumerIdsChangedEnable` apply.
+    Request,
+    /// Something that the broker has noticed, such as a closed connection.
+    Broker,
+}
 
 #[derive(Default)]
 pub(crate) struct Members {
@@ -130,7 +136,7 @@ pub(super) fn review(control: &Control, name: &Arc<str>) -> Option<Arc<Roster>> 
     let must_rebalance =
         grace.update(group, strictness, control.shard.steady_ms(), control.shard.config.borrow().member_grace_ms);
     if must_rebalance {
-        notify_members(control, name, BY_BROKER);
+        notify_members(control, name, Cause::Broker);
     }
     let required = grace.required();
     let roster = Roster::of(group, required.clone());
@@ -155,7 +161,7 @@ pub(crate) fn stop_awaiting(control: &Control, name: &str, client_id: &str) {
     let was_awaited = control.members.graces.borrow_mut().get_mut(name).is_some_and(|it| it.stop_awaiting(client_id));
     if was_awaited {
         control.publish_groups(&[name.into()]);
-        notify_members(control, name, BY_REQUEST);
+        notify_members(control, name, Cause::Request);
     }
 }
 
@@ -190,12 +196,11 @@ pub(crate) fn on_conn_closed(control: &Control, conn: ConnId) {
     }
     control.redrives.release(conn);
     let left = control.clients.close(conn);
-    members_left(control, &left, BY_BROKER);
+    members_left(control, &left, Cause::Broker);
 }
 
-/// Publishes the groups that lost a member, and notifies their remaining members. `by_request` means that the client
-/// unregistered explicitly; the group's own `notifyConsumerIdsChangedEnable` then applies.
-pub(crate) fn members_left(control: &Control, left: &[Left], by_request: bool) {
+/// Publishes the groups that lost a member, and notifies their remaining members.
+pub(crate) fn members_left(control: &Control, left: &[Left], cause: Cause) {
     if left.is_empty() {
         return;
     }
@@ -205,18 +210,18 @@ pub(crate) fn members_left(control: &Control, left: &[Left], by_request: bool) {
     let names = Vec::from_iter(BTreeSet::from_iter(left.iter().map(|left| left.group.clone())));
     control.publish_groups(&names);
     for name in &names {
-        notify_members(control, name, by_request);
+        notify_members(control, name, cause);
     }
 }
 
 /// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to every member of a group, unless notifications are disabled or the group uses
-/// broadcasting. The group's own setting applies only if `by_request` is true.
-pub(crate) fn notify_members(control: &Control, name: &str, by_request: bool) {
+/// broadcasting.
+pub(crate) fn notify_members(control: &Control, name: &str, cause: Cause) {
     if !control.shard.config.borrow().notify_consumer_ids_changed {
         return;
     }
     let wanted = control.groups.borrow().get(name).is_none_or(|config| config.notify_consumer_ids_changed_enable);
-    if by_request && !wanted {
+    if cause == Cause::Request && !wanted {
         return;
     }
     let clients = control.clients.borrow();
@@ -242,7 +247,7 @@ async fn scan_periodically(control: &Control) {
 fn scan(control: &Control) {
     control.locks.expire();
     let (left, conns) = control.clients.expire();
-    members_left(control, &left, BY_BROKER);
+    members_left(control, &left, Cause::Broker);
     for conn in conns {
         debug!(?conn, "client heartbeat timed out");
         let close = move |s: Rc<Shard>| {

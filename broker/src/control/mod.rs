@@ -63,7 +63,7 @@ use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::recovery::open::QueueState;
 
-pub(crate) use members::{members_left, notify_members, on_conn_closed};
+pub(crate) use members::on_conn_closed;
 pub(crate) use persist::load_offsets;
 
 /// The longest time that a response waits for a change to be registered with the reachable NameServers.
@@ -85,7 +85,7 @@ pub(crate) struct Control {
     pub(crate) members: members::Members,
     pub(crate) registration: Registration,
     pub(crate) peers: Peers,
-    pub(crate) making: PendingCreations,
+    pub(crate) creations: PendingCreations,
     pub(crate) deletions: Rc<Deletions>,
     /// An async lock that serializes writes to the file of deleted topics.
     pub(crate) deleted_turn: AsyncLock,
@@ -150,7 +150,7 @@ impl Control {
             members: members::Members::load(io, config).await?,
             registration: Default::default(),
             peers,
-            making: Default::default(),
+            creations: Default::default(),
             deletions: Default::default(),
             deleted_turn: Default::default(),
             listing_lock: Default::default(),
@@ -227,7 +227,7 @@ impl Control {
 
     /// Requests a save of new topics that must not be published until they are durable. Returns a ticket for
     /// [`Control::topics_saved`].
-    pub(crate) fn topics_made(&self) -> u64 {
+    pub(crate) fn request_topics_save(&self) -> u64 {
         self.topics.file.want()
     }
 
@@ -329,7 +329,7 @@ pub(crate) async fn ensure_saved_queues(control: &Control, name: &str, queues: i
         let _ = control.topics_changed(std::slice::from_ref(&topic.name));
     }
     if !control.topics.is_settled(topic.id) {
-        control.topics_saved(control.topics_made()).await?;
+        control.topics_saved(control.request_topics_save()).await?;
         control.shard.barrier().await;
         control.topics.record_settled(topic.id);
     }

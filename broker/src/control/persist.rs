@@ -1,5 +1,8 @@
 //! Loads and saves the consumer offsets, in Apache's JSON format. They are collected from all shards, and saved every
 //! `flushConsumerOffsetInterval`.
+//!
+//! The small tables that qualify the offsets are loaded and saved with them: the generations, the resets and a slave's
+//! own commits. [`save_offsets`] returns a failure to its caller, and [`save_and_report`] reports it to the shard.
 use crate::control::offsets_file::{AtStart, OffsetsFile};
 
 use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
@@ -72,31 +75,11 @@ fn offsets_file(config: &BrokerConfig) -> &'static str {
 /// requests.
 pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
     let shard = &control.shard;
-    let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
     let config = shard.config();
-    let name = offsets_file(&shard.config());
+    let name = offsets_file(&config);
     let file = &control.offsets_file;
-    let was_marked = Cell::new(false);
-    let parse_own = |text: &[u8]| {
-        was_marked.set(has_mark(text));
-        parse(text)
-    };
-    let own = table_file::load(&shard.io, &config, name, parse_own).await?;
-    // Light queues may have been enabled or disabled since the last save, so read both offset files.
-    let other_name = other_offsets_file(&config);
-    let (source, stored) = match own {
-        None => (other_name, table_file::load(&shard.io, &config, other_name, parse_own).await?.unwrap_or_default()),
-        Some(own) => match table_file::load_if_readable(&shard.io, &config, other_name, parse).await? {
-            // Each startup updates the timestamp.
-            Some(other) if other.data_version.timestamp > own.data_version.timestamp => {
-                (other_name, with_light_offsets(other, own))
-            }
-            _ => (name, own),
-        },
-    };
-    let found = shard.io.metadata(&path(&config.store_root, source)).await;
-    let modified_ms = found.ok().map(|found| found.modified_ms);
-    file.begin(AtStart { version: stored.data_version, modified_ms, is_marked: was_marked.get() }, shard.now_ms());
+    let (stored, at_start) = read_newer_file(shard, &config).await?;
+    file.begin(at_start, shard.now_ms());
     file.table.note(shard, name).await;
     if config.light_queues() {
         // An empty light queue has no files, so recreate it here to keep its consumer offsets.
@@ -121,6 +104,36 @@ pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
     pending_resets::load(control).await?;
     resets::load(control).await?;
     slave_commits::load(control).await
+}
+
+/// Reads both offset files, because light queues may have been enabled or disabled since the last save.
+async fn read_newer_file(shard: &Shard, config: &BrokerConfig) -> Result<(ConsumerOffsetTable, AtStart), StoreError> {
+    let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
+    let name = offsets_file(config);
+    let was_marked = Cell::new(false);
+    let parse_and_check_mark = |text: &[u8]| {
+        was_marked.set(has_mark(text));
+        parse(text)
+    };
+    let own = table_file::load(&shard.io, config, name, parse_and_check_mark).await?;
+    let other_name = other_offsets_file(config);
+    let (source, stored) = match own {
+        None => {
+            let other = table_file::load(&shard.io, config, other_name, parse_and_check_mark).await?;
+            (other_name, other.unwrap_or_default())
+        }
+        Some(own) => match table_file::load_if_readable(&shard.io, config, other_name, parse).await? {
+            // Each startup updates the timestamp.
+            Some(other) if other.data_version.timestamp > own.data_version.timestamp => {
+                (other_name, with_light_offsets(other, own))
+            }
+            _ => (name, own),
+        },
+    };
+    let found = shard.io.metadata(&path(&config.store_root, source)).await;
+    let modified_ms = found.ok().map(|found| found.modified_ms);
+    let at_start = AtStart { version: stored.data_version, modified_ms, is_marked: was_marked.get() };
+    Ok((stored, at_start))
 }
 
 /// Adds the light queue offsets that only `older` has.

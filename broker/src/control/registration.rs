@@ -83,7 +83,8 @@ impl Registration {
     /// Returns the NameServer sockets that must stay open to keep this broker's routes alive.
     pub(super) fn sockets(&self) -> Vec<OwnedFd> {
         let own = Vec::from_iter(self.servers.borrow().iter().filter_map(|server| server.open_conn()?.duplicate()));
-        if self.up().0 > 0 { own } else { self.former.take().into_iter().chain(own).collect() }
+        let (healthy, _) = self.up();
+        if healthy > 0 { own } else { self.former.take().into_iter().chain(own).collect() }
     }
 
     /// Holds the NameServer sockets of the former role open, until [`Self::close_former`].
@@ -117,7 +118,7 @@ impl Registration {
     }
 
     /// Records the master's addresses as reported by a NameServer or the master. Does nothing unless both are given.
-    pub(crate) fn take_master(&self, ha: Option<&str>, broker: Option<&str>) {
+    pub(crate) fn record_master(&self, ha: Option<&str>, broker: Option<&str>) {
         let [Some(ha), Some(broker)] = [ha, broker].map(|given| given.filter(|text| !text.is_empty())) else { return };
         let master = Some(Master { ha: ha.to_owned(), broker: broker.to_owned() });
         let previous = self.master.replace(master.clone());
@@ -156,7 +157,7 @@ impl Registration {
     }
 
     /// Waits up to `limit` until registration has been attempted once with every NameServer.
-    pub(crate) async fn first(&self, limit: Duration) {
+    pub(crate) async fn await_first_attempts(&self, limit: Duration) {
         let all = self.servers.borrow().clone();
         wait_for(&all, self.ticket.get(), limit).await;
     }
@@ -208,7 +209,7 @@ pub(super) async fn wait_for_first(control: &'static Control, limit: Duration) {
     let registration = &control.registration;
     let tried = async {
         discovery::first(control).await;
-        registration.first(limit).await;
+        registration.await_first_attempts(limit).await;
     };
     future::or(tried, control.shard.sleep(limit.saturating_sub(registration.waited.get()))).await;
 }
@@ -302,6 +303,21 @@ fn period(config: &BrokerConfig) -> Duration {
     Duration::from_millis(config.register_period_ms.clamp(PERIOD_MIN_MS, PERIOD_MAX_MS))
 }
 
+/// Returns the time until the next full registration. A slave that lacks its master's address waits only
+/// `master_pause`, which this doubles.
+fn next_pause(control: &Control, server: &Server, master_pause: &mut Duration) -> Duration {
+    let period = period(&control.shard.config());
+    if !lacks_master(control) || *master_pause >= period {
+        return period;
+    }
+    let pause = *master_pause;
+    if pause == MASTER_PAUSE_FIRST {
+        info!(namesrv = %server.at, "the NameServer knows no master for this slave yet; asking again");
+    }
+    *master_pause *= 2;
+    pause
+}
+
 /// Keeps the broker registered with one NameServer, until shutdown or until that NameServer leaves the list.
 async fn keep_registered(control: &Control, server: Rc<Server>) {
     let shard = &control.shard;
@@ -334,18 +350,12 @@ async fn keep_registered(control: &Control, server: Rc<Server>) {
         match register_pending(control, &server, pending).await {
             Ok(()) => {
                 if everything {
-                    let mut pause = period(&shard.config());
-                    if lacks_master(control) && master_pause < pause {
-                        if master_pause == MASTER_PAUSE_FIRST {
-                            info!(namesrv = %server.at, "the NameServer knows no master for this slave yet; asking again");
-                        }
-                        pause = master_pause;
-                        master_pause *= 2;
-                    }
+                    let pause = next_pause(control, &server, &mut master_pause);
                     due = Instant::now() + pause;
                 }
                 registration.has_registered.set(true);
-                if server.succeeded() {
+                let has_come_up = server.record_success();
+                if has_come_up {
                     info!(namesrv = %server.at, "registered");
                 }
             }
@@ -353,7 +363,8 @@ async fn keep_registered(control: &Control, server: Rc<Server>) {
                 debug!(namesrv = %server.at, error = %e, "registration abandoned: shutting down")
             }
             Err(e) => {
-                if server.failed(e.is_unreachable()) {
+                let is_first_failure = server.record_failure(e.is_unreachable());
+                if is_first_failure {
                     warn!(namesrv = %server.at, error = %e, "cannot register with NameServer; retrying");
                 } else {
                     debug!(namesrv = %server.at, error = %e, "cannot register with NameServer");

@@ -54,12 +54,13 @@ pub(crate) async fn clean_expired_queues(services: &Services, _: &Request<'_>) -
 /// Handles `CLEAN_UNUSED_TOPIC` on shard 0: deletes the queue files of topics that are not in the topic table.
 pub(crate) async fn clean_unused_topics(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
     let control = services.control.local();
-    control.deletions.over().await;
-    let deleting = control.deletions.begin();
+    let deleting = control.deletions.begin_after_others().await;
     let gone = control.topics.borrow().unused();
     if !gone.is_empty() {
         info!(topics = ?gone, "removing queues of unknown topics");
-        making::finish_deletion(control, deleting, &gone, None, |_| None).await?;
+        let table_change = None; // these topics have no configuration to remove
+        let deleted_at_log_end = |_: &str| None;
+        making::finish_deletion(control, deleting, &gone, table_change, deleted_at_log_end).await?;
     }
     Ok(Response::ok())
 }

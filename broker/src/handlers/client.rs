@@ -103,8 +103,7 @@ pub(crate) fn heart_beat(services: &'static Services, req: &Request<'_>) -> Resu
     if !changes.groups.is_empty() {
         control.publish_groups(&changes.groups);
     }
-    let by_request = true;
-    changes.notify.iter().for_each(|group| control::notify_members(control, group, by_request));
+    changes.notify.iter().for_each(|group| members::notify_members(control, group, members::Cause::Request));
     if let Some(refusal) = changes.refused {
         return Err(refusal);
     }
@@ -194,7 +193,7 @@ pub(crate) fn unregister_client(services: &Services, req: &Request<'_>) -> Resul
     }
     if let Some(group) = h.consumer_group {
         let left = control.clients.leave_consumer(req.origin.conn, group);
-        control::members_left(control, left.as_slice(), true);
+        members::members_left(control, left.as_slice(), members::Cause::Request);
         members::stop_awaiting(control, group, h.client_id);
     }
     Ok(Response::ok().into())

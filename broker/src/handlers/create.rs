@@ -45,6 +45,22 @@ use uringmq_runtime::spawn_local;
 /// Client version 3.4.9. The `maxReconsumeTimes` of older clients is ignored.
 const OWN_LIMIT_FROM_VERSION: i32 = 121;
 
+/// Passes a request to the control shard, which creates the missing topic or group and returns the request for a retry.
+pub(crate) fn ask_control(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    let shard = &services.shard;
+    if shard.id == 0 {
+        return match make_missing(services, req)? {
+            Answer::Retry => {
+                shard.mesh.push(0, Msg::Retry(Box::new(Forward { frame: req.frame.to_vec(), origin: req.origin })));
+                Ok(Answer::Later)
+            }
+            other => Ok(other),
+        };
+    }
+    shard.forward(0, req.frame, req.origin);
+    Ok(Answer::Later)
+}
+
 /// Creates the missing topic, group or light queues, and has the request retried on its connection's shard. For a new
 /// topic, the retry waits until the topic is saved and registered with the reachable NameServers.
 ///
@@ -65,8 +81,8 @@ fn make_for_pull(services: &'static Services, req: &Request<'_>) -> Result<Answe
     let lite_queue = h.lite_topic.map(|lite| names::lite_queue(h.topic, lite));
     let pulled_topic = lite_queue.as_deref().unwrap_or(h.topic);
     if services.shard.config.borrow().light_queues() && names::is_light_queue(pulled_topic) {
-        if waits_for_deletions(services, req) {
-            return Ok(Answer::Later);
+        if services.control.local().deletions.pending() {
+            return Ok(defer_past_deletions(services, req));
         }
         services.control.local().topics.create_light_queues(std::iter::once(pulled_topic))?;
     }
@@ -101,8 +117,8 @@ fn make_for_send(services: &'static Services, req: &Request<'_>) -> Result<Answe
     let lite_queue = message::property(h.properties, prop::LITE_TOPIC).map(|lite| names::lite_queue(h.topic, lite));
     let named_queues = lite_queue.as_deref().or_else(|| message::property(h.properties, prop::INNER_MULTI_DISPATCH));
     let wanted_queues = light_queues::wanted(&services.shard.config(), h.topic, named_queues).unwrap_or_default();
-    if !wanted_queues.is_empty() && waits_for_deletions(services, req) {
-        return Ok(Answer::Later);
+    if !wanted_queues.is_empty() && services.control.local().deletions.pending() {
+        return Ok(defer_past_deletions(services, req));
     }
     let make = || -> Result<Answer, BrokerError> {
         services.control.local().topics.create_light_queues(wanted_queues.split(','))?;
@@ -127,21 +143,17 @@ fn forward_of(req: &Request<'_>) -> Forward {
     Forward { frame: req.frame.to_vec(), origin: req.origin }
 }
 
-/// Defers the request while the files of deleted topics are being removed. Returns true if it was deferred; the control
-/// shard then receives it again afterwards.
-fn waits_for_deletions(services: &'static Services, req: &Request<'_>) -> bool {
+/// Has the control shard receive the request again, once the files of deleted topics are removed.
+fn defer_past_deletions(services: &'static Services, req: &Request<'_>) -> Answer {
     let shard = &services.shard;
-    let pending = services.control.local().deletions.pending();
-    if pending {
-        let (again, task) = (forward_of(req), shard.memory.task(req.frame.len()));
-        spawn_local(async move {
-            let _task = task;
-            services.control.local().deletions.over().await;
-            shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
-        })
-        .detach();
-    }
-    pending
+    let (again, task) = (forward_of(req), shard.memory.task(req.frame.len()));
+    spawn_local(async move {
+        let _task = task;
+        services.control.local().deletions.over().await;
+        shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
+    })
+    .detach();
+    Answer::Later
 }
 
 /// Auto-creates the topic of a send, if the topic does not exist yet. If it does, prepares it for a first `DEDUP_KEY`.
@@ -149,7 +161,7 @@ fn first_send(services: &'static Services, req: &Request<'_>, h: &SendMessage<'_
     let shard = &services.shard;
     let control = services.control.local();
     if has_dedup_key(req, h)
-        && !control.making.has(h.topic)
+        && !control.creations.has(h.topic)
         && let Some(topic) = control.topics.admit_dedup_keys(h.topic)
     {
         retry_when_published(services, req, topic);
@@ -191,7 +203,7 @@ fn topic_for_retries(
 /// ready. `queues` is the number of queues that it would get, for the broker's limits. `make` returns `None` if the
 /// topic may not be created.
 ///
-/// A new topic is in the table before it is saved and published. Meanwhile `control.making` holds the requests that
+/// A new topic is in the table before it is saved and published. Meanwhile `control.creations` holds the requests that
 /// wait for it, so it must be asked before the table.
 fn with_topic(
     services: &'static Services,
@@ -200,15 +212,15 @@ fn with_topic(
     make: impl FnOnce(&TopicRegistry) -> Result<Option<Arc<Topic>>, topics::TopicError>,
 ) -> Result<Answer, BrokerError> {
     let control = services.control.local();
-    if control.making.join(name, forward_of(req)).is_ok() {
-        control.making.count(name, services.shard.memory.task(req.frame.len()));
+    if control.creations.join(name, forward_of(req)).is_ok() {
+        control.creations.charge(name, services.shard.memory.task(req.frame.len()));
         return Ok(Answer::Later);
     }
     if control.topics.borrow().get(name).is_some() {
         return Ok(Answer::Retry);
     }
-    if waits_for_deletions(services, req) {
-        return Ok(Answer::Later);
+    if control.deletions.pending() {
+        return Ok(defer_past_deletions(services, req));
     }
     ranges::check_topic_count(&services.shard.config(), &control.topics.borrow(), [(name, queues.max(0) as u64)])?;
     let made = make(&control.topics).map_err(refused)?;
@@ -222,9 +234,9 @@ fn with_topic(
 /// joined it.
 fn retry_when_published(services: &'static Services, req: &Request<'_>, topic: Arc<Topic>) {
     let control = services.control.local();
-    control.making.begin(&topic.name, forward_of(req));
-    control.making.count(&topic.name, services.shard.memory.task(req.frame.len()));
-    let saved = control.topics_made();
+    control.creations.begin(&topic.name, forward_of(req));
+    control.creations.charge(&topic.name, services.shard.memory.task(req.frame.len()));
+    let saved = control.request_topics_save();
     spawn_local(async move {
         let control = control;
         // A failed save does not block the sends: the topic stays in memory, and the save is retried.
@@ -233,7 +245,7 @@ fn retry_when_published(services: &'static Services, req: &Request<'_>, topic: A
         }
         let change = control.topics_changed(std::slice::from_ref(&topic.name));
         let _ = control.settle(change).await; // a failed save is retried
-        for waiting in control.making.end(&topic.name) {
+        for waiting in control.creations.end(&topic.name) {
             services.shard.mesh.push(waiting.origin.conn.shard, Msg::Retry(Box::new(waiting)));
         }
     })
@@ -352,20 +364,4 @@ impl DeadLetter {
             None => answer,
         })
     }
-}
-
-/// Passes a request to the control shard, which creates the missing topic or group and returns the request for a retry.
-pub(crate) fn ask_control(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
-    let shard = &services.shard;
-    if shard.id == 0 {
-        return match make_missing(services, req)? {
-            Answer::Retry => {
-                shard.mesh.push(0, Msg::Retry(Box::new(Forward { frame: req.frame.to_vec(), origin: req.origin })));
-                Ok(Answer::Later)
-            }
-            other => Ok(other),
-        };
-    }
-    shard.forward(0, req.frame, req.origin);
-    Ok(Answer::Later)
 }

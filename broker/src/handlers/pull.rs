@@ -41,6 +41,13 @@ enum Forbidden {
     Subscription = 5,
 }
 
+/// Why a pull gets no subscription.
+enum Refusal {
+    /// `NO_PERMISSION`, with its remark and `forbiddenType`.
+    Forbidden(String, Forbidden),
+    Error(BrokerError),
+}
+
 pub(crate) fn pull_message(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
     let shard = &services.shard;
     let mut h = PullMessage::decode(req.cmd)?;
@@ -84,7 +91,7 @@ pub(crate) fn pull_message(services: &'static Services, req: &Request<'_>) -> Re
     if !group.config.consume_enable {
         return forbidden(format!("subscription group no permission, {}", h.consumer_group), Forbidden::Group);
     }
-    let Some((topic, read)) = find_topic(shard, req, &h)? else { return create::ask_control(services, req) };
+    let Some((topic, read_id)) = find_topic(shard, req, &h)? else { return create::ask_control(services, req) };
     if topic.config.perm & perm::READ == 0 {
         return forbidden(format!("the topic[{}] pulling message is forbidden", h.topic), Forbidden::Topic);
     }
@@ -95,9 +102,15 @@ pub(crate) fn pull_message(services: &'static Services, req: &Request<'_>) -> Re
         );
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
     }
-    let filter = match subscription_of(shard, req.origin.conn, &h, &group)? {
+    let subscription = if h.has(pull_flag::SUBSCRIPTION) {
+        subscription_in_request(shard, &h).map_err(Refusal::Error)
+    } else {
+        subscription_from_heartbeats(shard, req.origin.conn, &h, &group)
+    };
+    let filter = match subscription {
         Ok(filter) => filter,
-        Err((remark, kind)) => return forbidden(remark, kind),
+        Err(Refusal::Forbidden(remark, kind)) => return forbidden(remark, kind),
+        Err(Refusal::Error(error)) => return Err(error),
     };
     if filter.expression_type != EXPRESSION_TAG && !config.property_filter {
         let remark = format!("The broker does not support consumer to filter message by {}", filter.expression_type);
@@ -120,7 +133,7 @@ pub(crate) fn pull_message(services: &'static Services, req: &Request<'_>) -> Re
         (Some(sql), false) => PropertyFilter::Sql(sql.expression.clone()),
         (_, _) => PropertyFilter::None,
     };
-    let key = QueueKey { topic: read, queue: h.queue_id as u32 };
+    let key = QueueKey { topic: read_id, queue: h.queue_id as u32 };
     let suspend_ms = if config.long_polling { h.suspend_timeout_ms.max(0) as u64 } else { config.short_polling_ms };
     let suspend_ms = suspend_ms.min(SUSPEND_MS_MAX);
     let sys_flags = SysFlags { topic: topic.config.topic_sys_flag, group: group.config.group_sys_flag };
@@ -210,74 +223,65 @@ fn find_topic(
     Ok(read.map(|read| (topic, read)))
 }
 
-/// Returns a pull's filter: the subscription in the request, or else the one registered by the member's heartbeats. The
-/// inner error is a `NO_PERMISSION` remark with its `forbiddenType`.
-#[allow(clippy::type_complexity)]
-fn subscription_of(
+fn subscription_in_request(shard: &Shard, h: &PullMessage<'_>) -> Result<Arc<Subscription>, BrokerError> {
+    const FAILED: &str = "parse the consumer's subscription failed";
+    let parsed = parse(h.subscription.unwrap_or(SUB_ALL), h.expression_type.unwrap_or(EXPRESSION_TAG), h.sub_version);
+    let mut parsed = parsed.ok_or_else(|| BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, FAILED))?;
+    // Reject an expression that does not compile or has an unknown type. The Apache broker delivers every message
+    // instead.
+    let filters_by_properties = parsed.expression_type != EXPRESSION_TAG && parsed.expression != SUB_ALL;
+    if filters_by_properties && shard.config.borrow().property_filter {
+        let compiled = match parsed.expression_type.as_str() {
+            EXPRESSION_SQL92 => shard.filters.get(&parsed.expression).map_err(|e| e.to_string()),
+            _ => Err("expressionType is neither TAG nor SQL92".to_owned()),
+        };
+        let expression =
+            compiled.map_err(|why| BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, format!("{FAILED}: {why}")))?;
+        parsed.sql = Some(Sql { expression, version: h.sub_version });
+    }
+    Ok(Arc::new(parsed))
+}
+
+/// Returns the [`registered`] subscription, if the group may use it and it is recent enough for this pull.
+fn subscription_from_heartbeats(
     shard: &Shard,
     conn: ConnId,
     h: &PullMessage<'_>,
     group: &Group,
-) -> Result<Result<Arc<Subscription>, (String, Forbidden)>, BrokerError> {
-    if h.has(pull_flag::SUBSCRIPTION) {
-        let parsed =
-            parse(h.subscription.unwrap_or(SUB_ALL), h.expression_type.unwrap_or(EXPRESSION_TAG), h.sub_version);
-        let mut parsed = parsed.ok_or_else(|| {
-            BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, "parse the consumer's subscription failed")
-        })?;
-        // Reject an expression that does not compile or has an unknown type. The Apache broker delivers every message
-        // instead.
-        if parsed.expression_type != EXPRESSION_TAG
-            && parsed.expression != SUB_ALL
-            && shard.config.borrow().property_filter
-        {
-            let compiled = match parsed.expression_type.as_str() {
-                EXPRESSION_SQL92 => shard.filters.get(&parsed.expression).map_err(|e| e.to_string()),
-                _ => Err("expressionType is neither TAG nor SQL92".to_owned()),
-            };
-            let expression = compiled.map_err(|why| {
-                BrokerError::refused(
-                    code::SUBSCRIPTION_PARSE_FAILED,
-                    format!("parse the consumer's subscription failed: {why}"),
-                )
-            })?;
-            parsed.sql = Some(Sql { expression, version: h.sub_version });
-        }
-        return Ok(Ok(Arc::new(parsed)));
-    }
-    let none = |what: &'static str, code: i32| Err(BrokerError::refused(code, format!("{what}{FAQ}")));
+) -> Result<Arc<Subscription>, Refusal> {
+    let with_faq = |what: &str, code: i32| Err(Refusal::Error(BrokerError::refused(code, format!("{what}{FAQ}"))));
     let Some(online) = &group.online else {
-        return none("the consumer's group info not exist", code::SUBSCRIPTION_NOT_EXIST);
+        return with_faq("the consumer's group info not exist", code::SUBSCRIPTION_NOT_EXIST);
     };
     let (subscription, is_broadcasting) = registered(shard, conn, h, online);
     if is_broadcasting && !group.config.consume_broadcast_enable {
         let remark = format!("the consumer group[{}] can not consume by broadcast way", group.name);
-        return Ok(Err((remark, Forbidden::Broadcasting)));
+        return Err(Refusal::Forbidden(remark, Forbidden::Broadcasting));
     }
     if group.forbidden.iter().any(|t| t == h.topic) {
         let remark = format!("the consumer group[{}] is forbidden for topic[{}]", group.name, h.topic);
-        return Ok(Err((remark, Forbidden::Subscription)));
+        return Err(Refusal::Forbidden(remark, Forbidden::Subscription));
     }
     let Some(subscription) = subscription else {
-        return none("the consumer's subscription not exist", code::SUBSCRIPTION_NOT_EXIST);
+        return with_faq("the consumer's subscription not exist", code::SUBSCRIPTION_NOT_EXIST);
     };
     let client_filters = subscription.expression_type == EXPRESSION_TAG
         && h.expression_type.is_none_or(|kind| kind.is_empty() || kind == EXPRESSION_TAG);
     if subscription.version < h.sub_version && !client_filters {
-        return none("the consumer's subscription not latest", code::SUBSCRIPTION_NOT_LATEST);
+        return with_faq("the consumer's subscription not latest", code::SUBSCRIPTION_NOT_LATEST);
     }
     if subscription.expression_type != EXPRESSION_TAG {
         const NONE: &str = "The broker's consumer filter data is not exist!Your expression may be wrong!";
         match &subscription.sql {
-            None => return Err(BrokerError::refused(code::FILTER_DATA_NOT_EXIST, NONE)),
+            None => return Err(Refusal::Error(BrokerError::refused(code::FILTER_DATA_NOT_EXIST, NONE))),
             Some(sql) if sql.version < h.sub_version => {
                 let remark = "The broker's consumer filter data is not latest";
-                return Err(BrokerError::refused(code::FILTER_DATA_NOT_LATEST, remark));
+                return Err(Refusal::Error(BrokerError::refused(code::FILTER_DATA_NOT_LATEST, remark)));
             }
             Some(_) => {}
         }
     }
-    Ok(Ok(subscription))
+    Ok(subscription)
 }
 
 fn every_tag(version: i64) -> Arc<Subscription> {

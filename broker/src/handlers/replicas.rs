@@ -145,7 +145,7 @@ pub(crate) fn exchange_ha_info(services: &Services, req: &Request<'_>) -> Result
     if shard.is_slave() {
         let header = ExchangeHaInfo::decode(req.cmd)?;
         if escape::may_act(shard) {
-            services.control.local().registration.take_master(header.master_ha_address, header.master_address);
+            services.control.local().registration.record_master(header.master_ha_address, header.master_address);
         }
         return Ok(Response::ok().into());
     }

@@ -9,7 +9,7 @@
 //! The broker with the newest part is the queue's *leader*. It takes the sends, serves all of the queue, and queries
 //! other brokers for their parts. A broker that is not the leader responds with `NOT_LEADER_FOR_QUEUE`.
 //!
-//! Sends call [`for_send`], pulls [`for_pull`], and [`take`] serves the requests about offsets. The header field
+//! Sends call [`for_send`], pulls [`for_pull`], and requests about offsets [`try_serve_offsets`]. The header field
 //! `lo=false` means that a request already names a physical queue. Pops, statistics and offset resets always do.
 mod interrupted;
 mod moves;
@@ -242,7 +242,7 @@ fn pull_translated(mut response: Response, physical: PhysicalQueue) -> Response 
 }
 
 /// Intercepts and serves an offset request that names a logical queue. Returns `None` for any other request.
-pub(crate) fn take(
+pub(crate) fn try_serve_offsets(
     services: &'static Services,
     row: &'static Row,
     req: &Request<'_>,
@@ -273,7 +273,7 @@ pub(crate) fn take(
         moves::finish_older_parts(services, group, (topic, queue), part);
     }
     let asked = LogicalRequest { row, origin: req.origin, topic: topic.into(), code: req.cmd.code };
-    spawn_local(answer(services, asked, tries)).detach();
+    spawn_local(ask_in_turn(services, asked, tries)).detach();
     Some(Ok(Answer::Later))
 }
 
@@ -333,7 +333,7 @@ struct LogicalRequest {
 
 /// Sends the request to the parts in `tries`, each with its own header fields, and responds with the first result. A
 /// part has none if it responds with `QUERY_NOT_FOUND`, or if a search by time ends beyond it.
-async fn answer(services: &Services, asked: LogicalRequest, tries: Vec<(Vec<(String, String)>, Part)>) {
+async fn ask_in_turn(services: &Services, asked: LogicalRequest, tries: Vec<(Vec<(String, String)>, Part)>) {
     let shard = &services.shard;
     let mut not_found = BrokerError::refused(code::QUERY_NOT_FOUND, "Not found, maybe this group consumer boot first");
     let older_parts = tries.len().saturating_sub(1);
@@ -347,15 +347,15 @@ async fn answer(services: &Services, asked: LogicalRequest, tries: Vec<(Vec<(Str
         }
         let answered = match part.broker.clone() {
             Some(broker) => ask_peer(services, broker, asked.code, ext).await,
-            None => ask(services, &asked, part.place, ext).await,
+            None => ask_owner(services, &asked, part.place, ext).await,
         };
         match answered {
             Ok(response) if response.code == code::SUCCESS => {
                 let response = translated(response, part.place);
                 // If all messages of this part are older than the timestamp, continue with the next part.
-                let passed = asked.code == request::SEARCH_OFFSET_BY_TIMESTAMP
+                let is_beyond_part = asked.code == request::SEARCH_OFFSET_BY_TIMESTAMP
                     && part.end.is_some_and(|end| number_of(&response, "offset").is_none_or(|offset| offset >= end));
-                if !passed {
+                if !is_beyond_part {
                     return shard.respond(asked.origin, response);
                 }
             }
@@ -380,7 +380,7 @@ fn number_of(response: &Response, field: &str) -> Option<i64> {
 }
 
 /// Runs the request's handler on the shard that owns the physical queue.
-async fn ask(
+async fn ask_owner(
     services: &Services,
     asked: &LogicalRequest,
     physical: PhysicalQueue,

@@ -110,8 +110,7 @@ async fn begin(services: &Services, tier: &Tier, h: &UndeleteTopic<'_>) -> Resul
     }));
     let commit = tier.undelete(undeletions).await.map_err(tier_failed)?;
     // The guard holds back creations. The tier's snapshots wait for it too, so it cannot be taken earlier.
-    control.deletions.over().await;
-    let creations_wait = control.deletions.begin();
+    let creations_wait = control.deletions.begin_after_others().await;
     let mut all = Vec::new();
     for (name, remains) in topics {
         // `table` is the copy from before the awaits above, during which the name was not protected.
@@ -146,9 +145,8 @@ pub(crate) async fn resume(services: &Services) {
     const PERIOD: Duration = Duration::from_secs(3);
     const RETRY: Duration = Duration::from_secs(600);
     if shard.generations.borrow().undeleting().next().is_some() {
-        let deletions = &services.control.local().deletions;
-        deletions.over().await;
-        log_resumed(&finish(services, deletions.begin()).await);
+        let creations_wait = services.control.local().deletions.begin_after_others().await;
+        log_resumed(&finish(services, creations_wait).await);
     }
     let Some(tier) = shard.tier() else { return };
     let mut seen_before = None;

@@ -13,16 +13,20 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_security::signature::ACCESS_KEY;
 
-/// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`. `change` also uses it to execute
-/// updates.
+/// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`.
 pub(crate) async fn read(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
+    Ok(execute_locally(services, req).await)
+}
+
+/// Executes any `AUTH_*` request, a query or a change, on this broker's own table.
+async fn execute_locally(services: &Services, req: &Request<'_>) -> Response {
     let cmd = OwnedCommand::from(req.cmd);
     let may_repeat = relay::may_repeat(services);
     let by_super = req.sender().is_super(services.access);
     let cluster = services.shard.config().cluster_name.clone();
     let response =
         with_keeper(services.access, move |keeper| keeper.manage(Some(&cluster), &cmd, by_super, may_repeat)).await;
-    Ok(if req.cmd.ext.get(INNER_USER).is_some() { with_configured_users(&services.shard, response) } else { response })
+    if req.cmd.ext.get(INNER_USER).is_some() { with_configured_users(&services.shard, response) } else { response }
 }
 
 fn with_configured_users(shard: &Shard, mut response: Response) -> Response {
@@ -44,11 +48,11 @@ pub(crate) async fn change(services: &Services, req: &Request<'_>) -> Result<Res
     {
         // A slave without authentication copies no users, but needs them when authentication is turned on.
         if response.code == response::SUCCESS && !services.shard.config().security.authentication {
-            read(services, req).await?;
+            execute_locally(services, req).await;
         }
         return Ok(response);
     }
-    let response = read(services, req).await?;
+    let response = execute_locally(services, req).await;
     log_change(req, &response);
     if response.code == response::SUCCESS {
         services.control.local().log_queue.request_users_notice();

@@ -1,5 +1,9 @@
 //! Passes each request from its connection to its handler: looks it up in the request table, applies admission control,
 //! and routes it to the shard that handles it.
+//!
+//! A request passes [`take_request`] and [`route`] on its connection's shard, then [`handle`] and [`run_handler`] on
+//! the handler's. One that comes from another shard has been admitted already, and enters at [`on_forward`] or
+//! [`on_retry`].
 use crate::access;
 use crate::control;
 use crate::delivery::transaction;
@@ -52,9 +56,8 @@ impl Service for BrokerService {
         if cmd.code == code::FORWARDED_REQUEST {
             return unwrap_request(services, conn, &req);
         }
-        let is_wrapped = false;
-        let diverts = |row: &Row| in_controller_mode && forwarding::diverts(services, conn, row, &req, is_wrapped);
-        take_request(services, conn, &req, diverts);
+        let try_divert = |row: &Row| in_controller_mode && forwarding::try_divert(services, conn, row, &req);
+        take_request(services, conn, &req, try_divert);
     }
 
     fn refuses_when_congested(&self) -> bool {
@@ -97,9 +100,8 @@ fn unwrap_request(services: &'static Services, conn: &Rc<Conn>, wrapper: &Reques
         let origin = Origin { version: cmd.version, language: cmd.language, ..wrapper.origin };
         let req = Request { cmd, frame, origin, retried: false };
         let in_controller_mode = services.shard.config.borrow().controller_mode;
-        let is_wrapped = true;
-        let diverts = |row: &Row| in_controller_mode && forwarding::diverts(services, conn, row, &req, is_wrapped);
-        take_request(services, conn, &req, diverts);
+        let try_divert = |row: &Row| in_controller_mode && forwarding::try_divert_wrapped(services, conn, row, &req);
+        take_request(services, conn, &req, try_divert);
     });
     if taken.is_none() {
         finish(&services.shard, wrapper, Err(BrokerError::Body("it is not a whole frame".to_owned())));
@@ -114,7 +116,7 @@ pub(super) fn take_held(services: &'static Services, conn: &Conn, frame: &[u8], 
 
 /// Applies overload, access and role checks on the connection's shard, then routes the request to the shard that
 /// handles it.
-fn take_request(services: &'static Services, conn: &Conn, req: &Request<'_>, diverts: impl FnOnce(&Row) -> bool) {
+fn take_request(services: &'static Services, conn: &Conn, req: &Request<'_>, try_divert: impl FnOnce(&Row) -> bool) {
     let shard = &services.shard;
     let (row, rule) = match requests::row_and_rule(req.cmd.code) {
         Some(found) if found.0.fast || !req.origin.fast => found,
@@ -129,13 +131,13 @@ fn take_request(services: &'static Services, conn: &Conn, req: &Request<'_>, div
         Err(access::Rejection::ByPolicy(refusal)) => return deny(shard, req, &refusal),
         Err(access::Rejection::Other(refusal)) => return finish(shard, req, Err(refusal)),
     }
-    if diverts(row) {
+    if try_divert(row) {
         return;
     }
     if let Some(refusal) = refused_here(services, row) {
         return finish(shard, req, Err(refusal));
     }
-    if let Some(outcome) = static_topic::take(services, row, req) {
+    if let Some(outcome) = static_topic::try_serve_offsets(services, row, req) {
         return finish(shard, req, outcome);
     }
     if reads_unknown_topic(shard, row, req.cmd) {
@@ -213,10 +215,13 @@ fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerErr
         code::SEND_REPLY_MESSAGE_V2,
     ];
     const LARGE_BYTES: usize = 64 * 1024;
+    // Shares of a memory pool's limit, in quarters.
+    const WHOLE_LIMIT: usize = 4;
+    const THREE_QUARTERS: usize = 3;
     let is_send = SENDS.contains(&req.cmd.code);
     let sends = &shard.appends.memory;
     let work = &shard.memory.work;
-    if is_send && !sends.is_below(4) {
+    if is_send && !sends.is_below(WHOLE_LIMIT) {
         return Some(busy("messages that wait for the disk or for slaves", sends));
     }
     // A one-way send is not refused, because its producer would never see the error. Reading from its connection is
@@ -225,7 +230,7 @@ fn overloaded(shard: &Shard, conn: &Conn, req: &Request<'_>) -> Option<BrokerErr
         let remark = "[OVERLOAD]system busy, too many messages of this connection wait for the disk or for slaves";
         return Some(BrokerError::Busy(remark.into()));
     }
-    let quarters = if is_send || req.frame.len() > LARGE_BYTES { 3 } else { 4 };
+    let quarters = if is_send || req.frame.len() > LARGE_BYTES { THREE_QUARTERS } else { WHOLE_LIMIT };
     (!work.is_below(quarters)).then(|| busy("requests in progress", work))
 }
 

@@ -25,14 +25,38 @@ use uringmq_store::state::queue_ends;
 /// to the new master until then.
 pub(super) async fn stop(services: &'static Services, root: &Path, departure: &ShutdownContext) {
     let shard = &services.shard;
-    let forwards = shard.config().controller_mode;
+    let in_controller_mode = shard.config().controller_mode;
     departure.begin(services).await;
+    stop_serving(services, departure, in_controller_mode).await;
+    close_log(services).await;
+    if !in_controller_mode {
+        services.election.shards.run_on(shard.ha_shard, last_copies::await_slaves).await;
+    }
+    await_dispatch(shard).await;
+    if !departure.stop.should_restart() {
+        tiering::stop::upload_rest(services.tiering).await;
+    }
+    log_totals(services).await;
+    let is_clean = save_state(services).await;
+    if is_clean {
+        mark_clean(shard, root).await;
+    }
+    if in_controller_mode {
+        departure.finish(services).await;
+    }
+    stop_signal::note_done();
+    shard.run_on_all(|s| async move { s.gate.close() }).await;
+}
+
+/// Ends background tasks, held pulls and registration. Outside controller mode, also closes ports and connections.
+async fn stop_serving(services: &'static Services, departure: &ShutdownContext, in_controller_mode: bool) {
+    let shard = &services.shard;
     state_log::hand_over(services.state_log).await;
     services
         .shards
         .run_on_all(move |services| async move {
             services.shard.stopping.close();
-            if !forwards {
+            if !in_controller_mode {
                 services.forwarding.ports.close();
             }
             for queue in services.shard.queues.all_holding() {
@@ -42,12 +66,17 @@ pub(super) async fn stop(services: &'static Services, root: &Path, departure: &S
         .await;
     hand_over::stop_acting(services.acting).await;
     hand_over::save(services.acting).await;
-    if forwards {
+    if in_controller_mode {
         departure.leave_routes(services).await;
     } else {
         control::unregister(services.control.local()).await;
         shard.run_on_all(|s| async move { s.conns.for_each(|c| c.close("the broker is stopping")) }).await;
     }
+}
+
+/// Appends the last records of the services, and stops the writer.
+async fn close_log(services: &'static Services) {
+    let shard = &services.shard;
     if let Err(e) = transaction::ending::close(services.transactions).await {
         warn!(error = %e, "failed to write op messages; some transactions will be checked again");
     }
@@ -68,17 +97,19 @@ pub(super) async fn stop(services: &'static Services, root: &Path, departure: &S
             }
         })
         .await;
-    if !forwards {
-        services.election.shards.run_on(shard.ha_shard, last_copies::await_slaves).await;
-    }
-    await_dispatch(shard).await;
-    if !departure.stop.should_restart() {
-        tiering::stop::upload_rest(services.tiering).await;
-    }
+}
+
+async fn log_totals(services: &'static Services) {
     delay::log_totals(services.delay);
     transaction::log_totals(services.transactions);
     timer::log_totals(services.timers);
     services.pop.shards.run_on_all(|pop| async move { pop::log_totals(pop) }).await;
+}
+
+/// Saves the state of all services. Returns false if the checkpoint or a table is not saved, so that the next start
+/// must run recovery.
+async fn save_state(services: &'static Services) -> bool {
+    let shard = &services.shard;
     state_log::save(services.state_log).await;
     shard.clock.stop(PhyOffset(shard.marks.written.load(Ordering::Acquire)));
     let mut clean = true;
@@ -86,7 +117,8 @@ pub(super) async fn stop(services: &'static Services, root: &Path, departure: &S
         error!(error = %e, "failed to flush derived files; the next start will rebuild them");
         clean = false;
     }
-    if let Err(e) = timer::save(services.timers, true).await {
+    let is_last_save = true;
+    if let Err(e) = timer::save(services.timers, is_last_save).await {
         warn!(error = %e, "failed to save timer progress; some timer messages will be redelivered");
     }
     if let Err(e) = pop::save_orders(services.pop).await {
@@ -103,20 +135,17 @@ pub(super) async fn stop(services: &'static Services, root: &Path, departure: &S
         error!(error = %e, "failed to save metadata tables");
         clean = false;
     }
-    if clean {
-        if let Err(e) = save_queue_ends(shard, root).await {
-            warn!(error = %e, "failed to record queue end offsets; the next start may not detect lost queue files");
-        }
-        match checkpoint::mark_clean(&shard.io, root).await {
-            Ok(()) => info!("stopped clean"),
-            Err(e) => error!(error = %e, "failed to write the clean shutdown marker; the next start will run recovery"),
-        }
+    clean
+}
+
+async fn mark_clean(shard: &Rc<Shard>, root: &Path) {
+    if let Err(e) = save_queue_ends(shard, root).await {
+        warn!(error = %e, "failed to record queue end offsets; the next start may not detect lost queue files");
     }
-    if forwards {
-        departure.finish(services).await;
+    match checkpoint::mark_clean(&shard.io, root).await {
+        Ok(()) => info!("stopped clean"),
+        Err(e) => error!(error = %e, "failed to write the clean shutdown marker; the next start will run recovery"),
     }
-    stop_signal::note_done();
-    shard.run_on_all(|s| async move { s.gate.close() }).await;
 }
 
 /// Saves the max offset of every queue, so that the next startup can detect lost or zeroed queue files.

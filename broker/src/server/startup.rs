@@ -1,6 +1,10 @@
 //! Starts a broker from its configuration: which role runs on which core, and the order in which components open.
+//!
+//! [`try_run`] runs on the main thread, and blocks until the broker has stopped. Each shard's thread then runs
+//! `shard_thread.rs`, and shard 0 goes on with `services.rs`.
 mod duties;
 mod ha_port;
+mod new_role;
 mod probe;
 mod recovery;
 mod role;
@@ -92,7 +96,7 @@ struct ShardContext {
     findings: Arc<Findings>,
     on_disk: Arc<OnDisk>,
     balancer: ConnectionBalancer,
-    fast_spread: ConnectionBalancer,
+    fast_balancer: ConnectionBalancer,
     store_host: SocketAddr,
     shards: u16,
     writer_shard: ShardId,
@@ -155,6 +159,8 @@ fn try_run(
     if let Err(e) = blocks::reserve(pools.plan.shard_read_cache * shards + WRITE_BUFFERS_BYTES) {
         info!(error = %e, "no huge pages for the write buffers and the block cache");
     }
+
+    // Open the ports.
     let (listeners, mut connections) =
         inherited::take_over().into_iter().partition(|socket| matches!(socket.kind, Kind::Listener(_)));
     let mut ports = Ports { inherited: listeners, restart_tx: config.controller_mode.then(|| restart_tx.clone()) };
@@ -163,6 +169,8 @@ fn try_run(
         0 => None,
         _ => Some(bind(&mut ports, &config, config.fast_listen_addr(), "the fast port, listenPort - 2")?),
     };
+
+    // Recover the store.
     let mut store = config.to_store_config();
     if store.extensions == Extensions::None && store.root.join(EXTENSION_DIR).is_dir() {
         store.extensions = Extensions::Read; // the store has extensions from when they were enabled
@@ -176,6 +184,8 @@ fn try_run(
     let Recovered { opened, timers, timeline, log_end } =
         open_store(&config, &store, findings.clone(), users.clone(), cpus[0], on_long_scan).map_err(in_store)?;
     (config.timer_precision_ms, config.timer_log_file_bytes) = (timers.precision_ms, timers.log_file_bytes);
+
+    // Open the tier, and take a role. Both may wait for other servers.
     let cores = Cores::place(&config, &cpus, shards, disk_interrupt_cpu);
     let spare_cpus = cores.spare(&cpus);
     let tier_cpus = if cpus.len() > WRITER_SERVES_MAX_SHARDS { &spare_cpus } else { &cpus };
@@ -203,10 +213,12 @@ fn try_run(
         BrokerRole::Slave => ha_port::bind_on_slave(&config),
         _ => Some(ha_port::bind(&mut config, &findings)?),
     };
+
+    // Run the shards.
     store.topic_forms.clear(); // needed only for recovery
     store.read_cache_bytes = pools.plan.shard_read_cache;
     let (outcome, outcomes) = flume::unbounded();
-    let balancer = balancer(&config, shards, cores.writer as usize);
+    let new_balancer = balancer(&config, shards, cores.writer as usize);
     let parts = ShardContext {
         directory: wiring::Directory::new(shards as u16),
         store_host: config.store_host(bound.addr.port()),
@@ -226,8 +238,8 @@ fn try_run(
         wires: Wires::new(shards as u16, pools.work.clone()),
         pools,
         tier,
-        balancer: balancer(),
-        fast_spread: balancer(),
+        balancer: new_balancer(),
+        fast_balancer: new_balancer(),
         shards: shards as u16,
         writer_shard: cores.writer,
         ha_shard: placement::replication(shards as u16, cores.writer),
@@ -241,8 +253,8 @@ fn try_run(
         embedded: embedded.as_ref().map(|(_, host)| host.shutdown.clone()),
         restart_tx,
     };
-    let first = ShardZeroContext { bound, fast, connections, departure, beside, embedded, ready, started };
-    run_shards(parts, first, ha, is_pinned.then_some(&cores), &outcomes)?;
+    let of_shard_zero = ShardZeroContext { bound, fast, connections, departure, beside, embedded, ready, started };
+    run_shards(parts, of_shard_zero, ha, is_pinned.then_some(&cores), &outcomes)?;
     // Keep the controller session until here. On a restart it is passed on, so the controller still sees the broker as
     // alive.
     Ok(replicas.map(|(replicas, _)| replicas.end()).unwrap_or_default())

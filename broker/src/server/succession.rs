@@ -1,19 +1,20 @@
 //! The order in which a broker stops serving its clients: for an exit, and in controller mode for a planned change of
 //! master or a restart in a new role. Runs on shard 0.
 //!
-//! A shutdown calls [`ShutdownContext::begin`], `leave_routes` and `finish`, in that order. The *embedded* service is
-//! the gRPC gateway. The *holders* are the slaves that have the end of the master's log, and so can take over without a
-//! loss.
-use crate::control::{self, confirm, registration};
+//! A planned change of master begins with [`prepare`]. A shutdown calls [`ShutdownContext::begin`], `leave_routes` and
+//! `finish`, in that order. `startup/new_role.rs` has the start that follows.
+//!
+//! The *embedded* service is the gRPC gateway. The *holders* are the slaves that have the end of the master's log, and
+//! so can take over without a loss.
+use crate::control::{self, confirm};
 use crate::delivery::pop::Pop;
 use crate::delivery::transaction;
 use crate::handlers::Services;
-use crate::handlers::forwarding::{self, HOLD_MAX, Mode, parting, pops};
+use crate::handlers::forwarding::{self, HOLD_MAX, parting, pops};
 use crate::handlers::replicas;
 use crate::handlers::request::Request;
 use crate::inherited::{Kind, RestartSockets, Socket};
 use crate::replication::election::Election;
-use crate::replication::election::controller::Replicas;
 use crate::replication::election::{last_copies, sync_set};
 use futures_util::future::join_all;
 use std::sync::atomic::Ordering;
@@ -37,14 +38,11 @@ const EMBEDDED_NOTICE: Duration = Duration::from_millis(30);
 const EMBEDDED_STOP_MAX: Duration = Duration::from_secs(6);
 /// How long pops in progress have to respond.
 const POPS_MAX: Duration = Duration::from_millis(500);
-/// The time allowed for a restarted broker to register with the NameServers.
-const REGISTRATION_MAX: Duration = Duration::from_secs(10);
 
-/// Pauses new requests for the master, and waits, with a timeout, until the SyncStateSet has replicated everything that
-/// earlier requests wrote. Returns the log offset at which those writes end.
+/// Waits, with a timeout, until the SyncStateSet has replicated everything that earlier requests wrote. Returns the log
+/// offset at which those writes end. Call after [`forwarding::hold`], so that no new request writes.
 async fn quiesce(services: &'static Services) -> u64 {
     let shard = &services.shard;
-    forwarding::set_mode(services, Mode::Hold).await;
     let settled = async move {
         pops::finish_all(services, POPS_MAX).await;
         shard.barrier().await;
@@ -77,10 +75,9 @@ pub(super) async fn prepare(services: &'static Services, req: &Request<'_>) -> R
     if shard.is_slave() {
         return Ok(Response::ok());
     }
-    // `quiesce` changes the forwarding mode once.
-    let switch = services.forwarding.switches() + 1;
+    let hold = forwarding::hold(services).await;
     let end = quiesce(services).await;
-    spawn_local(serve_after(services, switch, sleep(ELECTION_MAX))).detach();
+    spawn_local(forwarding::end_hold_after(services, hold, sleep(ELECTION_MAX))).detach();
     let holders = services
         .election
         .shards
@@ -88,47 +85,6 @@ pub(super) async fn prepare(services: &'static Services, req: &Request<'_>) -> R
         .await;
     let holders = Vec::from_iter(holders.iter().flatten().map(i64::to_string));
     Ok(Response::ok().with(HOLDERS, holders.join(",")))
-}
-
-/// Resumes serving after `wait`, unless the forwarding mode has changed again since change number `switch`.
-async fn serve_after(services: &Services, switch: u64, wait: impl Future) {
-    wait.await;
-    if services.forwarding.switches() == switch {
-        forwarding::set_mode(services, Mode::Serve).await;
-    }
-}
-
-/// Starts serving on a new master once enough replicas are in sync, or after `HOLD_MAX`. Until then it might have to
-/// refuse writes.
-pub(super) fn begin_serving(services: &'static Services, replicas: &'static Replicas) {
-    let joined = poll::until(HOLD_MAX, move || {
-        !replicas.is_taking_over() && !services.shard.config.borrow().too_few(services.shard.marks.in_sync())
-    });
-    let no_switch_yet = 0;
-    spawn_local(serve_after(services, no_switch_yet, joined)).detach();
-}
-
-/// Starts the control tasks and registration. `former` are inherited NameServer connections, which keep the routes
-/// alive until the broker registers again.
-pub(super) async fn start_control(services: &'static Services, former: Vec<Socket>) {
-    // A broker that restarted as a slave registers only once the new master is serving. If a former master registered
-    // as a slave earlier, the topic routes would have no master.
-    let waits = services.shard.is_slave() && !former.is_empty() && services.shard.config().controller_mode;
-    services.control.local().registration.hold_former(former.into_iter().map(|socket| socket.fd).collect());
-    if waits {
-        control::start_unregistered(services.control.local())
-    } else {
-        control::start(services.control.local()).await
-    }
-    spawn_local(async move {
-        if waits {
-            parting::await_successor(services, REGISTRATION_MAX).await;
-            registration::start(services.control.local());
-        }
-        sleep(REGISTRATION_MAX).await;
-        services.control.local().registration.close_former();
-    })
-    .detach();
 }
 
 /// Whether another member could take over. Without `allAckInSyncStateSet` that includes one that is cut off, since it
@@ -155,17 +111,26 @@ pub(super) struct ShutdownContext {
 }
 
 impl ShutdownContext {
-    /// Begins shutdown: pops finish. In controller mode, a master also resigns in favour of an in-sync slave, and
-    /// client requests are diverted from the store.
+    /// Begins shutdown. The first step depends on who serves the clients afterwards:
+    ///
+    /// | Controller mode | This broker is                        | First step                                    |
+    /// | --------------- | ------------------------------------- | --------------------------------------------- |
+    /// | yes             | an exiting master with other members  | It holds requests, finishes pops and resigns. |
+    /// | yes             | an exiting master without them        | It stops the gateway and finishes pops.       |
+    /// | yes             | a slave, or a master that restarts    | None.                                         |
+    /// | no              | any broker                            | It stops the gateway and finishes pops.       |
+    ///
+    /// In controller mode, client requests are then diverted from the store.
     pub(crate) async fn begin(&self, services: &'static Services) {
         let shard = &services.shard;
-        let forwards = shard.config().controller_mode;
+        let in_controller_mode = shard.config().controller_mode;
         let is_exiting_master = !shard.is_slave() && !self.stop.should_restart();
         if let Some(replicas) = &services.replicas
             && is_exiting_master
             && has_other_members(services).await
         {
             info!("handing over to another member of the SyncStateSet");
+            forwarding::hold(services).await;
             let end = quiesce(services).await;
             services
                 .election
@@ -175,12 +140,12 @@ impl ShutdownContext {
             // The last upload to the tier needs this offset, which cannot be computed once the epoch has ended.
             services.replication.run(|replication| async move { replication.copied_by_all() }).await;
             uringmq_runtime::timeout(ELECTION_MAX, replicas.resign()).await;
-        } else if !forwards || is_exiting_master {
+        } else if !in_controller_mode || is_exiting_master {
             // No other broker will take the gateway's last requests.
             self.stop_embedded().await;
             pops::finish_all(services, POPS_MAX).await;
         }
-        if forwards {
+        if in_controller_mode {
             services.shards.run_on_all(|services| async move { services.forwarding.begin_stop() }).await;
         }
     }
@@ -202,7 +167,8 @@ impl ShutdownContext {
     pub(crate) async fn leave_routes(&self, services: &Services) {
         if self.stop.should_restart() {
             let sockets = control::stop_registering(services.control.local()).into_iter();
-            return self.keep(sockets.map(|fd| Socket { kind: Kind::NameServer, fd, unread: Vec::new() }));
+            self.keep_for_restart(sockets.map(|fd| Socket { kind: Kind::NameServer, fd, unread: Vec::new() }));
+            return;
         }
         if !services.shard.is_slave() {
             parting::await_successor(services, HOLD_MAX).await;
@@ -219,10 +185,11 @@ impl ShutdownContext {
         join_all(ids.clone().map(|id| services.shards.run_on(id, flush))).await;
         self.stop_embedded().await;
         let finish = move |services: &'static Services| async move { parting::finish(services, restarts).await };
-        self.keep(join_all(ids.map(|id| services.shards.run_on(id, finish))).await.into_iter().flatten().flatten());
+        let sockets_by_shard = join_all(ids.map(|id| services.shards.run_on(id, finish))).await;
+        self.keep_for_restart(sockets_by_shard.into_iter().flatten().flatten());
     }
 
-    fn keep(&self, sockets: impl Iterator<Item = Socket>) {
+    fn keep_for_restart(&self, sockets: impl Iterator<Item = Socket>) {
         // The send cannot fail, because the main thread holds the receiver.
         sockets.for_each(|socket| drop(self.restart_tx.try_send(socket)));
     }

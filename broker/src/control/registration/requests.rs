@@ -41,7 +41,9 @@ pub(super) async fn register_pending(
     registration.conns.secure(&shard.config.borrow().transport);
     let conn = server.connect(&registration.conns, &limits, connect_timeout).await?;
     let timeout = Duration::from_millis(config.register_timeout_ms);
-    if !["", address.as_str()].contains(&server.address().as_str()) {
+    let registered_address = server.address();
+    let has_moved = !registered_address.is_empty() && registered_address != address;
+    if has_moved {
         // The old address would time out at the NameServer, which then closes the connection. This comes first, because
         // a NameServer may remove a broker by its id.
         conn.call(request::UNREGISTER_BROKER, &identity(shard, server), &[], timeout).await?;
@@ -60,7 +62,9 @@ pub(super) async fn register_pending(
         }
     }
     let mut all = Parts::new(control, None);
-    if !is_incremental && (!config.force_register || control.topics.borrow().count() > PART_TOPICS) {
+    // A table in several parts needs the comparison even with `forceRegister`, for the versions of its parts.
+    let needs_comparison = !config.force_register || control.topics.borrow().count() > PART_TOPICS;
+    if !is_incremental && needs_comparison {
         all.is_new = is_changed(control, server, &conn, timeout).await?;
     }
     let is_outside_due =
@@ -135,7 +139,7 @@ async fn register_part(
     });
     report_conflict(shard, &config.outside_address, answer.get(OUTSIDE_CONFLICT));
     if shard.is_slave() && !config.controller_mode {
-        control.registration.take_master(answer.get("haServerAddr"), answer.get("masterAddr"));
+        control.registration.record_master(answer.get("haServerAddr"), answer.get("masterAddr"));
     }
     if !answer.body.is_empty() {
         take_order_config(control, &answer.body);

@@ -178,7 +178,7 @@ impl Server {
     }
 
     /// Records a successful registration. Returns true if the NameServer was down or untried before.
-    pub(crate) fn succeeded(&self) -> bool {
+    pub(crate) fn record_success(&self) -> bool {
         self.failures.set(0);
         let previous = self.health.replace(Health::Up);
         previous != Health::Up
@@ -186,7 +186,7 @@ impl Server {
 
     /// Records a failed registration and schedules a full registration after a pause. Returns true for the first of
     /// consecutive failures.
-    pub(crate) fn failed(&self, is_unreachable: bool) -> bool {
+    pub(crate) fn record_failure(&self, is_unreachable: bool) -> bool {
         if let Some(conn) = self.conn.take() {
             conn.close("registration failed");
         }
@@ -275,13 +275,13 @@ mod tests {
     fn a_failure_schedules_a_full_registration_with_backoff() {
         let server = Server::new(HostPort { host: "10.0.0.1".to_owned(), port: 9876 });
         assert_eq!(server.take_pending(), PendingChanges::Everything, "a new one knows nothing");
-        assert!(server.succeeded() && !server.succeeded());
+        assert!(server.record_success() && !server.record_success());
         server.queue(&names(&["a"]));
-        assert!(server.failed(false), "the first of a row");
-        assert!(!server.failed(false));
+        assert!(server.record_failure(false), "the first of a row");
+        assert!(!server.record_failure(false));
         assert_eq!(server.take_pending(), PendingChanges::Everything);
         assert_eq!(server.health(), Health::Down);
-        assert!(server.succeeded(), "it is back");
+        assert!(server.record_success(), "it is back");
         assert_eq!((pause_after(0), pause_after(1), pause_after(30)), (PAUSE_FIRST, PAUSE_FIRST * 2, PAUSE_LAST));
     }
 }

@@ -1,6 +1,10 @@
 //! Forwards client requests from a slave to its master in controller mode. Clients cache topic routes for 30 s, so they
 //! keep sending to a former master. During a role change the requests wait. Each shard does this for its own
 //! connections.
+//!
+//! Intake offers each request to [`try_divert`], which queues it with its [`Client`]. That client's task (`task.rs`)
+//! sends it on a `link.rs` connection, *wrapped* in a `FORWARDED_REQUEST`. The master's side of such a link is
+//! [`accept_link`] and [`try_divert_wrapped`].
 mod aliases;
 mod client;
 mod link;
@@ -41,8 +45,18 @@ const NOT_MASTER: &str = "[REJECTREQUEST]this broker is not serving as master";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     Serve,
+    /// They wait, for at most [`HOLD_MAX`]: this master has just been elected, or is handing over.
     Hold,
     Forward,
+}
+
+/// Identifies one period of [`Mode::Hold`], by shard 0's number of switches when it began.
+#[derive(Clone, Copy)]
+pub(crate) struct HoldId(u64);
+
+impl HoldId {
+    /// The hold in which an elected master starts.
+    pub(crate) const AT_START: HoldId = HoldId(0);
 }
 
 /// A callback that passes a request frame to this broker's own handlers.
@@ -101,7 +115,7 @@ impl Forwarding {
     fn serve_here(&self, services: &'static Services, client: &Client, held: Held) {
         let shard = &services.shard;
         // A master that has paused to hand over must acknowledge nothing that its successor could lack.
-        let hands_over = self.mode.get() == Mode::Hold && self.switches.get() > 0;
+        let hands_over = self.mode.get() == Mode::Hold && !self.is_in(HoldId::AT_START);
         if self.is_stopping.get() || hands_over {
             held.refuse(shard, response::SERVICE_NOT_AVAILABLE, STOPPING);
         } else if held.is_alias_send && shard.is_slave() {
@@ -112,8 +126,8 @@ impl Forwarding {
         }
     }
 
-    pub(crate) fn switches(&self) -> u64 {
-        self.switches.get()
+    fn is_in(&self, hold: HoldId) -> bool {
+        self.mode.get() == Mode::Hold && self.switches.get() == hold.0
     }
 
     /// Starts shutdown on this shard. Afterwards, no new request reaches the store.
@@ -131,45 +145,44 @@ impl Forwarding {
     }
 }
 
-/// Sets the forwarding mode on all shards. Has no effect during shutdown.
-pub(crate) async fn set_mode(services: &Services, mode: Mode) {
+/// Has all shards hold the requests for the master. Call on shard 0.
+pub(crate) async fn hold(services: &Services) -> HoldId {
+    let switches_by_shard = set_mode(services, Mode::Hold).await;
+    HoldId(switches_by_shard[0])
+}
+
+/// Resumes serving after `wait`, unless a later hold or a shutdown has replaced `hold` by then. Call on shard 0.
+pub(crate) async fn end_hold_after(services: &Services, hold: HoldId, wait: impl Future) {
+    wait.await;
+    if services.forwarding.is_in(hold) {
+        set_mode(services, Mode::Serve).await;
+    }
+}
+
+/// Sets the forwarding mode on all shards, and returns each one's number of switches. Has no effect during shutdown.
+async fn set_mode(services: &Services, mode: Mode) -> Vec<u64> {
     let switch = move |services: &'static Services| async move {
         let state = &services.forwarding;
         if !state.is_stopping.get() {
             pause::set(services.pop, mode != Mode::Serve);
             state.switch(mode);
         }
+        state.switches.get()
     };
-    services.shards.run_on_all(switch).await;
+    services.shards.run_on_all(switch).await
 }
 
-/// Intercepts an authorized request that must be forwarded, held or rejected. Returns false if the caller should serve
-/// it. `is_wrapped` means that it arrived in a `FORWARDED_REQUEST`.
-pub(crate) fn diverts(
-    services: &'static Services,
-    conn: &Rc<Conn>,
-    row: &Row,
-    req: &Request<'_>,
-    is_wrapped: bool,
-) -> bool {
+fn changes_registration(row: &Row) -> bool {
+    matches!(row.code, request::HEART_BEAT | request::UNREGISTER_CLIENT)
+}
+
+/// Queues a client's authorized request if it must be forwarded or wait. Returns false if the caller should serve it.
+pub(crate) fn try_divert(services: &'static Services, conn: &Rc<Conn>, row: &Row, req: &Request<'_>) -> bool {
     let shard = &services.shard;
     let state = &services.forwarding;
     let (serves, is_stopping) = (state.mode.get() == Mode::Serve, state.is_stopping.get());
-    if matches!(row.code, request::HEART_BEAT | request::UNREGISTER_CLIENT) {
+    if changes_registration(row) {
         state.client(conn).register(shard, req);
-        if is_wrapped {
-            return is_stopping;
-        }
-    } else if is_wrapped {
-        let is_returned = !serves || state.dismissed.borrow().contains(&conn.id());
-        if is_returned {
-            state.dismissed.borrow_mut().insert(conn.id());
-            shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
-        } else if let Some(empty) = aliases::empty_share(shard, req.cmd) {
-            shard.respond(req.origin, empty);
-            return true;
-        }
-        return is_returned;
     }
     if row.lane == Lane::Write {
         conn.reset_on_crash();
@@ -179,9 +192,13 @@ pub(crate) fn diverts(
     if serves && !has_task {
         return false;
     }
-    let reads = shard.is_slave() && !is_stopping;
-    let own = OwnReads { pulls: reads && shard.config.borrow().slave_read, offsets: reads && !has_task };
-    let is_for_master = rules::is_for_master(row, req.cmd, own) || (reads && aliases::is_query(shard, req.cmd));
+    let is_running_slave = shard.is_slave() && !is_stopping;
+    let own = OwnReads {
+        pulls: is_running_slave && shard.config.borrow().slave_read,
+        offsets: is_running_slave && !has_task,
+    };
+    let is_for_master =
+        rules::is_for_master(row, req.cmd, own) || (is_running_slave && aliases::is_query(shard, req.cmd));
     if is_for_master && !conn.is_servers_own() {
         let client = state.client(conn);
         client.enqueue(shard, req);
@@ -193,6 +210,27 @@ pub(crate) fn diverts(
         state.client(conn).defer(shard, req);
     }
     is_deferred
+}
+
+/// As [`try_divert`], for a request that another broker has forwarded. Such a request is never queued here: if this
+/// broker is not serving, `GO_AWAY` returns it to the sender's queue.
+pub(crate) fn try_divert_wrapped(services: &Services, conn: &Rc<Conn>, row: &Row, req: &Request<'_>) -> bool {
+    let shard = &services.shard;
+    let state = &services.forwarding;
+    if changes_registration(row) {
+        state.client(conn).register(shard, req);
+        return state.is_stopping.get();
+    }
+    if state.mode.get() != Mode::Serve || state.dismissed.borrow().contains(&conn.id()) {
+        state.dismissed.borrow_mut().insert(conn.id());
+        shard.respond(req.origin, Response::err(response::GO_AWAY, NOT_MASTER));
+        return true;
+    }
+    if let Some(empty) = aliases::empty_share(shard, req.cmd) {
+        shard.respond(req.origin, empty);
+        return true;
+    }
+    false
 }
 
 /// Handles `FORWARD_FOR_CLIENT`: sets this connection's peer address to that of the client for which a slave forwards.

@@ -67,9 +67,11 @@ async fn watch_master(services: &Services) {
     state.tasks.is_watching.set(false);
 }
 
+/// Each round connects to the master, and forwards until the link ends or the mode or the master changes. The task ends
+/// when no request is left in the client's queue.
 async fn run(services: &'static Services, client: Rc<Client>) {
     let state = &services.forwarding;
-    while let Some(waited) = end_waits(services, &client) {
+    while let Some(waited) = serve_overdue(services, &client) {
         let master = target(services);
         let next_change = state.changes.at() + 1;
         let changed = || state.changes.reached(next_change);
@@ -92,10 +94,14 @@ async fn run(services: &'static Services, client: Rc<Client>) {
                     failed => record_failure(services, master, failed.and_then(Result::err)),
                 }
             }
-            None if state.mode.get() == Mode::Forward => state.outage.record_failure(None, false, Instant::now()),
+            None if state.mode.get() == Mode::Forward => {
+                let is_final = false; // a master may yet be elected
+                state.outage.record_failure(None, is_final, Instant::now());
+            }
             None => {}
         }
-        uringmq_runtime::timeout((waited / 8).clamp(RETRY_MIN, RETRY_MAX), changed()).await;
+        let retry_pause = (waited / 8).clamp(RETRY_MIN, RETRY_MAX);
+        uringmq_runtime::timeout(retry_pause, changed()).await;
     }
     client.set_has_task(false);
     state.tasks.running.update(|count| count - 1);
@@ -103,7 +109,7 @@ async fn run(services: &'static Services, client: Rc<Client>) {
 
 /// Takes the queued requests that should no longer wait for a master, and serves or refuses them on this broker.
 /// Returns how long the first remaining request has waited.
-fn end_waits(services: &'static Services, client: &Client) -> Option<Duration> {
+fn serve_overdue(services: &'static Services, client: &Client) -> Option<Duration> {
     let shard = &services.shard;
     let state = &services.forwarding;
     let now = Instant::now();
@@ -142,9 +148,11 @@ async fn forward(services: &Services, client: &Client, link: &Link) {
         if let Some(replicas) = &services.replicas {
             replicas.forwarded.fetch_add(sent as u64, Ordering::Relaxed);
         }
-        if !client.conn.is_open()
-            || (uringmq_runtime::timeout(IDLE_MAX, client.wakeup.wait()).await.is_none() && link.is_idle())
-        {
+        if !client.conn.is_open() {
+            return;
+        }
+        let was_woken = uringmq_runtime::timeout(IDLE_MAX, client.wakeup.wait()).await.is_some();
+        if !was_woken && link.is_idle() {
             return;
         }
     }

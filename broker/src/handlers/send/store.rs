@@ -47,6 +47,8 @@ const SET_ON_HALF_MESSAGES: &[&str] = &[
 
 /// The room that a stamp leaves in the properties, for checksums and for what a commit or a timer's copy adds.
 const SPARE_BYTES: usize = 256;
+/// The number of light queues of a message in a batch.
+const NO_LIGHT_QUEUES: usize = 0;
 
 pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Destination<'_>) -> Result<(), BrokerError> {
     let mut stored = StoredProps { kept: props.text.into(), added: send.config.stamp.as_str().into() };
@@ -72,9 +74,9 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
             stored.add_real_queue(real_topic, to.real_queue);
             stored.add(prop::TRANSACTION_ID, uniq_key);
             senders::note(send.services.transactions, send.req.origin.conn, send.requested.topic.id, uniq_key);
+            let bytes_needed = stored.bytes_with_offsets(to.light_queues.len()) + STAMPS_BYTES_MAX + 2 * SPARE_BYTES;
             if let Some(sender) = senders::client_of(send.services.transactions, send.req.origin.conn)
-                && stored.bytes_with_offsets(to.light_queues.len()) + STAMPS_BYTES_MAX + 2 * SPARE_BYTES
-                    <= PROPERTIES_BYTES_MAX
+                && bytes_needed <= PROPERTIES_BYTES_MAX
             {
                 stored.add(prop::TRAN_SENDER, &sender.to_string());
             }
@@ -107,7 +109,7 @@ pub(super) fn message(send: &AdmittedSend<'_>, props: &SendProps<'_>, to: &Desti
         }
     }
     let mut lights = &to.light_queues[..];
-    let is_checked = send.dedups && stored.stamp(send, props.text, send.header.flag, lights.len());
+    let is_checked = send.dedups && stored.add_dedup_stamp(send, props.text, send.header.flag, lights.len());
     if to.deferral.is_some() && !lights.is_empty() {
         // The message enters its light queues only when it is delivered.
         stored.check_room_for_offsets(lights.len())?;
@@ -203,7 +205,8 @@ fn encode_items(send: &AdmittedSend<'_>, run: &mut RunBuilder<'_>) -> Result<(),
         let props = properties::read(send, item.properties, &mut rewritten)?;
         props.check_for_batch(send)?;
         let mut stored = StoredProps { kept: props.text.into(), added: "".into() };
-        run.check_if(send.dedups && stored.stamp(send, props.text, item.flag, 0));
+        let is_checked = send.dedups && stored.add_dedup_stamp(send, props.text, item.flag, NO_LIGHT_QUEUES);
+        run.check_if(is_checked);
         stamp_bytes += stored.added.len();
         let record =
             NewRecord { flag: item.flag, body: item.body, ..record(send, send.requested, &stored.kept, &stored.added) };
@@ -228,7 +231,8 @@ fn encode_inner_batch(
     let kept = message::without(props.text, &[prop::INNER_NUM]);
     let mut stored = StoredProps { kept: kept.into(), added: send.config.stamp.as_str().into() };
     stored.add(prop::INNER_NUM, &messages.to_string());
-    run.check_if(send.dedups && stored.stamp(send, props.text, send.header.flag, 0));
+    let is_checked = send.dedups && stored.add_dedup_stamp(send, props.text, send.header.flag, NO_LIGHT_QUEUES);
+    run.check_if(is_checked);
     let mut record = record(send, send.requested, &stored.kept, &stored.added);
     record.sys_flag |= sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH;
     run.record_late(&record, &props.keys, messages, &[]).map_err(|e| encode_refusal(e, send.config.message_bytes_max))
@@ -332,7 +336,7 @@ impl StoredProps<'_> {
 
     /// Adds the `DEDUP_STAMP` for the properties that the client `sent`, if it fits. Returns whether the writer must
     /// look at the message.
-    fn stamp(&mut self, send: &AdmittedSend<'_>, sent: &str, flag: i32, light_queues: usize) -> bool {
+    fn add_dedup_stamp(&mut self, send: &AdmittedSend<'_>, sent: &str, flag: i32, light_queues: usize) -> bool {
         let identity = Identity::of(sent);
         let has_room = self.bytes_with_offsets(light_queues) + STAMPS_BYTES_MAX + SPARE_BYTES <= PROPERTIES_BYTES_MAX;
         if identity.has_stamp() {

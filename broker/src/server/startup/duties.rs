@@ -1,6 +1,6 @@
 //! What only a master does, and what only a slave does. A role lasts for one start, so these tasks never ask for it.
 //! The methods are in the order of the start's phases, and run on shard 0.
-use super::ShardContext;
+use super::{ShardContext, new_role};
 use crate::delivery::dedup;
 use crate::delivery::delay;
 use crate::delivery::escape;
@@ -19,7 +19,6 @@ use crate::replication::repair::healing;
 use crate::replication::repair::whole_log;
 use crate::replication::state::state_log;
 use crate::replication::state::tables;
-use crate::server::succession;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 
@@ -127,7 +126,7 @@ impl Role {
     /// Last: an elected master stops holding its clients' requests.
     pub(super) fn serve(self, services: &'static Services) {
         if let (Role::Master, Some(replicas)) = (self, &services.replicas) {
-            succession::begin_serving(services, replicas);
+            new_role::begin_serving(services, replicas);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Starts the broker's services on shard 0, once the store is open and every shard runs. The order matters: each phase
 //! says what it needs from those before it. `duties.rs` lists what only a master or only a slave does.
-use super::{EmbeddedServer, ShardContext};
+use super::{EmbeddedServer, ShardContext, new_role};
 use crate::access;
 use crate::control;
 use crate::delivery::delay;
@@ -17,7 +17,6 @@ use crate::replication::state::group_settings;
 use crate::replication::state::state_log;
 use crate::server::error::RunError;
 use crate::server::expiry;
-use crate::server::succession;
 use crate::tiering::start as tiering;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -126,10 +125,10 @@ async fn listen(
     let ports = &services.forwarding.ports;
     spawn_local(listener::accept(main, parts.balancer.clone(), ports.clone())).detach();
     if let Some(fast) = fast {
-        spawn_local(listener::accept(fast, parts.fast_spread.clone(), ports.clone())).detach();
+        spawn_local(listener::accept(fast, parts.fast_balancer.clone(), ports.clone())).detach();
     }
     spawn_local(access::upkeep::watch_files(services.access)).detach();
-    succession::start_control(services, name_servers).await;
+    new_role::start_control(services, name_servers).await;
 }
 
 /// Starts expiry, the tier, periodic saves, repairs and statistics. The delivery services must run, because expiry asks
@@ -158,7 +157,7 @@ async fn maintain(services: &'static Services, parts: &ShardContext) {
 async fn resume(parts: &ShardContext, clients: Vec<Socket>) {
     for Socket { kind, fd, unread } in clients {
         if let Kind::Client { peer, fast } = kind {
-            listener::resume(if fast { &parts.fast_spread } else { &parts.balancer }, fd, peer, unread).await;
+            listener::resume(if fast { &parts.fast_balancer } else { &parts.balancer }, fd, peer, unread).await;
         }
     }
 }

@@ -63,40 +63,18 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<&'static Servi
     let io = Io::new();
     let config = &parts.config;
     let opened = &parts.opened;
-    let mut log = None;
-    let mut writer = None;
-    if id == parts.writer_shard {
-        let ops = (!config.operation_log_path.is_empty()).then(OpLog::default);
-        let log_io = ops.clone().map_or_else(|| io.clone(), Io::recording);
-        let mut appender = Log::open(log_io, &parts.store, opened.min, opened.end).await?;
-        if config.uses_ring() {
-            let is_of_store =
-                |error: &StoreError| matches!(error, StoreError::File { path, .. } if *path != config.ring_dir);
-            match Ring::create(&io, &parts.store, &config.ring_dir, config.ring_bytes).await {
-                Ok(ring) => appender.attach_ring(ring),
-                // Every record then takes the path of those that the ring cannot hold.
-                Err(error) if error.is_no_space() && is_of_store(&error) => {
-                    warn!(%error, "failed to record the ring; sends wait for their write until the next start");
-                }
-                Err(error) => return Err(OpenError::Ring(error)),
-            }
-        }
-        let keeper = appender.keeper();
-        let copier = match config.role {
-            BrokerRole::Slave => Some(Copier::new(appender)),
-            _ => {
-                log = Some(appender);
-                None
-            }
-        };
-        writer = Some(Writer::new(keeper, ops, copier));
-    }
-    if id == placement::indexer(parts.shards) && !config.index_enabled {
-        remove_index(&io, config).await?;
-    }
-    let index = if id == placement::indexer(parts.shards) && config.index_enabled {
+    let (writer, log) = if id == parts.writer_shard {
+        let (writer, log) = open_writer(&io, parts).await?;
+        (Some(writer), log)
+    } else {
+        (None, None)
+    };
+    let index = if id != placement::indexer(parts.shards) {
+        None
+    } else if config.index_enabled {
         Some(open_index(&io, parts).await?)
     } else {
+        remove_index(&io, config).await?;
         None
     };
     let dispatch = dispatch::Cursor::new(opened.end, opened.last_store_timestamp_ms);
@@ -167,6 +145,32 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<&'static Servi
     Ok(services)
 }
 
+/// Opens the commit log for appending. A slave's log goes into the writer's `Copier`. A master's is returned, for the
+/// task that writes it.
+async fn open_writer(io: &Io, parts: &ShardContext) -> Result<(Writer, Option<Log>), OpenError> {
+    let (config, opened) = (&parts.config, &parts.opened);
+    let ops = (!config.operation_log_path.is_empty()).then(OpLog::default);
+    let log_io = ops.clone().map_or_else(|| io.clone(), Io::recording);
+    let mut appender = Log::open(log_io, &parts.store, opened.min, opened.end).await?;
+    if config.uses_ring() {
+        let is_of_store =
+            |error: &StoreError| matches!(error, StoreError::File { path, .. } if *path != config.ring_dir);
+        match Ring::create(io, &parts.store, &config.ring_dir, config.ring_bytes).await {
+            Ok(ring) => appender.attach_ring(ring),
+            // Every record then takes the path of those that the ring cannot hold.
+            Err(error) if error.is_no_space() && is_of_store(&error) => {
+                warn!(%error, "failed to record the ring; sends wait for their write until the next start");
+            }
+            Err(error) => return Err(OpenError::Ring(error)),
+        }
+    }
+    let keeper = appender.keeper();
+    Ok(match config.role {
+        BrokerRole::Slave => (Writer::new(keeper, ops, Some(Copier::new(appender))), None),
+        _ => (Writer::new(keeper, ops, None), Some(appender)),
+    })
+}
+
 async fn open_index(io: &Io, parts: &ShardContext) -> Result<Index, StoreError> {
     let index = Index::open(io.clone(), &parts.store).await?;
     open::index_again(io, &parts.store, &parts.opened, &index).await?;
@@ -191,6 +195,7 @@ async fn remove_index(io: &Io, config: &BrokerConfig) -> Result<(), StoreError> 
     failure.map_or(Ok(()), |source| Err(StoreError::File { op: "empty", path: dir, source }))
 }
 
+/// Spawns the tasks of every shard, and then those of the writer shard. Only a master's writer shard has a `log`.
 fn spawn_roles(services: &'static Services, log: Option<Log>, config: &BrokerConfig) {
     let shard = &services.shard;
     spawn_local(async move {
@@ -240,7 +245,7 @@ fn spawn_roles(services: &'static Services, log: Option<Log>, config: &BrokerCon
 /// Serves requests until shutdown. Shard 0 also starts the services and runs the shutdown sequence.
 async fn serve(services: &'static Services, parts: ShardContext, first: Option<ShardZeroContext>) {
     let shard = &services.shard;
-    for (balancer, fast) in [(parts.balancer.clone(), false), (parts.fast_spread.clone(), true)] {
+    for (balancer, fast) in [(parts.balancer.clone(), false), (parts.fast_balancer.clone(), true)] {
         let service = Rc::new(BrokerService { services, fast });
         let limits = Limits { idle_ms: parts.config.idle_seconds.saturating_mul(1000), ..Limits::default() };
         spawn_local(listener::serve(

@@ -49,7 +49,7 @@ fn encode(all: &AdmittedSend<'_>, item: &BatchItem<'_>, run: &mut RunBuilder<'_>
         stored.add(prop::UNIQ_KEY, id);
     }
     let light_queues = 0;
-    let is_stamped = send.dedups && stored.stamp(send, props.text, item.flag, light_queues);
+    let is_stamped = send.dedups && stored.add_dedup_stamp(send, props.text, item.flag, light_queues);
     run.check_if(is_stamped);
     let keys = KeyProps { uniq_key: props.keys.uniq_key.or(generated.as_deref()), ..props.keys };
     let record = NewRecord { body, ..record(send, send.requested, &stored.kept, &stored.added) };
