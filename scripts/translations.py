@@ -40,7 +40,7 @@ SOURCES = {
         "broker/src/replication/election/probe.rs",
         "broker/src/replication/log_copy/slave/intake.rs",
         "broker/src/replication/log_copy/slave/known_master.rs",
-        "broker/src/replication/repair/whole_log/extent.rs",
+        "broker/rules/src/repair/extent.rs",
         "broker/src/server/start_checks.rs",
         "broker/src/tiering/read_only.rs",
         "broker/src/tiering/retention.rs",

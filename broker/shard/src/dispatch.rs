@@ -326,7 +326,7 @@ impl Shard {
                     "queue offsets restarted at 0 on the master; recreating the queue"
                 );
                 self.offsets.remove_queue(e.key);
-                queue = self.queues.begin_anew(queue);
+                queue = self.queues.replace_with_empty(queue);
             }
             // An empty queue starts at this offset, because earlier messages predate this slave's log.
             1.. if self.is_slave() => _ = queue.cq.begin_at(e.queue_offset),
@@ -505,7 +505,7 @@ impl Shard {
         self.dispatch_one(&e, Some(d.properties), woken);
         if has_light_queues {
             dispatch::for_each_light_queue(d, |light| {
-                let has_expired = is_former(&self.dispatch.lite_starts.borrow(), light.topic, light.phy);
+                let has_expired = predates_recreation(&self.dispatch.lite_starts.borrow(), light.topic, light.phy);
                 if has_expired {
                     return;
                 }
@@ -521,7 +521,7 @@ impl Shard {
 pub type LiteStartOffsets = HashMap<Arc<str>, PhyOffset>;
 
 /// Whether the record at log offset `phy` was stored before the lite topic `queue` expired and was recreated.
-pub fn is_former(starts: &LiteStartOffsets, queue: &str, phy: PhyOffset) -> bool {
+pub fn predates_recreation(starts: &LiteStartOffsets, queue: &str, phy: PhyOffset) -> bool {
     starts.get(queue).is_some_and(|begins| phy < *begins)
 }
 

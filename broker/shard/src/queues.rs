@@ -8,7 +8,7 @@
 //!
 //! | Method | Use it when | The queue is | Its files are | Its held pulls |
 //! | --- | --- | --- | --- | --- |
-//! | `begin_anew` | It restarts or is rebuilt | Replaced | Deleted in the background | Move over |
+//! | `replace_with_empty` | It restarts or is rebuilt | Replaced | Deleted in the background | Move over |
 //! | `discard` | It has only deleted messages | Replaced, then removed if unused | Gone on return | Move over |
 //! | `drop_deleted` | Its topic's id is gone | Removed | Deleted in the background | Are left to the caller |
 //! | `drop_changed` | Its topic's type differs | Removed | Kept | Are left to the caller |
@@ -320,7 +320,7 @@ impl Queues {
     }
 
     /// Replaces `former` with an empty queue, and deletes its files in the background.
-    pub fn begin_anew(&self, former: Rc<Queue>) -> Rc<Queue> {
+    pub fn replace_with_empty(&self, former: Rc<Queue>) -> Rc<Queue> {
         let key = former.key;
         let queue = self.put_empty(key, former.cq.form(), former.topic.clone());
         queue.held.swap(&former.held);
@@ -344,7 +344,7 @@ impl Queues {
     /// recreated topic.
     pub async fn discard(&self, former: Rc<Queue>, begins: PhyOffset) -> Result<(), StoreError> {
         // The replacement queue receives any entries that arrive while the old files are deleted.
-        let next = self.begin_anew(former.clone());
+        let next = self.replace_with_empty(former.clone());
         next.known_to.set(begins);
         former.cq.destroy().await?;
         if next.cq.max().0 == 0 && next.held.borrow().is_empty() && !self.is_stale(&next) {
@@ -389,7 +389,7 @@ impl Queues {
     }
 
     /// The queues with held pulls.
-    pub fn all_holding(&self) -> Vec<Rc<Queue>> {
+    pub fn all_with_held_pulls(&self) -> Vec<Rc<Queue>> {
         let holding = self.with_held_pulls.borrow();
         holding.iter().filter_map(|key| self.get(*key)).filter(|queue| !queue.held.borrow().is_empty()).collect()
     }

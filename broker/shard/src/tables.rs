@@ -119,7 +119,7 @@ impl Shard {
             self.events().queues_deleted(gone.iter().map(|queue| queue.key).collect());
         }
         if effects.type_changed && self.is_slave() {
-            let holding = self.queues.all_holding();
+            let holding = self.queues.all_with_held_pulls();
             if self.queues.drop_changed(&topics) {
                 self.dispatch_again();
             }

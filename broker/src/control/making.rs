@@ -91,22 +91,22 @@ impl Deletions {
 
     /// Waits for the other deletions, and begins one that may concern any topic.
     pub(crate) async fn begin_after_others(self: &Rc<Self>) -> Deleting {
-        self.over().await;
+        self.await_none().await;
         self.begin()
     }
 
     /// As [`Deletions::begin_after_others`], for the deletion of one topic or group.
     pub(crate) async fn begin_alone(self: &Rc<Self>, subject: &str) -> Deleting {
-        self.over().await;
+        self.await_none().await;
         self.subject.replace(Some(subject.into()));
         let mut deleting = self.begin();
         deleting.has_subject = true;
         deleting
     }
 
-    /// Like [`Deletions::over`], for a retry or dead-letter topic. Its name contains those of its group and of the
+    /// Like [`Deletions::await_none`], for a retry or dead-letter topic. Its name contains those of its group and of the
     /// original topic, so it need not wait while many others are deleted.
-    pub(crate) async fn over_for(&self, derived: &str) {
+    pub(crate) async fn await_related(&self, derived: &str) {
         let must_wait = || {
             let running = self.begun.get() - self.ended.at();
             let is_unrelated = self.subject.borrow().as_deref().is_some_and(|subject| !derived.contains(subject));
@@ -124,7 +124,7 @@ impl Deletions {
 
     /// Waits until no deletion is in progress. A topic created before the next await cannot find a deleted topic's
     /// files.
-    pub(crate) async fn over(&self) {
+    pub(crate) async fn await_none(&self) {
         while self.pending() {
             self.ended.reached(self.begun.get()).await;
         }
@@ -195,7 +195,7 @@ pub(crate) async fn purge(
     }
     // A send that was admitted before the deletion can be stored after it.
     let end = if shard.is_slave() { now.phy } else { dispatched_to(shard, ids).await.max(now.phy) };
-    record(control, gone, |topic| deleted_at(topic).map_or(end, |phy| phy.0)).await;
+    record_deletions(control, gone, |topic| deleted_at(topic).map_or(end, |phy| phy.0)).await;
     remove_queues(control, gone).await;
     if shard.is_slave() {
         return settled;
@@ -206,7 +206,7 @@ pub(crate) async fn purge(
     // A light queue cannot be hidden, so it took messages until its removal. Lite topics take them through their
     // parent.
     let lights = gone.iter().filter(|name| names::is_light_queue(name) && names::lite_parts(name).is_none());
-    record(control, &Vec::from_iter(lights.cloned()), |_| shard.marks.durable().0).await;
+    record_deletions(control, &Vec::from_iter(lights.cloned()), |_| shard.marks.durable().0).await;
     // Wait until every shard has dispatched the deleted topics' records. Dispatch looks up queues by topic name, so a
     // lagging shard would add those records to a recreated topic.
     shard.run_on_all_at_once(|s| async move { s.caught_up().await }).await;
@@ -274,7 +274,7 @@ async fn end_generations(
 }
 
 /// A failure is only logged, because a full disk must not prevent a deletion.
-pub(crate) async fn record(control: &Control, topics: &[Arc<str>], deleted_at: impl Fn(&str) -> u64) {
+pub(crate) async fn record_deletions(control: &Control, topics: &[Arc<str>], deleted_at: impl Fn(&str) -> u64) {
     if let Err(error) = deletions_file::record(control, topics.iter().map(|topic| &**topic), deleted_at).await {
         warn!(%error, "failed to record topic deletions; until a retry succeeds, a crash may bring their queues back");
     }
@@ -324,7 +324,7 @@ mod tests {
     fn a_retry_topic_waits_only_for_deletions_that_may_concern_it() {
         block_on(async {
             let deletions = Rc::new(Deletions::default());
-            let waits = async |topic| poll_once(deletions.over_for(topic)).await.is_none();
+            let waits = async |topic| poll_once(deletions.await_related(topic)).await.is_none();
             let of_orders = deletions.begin_alone("orders").await;
             assert!(waits("%RETRY%billing_orders").await && !waits("%RETRY%billing_refunds").await);
             let of_any = deletions.begin();
@@ -340,9 +340,9 @@ mod tests {
     fn new_topics_wait_for_every_deletion() {
         block_on(async {
             let deletions = Rc::new(Deletions::default());
-            deletions.over().await;
+            deletions.await_none().await;
             let (first, second) = (deletions.begin(), deletions.begin());
-            let mut over = std::pin::pin!(deletions.over());
+            let mut over = std::pin::pin!(deletions.await_none());
             assert!(poll_once(&mut over).await.is_none());
             drop(second);
             assert!(poll_once(&mut over).await.is_none() && deletions.pending());

@@ -321,7 +321,7 @@ pub(crate) async fn ensure_saved_topic(control: &Control, name: &str) -> Result<
 /// As [`ensure_saved_topic`], and adds queues until the topic has that many.
 pub(crate) async fn ensure_saved_queues(control: &Control, name: &str, queues: i32) -> Result<Arc<Topic>, BrokerError> {
     if making::is_purging(control, name) {
-        control.deletions.over().await;
+        control.deletions.await_none().await;
     }
     let mut topic = ensure_topic(control, name, queues, 0)?;
     if queues > 1 && topic.config.read_queue_nums < queues {
@@ -339,7 +339,7 @@ pub(crate) async fn ensure_saved_queues(control: &Control, name: &str, queues: i
 /// Adds placeholders for topics that a slave finds in the replicated log before it has their configuration. On return,
 /// every shard builds their queues. `names` gives each topic's observed queue count and format. Must run on shard 0.
 pub(crate) async fn adopt_topics(control: &Control, names: std::collections::BTreeMap<String, (u32, QueueType)>) {
-    control.deletions.over().await;
+    control.deletions.await_none().await;
     let names = names.into_iter().map(|(name, (queues, form))| (name, queues, form));
     if control.topics.adopt(names) {
         control.topics.adopted.set();

@@ -149,7 +149,7 @@ fn defer_past_deletions(services: &'static Services, req: &Request<'_>) -> Answe
     let (again, task) = (forward_of(req), shard.memory.task(req.frame.len()));
     spawn_local(async move {
         let _task = task;
-        services.control.local().deletions.over().await;
+        services.control.local().deletions.await_none().await;
         shard.mesh.push(shard.id, Msg::Forward(Box::new(again)));
     })
     .detach();

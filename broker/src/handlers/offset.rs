@@ -222,7 +222,7 @@ fn commit_early(services: &'static Services, origin: Origin, h: &UpdateConsumerO
     spawn_local(async move {
         let name = topic.clone();
         let made = services.control.run(move |control| async move {
-            control.deletions.over().await;
+            control.deletions.await_none().await;
             control.topics.create_light_queues(std::iter::once(name.as_str()))?;
             Ok::<_, BrokerError>(queue_key(&control.shard, &name, 0))
         });

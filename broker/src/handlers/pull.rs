@@ -42,7 +42,7 @@ enum Forbidden {
 }
 
 /// Why a pull gets no subscription.
-enum Refusal {
+enum NoSubscription {
     /// `NO_PERMISSION`, with its remark and `forbiddenType`.
     Forbidden(String, Forbidden),
     Error(BrokerError),
@@ -103,14 +103,14 @@ pub(crate) fn pull_message(services: &'static Services, req: &Request<'_>) -> Re
         return Err(BrokerError::refused(code::INVALID_PARAMETER, remark));
     }
     let subscription = if h.has(pull_flag::SUBSCRIPTION) {
-        subscription_in_request(shard, &h).map_err(Refusal::Error)
+        subscription_in_request(shard, &h).map_err(NoSubscription::Error)
     } else {
         subscription_from_heartbeats(shard, req.origin.conn, &h, &group)
     };
     let filter = match subscription {
         Ok(filter) => filter,
-        Err(Refusal::Forbidden(remark, kind)) => return forbidden(remark, kind),
-        Err(Refusal::Error(error)) => return Err(error),
+        Err(NoSubscription::Forbidden(remark, kind)) => return forbidden(remark, kind),
+        Err(NoSubscription::Error(error)) => return Err(error),
     };
     if filter.expression_type != EXPRESSION_TAG && !config.property_filter {
         let remark = format!("The broker does not support consumer to filter message by {}", filter.expression_type);
@@ -235,8 +235,8 @@ fn subscription_in_request(shard: &Shard, h: &PullMessage<'_>) -> Result<Arc<Sub
             EXPRESSION_SQL92 => shard.filters.get(&parsed.expression).map_err(|e| e.to_string()),
             _ => Err("expressionType is neither TAG nor SQL92".to_owned()),
         };
-        let expression =
-            compiled.map_err(|why| BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, format!("{FAILED}: {why}")))?;
+        let expression = compiled
+            .map_err(|why| BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, format!("{FAILED}: {why}")))?;
         parsed.sql = Some(Sql { expression, version: h.sub_version });
     }
     Ok(Arc::new(parsed))
@@ -248,19 +248,20 @@ fn subscription_from_heartbeats(
     conn: ConnId,
     h: &PullMessage<'_>,
     group: &Group,
-) -> Result<Arc<Subscription>, Refusal> {
-    let with_faq = |what: &str, code: i32| Err(Refusal::Error(BrokerError::refused(code, format!("{what}{FAQ}"))));
+) -> Result<Arc<Subscription>, NoSubscription> {
+    let with_faq =
+        |what: &str, code: i32| Err(NoSubscription::Error(BrokerError::refused(code, format!("{what}{FAQ}"))));
     let Some(online) = &group.online else {
         return with_faq("the consumer's group info not exist", code::SUBSCRIPTION_NOT_EXIST);
     };
     let (subscription, is_broadcasting) = registered(shard, conn, h, online);
     if is_broadcasting && !group.config.consume_broadcast_enable {
         let remark = format!("the consumer group[{}] can not consume by broadcast way", group.name);
-        return Err(Refusal::Forbidden(remark, Forbidden::Broadcasting));
+        return Err(NoSubscription::Forbidden(remark, Forbidden::Broadcasting));
     }
     if group.forbidden.iter().any(|t| t == h.topic) {
         let remark = format!("the consumer group[{}] is forbidden for topic[{}]", group.name, h.topic);
-        return Err(Refusal::Forbidden(remark, Forbidden::Subscription));
+        return Err(NoSubscription::Forbidden(remark, Forbidden::Subscription));
     }
     let Some(subscription) = subscription else {
         return with_faq("the consumer's subscription not exist", code::SUBSCRIPTION_NOT_EXIST);
@@ -273,10 +274,10 @@ fn subscription_from_heartbeats(
     if subscription.expression_type != EXPRESSION_TAG {
         const NONE: &str = "The broker's consumer filter data is not exist!Your expression may be wrong!";
         match &subscription.sql {
-            None => return Err(Refusal::Error(BrokerError::refused(code::FILTER_DATA_NOT_EXIST, NONE))),
+            None => return Err(NoSubscription::Error(BrokerError::refused(code::FILTER_DATA_NOT_EXIST, NONE))),
             Some(sql) if sql.version < h.sub_version => {
                 let remark = "The broker's consumer filter data is not latest";
-                return Err(Refusal::Error(BrokerError::refused(code::FILTER_DATA_NOT_LATEST, remark)));
+                return Err(NoSubscription::Error(BrokerError::refused(code::FILTER_DATA_NOT_LATEST, remark)));
             }
             Some(_) => {}
         }

@@ -45,7 +45,7 @@ pub(super) async fn create_all(
     let control = services.control.local();
     check_all(services, req, &wanted)?;
     resize::prepare(services, &wanted).await?;
-    control.deletions.over().await;
+    control.deletions.await_none().await;
     // Other requests may have changed the table meanwhile.
     check_all(services, req, &wanted)?;
     let mut changed: Vec<Arc<str>> = Vec::new();

@@ -80,7 +80,7 @@ async fn undelete(services: &Services, h: &UndeleteTopic<'_>) -> Result<u64, Bro
     let shard = &services.shard;
     let tier = tier_of_master(shard)?;
     let control = services.control.local();
-    control.deletions.over().await;
+    control.deletions.await_none().await;
     // An earlier request may have failed to save a table after it had begun.
     let is_requested =
         |name: &str, deletion: u64| name == h.topic && h.deletion.is_none_or(|wanted| wanted as u64 == deletion);
@@ -170,7 +170,7 @@ pub(crate) async fn resume(services: &Services) {
 
 /// Finds a deletion that only the tier has undone. The tier neither lists nor erases such a topic.
 async fn find_abandoned(services: &Services, tier: &Tier) -> Option<(Arc<str>, u64)> {
-    services.control.local().deletions.over().await;
+    services.control.local().deletions.await_none().await;
     let table = services.shard.generations.borrow().clone();
     for (index, name) in tier.undeleted_topics().into_iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;

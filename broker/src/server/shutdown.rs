@@ -59,7 +59,7 @@ async fn stop_serving(services: &'static Services, departure: &ShutdownContext, 
             if !in_controller_mode {
                 services.forwarding.ports.close();
             }
-            for queue in services.shard.queues.all_holding() {
+            for queue in services.shard.queues.all_with_held_pulls() {
                 services.shard.release_held(&queue);
             }
         })

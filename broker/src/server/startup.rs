@@ -303,7 +303,7 @@ fn marks_at_start(opened: &Opened, replicas: Option<&Replicas>) -> Marks {
         // it is used only to acknowledge records written after startup.
         replicated: AtomicU64::new(if replicas.is_some() { opened.end.0 } else { 0 }),
         confirmed: AtomicU64::new(0),
-        in_sync: AtomicU64::new(replicas.map_or(0, |of| of.first.set.len() as u64)),
+        in_sync: AtomicU64::new(replicas.map_or(0, |of| of.view_at_start.set.len() as u64)),
         following: AtomicU64::new(0),
         slaves: AtomicU64::new(0),
         disk_full: AtomicU64::new(0),

@@ -137,8 +137,7 @@ impl ShutdownContext {
                 .shards
                 .run_on(shard.ha_shard, move |election| last_copies::keep_only_holders(election, end))
                 .await;
-            // The last upload to the tier needs this offset, which cannot be computed once the epoch has ended.
-            services.replication.run(|replication| async move { replication.copied_by_all() }).await;
+            services.replication.run(|replication| async move { replication.record_last_upload_offset() }).await;
             uringmq_runtime::timeout(ELECTION_MAX, replicas.resign()).await;
         } else if !in_controller_mode || is_exiting_master {
             // No other broker will take the gateway's last requests.

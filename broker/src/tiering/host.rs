@@ -83,7 +83,7 @@ async fn retentions(tiering: &Tiering, topics: Vec<Arc<str>>) -> Vec<Retention> 
         yield_periodically(index, STATISTICS_ROWS).await;
         // During its deletion, a topic has left the table before it has remains.
         if retention::of(&tiering.shard, topic) == Retention::Unknown {
-            tiering.control.local().deletions.over().await;
+            tiering.control.local().deletions.await_none().await;
         }
         all.push(retention::of(&tiering.shard, topic));
     }
@@ -107,7 +107,7 @@ async fn is_uploading(tiering: &Tiering, address: Option<Arc<str>>) -> Option<bo
 
 /// The table of generations, once no deletion is in progress.
 async fn settled_generations(tiering: &Tiering) -> Arc<Generations> {
-    tiering.control.local().deletions.over().await;
+    tiering.control.local().deletions.await_none().await;
     tiering.shard.generations.borrow().clone()
 }
 

@@ -86,7 +86,7 @@ pub(super) async fn begin(tiering: &Tiering) -> Result<Begun, BrokerError> {
     };
     // Wait for topic deletions in progress, which a failover may still undo. A finished deletion has its record in the
     // commit log, so the snapshot is not committed before that record is replicated.
-    control.deletions.over().await;
+    control.deletions.await_none().await;
     let generations = shard.generations.borrow().clone();
     control.tables_saved().await?;
     persist::save_offsets(control).await?;

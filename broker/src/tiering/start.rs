@@ -180,7 +180,7 @@ pub(crate) fn start(tiering: &'static Tiering, shard_zero: flume::Sender<Msg>) {
         .detach();
         return;
     };
-    let epoch = tiering.replicas.as_ref().map_or(0, |replicas| replicas.first.epoch.max(0) as u32);
+    let epoch = tiering.replicas.as_ref().map_or(0, |replicas| replicas.view_at_start.epoch.max(0) as u32);
     let address = shard.config().broker_addr(shard.store_host.port());
     tier.start(
         if shard.is_slave() { Role::Slave } else { Role::Master { epoch, address } },

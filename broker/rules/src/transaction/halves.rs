@@ -224,7 +224,7 @@ impl Halves {
     /// Like [`Self::pass`], but returns false while a commit or rollback of that half message is in progress. That can
     /// still fail, and the scan must then find the message again.
     #[must_use]
-    pub(super) fn try_pass(&mut self, offset: u64) -> bool {
+    pub(super) fn try_advance_scan(&mut self, offset: u64) -> bool {
         if self.state(offset) == State::Claimed {
             return false;
         }
@@ -313,9 +313,9 @@ mod tests {
     fn the_scan_stops_at_a_half_message_whose_commit_is_in_progress() {
         let mut halves = Halves::default();
         halves.claim(0);
-        assert_eq!((halves.try_pass(0), halves.next()), (false, 0));
+        assert_eq!((halves.try_advance_scan(0), halves.next()), (false, 0));
         halves.end(0);
-        assert_eq!((halves.try_pass(0), halves.next()), (true, 1));
+        assert_eq!((halves.try_advance_scan(0), halves.next()), (true, 1));
         assert_eq!(halves.take_unwritten(100), [0]);
     }
 

@@ -137,8 +137,8 @@ impl Ledger {
 
     /// Advances the scan past `offset`. Returns false while a commit or rollback of that half message is in progress.
     #[must_use]
-    pub fn try_pass(&mut self, offset: u64) -> bool {
-        self.halves.try_pass(offset)
+    pub fn try_advance_scan(&mut self, offset: u64) -> bool {
+        self.halves.try_advance_scan(offset)
     }
 
     pub fn progress(&mut self) -> Progress {
@@ -193,7 +193,7 @@ mod tests {
         let mut ledger = Ledger::default();
         for (old, new) in [(0, 10), (10, 20)] {
             ledger.requeued(old, new);
-            assert!(ledger.try_pass(old));
+            assert!(ledger.try_advance_scan(old));
         }
         ledger
     }
@@ -204,7 +204,7 @@ mod tests {
             let mut ledger = checked_twice();
             let grant = claim(&mut ledger, 0, named).unwrap();
             assert_eq!(claim(&mut ledger, 0, 20), Err(Claim::Ended), "while {named} is claimed");
-            assert!(ledger.is_open(20) && !ledger.try_pass(20));
+            assert!(ledger.is_open(20) && !ledger.try_advance_scan(20));
             ledger.finish(grant);
             for again in [0, 10, 20] {
                 assert_eq!(claim(&mut ledger, 0, again), Err(Claim::Ended), "{named}, then {again}");
@@ -228,7 +228,7 @@ mod tests {
         let (discarded, ended) = (0, 1);
         let mut ledger = Ledger::default();
         ledger.discard(discarded);
-        assert!(ledger.try_pass(discarded) && ledger.try_pass(ended));
+        assert!(ledger.try_advance_scan(discarded) && ledger.try_advance_scan(ended));
         assert_eq!(claim(&mut ledger, ended, ended), Err(Claim::Past));
 
         let failed = claim(&mut ledger, discarded, discarded).unwrap();
@@ -246,7 +246,7 @@ mod tests {
         let grant = claim(&mut ledger, 0, 0).unwrap();
         ledger.discard(0);
         ledger.finish(grant);
-        assert!(ledger.try_pass(0));
+        assert!(ledger.try_advance_scan(0));
         assert_eq!(claim(&mut ledger, 0, 0), Err(Claim::Past));
     }
 
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(offsets, [0]);
         ledger.op_written(0, &offsets);
         assert_eq!(ledger.progress(), Progress { half: 0, op: 0 });
-        assert!(ledger.try_pass(0));
+        assert!(ledger.try_advance_scan(0));
         assert_eq!(ledger.progress(), Progress { half: 1, op: 1 });
     }
 

@@ -32,17 +32,17 @@ pub(crate) async fn follow(lite: &Lite, lives: LiteStartOffsets) {
         std::future::ready(())
     };
     lite.shard.run_on_all(record).await;
-    lite.control.local().deletions.over().await;
+    lite.control.local().deletions.await_none().await;
     let gone: Vec<Arc<str>> = lives.keys().cloned().collect();
-    end_at_slave(lite, &gone, |queue| lives.get(queue).copied()).await;
+    delete_on_slave(lite, &gone, |queue| lives.get(queue).copied()).await;
 }
 
 /// Deletes lite topics that were deleted or expired on the master. `next_life` returns the commit log offset from which
 /// messages belong to a recreated topic of the same name; see [`making::finish_deletion`]. Call on shard 0 of a slave.
-pub(crate) async fn end_at_slave(lite: &Lite, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
+pub(crate) async fn delete_on_slave(lite: &Lite, gone: &[Arc<str>], next_life: impl Fn(&str) -> Option<PhyOffset>) {
     let control = lite.control.local();
     let deleting = control.deletions.begin();
-    making::record(control, gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
+    making::record_deletions(control, gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
     control.topics.delete(gone.iter().map(|name| &**name));
 
     if let Err(e) = making::finish_deletion(control, deleting, gone, None, next_life).await {

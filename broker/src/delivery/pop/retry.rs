@@ -176,7 +176,7 @@ pub(crate) async fn dead_letter_topic(pop: &Pop, group: &str) -> Result<Arc<Topi
     saved_topic(pop, names::dlq_topic(group), None, 1).await
 }
 
-/// Like [`control::ensure_saved_topic`], but callable on any shard. Creates nothing if `popped_topic` has been
+/// Like [`control::ensure_saved_queues`], but callable on any shard. Creates nothing if `popped_topic` has been
 /// deleted.
 async fn saved_topic(
     pop: &Pop,
@@ -188,7 +188,7 @@ async fn saved_topic(
 }
 
 async fn create(pop: &Pop, name: String, popped_topic: Option<String>, queues: i32) -> Result<Arc<Topic>, BrokerError> {
-    pop.control.local().deletions.over_for(&name).await;
+    pop.control.local().deletions.await_related(&name).await;
     if let Some(deleted) = popped_topic.filter(|topic| pop.shard.topic(topic).is_none()) {
         return Err(BrokerError::NoTopic(deleted));
     }

@@ -108,7 +108,7 @@ async fn advance_scan(transactions: &Transactions, offsets: Range<u64>) -> bool 
         if !wait_until(&transactions.shard, is_unclaimed).await {
             return false;
         }
-        let has_advanced = transactions.ledger_mut().try_pass(offset);
+        let has_advanced = transactions.ledger_mut().try_advance_scan(offset);
         if !has_advanced {
             return false;
         }

@@ -73,7 +73,7 @@ async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
                     warn!(from = offset, to = first, "half messages were removed with the oldest log files");
                 }
                 for gone in offset..first {
-                    let has_advanced = transactions.ledger_mut().try_pass(gone);
+                    let has_advanced = transactions.ledger_mut().try_advance_scan(gone);
                     if !has_advanced {
                         return Ok(());
                     }
@@ -91,7 +91,7 @@ async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
                 return Ok(());
             }
             // The scan stays here if a commit or rollback has started during the visit.
-            let has_advanced = transactions.ledger_mut().try_pass(offset);
+            let has_advanced = transactions.ledger_mut().try_advance_scan(offset);
             if !has_advanced {
                 return Ok(());
             }

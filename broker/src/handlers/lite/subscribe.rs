@@ -125,7 +125,7 @@ async fn add(services: &Services, change: &SubscriptionChange, conn: ConnId) -> 
     let (committed, end) = (None, 0);
     let sets_offset = change.offset_option.is_some_and(|option| selected_offset(option, committed, end).is_some());
     if sets_offset && shard.config().light_queues() && shard.topic(&change.topic).is_some() {
-        services.control.local().deletions.over().await;
+        services.control.local().deletions.await_none().await;
         services.control.local().topics.create_light_queues(queues.iter().map(|queue| &**queue))?;
     }
     for queue in &queues {

@@ -54,7 +54,7 @@ impl ControllerModeState {
             epochs: EpochFile::new(epochs),
             replica_state: ReplicaStateFile::new(replicas.replica_state),
             fitness: Fitness::default(),
-            set: RefCell::new(SyncSet::new(replicas.id, replicas.first.clone(), started)),
+            set: RefCell::new(SyncSet::new(replicas.id, replicas.view_at_start.clone(), started)),
             started,
             is_changing: Cell::default(),
             reported: Event::default(),
@@ -127,7 +127,7 @@ impl ControllerModeState {
     /// Makes heartbeats report this log's last epoch.
     pub(crate) fn tell_epoch(&self) {
         let last = self.epochs.get().last().map_or(0, |last| last.epoch);
-        self.replicas.told.epoch.store(last.into(), Ordering::Relaxed);
+        self.replicas.heartbeat_offsets.epoch.store(last.into(), Ordering::Relaxed);
     }
 
     /// Updates the replica state and the offsets in heartbeats from the log.
@@ -137,7 +137,11 @@ impl ControllerModeState {
         if shard.config.borrow().all_in_sync() && is_confirmed {
             self.replica_state.change(|replica_state| replica_state.set_confirmed(&self.epochs.get(), readable));
         }
-        self.replicas.told.set_log_of(self.replica_state.get(), shard.marks.written.load(Ordering::Acquire), readable);
+        self.replicas.heartbeat_offsets.set_log_of(
+            self.replica_state.get(),
+            shard.marks.written.load(Ordering::Acquire),
+            readable,
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use crate::replication::state::state_log;
 use std::collections::BTreeMap;
 use std::mem;
 use uringmq_broker_shard::committed::Entry;
-use uringmq_broker_shard::dispatch::{LiteStartOffsets, entry_of, is_former};
+use uringmq_broker_shard::dispatch::{LiteStartOffsets, entry_of, predates_recreation};
 use uringmq_broker_shard::writer::copy::Piece;
 use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{PhyOffset, TopicId};
@@ -104,7 +104,7 @@ impl Received {
                 let topic = (rules.topic)(d.topic);
                 match rules.met {
                     None => needs.add(&d, topic),
-                    Some(met) if is_former(&met.lives, d.topic, d.phy) => return,
+                    Some(met) if predates_recreation(&met.lives, d.topic, d.phy) => return,
                     Some(_) => {}
                 }
                 entries.extend(topic.map(|topic| entry_of(&d, topic.id, hash_from as u32, hash_count as u16)));

@@ -91,7 +91,7 @@ async fn begin(owner: &Rc<Shard>, key: QueueKey, end: QueueOffset, from: PhyOffs
     // A start continues an empty queue after its compacted files, which a kill may have left incomplete.
     let is_short = queue.cq.min() == queue.cq.max() && queue.cq.max() < end;
     if is_short || first.is_some_and(|first| !first.is_hole() && first.phy < from) {
-        let queue = owner.queues.begin_anew(queue);
+        let queue = owner.queues.replace_with_empty(queue);
         queue.set_known_to(from);
         queue.cq.begin_at(end);
         owner.dispatch_again();

@@ -32,7 +32,7 @@ impl Role {
     /// Before the tables are published: an elected master begins its epoch.
     pub(super) async fn begin(self, services: &Services, parts: &ShardContext) {
         if let (Role::Master, Some((replicas, _))) = (self, &parts.replicas) {
-            services.control.local().topics.begin_epoch(replicas.first.epoch);
+            services.control.local().topics.begin_epoch(replicas.view_at_start.epoch);
             own_writes::forget(&services.shard.io, &parts.store.root).await;
         }
     }

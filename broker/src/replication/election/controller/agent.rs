@@ -168,10 +168,10 @@ impl Agent {
         agent.taking_over.store(role != Role::Slave && agent.view.set.len() > 1, Ordering::Release);
         let replicas = Replicas {
             id,
-            told: offsets,
+            heartbeat_offsets: offsets,
             orders,
             views,
-            first: agent.view.clone(),
+            view_at_start: agent.view.clone(),
             replica_state: Default::default(),
             lease: agent.lease.clone(),
             is_in_sync: Arc::default(),

@@ -92,12 +92,12 @@ pub(crate) struct Replicas {
     /// The broker id that the controller assigned to this broker.
     pub id: i64,
     /// The log state that heartbeats report.
-    pub told: Arc<HeartbeatOffsets>,
+    pub heartbeat_offsets: Arc<HeartbeatOffsets>,
     orders: flume::Sender<Order>,
     /// Updates of the group's state from the agent. One task on the replication shard reads them.
     pub views: flume::Receiver<View>,
     /// The view from which this broker's role was decided at startup.
-    pub first: View,
+    pub view_at_start: View,
     /// The state of this replica's log at startup.
     pub(crate) replica_state: ReplicaState,
     pub(crate) lease: Arc<MasterLease>,

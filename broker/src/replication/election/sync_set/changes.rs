@@ -33,7 +33,7 @@ pub(super) async fn propose_removal(election: &Election, late: BTreeSet<i64>) ->
         Ok(view) => {
             // `Ok` does not mean that the change was applied: the controller may have refused it, for example after an
             // election. So check the returned set.
-            let is_removed = view.epoch == switch.replicas.first.epoch && view.set.is_disjoint(&late);
+            let is_removed = view.epoch == switch.replicas.view_at_start.epoch && view.set.is_disjoint(&late);
             if is_removed {
                 info!(?late, set = ?view.set, "removed lagging replicas from the SyncStateSet");
             }
@@ -123,7 +123,7 @@ async fn join(election: &Election, id: i64) {
     match switch.replicas.alter(with).await {
         Ok(view) => {
             // `Ok` is also returned for a refused change, so check the returned set.
-            if view.epoch == switch.replicas.first.epoch && view.set.contains(&id) {
+            if view.epoch == switch.replicas.view_at_start.epoch && view.set.contains(&id) {
                 info!(id, set = ?view.set, "added a caught-up replica to the SyncStateSet");
             }
             switch.end_join(id);

@@ -33,7 +33,7 @@ pub(super) fn publish(election: &Election) {
     };
     if !shard.is_slave() {
         standing.wants_relief = fitness.wants_relief(standing.is_fit(), now);
-        standing.led_epoch = if replicas.is_taking_over() { 0 } else { replicas.first.epoch };
+        standing.led_epoch = if replicas.is_taking_over() { 0 } else { replicas.view_at_start.epoch };
         standing.qualifying = switch.sync_set().qualifying().clone();
     }
     let before = replicas.standing.load_full();

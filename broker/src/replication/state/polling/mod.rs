@@ -370,7 +370,7 @@ async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrap
     let mappings = table.mapping_data_version.zip(table.topic_queue_mapping_detail_map.take());
     let deleting = control.deletions.begin();
     let missing = control.topics.borrow().missing_from(&table);
-    making::record(control, &missing, |_| log_end.0).await;
+    making::record_deletions(control, &missing, |_| log_end.0).await;
     let (changed, deleted) = control.topics.copy(table);
     if !changed.is_empty() || !deleted.is_empty() {
         info!(changed = changed.len(), ?deleted, "synced topics from master");
@@ -401,7 +401,7 @@ async fn copy_topics(table_sync: &TableSync, mut table: TopicConfigSerializeWrap
 async fn delete_orphans(table_sync: &TableSync, new_ids: TopicId, log_end: PhyOffset) {
     let orphans = table_sync.control.local().topics.borrow().orphans(new_ids);
     if !orphans.is_empty() {
-        expiry::end_at_slave(table_sync.lite, &orphans, |_| Some(log_end)).await;
+        expiry::delete_on_slave(table_sync.lite, &orphans, |_| Some(log_end)).await;
     }
 }
 

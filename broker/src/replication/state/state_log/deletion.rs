@@ -95,7 +95,7 @@ pub(super) async fn apply(state_log: &StateLog, topics: Vec<Arc<str>>, begins: u
     // If the log is truncated, this table shows which deletions to undo.
     generations::save_or_warn(state_log.control()).await;
     // Dispatch may already have replaced the queues of a recreated topic, so record those too.
-    making::record(state_log.control(), &topics, |_| begins).await;
+    making::record_deletions(state_log.control(), &topics, |_| begins).await;
     let deleted: Arc<HashSet<_>> = Arc::new(topics.iter().cloned().collect());
     empty_queues(state_log, move |topic| if deleted.contains(topic) { begins } else { 0 }).await?;
     // On a slave, the first message of a recreated lite topic may be on its way.
@@ -136,7 +136,7 @@ pub(super) async fn unlist(state_log: &StateLog, topics: &[Arc<str>]) {
     let remove_rows = move |pop: &'static Pop| {
         pop.shard.offsets.remove_topics(&ids);
         pop.orders.retain(|key, _, _| !ids.contains(&key.topic));
-        let holding = pop.shard.queues.all_holding();
+        let holding = pop.shard.queues.all_with_held_pulls();
         holding.iter().filter(|queue| ids.contains(&queue.key.topic)).for_each(|queue| pop.shard.release_held(queue));
         async {}
     };
@@ -156,7 +156,7 @@ pub(super) async fn empty_queues(
     });
     if !emptied.is_empty() {
         let lites: Vec<_> = emptied.iter().map(|topic| topic.name.clone()).collect();
-        expiry::end_at_slave(state_log.lite, &lites, |name| Some(PhyOffset(begins(name)))).await;
+        expiry::delete_on_slave(state_log.lite, &lites, |name| Some(PhyOffset(begins(name)))).await;
     }
     Ok(())
 }
@@ -203,7 +203,7 @@ pub(super) async fn undo(state_log: &StateLog) -> Result<(), StoreError> {
     let ids = ids_of(shard, restored.keys().map(String::as_str));
     let rebuild = move |owner: Rc<Shard>| {
         for queue in owner.queues.all().into_iter().filter(|queue| ids.contains(&queue.key.topic)) {
-            owner.queues.begin_anew(queue);
+            owner.queues.replace_with_empty(queue);
         }
         owner.dispatch_again();
         async {}

@@ -24,7 +24,7 @@ pub(super) async fn begin(state_log: &StateLog, table: Generations) -> Result<()
     let (undone, table) = run_off_shard(own.count(), move || (own.deleted_beyond(&table, log_min), table)).await;
     if shard.is_slave() && state_log.position().has_own_changes() {
         // `deletion::undo` rebuilds only the queues whose removal is recorded.
-        making::record(state_log.control(), &undone, |name| shard.generations.borrow().topic(name).phy).await;
+        making::record_deletions(state_log.control(), &undone, |name| shard.generations.borrow().topic(name).phy).await;
         position::amend(state_log, |position| position.add_unlogged_deletions(&undone)).await?;
     }
     generations::copy(state_log.control(), table).await;
