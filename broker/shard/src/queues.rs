@@ -152,14 +152,15 @@ impl Queue {
 
     /// Adds this queue to `woken` after new entries, at most once and only if a consumer may be waiting.
     pub fn add_to_wake_list(&self, woken: &mut Vec<QueueKey>) {
-        if !self.is_in_wake_list.get() && self.may_have_waiters() {
+        if !self.is_in_wake_list.get() && (self.has_waiters() || self.lite_notice.is_some()) {
             self.is_in_wake_list.set(true);
             woken.push(self.key);
         }
     }
 
-    fn may_have_waiters(&self) -> bool {
-        !self.held.borrow().is_empty() || !self.pollers.borrow().is_empty() || self.lite_notice.is_some()
+    /// Whether pulls or pops wait for this queue.
+    fn has_waiters(&self) -> bool {
+        !self.held.borrow().is_empty() || !self.pollers.borrow().is_empty()
     }
 
     /// Lets the next entry add this queue to a wake list again.
@@ -347,7 +348,8 @@ impl Queues {
         let next = self.replace_with_empty(former.clone());
         next.known_to.set(begins);
         former.cq.destroy().await?;
-        if next.cq.max().0 == 0 && next.held.borrow().is_empty() && !self.is_stale(&next) {
+        if next.cq.max().0 == 0 && !next.has_waiters() && !self.is_stale(&next) {
+            self.numbers.forget(&next.number);
             self.table.borrow_mut().remove(&next.key);
         }
         Ok(())
@@ -434,10 +436,11 @@ impl Queues {
     /// That happens when a slave gets a topic's records before its configuration. The files stay, so that the next
     /// startup rebuilds the queues if this process does not.
     pub fn drop_changed(&self, topics: &TopicTable) -> bool {
-        let mut table = self.table.borrow_mut();
-        let before = table.len();
-        table.retain(|key, queue| topics.by_id(key.topic).is_none_or(|topic| topic.form() == queue.cq.form()));
-        table.len() < before
+        let has_changed =
+            |queue: &Queue| topics.by_id(queue.key.topic).is_some_and(|topic| topic.form() != queue.cq.form());
+        let dropped = Vec::from_iter(self.table.borrow_mut().extract_if(|_, queue| has_changed(queue)));
+        dropped.iter().for_each(|(_, queue)| self.numbers.forget(&queue.number));
+        !dropped.is_empty()
     }
 
     /// Whether this `Queue` instance has been removed, or replaced by a new queue with the same key.

@@ -41,10 +41,11 @@ pub(crate) async fn carry(transactions: &Transactions, segment: Expiring, tally:
     let scan_offset = || transactions.ledger().halves().next();
     if segment.mode == Mode::Copy && count_waiting(scan_offset()).await? > 0 {
         let _lock = transactions.scan_lock.take().await;
-        copy_segment(transactions, key, segment.end, tally).await?;
+        let copied = copy_segment(transactions, key, segment.end, tally).await;
         // If a transaction ended while its half message was being copied, an op message must list the copy too.
-        // Otherwise a restart would take the copy for a pending transaction.
-        flush_ops(transactions).await?;
+        // Otherwise a restart would take the copy for a pending transaction. A failure may have left copies too.
+        let flushed = flush_ops(transactions).await;
+        copied.and(flushed)?;
     }
     tally.left += count_waiting(scan_offset()).await?;
     // The segment can be deleted at any moment from here on, so `copy_of_expired` treats its records as expired.
