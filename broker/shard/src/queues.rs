@@ -439,7 +439,9 @@ impl Queues {
         let has_changed =
             |queue: &Queue| topics.by_id(queue.key.topic).is_some_and(|topic| topic.form() != queue.cq.form());
         let dropped = Vec::from_iter(self.table.borrow_mut().extract_if(|_, queue| has_changed(queue)));
-        dropped.iter().for_each(|(_, queue)| self.numbers.forget(&queue.number));
+        for (_, queue) in &dropped {
+            self.numbers.forget(&queue.number);
+        }
         !dropped.is_empty()
     }
 

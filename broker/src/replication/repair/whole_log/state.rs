@@ -148,7 +148,9 @@ impl WholeLog {
     /// expired.
     pub(super) fn record_poll(&self, asked: Vec<String>, expired: &[u64]) -> Silent {
         let mut extent = self.extent.borrow_mut();
-        expired.iter().for_each(|to| extent.expire(*to));
+        for to in expired {
+            extent.expire(*to);
+        }
         // A replica that is no longer listed may only be restarting.
         let count = asked.len().max(extent.peers.len()) - expired.len();
         self.silent_since.update(|since| (count > 0).then(|| since.unwrap_or_else(Instant::now)));
