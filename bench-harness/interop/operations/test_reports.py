@@ -54,7 +54,7 @@ def sweep(tmp_path_factory):
 
 
 def with_sides(sweep, count):
-    """Repeats the measured sides under long names, each slower than the one before."""
+    """Repeats the measured sides under long names, each slower than the one before. From the tenth on, all figures have six digits."""
     result = {**sweep, "sides": [copy.deepcopy(sweep["sides"][number % 2]) for number in range(count)]}
     for number, side in enumerate(result["sides"][2:], 2):
         side["name"] = LONG.format(number)
@@ -62,7 +62,7 @@ def with_sides(sweep, count):
         for load in side["loads"]:
             load["curves"] = [[[percentile, ms * 1.5**number] for percentile, ms in curve] for curve in load["curves"]]
             for figure in load["figures"]:
-                figure["rounds"] = [value * 1.5**number for value in figure["rounds"]]
+                figure["rounds"] = [value * 1.5**number if number < 9 else 100_000 + 1000 * number + turn for turn, value in enumerate(figure["rounds"])]
     return result
 
 

@@ -59,7 +59,6 @@ use uringmq_proto::names::{self};
 use uringmq_proto::queue_entry::QueueType;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
-use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;
 use uringmq_store::recovery::open::QueueState;
 
