@@ -26,7 +26,7 @@ if ! has cargo; then
   fail
 fi
 if ! command -v python3 >/dev/null; then
-  echo "python3 is missing: install Python 3.11 or newer"
+  echo "python3 is missing: install Python 3.15 or newer"
   fail
 fi
 
@@ -70,8 +70,8 @@ clients() { with_interop apache_lib && with_interop apache_lib_4 && with_interop
 lint() {
   local bin node
   bin=$(with_interop python_env)/bin || return
-  node=$(dirname "$bin")/node-tools-1
-  [ -x "$node/node_modules/.bin/tsc" ] || npm install --silent --prefix "$node" eslint@9.39.1 globals@16.5.0 prettier@3.6.2 typescript@5.9.2 || return
+  node=$(dirname "$bin")/node-tools-2
+  [ -x "$node/node_modules/.bin/tsc" ] || npm install --silent --prefix "$node" eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 prettier@3.10.3 typescript@7.1.2 || return
   shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,mqadmin,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,create-user,tls.sh} bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* scripts/debian-kernel/{run,fetch,build-root,guest/main,guest/*.sh} \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,mqadmin,manifests,availability,grpc/python,tiering} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/{tiering,availability} \

@@ -64,7 +64,7 @@ class Billing(MessageListener):  # type: ignore[misc]
             order = json.loads(message.body)
             simulate_faults(order["id"], message.delivery_attempt)
             self.bill(order["id"], order["cents"])
-        except Exception as error:
+        except (OSError, ValueError, sqlite3.Error) as error:
             log.warning("%s: attempt %d failed: %s", " ".join(message.keys), message.delivery_attempt, error)
             return ConsumeResult.FAILURE
         return ConsumeResult.SUCCESS

@@ -22,7 +22,7 @@ def instruction(name):
 
 
 def run(*words, **options):
-    return subprocess.run(words, capture_output=True, text=True, timeout=PATIENCE_S, **options)
+    return subprocess.run(words, capture_output=True, text=True, timeout=PATIENCE_S, check=False, **options)
 
 
 def succeeds(*words):

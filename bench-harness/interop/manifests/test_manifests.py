@@ -24,7 +24,8 @@ def create(tmp_path):
         return containers[-1]
 
     yield create
-    assert not any([container.stop() for container in containers if container.process])
+    statuses = [container.stop() for container in containers if container.process]
+    assert not any(statuses)
 
 
 @pytest.fixture

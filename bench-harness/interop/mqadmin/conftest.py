@@ -6,8 +6,8 @@ import pytest
 
 pytest.register_assert_rewrite("support", "servers")
 
-from servers import CLUSTER, Servers  # noqa: E402
-from support import Java, Mqadmin, becomes, now_ms, rows  # noqa: E402
+from servers import CLUSTER, Servers
+from support import Java, Mqadmin, becomes, now_ms, rows
 
 
 def pytest_configure(config):

@@ -76,7 +76,8 @@ def parse_json(text):
 def java_command(*words, class_path=os.environ["JARS"]):
     small = ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
     settings = ["-Dcom.rocketmq.remoting.client.connect.timeout=20000", "-Drocketmq.client.rebalance.waitInterval=1000", "-Duser.timezone=UTC", "-Duser.language=en"]
-    return [os.environ["JAVA"], *small, *settings, f"-Duser.home={WORK}", f"-Djava.io.tmpdir={WORK}", "-cp", class_path, *map(str, words)]
+    access = ["--sun-misc-unsafe-memory-access=allow", "--enable-native-access=ALL-UNNAMED"]
+    return [os.environ["JAVA"], *small, *access, *settings, f"-Duser.home={WORK}", f"-Djava.io.tmpdir={WORK}", "-cp", class_path, *map(str, words)]
 
 
 class Java:

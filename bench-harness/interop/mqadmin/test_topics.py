@@ -23,7 +23,7 @@ def test_update_topic_list_creates_each_topic(mqadmin, topic, tmp_path):
     file.write_text(json.dumps([{"topicName": f"{topic}-{n}", "readQueueNums": n, "writeQueueNums": n, "perm": READ_WRITE} for n in (1, 2)]))
     assert mqadmin("updateTopicList", "-c", CLUSTER, "-f", file).count("success") == 2
     for n in (1, 2):
-        becomes(lambda: mqadmin.queues(f"{topic}-{n}"), {"broker-a": (n, n, READ_WRITE), "broker-b": (n, n, READ_WRITE)})
+        becomes(lambda n=n: mqadmin.queues(f"{topic}-{n}"), {"broker-a": (n, n, READ_WRITE), "broker-b": (n, n, READ_WRITE)})
 
 
 @checks("updateTopicPerm")

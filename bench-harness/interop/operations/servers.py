@@ -36,7 +36,7 @@ class Servers:
         assert self.processes[name].wait(PATIENCE_S) == 0
 
     def run(self, *words):
-        return subprocess.run([URINGMQ, "admin", "-n", self.namesrv, "--timeout", "60", *map(str, words)], capture_output=True, text=True, timeout=PATIENCE_S)
+        return subprocess.run([URINGMQ, "admin", "-n", self.namesrv, "--timeout", "60", *map(str, words)], capture_output=True, check=False, text=True, timeout=PATIENCE_S)
 
     def admin(self, *words):
         done = self.run(*words, "--json")

@@ -15,7 +15,8 @@ WORK = Path(os.environ["WORK"])
 REPO = Path(__file__).parents[3]
 IS_OURS = os.environ["TARGET"] == "ours"
 CONNECT_TIMEOUT = "-Dcom.rocketmq.remoting.client.connect.timeout=20000"
-JAVA = [os.environ["JAVA"], "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", CONNECT_TIMEOUT, f"-Duser.home={WORK}", "-cp", os.environ["JARS"]]
+JVM_ACCESS = ["--sun-misc-unsafe-memory-access=allow", "--enable-native-access=ALL-UNNAMED"]
+JAVA = [os.environ["JAVA"], *JVM_ACCESS, "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", CONNECT_TIMEOUT, f"-Duser.home={WORK}", "-cp", os.environ["JARS"]]
 PATIENCE_S = 120
 
 
@@ -28,7 +29,7 @@ def until(what, find):
 
 
 def run(*words, stdin=b""):
-    return subprocess.run([URINGMQ, "admin", "-n", NAMESRV, "--timeout", "60", *map(str, words)], input=stdin, capture_output=True, timeout=PATIENCE_S)
+    return subprocess.run([URINGMQ, "admin", "-n", NAMESRV, "--timeout", "60", *map(str, words)], input=stdin, capture_output=True, check=False, timeout=PATIENCE_S)
 
 
 def text(*words, stdin=b""):

@@ -19,7 +19,7 @@ LABELS = {
 
 
 def promtool(*words, stdin=""):
-    done = subprocess.run([os.environ["PROMTOOL"], *words], input=stdin, capture_output=True, text=True)
+    done = subprocess.run([os.environ["PROMTOOL"], *words], input=stdin, capture_output=True, check=False, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -101,5 +101,5 @@ def test_the_commands_for_operators_are_understood(tmp_path: Path) -> None:
     commands = {command for page in pages for command in re.findall(r"[`\n]uringmq ((?:admin|store|node) [^`\n]*)", page.read_text())}
     assert "admin doctor" in commands
     for command in commands:
-        done = subprocess.run([URINGMQ, *shlex.split(command, comments=True), "--help"], capture_output=True, text=True, cwd=tmp_path)
+        done = subprocess.run([URINGMQ, *shlex.split(command, comments=True), "--help"], capture_output=True, check=False, text=True, cwd=tmp_path)
         assert done.returncode == 0 and "Usage:" in done.stdout, f"{command}: {done.stderr}"

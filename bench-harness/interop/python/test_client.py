@@ -6,6 +6,7 @@ import uuid
 
 import pytest
 from rocketmq.client import Message, Producer, PullConsumer, PushConsumer, SendStatus
+from rocketmq.exceptions import RocketMQException
 
 NAMESRV = os.environ["NAMESRV"]
 PATIENCE_S = 120
@@ -53,7 +54,7 @@ def topic(producer, puller):
     def has_route():
         try:
             return any(list(puller.pull(name)))
-        except Exception:  # the client has no exception of its own for a missing route
+        except RocketMQException:  # the client has no exception of its own for a missing route
             return False
 
     until(f"a route of {name}", has_route)

@@ -44,7 +44,7 @@ async function* chunksOf(file) {
     .pipeThrough(new TextDecoderStream(encoding, { fatal: true }))
     .getReader();
   let [rest, firstLine, lines, size] = ["", 1, "", 0];
-  for (let isDone = false; !isDone; ) {
+  for (let isDone = false; !isDone;) {
     const { value = "\n", done } = await reader
       .read()
       .catch(() => Promise.reject(new Error(t("The file is not UTF-8 text."))));

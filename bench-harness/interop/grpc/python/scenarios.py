@@ -8,10 +8,10 @@ import logging
 import os
 import random
 import sys
-import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
@@ -305,8 +305,9 @@ def acl(name: str) -> None:
             attempt(user, what)
         except UnauthorizedException:
             pass
-        except Exception:
-            assert "query topic raise exception, 40100" in log.getvalue()[logged:], f"{what}: not refused with UNAUTHORIZED"
+        except Exception as error:
+            if "query topic raise exception, 40100" not in log.getvalue()[logged:]:
+                raise AssertionError(f"{what}: not refused with UNAUTHORIZED") from error
         else:
             raise AssertionError(f"{what}: not refused")
     send(configuration("app", "app-secret"), "allowed")
@@ -336,24 +337,24 @@ SUITES: dict[str, dict[str, Scenario]] = {
 
 
 def main() -> None:
-    failures = []
-
-    def run(name: str, scenario: Scenario) -> None:
+    def timed(name: str, scenario: Scenario) -> float:
         begun = time.monotonic()
-        try:
-            scenario(f"{PREFIX}-{name}")
-            line = f"ok    {PREFIX}: {name} ({time.monotonic() - begun:.1f} s)\n"
-        except Exception as error:
-            failures.append(name)
-            line = f"FAIL  {PREFIX}: {name}: {error!r}\n{traceback.format_exc()}"
-        os.write(1, line.encode())
+        scenario(f"{PREFIX}-{name}")
+        return time.monotonic() - begun
 
     selected = os.environ.get("SCENARIOS")
-    threads = [threading.Thread(target=run, args=entry) for entry in SUITES[sys.argv[1]].items() if not selected or entry[0] in selected.split(",")]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    suite = SUITES[sys.argv[1]]
+    failures = []
+    with ThreadPoolExecutor(len(suite)) as pool:
+        names = {pool.submit(timed, name, scenario): name for name, scenario in suite.items() if not selected or name in selected.split(",")}
+        for done in as_completed(names):
+            name, error = names[done], done.exception()
+            if error is None:
+                line = f"ok    {PREFIX}: {name} ({done.result():.1f} s)\n"
+            else:
+                failures.append(name)
+                line = f"FAIL  {PREFIX}: {name}: {error!r}\n{''.join(traceback.format_exception(error))}"
+            os.write(1, line.encode())
     os._exit(bool(failures))  # a client that failed to start leaves threads behind
 
 
