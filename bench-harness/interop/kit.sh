@@ -9,8 +9,10 @@ REPO=$(cd "$HERE/../.." && pwd)
 TARGET=ours SHARDS=2 SPLIT=no FLUSH='' KEEP=
 CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/uringmq-interop}
 JAVA=${JAVA_HOME:+$JAVA_HOME/bin/}java
+# The clients use sun.misc.Unsafe and native libraries. Without these options, the JVM warns of that in their output.
+JVM_ACCESS=(--sun-misc-unsafe-memory-access=allow --enable-native-access=ALL-UNNAMED)
 # For runs that measure what clients with their default timeouts see.
-DEFAULT_CLIENT_JVM=(-Xmx512m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
+DEFAULT_CLIENT_JVM=("${JVM_ACCESS[@]}" -Xmx512m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
 SMALL_JVM=("${DEFAULT_CLIENT_JVM[@]}" -Dcom.rocketmq.remoting.client.connect.timeout=20000)
 DRIVERS=$HERE/java/src/drivers
 
@@ -68,7 +70,7 @@ finish() {
 # compile_java DIR JARS JAVAC_ARGUMENT...: compiles into WORK/DIR, so stages share no output. Includes what the sources use of other packages.
 # The clients log nothing, unless another configuration comes earlier on the class path.
 compile_java() {
-  "${JAVA}c" -J-XX:TieredStopAtLevel=1 --release 17 -encoding UTF-8 -proc:none -sourcepath "$DRIVERS" -d "$WORK/$1" -cp "$2" "${@:3}" \
+  "${JAVA}c" -J-XX:TieredStopAtLevel=1 --release 25 -encoding UTF-8 -proc:none -sourcepath "$DRIVERS" -d "$WORK/$1" -cp "$2" "${@:3}" \
     && cp "$DRIVERS/rmq.logback-test.xml" "$WORK/$1/"
 }
 

@@ -146,7 +146,7 @@ start_apache() {
   local lib
   lib=$(apache_lib) || return 1
   mkdir -p "$1/home"
-  printf 'listenPort=%s\n' "$2" >"$1/namesrv.conf"
+  printf 'bindAddress=127.0.0.1\nlistenPort=%s\n' "$2" >"$1/namesrv.conf"
   local serve=("$HERE/apache/serve" "$1/home" -cp "$lib/*")
   export ROCKETMQ_HOME=$1/home
   launch "$1/namesrv.log" 'boot success' "${serve[@]}" -Xms256m -Xmx256m \

@@ -15,9 +15,9 @@
 
   <properties>
     <rocketmq.version>5.5.0</rocketmq.version>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <junit.version>5.10.2</junit.version>
+    <junit.version>6.1.3</junit.version>
     <build.dir>${project.basedir}/target/${rocketmq.version}</build.dir>
     <reports.dir>${build.dir}/surefire-reports</reports.dir>
     <groups/>
@@ -55,12 +55,12 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-resources-plugin</artifactId>
-        <version>3.3.1</version>
+        <version>3.5.0</version>
       </plugin>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.11.0</version>
+        <version>3.16.0</version>
         <configuration>
           <showWarnings>false</showWarnings>
           <compilerArgs><arg>-nowarn</arg></compilerArgs>
@@ -69,7 +69,7 @@
       <plugin>
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>build-helper-maven-plugin</artifactId>
-        <version>3.5.0</version>
+        <version>3.9.1</version>
         <executions>
           <execution>
             <id>sources-of-the-client-line</id>
@@ -84,7 +84,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.2.5</version>
+        <version>3.7.0</version>
         <configuration>
           <reportsDirectory>${reports.dir}</reportsDirectory>
           <groups>${groups}</groups>
@@ -92,7 +92,7 @@
           <trimStackTrace>true</trimStackTrace>
           <redirectTestOutputToFile>false</redirectTestOutputToFile>
           <failIfNoSpecifiedTests>true</failIfNoSpecifiedTests>
-          <argLine>-Xmx1g -XX:+UseSerialGC -XX:TieredStopAtLevel=1</argLine>
+          <argLine>-Xmx1g -XX:+UseSerialGC -XX:TieredStopAtLevel=1 --sun-misc-unsafe-memory-access=allow --enable-native-access=ALL-UNNAMED</argLine>
           <environmentVariables>
             <OMS_RMQ_DIRECT_NAME_SRV>true</OMS_RMQ_DIRECT_NAME_SRV> <!-- its access point is the NameServer's address -->
           </environmentVariables>

@@ -62,7 +62,7 @@ replay_distant() { expire_ours "$1" && replay "from MinIO with 30 ms added, 8 qu
 has_apache_uploaded() { [ "$(du -sb "$1" | cut -f1)" -ge $((MESSAGES * 1150)) ]; }
 
 apache_admin() {
-  ROCKETMQ_HOME=$1/home "$JAVA" -Duser.home="$1/home" -cp "$(apache_lib)/*" org.apache.rocketmq.tools.command.MQAdminStartup "${@:2}" -n "$NAMESRV" >/dev/null
+  ROCKETMQ_HOME=$1/home "$JAVA" "${JVM_ACCESS[@]}" -Duser.home="$1/home" -cp "$(apache_lib)/*" org.apache.rocketmq.tools.command.MQAdminStartup "${@:2}" -n "$NAMESRV" >/dev/null
 }
 
 has_apache_expired() { apache_admin "$1" deleteExpiredCommitLog -b "$BROKER" && has_few_segments "$1"; }

@@ -493,6 +493,7 @@ public final class Security {
 
     private SecuritySession jvm(String name, List<String> options, String classPath, String main) throws IOException {
         List<String> command = new ArrayList<>(List.of(programs.java(), "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+            "--sun-misc-unsafe-memory-access=allow", "--enable-native-access=ALL-UNNAMED", // The JVM's warnings would be read as a command's output.
             "-Duser.home=" + work.resolve(name), "-Dlogback.configurationFile=" + work.resolve(name).resolve("conf/logback_tools.xml"),
             "-Drocketmq.client.rebalance.waitInterval=500", "-Dcom.rocketmq.remoting.client.connect.timeout=20000", "-cp", classPath));
         command.addAll(options);
