@@ -3,11 +3,14 @@
   <groupId>example</groupId>
   <artifactId>quick-start</artifactId>
   <version>1</version>
+  <properties>
+    <maven.compiler.release>25</maven.compiler.release>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-client</artifactId>
-      <version>5.5.0</version>
+      <version>5.5.1</version>
     </dependency>
   </dependencies>
 </project>

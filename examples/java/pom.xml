@@ -5,7 +5,7 @@
   <version>1</version>
 
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
@@ -13,7 +13,7 @@
     <dependency>
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-client</artifactId>
-      <version>5.5.0</version>
+      <version>5.5.1</version>
     </dependency>
   </dependencies>
 
@@ -21,11 +21,11 @@
     <plugins>
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>
-        <version>3.3.1</version>
+        <version>3.5.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.11.0</version>
+        <version>3.16.0</version>
         <configuration>
           <compilerArgument>-Xlint:all</compilerArgument>
         </configuration>
@@ -33,10 +33,11 @@
       <plugin>
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>exec-maven-plugin</artifactId>
-        <version>3.5.0</version>
+        <version>3.8.1</version>
         <configuration>
           <executable>${java.home}/bin/java</executable>
-          <commandlineArgs>-classpath %classpath example.Main</commandlineArgs>
+          <!-- Without the first two options, the JVM warns of the client's libraries. -->
+          <commandlineArgs>--sun-misc-unsafe-memory-access=allow --enable-native-access=ALL-UNNAMED -classpath %classpath example.Main</commandlineArgs>
         </configuration>
       </plugin>
     </plugins>
