@@ -1,6 +1,6 @@
 # The one binary in a small image. From the repository's root:  docker build --build-arg URINGMQ_COMMIT=$(git rev-parse HEAD) -f deploy/Dockerfile -t uringmq .
 # It needs no privileges. It runs on epoll unless a seccomp profile allows io_uring: see docs/deploy/platforms.md.
-FROM rust:1-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # For `uringmq --version`: the git history is not sent to the build.

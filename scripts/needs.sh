@@ -69,6 +69,13 @@ choose_backend() {
   fi
 }
 
+# is_at_least VERSION COMMAND...: whether the first version that the command prints is this one or a later one.
+is_at_least() {
+  local found
+  found=$("${@:2}" | grep -oE '[0-9]+(\.[0-9]+)*' | sed -n 1p)
+  [ -n "$found" ] && printf '%s\n' "$1" "$found" | sort --check=quiet --version-sort
+}
+
 has() {
   case $1 in
     root) as_root true ;;
@@ -77,9 +84,12 @@ has() {
     checkout) git ls-files --error-unmatch test.sh ;;
     rustfmt) cargo fmt --version ;;
     clippy) cargo clippy --version ;;
-    python3) python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ;;
+    python3) python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' ;;
     venv) python3 -c 'import ensurepip' ;;
-    jdk) javac --release 17 -version ;;
+    jdk) is_at_least 25 javac -version ;;
+    mvn) is_at_least 3.10 mvn --batch-mode --version ;;
+    go) is_at_least 1.27 go version ;;
+    npm) command -v npm && is_at_least 26 node --version ;;
     chromium) command -v "${CHROMIUM:-chromium}" ;;
     # run-operations unpacks it from Debian's package into its cache.
     promtool) command -v promtool || [ -x "$CACHE/promtool" ] || apt-cache show prometheus ;;
@@ -101,9 +111,12 @@ can_run() {
       root) lack=rights need='root or sudo without a password' ;;
       namespaces) lack=rights need='the right to create namespaces' ;;
       checkout) need='a git clone' ;;
-      python3) need='Python 3.11' ;;
+      python3) need='Python 3.15' ;;
       venv) need="Python's venv" ;;
-      jdk) need='JDK 17' ;;
+      jdk) need='JDK 25' ;;
+      mvn) need='Maven 3.10' ;;
+      go) need='Go 1.27' ;;
+      npm) need='Node.js 26 with npm' ;;
       actionlint) need='actionlint, or micromamba, mamba or conda to install it' ;;
       minio) need='micromamba, mamba or conda to install MinIO, or its path in MINIO' ;;
     esac
@@ -115,13 +128,14 @@ can_run() {
   fi
 }
 
-# Installs the missing tools, if this user may. Go 1.19, the oldest that compiles the Go suite, is what Debian 12 has.
+# Installs the missing tools, if this user may. Debian 12's Python, JDK, Maven, Go and Node.js are too old, so `can_run` only reports those.
+# /usr/bin/python3 is for check-deb, which works with any version.
 install_tools() {
   local row missing=()
-  for row in cc:build-essential make:build-essential git:git /usr/bin/python3:python3 venv:python3-venv \
-    jdk:openjdk-17-jdk-headless mvn:maven go:golang-go ip:iproute2 tc:iproute2 strace:strace mkfs.ext4:e2fsprogs \
+  for row in cc:build-essential make:build-essential git:git /usr/bin/python3:python3 \
+    ip:iproute2 tc:iproute2 strace:strace mkfs.ext4:e2fsprogs \
     mkfs.btrfs:btrfs-progs \
-    shellcheck:shellcheck dpkg-shlibdeps:dpkg-dev npm:npm chromium:chromium chromium:fonts-dejavu-core \
+    shellcheck:shellcheck dpkg-shlibdeps:dpkg-dev chromium:chromium chromium:fonts-dejavu-core \
     systemd-analyze:systemd lintian:lintian curl:curl pgrep:procps; do
     has "${row%:*}" || [[ " ${missing[*]} " == *" ${row#*:} "* ]] || missing+=("${row#*:}")
   done

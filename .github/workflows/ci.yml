@@ -20,11 +20,11 @@ jobs:
     timeout-minutes: 90
     container:
       # `.ci/run` installs Debian 12's packages.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests use io_uring, namespaces and loop devices, which an unprivileged container forbids.
       options: --privileged --init --ulimit memlock=-1 --volume /dev:/dev
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Let git read a checkout that belongs to the runner's user
@@ -32,8 +32,33 @@ jobs:
       - name: Install rustfmt and clippy
         run: rustup component add rustfmt clippy
       - name: Install micromamba, which installs MinIO and actionlint
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      # actions/setup-python has no builds for Debian.
+      - name: Install Python 3.15
+        run: |
+          micromamba create -y -q -p /opt/python --override-channels -c conda-forge python=3.15
+          mkdir /opt/python-bin
+          ln -s /opt/python/bin/python3 /opt/python-bin/
+          echo /opt/python-bin >>"$GITHUB_PATH"
+      - uses: actions/setup-java@v6
+        with:
+          distribution: temurin
+          java-version: "25"
+      - name: Install Maven 3.10
+        env:
+          VERSION: 3.10.3
+        run: |
+          curl -fsSL -o /tmp/maven.tar.gz "https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$VERSION/apache-maven-$VERSION-bin.tar.gz"
+          tar -xzf /tmp/maven.tar.gz -C /opt
+          echo "/opt/apache-maven-$VERSION/bin" >>"$GITHUB_PATH"
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.27"
+          cache: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: "26"
       - run: .ci/run
