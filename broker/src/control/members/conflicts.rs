@@ -30,9 +30,10 @@ impl Conflicts {
         self.0.borrow().get(group).cloned().unwrap_or_default()
     }
 
-    /// Returns the conflicts of at most `groups` groups.
-    pub(crate) fn first(&self, groups: usize) -> Vec<Conflict> {
-        self.0.borrow().values().take(groups).flatten().cloned().collect()
+    /// Returns the conflicts of the first `groups` groups that are wanted.
+    pub(crate) fn first(&self, groups: usize, is_wanted: impl Fn(&str) -> bool) -> Vec<Conflict> {
+        let all = self.0.borrow();
+        all.iter().filter(|(group, _)| is_wanted(group)).take(groups).flat_map(|(_, found)| found).cloned().collect()
     }
 }
 
@@ -60,4 +61,18 @@ fn shared_ids(group: &ConsumerGroup) -> Option<String> {
     let pairs = Vec::from_iter(group.namesakes().map(|[a, b]| format!("{} at {} and {}", a.client_id, a.peer, b.peer)));
     (!pairs.is_empty())
         .then(|| format!("Members share a client id, and so read the same queues: {}.", conflicts::list(&pairs)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_that_are_not_wanted_do_not_count_towards_the_limit() {
+        let conflicts = Conflicts::default();
+        for group in ["a", "b", "c", "d"].map(Arc::<str>::from) {
+            conflicts.set(&group, vec![Conflict::new(&group, Kind::ClientId, String::new())]);
+        }
+        assert_eq!(conflicts.first(1, |group| group >= "c"), conflicts.of("c"));
+    }
 }

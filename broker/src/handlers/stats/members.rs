@@ -17,12 +17,11 @@ pub(super) async fn conflicts(services: &Services, scope: &Scope) -> Vec<Conflic
     let shard = &services.shard;
     let present = &services.control.local().members.conflicts;
     let name = match scope {
-        Scope::Node | Scope::All => return present.first(LISTED_MAX),
+        Scope::Node | Scope::All => return present.first(LISTED_MAX, |_| true),
         Scope::Topic(topic) => {
             let clients = services.control.local().clients.borrow();
-            let mut found = present.first(LISTED_MAX);
-            found.retain(|it| clients.group(&it.group).is_some_and(|group| group.subscriptions.contains_key(topic)));
-            return found;
+            let subscribes = |name: &str| clients.group(name).is_some_and(|it| it.subscriptions.contains_key(topic));
+            return present.first(LISTED_MAX, subscribes);
         }
         Scope::Group(name) => name.as_str(),
     };
