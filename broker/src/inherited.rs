@@ -2,7 +2,7 @@
 //! written to a memfd. Both sides are the same binary, so the format has no version.
 use crate::replication::election::controller::HeartbeatSockets;
 use crate::replication::election::controller::heartbeat_sockets::{adopt, keep_across_exec};
-use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
@@ -75,7 +75,7 @@ pub(crate) fn hand_on(sockets: Vec<Socket>) -> String {
 }
 
 fn write(sockets: Vec<Socket>) -> io::Result<RawFd> {
-    let mut out = BufWriter::new(File::from(memfd_create(c"uringmq-sockets", MemFdCreateFlag::MFD_CLOEXEC)?));
+    let mut out = BufWriter::new(File::from(memfd_create(c"uringmq-sockets", MFdFlags::MFD_CLOEXEC)?));
     for Socket { kind, fd, unread } in &sockets {
         serde_json::to_writer(&mut out, &(kind, std::os::fd::AsRawFd::as_raw_fd(fd), unread.len()))?;
         out.write_all(b"\n")?;

@@ -70,8 +70,8 @@ impl TransferHead {
 pub fn take_reports(bytes: &[u8]) -> Result<(Option<u64>, usize), HaError> {
     let whole = bytes.len() - bytes.len() % REPORT_BYTES;
     let mut newest = None;
-    for report in bytes[..whole].chunks_exact(REPORT_BYTES) {
-        let offset = i64::from_be_bytes(report.try_into().expect("8 bytes"));
+    for report in bytes[..whole].as_chunks::<REPORT_BYTES>().0 {
+        let offset = i64::from_be_bytes(*report);
         newest = Some(u64::try_from(offset).map_err(|_| HaError::Offset(offset))?);
     }
     Ok((newest, whole))

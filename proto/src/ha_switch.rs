@@ -203,7 +203,7 @@ pub fn report(end: u64) -> [u8; REPORT_BYTES] {
 pub fn take_reports(bytes: &[u8]) -> Result<(Option<u64>, usize), SwitchError> {
     let whole = bytes.len() - bytes.len() % REPORT_BYTES;
     let mut newest = None;
-    for report in bytes[..whole].chunks_exact(REPORT_BYTES) {
+    for report in bytes[..whole].as_chunks::<REPORT_BYTES>().0 {
         let mut fields = Fields(report);
         fields.state(TRANSFER)?;
         newest = Some(fields.offset("reported end")?);

@@ -186,7 +186,7 @@ pub fn parse_offset_id(id: &str) -> Option<(SocketAddr, u64)> {
     if id.len() != 32 && id.len() != 56 {
         return None;
     }
-    for (byte, pair) in bytes.iter_mut().zip(id.as_bytes().chunks_exact(2)) {
+    for (byte, pair) in bytes.iter_mut().zip(id.as_bytes().as_chunks::<2>().0) {
         let digit = |d: u8| (d as char).to_digit(16);
         *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
     }

@@ -15,7 +15,7 @@ pub(crate) fn evict(pids: &[u32], log_dir: &Path) -> Result<(), BenchError> {
             pids.iter().try_for_each(|pid| page_out(*pid, &path))?;
             let file = File::open(path)?;
             file.sync_data()?;
-            Ok(posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
+            Ok(posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
         })
     });
     evicted.map_err(BenchError::io(format!("evicting {} from the page cache", log_dir.display())))

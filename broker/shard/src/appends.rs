@@ -70,7 +70,7 @@ pub struct PendingSend {
     pub queue_id: u32,
     /// For static topics, the logical offset minus the physical offset.
     pub offset_delta: i64,
-    pub uniq_key: SmallVec<[u8; 40]>,
+    pub uniq_key: SmallVec<u8, 40>,
     /// The record lengths of a batch, used to compute its message ids; empty for a single message.
     pub batch_lens: Box<[u32]>,
     /// The recall handle of a timer message; empty for other messages.

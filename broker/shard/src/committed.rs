@@ -38,7 +38,7 @@ pub struct Committed {
     pub since: Instant,
     pub from: PhyOffset,
     pub to: PhyOffset,
-    pub spans: SmallVec<[Span; 4]>,
+    pub spans: SmallVec<Span, 4>,
     /// Grouped by owner shard before the shards receive them, and in log order within a group. The final entry is the
     /// batch's last record.
     pub entries: Vec<Entry>,

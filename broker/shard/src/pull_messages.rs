@@ -93,7 +93,7 @@ impl PullStatus {
 }
 
 /// For each record: its log offset, its size, and its queue offset relative to where the search started.
-pub type Positions = SmallVec<[(PhyOffset, u32, u32); 32]>;
+pub type Positions = SmallVec<(PhyOffset, u32, u32), 32>;
 
 /// The result of a pull, without the records themselves.
 pub struct PullFound {

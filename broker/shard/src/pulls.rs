@@ -441,7 +441,7 @@ impl Shard {
 
     fn read_found(self: &Rc<Self>, found: PullFound, reserved: Reserved) {
         let tail = self.tail.borrow();
-        let mut chunks: SmallVec<[&[u8]; 32]> = SmallVec::new();
+        let mut chunks: SmallVec<&[u8], 32> = SmallVec::new();
         for (phy, bytes, _) in &found.positions {
             match tail.get(*phy, *bytes) {
                 Some(chunk) => chunks.push(chunk),

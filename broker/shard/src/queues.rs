@@ -60,7 +60,7 @@ pub struct Queue {
     known_to: Cell<PhyOffset>,
     pub held: RefCell<Vec<Held>>,
     /// The shards on which pops wait for this queue. Each is notified once.
-    pollers: RefCell<SmallVec<[placement::ShardId; 2]>>,
+    pollers: RefCell<SmallVec<placement::ShardId, 2>>,
     /// For a lite topic: whether a notification for its subscribers is on its way to shard 0.
     pub lite_notice: Option<Arc<AtomicBool>>,
     /// The compacted messages. Set only for a compaction topic.
@@ -97,7 +97,7 @@ impl Queue {
     }
 
     #[inline]
-    pub fn take_pollers(&self) -> SmallVec<[placement::ShardId; 2]> {
+    pub fn take_pollers(&self) -> SmallVec<placement::ShardId, 2> {
         self.pollers.take()
     }
 
@@ -306,7 +306,7 @@ impl Queues {
         let table = self.table.borrow();
         if table.len() > CACHED_QUEUES_MAX {
             // Use separate passes, so that the memory loads within a pass are independent and can overlap.
-            let queues: SmallVec<[&Rc<Queue>; 256]> = keys.filter_map(|key| table.get(&key)).collect();
+            let queues: SmallVec<&Rc<Queue>, 256> = keys.filter_map(|key| table.get(&key)).collect();
             for queue in &queues {
                 std::hint::black_box((Rc::strong_count(queue), queue.known_to.get(), queue.held.borrow().len()));
             }

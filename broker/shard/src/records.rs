@@ -73,7 +73,7 @@ impl Stored {
 
 /// The records of one response. Adjacent records in the block cache share one element.
 #[derive(Default)]
-pub(super) struct Records(SmallVec<[Stored; 32]>);
+pub(super) struct Records(SmallVec<Stored, 32>);
 
 impl Records {
     /// Copies the records out of the block cache. Called before a wait, so that blocks evicted meanwhile can be freed.
@@ -93,7 +93,7 @@ impl Records {
         read.await
     }
 
-    pub(super) fn parts(&self) -> SmallVec<[&[u8]; 32]> {
+    pub(super) fn parts(&self) -> SmallVec<&[u8], 32> {
         self.0.iter().map(Stored::bytes).collect()
     }
 }

@@ -8,7 +8,7 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::log_reader::Extent;
 
-pub(crate) type Extents = SmallVec<[Extent; 32]>;
+pub(crate) type Extents = SmallVec<Extent, 32>;
 
 pub fn extents_of(positions: &[(PhyOffset, u32, u32)]) -> Extents {
     positions.iter().map(|(phy, bytes, _)| (*phy, *bytes)).collect()

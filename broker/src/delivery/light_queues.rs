@@ -19,7 +19,7 @@ use uringmq_proto::types::{QueueKey, TopicId};
 use uringmq_store::StoreError;
 
 /// The light queues that one message is dispatched to.
-pub(crate) type LightKeys = SmallVec<[QueueKey; 2]>;
+pub(crate) type LightKeys = SmallVec<QueueKey, 2>;
 
 /// Whether the waiting message encoded in `stored` may be addressed to light queues. Shard 0 must deliver such a
 /// message: a light queue may have expired or been lost in a restart, and [`keys_of`] can create it only on shard 0.

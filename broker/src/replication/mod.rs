@@ -91,7 +91,7 @@ impl Replication {
             brought: slave.brought(),
             confirmed: slave.confirmed(shard),
         };
-        let all_progress: SmallVec<[SlaveProgress; 8]> = self.slaves.all().iter().map(progress).collect();
+        let all_progress: SmallVec<SlaveProgress, 8> = self.slaves.all().iter().map(progress).collect();
         let mark = copies::replicated_offset(&all_progress, config.copies(shard.marks.in_sync()));
         assert_written(shard, mark);
         if shard.marks.replicated.fetch_max(mark, Ordering::AcqRel) < mark {

@@ -2,7 +2,7 @@
 //! They hold secrets, so they travel in a memfd, and the environment has only its descriptor's number.
 use crate::replication::election::controller::HeartbeatSockets;
 use crate::replication::election::controller::heartbeat_sockets::{adopt, keep_across_exec};
-use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::fs::File;
@@ -64,7 +64,7 @@ pub(super) fn hand_on(updates: &Pending) -> String {
 }
 
 fn write(kept: &Kept) -> io::Result<RawFd> {
-    let mut file = File::from(memfd_create(c"uringmq-configuration", MemFdCreateFlag::MFD_CLOEXEC)?);
+    let mut file = File::from(memfd_create(c"uringmq-configuration", MFdFlags::MFD_CLOEXEC)?);
     file.write_all(&serde_json::to_vec(kept)?)?;
     file.rewind()?;
     keep_across_exec(file.into())

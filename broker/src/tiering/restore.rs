@@ -193,9 +193,7 @@ pub fn restore(
         read_only::mark(root).map_err(at(root))?;
     }
     for dir in [root, &dirs.writable()[0]] {
-        File::open(dir)
-            .and_then(|dir| Ok(nix::unistd::syncfs(std::os::fd::AsRawFd::as_raw_fd(&dir))?))
-            .map_err(at(dir))?;
+        File::open(dir).and_then(|dir| Ok(nix::unistd::syncfs(&dir)?)).map_err(at(dir))?;
     }
 
     // Only now that the store is synced may it take over the tier, and lose its marker.

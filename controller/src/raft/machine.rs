@@ -85,6 +85,7 @@ impl Machine {
     }
 
     /// Writes `saved` to the snapshot file, unless the file holds a newer snapshot.
+    #[expect(clippy::result_large_err, reason = "the traits of openraft return this type")]
     async fn save(&self, saved: Saved) -> Result<(), StorageError> {
         let (path, on_disk) = (self.path.clone(), self.saved.clone());
         let meta = saved.meta.clone();

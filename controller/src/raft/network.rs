@@ -133,6 +133,7 @@ impl PeerClient {
         Ok(serde_json::from_slice(&self.exchange(&mut client, code, &serde_json::to_vec(request)?).await?)?)
     }
 
+    #[expect(clippy::result_large_err, reason = "the traits of openraft return this type")]
     async fn ask<Q: Serialize, A: DeserializeOwned, E: std::error::Error + DeserializeOwned>(
         &mut self,
         code: i32,

@@ -75,8 +75,7 @@ fn murmur3(bytes: &[u8]) -> u64 {
         u64::from_le_bytes(word)
     };
     let (mut h1, mut h2) = (0u64, 0u64);
-    let blocks = bytes.chunks_exact(16);
-    let rest = blocks.remainder();
+    let (blocks, rest) = bytes.as_chunks::<16>();
     for block in blocks {
         h1 ^= mix1(word(&block[..8]));
         h1 = h1.rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);

@@ -203,7 +203,9 @@ impl Listener {
 /// Sets `FD_CLOEXEC`, because glommio accepts a waiting connection without `SOCK_CLOEXEC`. A broker that restarts
 /// itself would keep such a socket open and never serve it, so its client would wait instead of reconnecting.
 fn close_on_exec(accepted: AcceptedTcpStream) -> AcceptedTcpStream {
-    fcntl(descriptor_of(accepted), FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC)).expect("the descriptor is open");
+    // SAFETY: `accepted` owns the descriptor, and outlives this borrow.
+    let socket = unsafe { BorrowedFd::borrow_raw(descriptor_of(accepted)) };
+    fcntl(socket, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC)).expect("the descriptor is open");
     accepted
 }
 

@@ -10,7 +10,7 @@ use nix::sched::{CpuSet, sched_getaffinity};
 use nix::unistd::Pid;
 use std::cell::RefCell;
 use std::io::{ErrorKind, Write};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, mpsc};
@@ -134,7 +134,7 @@ fn a_connection_accepted_from_the_backlog_is_close_on_exec() {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let _client = std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
         let stream = Listener::adopt(socket).unwrap().accept().await.unwrap().bind_to_executor().unwrap();
-        assert_eq!(fcntl(stream.as_fd().as_raw_fd(), FcntlArg::F_GETFD), Ok(libc::FD_CLOEXEC));
+        assert_eq!(fcntl(stream.as_fd(), FcntlArg::F_GETFD), Ok(libc::FD_CLOEXEC));
     });
 }
 

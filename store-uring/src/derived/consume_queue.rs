@@ -695,7 +695,7 @@ impl<I: Io> ConsumeQueue<I> {
         while at < bytes {
             let mut buf = file.buffer((bytes - at).min(WRITE_ENTRIES as usize * ENTRY_BYTES));
             let written = buf.as_ref().len();
-            for place in buf.as_mut().chunks_exact_mut(ENTRY_BYTES) {
+            for place in buf.as_mut().as_chunks_mut::<ENTRY_BYTES>().0 {
                 Entry::hole(PhyOffset(0)).encode(place);
             }
             write_all(file, at as u64, buf).await.0.map_err(|e| self.failed("write", start, e))?;

@@ -561,8 +561,8 @@ impl<I: Io> Index<I> {
             if whole == 0 {
                 return Err(self.failed("read", name, ErrorKind::UnexpectedEof.into()));
             }
-            for (i, number) in read.as_ref().chunks_exact(SLOT_BYTES).enumerate() {
-                let number = u32::from_be_bytes(number.try_into().expect("4 bytes"));
+            for (i, number) in read.as_ref().as_chunks::<SLOT_BYTES>().0.iter().enumerate() {
+                let number = u32::from_be_bytes(*number);
                 if number == 0 {
                     continue; // Do not store zeros, so that untouched pages of the slot table take no physical memory.
                 }

@@ -216,7 +216,7 @@ impl Table {
     /// Fills `out` with the oldest unwritten items.
     pub(crate) fn copy_items(&self, out: &mut [u8]) {
         let unwritten = self.chunks.iter().flatten().skip((self.items_from - self.chunks_from) as usize);
-        for (place, item) in out.chunks_exact_mut(ITEM_BYTES).zip(unwritten) {
+        for (place, item) in out.as_chunks_mut::<ITEM_BYTES>().0.iter_mut().zip(unwritten) {
             place.copy_from_slice(item);
         }
     }
@@ -238,7 +238,7 @@ impl Table {
         let first = page as usize * PAGE_SLOTS;
         let last = (first + PAGE_SLOTS).min(self.slots.len());
         let mut later = false;
-        for (place, slot) in out.chunks_exact_mut(SLOT_BYTES).zip(first..last) {
+        for (place, slot) in out.as_chunks_mut::<SLOT_BYTES>().0.iter_mut().zip(first..last) {
             let mut number = self.slots[slot];
             while number >= count {
                 later = true;

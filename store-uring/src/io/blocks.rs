@@ -77,7 +77,7 @@ impl Arena {
     fn take(&self) -> Option<*mut u8> {
         let taken = self.free.iter().enumerate().find_map(|(nth, word)| {
             let without_lowest = |bits: u64| (bits != 0).then(|| bits & (bits - 1));
-            let bits = word.fetch_update(Ordering::Acquire, Ordering::Relaxed, without_lowest).ok()?;
+            let bits = word.try_update(Ordering::Acquire, Ordering::Relaxed, without_lowest).ok()?;
             Some(self.block(nth * WORD_BLOCKS + bits.trailing_zeros() as usize))
         });
         if taken.is_none() {

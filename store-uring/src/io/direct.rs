@@ -47,9 +47,8 @@ pub fn keep_buffered(devices: Vec<u64>) {
 }
 
 /// Sets `O_DIRECT` on an open file, unless its filesystem has no direct I/O.
-pub(super) fn enable(file: RawFd) -> io::Result<()> {
-    // SAFETY: the caller keeps the file open during the call.
-    let is_tmpfs = fstatfs(unsafe { BorrowedFd::borrow_raw(file) })?.filesystem_type() == TMPFS_MAGIC;
+pub(super) fn enable(file: BorrowedFd<'_>) -> io::Result<()> {
+    let is_tmpfs = fstatfs(file)?.filesystem_type() == TMPFS_MAGIC;
     let device = fstat(file)?.st_dev;
     if is_tmpfs || BUFFERED_DEVICES.get().is_some_and(|devices| devices.contains(&device)) {
         return Ok(());

@@ -301,6 +301,11 @@ impl Kind {
         }
     }
 
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        // SAFETY: the file owns the descriptor, and stays open while it is borrowed.
+        unsafe { BorrowedFd::borrow_raw(self.descriptor()) }
+    }
+
     async fn write_at(&self, at: u64, buf: GlommioBuf) -> (io::Result<usize>, GlommioBuf) {
         match self {
             Kind::Direct(file) => {
@@ -405,8 +410,7 @@ impl GlommioFile {
         if let Kind::Plain(file) = &self.kind {
             return file.change(call).await;
         }
-        // SAFETY: `self` keeps the descriptor open while it is duplicated.
-        let file = std::fs::File::from(unsafe { BorrowedFd::borrow_raw(self.kind.descriptor()) }.try_clone_to_owned()?);
+        let file = std::fs::File::from(self.kind.as_fd().try_clone_to_owned()?);
         if self.blocking { call(&file) } else { blocking::in_order(move || call(&file)).await }
     }
 
@@ -517,7 +521,7 @@ impl File for GlommioFile {
 
     fn advise_random(&self) {
         // The call only sets a flag, so it does not block. Reads are correct even if it fails.
-        let _ = posix_fadvise(self.kind.descriptor(), 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
+        let _ = posix_fadvise(self.kind.as_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
     }
 
     /// On a filesystem without fallocate the file is only lengthened, and gets its blocks when they are written.
@@ -553,7 +557,7 @@ impl File for GlommioFile {
 
     async fn len(&self) -> io::Result<u64> {
         // The inode of an open file on a local file system is in memory, so this does not block the shard.
-        Ok(nix::sys::stat::fstat(self.kind.descriptor())?.st_size as u64)
+        Ok(nix::sys::stat::fstat(self.kind.as_fd())?.st_size as u64)
     }
 
     async fn datasync(&self) -> io::Result<()> {
@@ -581,7 +585,8 @@ async fn as_direct(file: BufferedFile) -> io::Result<DmaFile> {
     }
     let pipe = by_descriptor(PIPE.get().expect("set above").1.as_raw_fd());
     let dma = OpenOptions::new().write(true).dma_open(pipe).await.map_err(os_error)?;
-    direct::enable(file.as_raw_fd())?;
+    // SAFETY: `file` owns the descriptor, and is closed only below.
+    direct::enable(unsafe { BorrowedFd::borrow_raw(file.as_raw_fd()) })?;
     // SAFETY: both descriptors are owned by files that outlive the call. `dup3` replaces the file that `dma` refers to,
     // which has no I/O in flight.
     if unsafe { libc::dup3(file.as_raw_fd(), dma.as_raw_fd(), libc::O_CLOEXEC) } < 0 {

@@ -5,7 +5,7 @@ use super::pages::Pages;
 use super::{Access, Open, cached_reads, direct};
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl PlainFile {
         let mut plain = PlainFile { file: None, is_direct, is_inline };
         let open = move || {
             let file = options.open(path)?;
-            if is_direct { direct::enable(file.as_raw_fd()).map(|()| file) } else { Ok(file) }
+            if is_direct { direct::enable(file.as_fd()).map(|()| file) } else { Ok(file) }
         };
         plain.file = Some(Arc::new(plain.run(plain.write_priority(), open).await?));
         Ok(plain)

@@ -6,7 +6,6 @@ use memmap2::{MmapMut, MmapOptions};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -106,7 +105,7 @@ impl SharedMemory for GlommioIo {
         let path = std::path::absolute(dir)?.join(StoreIdentity::of(store_root)?.new_region_name());
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         // With all pages allocated, a full tmpfs cannot end the process with SIGBUS later.
-        let allocated = nix::fcntl::posix_fallocate(file.as_raw_fd(), 0, bytes as i64);
+        let allocated = nix::fcntl::posix_fallocate(&file, 0, bytes as i64);
         match allocated.map_err(io::Error::from).and_then(|()| Mapped::of(&file)) {
             Ok(region) => Ok((path, region)),
             Err(e) => {

@@ -58,8 +58,8 @@ impl Checkpoint {
             self.logics_phy.0 as i64,
             if self.logics_ms == 0 { self.lowered_from.0 as i64 } else { 0 },
         ];
-        for (place, field) in out.chunks_exact_mut(8).zip(fields) {
-            place.copy_from_slice(&field.to_be_bytes());
+        for (place, field) in out.as_chunks_mut::<8>().0.iter_mut().zip(fields) {
+            *place = field.to_be_bytes();
         }
         let crc = crc32fast::hash(&out[..FIELDS * 8]);
         out[CRC_AT].copy_from_slice(&crc.to_be_bytes());

@@ -45,8 +45,8 @@ impl TimerCheck {
             v.counter,
         ];
         let mut out = [0; CHECK_BYTES];
-        for (place, field) in out.chunks_exact_mut(8).zip(fields) {
-            place.copy_from_slice(&field.to_be_bytes());
+        for (place, field) in out.as_chunks_mut::<8>().0.iter_mut().zip(fields) {
+            *place = field.to_be_bytes();
         }
         out
     }
@@ -55,8 +55,8 @@ impl TimerCheck {
     /// writes.
     pub fn decode(bytes: &[u8]) -> Self {
         let mut fields = [0i64; FIELDS];
-        for (field, place) in fields.iter_mut().zip(bytes.chunks_exact(8)) {
-            *field = i64::from_be_bytes(place.try_into().expect("8 bytes")).max(0);
+        for (field, place) in fields.iter_mut().zip(bytes.as_chunks::<8>().0) {
+            *field = i64::from_be_bytes(*place).max(0);
         }
         let [read_ms, log_at, queue_offset, master_queue_offset, state_version, timestamp, counter] = fields;
         let version = DataVersion { counter, state_version, timestamp };

@@ -111,7 +111,7 @@ pub(super) async fn each_slot<I: Io>(
         if zeros.starts_with(piece.as_ref()) {
             continue; // Fast path: most of the file is zeros.
         }
-        for (bytes, index) in piece.as_ref().chunks_exact(SLOT_BYTES).zip((at / SLOT_BYTES as u64) as i64..) {
+        for (bytes, index) in piece.as_ref().as_chunks::<SLOT_BYTES>().0.iter().zip((at / SLOT_BYTES as u64) as i64..) {
             if let Some((key, slot)) = decode(bytes).filter(|(key, _)| *key % SLOTS == index) {
                 each(key, slot);
             }
@@ -324,7 +324,7 @@ impl<I: Io> Wheel<I> {
         let runs = changed.chunk_by(|(a, _), (b, _)| a + 1 == *b && b.rem_euclid(SLOTS) != 0);
         for piece in runs.flat_map(|run| run.chunks(PIECE_BYTES / SLOT_BYTES)) {
             let mut buf = file.buffer(piece.len() * SLOT_BYTES);
-            for ((key, slot), out) in piece.iter().zip(buf.as_mut().chunks_exact_mut(SLOT_BYTES)) {
+            for ((key, slot), out) in piece.iter().zip(buf.as_mut().as_chunks_mut::<SLOT_BYTES>().0) {
                 encode(*key, slot, out);
             }
             let at = piece[0].0.rem_euclid(SLOTS) as u64 * SLOT_BYTES as u64;

@@ -346,7 +346,7 @@ impl Roster {
     pub(crate) fn keep_in_touch(self: &Arc<Self>, transport: Arc<Transport>, config: BrokerConfig) -> io::Result<()> {
         let roster = self.clone();
         let run = move || {
-            for round in 0.. {
+            for round in 0..=usize::MAX {
                 let begun = Instant::now();
                 if let Err(why) = roster.run_round(&transport, round) {
                     warn!("{why}; the broker may not register with the NameServers of a new group");

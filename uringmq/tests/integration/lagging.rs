@@ -3,7 +3,6 @@ use crate::common::Server;
 use crate::common::files::open;
 use crate::common::tool::run;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use uringmq_kit::{Lack, Pop, Pull, skip};
 
@@ -18,7 +17,7 @@ fn bench(server: &Server, words: &str) -> (u64, f64) {
 fn evict(server: &Server) {
     for segment in std::fs::read_dir(server.store().join("commitlog")).unwrap() {
         let file = std::fs::File::open(segment.unwrap().path()).unwrap();
-        posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
     }
 }
 

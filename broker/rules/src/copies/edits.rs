@@ -20,11 +20,11 @@ const INFORMATIONAL: &[&str] = &[
 ];
 
 pub struct Edits {
-    removed: SmallVec<[&'static str; 12]>,
+    removed: SmallVec<&'static str, 12>,
     /// The new properties, encoded.
     added: String,
     /// The properties that the copy can do without, the most useful first.
-    optional: SmallVec<[&'static str; 6]>,
+    optional: SmallVec<&'static str, 6>,
 }
 
 impl Edits {
@@ -34,7 +34,7 @@ impl Edits {
     }
 
     pub fn remove(&mut self, names: &[&'static str]) {
-        self.removed.extend_from_slice(names);
+        self.removed.extend(names);
     }
 
     /// Replaces a property of the source. Call at most once for a name.
@@ -50,7 +50,7 @@ impl Edits {
 
     /// Makes properties optional. Those that are named later give way first.
     pub fn keep_if_they_fit(&mut self, names: &[&'static str]) {
-        self.optional.extend_from_slice(names);
+        self.optional.extend(names);
     }
 
     pub fn apply(&self, properties: &str) -> String {

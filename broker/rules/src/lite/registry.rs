@@ -35,7 +35,7 @@ pub struct Client {
 pub struct Members {
     clients: HashMap<Arc<str>, Client>,
     /// The ids of each queue's subscribers: the reverse of `Client::queues`.
-    by_queue: HashMap<Arc<str>, SmallVec<[Arc<str>; 1]>>,
+    by_queue: HashMap<Arc<str>, SmallVec<Arc<str>, 1>>,
     /// The sum of the sizes of the clients' `queues`.
     subscriptions: usize,
     /// Set for a wildcard group, whose clients consume all lite topics and share this schedule of queues to check.

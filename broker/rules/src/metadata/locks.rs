@@ -62,7 +62,7 @@ impl<Q: Clone + Eq + Hash> Locks<Q> {
             return Vec::new();
         }
         let expires_ms = now_ms.saturating_add(self.live_ms);
-        let held = self.groups.entry_ref(group).or_default();
+        let held = self.groups.entry(group.into()).or_default();
         let mut mine = Vec::with_capacity(queues.len());
         let mut seen = HashSet::new();
         for queue in queues.iter().filter(|queue| seen.insert(*queue)) {

@@ -362,7 +362,7 @@ mod tests {
                 ..Default::default()
             };
             // Java's hash of a single character is its code.
-            assert_eq!([b'a', b'b'].map(|tag| filter_of(&data).matches(tag.into())), passes, "{topic}: {text}");
+            assert_eq!(b"ab".map(|tag| filter_of(&data).matches(tag.into())), passes, "{topic}: {text}");
         }
     }
 }

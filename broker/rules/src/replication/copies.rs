@@ -20,7 +20,7 @@ pub fn replicated_offset(connections: &[SlaveProgress], copies: u32) -> u64 {
 ///
 /// Without a controller, slaves have no ids. A connection then counts only once it has confirmed more than every later
 /// connection first reported, which a stale connection never does.
-fn confirmed_per_slave(all: &[SlaveProgress]) -> SmallVec<[u64; 8]> {
+fn confirmed_per_slave(all: &[SlaveProgress]) -> SmallVec<u64, 8> {
     let replaces = |later: &SlaveProgress, old: &SlaveProgress| match old.replica {
         Some(_) => later.replica == old.replica,
         None => later.brought >= old.confirmed,
@@ -30,7 +30,7 @@ fn confirmed_per_slave(all: &[SlaveProgress]) -> SmallVec<[u64; 8]> {
 }
 
 /// Returns the highest offset that `replicas - 1` slaves have confirmed. The master is the remaining replica.
-fn replicated_mark(mut confirmed: SmallVec<[u64; 8]>, replicas: u32) -> u64 {
+fn replicated_mark(mut confirmed: SmallVec<u64, 8>, replicas: u32) -> u64 {
     confirmed.sort_unstable_by(|a, b| b.cmp(a));
     (replicas as usize).checked_sub(2).and_then(|index| confirmed.get(index).copied()).unwrap_or(0)
 }
@@ -38,7 +38,6 @@ fn replicated_mark(mut confirmed: SmallVec<[u64; 8]>, replicas: u32) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use smallvec::smallvec;
 
     #[test]
     fn a_slave_with_two_connections_is_one_copy() {
@@ -55,9 +54,9 @@ mod tests {
 
     #[test]
     fn the_replicated_offset_is_the_highest_that_enough_slaves_confirmed() {
-        assert_eq!(replicated_mark(smallvec![], 2), 0);
-        assert_eq!(replicated_mark(smallvec![5, 9, 7], 2), 9, "any one slave");
-        assert_eq!(replicated_mark(smallvec![5, 9, 7], 3), 7, "any two");
-        assert_eq!(replicated_mark(smallvec![5, 9, 7], 5), 0, "fewer than four slaves");
+        assert_eq!(replicated_mark(SmallVec::new(), 2), 0);
+        assert_eq!(replicated_mark(SmallVec::from([5, 9, 7]), 2), 9, "any one slave");
+        assert_eq!(replicated_mark(SmallVec::from([5, 9, 7]), 3), 7, "any two");
+        assert_eq!(replicated_mark(SmallVec::from([5, 9, 7]), 5), 0, "fewer than four slaves");
     }
 }

@@ -11,7 +11,7 @@ use crate::writer::memory::{SharedLog, WriteBehind};
 use crate::writer::unconfirmed::bound;
 use crate::writer::{await_checkpoint, notify_all, sync};
 use pipeline::Pipeline;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -151,7 +151,7 @@ async fn announce(shard: &Rc<Shard>, piece: Piece) -> Result<(), StoreError> {
     if is_sync_flush(shard) && marks.durable() < to {
         sync(shard).await?;
     }
-    let spans = smallvec![Span { phy: from, at: 0, bytes: bytes.len() as u32, buffer: Arc::new(bytes) }];
+    let spans = SmallVec::from([Span { phy: from, at: 0, bytes: bytes.len() as u32, buffer: Arc::new(bytes) }]);
     let committed = Committed { since: Instant::now(), from, to, spans, entries, hashes };
     if shard.config().confirms() {
         writer.unconfirmed.hold(committed);

@@ -114,7 +114,7 @@ mod tests {
     use crate::committed::Span;
     use crate::mesh::Wires;
     use futures_lite::future::block_on;
-    use smallvec::smallvec;
+    use smallvec::SmallVec;
     use std::time::Instant;
     use uringmq_base::memory::Pool;
     use uringmq_proto::types::PhyOffset;
@@ -125,7 +125,7 @@ mod tests {
             (Wires::new(3, Arc::default()), Account::new(Pool::new(32 << 20)), Hints::default());
         let [writer, running, stalled] = [0, 1, 2].map(|id| Mesh::new(id, &wires));
         let (from, to, buffer) = (PhyOffset(0), PhyOffset(1 << 20), Arc::new(vec![0; 1 << 20]));
-        let spans = smallvec![Span { phy: from, at: 0, bytes: 1 << 20, buffer }];
+        let spans = SmallVec::from([Span { phy: from, at: 0, bytes: 1 << 20, buffer }]);
         let hint = Arc::new(Committed { since: Instant::now(), from, to, spans, entries: vec![], hashes: vec![] });
         let announce = |batches| {
             for _ in 0..batches {

@@ -413,7 +413,7 @@ impl PendingBatch {
     fn committed(&mut self, shard: &Shard, from: PhyOffset, to: PhyOffset) -> Committed {
         let record_count: usize = self.groups.iter().map(|g| g.records.len()).sum();
         let mut entries = Vec::with_capacity(record_count);
-        let mut spans: SmallVec<[Span; 4]> = SmallVec::new();
+        let mut spans: SmallVec<Span, 4> = SmallVec::new();
         let mut hashes = Vec::with_capacity(self.groups.iter().map(|g| g.hashes.len()).sum());
         let mut buffers: Vec<Arc<Vec<u8>>> = Vec::with_capacity(self.groups.len());
         let mut hash_base = vec![0u32; self.groups.len()];

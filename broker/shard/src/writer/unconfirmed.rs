@@ -102,11 +102,11 @@ impl Unconfirmed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use smallvec::smallvec;
+    use smallvec::SmallVec;
 
     fn batch(from: u64, to: u64) -> Committed {
         let (from, to) = (PhyOffset(from), PhyOffset(to));
-        Committed { since: Instant::now(), from, to, spans: smallvec![], entries: Vec::new(), hashes: Vec::new() }
+        Committed { since: Instant::now(), from, to, spans: SmallVec::new(), entries: Vec::new(), hashes: Vec::new() }
     }
 
     #[test]

@@ -274,7 +274,7 @@ fn pending_send(send: &AdmittedSend<'_>, target: TargetQueue<'_>, uniq_key: &str
         oneway: origin.oneway,
         queue_id: target.reported_queue,
         offset_delta: target.offset_delta,
-        uniq_key: SmallVec::from_slice(uniq_key.as_bytes()),
+        uniq_key: SmallVec::from(uniq_key.as_bytes()),
         batch_lens: Box::default(),
         recall: Box::default(),
         batch_key: false,

@@ -146,7 +146,7 @@ impl Received {
             self.bytes.extend_from_slice(full.drain(whole..).as_slice());
             full
         };
-        let (entries, hashes) = (self.entries.drain(..).collect(), self.hashes.drain(..).collect());
+        let (entries, hashes) = (self.entries.split_off(0), self.hashes.split_off(0));
         Piece { at, bytes, entries, hashes }
     }
 }

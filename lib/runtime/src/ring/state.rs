@@ -1,7 +1,7 @@
 //! The ring, and all that waits on it. Tasks queue requests and timers here. The *driver* (`driver.rs`) is the task
 //! that submits them, sleeps, and then calls [`Ring::wake_ready`]. Its module explains the two ways to sleep.
 use io_uring::{IoUring, cqueue, squeue, types};
-use nix::sys::eventfd::{EfdFlags, eventfd};
+use nix::sys::eventfd::{EfdFlags, EventFd};
 use slab::Slab;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -74,8 +74,9 @@ impl Remote {
         let _ = self.wakers.send(waker); // This fails only after the executor has ended.
         // With the fence in `announce_sleep`, either the sleeper sees the waker, or this thread sees the sleeper.
         fence(Ordering::SeqCst);
-        let event = self.sleeps_on.swap(AWAKE, Ordering::Relaxed);
-        if event != AWAKE {
+        let announced = self.sleeps_on.swap(AWAKE, Ordering::Relaxed);
+        if let Some(event) = [&self.ring_event, &self.glommio_event].into_iter().find(|it| it.as_raw_fd() == announced)
+        {
             nix::unistd::write(event, &1u64.to_ne_bytes()).expect("the eventfd is open, and its counter has 64 bits");
         }
     }
@@ -102,8 +103,8 @@ impl Ring {
         let (wakers, remote_wakers) = mpsc::channel();
         let remote = Remote {
             wakers,
-            ring_event: eventfd(0, EfdFlags::EFD_CLOEXEC)?,
-            glommio_event: eventfd(0, EfdFlags::EFD_CLOEXEC)?,
+            ring_event: EventFd::from_flags(EfdFlags::EFD_CLOEXEC)?.into(),
+            glommio_event: EventFd::from_flags(EfdFlags::EFD_CLOEXEC)?.into(),
             sleeps_on: AtomicI32::new(AWAKE),
         };
         // Completions signal this eventfd only during a sleep in glommio, for which the driver enables it.

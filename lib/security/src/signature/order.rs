@@ -74,7 +74,7 @@ impl Key {
     }
 }
 
-pub(super) type Order = SmallVec<[Key; 24]>;
+pub(super) type Order = SmallVec<Key, 24>;
 
 /// Fills `order` with the keys of `count` fields, sorted by name and then by index. Returns whether all names are
 /// distinct.

@@ -100,7 +100,7 @@ pub(crate) fn open(stored: &[u8]) -> Result<Vec<u8>, Malformed> {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("all sequences have a known length")
+    postcard::to_vec(value).expect("all sequences have a known length")
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(raw: &[u8]) -> Result<T, Malformed> {

@@ -112,7 +112,7 @@ fn list_start(end: &[u8], length: u64) -> Option<u64> {
 fn parse_block_index(end: &[u8], list_at: u64) -> Option<Rc<[BlockIndexEntry]>> {
     let (list, last) = end.split_last_chunk::<8>()?;
     let mut at = 0;
-    let block_index = list.chunks_exact(INDEX_ENTRY_BYTES).map(|entry| {
+    let block_index = list.as_chunks::<INDEX_ENTRY_BYTES>().0.iter().map(|entry| {
         let bytes = u32::from_be_bytes(number(entry, 8));
         let end = u64::from_be_bytes(number(entry, 0));
         let crc = u32::from_be_bytes(number(entry, 12));

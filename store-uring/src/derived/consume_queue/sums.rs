@@ -191,14 +191,15 @@ impl<I: Io> ConsumeQueue<I> {
         };
         let stored = read.await;
         let stored = stored.as_ref().map_or(&[][..], AsRef::as_ref);
-        let decode = |(bytes, block): (&[u8], &Range<u64>)| {
+        let decode = |(bytes, block): (&[u8; SUM_BYTES], &Range<u64>)| {
             let word = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
             let from = block.start + u64::from(word(0) >> 16);
             let slot_count = u64::from(word(0) & 0xFFFF);
             Sum { from, to: from + slot_count, entries: word(4), units: word(8) }
         };
         // `last`, the checksum of the newest entries, may or may not have been saved.
-        let all = stored.chunks_exact(SUM_BYTES).zip(&full).map(decode).filter(|sum| *sum != last).chain([last]);
+        let all =
+            stored.as_chunks::<SUM_BYTES>().0.iter().zip(&full).map(decode).filter(|sum| *sum != last).chain([last]);
         // A checksum that was never written reads as zeros, and so covers no slot.
         all.filter(|sum| slots.start <= sum.from && sum.from < sum.to && sum.to <= slots.end).collect()
     }

@@ -81,7 +81,7 @@ impl<I: Io> ConsumeQueue<I> {
         while to > low {
             let first = low.max(self.file_of(to - 1).start);
             let bytes = self.stored(first..to).await?;
-            let entries = bytes.chunks_exact(ENTRY_BYTES).rev().filter_map(Entry::decode);
+            let entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter().rev().filter_map(|entry| Entry::decode(entry));
             if let Some(entry) = entries.into_iter().find(|entry| entry.unit != 0) {
                 return Ok(Some(entry.unit));
             }

@@ -518,7 +518,7 @@ impl Client {
 fn next_version() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now_ms = now_ms() as u64;
-    let before = LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(now_ms.max(last + 1)));
+    let before = LAST.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(now_ms.max(last + 1)));
     now_ms.max(before.expect("always some") + 1)
 }
 

@@ -162,7 +162,7 @@ impl Disk {
             let space = nix::sys::statvfs::fstatvfs(&root)?;
             let blocks = space.blocks_available().saturating_sub(space.blocks() * (100 - percent) / 100).max(1);
             let file = File::create(self.mount.join(FILLER))?;
-            Ok(nix::fcntl::posix_fallocate(file.as_raw_fd(), 0, (blocks * space.fragment_size()) as i64)?)
+            Ok(nix::fcntl::posix_fallocate(&file, 0, (blocks * space.fragment_size()) as i64)?)
         };
         fill().map_err(self.error())
     }

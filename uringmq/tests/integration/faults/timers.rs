@@ -13,7 +13,7 @@
 //! - `timerStopDequeue=true` pauses deliveries.
 use crate::common::timers::{TIMER, await_pending_timers, waiting};
 use crate::common::{Server, clock};
-use nix::fcntl::{RenameFlags, renameat2};
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use std::io::Read;
 use uringmq_kit::{
     Client, Message, Pull, eventually, longest_accepted, now_ms, props, send_ext, send_field, stays, texts, with_fields,
@@ -543,7 +543,7 @@ fn a_timer_is_delivered_once_the_timer_log_is_readable_again() {
     // A directory can be opened, but every read of it fails. The exchange is atomic, because the recount after a start
     // would take a missing file for damage.
     std::fs::create_dir(&aside).unwrap();
-    renameat2(None, &file, None, &aside, RenameFlags::RENAME_EXCHANGE).unwrap();
+    renameat2(AT_FDCWD, &file, AT_FDCWD, &aside, RenameFlags::RENAME_EXCHANGE).unwrap();
     clock.elapse(700).unwrap();
     server.await_log("failed to read the timer log");
     // The outage lasts for many retries, and ends only after a shutdown.

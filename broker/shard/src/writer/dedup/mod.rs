@@ -166,7 +166,7 @@ impl Dedup {
 fn prefetch_runs(table: &Table, group: &AppendGroup, n: usize) {
     let runs = group.runs[n..].iter().take(PREFETCHED_RUNS);
     let stamps = runs.filter_map(|run| DedupStamp::at_end(group.bytes.get(..(run.at + run.bytes) as usize)?));
-    let names: SmallVec<[Name; PREFETCHED_RUNS]> = stamps.map(|stamp| stamp.name).collect();
+    let names: SmallVec<Name, PREFETCHED_RUNS> = stamps.map(|stamp| stamp.name).collect();
     table.prefetch(names.into_iter());
 }
 

@@ -80,8 +80,8 @@ impl IndexFile {
         let mut slots = vec![0; self.layout.slots as usize * SLOT_BYTES];
         let file = self.reader.get_mut();
         read_at(file, HEADER_BYTES as u64, &mut slots).map_err(ToolError::io("read", self.name.as_ref()))?;
-        for (slot, (bytes, newest)) in slots.chunks_exact(SLOT_BYTES).zip(&self.newest).enumerate() {
-            let found = u32::from_be_bytes(bytes.try_into().expect("4 bytes"));
+        for (slot, (bytes, newest)) in slots.as_chunks::<SLOT_BYTES>().0.iter().zip(&self.newest).enumerate() {
+            let found = u32::from_be_bytes(*bytes);
             if found != *newest {
                 let what = format!("slot {slot}: leads to item {found}; the newest item in its hash chain is {newest}");
                 report.found(repairable, self.fault(self.layout.slot_at(slot as u32), what));

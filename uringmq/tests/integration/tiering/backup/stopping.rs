@@ -3,7 +3,7 @@ use crate::common::group::{ALL_ACK, Group};
 use crate::common::test_dir;
 use crate::tiering::s3::stopped_on_s3;
 use crate::tiering::*;
-use nix::fcntl::{RenameFlags, renameat2};
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use nix::sys::signal::Signal;
 use uringmq_proto::codes::response;
 
@@ -54,7 +54,7 @@ fn without_the_tiers_directory_a_handover_warns_and_the_successor_serves_and_upl
     wait_for("the master's claim", || status(&mut client)["isWriter"] == true);
     let file = tier.with_extension("swapped");
     std::fs::write(&file, "").unwrap();
-    let swap_with_file = || renameat2(None, &tier, None, &file, RenameFlags::RENAME_EXCHANGE).unwrap();
+    let swap_with_file = || renameat2(AT_FDCWD, &tier, AT_FDCWD, &file, RenameFlags::RENAME_EXCHANGE).unwrap();
     swap_with_file();
     send(&mut client, "T", 0..1);
     assert!(group.brokers[master].stop().success());
