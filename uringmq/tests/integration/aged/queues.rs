@@ -153,7 +153,7 @@ fn a_deletion_that_cannot_be_recorded_costs_a_start_no_scan() {
     // As on a full disk, neither the deletion nor a new inventory can be saved.
     let obstacles = [server.table("deletedTopics.json.tmp"), server.store().join("queuesums/inventory.bin.tmp")];
     for obstacle in &obstacles {
-        fs::create_dir(obstacle).unwrap();
+        wait_for("the end of a save", || fs::create_dir(obstacle).is_ok());
     }
     client.delete_topic("Gone");
     server.await_log("failed to record topic deletions");

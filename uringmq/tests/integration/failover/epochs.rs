@@ -11,7 +11,11 @@ use uringmq_proto::codes::request::UPDATE_CONTROLLER_CONFIG;
 fn block_epoch_file(broker: &Node, is_blocked: bool) {
     for name in ["epochFileCheckpoint.tmp", "epochFileCheckpoint.bak.tmp"] {
         let path = broker.store().join(name);
-        if is_blocked { fs::create_dir(path) } else { fs::remove_dir(path) }.unwrap();
+        if is_blocked {
+            wait_for("the end of a save", || fs::create_dir(&path).is_ok());
+        } else {
+            fs::remove_dir(path).unwrap();
+        }
     }
 }
 

@@ -96,7 +96,7 @@ fn a_slave_applies_the_deletions_and_recreations_that_it_missed() {
 fn a_slave_repeats_a_failed_save_of_a_deletion() {
     let pair = in_sync("replication-unsaved-deletion", "");
     let obstacle = pair.slave.table("deletedTopics.json.tmp");
-    std::fs::create_dir(&obstacle).unwrap();
+    wait_for("the end of a save", || std::fs::create_dir(&obstacle).is_ok());
     pair.master.client().delete_topic(TOPIC);
     pair.slave.await_log("deletedTopics.json.tmp");
     std::fs::remove_dir(obstacle).unwrap();
