@@ -115,6 +115,7 @@ async fn read_newer_file(shard: &Shard, config: &BrokerConfig) -> Result<(Consum
         was_marked.set(has_mark(text));
         parse(text)
     };
+    let parse_with_mark = |text: &[u8]| parse(text).map(|table| (table, has_mark(text)));
     let own = table_file::load(&shard.io, config, name, parse_and_check_mark).await?;
     let other_name = other_offsets_file(config);
     let (source, stored) = match own {
@@ -122,9 +123,10 @@ async fn read_newer_file(shard: &Shard, config: &BrokerConfig) -> Result<(Consum
             let other = table_file::load(&shard.io, config, other_name, parse_and_check_mark).await?;
             (other_name, other.unwrap_or_default())
         }
-        Some(own) => match table_file::load_if_readable(&shard.io, config, other_name, parse).await? {
+        Some(own) => match table_file::load_if_readable(&shard.io, config, other_name, parse_with_mark).await? {
             // Each startup updates the timestamp.
-            Some(other) if other.data_version.timestamp > own.data_version.timestamp => {
+            Some((other, is_marked)) if other.data_version.timestamp > own.data_version.timestamp => {
+                was_marked.set(is_marked);
                 (other_name, with_light_offsets(other, own))
             }
             _ => (name, own),

@@ -77,6 +77,21 @@ fn a_start_that_disables_light_queues_reads_only_the_unsaved_pops() {
 }
 
 #[test]
+fn the_newer_offsets_file_says_whether_the_state_log_is_current() {
+    let (mut server, mut client) = Server::start("aged-newer-offsets", "").with_topic("T", 1);
+    client.send_many("T", 0, "", 5);
+    client.create_group("g");
+    assert_eq!(client.commit("g", "T", 0, 1).code, 0);
+    server.settings = format!("replicateState=false{LIGHT_QUEUES}");
+    let mut client = server.restart();
+    assert_eq!(client.commit("g", "T", 0, 3).code, 0);
+    client.create_topic("Later", 1);
+    server.settings = String::new();
+    let mut client = server.restart();
+    assert_eq!((client.committed("g", "T", 0), client.has_topic("Later")), (Some(3), true));
+}
+
+#[test]
 fn old_offsets_do_not_make_a_start_read_the_timers() {
     let [with_small, with_large] = [1, ROUND_BYTES].map(|bytes| {
         let mut server = with_past(&format!("aged-old-offsets-{bytes}"), "", |client| send_timer(client, bytes));
