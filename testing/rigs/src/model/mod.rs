@@ -13,6 +13,8 @@ pub(crate) mod ops;
 
 mod generate;
 
+mod dating;
+
 mod shrink;
 
 pub(crate) mod reference;

@@ -1,5 +1,6 @@
 //! The broker that the model rig tests. Clients and sequences know only the trait, so a replicated group can take the
 //! place of the single broker: its `stop` ends the master, and its `start` returns the addresses of the next one.
+use super::dating::Dating;
 use super::ops::{AckMode, Storage};
 use crate::starts::{Meter, Start};
 use nix::sys::signal::Signal;
@@ -13,6 +14,7 @@ use uringmq_bench::support::error::BenchError;
 use uringmq_bench::support::ports::free_port;
 use uringmq_bench::support::process::{Server, check_interrupt, shown};
 use uringmq_kit::Clock;
+use uringmq_proto::store_files::{LIGHT_OFFSETS, OFFSETS};
 
 pub(crate) const BROKER_NAME: &str = "broker-a";
 pub(crate) const SEGMENT_BYTES: u64 = 256 << 10;
@@ -79,8 +81,12 @@ pub(crate) trait Subject {
     }
     /// Tries to give the broker a wall clock that can be stepped. Call it before the first start.
     fn install_clock(&mut self) {}
-    fn clock(&self) -> Option<&Clock> {
-        None
+    fn has_clock(&self) -> bool {
+        false
+    }
+    /// Makes the broker's wall clock wrong by `error_s` seconds.
+    fn step_clock(&mut self, _error_s: i64) -> io::Result<()> {
+        Err(ErrorKind::Unsupported.into())
     }
 }
 
@@ -92,6 +98,7 @@ pub(super) struct Standalone {
     addresses: Addresses,
     conf: String,
     clock: Option<Clock>,
+    dating: Dating,
     server: Option<Server>,
     last_start: Start,
 }
@@ -139,6 +146,7 @@ impl Standalone {
             addresses,
             conf,
             clock: None,
+            dating: Dating::default(),
             server: None,
             last_start: Start::default(),
         };
@@ -174,6 +182,9 @@ impl Subject for Standalone {
     fn start(&mut self, shards: u32, storage: Storage) -> Result<Addresses, BenchError> {
         let path = self.dir.join("broker.conf");
         fs::write(&path, self.conf_for(shards, storage)).map_err(BenchError::io("writing broker.conf"))?;
+        for offsets in [&OFFSETS, &LIGHT_OFFSETS].map(|file| file.path(&self.store())) {
+            self.dating.apply(&offsets).map_err(BenchError::io("dating the saved offsets"))?;
+        }
         let prefix = self.clock.iter().flat_map(Clock::command_prefix);
         let prefix = String::from_iter(prefix.map(|word| shown(Path::new(&word)) + " "));
         let mut meter = Meter::new(&self.store());
@@ -243,8 +254,14 @@ impl Subject for Standalone {
         }
     }
 
-    fn clock(&self) -> Option<&Clock> {
-        self.clock.as_ref()
+    fn has_clock(&self) -> bool {
+        self.clock.is_some()
+    }
+
+    fn step_clock(&mut self, error_s: i64) -> io::Result<()> {
+        self.clock.as_ref().ok_or(ErrorKind::Unsupported)?.set(error_s)?;
+        self.dating.stepped(SystemTime::now(), error_s);
+        Ok(())
     }
 }
 

@@ -207,7 +207,7 @@ impl Run<'_> {
             Op::Resend => !self.last_sent.is_empty(),
             Op::Reuse => self.can_reuse(),
             Op::Expire => self.rolled.is_some(),
-            Op::Clock(_) => self.subject.clock().is_some(),
+            Op::Clock(_) => self.subject.has_clock(),
             Op::Decide(_) | Op::DecideAgain | Op::Recall => true,
             Op::Topic(..) | Op::Roll | Op::Restart(_) | Op::Kill(_) | Op::Wait(_) => true,
         }
@@ -281,8 +281,7 @@ impl Run<'_> {
     }
 
     fn step_clock(&mut self, error_s: i64) -> Result<(), BenchError> {
-        let clock = self.subject.clock().expect("steps without a clock are skipped");
-        clock.set(error_s).map_err(BenchError::io("stepping the clock"))?;
+        self.subject.step_clock(error_s).map_err(BenchError::io("stepping the clock"))?;
         self.model.log.clock_stepped(error_s, steady_ms());
         Ok(())
     }
