@@ -119,10 +119,14 @@ impl Generations {
         self.topics.get(name).copied().unwrap_or_default()
     }
 
-    /// Returns the commit log offset below which records of this topic are deleted. A lite topic uses its parent's
-    /// generation.
+    /// As [`Generations::topic`], but a lite topic has its parent's generation.
+    fn of_queue(&self, name: &str) -> Generation {
+        self.topic(names::lite_parts(name).map_or(name, |(parent, _)| parent))
+    }
+
+    /// Returns the commit log offset below which records of this topic are deleted.
     pub fn queue_begins(&self, name: &str) -> u64 {
-        self.topic(names::lite_parts(name).map_or(name, |(parent, _)| parent)).phy
+        self.of_queue(name).phy
     }
 
     /// Each deleted topic, with the commit log offset of its last deletion.
@@ -168,7 +172,7 @@ impl Generations {
     /// Returns the time before which pops are never retried, because the topic or group was deleted or the backlog was
     /// skipped.
     pub fn void_before_ms(&self, topic: &str, group: &str) -> i64 {
-        self.topic(topic).ms.max(self.group(group).ms).max(self.reset(topic, group).skipped_before)
+        self.of_queue(topic).ms.max(self.group(group).ms).max(self.reset(topic, group).skipped_before)
     }
 
     /// Returns the time before which pops must not affect the group's offsets, because of a reset or deletion.
@@ -328,6 +332,11 @@ mod tests {
 
     fn table() -> Generations {
         serde_json::from_str(FORMAT_3).unwrap()
+    }
+
+    #[test]
+    fn the_deletion_of_a_parent_voids_the_pops_of_its_lite_topics() {
+        assert_eq!(["T", "V"].map(|parent| table().void_before_ms(&names::lite_queue(parent, "a"), "h")), [10, 0]);
     }
 
     #[test]

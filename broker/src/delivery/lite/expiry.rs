@@ -4,8 +4,9 @@
 //! A send that is in progress must not be lost when its lite topic expires. So before the deletion, every shard blocks
 //! new sends to the idle topics, and reports those that it sent to recently. The reported topics are kept. A blocked
 //! send waits on shard 0 until the deletion is over, and then recreates the topic.
-use crate::control::making;
+use crate::control::making::{self, Deleting};
 use crate::delivery::lite::Lite;
+use crate::delivery::pop;
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_broker_rules::copies::light_queues::MINUTE_MS;
 use uringmq_broker_rules::metadata::attributes;
+use uringmq_broker_rules::metadata::generations::Ended;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
@@ -45,9 +47,21 @@ pub(crate) async fn delete_on_slave(lite: &Lite, gone: &[Arc<str>], next_life: i
     making::record_deletions(control, gone, |name| next_life(name).map_or(0, |phy| phy.0)).await;
     control.topics.delete(gone.iter().map(|name| &**name));
 
-    if let Err(e) = making::finish_deletion(control, deleting, gone, None, next_life).await {
+    if let Err(e) = delete(lite, &deleting, gone, next_life).await {
         warn!(error = %e, "failed to delete a lite topic that the master has deleted");
     }
+}
+
+/// Removes the lite topics in `gone` with their messages in flight. `deleted_at` is that of [`making::finish_deletion`].
+async fn delete(
+    lite: &Lite,
+    deleting: &Deleting,
+    gone: &[Arc<str>],
+    deleted_at: impl Fn(&str) -> Option<PhyOffset>,
+) -> Result<(), BrokerError> {
+    let purged = making::purge(lite.control.local(), deleting, gone, None, deleted_at, |_| {}).await;
+    pop::forget(lite.pop, &Ended::Topics).await?;
+    purged
 }
 
 /// Starts the tasks that expire clients and lite topics. They run until shutdown begins.
@@ -110,7 +124,7 @@ async fn expire(lite: &Lite) -> Result<(), BrokerError> {
     let gone: Vec<Arc<str>> = idle.iter().map(|queue| queue.name.clone()).collect();
     let mut purged = Ok(());
     if !gone.is_empty() {
-        purged = making::purge(control, &deleting, &gone, None, |_| recreated_from, |_| {}).await;
+        purged = delete(lite, &deleting, &gone, |_| recreated_from).await;
         info!(count = gone.len(), "lite topics expired");
     }
     // Unblock all sends, even if the deletion has failed.

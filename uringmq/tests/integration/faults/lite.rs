@@ -105,6 +105,38 @@ fn an_acknowledgement_for_a_deleted_lite_topic_skips_no_message_of_the_next() {
 }
 
 #[test]
+fn a_message_in_flight_does_not_block_the_next_lite_topic_of_its_name() {
+    let mut blocked = Vec::new();
+    for end in ["parent", "itself", "expiry"] {
+        for has_state_log in [true, false] {
+            let case = format!("{end}-{has_state_log}");
+            let settings = format!("{SETTINGS}\nminLiteTTl=0\nliteTtlCheckInterval=20\nreplicateState={has_state_log}");
+            let (mut server, clock) = clock::start(&format!("lite-successor-{case}"), &settings);
+            let mut client = prepare(&server);
+            subscribe(&mut client, ME, "a");
+            send(&mut client, "a", 0);
+            assert_eq!(pop(&mut client, ME, HELD).code, response::SUCCESS);
+            let mut client = server.restart(); // which saves the message in flight
+            match end {
+                "parent" => client.delete_topic("P"),
+                "itself" => client.delete_topic(&lite_queue("P", "a")),
+                _ => clock.elapse(660).expect("the clock moves"),
+            }
+            wait_for_count(&mut client, "currentLmqNum", 0);
+            send(&mut prepare(&server), "a", 0);
+            // After a kill, a state log would replay the deletion.
+            server.stop_or_kill(has_state_log);
+            let mut client = server.resume();
+            subscribe(&mut client, ME, "a");
+            if pop(&mut client, ME, "0").code != response::SUCCESS {
+                blocked.push(case);
+            }
+        }
+    }
+    assert_eq!(blocked, [""; 0]);
+}
+
+#[test]
 fn a_reset_reaches_subscribers_and_outlives_a_kill() {
     for shards in [1, 2, 4] {
         let (mut server, mut client) = start("reset", shards, "");
