@@ -3,6 +3,7 @@ use super::slots::{Layout, MasterProgress};
 use super::times::Times;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
+use std::ops::RangeInclusive;
 use uringmq_proto::types::PhyOffset;
 
 /// The two timer queue offsets of `timercheck`. A master saves them equal.
@@ -20,6 +21,17 @@ pub fn resume_offset(saved: SavedOffsets, after_last: Option<u64>) -> u64 {
     let earliest = u64::try_from(saved.own.min(saved.master)).unwrap_or(0);
     let latest = u64::try_from(saved.master).unwrap_or(0);
     after_last.map_or(earliest, |offset| offset.clamp(earliest, latest))
+}
+
+/// The time from which a start without saved progress delivers: that of the wheel's first slot, or the store time of the
+/// timer queue's first message, so that each timer gets its own slot. It is kept within `possible_ms`.
+pub fn first_read_ms(
+    first_slot_ms: Option<i64>,
+    first_stored_ms: Option<i64>,
+    possible_ms: RangeInclusive<i64>,
+) -> i64 {
+    let (oldest_ms, now_ms) = possible_ms.into_inner();
+    [first_slot_ms, first_stored_ms].into_iter().flatten().fold(now_ms, i64::min).max(oldest_ms)
 }
 
 #[derive(Default)]
@@ -94,6 +106,19 @@ mod tests {
             (-1, -1, Some(4), 0, "invalid offsets"),
         ] {
             assert_eq!(resume_offset(SavedOffsets { own, master }, after_last), want, "{why}");
+        }
+    }
+
+    #[test]
+    fn without_saved_progress_delivery_begins_with_the_first_timer() {
+        for (first_slot_ms, first_stored_ms, want, why) in [
+            (None, None, 9000, "a new store"),
+            (None, Some(4000), 4000, "a kill before the first timer was enqueued"),
+            (Some(12_000), Some(4000), 4000, "a timer that is not on the wheel yet may be due before its first slot"),
+            (Some(3000), Some(4000), 3000, "a timer was overdue when it was stored"),
+            (None, Some(5), 1000, "older than the wheel reaches"),
+        ] {
+            assert_eq!(first_read_ms(first_slot_ms, first_stored_ms, 1000..=9000), want, "{why}");
         }
     }
 

@@ -5,10 +5,10 @@ use crate::delivery::system_queue;
 use std::collections::HashSet;
 use tracing::{info, warn};
 use uringmq_broker_rules::config::BrokerConfig;
-use uringmq_broker_rules::timer::resume::{SavedOffsets, resume_offset};
+use uringmq_broker_rules::timer::resume::{SavedOffsets, first_read_ms, resume_offset};
 use uringmq_broker_rules::timer::slots::{Layout, MasterProgress};
 use uringmq_broker_shard::base::error::stopping;
-use uringmq_broker_shard::queue_info::bounds;
+use uringmq_broker_shard::queue_info::{Wanted, bounds, facts_of};
 use uringmq_broker_shard::{Io, Shard};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
@@ -19,7 +19,7 @@ use uringmq_store::recovery::open::Opened;
 use uringmq_store::timer::seal::Seal;
 use uringmq_store::timer::timer_check::{self, TimerCheck};
 use uringmq_store::timer::timer_log::{Unit, Window};
-use uringmq_store::timer::{self as files, TimerFiles, floor_ms};
+use uringmq_store::timer::{self as files, TimerFiles, TimerStore, floor_ms};
 
 /// The layout of the timer files: the configured one, unless existing files use another. Call before the shards start.
 pub(crate) async fn stored_files(io: &Io, config: &BrokerConfig, clean: bool) -> Result<TimerFiles, StoreError> {
@@ -52,8 +52,7 @@ pub(crate) async fn start(timers: &'static Timers, log_end: PhyOffset) -> Result
     let check = check.unwrap_or_default();
     let seal = Seal::read(&shard.io, &path(shard, CHECK_FILE)).await?;
     let store = files::resume(shard.io.clone(), &files, &check, seal.as_ref(), log_end, shard.steady_ms()).await?;
-    let fresh = !has_check && store.last.is_none();
-    let read_ms = if fresh { floor_ms(shard.steady_ms(), files.precision_ms) } else { store.read_ms };
+    let read_ms = if has_check { store.read_ms } else { unsaved_read_ms(timers, &store).await? };
     let saved = SavedOffsets { own: check.queue_offset, master: check.master_queue_offset };
     let store = timers.open(store);
     let waiting = store.wheel.total();
@@ -91,6 +90,18 @@ pub(crate) async fn start(timers: &'static Timers, log_end: PhyOffset) -> Result
     spawn_local(fire::run(timers)).detach();
     spawn_local(checkpoint::save_periodically(timers)).detach();
     Ok(())
+}
+
+/// The slot at which delivery begins if there is no `timercheck`. `store.read_ms` is then the oldest that the wheel has.
+async fn unsaved_read_ms(timers: &Timers, store: &TimerStore<Io>) -> Result<i64, StoreError> {
+    let shard = &timers.shard;
+    let wanted = Wanted { first: true, ..Wanted::default() };
+    let queue = facts_of(shard, [queue_of(shard)?.1].into(), None, wanted).await?.pop();
+    let unknown_phy = PhyOffset(u64::MAX); // makes `steady_of` convert a wall time without its record
+    let first_stored_ms = queue.and_then(|(_, facts)| facts.first_ms).map(|ms| shard.steady_of(ms, unknown_phy));
+    let first_slot_ms = store.wheel.next_from(0).map(|(slot_ms, _)| slot_ms);
+    let read_ms = first_read_ms(first_slot_ms, first_stored_ms, store.read_ms..=shard.steady_ms());
+    Ok(floor_ms(read_ms, store.wheel.precision_ms()))
 }
 
 /// Sets the timer queue offset at which enqueuing resumes. Returns the end of the queue.
