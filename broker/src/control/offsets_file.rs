@@ -12,6 +12,8 @@ pub(super) struct AtStart {
     pub modified_ms: Option<i64>,
     /// Whether the file had the `stateLog` marker, meaning that a broker using the state log saved it last.
     pub is_marked: bool,
+    /// Whether a file or its backup could be read. A kill during Apache's save leaves only the backup.
+    pub was_read: bool,
 }
 
 /// The save state and data version of `consumerOffset.json`.

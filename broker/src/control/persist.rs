@@ -54,7 +54,8 @@ pub(crate) fn offsets_follow_state_log(control: &Control) -> bool {
 /// Whether a broker that does not use the state log has saved the offsets, and so may have changed any table.
 pub(crate) fn offsets_outdate_state_log(control: &Control) -> bool {
     let files = &control.files;
-    !offsets_follow_state_log(control) && (files.was_usable(OFFSETS) || files.was_usable(LIGHT_OFFSETS))
+    let at_start = control.offsets_file.at_start();
+    !at_start.is_marked && (at_start.was_read || files.was_usable(OFFSETS) || files.was_usable(LIGHT_OFFSETS))
 }
 
 /// Whether `text` starts with the mark. One wrong byte is damage; the files of other brokers differ in many.
@@ -119,22 +120,21 @@ async fn read_newer_file(shard: &Shard, config: &BrokerConfig) -> Result<(Consum
     let own = table_file::load(&shard.io, config, name, parse_and_check_mark).await?;
     let other_name = other_offsets_file(config);
     let (source, stored) = match own {
-        None => {
-            let other = table_file::load(&shard.io, config, other_name, parse_and_check_mark).await?;
-            (other_name, other.unwrap_or_default())
-        }
+        None => (other_name, table_file::load(&shard.io, config, other_name, parse_and_check_mark).await?),
         Some(own) => match table_file::load_if_readable(&shard.io, config, other_name, parse_with_mark).await? {
             // Each startup updates the timestamp.
             Some((other, is_marked)) if other.data_version.timestamp > own.data_version.timestamp => {
                 was_marked.set(is_marked);
-                (other_name, with_light_offsets(other, own))
+                (other_name, Some(with_light_offsets(other, own)))
             }
-            _ => (name, own),
+            _ => (name, Some(own)),
         },
     };
     let found = shard.io.metadata(&path(&config.store_root, source)).await;
     let modified_ms = found.ok().map(|found| found.modified_ms);
-    let at_start = AtStart { version: stored.data_version, modified_ms, is_marked: was_marked.get() };
+    let was_read = stored.is_some();
+    let stored = stored.unwrap_or_default();
+    let at_start = AtStart { version: stored.data_version, modified_ms, is_marked: was_marked.get(), was_read };
     Ok((stored, at_start))
 }
 

@@ -92,6 +92,24 @@ fn the_newer_offsets_file_says_whether_the_state_log_is_current() {
 }
 
 #[test]
+fn offsets_of_a_broker_that_was_killed_during_their_save_outdate_the_state_log() {
+    // Apache's broker renames the file to its backup, and then writes a new one.
+    for rest in [None, Some(""), Some("{\"offsetTable\":{")] {
+        let (mut server, mut client) = Server::start("aged-foreign-backup", "").with_topic("T", 1);
+        client.send_many("T", 0, "", 5);
+        client.create_group("g");
+        assert_eq!(client.commit("g", "T", 0, 1).code, 0);
+        server.stop();
+        std::fs::write(server.table("consumerOffset.json.bak"), r#"{"offsetTable":{"T@g":{0:3}}}"#).unwrap();
+        match rest {
+            Some(text) => std::fs::write(server.table(OFFSETS), text).unwrap(),
+            None => std::fs::remove_file(server.table(OFFSETS)).unwrap(),
+        }
+        assert_eq!(server.resume().committed("g", "T", 0), Some(3), "{rest:?}");
+    }
+}
+
+#[test]
 fn old_offsets_do_not_make_a_start_read_the_timers() {
     let [with_small, with_large] = [1, ROUND_BYTES].map(|bytes| {
         let mut server = with_past(&format!("aged-old-offsets-{bytes}"), "", |client| send_timer(client, bytes));
