@@ -178,7 +178,8 @@ fn a_slave_gets_users_and_loses_them() {
 
 #[test]
 fn a_slave_that_is_refused_the_state_log_says_so_and_returns_to_it() {
-    let mut pair = Pair::start_master("security-refused-state-log", ACL, "");
+    // The list lets the slave copy the log. Without it, the HA port would refuse its user too.
+    let mut pair = Pair::start_master("security-refused-state-log", ACL, "nodeAddresses=127.0.0.1");
     let mut root = login(pair.master.addr, "root");
     add_user(&mut root, "other", &["Cluster:* Get"]);
     pair.slave.set(r#""inner","secretKey":"inner-s3cret""#, r#""other","secretKey":"other-s3cret""#);
