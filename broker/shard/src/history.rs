@@ -2,7 +2,7 @@
 //! can move a message at any time, and the tier finds one fastest by its queue. So such an entry holds a virtual
 //! address, made of the queue and the queue offset, instead of a log offset. The queue's owner shard resolves the
 //! address when the record is read.
-use crate::CompactionStore;
+use crate::KeptFiles;
 use crate::Shard;
 use crate::addresses::{address, parts};
 use crate::base::error::stopping;
@@ -21,7 +21,7 @@ impl Shard {
     /// Reports a damaged compacted file of the queue, if one is known.
     pub fn report_compacted(&self, queue: &Queue) {
         let is_new = self.findings.level(Self::COMPACTED_FILES) != Some(Level::Incomplete);
-        if let Some(offsets) = queue.compacted().and_then(CompactionStore::damaged)
+        if let Some(offsets) = queue.kept().and_then(KeptFiles::damaged)
             && is_new
         {
             let text = format!(
@@ -43,7 +43,7 @@ impl Shard {
         out: &mut Vec<Entry>,
     ) -> Result<(), StoreError> {
         let first = out.len();
-        let has_addresses = match queue.compacted() {
+        let has_addresses = match queue.kept() {
             Some(compacted) => self.compacted_entries(queue, compacted, from, count, out).await.map(|()| true)?,
             None => self.logged_or_tiered_entries(queue, from, count, out).await?,
         };
@@ -85,7 +85,7 @@ impl Shard {
     async fn compacted_entries(
         &self,
         queue: &Queue,
-        compacted: &CompactionStore,
+        compacted: &KeptFiles,
         from: u64,
         count: usize,
         out: &mut Vec<Entry>,
@@ -130,7 +130,7 @@ impl Shard {
         for (done, (number, offset)) in addresses.iter().copied().map(parts).enumerate() {
             let key = self.queues.numbers.key(number);
             let Some(queue) = key.and_then(|key| self.queues.get(key)) else { break };
-            let Some(compacted) = queue.compacted() else {
+            let Some(compacted) = queue.kept() else {
                 Box::pin(self.tiered_record(&queue, offset, addresses.len() - done, &mut records)).await?;
                 continue;
             };

@@ -79,7 +79,7 @@ pub type Log = uringmq_store::commit_log::Appender<Io>;
 pub(crate) type Keeper = uringmq_store::commit_log::Keeper<Io>;
 pub type LogReader = uringmq_store::commit_log::log_reader::LogReader<Io>;
 pub(crate) type ConsumeQueue = uringmq_store::derived::consume_queue::ConsumeQueue<Io>;
-pub type CompactionStore = uringmq_store::derived::compaction::CompactionStore<Io>;
+pub type KeptFiles = uringmq_store::derived::compaction::KeptFiles<Io>;
 pub type Index = uringmq_store::derived::index::Index<Io>;
 
 /// The commit log's watermarks and status flags, readable on every core. The writer shard updates them unless a field

@@ -238,7 +238,7 @@ impl Shard {
         if self.rivals_of(ask).is_some() {
             return None;
         }
-        let queue = queue.filter(|queue| queue.compacted().is_none() && from as u64 >= queue.cq.min().0)?;
+        let queue = queue.filter(|queue| queue.kept().is_none() && from as u64 >= queue.cq.min().0)?;
         let mut entries = Vec::new();
         if !queue.cq.read_hot(QueueOffset(from as u64), Self::entries_to_scan(ask, from, max), &mut entries) {
             return None;
@@ -266,7 +266,7 @@ impl Shard {
         let Some(queue) = queue else { return Ok(ScanResult::nothing(PullStatus::NoMessageInQueue, 0)) };
         let mut entries = Vec::new();
         self.entries(&queue, ask.offset as u64, Self::entries_to_scan(ask, ask.offset, max), &mut entries).await?;
-        if queue.compacted().is_some() || (self.tier().is_some() && !entries.is_empty()) {
+        if queue.kept().is_some() || (self.tier().is_some() && !entries.is_empty()) {
             let next = entries.first().map_or(max, |first| first.base as i64);
             entries.retain(|entry| entry.base < ask.offset as u64 + span);
             if entries.is_empty() {

@@ -16,7 +16,7 @@
 //! So an `Rc<Queue>` that is kept across an await may be out of the table afterwards: see `Queues::is_stale`.
 use crate::addresses::{Number, Numbers};
 use crate::pull_messages::Held;
-use crate::{CompactionStore, ConsumeQueue, Io};
+use crate::{ConsumeQueue, Io, KeptFiles};
 use futures_lite::future;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
@@ -64,7 +64,7 @@ pub struct Queue {
     /// For a lite topic: whether a notification for its subscribers is on its way to shard 0.
     pub lite_notice: Option<Arc<AtomicBool>>,
     /// The compacted messages. Set only for a compaction topic.
-    compacted: OnceCell<Box<CompactionStore>>,
+    compacted: OnceCell<Box<KeptFiles>>,
     pub(super) number: Number,
     tiering: Option<Rc<Tiering>>,
     /// The latest reads from the tier, oldest first.
@@ -75,7 +75,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn compacted(&self) -> Option<&CompactionStore> {
+    pub fn kept(&self) -> Option<&KeptFiles> {
         self.compacted.get().map(|compacted| &**compacted)
     }
 
@@ -109,7 +109,7 @@ impl Queue {
     /// drops it later.
     pub fn tier_row(&self) -> Option<Row> {
         let tiering = self.tiering.as_ref()?;
-        if self.compacted().is_some() {
+        if self.kept().is_some() {
             return None;
         }
         let row = tiering.tier.row(&self.topic.name, self.key.queue)?;
@@ -131,20 +131,20 @@ impl Queue {
     /// minimum.
     pub fn local_min(&self) -> u64 {
         let min = self.cq.min().0;
-        self.compacted().and_then(CompactionStore::start).map_or(min, |start| start.min(min))
+        self.kept().and_then(KeptFiles::start).map_or(min, |start| start.min(min))
     }
 
     /// Releases the file descriptors and memory that were not used recently.
     pub(super) fn release_if_idle(&self) {
         self.cq.release_if_idle();
-        if let Some(compacted) = self.compacted() {
+        if let Some(compacted) = self.kept() {
             compacted.release_cache();
         }
         self.cursors.borrow_mut().retain(Cursor::is_recent);
     }
 
     async fn destroy_compacted(&self) -> Result<(), StoreError> {
-        match self.compacted() {
+        match self.kept() {
             Some(compacted) => compacted.destroy().await,
             None => Ok(()),
         }
@@ -267,7 +267,7 @@ impl Queues {
             queue.cq.check_against(source_of(&queue));
         }
         if attributes::is_compaction(&queue.topic.config) {
-            self.compacted_store(&queue);
+            self.kept_files(&queue);
         }
         queue
     }
@@ -280,10 +280,9 @@ impl Queues {
 
     /// Returns the store of the queue's compacted messages, creating it if needed. The queue counts as compacted from
     /// then on.
-    pub fn compacted_store<'q>(&self, queue: &'q Queue) -> &'q CompactionStore {
-        let create = || {
-            CompactionStore::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form())
-        };
+    pub fn kept_files<'q>(&self, queue: &'q Queue) -> &'q KeptFiles {
+        let create =
+            || KeptFiles::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form());
         queue.compacted.get_or_init(|| Box::new(create()))
     }
 

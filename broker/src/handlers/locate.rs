@@ -116,7 +116,7 @@ async fn coverage(owner: Rc<Shard>, topic: TopicId, from: PhyOffset) -> Result<V
         if owner.owner(key) == owner.id
             && let Some(queue) = owner.queues.get(key)
             && queue.cq.form() == QueueType::Plain
-            && queue.compacted().is_none()
+            && queue.kept().is_none()
         {
             all.push((id as i32, first_offset_from(&queue, from).await? as i64));
         }

@@ -33,7 +33,7 @@ pub const DIR: &str = store_files::COMPACTED.name();
 const CACHED_BYTES_MAX: usize = 4 * run::BLOCK_BYTES;
 
 /// The compaction store of one queue: the messages of a compaction topic that outlive the commit log's retention.
-pub struct CompactionStore<I: Io> {
+pub struct KeptFiles<I: Io> {
     io: I,
     dir: PathBuf,
     form: QueueType,
@@ -77,10 +77,10 @@ async fn names_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<String>, StoreError> 
     }
 }
 
-impl<I: Io> CompactionStore<I> {
-    /// Creates an empty compaction store for one queue. Call [`CompactionStore::load`] to pick up its existing files.
+impl<I: Io> KeptFiles<I> {
+    /// Creates an empty compaction store for one queue. Call [`KeptFiles::load`] to pick up its existing files.
     pub fn new(io: I, root: &Path, topic: &str, queue: u32, form: QueueType) -> Self {
-        CompactionStore {
+        KeptFiles {
             io,
             dir: root.join(DIR).join(topic).join(queue.to_string()),
             form,

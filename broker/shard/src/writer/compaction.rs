@@ -3,7 +3,7 @@
 use crate::Shard;
 use crate::base::error::stopping;
 use crate::queues::Queue;
-use crate::{CompactionStore, Io};
+use crate::{Io, KeptFiles};
 use std::path::Path;
 use std::rc::Rc;
 use tracing::{error, info, warn};
@@ -31,7 +31,7 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
             Some(key) => {
                 shard.run_on(shard.owner(key), move |owner| load_own(owner, key)).await.ok_or_else(stopping)??
             }
-            None => set_aside(&CompactionStore::new(shard.io.clone(), &root, &name, id, QueueType::Plain)).await?,
+            None => set_aside(&KeptFiles::new(shard.io.clone(), &root, &name, id, QueueType::Plain)).await?,
         }
     }
     for (name, id) in compaction::apache_queues(&shard.io, &root).await? {
@@ -48,7 +48,7 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
 /// Reports damaged files, and missing ones: a queue's files cover every offset that has left the commit log.
 fn find_damage(shard: &Shard) {
     for queue in shard.queues.all() {
-        if let Some(compacted) = queue.compacted() {
+        if let Some(compacted) = queue.kept() {
             compacted.expect_all_below(queue.cq.min().0);
             shard.report_compacted(&queue);
         }
@@ -57,7 +57,7 @@ fn find_damage(shard: &Shard) {
 
 async fn load_own(shard: Rc<Shard>, key: QueueKey) -> Result<(), StoreError> {
     let Some(queue) = shard.queues.get_or_make(key, &shard.topics.borrow()) else { return Ok(()) };
-    let compacted = shard.queues.compacted_store(&queue);
+    let compacted = shard.queues.kept_files(&queue);
     compacted.load().await?;
     // If the consume queue has no files, its offsets continue after the compacted messages.
     queue.cq.begin_at(QueueOffset(compacted.end()));
@@ -68,7 +68,7 @@ async fn load_own(shard: Rc<Shard>, key: QueueKey) -> Result<(), StoreError> {
     Ok(())
 }
 
-async fn set_aside(compacted: &CompactionStore) -> Result<(), StoreError> {
+async fn set_aside(compacted: &KeptFiles) -> Result<(), StoreError> {
     let path = compacted.set_aside().await?;
     warn!(path = %path.display(), "compacted messages belong to a deleted topic; their directory was renamed and can be removed");
     Ok(())
@@ -77,8 +77,7 @@ async fn set_aside(compacted: &CompactionStore) -> Result<(), StoreError> {
 async fn import(shard: &Shard, key: QueueKey, root: &Path) -> Result<(), StoreError> {
     let Some(queue) = shard.queues.get(key).filter(|queue| compacts(shard, queue)) else { return Ok(()) };
     queue.cq.trim(shard.marks.min()).await?;
-    let records =
-        shard.queues.compacted_store(&queue).import(root, &queue.topic.name, key.queue, queue.cq.min().0).await?;
+    let records = shard.queues.kept_files(&queue).import(root, &queue.topic.name, key.queue, queue.cq.min().0).await?;
     if records > 0 {
         info!(topic = %queue.topic.name, queue = key.queue, records, "took over messages from Apache's compaction log");
         shard.queues.compaction_due.set();
@@ -89,7 +88,7 @@ async fn import(shard: &Shard, key: QueueKey, root: &Path) -> Result<(), StoreEr
 /// Whether the queue belongs to a compaction topic. Also consults the current topic table, because a slave may have
 /// created the queue before it received the topic's configuration.
 fn compacts(shard: &Shard, queue: &Queue) -> bool {
-    queue.compacted().is_some()
+    queue.kept().is_some()
         || shard.topics.borrow().by_id(queue.key.topic).is_some_and(|topic| attributes::is_compaction(&topic.config))
 }
 
@@ -99,7 +98,7 @@ pub(super) async fn keep_below(shard: &Rc<Shard>, below: PhyOffset) -> Result<()
     let compacted = shard.run_on_all(move |owner| async move {
         for queue in owner.queues.all() {
             if compacts(&owner, &queue) {
-                let compacted = owner.queues.compacted_store(&queue);
+                let compacted = owner.queues.kept_files(&queue);
                 let copied = copy(&owner, &queue, compacted, below).await;
                 owner.queues.compaction_due.set(); // even after an error: compaction may free disk space
                 if !compacted.is_destroyed() {
@@ -117,12 +116,7 @@ pub(super) async fn keep_below(shard: &Rc<Shard>, below: PhyOffset) -> Result<()
     compacted.into_iter().collect()
 }
 
-async fn copy(
-    shard: &Rc<Shard>,
-    queue: &Queue,
-    compacted: &CompactionStore,
-    below: PhyOffset,
-) -> Result<(), StoreError> {
+async fn copy(shard: &Rc<Shard>, queue: &Queue, compacted: &KeptFiles, below: PhyOffset) -> Result<(), StoreError> {
     let mut at = compacted.end().max(queue.cq.min().0);
     let mut draft = None::<Draft<Io>>;
     let mut entries = Vec::<Entry>::new();
@@ -162,7 +156,7 @@ pub async fn compact(shard: Rc<Shard>) {
     loop {
         shard.queues.compaction_due.wait().await;
         for queue in shard.queues.all() {
-            while let Some(compacted) = queue.compacted().filter(|compacted| compacted.wants_pass())
+            while let Some(compacted) = queue.kept().filter(|compacted| compacted.wants_pass())
                 && !shard.stopping.is_closed()
             {
                 let (topic, id) = (&queue.topic.name, queue.key.queue);

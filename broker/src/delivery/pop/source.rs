@@ -68,7 +68,7 @@ pub(crate) async fn find_expired(pop: &Pop, topic: Option<&Topic>, phy: u64) -> 
     for owner in 0..pop.shard.shards {
         let found = pop.shards.run_on(owner, move |pop| async move {
             let own = (0..count as u32).filter_map(|queue| pop.shard.queues.get(QueueKey { topic, queue }));
-            for queue in own.filter(|queue| queue.compacted().is_some()) {
+            for queue in own.filter(|queue| queue.kept().is_some()) {
                 if let Some(bytes) = search(&pop.shard, &queue, phy).await? {
                     return Ok(Some(bytes));
                 }

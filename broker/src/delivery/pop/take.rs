@@ -479,7 +479,7 @@ fn record_taken(
 /// Aligns `offset` to the start of the batch record that contains it or, in a compaction topic, to the next surviving
 /// record.
 async fn align_to_record(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerError> {
-    match shard.queues.get(key).filter(|queue| queue.cq.form() == QueueType::Batch || queue.compacted().is_some()) {
+    match shard.queues.get(key).filter(|queue| queue.cq.form() == QueueType::Batch || queue.kept().is_some()) {
         Some(queue) => Ok(entry_from(shard, &queue, offset.max(0) as u64).await?.map_or(offset, |at| at.base as i64)),
         None => Ok(offset),
     }

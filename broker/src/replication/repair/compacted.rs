@@ -63,7 +63,7 @@ async fn queues(shard: &Shard) -> Vec<(QueueKey, Arc<str>)> {
 async fn fill(repair: &Repair, master: &Master, key: QueueKey, topic: &str) -> Result<(), CopyError> {
     let shard = &repair.shard;
     let Some(queue) = shard.queues.get_or_make(key, &shard.topics.borrow()) else { return Ok(()) };
-    let kept = shard.queues.compacted_store(&queue);
+    let kept = shard.queues.kept_files(&queue);
     if kept.gap_below(queue.cq.min().0).is_none() {
         return Ok(());
     }

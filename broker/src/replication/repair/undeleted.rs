@@ -48,7 +48,7 @@ pub(crate) async fn continue_queues(repair: &Repair, name: &str) -> Result<(), S
         let begun = shard.run_on(shard.owner(key), move |owner| async move {
             let begun = begin(&owner, key, QueueOffset(end), from).await;
             if is_compacted && let Some(queue) = owner.queues.get(key) {
-                owner.queues.compacted_store(&queue).expect_all_below(end.min(queue.cq.min().0));
+                owner.queues.kept_files(&queue).expect_all_below(end.min(queue.cq.min().0));
                 owner.report_compacted(&queue);
             }
             begun
@@ -69,7 +69,7 @@ pub(crate) async fn lacks_files(shard: &Rc<Shard>, name: &str) -> bool {
     let lacks_own = move |owner: Rc<Shard>| {
         let lacking = undeleted.ends.iter().find_map(|&(queue, end)| {
             let queue = owner.queues.get(QueueKey { topic, queue })?;
-            let missing = queue.compacted()?.damaged()?;
+            let missing = queue.kept()?.damaged()?;
             (missing.start < end).then_some(queue)
         });
         if let Some(queue) = &lacking {

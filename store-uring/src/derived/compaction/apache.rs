@@ -2,7 +2,7 @@
 //! `<root>/compaction/compactionLog/<topic>/<queue>/` hold records in commit log format, terminated by a blank record
 //! or zeros.
 use super::run::{self, BLOCK_BYTES};
-use super::{CompactionStore, Draft, names_in};
+use super::{Draft, KeptFiles, names_in};
 use crate::StoreError;
 use crate::io::{Access, Io};
 use std::ops::Range;
@@ -11,7 +11,7 @@ use uringmq_proto::record::{self, Found, RecordError};
 
 pub(super) const DIR: &str = "compaction/compactionLog";
 
-impl<I: Io> CompactionStore<I> {
+impl<I: Io> KeptFiles<I> {
     /// Imports from the Apache broker's compaction log the messages below queue offset `limit` that this store's files
     /// do not cover yet. Returns the number of records imported.
     pub async fn import(&self, root: &Path, topic: &str, queue: u32, limit: u64) -> Result<u64, StoreError> {

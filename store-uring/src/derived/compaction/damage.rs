@@ -9,7 +9,7 @@
 //! The store's `runs` are sorted, and do not overlap. A run's `span` is its range of offsets and its file name; it
 //! `is_new` until it has been compacted. Any read that meets damage sets the run's `is_damaged`.
 use super::run::{self, Draft, Run, Span};
-use super::{CompactionStore, names_in};
+use super::{KeptFiles, names_in};
 use crate::io::{Access, File, Io};
 use crate::state::json_table;
 use crate::{StoreError, file_failed};
@@ -20,7 +20,7 @@ use uringmq_proto::record::{self, Found};
 
 const DAMAGED: &str = ".damaged";
 
-impl<I: Io> CompactionStore<I> {
+impl<I: Io> KeptFiles<I> {
     /// Treats the offsets below `limit` that no file covers as damaged runs. A run covers its offsets even if
     /// compaction has removed their messages, so a gap means that a file was lost.
     pub fn expect_all_below(&self, limit: u64) {
@@ -40,7 +40,7 @@ impl<I: Io> CompactionStore<I> {
         Ok(names.iter().filter(|name| name.ends_with(DAMAGED)).map(|name| self.dir.join(name)).collect())
     }
 
-    /// Reads the next run at or after `offset`, so that [`CompactionStore::damaged`] knows its state. Returns the
+    /// Reads the next run at or after `offset`, so that [`KeptFiles::damaged`] knows its state. Returns the
     /// offset to continue at and the bytes read, or `None` after the last run.
     pub async fn scrub(&self, offset: u64) -> Result<Option<(u64, u64)>, StoreError> {
         let Some(run) = self.runs.borrow().iter().find(|run| run.span.to > offset).cloned() else { return Ok(None) };

@@ -1,7 +1,7 @@
 //! A compaction pass over a queue's runs (immutable message files). It collects the newest offset of each key in the
 //! uncompacted runs, then rewrites the runs that hold older messages with these keys, and merges small adjacent runs.
 //! Runs are rewritten oldest first, so a crash never leaves a message whose tombstone is gone.
-use super::CompactionStore;
+use super::KeptFiles;
 use super::run::{Message, RUN_BYTES, Run};
 use crate::StoreError;
 use crate::io::Io;
@@ -43,7 +43,7 @@ impl Pass {
     }
 }
 
-impl<I: Io> CompactionStore<I> {
+impl<I: Io> KeptFiles<I> {
     /// Whether enough new data has accumulated to justify a compaction pass.
     pub fn wants_pass(&self) -> bool {
         let runs = self.runs.borrow();

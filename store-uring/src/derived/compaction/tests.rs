@@ -14,8 +14,8 @@ fn disk(seed: u64) -> SimIo {
     io
 }
 
-fn loaded(io: &SimIo) -> Result<CompactionStore<SimIo>, StoreError> {
-    let kept = CompactionStore::new(io.clone(), Path::new(ROOT), "T", 3, QueueType::Plain);
+fn loaded(io: &SimIo) -> Result<KeptFiles<SimIo>, StoreError> {
+    let kept = KeptFiles::new(io.clone(), Path::new(ROOT), "T", 3, QueueType::Plain);
     block_on(kept.load()).map(|()| kept)
 }
 
@@ -48,7 +48,7 @@ fn row(offset: u64, key: &str, body: &str) -> Row {
     (offset, key.into(), body.into())
 }
 
-fn add(kept: &CompactionStore<SimIo>, offsets: Range<u64>, rows: &[Row]) -> Result<(), StoreError> {
+fn add(kept: &KeptFiles<SimIo>, offsets: Range<u64>, rows: &[Row]) -> Result<(), StoreError> {
     block_on(async {
         let mut draft = kept.draft(offsets.start).await?;
         for (offset, key, body) in rows {
@@ -59,7 +59,7 @@ fn add(kept: &CompactionStore<SimIo>, offsets: Range<u64>, rows: &[Row]) -> Resu
 }
 
 /// Reads back all messages the way a consumer would.
-fn rows(kept: &CompactionStore<SimIo>) -> Result<Vec<Row>, StoreError> {
+fn rows(kept: &KeptFiles<SimIo>) -> Result<Vec<Row>, StoreError> {
     let mut entries: Vec<Entry> = Vec::new();
     loop {
         let before = entries.len();
@@ -138,7 +138,7 @@ fn history() -> Vec<Row> {
 
 /// Adds the rest of `history` to `kept` in runs of 150 messages, compacting along the way. Sets `durable` to the end
 /// offset of the last run added successfully.
-fn copy_and_compact(kept: &CompactionStore<SimIo>, history: &[Row], durable: &mut u64) -> Result<(), StoreError> {
+fn copy_and_compact(kept: &KeptFiles<SimIo>, history: &[Row], durable: &mut u64) -> Result<(), StoreError> {
     for (nth, portion) in history[kept.end() as usize..].chunks(150).enumerate() {
         add(kept, kept.end()..kept.end() + 150, portion)?;
         *durable = kept.end();

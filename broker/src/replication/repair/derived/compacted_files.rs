@@ -24,7 +24,7 @@ use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping, tier_failed};
 use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
 use uringmq_broker_shard::queues::Queue;
-use uringmq_broker_shard::{CompactionStore, Io};
+use uringmq_broker_shard::{Io, KeptFiles};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
 use uringmq_proto::headers::admin::ReadCompacted;
@@ -84,7 +84,7 @@ pub(super) async fn repair(repair: &Repair, waited: Duration) {
 async fn compacted_queues(shard: &Shard) -> Vec<Rc<Queue>> {
     let mut queues = Vec::new();
     for (row, queue) in shard.queues.all().into_iter().enumerate() {
-        queues.extend(Some(queue).filter(|queue| queue.compacted().is_some()));
+        queues.extend(Some(queue).filter(|queue| queue.kept().is_some()));
         yield_periodically(row, OFFSET_ROWS).await;
     }
     queues
@@ -95,7 +95,7 @@ async fn repair_own(repair: &Repair, sources: Sources) -> bool {
     let shard = &repair.shard;
     let queues = compacted_queues(shard).await;
     for queue in &queues {
-        let store = shard.queues.compacted_store(queue);
+        let store = shard.queues.kept_files(queue);
         while let Some(offsets) = store.damaged() {
             if let Err(error) = replace(repair, queue, &offsets, &sources).await {
                 debug!(topic = %queue.topic.name, queue = queue.key.queue, %error, "failed to repair a compacted file");
@@ -106,13 +106,13 @@ async fn repair_own(repair: &Repair, sources: Sources) -> bool {
             shard.queues.compaction_due.set();
         }
     }
-    queues.iter().all(|queue| queue.compacted().and_then(CompactionStore::damaged).is_none())
+    queues.iter().all(|queue| queue.kept().and_then(KeptFiles::damaged).is_none())
 }
 
 /// Replaces the file for `offsets`, unless that has to wait for a replica or the tier.
 async fn replace(repair: &Repair, queue: &Queue, offsets: &Range<u64>, sources: &Sources) -> Result<(), CopyError> {
     let shard = &repair.shard;
-    let store = shard.queues.compacted_store(queue);
+    let store = shard.queues.kept_files(queue);
     let topic = &queue.topic.name;
     let id = queue.key.queue;
     if let Some(draft) = if_whole(store.salvage(offsets).await?) {
@@ -164,7 +164,7 @@ fn if_whole((draft, is_whole): (Draft<Io>, bool)) -> Option<Draft<Io>> {
 /// Fills a replacement from the tier's snapshot, as far as that reaches. Also returns whether it covers all `offsets`.
 async fn fetch_backup(shard: &Shard, queue: &Queue, offsets: &Range<u64>) -> Result<(Draft<Io>, bool), CopyError> {
     let last_deletion = shard.generations.borrow().topic(&queue.topic.name).phy;
-    let mut draft = shard.queues.compacted_store(queue).replacement(offsets).await?;
+    let mut draft = shard.queues.kept_files(queue).replacement(offsets).await?;
     let mut at = offsets.start;
     while at < offsets.end
         && let Some(tier) = shard.tier()
@@ -241,7 +241,7 @@ fn lacking() -> BrokerError {
 
 async fn read_own(shard: Rc<Shard>, key: QueueKey, offsets: Range<u64>) -> Result<Response, BrokerError> {
     let queue = shard.queues.get(key).ok_or_else(lacking)?;
-    let store = queue.compacted().ok_or_else(lacking)?;
+    let store = queue.kept().ok_or_else(lacking)?;
     let has_gap = offsets.end > queue.cq.max().0 || store.gap_below(offsets.end.min(queue.cq.min().0)).is_some();
     let is_damaged = store.damaged().is_some_and(|run| run.start < offsets.end && offsets.start < run.end);
     if has_gap || is_damaged || !store.losses().await?.is_empty() {
@@ -266,7 +266,7 @@ pub(super) async fn report_losses(shard: &Rc<Shard>) {
     let list = |owner: Rc<Shard>| async move {
         let mut paths = Vec::new();
         for queue in compacted_queues(&owner).await {
-            paths.extend(owner.queues.compacted_store(&queue).losses().await.unwrap_or_default());
+            paths.extend(owner.queues.kept_files(&queue).losses().await.unwrap_or_default());
         }
         paths
     };

@@ -55,7 +55,7 @@ async fn fetch(shard: &Rc<Shard>, name: &Arc<str>, of: &Arc<Undeleted>) -> Resul
 /// Writes the part of `piece` that the queue lacks. If the tier has a gap before it, that is recorded as a loss.
 async fn store(owner: Rc<Shard>, key: QueueKey, piece: CompactedPiece) -> Result<(), CopyError> {
     let Some(queue) = owner.queues.get(key) else { return Ok(()) };
-    let files = owner.queues.compacted_store(&queue);
+    let files = owner.queues.kept_files(&queue);
     while let Some(missing) = files.damaged().filter(|missing| missing.start < piece.offsets.end) {
         if missing.start < piece.offsets.start {
             files.record_loss(&(missing.start..piece.offsets.start.min(missing.end))).await?;

@@ -78,7 +78,7 @@ async fn scrub_queue(shard: &Shard, queue: &Queue) -> Result<(), StoreError> {
         pace(shard, bytes).await?;
         slot = next;
     }
-    let (Some(compacted), mut offset) = (queue.compacted(), 0) else { return Ok(()) };
+    let (Some(compacted), mut offset) = (queue.kept(), 0) else { return Ok(()) };
     while let Some((next, bytes)) = compacted.scrub(offset).await? {
         shard.report_compacted(queue);
         pace(shard, bytes).await?;
