@@ -130,12 +130,15 @@ impl Clock {
         self.observe().0.own.skew_ms()
     }
 
-    /// The steady time of a reading of the wall clock that is in the record at `phy`. For a reading that is in no
-    /// record, `phy` is `u64::MAX`.
+    /// The steady time of a reading of the wall clock that is in the record at `phy`.
     pub fn steady_of(&self, reading_ms: i64, phy: PhyOffset) -> i64 {
         // The writer has looked for a step before it stored any record.
-        let timeline = if phy.0 == u64::MAX { self.observe().0 } else { self.timeline.load() };
-        timeline.log.eras.steady_of(reading_ms, phy.0, || self.steady_ms())
+        self.timeline.load().log.eras.steady_of(reading_ms, phy.0, || self.steady_ms())
+    }
+
+    /// The steady time of a past reading of the wall clock that is in no record, or in one at an unknown position.
+    pub fn steady_of_reading(&self, reading_ms: i64) -> i64 {
+        self.observe().0.log.eras.steady_of(reading_ms, u64::MAX, || self.steady_ms())
     }
 
     /// The steady time of a date that a user gave.

@@ -29,7 +29,7 @@ use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::pop::{AckMessage, ChangeInvisibleTime};
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Receipt, ReceiptError, Source};
-use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_proto::types::QueueKey;
 use uringmq_proto::{body, names};
 
 /// With `strict=true`, this response field lists the messages whose receipt handles had expired. Its value is
@@ -107,7 +107,7 @@ impl PoppedQueue {
             pop_ms: receipt.pop_ms,
             invisible_ms: receipt.invisible_ms,
             revive_queue: receipt.revive_queue,
-            skew_ms: receipt.pop_ms.saturating_sub(shard.steady_of(receipt.pop_ms, PhyOffset(u64::MAX))),
+            skew_ms: receipt.pop_ms.saturating_sub(shard.clock.steady_of_reading(receipt.pop_ms)),
             is_direct: false,
         };
         Handle { key: self.key(), grant: Arc::new(grant) }

@@ -12,7 +12,6 @@ use uringmq_broker_rules::metadata::snapshot::FilterTable;
 use uringmq_broker_shard::Shard;
 use uringmq_filter::bloom::Bloom;
 use uringmq_proto::body::heartbeat::ConsumerData;
-use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::timeout;
 use uringmq_store::StoreError;
 
@@ -100,7 +99,7 @@ impl FilterRegistry {
             // A slave's filters come from heartbeats, so the master's deletions do not remove them.
             let is_orphan =
                 || shard.topic(&data.topic).is_none() || shard.groups.borrow().get(&data.consumer_group).is_none();
-            data.dead && (is_orphan() || shard.steady_of(data.dead_time, PhyOffset(u64::MAX)) <= unused_before_ms)
+            data.dead && (is_orphan() || shard.clock.steady_of_reading(data.dead_time) <= unused_before_ms)
         });
     }
 

@@ -166,11 +166,10 @@ async fn find_idle(lite: &Lite, now_ms: i64) -> Result<Vec<Arc<Topic>>, BrokerEr
     }
     let keys = expirable.keys().map(|id| QueueKey { topic: *id, queue: 0 }).collect();
     let all = facts_of(shard, keys, None, Wanted { last: true, ..Wanted::default() }).await?;
-    let unknown_phy = PhyOffset(u64::MAX); // makes `steady_of` convert a wall time without its record
     let idle = all.into_iter().filter_map(|(key, facts)| {
         let (queue, ttl_ms) = expirable.remove(&key.topic)?;
         let idle = match facts.last_ms {
-            Some(last_ms) => now_ms - shard.steady_of(last_ms, unknown_phy) > ttl_ms,
+            Some(last_ms) => now_ms - shard.clock.steady_of_reading(last_ms) > ttl_ms,
             None => facts.min == facts.max && lite.registry().subscribers(&queue.name).is_empty(),
         };
         idle.then_some(queue)

@@ -97,8 +97,7 @@ async fn unsaved_read_ms(timers: &Timers, store: &TimerStore<Io>) -> Result<i64,
     let shard = &timers.shard;
     let wanted = Wanted { first: true, ..Wanted::default() };
     let queue = facts_of(shard, [queue_of(shard)?.1].into(), None, wanted).await?.pop();
-    let unknown_phy = PhyOffset(u64::MAX); // makes `steady_of` convert a wall time without its record
-    let first_stored_ms = queue.and_then(|(_, facts)| facts.first_ms).map(|ms| shard.steady_of(ms, unknown_phy));
+    let first_stored_ms = queue.and_then(|(_, facts)| facts.first_ms).map(|ms| shard.clock.steady_of_reading(ms));
     let first_slot_ms = store.wheel.next_from(0).map(|(slot_ms, _)| slot_ms);
     let read_ms = first_read_ms(first_slot_ms, first_stored_ms, store.read_ms..=shard.steady_ms());
     Ok(floor_ms(read_ms, store.wheel.precision_ms()))
