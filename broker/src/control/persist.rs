@@ -10,7 +10,6 @@ use crate::control::table_file::path;
 use crate::control::{
     Control, deletions_file, generations, is_stopping, pending_resets, resets, slave_commits, table_file,
 };
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use uringmq_broker_shard::periodic::Task;
 use uringmq_broker_shard::sharded::Remote;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
-use uringmq_proto::{fastjson, names};
+use uringmq_proto::{body, fastjson, names};
 use uringmq_runtime::{sleep, spawn_local, timeout};
 use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
@@ -54,8 +53,8 @@ pub(crate) fn offsets_follow_state_log(control: &Control) -> bool {
 /// Whether a broker that does not use the state log has saved the offsets, and so may have changed any table.
 pub(crate) fn offsets_outdate_state_log(control: &Control) -> bool {
     let files = &control.files;
-    let at_start = control.offsets_file.at_start();
-    !at_start.is_marked && (at_start.was_read || files.was_usable(OFFSETS) || files.was_usable(LIGHT_OFFSETS))
+    let was_read = control.offsets_file.at_start().was_read;
+    !offsets_follow_state_log(control) && (was_read || files.was_usable(OFFSETS) || files.was_usable(LIGHT_OFFSETS))
 }
 
 /// Whether `text` starts with the mark. One wrong byte is damage; the files of other brokers differ in many.
@@ -109,32 +108,23 @@ pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
 
 /// Reads both offset files, because light queues may have been enabled or disabled since the last save.
 async fn read_newer_file(shard: &Shard, config: &BrokerConfig) -> Result<(ConsumerOffsetTable, AtStart), StoreError> {
-    let parse = uringmq_proto::body::parse::<ConsumerOffsetTable>;
-    let name = offsets_file(config);
-    let was_marked = Cell::new(false);
-    let parse_and_check_mark = |text: &[u8]| {
-        was_marked.set(has_mark(text));
-        parse(text)
-    };
-    let parse_with_mark = |text: &[u8]| parse(text).map(|table| (table, has_mark(text)));
-    let own = table_file::load(&shard.io, config, name, parse_and_check_mark).await?;
-    let other_name = other_offsets_file(config);
-    let (source, stored) = match own {
-        None => (other_name, table_file::load(&shard.io, config, other_name, parse_and_check_mark).await?),
-        Some(own) => match table_file::load_if_readable(&shard.io, config, other_name, parse_with_mark).await? {
+    let parse = |text: &[u8]| body::parse::<ConsumerOffsetTable>(text).map(|table| (table, has_mark(text)));
+    let (name, other_name) = (offsets_file(config), other_offsets_file(config));
+    let (source, stored) = match table_file::load(&shard.io, config, name, parse).await? {
+        None => (other_name, table_file::load(&shard.io, config, other_name, parse).await?),
+        Some((own, is_marked)) => match table_file::load_if_readable(&shard.io, config, other_name, parse).await? {
             // Each startup updates the timestamp.
-            Some((other, is_marked)) if other.data_version.timestamp > own.data_version.timestamp => {
-                was_marked.set(is_marked);
-                (other_name, Some(with_light_offsets(other, own)))
+            Some((other, is_other_marked)) if other.data_version.timestamp > own.data_version.timestamp => {
+                (other_name, Some((with_light_offsets(other, own), is_other_marked)))
             }
-            _ => (name, Some(own)),
+            _ => (name, Some((own, is_marked))),
         },
     };
     let found = shard.io.metadata(&path(&config.store_root, source)).await;
     let modified_ms = found.ok().map(|found| found.modified_ms);
     let was_read = stored.is_some();
-    let stored = stored.unwrap_or_default();
-    let at_start = AtStart { version: stored.data_version, modified_ms, is_marked: was_marked.get(), was_read };
+    let (stored, is_marked) = stored.unwrap_or_default();
+    let at_start = AtStart { version: stored.data_version, modified_ms, is_marked, was_read };
     Ok((stored, at_start))
 }
 
@@ -328,6 +318,6 @@ mod tests {
             "{\"dataVersion\":{\"counter\":4,\"stateVersion\":0,\"timestamp\":9},\"groupTopicMap\":{\"G\":[\"T\",\"%RETRY%G\"]},\
              \"offsetTable\":{\"%RETRY%G@G\":{0:1},\"T@G\":{0:12,1:3}}}"
         );
-        assert_eq!(uringmq_proto::body::parse::<ConsumerOffsetTable>(text.as_bytes()).unwrap(), table);
+        assert_eq!(body::parse::<ConsumerOffsetTable>(text.as_bytes()).unwrap(), table);
     }
 }
