@@ -1,13 +1,14 @@
-//! Stores the messages of a compaction topic's queue beyond the commit log's retention. They are copied here before
-//! their segment is deleted, and keep their queue offsets. Compaction then removes each message whose key has a newer
-//! message here.
+//! The *kept files* of a queue: its messages that must outlive their commit log segment. They are copied here before
+//! the segment is deleted, and keep their queue offsets. They leave when they are released (`release.rs`) or, in a
+//! compaction topic, when their key has a newer message here (`pass.rs`).
 //!
-//! `<root>/compacted/<topic>/<queue>/` holds runs: immutable files that cover disjoint ranges of queue offsets. A new
-//! run is synced and renamed into place before the runs that it replaces are deleted. Startup deletes any replaced runs
-//! left by a crash.
+//! `<root>/compacted/<topic>/<queue>/` holds runs: immutable files that cover disjoint ranges of queue offsets. Together
+//! they cover all offsets that have left the log, so a gap shows a lost file. A new run is synced and renamed into place
+//! before the runs that it replaces are deleted. Startup deletes each run that another covers.
 mod apache;
 mod damage;
 mod pass;
+mod release;
 mod run;
 
 #[cfg(test)]
@@ -16,10 +17,11 @@ mod tests;
 use crate::io::Io;
 use crate::io::turn::AsyncLock;
 use crate::{StoreError, file_failed};
-use run::{Block, Run};
-pub use run::{Draft, empty_run, is_run, records_of};
+use run::{Block, Message, Reader, Run, Shape, Span};
+pub use run::{Draft, RUN_BYTES, Stored, is_run, records_of, run_of};
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::io::ErrorKind::NotFound;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -27,29 +29,34 @@ use std::rc::Rc;
 use uringmq_proto::queue_entry::{Entry, QueueType};
 use uringmq_proto::store_files;
 
-/// The directory of compacted messages, relative to the store root.
+/// The directory of kept messages, relative to the store root.
 pub const DIR: &str = store_files::COMPACTED.name();
-/// Size limit for the cached block. Only a block that contains a large message exceeds it.
-const CACHED_BYTES_MAX: usize = 4 * run::BLOCK_BYTES;
+/// One call of [`KeptFiles::entries`] reads about this much.
+const SCAN_BYTES_ENOUGH: usize = 4 * run::BLOCK_BYTES;
+/// The cached blocks hold a whole scan, so a consumer reads each block from its file only once.
+const CACHED_BYTES_MAX: usize = 2 * SCAN_BYTES_ENOUGH;
 
-/// The compaction store of one queue: the messages of a compaction topic that outlive the commit log's retention.
+/// The messages of one queue that outlive the commit log's retention.
 pub struct KeptFiles<I: Io> {
     io: I,
     dir: PathBuf,
-    form: QueueType,
+    shape: Shape,
     /// The queue's runs (immutable files that each hold a range of its messages), sorted by queue offset.
     runs: RefCell<Vec<Rc<Run>>>,
     /// Async lock held while reading a message file or changing `runs`, because compaction may replace a file under the
     /// same name.
     lock: AsyncLock,
-    cached: RefCell<Option<Cached>>,
+    /// Async lock held throughout each operation that replaces runs. Reads, and additions at the end, go on meanwhile.
+    editing: AsyncLock,
+    /// Oldest first.
+    cached: RefCell<VecDeque<Cached>>,
     destroyed: Cell<bool>,
 }
 
-/// The most recently read block of messages: its file, its index in that file, and its contents.
+/// A recently read block of messages: its file, its index in that file, and its contents.
 type Cached = (Rc<Run>, usize, Rc<Block>);
 
-/// Lists the topic and queue id of every queue that has a directory of compacted messages in the store at `root`.
+/// Lists the topic and queue id of every queue that has a directory of kept messages in the store at `root`.
 pub async fn stored_queues<I: Io>(io: &I, root: &Path) -> Result<Vec<(String, u32)>, StoreError> {
     queues_in(io, &root.join(DIR)).await
 }
@@ -78,20 +85,21 @@ async fn names_in<I: Io>(io: &I, dir: &Path) -> Result<Vec<String>, StoreError> 
 }
 
 impl<I: Io> KeptFiles<I> {
-    /// Creates an empty compaction store for one queue. Call [`KeptFiles::load`] to pick up its existing files.
+    /// Begins without files. Call [`KeptFiles::load`] to pick up its existing files.
     pub fn new(io: I, root: &Path, topic: &str, queue: u32, form: QueueType) -> Self {
         KeptFiles {
             io,
             dir: root.join(DIR).join(topic).join(queue.to_string()),
-            form,
+            shape: Shape::of(topic, form),
             runs: RefCell::default(),
             lock: AsyncLock::default(),
+            editing: AsyncLock::default(),
             cached: RefCell::default(),
             destroyed: Cell::new(false),
         }
     }
 
-    /// Loads the list of the queue's message files, and deletes half-written files and those that compaction has
+    /// Loads the list of the queue's message files, and deletes half-written files and those that another has
     /// superseded. Must not run concurrently with any other method.
     pub async fn load(&self) -> Result<(), StoreError> {
         let names = names_in(&self.io, &self.dir).await?;
@@ -101,7 +109,7 @@ impl<I: Io> KeptFiles<I> {
         // A killed process may not have synced its last rename. Make it durable before deleting the files that it
         // superseded.
         self.sync_dir().await?;
-        let mut spans: Vec<_> = names.iter().filter_map(|name| run::Span::of_name(name)).collect();
+        let mut spans: Vec<_> = names.iter().filter_map(|name| Span::of_name(name)).collect();
         spans.sort_by_key(|span| (span.from, Reverse(span.to), span.is_new));
         let mut runs: Vec<Rc<Run>> = Vec::new();
         let mut spare: Vec<String> = names.into_iter().filter(|name| name.ends_with(run::UNFINISHED)).collect();
@@ -122,17 +130,36 @@ impl<I: Io> KeptFiles<I> {
         Ok(())
     }
 
-    /// Returns the lowest queue offset that this compaction store covers, or `None` if it has no files.
+    /// Returns the lowest queue offset that the files cover, or `None` if there are none.
     pub fn start(&self) -> Option<u64> {
         self.runs.borrow().first().map(|run| run.span.from)
     }
 
-    /// Returns the queue offset just after the last one that this compaction store covers, or 0 if it has no files.
+    /// Returns the queue offset just after the last one that the files cover, or 0 if there are none.
     pub fn end(&self) -> u64 {
         self.runs.borrow().last().map_or(0, |run| run.span.to)
     }
 
-    /// Returns the first range of queue offsets below `limit` that no file of this compaction store covers.
+    /// Returns the queue offsets from the first run that has messages to the end, or `None` if no run has any.
+    pub fn offsets(&self) -> Option<Range<u64>> {
+        let start = self.runs.borrow().iter().find(|run| run.blocks() > 0)?.span.from;
+        Some(start..self.end())
+    }
+
+    /// Returns the size of the records at and after the queue offset `offset`. Reads at most one block.
+    pub async fn bytes_from(&self, offset: u64) -> Result<u64, StoreError> {
+        let Some((run, index)) = self.find(offset) else { return Ok(0) };
+        let later: u64 = self.runs.borrow().iter().filter(|it| it.span.from >= run.span.to).map(|it| it.bytes()).sum();
+        let with_whole_block = later + run.bytes_from_block(index);
+        if offset <= run.block_start(index) || run.is_damaged.get() {
+            return Ok(with_whole_block);
+        }
+        let block = self.block_from(offset).await?;
+        let before = block.iter().flat_map(|block| block.entries()).filter(|entry| entry.end() <= offset);
+        Ok(with_whole_block.saturating_sub(before.map(|entry| u64::from(entry.bytes)).sum()))
+    }
+
+    /// Returns the first range of queue offsets below `limit` that no file covers.
     pub fn gap_below(&self, limit: u64) -> Option<Range<u64>> {
         let mut gap = 0..limit;
         for run in self.runs.borrow().iter() {
@@ -146,14 +173,16 @@ impl<I: Io> KeptFiles<I> {
     }
 
     /// Appends up to `count` entries to `out`, starting with the first that contains queue offset `from` or a later
-    /// one. Each entry's `phy` is the record's original commit log offset.
+    /// one. It may stop early after the first. Each entry's `phy` is the record's original commit log offset.
     pub async fn entries(&self, mut from: u64, count: usize, out: &mut Vec<Entry>) -> Result<(), StoreError> {
         let wanted = out.len() + count;
+        let mut read_bytes = 0;
         while out.len() < wanted
+            && read_bytes < SCAN_BYTES_ENOUGH
             && let Some(block) = self.block_from(from).await?
         {
-            let entries = block.messages(self.form).map(|message| message.entry);
-            out.extend(entries.filter(|entry| entry.end() > from).take(wanted - out.len()));
+            out.extend(block.entries().filter(|entry| entry.end() > from).take(wanted - out.len()));
+            read_bytes += block.bytes();
             from = block.end;
         }
         Ok(())
@@ -167,27 +196,35 @@ impl<I: Io> KeptFiles<I> {
         Ok(found.is_some())
     }
 
-    /// Returns the first block of stored messages that has one at or after queue offset `offset`.
+    /// Finds the first block that has a message at or after queue offset `offset`: its run, and its index in that.
+    fn find(&self, offset: u64) -> Option<(Rc<Run>, usize)> {
+        let runs = self.runs.borrow();
+        let later = &runs[runs.partition_point(|run| run.span.to <= offset)..];
+        later.iter().find_map(|run| Some((run.clone(), run.block_from(offset)?)))
+    }
+
+    /// Reads the block that [`KeptFiles::find`] finds.
     async fn block_from(&self, offset: u64) -> Result<Option<Rc<Block>>, StoreError> {
         let _guard = self.lock.take().await;
-        let found = {
-            let runs = self.runs.borrow();
-            let later = &runs[runs.partition_point(|run| run.span.to <= offset)..];
-            later.iter().find_map(|run| Some((run.clone(), run.block_from(offset)?)))
-        };
-        let Some((run, index)) = found else { return Ok(None) };
-        if let Some((of, at, block)) = &*self.cached.borrow()
-            && Rc::ptr_eq(of, &run)
-            && *at == index
+        let Some((run, index)) = self.find(offset) else { return Ok(None) };
+        if let Some((.., block)) = self.cached.borrow().iter().find(|(of, at, _)| Rc::ptr_eq(of, &run) && *at == index)
         {
             return Ok(Some(block.clone()));
         }
-        let block = Rc::new(run.reader(&self.io, &self.dir).await?.block(index).await?);
-        self.cached.replace((block.bytes() <= CACHED_BYTES_MAX).then(|| (run, index, block.clone())));
+        let block = Rc::new(self.reader(&run).await?.block(index).await?);
+        let mut cached = self.cached.borrow_mut();
+        cached.push_back((run, index, block.clone()));
+        while cached.iter().map(|(.., block)| block.bytes()).sum::<usize>() > CACHED_BYTES_MAX {
+            cached.pop_front();
+        }
         Ok(Some(block))
     }
 
-    /// Frees the cached block.
+    async fn reader<'r>(&self, run: &'r Run) -> Result<Reader<'r, I::File>, StoreError> {
+        run.reader(&self.io, &self.dir, &self.shape).await
+    }
+
+    /// Frees the cached blocks.
     pub fn release_cache(&self) {
         self.cached.take();
     }
@@ -197,7 +234,27 @@ impl<I: Io> KeptFiles<I> {
         if self.runs.borrow().is_empty() || self.damaged().is_some() {
             self.make_dir().await?;
         }
-        Draft::create(&self.io, self.dir.join(format!("{from:020}{}", run::UNFINISHED)), self.form, from).await
+        Draft::create(&self.io, self.dir.join(format!("{from:020}{}", run::UNFINISHED)), self.shape.clone(), from).await
+    }
+
+    /// Writes the messages that `keeps` selects from the adjacent runs `group` into one that begins at `from`. Returns
+    /// its temporary name too.
+    async fn copy(
+        &self,
+        group: &[Rc<Run>],
+        from: u64,
+        keeps: impl Fn(&Message<'_>) -> bool,
+    ) -> Result<(String, Run), StoreError> {
+        let mut draft = self.draft(from).await?;
+        for run in group {
+            let reader = self.reader(run).await?;
+            for index in 0..run.blocks() {
+                for message in reader.block(index).await?.messages().filter(&keeps) {
+                    draft.push(message.entry.base, message.stored).await?;
+                }
+            }
+        }
+        draft.finish(group.last().map_or(from, |last| last.span.to), false).await
     }
 
     async fn make_dir(&self) -> Result<(), StoreError> {
@@ -223,7 +280,7 @@ impl<I: Io> KeptFiles<I> {
         Ok(())
     }
 
-    /// Renames the compacted file `name` to the final name of `run`, then deletes the older files whose queue offsets
+    /// Renames the file `name` to the final name of `run`, then deletes the older files whose queue offsets
     /// it covers.
     async fn replace(&self, name: &str, run: Run) -> Result<(), StoreError> {
         let new_name = run.span.name();
@@ -232,20 +289,27 @@ impl<I: Io> KeptFiles<I> {
             self.rename(name, &new_name).await?;
             self.list(run)
         };
+        self.remove_replaced(&replaced, &new_name).await
+    }
+
+    /// Makes the rename to `new_name` durable, and deletes the files that it has superseded.
+    async fn remove_replaced(&self, replaced: &[Rc<Run>], new_name: &str) -> Result<(), StoreError> {
         self.sync_dir().await?;
-        for old in replaced.iter().map(|old| old.span.name()).filter(|old| *old != new_name) {
+        for old in replaced.iter().map(|old| old.span.name()).filter(|old| old != new_name) {
             self.remove(&old).await?;
         }
         Ok(())
     }
 
     /// Inserts the message file `run` into the in-memory list. Removes and returns the files whose queue offsets it
-    /// covers.
+    /// overlaps from their start. If the last of them reaches further, the rest of its offsets count as missing.
     fn list(&self, run: Run) -> Vec<Rc<Run>> {
         let mut runs = self.runs.borrow_mut();
         let covered = runs.partition_point(|old| old.span.from < run.span.from)
             ..runs.partition_point(|old| old.span.from < run.span.to);
-        runs.splice(covered, [Rc::new(run)]).collect()
+        let rest = runs[covered.clone()].last().map(|old| Span { from: run.span.to, to: old.span.to, is_new: true });
+        let missing = rest.filter(|rest| rest.from < rest.to).map(Run::unreadable);
+        runs.splice(covered, [run].into_iter().chain(missing).map(Rc::new)).collect()
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<(), StoreError> {

@@ -1,4 +1,4 @@
-//! Finds and replaces damaged runs. A *run* is an immutable file with the messages of a compaction topic's queue for
+//! Finds and replaces damaged runs. A *run* is an immutable file with the kept messages of a queue for
 //! one range of queue offsets: its records, followed by an index of their blocks. Reads of a damaged or missing run
 //! fail until it is replaced, so no reader skips its messages.
 //!
@@ -46,7 +46,7 @@ impl<I: Io> KeptFiles<I> {
         let Some(run) = self.runs.borrow().iter().find(|run| run.span.to > offset).cloned() else { return Ok(None) };
         // If compaction replaces the run meanwhile, only the former run is marked.
         let read = async {
-            let reader = run.reader(&self.io, &self.dir).await?;
+            let reader = self.reader(&run).await?;
             for index in 0..run.blocks() {
                 reader.block(index).await?;
             }
@@ -84,7 +84,8 @@ impl<I: Io> KeptFiles<I> {
     /// Starts the replacement for the damaged run of `offsets`. Only one may be in progress.
     pub async fn replacement(&self, offsets: &Range<u64>) -> Result<Draft<I>, StoreError> {
         self.make_dir().await?;
-        Draft::create(&self.io, self.dir.join(format!("repair{}", run::UNFINISHED)), self.form, offsets.start).await
+        Draft::create(&self.io, self.dir.join(format!("repair{}", run::UNFINISHED)), self.shape.clone(), offsets.start)
+            .await
     }
 
     /// Fills a replacement with the intact messages of the damaged run. Also returns whether these are all.
@@ -99,8 +100,11 @@ impl<I: Io> KeptFiles<I> {
         let mut unbroken_to = 0;
         while at < bytes.len() {
             match record::parse(&bytes[at..], check_crc) {
-                Ok(Found::Record(record)) if offsets.contains(&(record.queue_offset as u64)) => {
-                    let is_added = draft.push(record.queue_offset as u64, &bytes[at..]).await?;
+                Ok(Found::Record(record))
+                    if let Some(offset) = draft.offset_of(&record)
+                        && offsets.contains(&offset) =>
+                {
+                    let is_added = draft.push(offset, &bytes[at..]).await?;
                     if is_added && unbroken_to == at {
                         unbroken_to += record.bytes;
                     }
@@ -124,12 +128,19 @@ impl<I: Io> KeptFiles<I> {
 
     /// Puts `draft` in the place of the damaged run for `offsets`.
     pub async fn replace_damaged(&self, offsets: &Range<u64>, draft: Draft<I>) -> Result<(), StoreError> {
+        self.replace_damaged_to(offsets, draft, offsets.end).await
+    }
+
+    /// As [`KeptFiles::replace_damaged`], for a draft that ends at `to`. The offsets from there on count as missing, and
+    /// what the damaged file still had of them is deleted.
+    pub async fn replace_damaged_to(&self, offsets: &Range<u64>, draft: Draft<I>, to: u64) -> Result<(), StoreError> {
         // The messages may be from a copy that is less compacted, so the run must be compacted again.
         let is_new = true;
-        let (name, run) = draft.finish(offsets.end, is_new).await?;
+        let (name, run) = draft.finish(to, is_new).await?;
+        let _editing = self.editing.take().await;
         match self.run_of(offsets) {
             Some(_) => self.replace(&name, run).await,
-            // The damaged run has been replaced meanwhile.
+            // The damaged run has been replaced or released meanwhile.
             None => self.remove(&name).await,
         }
     }

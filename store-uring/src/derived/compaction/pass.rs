@@ -57,6 +57,7 @@ impl<I: Io> KeptFiles<I> {
     /// stored before `tombstones_before_ms` are removed too. Only one pass may run at a time, but messages may be added
     /// and read concurrently.
     pub async fn compact(&self, tombstones_before_ms: i64) -> Result<u64, StoreError> {
+        let _editing = self.editing.take().await;
         let mut pass = Pass { newest: BTreeMap::new(), hashers: Default::default(), tombstones_before_ms };
         let mut runs = self.runs.borrow().clone();
         let mut taken = 0;
@@ -90,9 +91,9 @@ impl<I: Io> KeptFiles<I> {
     }
 
     async fn each_message(&self, run: &Run, mut each: impl FnMut(&Message<'_>)) -> Result<(), StoreError> {
-        let reader = run.reader(&self.io, &self.dir).await?;
+        let reader = self.reader(run).await?;
         for index in 0..run.blocks() {
-            reader.block(index).await?.messages(self.form).for_each(|message| each(&message));
+            reader.block(index).await?.messages().for_each(|message| each(&message));
         }
         Ok(())
     }
@@ -100,23 +101,13 @@ impl<I: Io> KeptFiles<I> {
     /// Merges the adjacent message files in `group` into one compacted file. `bytes` is the total size of the records
     /// that survive compaction.
     async fn rewrite(&self, pass: &Pass, group: &[Rc<Run>], bytes: u64) -> Result<(), StoreError> {
-        let (first, last) = match group {
+        let from = match group {
             [] => return Ok(()),
             [run] if run.bytes() == bytes && !run.span.is_new => return Ok(()),
             [run] if run.bytes() == bytes => return self.replace(&run.span.name(), run.compacted()).await,
-            [first, ..] => (first, &group[group.len() - 1]),
+            [first, ..] => first.span.from,
         };
-        let mut draft = self.draft(first.span.from).await?;
-        for run in group {
-            let reader = run.reader(&self.io, &self.dir).await?;
-            for index in 0..run.blocks() {
-                let block = reader.block(index).await?;
-                for message in block.messages(self.form).filter(|message| pass.keeps(message)) {
-                    draft.push(message.entry.base, message.stored).await?;
-                }
-            }
-        }
-        let (name, run) = draft.finish(last.span.to, false).await?;
+        let (name, run) = self.copy(group, from, |message| pass.keeps(message)).await?;
         self.replace(&name, run).await
     }
 }

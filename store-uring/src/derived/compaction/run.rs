@@ -1,4 +1,4 @@
-//! A run: an immutable file of a compaction topic's messages, in format 1. It is named `<from>-<to>` after the queue
+//! A run: an immutable file of a queue's kept messages, in format 1. It is named `<from>-<to>` after the queue
 //! offsets that it covers, with the suffix `.new` until it has been compacted.
 //!
 //! | bytes | contents, big-endian |
@@ -14,14 +14,15 @@ use std::cell::Cell;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use uringmq_proto::names;
 use uringmq_proto::queue_entry::{Entry, QueueType};
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_proto::types::PhyOffset;
 
 pub(super) const BLOCK_BYTES: usize = 32 << 10;
-/// Target size of a run: one file of a compaction topic's messages, which compaction rewrites as a whole. Only its last
-/// record may extend past this size.
-pub(super) const RUN_BYTES: u64 = if cfg!(test) { 96 << 10 } else { 16 << 20 };
+/// Target size of a run: one file, which is rewritten or released as a whole. Only its last record may extend past this
+/// size.
+pub const RUN_BYTES: u64 = if cfg!(test) { 96 << 10 } else { 16 << 20 };
 /// Name suffix of a message file that is still being written.
 pub(super) const UNFINISHED: &str = ".tmp";
 const NEW: &str = ".new";
@@ -50,6 +51,35 @@ impl Span {
     }
 }
 
+/// How the records of a queue become its entries.
+#[derive(Clone)]
+pub(super) struct Shape {
+    form: QueueType,
+    /// The name of a light queue. Its records belong to another topic, and have its offsets in their properties.
+    light_queue: Option<Rc<str>>,
+}
+
+impl Shape {
+    pub(crate) fn of(topic: &str, form: QueueType) -> Self {
+        Shape { form, light_queue: names::is_light_queue(topic).then(|| topic.into()) }
+    }
+
+    /// Returns `None` if the record has no entry in this queue.
+    pub(crate) fn entry_of(&self, record: &Record<'_>) -> Option<Entry> {
+        let own = dispatch::of_record(record, PhyOffset(record.phy_offset as u64), &[]);
+        let mut found = None;
+        match &self.light_queue {
+            Some(name) if own.topic != &**name => dispatch::for_each_light_queue(&own, |light| {
+                if light.topic == &**name {
+                    found = Some(light);
+                }
+            }),
+            _ => found = own.queued.then_some(own),
+        }
+        found.map(|found| Entry { base: found.queue_offset, ..found.entry(self.form) })
+    }
+}
+
 /// A block index entry: the position, length and checksum of one block in a run file.
 #[derive(Clone, Copy)]
 struct BlockIndexEntry {
@@ -65,6 +95,15 @@ pub(super) struct Run {
     block_index: Rc<[BlockIndexEntry]>,
     /// Whether a read has found the file damaged or missing.
     pub is_damaged: Cell<bool>,
+    /// Set once the last message has been read.
+    pub last_stored: Cell<Option<Stored>>,
+}
+
+/// When and where in the commit log a message was stored.
+#[derive(Clone, Copy, Debug)]
+pub struct Stored {
+    pub ms: i64,
+    pub phy: PhyOffset,
 }
 
 fn damaged(path: &Path) -> StoreError {
@@ -123,15 +162,40 @@ fn parse_block_index(end: &[u8], list_at: u64) -> Option<Rc<[BlockIndexEntry]>> 
     (crc32fast::hash(list) == u32::from_be_bytes(number(last, 0)) && at == list_at).then_some(block_index)
 }
 
-/// Whether `name` is that of a compaction topic's message file: `<from>-<to>`, optionally followed by `.new`.
+/// Whether `name` is that of a run: `<from>-<to>`, optionally followed by `.new`.
 pub fn is_run(name: &str) -> bool {
     Span::of_name(name).is_some()
 }
 
-/// The name and the contents of a run file that covers the queue offsets below `to`, and has no messages.
-pub fn empty_run(to: u64) -> (String, Vec<u8>) {
-    let blocks = 0u32.to_be_bytes();
-    (Span { from: 0, to, is_new: false }.name(), [blocks, crc32fast::hash(&blocks).to_be_bytes(), *MAGIC].concat())
+/// Encodes the block index and the trailer that end a run file.
+fn index_of(blocks: &[BlockIndexEntry]) -> Vec<u8> {
+    let mut list = Vec::with_capacity(blocks.len() * INDEX_ENTRY_BYTES + TRAILER_BYTES);
+    for entry in blocks {
+        list.extend(entry.end.to_be_bytes());
+        list.extend(entry.bytes.to_be_bytes());
+        list.extend(entry.crc.to_be_bytes());
+    }
+    list.extend((blocks.len() as u32).to_be_bytes());
+    list.extend(crc32fast::hash(&list).to_be_bytes());
+    list.extend(MAGIC);
+    list
+}
+
+/// The name and the contents of a run file that covers `offsets`. `records` are in ascending order, each with the
+/// queue offset after it.
+pub fn run_of(offsets: std::ops::Range<u64>, records: &[(u64, Vec<u8>)]) -> (String, Vec<u8>) {
+    let (mut file, mut blocks, mut at) = (Vec::new(), Vec::new(), 0);
+    for (index, (end, record)) in records.iter().enumerate() {
+        file.extend_from_slice(record);
+        let block = &file[at..];
+        if block.len() >= BLOCK_BYTES || index + 1 == records.len() {
+            let crc = crc32fast::hash(block);
+            blocks.push(BlockIndexEntry { end: *end, at: at as u64, bytes: block.len() as u32, crc });
+            at = file.len();
+        }
+    }
+    file.extend(index_of(&blocks));
+    (Span { from: offsets.start, to: offsets.end, is_new: false }.name(), file)
 }
 
 /// Returns the record section of a run file's contents, or `None` if any checksum fails.
@@ -173,13 +237,13 @@ fn correct_bit(bytes: &mut [u8], crc: u32) -> bool {
 
 impl Run {
     fn new(span: Span, block_index: Rc<[BlockIndexEntry]>) -> Run {
-        Run { span, block_index, is_damaged: Cell::new(false) }
+        Run { span, block_index, is_damaged: Cell::new(false), last_stored: Cell::new(None) }
     }
 
     /// Stands for a file that is missing or has no valid block index. Its only block fails its checksum.
     pub(crate) fn unreadable(span: Span) -> Run {
         let block = BlockIndexEntry { end: span.to, at: 0, bytes: 0, crc: !crc32fast::hash(&[]) };
-        Run { span, block_index: Rc::new([block]), is_damaged: Cell::new(true) }
+        Run { span, block_index: Rc::new([block]), is_damaged: Cell::new(true), last_stored: Cell::new(None) }
     }
 
     pub(crate) fn mark_if_damage(&self, error: &StoreError) {
@@ -202,9 +266,24 @@ impl Run {
         Run::new(Span { is_new: false, ..self.span }, self.block_index.clone())
     }
 
+    /// A run for the offsets below `to`, without messages.
+    pub(crate) fn empty(to: u64) -> Run {
+        Run::new(Span { from: 0, to, is_new: false }, Rc::new([]))
+    }
+
     /// Returns the total size of the run's records.
     pub(crate) fn bytes(&self) -> u64 {
         self.block_index.last().map_or(0, |last| last.at + u64::from(last.bytes))
+    }
+
+    /// Returns the size of the records in the block `index` and those after it.
+    pub(crate) fn bytes_from_block(&self, index: usize) -> u64 {
+        self.block_index.get(index).map_or(0, |entry| self.bytes() - entry.at)
+    }
+
+    /// Returns the lowest queue offset that the block `index` can hold.
+    pub(crate) fn block_start(&self, index: usize) -> u64 {
+        index.checked_sub(1).map_or(self.span.from, |before| self.block_index[before].end)
     }
 
     pub(crate) fn blocks(&self) -> usize {
@@ -216,10 +295,15 @@ impl Run {
         Some(self.block_index.partition_point(|entry| entry.end <= offset)).filter(|index| *index < self.blocks())
     }
 
-    pub(crate) async fn reader<I: Io>(&self, io: &I, dir: &Path) -> Result<Reader<'_, I::File>, StoreError> {
+    pub(crate) async fn reader<I: Io>(
+        &self,
+        io: &I,
+        dir: &Path,
+        shape: &Shape,
+    ) -> Result<Reader<'_, I::File>, StoreError> {
         let path = dir.join(self.span.name());
         let file = open(io, &path, Access::Read).await.inspect_err(|e| self.mark_if_damage(e))?;
-        Ok(Reader { file, path, run: self })
+        Ok(Reader { file, path, run: self, shape: shape.clone() })
     }
 }
 
@@ -227,6 +311,7 @@ pub(super) struct Reader<'a, F> {
     file: F,
     path: PathBuf,
     run: &'a Run,
+    shape: Shape,
 }
 
 impl<F: File> Reader<'_, F> {
@@ -239,15 +324,15 @@ impl<F: File> Reader<'_, F> {
         if crc32fast::hash(&records) != entry.crc {
             return Err(damaged(&self.path));
         }
-        let (mut starts, mut at) = (Vec::new(), 0);
+        let (mut entries, mut at) = (Vec::new(), 0);
         while at < records.len() {
             let Ok(Found::Record(record)) = record::parse(&records[at..], false) else {
                 return Err(damaged(&self.path));
             };
-            starts.push((record.queue_offset as u64, at..at + record.bytes));
+            entries.extend(self.shape.entry_of(&record).map(|entry| (entry, at)));
             at += record.bytes;
         }
-        Ok(Block { end: entry.end, records, starts })
+        Ok(Block { end: entry.end, records, entries })
     }
 }
 
@@ -255,8 +340,8 @@ pub(super) struct Block {
     /// The queue offset just after the block's last message.
     pub end: u64,
     records: Vec<u8>,
-    /// Each record's queue offset and its byte range in `records`.
-    starts: Vec<(u64, std::ops::Range<usize>)>,
+    /// Each record's entry, and its position in `records`.
+    entries: Vec<(Entry, usize)>,
 }
 
 pub(super) struct Message<'a> {
@@ -265,37 +350,35 @@ pub(super) struct Message<'a> {
     pub stored: &'a [u8],
 }
 
-impl<'a> Message<'a> {
-    /// Parses the record at the start of `bytes`. Returns `None` if it is invalid or has no consume queue entry.
-    fn parse(bytes: &'a [u8], form: QueueType) -> Option<Self> {
-        let Ok(Found::Record(record)) = record::parse(bytes, false) else { return None };
-        let found = dispatch::of_record(&record, PhyOffset(record.phy_offset as u64), &[]);
-        let entry = Entry { base: found.queue_offset, ..found.entry(form) };
-        found.queued.then_some(Message { entry, record, stored: &bytes[..record.bytes] })
-    }
-}
-
 impl Block {
     pub(crate) fn bytes(&self) -> usize {
         self.records.len()
     }
 
-    pub(crate) fn messages(&self, form: QueueType) -> impl Iterator<Item = Message<'_>> {
-        self.starts.iter().filter_map(move |(_, bytes)| Message::parse(&self.records[bytes.clone()], form))
+    pub(crate) fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.entries.iter().map(|(entry, _)| *entry)
+    }
+
+    pub(crate) fn messages(&self) -> impl DoubleEndedIterator<Item = Message<'_>> {
+        self.entries.iter().filter_map(|(entry, at)| {
+            let stored = &self.records[*at..][..entry.bytes as usize];
+            let Ok(Found::Record(record)) = record::parse(stored, false) else { return None };
+            Some(Message { entry: *entry, record, stored })
+        })
     }
 
     pub(crate) fn record(&self, offset: u64) -> Option<&[u8]> {
-        let index = self.starts.binary_search_by_key(&offset, |(offset, _)| *offset).ok()?;
-        Some(&self.records[self.starts[index].1.clone()])
+        let (entry, at) = &self.entries[self.entries.binary_search_by_key(&offset, |(entry, _)| entry.base).ok()?];
+        Some(&self.records[*at..][..entry.bytes as usize])
     }
 }
 
-/// A compaction topic's message file that is still being written, under a temporary name. An abandoned file is replaced
-/// by the next draft from the same queue offset, or deleted at the next startup.
+/// A run that is still being written, under a temporary name. An abandoned file is replaced by the next draft of that
+/// name, or deleted at the next startup.
 pub struct Draft<I: Io> {
     file: I::File,
     path: PathBuf,
-    form: QueueType,
+    shape: Shape,
     from: u64,
     end: u64,
     block: Vec<u8>,
@@ -305,11 +388,11 @@ pub struct Draft<I: Io> {
 }
 
 impl<I: Io> Draft<I> {
-    pub(super) async fn create(io: &I, path: PathBuf, form: QueueType, from: u64) -> Result<Self, StoreError> {
+    pub(super) async fn create(io: &I, path: PathBuf, shape: Shape, from: u64) -> Result<Self, StoreError> {
         let file = open(io, &path, Access::Create).await?;
         file.set_len(0).await.map_err(|e| file_failed("truncate", &path, e))?;
         let (block, block_index) = (Vec::new(), Vec::new());
-        Ok(Draft { file, path, form, from, end: from, block, block_index, written: 0, synced: 0 })
+        Ok(Draft { file, path, shape, from, end: from, block, block_index, written: 0, synced: 0 })
     }
 
     /// Returns the queue offset just after the last message added.
@@ -326,13 +409,19 @@ impl<I: Io> Draft<I> {
         self.written + self.block.len() as u64 >= RUN_BYTES
     }
 
+    /// The offset that `record` has in this draft's queue.
+    pub fn offset_of(&self, record: &Record<'_>) -> Option<u64> {
+        self.shape.entry_of(record).map(|entry| entry.base)
+    }
+
     /// Adds the record at the start of `stored`. Returns false and adds nothing if the record is invalid, its queue
     /// offset is not `offset`, or `offset` is below [`Draft::end`].
     pub async fn push(&mut self, offset: u64, stored: &[u8]) -> Result<bool, StoreError> {
-        let fits = |next: &Message<'_>| next.entry.base == offset && offset >= self.end;
-        let Some(message) = Message::parse(stored, self.form).filter(fits) else { return Ok(false) };
-        self.end = message.entry.end();
-        self.block.extend_from_slice(message.stored);
+        let Ok(Found::Record(record)) = record::parse(stored, false) else { return Ok(false) };
+        let fits = |entry: &Entry| entry.base == offset && offset >= self.end;
+        let Some(entry) = self.shape.entry_of(&record).filter(fits) else { return Ok(false) };
+        self.end = entry.end();
+        self.block.extend_from_slice(&stored[..record.bytes]);
         if self.block.len() >= BLOCK_BYTES {
             self.end_block().await?;
         }
@@ -375,16 +464,7 @@ impl<I: Io> Draft<I> {
     /// renames the file.
     pub(super) async fn finish(mut self, to: u64, is_new: bool) -> Result<(String, Run), StoreError> {
         self.end_block().await?;
-        let mut list = Vec::with_capacity(self.block_index.len() * INDEX_ENTRY_BYTES + TRAILER_BYTES);
-        for entry in &self.block_index {
-            list.extend(entry.end.to_be_bytes());
-            list.extend(entry.bytes.to_be_bytes());
-            list.extend(entry.crc.to_be_bytes());
-        }
-        list.extend((self.block_index.len() as u32).to_be_bytes());
-        list.extend(crc32fast::hash(&list).to_be_bytes());
-        list.extend(MAGIC);
-        self.write(&list).await?;
+        self.write(&index_of(&self.block_index)).await?;
         self.sync().await?;
         let name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let span = Span { from: self.from, to: to.max(self.end), is_new };

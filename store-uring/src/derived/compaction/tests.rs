@@ -171,6 +171,91 @@ fn no_crash_loses_a_value_or_restores_a_deleted_one() {
     }
 }
 
+/// The messages at `offsets`, of which each has its own key.
+fn numbered(offsets: Range<u64>) -> Vec<Row> {
+    offsets.map(|offset| row(offset, &format!("k{offset}"), "v")).collect()
+}
+
+/// Files that begin at offset 5, with `count` runs of ten messages.
+fn with_runs(io: &SimIo, count: u64) -> KeptFiles<SimIo> {
+    let kept = loaded(io).unwrap();
+    block_on(kept.begin_at(5)).unwrap();
+    for from in (5..).step_by(10).take(count as usize) {
+        add(&kept, from..from + 10, &numbered(from..from + 10)).unwrap();
+    }
+    kept
+}
+
+#[test]
+fn a_release_deletes_whole_runs_and_leaves_no_gap() {
+    let io = disk(1);
+    let kept = with_runs(&io, 3);
+    for (below, offsets, files) in [(14, Some(5..35), 4), (24, Some(15..35), 3), (u64::MAX, None, 1)] {
+        block_on(kept.release_below(below)).unwrap();
+        let again = loaded(&io.after_crash()).unwrap();
+        assert_eq!((kept.offsets(), again.offsets()), (offsets.clone(), offsets.clone()), "below {below}");
+        assert_eq!(rows(&again).unwrap(), numbered(offsets.unwrap_or_default()));
+        assert_eq!((again.gap_below(35), block_on(io.list(&kept.dir)).unwrap().len()), (None, files));
+    }
+}
+
+#[test]
+fn a_crash_leaves_a_release_a_cut_or_a_merge_undone_or_whole() {
+    for (edit, start) in [("release", 25), ("cut", 8), ("merge", 5)] {
+        for operation in 0.. {
+            let io = disk(operation);
+            let kept = with_runs(&io, 16);
+            io.set_faults(Faults::crash_at(io.operations() + operation));
+            let outcome = match edit {
+                "release" => block_on(kept.release_below(30)),
+                "cut" => block_on(kept.cut_below(8)).map(drop),
+                _ => block_on(kept.merge_small()),
+            };
+            for after in [io.after_crash(), io.after_kill()] {
+                let again = loaded(&after).unwrap();
+                let offsets = rows(&again).unwrap()[0].0..again.end();
+                assert!(offsets == (start..165) || (outcome.is_err() && offsets == (5..165)), "{edit} at {operation}");
+                assert_eq!((rows(&again).unwrap(), again.gap_below(165)), (numbered(offsets), None));
+            }
+            if outcome.is_ok() {
+                assert_eq!((rows(&kept).unwrap(), kept.damaged()), (numbered(start..165), None), "{edit}");
+                assert_eq!(kept.runs.borrow().len() == 2, edit == "merge");
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn messages_before_the_first_count_as_missing_until_their_last_part_is_fetched() {
+    let io = disk(1);
+    let kept = with_runs(&io, 1);
+    block_on(kept.begin_at(9)).unwrap();
+    assert_eq!(kept.offsets(), Some(5..15), "a later start releases nothing");
+    block_on(kept.begin_at(1)).unwrap();
+    for (missing, to) in [(1..5, 3), (3..5, 5)] {
+        assert!(kept.damaged() == Some(missing.clone()) && rows(&kept).is_err());
+        let mut draft = block_on(kept.replacement(&missing)).unwrap();
+        for (offset, key, body) in numbered(missing.start..to) {
+            assert!(block_on(draft.push(offset, &flagged(offset, &key, &body, 0))).unwrap());
+        }
+        block_on(kept.replace_damaged_to(&missing, draft, to)).unwrap();
+    }
+    assert_eq!(rows(&loaded(&io.after_crash()).unwrap()).unwrap(), numbered(1..15));
+}
+
+#[test]
+fn sizes_and_ages_are_known_from_any_offset() {
+    let kept = with_runs(&disk(1), 3);
+    for from in [0, 5, 7, 15, 34, 35] {
+        let size = |(offset, key, body): Row| flagged(offset, &key, &body, 0).len() as u64;
+        let bytes: u64 = numbered(from.max(5)..35).into_iter().map(size).sum();
+        assert_eq!(block_on(kept.bytes_from(from)).unwrap(), bytes, "from {from}");
+    }
+    let first_young = |cutoff_ms| block_on(kept.first_young(|stored| stored.ms < cutoff_ms)).unwrap();
+    assert_eq!([14, 15, 34, 35].map(first_young), [Some(5), Some(15), Some(25), None]);
+}
+
 #[test]
 fn a_pass_leaves_a_gap_open() {
     let kept = loaded(&disk(1)).unwrap();
