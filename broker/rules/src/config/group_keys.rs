@@ -5,13 +5,14 @@
 //! running value remains.
 use super::group::file::{self, Stored};
 use super::group::members::{Member, Own};
-use super::group::table::{Keys, Table, Values};
+use super::group::table::{Keys, Source, Table, Values};
 use super::group::{GroupSettings, members};
 use super::{BrokerConfig, BrokerRole, Effect};
 use arc_swap::ArcSwap;
 use std::io;
 use std::sync::{Arc, LazyLock};
 use tracing::warn;
+use uringmq_config::settings::key::AUTO;
 use uringmq_config::settings::listed::{Listed, Settings};
 use uringmq_proto::body::identity::RandomId;
 
@@ -23,6 +24,21 @@ fn is_retention(name: &str) -> bool {
     // Only the first key of a section carries its heading.
     let mut upwards = BrokerConfig::keys().iter().rev().skip_while(|key| key.name != name);
     upwards.find(|key| !key.section.is_empty()).is_some_and(|key| key.section == "Retention")
+}
+
+/// Before store format 12, a key that is now `auto` by default was stored with these values if it was not written.
+const FORMER_DEFAULTS: [(&str, &str); 2] = [("fileReservedTime", "72"), ("cleanFileForciblyEnable", "true")];
+
+/// The new default counts as an edit only if the group has the former one. It must not undo a value that someone chose.
+fn pass_over_new_defaults(stored: &mut Stored, values: &Values) {
+    for (key, former) in FORMER_DEFAULTS {
+        let has_new_default = stored.own.started.get(key).is_some_and(|was| was == former) && values[key] == AUTO;
+        let is_chosen =
+            stored.table.rows.get(key).is_some_and(|row| row.value != former || row.source == Source::Request);
+        if has_new_default && is_chosen {
+            stored.own.started.insert(key.to_owned(), AUTO.to_owned());
+        }
+    }
 }
 
 impl BrokerConfig {
@@ -63,6 +79,7 @@ impl BrokerConfig {
         let saved = stored.sequence;
         let before = stored.own.clone();
         stored.store.get_or_insert_with(RandomId::generate);
+        pass_over_new_defaults(&mut stored, &self.group_values());
         stored.own.start_with(self.group_values(), &stored.table);
         if !are_equal || stored.own != before {
             stored.sequence += 1; // makes the next save write both copies

@@ -6,7 +6,8 @@ use super::group::GroupSettings;
 use super::memory::CACHE_BYTES_DEFAULT;
 use super::rates::Rates;
 use super::values::{
-    AsyncFlushAck, BrokerRole, CpuSet, DelayLevels, FlushDiskType, Hours, NamesrvAddrs, RequestMode, TopicNames,
+    AsyncFlushAck, BrokerRole, CleanForcibly, CpuSet, DelayLevels, FileReservedTime, FlushDiskType, Hours,
+    NamesrvAddrs, RequestMode, TopicNames,
 };
 use super::{IoMode, QUEUES_MAX, TIMER_PRECISION_MAX_MS, UNLIMITED_CHECKS};
 use arc_swap::ArcSwap;
@@ -379,8 +380,9 @@ listed_config! {
     "syncFlushTimeout" => sync_flush_timeout_ms: u64 = 5_000, AtOnce;
 
     ["Retention"]
-    /// The hours after which a segment expires.
-    group(Larger) "fileReservedTime" => file_reserved_hours: u32 = 72, AtOnce;
+    /// The hours after which messages are deleted, consumed or not. With `auto` that is 72 hours, but backlogs and dead
+    /// letters [stay](storage.md#what-stays).
+    group(Hours) "fileReservedTime" => file_reserved: FileReservedTime = FileReservedTime::Auto, AtOnce;
     /// The local hours at which expired segments are deleted.
     "deleteWhen" => delete_when: Hours = Hours(vec![4]), AtOnce;
     /// How often retention runs, in ms.
@@ -389,19 +391,20 @@ listed_config! {
     "deleteCommitLogFilesInterval" => delete_pause_ms: u64 = 100, AtOnce;
     /// The maximum number of segments deleted in one run.
     "deleteFileBatchMax" => delete_files_max: usize = 10, AtOnce;
-    /// Allows deleting unexpired segments when the disk fills.
-    group(Off) "cleanFileForciblyEnable" => clean_forcibly: bool = true, AtOnce;
+    /// What is deleted early when the disk fills: with `auto` what all groups have consumed, with `true` the oldest
+    /// messages, and with `false` nothing.
+    group(Off) "cleanFileForciblyEnable" => clean_forcibly: CleanForcibly = CleanForcibly::Auto, AtOnce;
     /// Above this disk use, in percent, expired segments are deleted at any hour.
     "diskMaxUsedSpaceRatio" => disk_max_used_percent: u8 = 75, AtOnce, Limit::Clamped(10, 95);
-    /// Above this disk use unexpired segments are deleted too.
+    /// Above this disk use `cleanFileForciblyEnable` applies.
     "diskSpaceCleanForciblyRatio" => disk_force_percent: u8 = 85, AtOnce, Limit::Clamped(30, 85);
     /// Above this disk use writes are refused.
     "diskSpaceWarningLevelRatio" => disk_full_percent: u8 = 90, AtOnce, Limit::Clamped(35, 90);
-    /// UringMQ only. With less free space unexpired segments are deleted. 0: by ratio only.
+    /// UringMQ only. With less free space `cleanFileForciblyEnable` applies. 0: by ratio only.
     "diskCleanForciblyFreeBytes" => disk_force_free_bytes: u64 = 0, AtOnce;
     /// UringMQ only. With less free space writes are refused. 0: by ratio only.
     "diskFullFreeBytes" => disk_full_free_bytes: u64 = 0, AtOnce;
-    /// UringMQ only. The oldest segments are deleted when the log is larger, expired or not. 0: no limit.
+    /// UringMQ only. The oldest segments expire when the log is larger, whatever their age. 0: no limit.
     group(Cap) "commitLogBytesMax" => log_bytes_max: u64 = 0, AtOnce;
     /// UringMQ only. Topics that are refused above `diskRefuseEarlyRatio`, so that others can go on.
     "diskRefuseEarlyTopics" => disk_early_topics: TopicNames = TopicNames::default(), AtOnce;

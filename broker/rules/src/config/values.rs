@@ -2,6 +2,7 @@
 use std::fmt;
 use std::str::FromStr;
 use uringmq_config::settings::ConfigValue;
+use uringmq_config::settings::key::{AUTO, AUTO_HOURS};
 
 /// Defines a configuration enum whose variants are parsed and printed with Apache's spelling.
 macro_rules! names {
@@ -53,6 +54,77 @@ names! {
         Write = "WRITE",
         /// A send is acknowledged once its record is copied to a ring buffer in shared memory, before the disk write.
         Memory = "MEMORY",
+    }
+}
+
+/// `fileReservedTime`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileReservedTime {
+    /// Segments expire after [`AUTO_HOURS`], and what is owed to a group stays.
+    Auto,
+    /// Segments expire after so many hours, consumed or not.
+    Hours(u32),
+}
+
+impl FileReservedTime {
+    pub fn hours(self) -> u32 {
+        match self {
+            FileReservedTime::Auto => AUTO_HOURS,
+            FileReservedTime::Hours(hours) => hours,
+        }
+    }
+
+    pub fn keeps_owed(self) -> bool {
+        self == FileReservedTime::Auto
+    }
+}
+
+impl ConfigValue for FileReservedTime {
+    fn read(text: &str) -> Result<Self, String> {
+        if text.eq_ignore_ascii_case(AUTO) {
+            return Ok(FileReservedTime::Auto);
+        }
+        u32::read(text).map(FileReservedTime::Hours).map_err(|why| format!("{why}, or {AUTO}"))
+    }
+    fn show(&self) -> String {
+        match self {
+            FileReservedTime::Auto => AUTO.to_owned(),
+            FileReservedTime::Hours(hours) => hours.to_string(),
+        }
+    }
+    fn values() -> String {
+        format!("{AUTO}, or {}", u32::values())
+    }
+}
+
+/// `cleanFileForciblyEnable`: what a disk that is short of space deletes before it has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CleanForcibly {
+    /// What all groups of its topic have consumed.
+    Auto,
+    /// The oldest messages, consumed or not.
+    Always,
+    Never,
+}
+
+impl ConfigValue for CleanForcibly {
+    fn read(text: &str) -> Result<Self, String> {
+        match bool::read(text) {
+            Ok(true) => Ok(CleanForcibly::Always),
+            Ok(false) => Ok(CleanForcibly::Never),
+            Err(_) if text.eq_ignore_ascii_case(AUTO) => Ok(CleanForcibly::Auto),
+            Err(_) => Err(format!("is none of {}", Self::values())),
+        }
+    }
+    fn show(&self) -> String {
+        match self {
+            CleanForcibly::Auto => AUTO.to_owned(),
+            CleanForcibly::Always => true.show(),
+            CleanForcibly::Never => false.show(),
+        }
+    }
+    fn values() -> String {
+        format!("{AUTO}, {}", bool::values())
     }
 }
 

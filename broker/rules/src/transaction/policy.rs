@@ -39,7 +39,7 @@ pub struct Policy {
 impl Policy {
     /// `with_downtime` lengthens a retention time in ms by the broker's downtime.
     pub fn new(config: &BrokerConfig, with_downtime: impl FnOnce(i64) -> i64) -> Self {
-        let reserved_hours = config.file_reserved_hours.max(RESERVED_HOURS_MIN);
+        let reserved_hours = config.file_reserved.hours().max(RESERVED_HOURS_MIN);
         let has_limit = config.transaction_checks_max < UNLIMITED_CHECKS;
         let reserved_ms = with_downtime(i64::from(reserved_hours) * 3_600_000);
         Policy {
@@ -154,7 +154,7 @@ mod tests {
         {
             let mut config = BrokerConfig::default();
             config.transaction_checks_max = transaction_checks_max;
-            config.file_reserved_hours = file_reserved_hours;
+            config.file_reserved = crate::config::FileReservedTime::Hours(file_reserved_hours);
             let policy = Policy::new(&config, |ms| ms + HOUR_MS);
             assert_eq!(policy.reserved_ms, want_ms, "{transaction_checks_max} checks, {file_reserved_hours} h");
         }

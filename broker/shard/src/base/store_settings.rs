@@ -1,7 +1,7 @@
 //! What the store and the tier take from the broker's configuration.
 use std::time::Duration;
-use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_rules::config::tier::TierConfig;
+use uringmq_broker_rules::config::{BrokerConfig, CleanForcibly};
 use uringmq_config::tier_url::Location;
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_store::commit_log::retention::Policy;
@@ -47,7 +47,7 @@ impl StoreSettings for BrokerConfig {
 
     fn retention_policy(&self) -> Policy {
         Policy {
-            reserved_ms: i64::from(self.file_reserved_hours) * 3_600_000,
+            reserved_ms: i64::from(self.file_reserved.hours()) * 3_600_000,
             hours: self.delete_when.0.clone(),
             max_used_percent: self.disk_max_used_percent,
             force_percent: self.disk_force_percent,
@@ -56,7 +56,7 @@ impl StoreSettings for BrokerConfig {
             force_free_bytes: self.disk_force_free_bytes,
             full_free_bytes: self.disk_full_free_bytes,
             log_bytes_max: self.log_bytes_max,
-            force_enabled: self.clean_forcibly,
+            force_enabled: self.clean_forcibly != CleanForcibly::Never,
             files_max: self.delete_files_max,
         }
     }

@@ -13,15 +13,23 @@ pub enum Effect {
     Inert,
 }
 
+/// The value with which a key leaves the choice to the server.
+pub const AUTO: &str = "auto";
+/// How long `fileReservedTime=auto` keeps a message that is not owed.
+pub const AUTO_HOURS: u32 = 72;
+
 /// For a key that belongs to a replica group, which values keep more data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keeps {
     Larger,
+    /// Larger values. [`AUTO`] keeps more than [`AUTO_HOURS`] or less, and no number keeps all that it does.
+    Hours,
     /// Larger values, and above all 0, which means no limit.
     Cap,
     /// Larger values, but one that is too large stops all sends.
     Quorum,
     On,
+    /// `false`, and then [`AUTO`].
     Off,
     /// No value keeps more than another.
     Unordered,
@@ -31,12 +39,15 @@ impl Keeps {
     pub fn keeps_more(self, value: &str, than: &str) -> bool {
         let rank = |text: &str| match self {
             Keeps::Cap if text == "0" => u64::MAX,
-            Keeps::Larger | Keeps::Cap | Keeps::Quorum => text.parse().unwrap_or(0),
+            Keeps::Hours if text == AUTO => u64::from(AUTO_HOURS) + 1,
+            Keeps::Larger | Keeps::Hours | Keeps::Cap | Keeps::Quorum => text.parse().unwrap_or(0),
             Keeps::On => (text == "true").into(),
-            Keeps::Off => (text == "false").into(),
+            Keeps::Off if text == "false" => 2,
+            Keeps::Off => (text == AUTO).into(),
             Keeps::Unordered => 0,
         };
-        rank(value) > rank(than)
+        let gives_up_auto = self == Keeps::Hours && than == AUTO;
+        rank(value) > rank(than) && !gives_up_auto
     }
 }
 

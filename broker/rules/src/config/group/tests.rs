@@ -40,6 +40,12 @@ fn only_an_edit_that_keeps_more_counts_at_once() {
     for (keeps, before, after, is_immediate) in [
         (Keeps::Larger, "72", "168", true),
         (Keeps::Larger, "72", "9", false),
+        (Keeps::Hours, "72", "auto", true),
+        (Keeps::Hours, "73", "auto", false),
+        (Keeps::Hours, "auto", "9000", false),
+        (Keeps::Off, "true", "auto", true),
+        (Keeps::Off, "auto", "false", true),
+        (Keeps::Off, "auto", "true", false),
         (Keeps::Cap, "100", "0", true),
         (Keeps::Cap, "0", "100", false),
         (Keeps::On, "false", "true", true),

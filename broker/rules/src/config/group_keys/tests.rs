@@ -83,7 +83,7 @@ fn the_groups_value_replaces_the_files_at_once_or_at_the_next_start() {
     for (text, key, of_group, running, pending) in [
         ("fileReservedTime=1", "fileReservedTime", "168", "168", None),
         (LEARNER, "fileReservedTime", "168", "1", None),
-        ("", "fileReservedTime", "unreadable", "72", None),
+        ("", "fileReservedTime", "unreadable", "auto", None),
         ("", "inSyncReplicas", "2", "2", None),
         ("messageDelayLevel=1s", "messageDelayLevel", "2s", "1s", Some("2s")),
         ("messageDelayLevel=1s", "messageDelayLevel", "1s", "1s", None),
@@ -120,7 +120,7 @@ fn delay_levels_are_known_only_since_a_master_ran_with_the_same() {
 #[test]
 fn a_start_anticipates_the_edits_that_will_count() {
     let root = std::env::temp_dir().join(format!("uringmq-group-start-{}", std::process::id()));
-    let values = load("").group_values();
+    let values = load("fileReservedTime=72").group_values();
     let unchanged = Member { address: "b:1".to_owned(), values: Some(values.clone()), ..Member::default() };
     for (role, others, edited, running) in [
         ("", vec![], "1", "1"),
@@ -137,6 +137,32 @@ fn a_start_anticipates_the_edits_that_will_count() {
         config.store_root.clone_from(&root);
         config.open_group_settings();
         assert_eq!(config.group_values()["fileReservedTime"], running, "{role}{edited}");
+    }
+    std::fs::remove_dir_all(root).unwrap();
+}
+
+#[test]
+fn the_default_auto_replaces_the_former_default_but_no_chosen_value() {
+    let root = std::env::temp_dir().join(format!("uringmq-group-defaults-{}", std::process::id()));
+    let former = load("fileReservedTime=72\ncleanFileForciblyEnable=true").group_values();
+    for (key, requested, running) in [
+        ("fileReservedTime", None, "auto"),
+        ("fileReservedTime", Some("168"), "168"),
+        ("fileReservedTime", Some("72"), "72"),
+        ("cleanFileForciblyEnable", None, "auto"),
+        ("cleanFileForciblyEnable", Some("false"), "false"),
+    ] {
+        let mut stored = Stored::default();
+        stored.own.start_with(former.clone(), &stored.table);
+        stored.table.complete(&former, "a:1");
+        if let Some(value) = requested {
+            stored.table.set(key, value, Source::Request, true);
+        }
+        file::save(&root, &stored).unwrap();
+        let mut config = load("");
+        config.store_root.clone_from(&root);
+        config.open_group_settings();
+        assert_eq!(config.group_values()[key], running, "{key} after {requested:?}");
     }
     std::fs::remove_dir_all(root).unwrap();
 }
