@@ -341,7 +341,8 @@ run_stage() {
     model) stage model model 6 --seed 1 --sequences 24 ;;
     model-resends) stage model-resends model 6 --seed 1 --sequences 24 --resends ;;
     model-wide) stage model-wide model 6 --seed 2000000000 --sequences 24 ;;
-    model-short) stage model-short model 6 --seed 2000000000 --sequences 6 ;;
+    model-retention) stage model-retention model 6 --seed 4000000000 --sequences 24 ;;
+    model-short) stage model-short model 6 --seed 4000000000 --sequences 6 ;;
     "model$numbered") stage "$1" model 32 --seconds $((number * 60)) ${SEED:+--seed "$SEED"} ;;
     build) stage build build ;;
     benches) stage benches benches ;;
@@ -389,6 +390,7 @@ run_stage() {
     cluster-100) stage cluster-100 cluster_100 ;;
     "cluster$numbered") stage "$1" cluster c $((number * 60)) "$FAILOVERS,kill,pause,partition,one-way,slow,disk-full,slow-disk,replace-controller,power-cut" ;;
     cluster-flaws) stage cluster-flaws cluster_flaws ;;
+    cluster-turnover) stage cluster-turnover cluster m 240 "$FAILOVERS,pause,partition" --set commitLogBytesMax=16777216 ;;
     cluster-power) stage cluster-power cluster g 180 power-cut,power-cut-all,power-cut,elect,power-cut-all ;;
     cluster-nodes) stage cluster-nodes cluster_nodes i 900 port,resolver,port,silent-host,port,resolver-failover,port,pause,port,kill,port,one-way ;;
     cluster-ports) stage cluster-ports cluster_nodes j 3600 port-sweep --faults 1 ${PORTS:+--ports "$PORTS"} ;;
@@ -434,11 +436,11 @@ SHORT_RUST=(unit-slow model epoll:unit-short s3-short epoll:model-short)
 SHORT_CLIENTS=(clippy operations interop-short pairs-short stores-short examples-short security-short grpc-short deb-short manifests epoll:java-short)
 # RUST and FULL have the whole of each short stage.
 RUST=(campaign unit epoll:unit)
-FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache mqadmin two-masters cluster-clock tutorial manifests dledger s3 model-resends model-wide)
+FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache mqadmin two-masters cluster-clock tutorial manifests dledger s3 model-resends model-wide model-retention)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
 SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk churn million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
-CLUSTERS=(cluster-flaws cluster-100 cluster-power)
+CLUSTERS=(cluster-flaws cluster-turnover cluster-100 cluster-power)
 # One by one, because they judge how long sends pause.
 HOSTS=(cluster-silent cluster-nodes cluster-ports cluster-busy)
 

@@ -7,6 +7,7 @@ pub mod clock;
 pub mod config;
 pub mod copies;
 pub mod delay;
+pub mod disk_outlook;
 pub mod findings;
 pub mod lease;
 pub mod lite;
@@ -17,6 +18,7 @@ pub mod quiet;
 pub mod refusal;
 pub mod repair;
 pub mod replication;
+pub mod retention;
 pub mod state_log;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

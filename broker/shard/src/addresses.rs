@@ -1,4 +1,4 @@
-//! Virtual addresses for messages that have no fixed place in the commit log: those of compaction topics, and those in
+//! Virtual addresses for messages that have no fixed place in the commit log: those in kept files, and those in
 //! the tier. Reads identify them by queue and queue offset, packed into the field that normally holds a log offset.
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};

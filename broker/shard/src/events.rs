@@ -5,6 +5,7 @@ use futures_lite::future::BoxedLocal;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::snapshot::Topic;
+use uringmq_broker_rules::retention::Occasion;
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 
 pub type Repairing = flume::Receiver<Result<Option<Vec<u8>>, uringmq_store::StoreError>>;
@@ -13,6 +14,7 @@ pub type Repairing = flume::Receiver<Result<Option<Vec<u8>>, uringmq_store::Stor
 pub struct ExpiringSegment {
     /// The commit log offset at which the expiring segment ends.
     pub end: PhyOffset,
+    pub occasion: Occasion,
     /// Whether pending messages may be copied. False while copies make up so much of the log that copying would free
     /// too little space.
     pub may_copy: bool,
@@ -24,15 +26,29 @@ pub struct ExpiringSegment {
 pub type Report = Box<dyn FnOnce(Rc<Shard>) + Send>;
 
 pub struct Vacated {
+    /// The size of the waiting messages that were stored again in the log.
     pub copied_bytes: u64,
+    /// The size of the messages that were moved to kept files.
+    pub kept_bytes: u64,
     /// The callback to run after the deletion, or the reason why the segment must be kept.
     pub outcome: Result<Report, String>,
+}
+
+/// What must stay of the messages in closed segments and kept files, if segments are deleted early.
+#[derive(Default)]
+pub struct Staying {
+    /// The part that is still in the log.
+    pub logged_bytes: u64,
+    /// For the topics to which producers send.
+    pub bytes_by_topic: Vec<(TopicId, u64)>,
 }
 
 pub trait ShardEvents {
     /// On shard 0: whether the replica group lets the segment that ends at `end` go. A forced one has not expired.
     fn permits_removal(&'static self, end: PhyOffset, is_forced: bool) -> BoxedLocal<bool>;
-    /// On shard 0: asks the delivery services to copy their waiting messages out of the segment.
+    /// On shard 0: measures what must stay below the log offset `closed_end`.
+    fn measure_staying(&'static self, closed_end: PhyOffset) -> BoxedLocal<Result<Staying, uringmq_store::StoreError>>;
+    /// On shard 0: moves what must stay out of the segment, and has the delivery services copy their waiting messages.
     fn vacate(&'static self, segment: ExpiringSegment) -> BoxedLocal<Vacated>;
     /// The commit log has new bytes for slaves.
     fn log_grew(&self);

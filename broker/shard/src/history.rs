@@ -1,7 +1,6 @@
-//! Reads a queue's entries wherever its messages are: in the commit log, in compacted files or in the tier. Compaction
-//! can move a message at any time, and the tier finds one fastest by its queue. So such an entry holds a virtual
-//! address, made of the queue and the queue offset, instead of a log offset. The queue's owner shard resolves the
-//! address when the record is read.
+//! Reads a queue's entries wherever its messages are: from the oldest on, in the tier, in kept files or in the commit
+//! log. A message outside the log is found fastest by its queue. So its entry holds a virtual address, made of the queue
+//! and the queue offset, instead of a log offset. The queue's owner shard resolves the address when the record is read.
 use crate::KeptFiles;
 use crate::Shard;
 use crate::addresses::{address, parts};
@@ -34,83 +33,47 @@ impl Shard {
     }
 
     /// Appends up to `count` entries of a queue on this shard to `out`, starting at queue offset `from`. If that
-    /// message is gone but earlier ones are not, starts at the next remaining message.
+    /// message is gone but earlier ones are not, starts at the next remaining message. All come from one place.
     pub async fn entries(
-        &self,
-        queue: &Queue,
-        from: u64,
-        count: usize,
-        out: &mut Vec<Entry>,
-    ) -> Result<(), StoreError> {
-        let first = out.len();
-        let has_addresses = match queue.kept() {
-            Some(compacted) => self.compacted_entries(queue, compacted, from, count, out).await.map(|()| true)?,
-            None => self.logged_or_tiered_entries(queue, from, count, out).await?,
-        };
-        if has_addresses {
-            let number = self.queues.numbers.get_or_assign((self.id, self.shards), queue.key, &queue.number);
-            out[first..].iter_mut().for_each(|entry| entry.phy = address(number, entry.base));
-        }
-        Ok(())
-    }
-
-    /// Appends entries from the consume queue or, below its first offset, from the tier. Returns true if they came from
-    /// the tier.
-    async fn logged_or_tiered_entries(
         &self,
         queue: &Queue,
         mut from: u64,
         count: usize,
         out: &mut Vec<Entry>,
-    ) -> Result<bool, StoreError> {
-        let first = out.len();
-        let is_tiered = |from| from < queue.cq.min().0 && queue.tier_min().is_some();
-        loop {
-            if is_tiered(from) {
-                let local_min = queue.cq.min().0;
-                Box::pin(self.tiered_entries(queue, from, count, out)).await?;
-                if out.len() > first {
-                    return Ok(true);
-                }
-                from = local_min;
-            }
-            queue.cq.read(QueueOffset(from), count, out).await?;
-            // Retention may have trimmed the queue during either read.
-            if out.len() > first || !is_tiered(from) {
-                return Ok(false);
-            }
-        }
-    }
-
-    async fn compacted_entries(
-        &self,
-        queue: &Queue,
-        compacted: &KeptFiles,
-        from: u64,
-        count: usize,
-        out: &mut Vec<Entry>,
     ) -> Result<(), StoreError> {
         let first = out.len();
         loop {
-            let end = compacted.end();
-            Box::pin(compacted.entries(from, count, out)).await.inspect_err(|_| self.report_compacted(queue))?;
+            from = from.max(queue.floor());
+            let before = (queue.kept_offsets(), queue.cq.min());
+            let (place, next) = place_of(queue, from);
+            match place {
+                Place::Tier => Box::pin(self.tiered_entries(queue, from, count, out)).await?,
+                Place::KeptFiles(kept) => {
+                    Box::pin(kept.entries(from, count, out)).await.inspect_err(|_| self.report_compacted(queue))?
+                }
+                Place::Log => queue.cq.read(QueueOffset(from), count, out).await?,
+            }
+            // Retention may have moved the messages during the read, and deleted their segment.
+            let has_moved = queue.kept_offsets() != before.0 || (out.len() == first && queue.cq.min() != before.1);
+            let in_place = out[first..].partition_point(|entry| next.is_none_or(|next| entry.base < next));
+            out.truncate(first + if has_moved { 0 } else { in_place });
             if out.len() > first {
-                break;
+                if !matches!(place, Place::Log) {
+                    let number = self.queues.numbers.get_or_assign((self.id, self.shards), queue.key, &queue.number);
+                    out[first..].iter_mut().for_each(|entry| entry.phy = address(number, entry.base));
+                }
+                return Ok(());
             }
-            let read = queue.cq.read(QueueOffset(from.max(end).max(queue.cq.min().0)), count, out).await;
-            if compacted.end() == end {
-                read?;
-                break;
+            match next {
+                _ if has_moved => {}
+                Some(next) => from = next,
+                None => return Ok(()),
             }
-            // Discard the entries and retry: compaction advanced during the read, and may have trimmed the consume
-            // queue.
-            out.truncate(first);
         }
-        Ok(())
     }
 
     /// Reads records of one queue by their virtual addresses (queue number and queue offset). Skips records that are
-    /// damaged, expired or removed by compaction. Can be called on any shard.
+    /// damaged, expired, dropped or removed by compaction. Can be called on any shard.
     pub(super) async fn read_addressed(&self, addresses: Vec<PhyOffset>) -> Result<Vec<u8>, StoreError> {
         let Some(first) = addresses.first() else { return Ok(Vec::new()) };
         let owner = (parts(*first).0 % u32::from(self.shards)) as ShardId;
@@ -130,45 +93,40 @@ impl Shard {
         for (done, (number, offset)) in addresses.iter().copied().map(parts).enumerate() {
             let key = self.queues.numbers.key(number);
             let Some(queue) = key.and_then(|key| self.queues.get(key)) else { break };
-            let Some(compacted) = queue.kept() else {
-                Box::pin(self.tiered_record(&queue, offset, addresses.len() - done, &mut records)).await?;
-                continue;
-            };
-            if offset >= compacted.end() {
-                match self.read_queued(&queue, offset, &mut records).await {
-                    Ok(true) => continue,
-                    // The record was compacted during the read, and its segment may be gone. Read the compacted file
-                    // instead.
-                    _ if offset < compacted.end() => {}
-                    other => {
-                        other?;
-                        continue;
-                    }
+            match place_of(&queue, offset) {
+                _ if offset < queue.floor() => {}
+                (Place::KeptFiles(kept), _) => {
+                    kept.record(offset, &mut records).await.inspect_err(|_| self.report_compacted(&queue))?;
                 }
+                (Place::Tier, _) => {
+                    Box::pin(self.tiered_record(&queue, offset, addresses.len() - done, &mut records)).await?
+                }
+                // The message was released, or has expired, since it got its address.
+                (Place::Log, _) => {}
             }
-            compacted.record(offset, &mut records).await.inspect_err(|_| self.report_compacted(&queue))?;
         }
         Ok(records)
     }
+}
 
-    /// Reads the record at queue offset `offset` from the commit log, and appends it to `out`. Returns false if it has
-    /// expired or is damaged.
-    async fn read_queued(&self, queue: &Queue, offset: u64, out: &mut Vec<u8>) -> Result<bool, StoreError> {
-        let mut entries = Vec::with_capacity(1);
-        queue.cq.read(QueueOffset(offset), 1, &mut entries).await?;
-        match entries.first() {
-            Some(entry) => self.read_entry(entry, out).await,
-            None => Ok(false),
-        }
+#[derive(Clone, Copy)]
+enum Place<'q> {
+    Tier,
+    KeptFiles(&'q KeptFiles),
+    Log,
+}
+
+/// Returns where the message at `offset` is, and the offset at which the next place begins, unless this is the last.
+fn place_of(queue: &Queue, offset: u64) -> (Place<'_>, Option<u64>) {
+    if offset < queue.local_min() && queue.tier_min().is_some() {
+        return (Place::Tier, Some(queue.local_min()));
     }
-
-    /// Reads the record of a consume queue entry, and appends it to `out`. Returns false if it has expired or is
-    /// damaged.
-    pub(crate) async fn read_entry(&self, entry: &Entry, out: &mut Vec<u8>) -> Result<bool, StoreError> {
-        if entry.is_hole() {
-            return Ok(false);
-        }
-        was_read(self.read_logged(entry.phy, entry.bytes, out).await)
+    match queue.kept().zip(queue.kept_offsets()) {
+        Some((kept, offsets)) if offsets.contains(&offset) => (Place::KeptFiles(kept), Some(offsets.end)),
+        // The consume queue is trimmed some time after a deletion, so it can have entries before and among the kept ones.
+        Some((_, offsets)) if offset < offsets.start => (Place::Log, Some(offsets.start)),
+        Some(_) if offset < queue.cq.min().0 => (Place::Log, Some(queue.cq.min().0)),
+        _ => (Place::Log, None),
     }
 }
 

@@ -49,10 +49,18 @@ struct Progress {
     /// The queue offset and steady store time of the group's oldest unconsumed message. Cached so that a metrics scrape
     /// need not read the log for a group that has not advanced.
     oldest: (u64, i64),
+    /// The steady time since which the group has been seen online without using this offset. In memory only.
+    left_ms: i64,
 }
 
-const NO_PROGRESS: Progress =
-    Progress { committed: NONE, reset: NONE, pulled: NONE, last_pull: (NONE, 0), oldest: (u64::MAX, NONE) };
+const NO_PROGRESS: Progress = Progress {
+    committed: NONE,
+    reset: NONE,
+    pulled: NONE,
+    last_pull: (NONE, 0),
+    oldest: (u64::MAX, NONE),
+    left_ms: NONE,
+};
 
 #[derive(Default)]
 struct Tables {
@@ -318,6 +326,21 @@ impl Offsets {
         if let Some(row) = self.tables.borrow_mut().find_mut(key, group) {
             row.oldest = (offset, stored_ms);
         }
+    }
+
+    /// Records whether the group is online without using its offset on this queue, and returns for how many ms it has
+    /// been so each time.
+    pub fn observe_leaving(&self, key: QueueKey, group: &str, has_left: bool, now_ms: i64) -> i64 {
+        let mut tables = self.tables.borrow_mut();
+        let Some(row) = tables.find_mut(key, group) else { return 0 };
+        if !has_left {
+            row.left_ms = NONE;
+            return 0;
+        }
+        if row.left_ms == NONE || row.left_ms < row.last_pull.0 {
+            row.left_ms = now_ms;
+        }
+        now_ms - row.left_ms
     }
 
     /// The serial of the connection that last pulled or popped this queue for the group.

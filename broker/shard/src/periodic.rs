@@ -19,6 +19,9 @@ const LASTING: Duration = Duration::from_secs(3);
 pub enum Task {
     /// Saves the store's file of this name.
     Save(&'static str),
+    ApplyLimits,
+    CheckDeadLetters,
+    CheckDisk,
     CheckExpiringMessages,
     CheckTransactions,
     CompleteLog,
@@ -26,6 +29,7 @@ pub enum Task {
     ExpireLiteTopics,
     ForgetDeletions,
     RemoveTimerFiles,
+    ReviewKeptFiles,
     WriteOpMessages,
 }
 
@@ -33,6 +37,9 @@ impl Task {
     fn finding(self) -> &'static str {
         match self {
             Task::Save(file) => file,
+            Task::ApplyLimits => "topicLimits",
+            Task::CheckDeadLetters => "deadLetterCheck",
+            Task::CheckDisk => "diskCheck",
             Task::CheckExpiringMessages => "expiryCheck",
             Task::CheckTransactions => "transactionCheck",
             Task::CompleteLog => "logCheck",
@@ -40,6 +47,7 @@ impl Task {
             Task::ExpireLiteTopics => "liteExpiry",
             Task::ForgetDeletions => "deletionExpiry",
             Task::RemoveTimerFiles => "timerFiles",
+            Task::ReviewKeptFiles => "keptFiles",
             Task::WriteOpMessages => "opMessages",
         }
     }
@@ -47,6 +55,9 @@ impl Task {
     fn failure(self) -> String {
         let text = match self {
             Task::Save(file) => return format!("failed to save the file {file}"),
+            Task::ApplyLimits => "failed to apply max.age or max.bytes",
+            Task::CheckDeadLetters => "failed to look for old dead letters",
+            Task::CheckDisk => "failed to estimate when the disk will be full",
             Task::CheckExpiringMessages => "failed to check for unconsumed messages that are about to expire",
             Task::CheckTransactions => "failed to check open transactions",
             Task::CompleteLog => "failed to check or complete the commit log",
@@ -54,6 +65,7 @@ impl Task {
             Task::ExpireLiteTopics => "failed to expire lite topics",
             Task::ForgetDeletions => "failed to forget expired deletions",
             Task::RemoveTimerFiles => "failed to remove old timer log files",
+            Task::ReviewKeptFiles => "failed to release or merge kept messages",
             Task::WriteOpMessages => "failed to record the ends of transactions",
         };
         text.to_owned()

@@ -106,6 +106,10 @@ pub struct PullFound {
     /// The id of the broker that the client should pull from next.
     pub suggested: i64,
     pub positions: Positions,
+    /// The offset that the pull asked for.
+    pub asked: i64,
+    /// [`Queues::keeping_rounds`](crate::queues::Queues::keeping_rounds) when the positions were found.
+    pub keeping_rounds: u64,
     /// For static topics, the logical offset minus the physical offset.
     pub delta: Option<i64>,
     pub sys_flags: SysFlags,

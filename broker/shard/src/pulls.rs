@@ -238,7 +238,12 @@ impl Shard {
         if self.rivals_of(ask).is_some() {
             return None;
         }
-        let queue = queue.filter(|queue| queue.kept().is_none() && from as u64 >= queue.cq.min().0)?;
+        let queue = queue?;
+        let logged_from = queue.kept_offsets().map_or(0, |kept| kept.end).max(queue.cq.min().0);
+        // The scan of a held pull can begin before a floor that has risen since.
+        if (from as u64) < logged_from.max(queue.floor()) {
+            return None;
+        }
         let mut entries = Vec::new();
         if !queue.cq.read_hot(QueueOffset(from as u64), Self::entries_to_scan(ask, from, max), &mut entries) {
             return None;
@@ -259,28 +264,32 @@ impl Shard {
         // A read from the tier opens no file, and must not keep local readers waiting while the bucket is down.
         let is_local = self.queues.get(ask.key).is_none_or(|queue| ask.offset as u64 >= queue.local_min());
         let _permit = if is_local { looks.acquire_permit(1).await.ok() } else { None };
-        let (queue, min, max) = self.queue_and_bounds(ask.key);
-        if let Some(scan) = self.result_from_bounds(ask.offset, min, max) {
-            return Ok(scan);
-        }
-        let Some(queue) = queue else { return Ok(ScanResult::nothing(PullStatus::NoMessageInQueue, 0)) };
-        let mut entries = Vec::new();
-        self.entries(&queue, ask.offset as u64, Self::entries_to_scan(ask, ask.offset, max), &mut entries).await?;
-        if queue.kept().is_some() || (self.tier().is_some() && !entries.is_empty()) {
-            let next = entries.first().map_or(max, |first| first.base as i64);
-            entries.retain(|entry| entry.base < ask.offset as u64 + span);
-            if entries.is_empty() {
-                return Ok(ScanResult::nothing(PullStatus::NoMatchedMessage, next));
+        let (mut entries, excluded, verdicts) = loop {
+            let rounds = self.queues.keeping_rounds();
+            let (queue, min, max) = self.queue_and_bounds(ask.key);
+            if let Some(scan) = self.result_from_bounds(ask.offset, min, max) {
+                return Ok(scan);
             }
-        }
-        if entries.is_empty() {
-            return Ok(ScanResult::nothing(
-                PullStatus::OffsetFoundNull,
-                queue.cq.min().0.max(ask.offset as u64) as i64,
-            ));
-        }
-        let excluded = self.excluded_cold(ask, &queue, &entries).await?;
-        let verdicts = self.matches_cold(ask, &entries, &excluded).await?;
+            let Some(queue) = queue else { return Ok(ScanResult::nothing(PullStatus::NoMessageInQueue, 0)) };
+            let mut entries = Vec::new();
+            self.entries(&queue, ask.offset as u64, Self::entries_to_scan(ask, ask.offset, max), &mut entries).await?;
+            if queue.kept().is_some() || !entries.is_empty() {
+                let next = entries.first().map_or(max, |first| first.base as i64);
+                entries.retain(|entry| entry.base < ask.offset as u64 + span);
+                if entries.is_empty() {
+                    return Ok(ScanResult::nothing(PullStatus::NoMatchedMessage, next));
+                }
+            }
+            if entries.is_empty() {
+                let next = queue.local_min().max(ask.offset as u64);
+                return Ok(ScanResult::nothing(PullStatus::OffsetFoundNull, next as i64));
+            }
+            let excluded = self.excluded_cold(ask, &queue, &entries).await?;
+            let verdicts = self.matches_cold(ask, &entries, &excluded).await?;
+            if self.queues.keeping_rounds() == rounds {
+                break (entries, excluded, verdicts);
+            }
+        };
         entries.truncate(verdicts.len());
         let scan = self.choose(ask, ask.offset, &entries, |index, _| Some(verdicts[index]));
         let scan = scan.expect("every entry has its verdict");
@@ -396,6 +405,8 @@ impl Shard {
             min,
             max,
             positions: scan.positions,
+            asked: ask.offset,
+            keeping_rounds: self.queues.keeping_rounds(),
             delta: ask.delta,
             sys_flags: ask.sys_flags,
         };
@@ -497,7 +508,13 @@ impl Shard {
     }
 
     fn answer_cold(self: &Rc<Self>, mut found: PullFound, records: &Records) {
-        let parts = records.parts();
+        let mut parts = records.parts();
+        let is_short = parts.iter().map(|part| part.len()).sum::<usize>() < bytes_of(&found.positions);
+        if is_short && self.queues.keeping_rounds() != found.keeping_rounds {
+            // The missing records may be in kept files now, so the consumer must not pass them.
+            parts.clear();
+            found.next = found.asked;
+        }
         if parts.is_empty() {
             found.status = PullStatus::MessageWasRemoving;
             found.code = code::PULL_RETRY_IMMEDIATELY;

@@ -64,6 +64,21 @@ pub async fn entry_at(queue: &Queue, offset: u64) -> Result<Option<Entry>, Store
     Ok(entries.first().copied())
 }
 
+/// Returns the first queue offset, at or above `low`, whose message starts at or after the commit log offset `phy`.
+pub async fn first_from(queue: &Queue, mut low: u64, phy: u64) -> Result<u64, StoreError> {
+    // The binary search probes `low` first, because most groups have already consumed beyond `phy`.
+    let mut tried = low;
+    let mut high = queue.cq.max().0;
+    while low < high {
+        match entry_at(queue, tried).await? {
+            Some(entry) if entry.phy.0 >= phy => high = tried,
+            _ => low = tried + 1,
+        }
+        tried = low + (high - low) / 2;
+    }
+    Ok(low)
+}
+
 /// Like [`entry_at`], but returns the next entry if compaction has removed the one at `offset`.
 pub async fn entry_from(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<Entry>, StoreError> {
     let mut entries = Vec::with_capacity(1);
@@ -91,7 +106,8 @@ async fn stored_at(shard: &Shard, queue: &Queue, offset: u64) -> Result<Option<(
     }
     let mut bytes = Vec::new();
     match shard.read_message(entry.phy, entry.bytes, &mut bytes).await {
-        Ok(()) => Ok(record::store_timestamp_ms(&bytes).map(|store_ms| (store_ms, entry.phy))),
+        // The entry of a message outside the log has an address, but its record says where it was.
+        Ok(()) => Ok(record::store_timestamp_ms(&bytes).zip(record::stated_offset(&bytes).map(PhyOffset))),
         Err(StoreError::OutOfRange(_)) => Ok(None),
         Err(StoreError::Corrupt { at, what }) => {
             warn!(topic = %queue.topic.name, queue = queue.key.queue, offset, %at, what, "cannot read the store time of a damaged record");

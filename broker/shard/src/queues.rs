@@ -1,5 +1,5 @@
 //! The queues that this shard owns. A [`Queue`] is one consume queue with the consumers that wait on it. Its offsets
-//! can begin below the consume queue's, in compacted files or in the tier: see [`Queue::min`].
+//! can begin below the consume queue's, in kept files or in the tier: see [`Queue::min`].
 //!
 //! [`Queues`] is their table. For `long_polling.rs`, it also orders the deadlines of held pulls, and pools the *wake
 //! lists*, in which dispatch collects the queues that have both new entries and waiting consumers.
@@ -22,9 +22,11 @@ use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 use tracing::warn;
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
@@ -63,8 +65,15 @@ pub struct Queue {
     pollers: RefCell<SmallVec<placement::ShardId, 2>>,
     /// For a lite topic: whether a notification for its subscribers is on its way to shard 0.
     pub lite_notice: Option<Arc<AtomicBool>>,
-    /// The compacted messages. Set only for a compaction topic.
-    compacted: OnceCell<Box<KeptFiles>>,
+    /// Set for a compaction topic, and for any queue that has ever kept a message beyond its segment.
+    kept: OnceCell<Box<KeptFiles>>,
+    compacts: Cell<bool>,
+    floor: Cell<u64>,
+    /// When dropped messages were last cut out of a kept file.
+    pub(super) cut_at: Cell<Option<Instant>>,
+    /// The first offset that had to stay when that was last decided, or 0 before.
+    pub(super) claimed_from: Cell<u64>,
+    pub(crate) usage: crate::last_usage::LastUsage,
     pub(super) number: Number,
     tiering: Option<Rc<Tiering>>,
     /// The latest reads from the tier, oldest first.
@@ -76,7 +85,24 @@ pub struct Queue {
 
 impl Queue {
     pub fn kept(&self) -> Option<&KeptFiles> {
-        self.compacted.get().map(|compacted| &**compacted)
+        self.kept.get().map(|kept| &**kept)
+    }
+
+    /// The offsets that are read from the kept files. The commit log may still have the last of them.
+    pub fn kept_offsets(&self) -> Option<Range<u64>> {
+        let kept = self.kept()?;
+        // In a compaction topic, a file without messages is one that compaction has emptied.
+        if self.compacts() { Some(kept.start()?..kept.end()) } else { kept.offsets() }
+    }
+
+    /// Whether this is a queue of a compaction topic.
+    pub fn compacts(&self) -> bool {
+        self.compacts.get()
+    }
+
+    /// The offset below which a purge or a limit of the topic has dropped the messages.
+    pub fn floor(&self) -> u64 {
+        self.floor.get().min(self.cq.max().0)
     }
 
     #[inline]
@@ -109,17 +135,17 @@ impl Queue {
     /// drops it later.
     pub fn tier_row(&self) -> Option<Row> {
         let tiering = self.tiering.as_ref()?;
-        if self.kept().is_some() {
+        if self.compacts() {
             return None;
         }
         let row = tiering.tier.row(&self.topic.name, self.key.queue)?;
         (!tiering.generations.borrow().is_deleted(&self.topic.name, row.begins)).then_some(row)
     }
 
-    /// The first offset in the tier, if the tier has messages that have expired from the commit log.
+    /// The first offset in the tier, if the tier has messages that this broker's disks no longer have.
     pub(crate) fn tier_min(&self) -> Option<u64> {
-        let local_min = Some(self.cq.min().0).filter(|min| *min > 0)?;
-        self.tier_row().filter(|row| !row.is_empty() && row.min < local_min).map(|row| row.min)
+        let local_min = Some(self.local_min()).filter(|min| *min > self.floor())?;
+        self.tier_row().filter(|row| !row.is_empty() && row.min < local_min).map(|row| row.min.max(self.floor()))
     }
 
     /// Returns the first readable offset.
@@ -127,25 +153,25 @@ impl Queue {
         self.tier_min().unwrap_or_else(|| self.local_min())
     }
 
-    /// Returns the first offset on this broker's disks. Compacted messages can put it below the consume queue's
+    /// Returns the first readable offset on this broker's disks. Kept messages can put it below the consume queue's
     /// minimum.
     pub fn local_min(&self) -> u64 {
         let min = self.cq.min().0;
-        self.kept().and_then(KeptFiles::start).map_or(min, |start| start.min(min))
+        self.kept_offsets().map_or(min, |kept| kept.start.min(min)).max(self.floor())
     }
 
     /// Releases the file descriptors and memory that were not used recently.
     pub(super) fn release_if_idle(&self) {
         self.cq.release_if_idle();
-        if let Some(compacted) = self.kept() {
-            compacted.release_cache();
+        if let Some(kept) = self.kept() {
+            kept.release_cache();
         }
         self.cursors.borrow_mut().retain(Cursor::is_recent);
     }
 
-    async fn destroy_compacted(&self) -> Result<(), StoreError> {
+    async fn destroy_kept(&self) -> Result<(), StoreError> {
         match self.kept() {
-            Some(compacted) => compacted.destroy().await,
+            Some(kept) => kept.destroy().await,
             None => Ok(()),
         }
     }
@@ -190,6 +216,11 @@ pub struct Queues {
     pub(super) tiering: Option<Rc<Tiering>>,
     /// Wakes this shard's compaction task, for example after messages were added to a queue's compacted files.
     pub compaction_due: Event,
+    /// The queues that have, or may have, kept files.
+    with_kept_files: RefCell<HashSet<QueueKey>>,
+    keeping_rounds: Cell<u64>,
+    /// Each [`Queue::floor`] above 0, also of queues that do not exist yet.
+    floors: RefCell<HashMap<QueueKey, u64>>,
     source_of: OnceCell<SourceOf>,
 }
 
@@ -208,6 +239,9 @@ impl Queues {
             numbers: Numbers::default(),
             tiering: tiering.map(Rc::new),
             compaction_due: Event::default(),
+            with_kept_files: RefCell::default(),
+            keeping_rounds: Cell::new(0),
+            floors: RefCell::default(),
             source_of: OnceCell::new(),
         }
     }
@@ -256,7 +290,12 @@ impl Queues {
             known_to: Cell::new(PhyOffset(0)),
             held: RefCell::default(),
             pollers: RefCell::default(),
-            compacted: OnceCell::new(),
+            kept: OnceCell::new(),
+            compacts: Cell::new(false),
+            floor: Cell::new(self.floors.borrow().get(&key).copied().unwrap_or(0)),
+            cut_at: Cell::new(None),
+            claimed_from: Cell::new(0),
+            usage: Default::default(),
             number: Number::default(),
             tiering: self.tiering.clone(),
             cursors: RefCell::default(),
@@ -266,10 +305,29 @@ impl Queues {
         if let Some(source_of) = self.source_of.get() {
             queue.cq.check_against(source_of(&queue));
         }
-        if attributes::is_compaction(&queue.topic.config) {
-            self.kept_files(&queue);
-        }
+        self.follow_cleanup_policy(&queue, &queue.topic);
         queue
+    }
+
+    /// Records whether the queue's topic is a compaction topic. A slave can make a queue before it has the topic's
+    /// configuration, so the queue's own copy of that may be out of date.
+    pub fn follow_cleanup_policy(&self, queue: &Queue, topic: &Topic) {
+        queue.compacts.set(attributes::is_compaction(&topic.config));
+        if queue.compacts() {
+            self.kept_files(queue);
+        }
+    }
+
+    /// Sets [`Queue::floor`]. The queue need not exist yet.
+    pub fn set_floor(&self, key: QueueKey, offset: u64) {
+        if offset == 0 {
+            self.floors.borrow_mut().remove(&key);
+        } else {
+            self.floors.borrow_mut().insert(key, offset);
+        }
+        if let Some(queue) = self.get(key) {
+            queue.floor.set(offset);
+        }
     }
 
     /// Returns an exclusive upper bound, at least 1, on this shard's queue ids for a topic. It covers queues that a
@@ -278,12 +336,30 @@ impl Queues {
         self.widths.borrow().get(&topic).copied().unwrap_or(1)
     }
 
-    /// Returns the store of the queue's compacted messages, creating it if needed. The queue counts as compacted from
-    /// then on.
+    /// Returns the queue's kept files, of which there may be none yet.
     pub fn kept_files<'q>(&self, queue: &'q Queue) -> &'q KeptFiles {
-        let create =
-            || KeptFiles::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form());
-        queue.compacted.get_or_init(|| Box::new(create()))
+        let create = || {
+            self.with_kept_files.borrow_mut().insert(queue.key);
+            KeptFiles::new(self.io.clone(), &self.store.root, &queue.topic.name, queue.key.queue, queue.cq.form())
+        };
+        queue.kept.get_or_init(|| Box::new(create()))
+    }
+
+    /// The queues for which [`Queue::kept`] is set.
+    pub fn all_with_kept_files(&self) -> Vec<Rc<Queue>> {
+        let mut keys = self.with_kept_files.borrow_mut();
+        keys.retain(|key| self.get(*key).is_some_and(|queue| queue.kept().is_some()));
+        keys.iter().filter_map(|key| self.get(*key)).collect()
+    }
+
+    /// How often this shard has moved the messages that must stay out of a segment. All shards count alike, and before
+    /// the segment is deleted. A read that misses a record must look again if this has changed since it found its entry.
+    pub fn keeping_rounds(&self) -> u64 {
+        self.keeping_rounds.get()
+    }
+
+    pub fn end_keeping_round(&self) {
+        self.keeping_rounds.update(|rounds| rounds + 1);
     }
 
     /// Returns an existing queue. Reads must never create one, or a query could bring a deleted topic back.
@@ -332,7 +408,7 @@ impl Queues {
         // any can start, until the old files in the same directory are deleted.
         spawn_local(async move {
             let replace = next.cq.replace_former(&former.cq);
-            if let (Err(e), _) | (_, Err(e)) = future::zip(replace, former.destroy_compacted()).await {
+            if let (Err(e), _) | (_, Err(e)) = future::zip(replace, former.destroy_kept()).await {
                 warn!(topic = %next.topic.name, queue = key.queue, error = %e, "failed to delete old queue files of a recreated topic");
             }
         })
@@ -412,13 +488,14 @@ impl Queues {
             let keys: Vec<QueueKey> = table.keys().filter(|k| topics.by_id(k.topic).is_none()).copied().collect();
             keys.iter().filter_map(|k| table.remove(k)).collect()
         };
+        self.floors.borrow_mut().retain(|key, _| topics.by_id(key.topic).is_some());
         self.dropped.set(self.dropped.get() + gone.len() as u64);
         for queue in gone.iter().cloned() {
             let removed = self.removed.clone();
             self.widths.borrow_mut().remove(&queue.key.topic);
             self.numbers.forget(&queue.number);
             spawn_local(async move {
-                if let (Err(e), _) | (_, Err(e)) = future::zip(queue.cq.destroy(), queue.destroy_compacted()).await {
+                if let (Err(e), _) | (_, Err(e)) = future::zip(queue.cq.destroy(), queue.destroy_kept()).await {
                     warn!(
                         topic = %queue.topic.name, queue = queue.key.queue, error = %e,
                         "failed to delete queue files of a deleted topic"

@@ -50,7 +50,7 @@ impl Shard {
         // later value would then hide that the read missed it.
         let tier_end = self.tier().map_or(u64::MAX, Tier::committed_end);
         match self.read_tiered(queue, from, count).await? {
-            Some(batch) => out.extend(batch.entries.iter().take_while(|entry| entry.base < queue.cq.min().0)),
+            Some(batch) => out.extend(batch.entries.iter().take_while(|entry| entry.base < queue.local_min())),
             // A new replica's log can begin after the end of the tier. The messages in between are not gone.
             None if tier_end < self.marks.min().0 && !self.config.borrow().tier_allows_gaps => {
                 let why = format!("it has the commit log only up to offset {tier_end}, and this broker's begins later");

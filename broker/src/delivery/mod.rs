@@ -13,7 +13,8 @@
 //! These rules hold:
 //!
 //! - A message is stored again only through `NewCopy` in `append.rs`. That checks the generations of its topic and
-//!   group, and makes its properties fit. Only a message whose topic or group is gone may be dropped.
+//!   group, and makes its properties fit. Only a message whose topic or group is gone, or that a limit or a purge has
+//!   dropped, gets no copy.
 //! - While a topic's deletion can be undone, its waiting messages are neither delivered nor dropped.
 //! - A new master repeats no delivery (`delivered.rs`). The state log holds each service's progress, and lists what
 //!   finished ahead of it. A scan of the log's end finds the rest, because each delivered copy names its source in its
@@ -43,3 +44,9 @@ pub(crate) mod delay;
 pub(crate) mod pop;
 
 pub(crate) mod lite;
+
+pub(crate) mod redriven;
+
+pub(crate) mod owed;
+
+pub(crate) mod limits;

@@ -125,6 +125,13 @@ fn try_send(services: &'static Services, req: &Request<'_>) -> Result<Answer, Br
         );
         return Err(BrokerError::refused(code::SERVICE_NOT_AVAILABLE, remark));
     }
+    if shard.disk_fillers.borrow().contains(&topic.id) {
+        let remark = format!(
+            "service not available now. the disk is filling up, mostly with messages of topic[{}] that must stay",
+            h.topic
+        );
+        return Err(BrokerError::refused(code::SERVICE_NOT_AVAILABLE, remark));
+    }
     check_space(shard, h.topic)?;
     let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums);
     if h.queue_id >= queues {

@@ -1,6 +1,8 @@
 //! Preserves pending messages (timer, delayed, half and popped) when retention deletes their segment. They are first
 //! re-appended to the commit log ("carried forward"), and only a full disk drops them. A slave cannot append, so it
-//! keeps the segment until it has replicated the master's copies. Runs on shard 0.
+//! keeps the segment until it has replicated the master's copies. Before that, `keeping.rs` moves out the queues' messages
+//! that must stay. Runs on shard 0.
+use super::keeping;
 use crate::delivery::carry::{Expiring, Kind, Mode, Tally, wait_until};
 use crate::delivery::{delay, pop, timer, transaction};
 use crate::handlers::Services;
@@ -15,6 +17,7 @@ use uringmq_broker_shard::events::{ExpiringSegment, Vacated};
 use uringmq_broker_shard::writer::removal;
 use uringmq_broker_shard::writer::sync_log;
 use uringmq_proto::types::PhyOffset;
+use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 
 /// The maximum number of passes that re-append a segment's pending messages. Consumers may pop more from the segment
@@ -36,9 +39,10 @@ enum DeletionBlocked {
 
 /// Enables the deletion of commit log segments. Call once all services have started, so that their pending messages can
 /// be preserved.
-pub(super) async fn start(services: &Services) {
+pub(super) async fn start(services: &'static Services) {
     whole_log::start(services.repair).await;
     removal::allow(&services.shard).await;
+    spawn_local(keeping::review_periodically(services)).detach();
 }
 
 async fn carry_kind(services: &Services, kind: Kind, segment: Expiring, tally: &mut Tally) -> Result<(), StoreError> {
@@ -53,6 +57,10 @@ async fn carry_kind(services: &Services, kind: Kind, segment: Expiring, tally: &
 pub(super) async fn vacate(services: &Services, expiring: ExpiringSegment) -> Vacated {
     let shard = &services.shard;
     let mut copied_bytes = 0;
+    let kept_bytes = match keeping::move_out(services, expiring).await {
+        Ok(bytes) => bytes,
+        Err(why) => return Vacated { copied_bytes, kept_bytes: 0, outcome: Err(why.to_string()) },
+    };
     let outcome = if shard.is_slave() {
         follow_master(services, expiring.end).await
     } else {
@@ -60,21 +68,21 @@ pub(super) async fn vacate(services: &Services, expiring: ExpiringSegment) -> Va
     };
     if let Err(why) = outcome {
         if !expiring.may_drop || shard.stopping.is_closed() {
-            return Vacated { copied_bytes, outcome: Err(why.to_string()) };
+            return Vacated { copied_bytes, kept_bytes, outcome: Err(why.to_string()) };
         }
         drop_all(services, expiring.end, &why.to_string()).await;
     }
     state_log::save(services.state_log).await;
     let unconsumed = stats::unconsumed_below(shard, expiring.end).await;
     if !retention::release(services.repair, expiring.end).await {
-        return Vacated { copied_bytes, outcome: Err("missing segments are being fetched".to_owned()) };
+        return Vacated { copied_bytes, kept_bytes, outcome: Err("missing segments are being fetched".to_owned()) };
     }
     let all = services.shards.instances();
     let report = move |zero: Rc<Shard>| match unconsumed {
         Ok(unconsumed) => stats::report_expired(all.on(&zero), unconsumed),
         Err(error) => warn!(%error, "failed to count the unconsumed messages of a deleted segment"),
     };
-    Vacated { copied_bytes, outcome: Ok(Box::new(report)) }
+    Vacated { copied_bytes, kept_bytes, outcome: Ok(Box::new(report)) }
 }
 
 async fn carry_all(

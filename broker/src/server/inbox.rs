@@ -6,14 +6,14 @@ use crate::handlers::Services;
 use crate::handlers::send;
 use crate::replication::repair::healing;
 use crate::replication::repair::whole_log::retention;
-use crate::server::{expiry, intake};
+use crate::server::{expiry, intake, keeping};
 use futures_lite::future::BoxedLocal;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::events::{ExpiringSegment, Vacated};
+use uringmq_broker_shard::events::{ExpiringSegment, Staying, Vacated};
 use uringmq_broker_shard::events::{Repairing, ShardEvents};
 use uringmq_broker_shard::mesh::Msg;
 use uringmq_broker_shard::queues::Queue;
@@ -72,6 +72,10 @@ impl ShardEvents for Services {
         Box::pin(retention::permits(self.repair, end, is_forced))
     }
 
+    fn measure_staying(&'static self, closed_end: PhyOffset) -> BoxedLocal<Result<Staying, uringmq_store::StoreError>> {
+        Box::pin(keeping::measure_staying(self, closed_end))
+    }
+
     fn vacate(&'static self, segment: ExpiringSegment) -> BoxedLocal<Vacated> {
         Box::pin(expiry::vacate(self, segment))
     }
@@ -92,6 +96,7 @@ impl ShardEvents for Services {
     }
 
     fn topic_changed(&self, id: TopicId, topic: Option<&Topic>) {
+        self.limits.follow_topic(id, topic);
         dedup::follow_topic(&self.shard, id);
         park::wake_wait_lists(self.pop, Some(id));
         if let Some(topic) = topic {

@@ -5,6 +5,7 @@ mod error;
 mod expiry;
 pub(crate) mod inbox;
 pub(crate) mod intake;
+mod keeping;
 pub mod kept_config;
 mod layout;
 pub mod requests;

@@ -14,6 +14,7 @@ mod failover;
 mod faults;
 mod grpc;
 mod immediate;
+mod keeping;
 mod kill;
 mod lagging;
 mod limits;

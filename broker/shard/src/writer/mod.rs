@@ -19,6 +19,7 @@ pub mod dedup;
 pub mod held;
 mod hints;
 mod inbox;
+pub mod kept_list;
 mod marks;
 pub mod memory;
 pub mod next_offsets;

@@ -1,4 +1,4 @@
-//! Deletes the commit log segments that retention has selected, once no pending message or checkpoint depends on them.
+//! Deletes the commit log segments that retention has selected, once what must stay has been moved out of them.
 //!
 //! A *pending* message is one that waits, such as a timer. A deletion is *forced* if the disk's usage demands it, and
 //! *manual* if an operator has asked for it. `upkeep.rs` calls [`remove_oldest`] on the writer shard.
@@ -7,14 +7,14 @@ use crate::Shard;
 use crate::base::store_settings::StoreSettings;
 use crate::events::{ExpiringSegment, Report};
 use crate::writer::checkpoint::write_checkpoint;
-use crate::writer::compaction;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tracing::{debug, error, info, warn};
-use uringmq_broker_rules::config::BrokerConfig;
+use tracing::{debug, info, warn};
+use uringmq_broker_rules::config::{BrokerConfig, CleanForcibly};
+use uringmq_broker_rules::retention::Occasion;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::sleep;
 use uringmq_store::StoreError;
@@ -50,8 +50,12 @@ pub async fn allow(shard: &Rc<Shard>) {
     shard.run_on(shard.writer_shard, set).await;
 }
 
+pub(super) fn is_allowed(shard: &Shard) -> bool {
+    shard.writer().removal.is_allowed.get()
+}
+
 async fn is_permitted(shard: &Rc<Shard>, end: PhyOffset, is_forced: bool) -> bool {
-    if !shard.writer().removal.is_allowed.get() {
+    if !is_allowed(shard) {
         return false;
     }
     shard.run_on(0, move |zero| zero.events().permits_removal(end, is_forced)).await == Some(true)
@@ -63,22 +67,23 @@ fn count_expired(config: &BrokerConfig, situation: &Situation<'_>) -> usize {
     retention::decide(&unforced, &Situation { manual: true, ..*situation }).remove
 }
 
-/// Saves what is still needed from the segment that ends at `end`. Returns `None` if the segment must stay.
-async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool) -> Option<Report> {
+/// Saves what is still needed from the segment that ends at `end`. Returns `None` if the segment must stay, and
+/// otherwise also the size of the messages that were moved to kept files.
+async fn release(
+    shard: &Rc<Shard>,
+    end: PhyOffset,
+    occasion: Occasion,
+    manual: bool,
+    may_drop: bool,
+) -> Option<(Report, u64)> {
     let removal = &shard.writer().removal;
     if shard.tier().is_some_and(|tier| !tier.releases(end.0)) && !(may_drop && shard.config().tier_allows_gaps) {
         debug!(%end, "the oldest segment is kept until the tier has it");
         return None;
     }
-    if let Err(e) = compaction::keep_below(shard, end).await {
-        if !shard.stopping.is_closed() {
-            error!(error = %e, "failed to keep the messages of compaction topics; the oldest segment is not deleted");
-        }
-        return None;
-    }
     let written = || PhyOffset(shard.marks.written.load(Ordering::Relaxed));
-    let expiring =
-        ExpiringSegment { end, may_copy: removal.copying_pays(shard.marks.min(), written()) || manual, may_drop };
+    let may_copy = removal.copying_pays(shard.marks.min(), written()) || manual;
+    let expiring = ExpiringSegment { end, occasion, may_copy, may_drop };
     let vacated = shard.run_on(0, move |zero| zero.events().vacate(expiring)).await?;
     if vacated.copied_bytes > 0 {
         removal.copies.borrow_mut().push_back((written(), vacated.copied_bytes));
@@ -90,46 +95,74 @@ async fn release(shard: &Rc<Shard>, end: PhyOffset, manual: bool, may_drop: bool
         removal.logged.set(end.0);
         warn!(%end, %why, "the oldest segment is kept, because messages wait in it");
     }
-    vacated.outcome.ok()
+    Some((vacated.outcome.ok()?, vacated.kept_bytes))
 }
 
-/// Deletes the oldest segments as `decision` specifies, and returns how many were deleted. A segment is kept until the
-/// checkpoint is past it and [`release`] has saved the messages still needed from it. A forced deletion writes a
-/// checkpoint if necessary.
+/// The outcome of [`remove_oldest`].
+#[derive(Default)]
+pub(super) struct Removed {
+    pub segments: usize,
+    /// The size of their messages that were moved to kept files.
+    pub kept_bytes: u64,
+    /// So much was moved that the disk must be measured again before more of the selected segments go.
+    pub is_unfinished: bool,
+    /// The replica group keeps the next segment, for example because another master can take over.
+    pub is_withheld: bool,
+}
+
+/// Deletes the oldest segments as `decision` specifies. A segment is kept until the checkpoint is past it and
+/// [`release`] has saved the messages still needed from it. A forced deletion writes a checkpoint if necessary.
+/// `early_deletion_pays` is false if the unexpired segments hold next to nothing that may go.
 pub(super) async fn remove_oldest(
     shard: &Rc<Shard>,
     config: &BrokerConfig,
     situation: &Situation<'_>,
     decision: &Decision,
-) -> Result<usize, StoreError> {
+    early_deletion_pays: bool,
+) -> Result<Removed, StoreError> {
     let keeper = &shard.writer().keeper;
-    let mut removed = 0;
+    let mut removed = Removed::default();
     // A forced deletion may write one checkpoint, instead of waiting for the next.
     let mut may_write_checkpoint = decision.forced;
     let expired = count_expired(config, situation);
-    while removed < decision.remove {
+    let deletes_anything = decision.forced && config.clean_forcibly == CleanForcibly::Always;
+    while removed.segments < decision.remove {
+        if removed.kept_bytes >= config.segment_bytes / 2 {
+            removed.is_unfinished = true;
+            break;
+        }
+        let is_unexpired = removed.segments >= expired;
+        let occasion = if deletes_anything {
+            Occasion::ForcedDeletion
+        } else if is_unexpired {
+            Occasion::EarlyDeletion
+        } else {
+            Occasion::Expiry
+        };
         let synced = checkpoint::read(&shard.io, &config.store_root).await?.logics_phy;
         let before = keeper.min();
         let segment_end = PhyOffset((before.0 / config.segment_bytes + 1) * config.segment_bytes);
         // Only the first deletion may drop pending messages. After it, disk usage must be measured again.
-        let may_drop = removed == 0 && decision.forced && (decision.over || situation.no_space);
+        let may_drop = removed.segments == 0 && deletes_anything && (decision.over || situation.no_space);
         let mut report = None;
         // A segment that the checkpoint has not passed needs no preparation, because the keeper will not remove it.
         if segment_end <= synced {
-            let is_unexpired = removed >= expired;
-            if !is_permitted(shard, segment_end, is_unexpired).await {
+            removed.is_withheld = !is_permitted(shard, segment_end, is_unexpired).await;
+            if removed.is_withheld || (occasion == Occasion::EarlyDeletion && !early_deletion_pays) {
                 break;
             }
-            report = release(shard, segment_end, situation.manual, may_drop).await;
-            if report.is_none() {
+            let Some((then, kept_bytes)) = release(shard, segment_end, occasion, situation.manual, may_drop).await
+            else {
                 break;
-            }
+            };
+            report = Some(then);
+            removed.kept_bytes += kept_bytes;
         }
         let min = keeper.remove_oldest(synced).await?;
         if min > before {
             marks::advance_min(&shard.marks, min);
             info!(%min, forced = decision.forced, "removed the oldest segment");
-            removed += 1;
+            removed.segments += 1;
             if let Some(report) = report {
                 shard.run_on(0, move |zero| async move { report(zero) }).await;
             }

@@ -1,6 +1,7 @@
 //! Background tasks on the writer's core: preparing and warming the next segment, the periodic sync for `ASYNC_FLUSH`,
 //! and retention.
 mod disks;
+mod shortage;
 
 use crate::Shard;
 use crate::base::store_settings::StoreSettings;
@@ -8,10 +9,12 @@ use crate::writer::removal::remove_oldest;
 use chrono::{Local, TimeZone, Timelike};
 use disks::Disks;
 use futures_lite::future;
+use shortage::Shortage;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::{error, info, warn};
+use uringmq_broker_rules::config::CleanForcibly;
 use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::{sleep, timeout};
 use uringmq_store::StoreError;
@@ -76,7 +79,7 @@ pub async fn keep_segments(shard: Rc<Shard>) {
             }
             Ok(false) => failing = false,
             Err(e) => {
-                if e.is_no_space() && shard.config().clean_forcibly {
+                if e.is_no_space() && shard.config().clean_forcibly != CleanForcibly::Never {
                     writer(&shard).record_no_space();
                     writer(&shard).space_short.set();
                 }
@@ -124,27 +127,27 @@ pub async fn sync_periodically(shard: Rc<Shard>) {
 /// immediately when there is no space for a new segment.
 pub async fn retain(shard: Rc<Shard>) {
     let mut disks = Disks::default();
-    let mut warned = false;
     loop {
         let pause = Duration::from_millis(shard.config().clean_interval_ms.max(100));
         timeout(pause, writer(&shard).space_short.wait()).await;
+        let mut manual = false;
         loop {
             if shard.gate.is_closed() {
                 return;
             }
-            match retain_once(&shard, writer(&shard).take_cleaning_request(), &mut disks).await {
+            manual |= writer(&shard).take_cleaning_request();
+            match retain_once(&shard, manual, &mut disks).await {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(e) => warn!(error = %e, "retention failed; trying again at the next interval"),
             }
             break;
         }
-        warn_ahead(&shard, &mut warned);
     }
 }
 
-/// Runs retention once. Returns true if it should run again immediately, because the disk was full and segments were
-/// deleted by force.
+/// Runs retention once. Returns true if it should run again immediately, because segments were deleted and more may
+/// have to follow.
 async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Result<bool, StoreError> {
     let config = shard.config();
     let keeper = &writer(shard).keeper;
@@ -162,13 +165,23 @@ async fn retain_once(shard: &Rc<Shard>, manual: bool, disks: &mut Disks) -> Resu
         manual,
     };
     let decision = retention::decide(&policy, &situation);
-    let removed = remove_oldest(shard, &config, &situation, &decision).await?;
-    if removed > 0 {
+    let deletes_anything = config.clean_forcibly == CleanForcibly::Always;
+    if !deletes_anything {
+        // Moving messages out of a segment takes a while, and may free nothing.
+        publish_space(shard, &policy, space, decision.over, decision.early);
+    }
+    let shortage = Shortage::measure(shard, &config, &situation).await;
+    let pays = shortage.as_ref().is_some_and(Shortage::early_deletion_pays);
+    let removed = remove_oldest(shard, &config, &situation, &decision, pays).await?;
+    if removed.segments > 0 {
         writer(shard).tail_moved.set(); // retry creating the next segment, which may fit now
     }
-    let forced = decision.forced && removed > 0;
-    publish_space(shard, &policy, space, decision.over && !forced, decision.early);
-    Ok(forced && decision.over)
+    shortage::refuse_fillers(shard, shortage, &removed).await;
+    let forced = decision.forced && removed.segments > 0;
+    if deletes_anything {
+        publish_space(shard, &policy, space, decision.over && !forced, decision.early);
+    }
+    Ok(removed.is_unfinished || (forced && (decision.over || !deletes_anything)))
 }
 
 /// The start of each closed segment and the steady time from which its retention counts, oldest first. Call on the
@@ -217,18 +230,6 @@ fn publish_space(shard: &Rc<Shard>, policy: &Policy, space: Space, full: bool, e
             info!(used, "disk usage dropped: diskRefuseEarlyTopics are accepted again");
         }
     }
-}
-
-/// Warns if the disk is projected to fill up soon. Warns again only after the projection has recovered to twice the
-/// threshold.
-fn warn_ahead(shard: &Rc<Shard>, warned: &mut bool) {
-    let hours = shard.marks.disk_hours_left.load(Ordering::Relaxed);
-    let limit = u64::from(shard.config().disk_warning_hours);
-    let soon = hours < limit;
-    if soon && !*warned {
-        warn!(hours, "if the disk fills up at the last hour's rate, writes will be refused in about {hours} hours");
-    }
-    *warned = soon || (*warned && hours < limit.saturating_mul(2));
 }
 
 /// The hour of `now_ms` in the local time zone, from 0 to 23.

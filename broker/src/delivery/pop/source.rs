@@ -1,5 +1,5 @@
 //! Locates a popped message, even after its commit log segment has expired. The message is then in the revive topic
-//! record that wraps its copy, or in the compacted files of its topic.
+//! record that wraps its copy, or in the kept files of its queue.
 use crate::delivery::pop::Pop;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::pop::lease::Carried;
@@ -38,12 +38,16 @@ pub(super) async fn read(
     read_from_queue(owner, key, offset).await
 }
 
-/// Reads the record at a queue offset, from the commit log, the compacted files or tiered storage. Call on the queue's
+/// Reads the record at a queue offset, from the commit log, the kept files or tiered storage. Call on the queue's
 /// owner.
 pub(crate) async fn read_from_queue(owner: &Shard, key: QueueKey, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
-    match entry(owner, key, offset).await? {
-        Some(entry) => owner.stored_records([(entry.phy, entry.bytes)].into_iter()).await.remove(0),
-        None => Ok(None),
+    loop {
+        let rounds = owner.queues.keeping_rounds();
+        let Some(entry) = entry(owner, key, offset).await? else { return Ok(None) };
+        let record = owner.stored_records([(entry.phy, entry.bytes)].into_iter()).await.remove(0)?;
+        if record.is_some() || owner.queues.keeping_rounds() == rounds {
+            return Ok(record);
+        }
     }
 }
 
@@ -60,7 +64,7 @@ pub(crate) fn log_offset(bytes: &[u8]) -> Option<u64> {
     Some(record.phy_offset as u64)
 }
 
-/// Finds the message that was stored at `phy`, an offset in a deleted segment. Searches the compacted queues of `topic`
+/// Finds the message that was stored at `phy`, an offset in a deleted segment. Searches the kept files of `topic`
 /// and the copies of leased messages. May be called on any shard.
 pub(crate) async fn find_expired(pop: &Pop, topic: Option<&Topic>, phy: u64) -> Result<Option<Vec<u8>>, StoreError> {
     let queues = topic.map(|t| (t.id, t.config.read_queue_nums.max(t.config.write_queue_nums).max(0)));
@@ -68,7 +72,7 @@ pub(crate) async fn find_expired(pop: &Pop, topic: Option<&Topic>, phy: u64) -> 
     for owner in 0..pop.shard.shards {
         let found = pop.shards.run_on(owner, move |pop| async move {
             let own = (0..count as u32).filter_map(|queue| pop.shard.queues.get(QueueKey { topic, queue }));
-            for queue in own.filter(|queue| queue.kept().is_some()) {
+            for queue in own.filter(|queue| queue.kept_offsets().is_some()) {
                 if let Some(bytes) = search(&pop.shard, &queue, phy).await? {
                     return Ok(Some(bytes));
                 }

@@ -302,6 +302,9 @@ async fn take_one(
         }
         shard.offsets.record_pull(key, group, None, (attempt.popped_ms, attempt.origin.conn.serial));
     }
+    if attempt.mode == Mode::Ordered {
+        pop.orders.drop_before(key, group, super::floor(pop, key));
+    }
     match attempt.mode {
         Mode::Ordered if order_blocked_to_ms(pop, attempt, key).is_some() => return Ok(0),
         Mode::Pop if pop_full_to_ms(pop, key, group).is_some() => return Ok(remaining(shard, key, offset)),
@@ -479,7 +482,7 @@ fn record_taken(
 /// Aligns `offset` to the start of the batch record that contains it or, in a compaction topic, to the next surviving
 /// record.
 async fn align_to_record(shard: &Shard, key: QueueKey, offset: i64) -> Result<i64, BrokerError> {
-    match shard.queues.get(key).filter(|queue| queue.cq.form() == QueueType::Batch || queue.kept().is_some()) {
+    match shard.queues.get(key).filter(|queue| queue.cq.form() == QueueType::Batch || queue.compacts()) {
         Some(queue) => Ok(entry_from(shard, &queue, offset.max(0) as u64).await?.map_or(offset, |at| at.base as i64)),
         None => Ok(offset),
     }

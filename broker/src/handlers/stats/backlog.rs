@@ -9,15 +9,15 @@ use std::sync::Arc;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_broker_rules::metadata::snapshot::{Group, Topic};
+use uringmq_broker_rules::retention;
+pub(super) use uringmq_broker_rules::retention::is_unsubscribed;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
-use uringmq_broker_shard::queue_info::{bounds, entry_at};
-use uringmq_broker_shard::queues::Queue;
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_monitor::report::Scope;
 use uringmq_monitor::survey::Offset;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
-use uringmq_store::StoreError;
 
 /// Whether to collect rows for `topic`. A single-topic report includes its POP retry topics, matched here by suffix;
 /// false matches are dropped when the report is assembled.
@@ -135,18 +135,6 @@ fn owner_of_retries(owner: &Shard, topic: &Topic) -> Option<Arc<str>> {
     queues.any(|queue| queue.min() < queue.cq.max().0).then_some(group)
 }
 
-/// Whether the group is online and subscribes only to other topics. A subscription covers the topic's POP retry topics
-/// and lite topics. `%RETRY%group` always counts as subscribed, because its messages are also delivered to a POP group.
-pub(super) fn is_unsubscribed(group: Option<&Group>, topic: &str) -> bool {
-    let Some(Group { name, online: Some(online), .. }) = group else { return false };
-    let parent = names::retried_topic(name, topic).or_else(|| Some(names::lite_parts(topic)?.0));
-    let subscribes = |topic: &str| online.subscriptions.contains_key(topic);
-    let is_own_retry = names::is_retry_topic_of(name, topic);
-    let has_named_no_topic = online.subscriptions.is_empty();
-    let may_consume = is_own_retry || has_named_no_topic || subscribes(topic) || parent.is_some_and(subscribes);
-    !may_consume
-}
-
 /// Whether `topic` is the parent topic of a lite group. Such a group subscribes to the parent, but has its offsets on
 /// the lite topics.
 pub(super) fn is_lite_parent(group: &Group, topic: &str) -> bool {
@@ -159,9 +147,7 @@ pub(super) fn topic_consumed(owner: &Shard, key: QueueKey, group: &str) -> Optio
     let (topics, groups) = (owner.topics.borrow(), owner.groups.borrow());
     let topic = topics.by_id(key.topic)?;
     let has_left = match groups.get(group) {
-        Some(group) => {
-            group.online.as_ref().is_some_and(|online| online.broadcasting) || is_unsubscribed(Some(group), &topic.name)
-        }
+        Some(group) => retention::has_left(group, &topic.name),
         // Light queue groups (`%LMQ%...`) are never in the group table.
         None => !names::is_light_queue(group),
     };
@@ -175,21 +161,6 @@ pub(super) fn topic_at_risk(owner: &Shard, key: QueueKey, group: &str) -> Option
     // Pending messages in internal topics are re-appended before their segment is deleted.
     let is_internal = names::is_send_forbidden(&topic.name) || topic.name.starts_with(names::SYSTEM_TOPIC_PREFIX);
     (!is_internal && !attributes::is_compaction(&topic.config)).then(|| topic.name.clone())
-}
-
-/// Returns the first queue offset, at or above `low`, whose message starts at or after the commit log offset `phy`.
-pub(super) async fn first_from(queue: &Queue, mut low: u64, phy: u64) -> Result<u64, StoreError> {
-    // The binary search probes `low` first, because most groups have already consumed beyond `phy`.
-    let mut tried = low;
-    let mut high = queue.cq.max().0;
-    while low < high {
-        match entry_at(queue, tried).await? {
-            Some(entry) if entry.phy.0 >= phy => high = tried,
-            _ => low = tried + 1,
-        }
-        tried = low + (high - low) / 2;
-    }
-    Ok(low)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Counts and logs the messages that retention removes before a group has consumed them. Runs only on a master, because
 //! a slave's offsets lag and each replica would count the same loss.
-use super::backlog::{first_from, topic_at_risk};
+use super::backlog::topic_at_risk;
 use crate::handlers::Services;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use tracing::warn;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::queue_info::first_from;
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::names;
 use uringmq_proto::types::PhyOffset;
@@ -69,6 +70,9 @@ async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, 
         let Some((row, _)) = owner.offsets.metrics_row(index) else { break };
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
         let Some(topic) = topic_at_risk(&owner, row.key, &row.group) else { continue };
+        // Messages in the kept files stay, and dropped ones were not lost to retention.
+        let committed = committed.max(queue.floor());
+        let kept = queue.kept_offsets().unwrap_or(u64::MAX..u64::MAX);
         // Skip queue entries that point into segments deleted earlier, so that their loss is not counted twice.
         let mut first_lost = first_from(&queue, committed.max(queue.cq.min().0), log.start).await?;
         // The tier has the offsets `min..end` of the queue, and the group can go on reading those from there.
@@ -77,7 +81,7 @@ async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, 
         {
             first_lost = first_lost.max(tiered.end.min(queue.cq.max().0));
         }
-        let messages = first_from(&queue, first_lost, log.end).await? - first_lost;
+        let messages = first_from(&queue, first_lost, log.end).await?.min(kept.start).saturating_sub(first_lost);
         if messages > 0 {
             found.add((counted_as(topic), counted_as(row.group)), messages);
         }

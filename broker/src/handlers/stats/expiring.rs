@@ -3,7 +3,7 @@
 //!
 //! Each check first predicts which segments will go in that time (`forecast.rs`). Each shard then compares those with
 //! the groups' offsets in its queues. The result is logged, and kept for the metrics and `doctor`.
-use super::backlog::{first_from, topic_at_risk};
+use super::backlog::topic_at_risk;
 use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
 use crate::handlers::Services;
 use chrono::{Local, TimeZone, Timelike};
@@ -13,11 +13,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_broker_rules::config::CleanForcibly;
+use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_broker_shard::periodic::Task;
-use uringmq_broker_shard::queue_info::entry_at;
+use uringmq_broker_shard::queue_info::{entry_at, first_from};
 use uringmq_broker_shard::writer::upkeep::closed_segments;
 use uringmq_config::log_dirs::LogDirs;
 use uringmq_monitor::metrics::{Metrics, names as m};
@@ -26,7 +28,7 @@ use uringmq_proto::types::QueueKey;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::places;
-use uringmq_store::commit_log::retention::FillRate;
+use uringmq_store::commit_log::retention::{FillRate, Policy};
 use uringmq_store::io::Space;
 
 /// The period of the expiry check, as a multiple of `cleanResourceInterval`.
@@ -162,7 +164,9 @@ async fn expiring_segments(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Exp
     let log = (shard.marks.min().0, shard.marks.readable().0);
     let clock = Local.timestamp_millis_opt(shard.now_ms()).single().map_or(0, |now| now.num_seconds_from_midnight());
     let prediction = RetentionForecast {
-        policy: config.retention_policy(),
+        // Only `cleanFileForciblyEnable=true` deletes unconsumed messages early.
+        policy: Policy { force_enabled: config.clean_forcibly == CleanForcibly::Always, ..config.retention_policy() },
+        keeps_owed: config.file_reserved.keeps_owed(),
         segment_bytes: config.segment_bytes,
         now_ms,
         clock_ms: i64::from(clock) * 1000,
@@ -201,7 +205,7 @@ async fn risks_on(owner: Rc<Shard>, segments: Arc<ExpiringSegments>) -> Result<R
         yield_periodically(index, STATISTICS_ROWS).await;
         let Some((row, _)) = owner.offsets.metrics_row(index) else { break };
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
-        let first_unconsumed = committed.max(queue.cq.min().0);
+        let first_unconsumed = committed.max(queue.cq.min().0).max(queue.floor());
         let known_first_safe = first_safe_offsets.get(&row.key).copied();
         let is_past_expiring = first_unconsumed >= known_first_safe.unwrap_or(queue.cq.max().0);
         // No segment is deleted before the tier has it, so a group that reads within the tier's range loses nothing.
@@ -210,7 +214,9 @@ async fn risks_on(owner: Rc<Shard>, segments: Arc<ExpiringSegments>) -> Result<R
             continue;
         }
         let Some(topic) = topic_at_risk(&owner, row.key, &row.group) else { continue };
-        if names::is_light_queue(&topic) {
+        let reserve_hours = owner.topic(&topic).and_then(|topic| attributes::reserve_hours(&topic.config));
+        let is_reserved = reserve_hours.is_some_and(|hours| hours > owner.config.borrow().file_reserved.hours());
+        if is_reserved || names::is_light_queue(&topic) {
             continue;
         }
         let Some(entry) = entry_at(&queue, first_unconsumed).await? else { continue };

@@ -33,6 +33,8 @@ pub(super) struct Removal {
 
 pub(super) struct RetentionForecast {
     pub policy: Policy,
+    /// Whether unconsumed messages outlive a segment that expires by age or size.
+    pub keeps_owed: bool,
     pub segment_bytes: u64,
     /// The steady time, in which the ages of segments are given too.
     pub now_ms: i64,
@@ -47,15 +49,16 @@ pub(super) struct RetentionForecast {
 }
 
 impl RetentionForecast {
-    /// Predicts the removal of a closed segment, given its start offset and last write time. `None` if no rule will
-    /// remove it.
+    /// Predicts the removal of a closed segment with its unconsumed messages, given its start offset and last write time.
+    /// `None` if no rule will remove them.
     pub(crate) fn removal(&self, (start, modified_ms): (PhyOffset, i64)) -> Option<Removal> {
         let all = [
             (self.by_age(start.0, modified_ms), Cause::Age),
             (self.by_size(start.0), Cause::Size),
             (self.by_force(start.0), Cause::Disk),
         ];
-        all.into_iter().filter_map(|(in_ms, cause)| Some(Removal { in_ms: in_ms?, cause })).min()
+        let losing = all.into_iter().filter(|(_, cause)| !self.keeps_owed || *cause == Cause::Disk);
+        losing.filter_map(|(in_ms, cause)| Some(Removal { in_ms: in_ms?, cause })).min()
     }
 
     /// Returns the ms until removal by age. An expired segment stays until `deleteWhen`, or until usage exceeds
@@ -125,6 +128,7 @@ mod tests {
     fn forecast() -> RetentionForecast {
         RetentionForecast {
             policy: uringmq_broker_rules::config::BrokerConfig::default().retention_policy(),
+            keeps_owed: false,
             segment_bytes: 10,
             now_ms: 0,
             clock_ms: HOUR_MS * 3 / 2,
@@ -164,6 +168,8 @@ mod tests {
         assert_eq!(hours(&forecast, 0, 1), Some((71.0, Cause::Age)));
         forecast.policy.log_bytes_max = 305;
         assert_eq!(hours(&forecast, 3, 1), Some((2.5, Cause::Size)));
+        forecast.keeps_owed = true;
+        assert_eq!(hours(&forecast, 3, 1), None);
     }
 
     #[test]

@@ -104,8 +104,8 @@ pub(super) async fn add_records(
                 SyncError::Body { code, why: format!("a record after offset {} is damaged", draft.end()) }.into()
             );
         };
-        if offsets.contains(&(record.queue_offset as u64)) {
-            draft.push(record.queue_offset as u64, body).await?;
+        if let Some(offset) = draft.offset_of(&record).filter(|offset| offsets.contains(offset)) {
+            draft.push(offset, body).await?;
         }
         body = &body[record.bytes..];
     }

@@ -2,6 +2,7 @@
 pub(crate) mod compacted;
 pub(crate) mod derived;
 pub(crate) mod healing;
+pub(crate) mod kept;
 pub(crate) mod log_reads;
 pub(crate) mod outdated;
 pub(crate) mod scrub_schedule;

@@ -1,4 +1,4 @@
-//! Copies data that predates a slave's log from its master: the end offsets of idle queues, and compacted messages.
+//! Copies data that predates a slave's log from its master: the end offsets of idle queues, and kept messages.
 //! Runs on shard 0, after the first metadata sync.
 //!
 //! In controller mode, a slave that started empty stays out of the SyncStateSet until this module reports to
@@ -7,7 +7,7 @@ use crate::control::registration::Master;
 use crate::replication::election::qualify;
 use crate::replication::peers::agree::MasterLogClient;
 use crate::replication::peers::calls::{self, CopyError};
-use crate::replication::repair::{compacted, whole_log};
+use crate::replication::repair::{compacted, kept, whole_log};
 use crate::replication::state::TableSync;
 use crate::replication::state::queue_ends;
 use hashbrown::HashSet;
@@ -58,7 +58,11 @@ async fn copy(table_sync: &TableSync, master: &Master, copied: &mut Copied) -> R
     let stays_short = shard.config().sync_from_last_file;
     let has_all_it_can_get = !stays_short && whole_log::is_settled(shard);
     if has_all_it_can_get || own <= log_start_of(table_sync, master).await? {
-        qualify::older_data_copied(table_sync.election).await;
+        if let Some(following) = kept::ask_master(table_sync.repair).await
+            && kept::request_missing(table_sync.repair, &following).await?
+        {
+            qualify::older_data_copied(table_sync.election).await;
+        }
     } else if stays_short && !copied.has_warned_of_short_log {
         copied.has_warned_of_short_log = true;
         warn!(

@@ -149,6 +149,7 @@ async fn maintain(services: &'static Services, parts: &ShardContext) {
     spawn_local(derived::run(services.repair)).detach();
 
     spawn_local(stats::sample(services)).detach();
+    spawn_local(stats::disk_outlook::watch(services)).detach();
     spawn_local(stats::metrics::answer(services)).detach();
 }
 

@@ -115,6 +115,7 @@ async fn start_shard(id: ShardId, parts: &ShardContext) -> Result<&'static Servi
         has_state_log: false.into(),
         is_replicated: false.into(),
         is_draining: false.into(),
+        disk_fillers: RefCell::default(),
         on_disk: parts.on_disk.clone(),
         timer_wake: Default::default(),
         prefetch: Default::default(),

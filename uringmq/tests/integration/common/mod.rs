@@ -17,6 +17,7 @@ pub(crate) mod halves;
 pub(crate) mod hosts;
 pub(crate) mod http;
 pub(crate) mod isolated;
+pub(crate) mod keeping;
 mod launch;
 pub(crate) mod layout;
 pub(crate) mod lite;

@@ -122,5 +122,5 @@ fn the_config_directory_of_another_group_is_refused_and_never_sets_the_retention
     std::fs::remove_file(own.table("groupId")).unwrap();
     own.start_stopped();
     let settings = own.client().text(GET_BROKER_CONFIG, &[]);
-    assert!(settings.lines().any(|line| line == "fileReservedTime=72"), "{settings}");
+    assert!(settings.lines().any(|line| line == "fileReservedTime=auto"), "{settings}");
 }

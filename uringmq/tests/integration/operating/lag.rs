@@ -122,7 +122,7 @@ fn queues_beyond_a_lowered_count_keep_their_lag() {
 #[test]
 fn messages_that_expire_unconsumed_are_logged_and_counted() {
     let settings = "mappedFileSizeCommitLog=1048576\nmaxMessageSize=524288\ncleanResourceInterval=100\n\
-                    commitLogBytesMax=4194304\nenableLmq=true\nenableMultiDispatch=true";
+                    commitLogBytesMax=4194304\nfileReservedTime=72\nenableLmq=true\nenableMultiDispatch=true";
     let (server, mut client) = start("lag-expired", settings, 1);
     client.create_topic("Filler", 1);
     client.ok(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "current")], b"");

@@ -15,6 +15,7 @@ mod dedup;
 mod defaults;
 mod features;
 mod files;
+mod kept;
 mod member;
 mod names;
 mod replicated;

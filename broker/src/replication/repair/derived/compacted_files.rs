@@ -2,7 +2,7 @@
 //! replica's messages for the same offsets (`READ_COMPACTED`), or the tier's. If nobody has them, the intact messages
 //! are kept.
 //!
-//! A compacted file holds the messages of a compaction topic for a range of queue offsets, and outlives the log, so it
+//! A compacted file holds the kept messages of a queue for a range of queue offsets, and outlives the log, so it
 //! cannot be rebuilt from that. [`repair`] starts on shard 0, and each queue's owner replaces its own files. This
 //! module also serves the peers' requests.
 use super::from_tier;
@@ -54,7 +54,8 @@ struct Sources {
 }
 
 enum Fetched {
-    All,
+    /// All messages below this offset.
+    Below(u64),
     Lacking,
     Unavailable,
 }
@@ -81,20 +82,12 @@ pub(super) async fn repair(repair: &Repair, waited: Duration) {
     }
 }
 
-async fn compacted_queues(shard: &Shard) -> Vec<Rc<Queue>> {
-    let mut queues = Vec::new();
-    for (row, queue) in shard.queues.all().into_iter().enumerate() {
-        queues.extend(Some(queue).filter(|queue| queue.kept().is_some()));
-        yield_periodically(row, OFFSET_ROWS).await;
-    }
-    queues
-}
-
 /// Returns whether the shard has no damaged file left.
 async fn repair_own(repair: &Repair, sources: Sources) -> bool {
     let shard = &repair.shard;
-    let queues = compacted_queues(shard).await;
-    for queue in &queues {
+    let queues = shard.queues.all_with_kept_files();
+    for (row, queue) in queues.iter().enumerate() {
+        yield_periodically(row, OFFSET_ROWS).await;
         let store = shard.queues.kept_files(queue);
         while let Some(offsets) = store.damaged() {
             if let Err(error) = replace(repair, queue, &offsets, &sources).await {
@@ -115,17 +108,21 @@ async fn replace(repair: &Repair, queue: &Queue, offsets: &Range<u64>, sources: 
     let store = shard.queues.kept_files(queue);
     let topic = &queue.topic.name;
     let id = queue.key.queue;
-    if let Some(draft) = if_whole(store.salvage(offsets).await?) {
-        store.replace_damaged(offsets, draft).await?;
+    let (salvaged, is_whole) = store.salvage(offsets).await?;
+    // What is missing altogether can be any amount, so it comes as several files.
+    let may_split = salvaged.end() == offsets.start;
+    if is_whole {
+        store.replace_damaged(offsets, salvaged).await?;
         warn!(%topic, queue = id, ?offsets, "corrected a damaged compacted file; check this disk");
         return Ok(());
     }
     let mut refusals = 0;
     for address in &sources.addresses {
         let mut draft = store.replacement(offsets).await?;
-        match fetch(repair, queue, offsets, sources, address, &mut draft).await? {
-            Fetched::All => {
-                store.replace_damaged(offsets, draft).await?;
+        match fetch(repair, queue, offsets, may_split, sources, address, &mut draft).await? {
+            Fetched::Below(to) => {
+                store.replace_damaged_to(offsets, draft, to).await?;
+                let offsets = offsets.start..to;
                 warn!(%topic, queue = id, ?offsets, address, "fetched a damaged or missing compacted file");
                 return Ok(());
             }
@@ -149,6 +146,12 @@ async fn replace(repair: &Repair, queue: &Queue, offsets: &Range<u64>, sources: 
         if draft.end() == offsets.start {
             // Nothing is left of the file, so a part from the tier is better.
             (draft, _) = fetch_backup(shard, queue, offsets).await?;
+        }
+        if draft.end() == offsets.start
+            && let Some(master) = &sources.master
+        {
+            // The master refuses if it has lost any message of the queue, but a pull gets the others.
+            pull_all(repair, master, (topic, id), offsets, &mut draft).await?;
         }
         store.replace_damaged(offsets, draft).await?;
         error!(%topic, queue = id, ?offsets, "no replica has a damaged compacted file; kept its intact messages");
@@ -177,17 +180,21 @@ async fn fetch_backup(shard: &Shard, queue: &Queue, offsets: &Range<u64>) -> Res
     Ok((draft, at >= offsets.end))
 }
 
-/// Fills `draft` with the messages that the replica at `address` has at `offsets`.
+/// Fills `draft` with the messages that the replica at `address` has at `offsets`, or with `may_split` until it is full.
 async fn fetch(
     repair: &Repair,
     queue: &Queue,
     offsets: &Range<u64>,
+    may_split: bool,
     sources: &Sources,
     address: &str,
     draft: &mut Draft<Io>,
 ) -> Result<Fetched, CopyError> {
     let (code, mut at) = (request::READ_COMPACTED, offsets.start);
     while at < offsets.end {
+        if may_split && draft.is_full() {
+            return Ok(Fetched::Below(at));
+        }
         let asked = (queue.topic.name.clone(), queue.key.queue, at..offsets.end);
         let to = address.to_owned();
         let lineage = sources.lineage.clone();
@@ -204,7 +211,7 @@ async fn fetch(
         }
         at = calls::offset_field(&answer, code, NEXT)?.max(at + 1);
     }
-    Ok(Fetched::All)
+    Ok(Fetched::Below(offsets.end))
 }
 
 async fn call(
@@ -230,7 +237,8 @@ pub(crate) async fn read_for_peer(repair: &Repair, asked: &ReadCompacted<'_>) ->
         let remark = "lineage names another master than this replica's";
         return Err(BrokerError::refused(response::SLAVE_NOT_AVAILABLE, remark));
     }
-    let key = QueueKey { topic: shard.topic(asked.topic).ok_or_else(lacking)?.id, queue: asked.queue_id as u32 };
+    let topic = shard.topics.borrow().stored(asked.topic).map(|topic| topic.id).ok_or_else(lacking)?;
+    let key = QueueKey { topic, queue: asked.queue_id as u32 };
     let offsets = asked.offset as u64..asked.end_offset as u64;
     shard.run_on(shard.owner(key), move |owner| read_own(owner, key, offsets)).await.ok_or_else(stopping)?
 }
@@ -250,6 +258,7 @@ async fn read_own(shard: Rc<Shard>, key: QueueKey, offsets: Range<u64>) -> Resul
     let mut entries = Vec::new();
     let mut records = Vec::new();
     let mut next = offsets.end;
+    let rounds = shard.queues.keeping_rounds();
     shard.entries(&queue, offsets.start, ENTRIES_MAX, &mut entries).await?;
     for entry in entries.iter().take_while(|entry| entry.base < offsets.end) {
         if !records.is_empty() && records.len() + entry.bytes as usize > CHUNK_BYTES {
@@ -258,6 +267,9 @@ async fn read_own(shard: Rc<Shard>, key: QueueKey, offsets: Range<u64>) -> Resul
         records.extend(shard.stored_record(entry.phy, 0).await?.unwrap_or_default());
         next = entry.end();
     }
+    if shard.queues.keeping_rounds() != rounds {
+        return Err(BrokerError::refused(response::SYSTEM_BUSY, "a segment was deleted during the read; ask again"));
+    }
     Ok(Response::ok().with(NEXT, next as i64).body(records))
 }
 
@@ -265,7 +277,8 @@ async fn read_own(shard: Rc<Shard>, key: QueueKey, offsets: Range<u64>) -> Resul
 pub(super) async fn report_losses(shard: &Rc<Shard>) {
     let list = |owner: Rc<Shard>| async move {
         let mut paths = Vec::new();
-        for queue in compacted_queues(&owner).await {
+        for (row, queue) in owner.queues.all_with_kept_files().into_iter().enumerate() {
+            yield_periodically(row, OFFSET_ROWS).await;
             paths.extend(owner.queues.kept_files(&queue).losses().await.unwrap_or_default());
         }
         paths
@@ -276,7 +289,7 @@ pub(super) async fn report_losses(shard: &Rc<Shard>) {
         return;
     };
     let text = format!(
-        "messages were lost from {} compacted files, whose names give their offsets; send those keys again, and then \
+        "messages were lost from {} compacted files, whose names give their offsets; send them again, and then \
          remove {}",
         paths.len(),
         first.display()

@@ -9,6 +9,7 @@ use super::peers;
 use crate::replication::repair::Repair;
 use tracing::warn;
 use uringmq_broker_rules::repair::forced_expiry::{FullMaster, Member, Verdict};
+use uringmq_broker_shard::Shard;
 use uringmq_proto::types::PhyOffset;
 
 /// Whether the segment that ends at `end` may go. `is_forced` says that only a lack of space selects it.
@@ -31,11 +32,15 @@ async fn is_deleted_by_master(repair: &Repair, end: u64) -> bool {
         return true;
     }
     let Some(master) = repair.control.local().registration.master() else {
-        // A slave with only `haMasterAddress` can never ask.
-        let config = repair.shard.config();
-        return !config.controller_mode && config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server;
+        return can_never_ask_master(&repair.shard);
     };
     peers::bounds(repair, &master).await.is_some_and(|log| log.min >= end)
+}
+
+/// Whether this slave knows its master only by `haMasterAddress`.
+pub(crate) fn can_never_ask_master(shard: &Shard) -> bool {
+    let config = shard.config();
+    !config.controller_mode && config.namesrv_addr.0.is_empty() && !config.namesrv_by_address_server
 }
 
 /// Whether a master with peers may delete the segment for lack of space.

@@ -47,7 +47,7 @@ impl Disks {
         let consequence = if shard.is_slave() {
             "this slave keeps what its master has, and stops copying when no space is left"
         } else {
-            "this master will hand over, delete unexpired segments or refuse sends"
+            "this master will hand over, delete segments early or refuse sends"
         };
         let text = format!(
             "the disk of {} is over its limit: {consequence}; free space there, or lower fileReservedTime or \

@@ -1,0 +1,99 @@
+//! Reads the *marks*, which say which of a group's dead letters were sent again.
+//!
+//! A mark lists the offset ranges of dead letters that were sent again. It is a message in a system topic, tagged with
+//! the group and the queue. So it is as durable and as replicated as the dead letters, and stays as long as those that it
+//! lists.
+use crate::delivery::pop::source;
+use crate::delivery::system_queue;
+use std::sync::Arc;
+use uringmq_broker_rules::metadata::generations::remains::Undeleted;
+use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::queues::Queue;
+use uringmq_proto::body::on_call::Redriven;
+use uringmq_proto::message::{self, prop};
+use uringmq_proto::record::{self, Found};
+use uringmq_store::StoreError;
+
+const MARKS_PER_PAGE: usize = 256;
+
+pub(crate) fn tag(group: &str, queue: u32) -> String {
+    format!("{group}@{queue}")
+}
+
+pub(crate) struct Mark {
+    /// Its offset in the queue of the marks.
+    pub offset: u64,
+    pub phy: u64,
+    pub tag: String,
+    pub ranges: Vec<(u64, u64)>,
+}
+
+/// The dead letters of one queue, as far as marks are concerned.
+#[derive(Clone)]
+pub(crate) struct Letters {
+    /// The commit log offset of the first.
+    first_phy: u64,
+    undeleted: Option<Arc<Undeleted>>,
+}
+
+impl Letters {
+    /// The letters from the offset `from` on, or `None` if there are none. Call on the queue's owner.
+    pub(crate) async fn of(owner: &Shard, queue: &Queue, from: u64) -> Result<Option<Self>, StoreError> {
+        if from >= queue.cq.max().0 {
+            return Ok(None);
+        }
+        let first = source::read_from_queue(owner, queue.key, from as i64).await?;
+        // If the record has just expired or is damaged, no mark is ruled out.
+        let first_phy = first.and_then(|bytes| source::log_offset(&bytes)).unwrap_or(0);
+        Ok(Some(Letters { first_phy, undeleted: owner.generations.borrow().undeleted(&queue.topic.name).cloned() }))
+    }
+
+    /// A mark that is older than the first letter may belong to a deleted topic with the same offsets. So may one from a
+    /// time at which another topic had the name of one that was brought back.
+    pub(crate) fn are_meant_by(&self, mark: &Mark) -> bool {
+        mark.phy > self.first_phy && self.undeleted.as_ref().is_none_or(|topic| topic.existed_at(mark.phy))
+    }
+}
+
+/// Reads a page of marks from the offset `from` on, with `only` those of one tag. Also returns where the next page
+/// begins, unless this is the last. Call on the owner of `marks`.
+pub(crate) async fn read_page(
+    owner: &Shard,
+    marks: &Queue,
+    from: u64,
+    only: Option<&str>,
+) -> Result<(Vec<Mark>, Option<u64>), StoreError> {
+    let from = from.max(marks.min());
+    let end = marks.cq.max().0;
+    let mut page = Vec::new();
+    if from >= end {
+        return Ok((page, None));
+    }
+    let mut entries = Vec::new();
+    owner.entries(marks, from, MARKS_PER_PAGE.min((end - from) as usize), &mut entries).await?;
+    let next = entries.last().map(|last| last.end()).filter(|next| *next < end);
+    if only.is_some() {
+        entries.retain(|entry| entry.tags().is_none_or(|code| code == message::tags_code(only)));
+    }
+    for (entry, bytes) in entries.iter().zip(system_queue::records_of(owner, &entries).await) {
+        if let Ok(Found::Record(record)) = record::parse(&bytes?.unwrap_or_default(), false)
+            && let Some(tag) = message::property(record.properties, prop::TAGS)
+            && only.is_none_or(|only| only == tag)
+        {
+            let ranges = serde_json::from_slice::<Redriven>(record.body).unwrap_or_default().ranges;
+            page.push(Mark { offset: entry.base, phy: record.phy_offset as u64, tag: tag.to_owned(), ranges });
+        }
+    }
+    Ok((page, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read() {
+        let mark: Redriven = serde_json::from_slice(br#"{"ranges":[[0,100],[102,103]]}"#).unwrap();
+        assert_eq!((&*tag("billing", 0), mark.ranges), ("billing@0", vec![(0, 100), (102, 103)]));
+    }
+}
