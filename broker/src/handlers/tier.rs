@@ -1,6 +1,6 @@
 //! UringMQ's requests about tiered storage: its status, a verification, and a rewind.
 use crate::handlers::Services;
-use crate::handlers::request::Request;
+use crate::handlers::request::{Answer, Request};
 use crate::tiering::status::status;
 use tracing::info;
 use uringmq_broker_shard::base::error::{BrokerError, tier_failed};
@@ -11,8 +11,8 @@ use uringmq_proto::headers::{Header, HeaderError};
 use uringmq_tier::Consent;
 
 /// Handles `GET_TIER_STATUS` on shard 0.
-pub(crate) async fn tier_status(services: &Services, _: &Request<'_>) -> Result<Response, BrokerError> {
-    Ok(Response::ok().body(serde_json::to_vec(&status(&services.shard).await).expect("serializable")))
+pub(crate) fn tier_status(services: &Services, _: &Request<'_>) -> Result<Answer, BrokerError> {
+    Ok(Response::ok().body(serde_json::to_vec(&status(&services.shard)).expect("serializable")).into())
 }
 
 /// Handles `MANAGE_TIER` on shard 0.

@@ -4,7 +4,6 @@ use crate::handlers::Services;
 use crate::handlers::client::{body, json_answer};
 use crate::handlers::request::{Answer, Request};
 use crate::handlers::{lifecycle, resize};
-use crate::tiering::retention;
 use std::sync::Arc;
 use tracing::{info, warn};
 use uringmq_broker_rules::metadata::topics::{TopicError, config_of_header, queues_of};
@@ -60,9 +59,8 @@ pub(super) async fn create_all(
     } else {
         control.changes_saved().await?;
     }
-    let warning_of =
-        |topic: &TopicConfig| retention::warning(shard, topic).or_else(|| attributes::aliases_warning(topic));
-    let warning = changed.iter().find_map(|name| warning_of(&control.topics.borrow().get(name)?.config));
+    let warning =
+        changed.iter().find_map(|name| attributes::aliases_warning(&control.topics.borrow().get(name)?.config));
     Ok(Response { remark: warning.inspect(|text| warn!("{text}")).map(Into::into), ..Response::ok() })
 }
 

@@ -4,13 +4,9 @@
 //! backup, and consumers cannot read them there.
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::names;
 use uringmq_tier::Retention;
-
-/// Ten years.
-const REDRIVEN_RETENTION_HOURS: u32 = 10 * 8760;
 
 /// Whether this is a system topic of pending work: timer, delayed, half or op messages, or POP records.
 pub(super) fn is_waiting_topic(name: &str) -> bool {
@@ -30,9 +26,9 @@ pub(super) fn of(shard: &Shard, name: &str) -> Retention {
 pub(super) fn of_config(shard: &Shard, name: &str, config: Option<&TopicConfig>) -> Retention {
     match config {
         _ if name == names::STATE_LOG_TOPIC => Retention::Hours(0),
-        // This topic records which dead letters were resent. Its records must outlive those dead letters, whose topics
-        // can have a long retention of their own.
-        _ if name == names::REDRIVEN_TOPIC => Retention::Hours(REDRIVEN_RETENTION_HOURS),
+        // This topic records which dead letters were resent. Its records must outlive those dead letters, which have
+        // no time limit while an earlier one is owed.
+        _ if name == names::REDRIVEN_TOPIC => Retention::Hours(u32::MAX),
         _ if is_waiting_topic(name) => Retention::ForRestore,
         Some(topic) if attributes::reserve_hours(topic) == Some(0) => Retention::Hours(0),
         // A compaction topic is not readable from the tier, because the tier still has the messages that compaction
@@ -48,27 +44,4 @@ pub(super) fn of_config(shard: &Shard, name: &str, config: Option<&TopicConfig>)
 pub(super) fn grace_hours(shard: &Shard) -> u32 {
     let config = shard.config();
     config.group.stored.load().table.tier_grace.unwrap_or_default().hours.max(config.tier_grace_hours)
-}
-
-/// Returns a warning if the topic sets `reserve.time` although tiered storage is off.
-pub(crate) fn warning(shard: &Shard, topic: &TopicConfig) -> Option<String> {
-    if attributes::reserve_hours(topic)? == 0 || shard.tier().is_some() {
-        return None;
-    }
-    Some(format!("reserve.time of topic {} has no effect, because tieredStoreUrl is not set", topic.topic_name))
-}
-
-/// The [`warning`] for the first topic that has one.
-pub(super) async fn first_warning(shard: &Shard) -> Option<String> {
-    if shard.tier().is_some() {
-        return None;
-    }
-    for (index, topic) in shard.each_topic().enumerate() {
-        yield_periodically(index, STATISTICS_ROWS).await;
-        let found = warning(shard, &topic.config);
-        if found.is_some() {
-            return found;
-        }
-    }
-    None
 }

@@ -4,7 +4,7 @@
 //! The *manifest* lists what the tier has. A store keeps a copy of it, and so can start while the bucket is
 //! unreachable.
 use super::host::ShardZero;
-use super::{binding, read_only, restore, retention};
+use super::{binding, read_only, restore};
 use crate::tiering::Tiering;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
@@ -171,15 +171,7 @@ pub(crate) fn start(tiering: &'static Tiering, shard_zero: flume::Sender<Msg>) {
     if shard.config().tier.is_read_only {
         shard.findings.set("readOnlyStore", Level::Warning, read_only::NOTICE);
     }
-    let Some(tier) = shard.tier() else {
-        spawn_local(async move {
-            if let Some(text) = retention::first_warning(shard).await {
-                warn!("{text}");
-            }
-        })
-        .detach();
-        return;
-    };
+    let Some(tier) = shard.tier() else { return };
     let epoch = tiering.replicas.as_ref().map_or(0, |replicas| replicas.view_at_start.epoch.max(0) as u32);
     let address = shard.config().broker_addr(shard.store_host.port());
     tier.start(

@@ -12,9 +12,8 @@ fn of_tier(shard: &Shard) -> Option<TierStatus> {
     Some(status)
 }
 
-/// Returns the status of tiered storage. If that is off, the location is empty, and the only possible problem is a
-/// topic that sets `reserve.time`.
-pub(crate) async fn status(shard: &Shard) -> TierStatus {
+/// Returns the status of tiered storage. If that is off, the location is empty.
+pub(crate) fn status(shard: &Shard) -> TierStatus {
     let mut status = of_tier(shard).unwrap_or_default();
     if let Some(tier) = shard.tier() {
         tier.add_removals(&mut status, retention::grace_hours(shard), shard.now_ms());
@@ -22,7 +21,6 @@ pub(crate) async fn status(shard: &Shard) -> TierStatus {
             .into_iter()
             .find_map(|kind| shard.findings.text(kind));
     }
-    status.problem = status.problem.or(retention::first_warning(shard).await);
     status
 }
 

@@ -308,8 +308,7 @@ fn of_finding(subject: &str, key: &str, value: &str) -> Option<Check> {
 fn of_tier(subject: &str, status: TierStatus) -> Option<Check> {
     let lag = format!("{} lacks the last {} s ({} bytes)", status.location, status.lag_ms / 1000, status.lag_bytes);
     if status.location.is_empty() {
-        // A broker without a tier has a problem only if a topic's attribute needs one.
-        return Some(Check::warn(subject, status.problem?, "Set tieredStoreUrl, or remove the attribute."));
+        return None;
     }
     Some(match status.problem {
         Some(problem) => {
@@ -341,7 +340,7 @@ fn of_broker(subject: &str, node: &Node, (asked_ms, answered_ms): (i64, i64)) ->
     let mut checks = Vec::new();
     for disk in &node.disks {
         let text = format!("the disk of {} is {:.0} % full", disk.path, disk.used * 100.0);
-        let remedy = "Add space, or lower fileReservedTime. By default, unexpired messages are deleted from 85 %, and sends refused from 90 %.";
+        let remedy = "Add space, remove other files, or free what holds the most: see diskBytes in uringmq admin top. By default, sends are refused from 90 %.";
         checks.push(if disk.used >= DISK_FAIL_RATIO {
             Check::fail(subject, text, remedy)
         } else {

@@ -27,18 +27,6 @@ fn status_verification_doctor_and_metrics_show_a_sound_tier() {
 }
 
 #[test]
-fn reserve_time_without_a_tier_warns() {
-    let mut server = Server::start("tiering-off", "");
-    let line = format!("updateTopic -b {} -t T -a +reserve.time=24", server.broker);
-    assert!(admin(&server, &line).said().contains("tieredStoreUrl is not set"));
-    server.kill_and_start();
-    assert!(eventually(|| server.log().matches("reserve.time of topic T has no effect").count() == 2));
-    let is_warning = |line: &str| line.starts_with("warn") && line.contains("reserve.time");
-    assert!(eventually(|| admin(&server, "doctor").said().lines().any(is_warning)));
-    assert!(admin(&server, "tier status").said().contains("no broker has tiered storage"));
-}
-
-#[test]
 fn a_wrong_location_is_named_without_its_secret() {
     let mut server = stopped("wrong", "");
     let settings = server.settings.clone();
