@@ -1,5 +1,5 @@
 //! Implements `uringmq store restore`, which builds a store from the tier. The new store gets the metadata tables, the
-//! files of compaction topics, and a new commit log with the pending messages (timer, delayed, half and POP records).
+//! queues' kept files, and a new commit log with the pending messages (timer, delayed, half and POP records).
 //! All other messages stay in the tier, and are read from there. The result is an ordinary store, so the code that
 //! delivers pending messages never has to read the tier.
 //!
@@ -7,8 +7,10 @@
 //! [`restore`] has the steps. Only the last one changes the tier, by making the new store its owner. A read-only
 //! restore leaves that out.
 #![expect(clippy::disallowed_methods, reason = "runs in the offline tool, not on a shard")]
+mod kept;
 mod light;
 mod new_log;
+mod reader;
 mod settings;
 mod tables;
 mod waiting;
@@ -162,7 +164,7 @@ pub fn restore(
     let mut tables = Tables::of(snapshot)?;
     settings::complete(&mut config, &tier, &tables).map_err(at(root))?;
 
-    // Download the compacted files, and the rounds in which messages may still wait.
+    // Download the kept files, and the rounds in which messages may still wait.
     if let Some(unsettled) = &tables.positions.unsettled {
         backup.retain_rounds(|round| unsettled.touches(round));
     }
@@ -186,7 +188,7 @@ pub fn restore(
     let (timers, delayed) = waiting.copy_to(&mut log)?;
     let logged_queues = log.finish()?;
     let tiered_messages = tables.continue_after(&tier, &logged_queues, config.tier_hours);
-    tables.cover_opt_outs(root)?;
+    kept::complete(&tier, &tables, backup.kept_ends(), &logged_queues, root)?;
     let (topics, groups) = tables.write(root)?;
     let group = write_group_id(root, &backup, options)?;
     if options.is_read_only {

@@ -10,17 +10,20 @@ use crate::cache::{fetch, fetch_root, runs};
 use crate::error::{Malformed, Result, TierError};
 use crate::format::block::Block;
 use crate::format::pack::{Directory, PackRef};
+use crate::format::row::QueueId;
 use crate::format::section;
 use crate::host::Snapshot;
 use crate::loss::Loss;
 use crate::manifest::change::Change;
 use crate::manifest::owner::Owner;
+use crate::manifest::set_aside::ends_of;
 use crate::manifest::state::{Claim, CompactedFile, State};
 use crate::manifest::{commits, history, salvage};
 use crate::membership::Part;
 use crate::tier::Tier;
 use crate::{heartbeat, restorable, verify};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Component, Path};
@@ -182,7 +185,12 @@ impl Backup<'_> {
         })
     }
 
-    /// Writes the files of compaction topics into the store. The caller syncs them.
+    /// The queues that have kept files, each with the offset at which those end.
+    pub fn kept_ends(&self) -> BTreeMap<QueueId, u64> {
+        ends_of(self.files().map(|file| &file.identity))
+    }
+
+    /// Writes the kept files into the store. The caller syncs them.
     pub fn write_compacted(&self, advance: &dyn Fn(u64)) -> Result<()> {
         for file in self.files() {
             if !Path::new(&file.identity.path).components().all(|part| matches!(part, Component::Normal(_))) {

@@ -1,4 +1,4 @@
-//! Reads the messages of a compaction topic: to replace a file that a broker has lost, or to bring back a deleted
+//! Reads backed-up messages: to replace a kept file that a broker has lost, or to bring back a deleted compaction
 //! topic, which [`crate::manifest::set_aside`] keeps.
 //!
 //! The tier has such a topic in two parts: the compacted files that the snapshot lists, and the newer records, which

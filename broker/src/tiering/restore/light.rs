@@ -8,26 +8,20 @@
 //! parents' records in their old order.
 use super::RestoreError;
 use super::new_log::NewLog;
+use super::reader::{Reader, Stored};
 use super::tables::Tables;
 use super::waiting::parse;
 use crate::tiering::snapshot::{Ends, Positions};
-use futures_lite::future::block_on;
 use hashbrown::HashMap;
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
-use std::time::Duration;
+use std::collections::BinaryHeap;
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::derived::dispatch;
-use uringmq_tier::{Cursor, QueueId, Tier, TierError};
-
-const READ_RECORDS: usize = 64;
-/// A read of the tier times out as early as a client's must, so a slow link needs several.
-const READ_ATTEMPTS: usize = 30;
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+use uringmq_tier::{Tier, TierError};
 
 /// Appends the records to `log`, in their original order.
 pub(super) fn copy(tier: &Tier, tables: &Tables, config: &BrokerConfig, log: &mut NewLog) -> Result<(), RestoreError> {
@@ -54,7 +48,7 @@ pub(super) fn copy(tier: &Tier, tables: &Tables, config: &BrokerConfig, log: &mu
     for (index, reader) in readers.iter_mut().enumerate() {
         next.extend(reader.next()?.map(|found| Reverse((found, index))));
     }
-    while let Some(Reverse(((_, bytes), index))) = next.pop() {
+    while let Some(Reverse((Stored { bytes, .. }, index))) = next.pop() {
         if let Some(record) = parse(&bytes) {
             queues.append(&record, log)?;
         }
@@ -90,7 +84,7 @@ impl LightQueues<'_> {
     /// Reads a parent queue to update `begins`. Returns the offset of its first record that names a light queue.
     fn survey(&mut self, mut reader: Reader<'_>) -> Result<Option<u64>, TierError> {
         let mut first = None;
-        while let Some((phy, bytes)) = reader.next()? {
+        while let Some(Stored { phy, bytes, .. }) = reader.next()? {
             let Some(record) = parse(&bytes) else { continue };
             for (queue, offset) in places(&record) {
                 first.get_or_insert(record.queue_offset as u64);
@@ -115,7 +109,12 @@ impl LightQueues<'_> {
     fn append(&self, record: &Record<'_>, log: &mut NewLog) -> Result<(), RestoreError> {
         let places = places(record);
         let kept = places.iter().filter(|(queue, offset)| self.has(queue, *offset, record.phy_offset as u64));
-        let (queues, offsets): (Vec<_>, Vec<_>) = kept.map(|(queue, offset)| (*queue, offset.to_string())).unzip();
+        let (mut queues, mut offsets) = (Vec::new(), Vec::new());
+        for (queue, offset) in kept {
+            log.add_entry(queue, 0, *offset);
+            queues.push(*queue);
+            offsets.push(offset.to_string());
+        }
         if queues.len() == places.len() {
             return log.append(record);
         }
@@ -130,52 +129,5 @@ impl LightQueues<'_> {
             message::push_property(&mut properties, prop::INNER_MULTI_QUEUE_OFFSET, &offsets.join(","));
         }
         log.append(&Record { properties: &properties, ..*record })
-    }
-}
-
-/// Reads a queue from the tier.
-struct Reader<'t> {
-    tier: &'t Tier,
-    id: QueueId,
-    offset: u64,
-    cursor: Option<Cursor>,
-    ready: VecDeque<(u64, Vec<u8>)>,
-}
-
-impl<'t> Reader<'t> {
-    fn new(tier: &'t Tier, id: &QueueId, offset: u64) -> Self {
-        Reader { tier, id: id.clone(), offset, cursor: None, ready: VecDeque::new() }
-    }
-
-    /// Returns the next record's old commit log offset and its bytes.
-    fn next(&mut self) -> Result<Option<(u64, Vec<u8>)>, TierError> {
-        let mut attempts = 1;
-        while self.ready.is_empty()
-            && let Err(error) = self.fetch()
-        {
-            match error {
-                // The history is restored without a lost pack, and so are the light queues.
-                TierError::Missing(_) => self.offset += 1,
-                _ if error.is_transient() && attempts < READ_ATTEMPTS => {
-                    attempts += 1;
-                    std::thread::sleep(RETRY_PAUSE);
-                }
-                _ => return Err(error),
-            }
-        }
-        Ok(self.ready.pop_front())
-    }
-
-    fn fetch(&mut self) -> Result<(), TierError> {
-        let read = self.tier.read(self.id.clone(), self.offset, READ_RECORDS, self.cursor.take());
-        let Some(batch) = block_on(read)? else { return Ok(()) };
-        for entry in &batch.entries {
-            let mut bytes = Vec::new();
-            batch.cursor.copy_record(entry.base, &mut bytes);
-            self.ready.push_back((entry.phy.0, bytes));
-            self.offset = entry.end();
-        }
-        self.cursor = Some(batch.cursor);
-        Ok(())
     }
 }

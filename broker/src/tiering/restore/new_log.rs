@@ -1,6 +1,6 @@
 //! Writes the commit log of a restored store. The broker's recovery builds the queues and the index from it.
 use super::{RestoreError, at};
-use hashbrown::HashSet;
+use hashbrown::HashMap;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -9,14 +9,16 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Checksums, NewRecord, Record};
 
+/// The offset of each queue's first entry, by topic and queue id.
+pub(super) type Firsts = HashMap<(String, u32), u64>;
+
 pub(super) struct NewLog {
     dir: PathBuf,
     segment_bytes: u64,
     checksums: Checksums,
     end: u64,
     file: BufWriter<File>,
-    /// The queues that have a record, by topic and id.
-    queues: HashSet<(String, u32)>,
+    firsts: Firsts,
 }
 
 fn create_segment(dir: &Path, start: u64, bytes: u64) -> Result<BufWriter<File>, RestoreError> {
@@ -32,7 +34,7 @@ impl NewLog {
         checksums: Checksums,
     ) -> Result<Self, RestoreError> {
         let file = create_segment(dir, start, segment_bytes)?;
-        Ok(NewLog { dir: dir.to_owned(), segment_bytes, checksums, end: start, file, queues: HashSet::new() })
+        Ok(NewLog { dir: dir.to_owned(), segment_bytes, checksums, end: start, file, firsts: Firsts::new() })
     }
 
     /// Appends a copy of the record `of`, keeping its queue offset and store time.
@@ -77,17 +79,22 @@ impl NewLog {
         record::patch(&mut bytes, of.queue_offset as u64, self.end, of.store_timestamp_ms);
         self.file.write_all(&bytes).map_err(at(&self.dir))?;
         self.end += size as u64;
-        self.queues.insert((of.topic.to_owned(), copy.queue_id));
+        self.add_entry(of.topic, copy.queue_id, of.queue_offset as u64);
         Ok(())
+    }
+
+    /// Records that a queue gets an entry at `offset`. [`NewLog::append`] does so for a record's own queue.
+    pub(crate) fn add_entry(&mut self, topic: &str, queue: u32, offset: u64) {
+        self.firsts.entry((topic.to_owned(), queue)).or_insert(offset);
     }
 
     pub(crate) fn end(&self) -> u64 {
         self.end
     }
 
-    /// Returns the queues that have a record.
-    pub(crate) fn finish(mut self) -> Result<HashSet<(String, u32)>, RestoreError> {
+    /// Returns the queues that have an entry.
+    pub(crate) fn finish(mut self) -> Result<Firsts, RestoreError> {
         self.file.flush().map_err(at(&self.dir))?;
-        Ok(self.queues)
+        Ok(self.firsts)
     }
 }

@@ -1,19 +1,19 @@
 //! Builds the metadata tables of a restored store. They come from the tier's snapshot, extended with the topics and
 //! queue offsets that were uploaded after it.
+use super::new_log::Firsts;
 use super::{RestoreError, at};
 use crate::control::{generations, table_file};
 use crate::tiering::snapshot::{GENERATIONS, OFFSETS, POSITIONS, Positions, table_names};
 use hashbrown::HashSet;
 use std::collections::BTreeMap;
 use std::path::Path;
-use uringmq_broker_rules::metadata::attributes::{self, RESERVE_TIME};
+use uringmq_broker_rules::metadata::attributes::RESERVE_TIME;
 use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::store_files;
 use uringmq_proto::{body, fastjson, names};
-use uringmq_store::derived::compaction;
 use uringmq_store::state::journal::{self, Journaled};
 use uringmq_tier::{Snapshot, Tier};
 
@@ -31,6 +31,8 @@ pub(super) struct Tables {
     offsets: Vec<(&'static str, ConsumerOffsetTable)>,
     pub positions: Positions,
     pub generations: Generations,
+    /// The queues, by topic and id, whose topic was deleted and created again after the snapshot.
+    pub restarted: HashSet<(String, u32)>,
 }
 
 fn parse<T, E: ToString>(
@@ -78,6 +80,7 @@ impl Tables {
             offsets,
             positions: parse(&files, POSITIONS, |text| serde_json::from_slice(text))?.unwrap_or_default(),
             generations: parse(&files, GENERATIONS, generations::parse)?.unwrap_or_default(),
+            restarted: HashSet::new(),
             files,
         })
     }
@@ -90,23 +93,23 @@ impl Tables {
     /// Sets the next offset of every queue to follow its last message in the tier. Queues in `logged` are left out,
     /// because they have records in the new commit log, from which recovery derives it. Returns the number of messages
     /// in the tier.
-    pub(crate) fn continue_after(&mut self, tier: &Tier, logged: &HashSet<(String, u32)>, default_hours: u32) -> u64 {
+    pub(crate) fn continue_after(&mut self, tier: &Tier, logged: &Firsts, default_hours: u32) -> u64 {
         let ends = &mut self.positions.ends;
         let mut messages = 0;
-        let mut restarted = HashSet::new();
         // The queues of timer and delayed messages are renumbered from 0, and the state log starts empty.
         ends.retain(|topic, _| {
             ![names::WHEEL_TIMER_TOPIC, names::SCHEDULE_TOPIC, names::STATE_LOG_TOPIC].contains(&&**topic)
         });
         for (id, row) in tier.rows() {
-            messages += row.end.saturating_sub(row.min);
             let end = ends.entry(id.topic.clone()).or_default().entry(id.queue).or_default();
             let began_after_snapshot = row.begins >= self.log_end;
             // If it reuses offsets, the topic was deleted and created again.
             if began_after_snapshot && row.min < *end {
-                restarted.insert((id.topic.to_string(), id.queue as i32));
+                self.restarted.insert((id.topic.to_string(), id.queue));
+                self.generations.clear_floor(&id.topic, id.queue);
                 *end = 0;
             }
+            messages += row.end.saturating_sub(row.min.max(self.generations.floor(&id.topic, id.queue)));
             *end = row.end.max(*end);
             if names::is_light_queue(&id.topic) {
                 continue; // it has no configuration
@@ -118,46 +121,26 @@ impl Tables {
                 topic.write_queue_nums = topic.write_queue_nums.max(id.queue as i32 + 1);
             }
         }
-        for (topic, queue) in logged {
+        // A light queue's last entries may be missing, because their records' topic opts out.
+        for (topic, queue) in logged.keys().filter(|(topic, _)| !names::is_light_queue(topic)) {
             if let Some(ends) = ends.get_mut(topic.as_str()) {
                 ends.remove(queue);
             }
         }
-        self.rewind_consumers(&restarted);
+        self.rewind_consumers();
         messages
     }
 
-    /// Sets every group's offset to 0 in these queues, given by topic and id.
-    fn rewind_consumers(&mut self, restarted: &HashSet<(String, i32)>) {
+    /// Sets every group's offset to 0 in the queues that have restarted.
+    fn rewind_consumers(&mut self) {
         for (name, queues) in self.offsets.iter_mut().flat_map(|(_, table)| &mut table.offset_table) {
             let topic = names::split_topic_group(name).map_or("", |(topic, _)| topic);
             for (queue, offset) in queues.iter_mut() {
-                if restarted.contains(&(topic.to_owned(), *queue)) {
+                if self.restarted.contains(&(topic.to_owned(), *queue as u32)) {
                     *offset = 0;
                 }
             }
         }
-    }
-
-    /// A compaction topic with `reserve.time=0` opts out of the tier, and so is restored empty. This gives it an empty
-    /// file for its earlier offsets, which would otherwise count as lost from the disk.
-    pub(crate) fn cover_opt_outs(&self, root: &Path) -> Result<(), RestoreError> {
-        let opts_out = |topic| attributes::is_compaction(topic) && attributes::reserve_hours(topic) == Some(0);
-        // The names come from the bucket, and become paths.
-        let is_wanted =
-            |name: &str| !name.contains(['/', '.']) && self.topics.topic_config_table.get(name).is_some_and(opts_out);
-        for (topic, ends) in self.positions.ends.iter().filter(|(name, _)| is_wanted(name)) {
-            for (queue, end) in ends {
-                let dir = root.join(compaction::DIR).join(&**topic).join(queue.to_string());
-                let (name, contents) = compaction::empty_run(*end);
-                if !dir.exists() {
-                    std::fs::create_dir_all(&dir)
-                        .and_then(|()| std::fs::write(dir.join(name), contents))
-                        .map_err(at(&dir))?;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Writes `config/`, and returns the numbers of topics and groups.
@@ -165,6 +148,9 @@ impl Tables {
         // The file names come from the bucket and are not trusted, so write only known tables.
         self.files.retain(|name, _| table_names().any(|known| known == *name));
         self.files.extend(self.offsets.iter().map(|(name, table)| (name.to_string(), fastjson::to_vec_pretty(table))));
+        if let Some(text) = self.files.get_mut(GENERATIONS) {
+            *text = serde_json::to_vec(&self.generations).expect("numbers and texts");
+        }
         self.files.insert(TopicConfigSerializeWrapper::FILE.into(), fastjson::to_vec_pretty(&self.topics));
         self.files.insert(SubscriptionGroupWrapper::FILE.into(), fastjson::to_vec_pretty(&self.groups));
         self.files.insert(

@@ -10,6 +10,8 @@
 //! In this file, `log` is the parts of the commit log in which the deleted topic existed.
 use super::state::{CompactedFile, FileIdentity, SnapshotRef};
 use crate::format::object::ObjectRef;
+use crate::format::row::QueueId;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use uringmq_store::derived::compaction;
 
@@ -32,6 +34,21 @@ impl FileIdentity {
     pub(crate) fn topic(&self) -> &str {
         self.path.rsplit('/').nth(2).unwrap_or_default()
     }
+
+    /// The queue of a file that is not set aside.
+    pub(crate) fn queue(&self) -> Option<QueueId> {
+        Some(QueueId { topic: self.topic().into(), queue: self.place()?.0 })
+    }
+}
+
+/// The offset at which the last of each queue's `files` ends. None of them may be set aside.
+pub(crate) fn ends_of<'f>(files: impl IntoIterator<Item = &'f FileIdentity>) -> BTreeMap<QueueId, u64> {
+    let mut ends = BTreeMap::new();
+    for (queue, (_, offsets)) in files.into_iter().filter_map(|file| file.queue().zip(file.place())) {
+        let end = ends.entry(queue).or_insert(0);
+        *end = offsets.end.max(*end);
+    }
+    ends
 }
 
 impl CompactedFile {

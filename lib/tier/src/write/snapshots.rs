@@ -1,30 +1,26 @@
-//! Uploads a snapshot of the broker's state, together with the files of compaction topics that are new since the
-//! previous snapshot.
+//! Uploads a snapshot of the broker's state, together with the kept files that are new since the previous snapshot.
 //!
-//! A *snapshot* holds the broker's tables, for a restore, and lists the compacted files. The writer uploads one at a
-//! time, and commits it only once the tier has the commit log up to the snapshot's end. Topic deletions reach the
+//! A *snapshot* holds the broker's tables, for a restore, and lists the kept files (`kept.rs`). The writer uploads one
+//! at a time, and commits it only once the tier has the commit log up to the snapshot's end. Topic deletions reach the
 //! manifest in that same commit.
 //!
 //! A snapshot must not replace a good backup by a worse one. So it goes on listing the former files of a queue whose
 //! files on disk are damaged or missing ([`keep_lacking`]), and of a deleted topic that can be brought back
 //! ([`set_aside`]).
-use crate::error::{Result, TierError, blocking};
-use crate::format::object::{Built, Kind, Namer, ObjectId, ObjectWriter};
+use super::kept;
+use crate::error::{Result, blocking};
+use crate::format::object::{Kind, Namer, ObjectId, ObjectWriter};
 use crate::format::section;
-use crate::host::{Generation, Host, Retention, Snapshot};
+use crate::host::{Generation, Host, Snapshot};
 use crate::lost::is_of_snapshot;
 use crate::manifest::change::Change;
+use crate::manifest::set_aside::ends_of;
 use crate::manifest::state::{CompactedFile, FileIdentity, SnapshotRef, State};
 use crate::replica::Replica;
 use hashbrown::{HashMap, HashSet};
-use std::io::ErrorKind;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use uringmq_store::derived::compaction;
-
-const PIECE_BYTES: usize = 1 << 20;
 
 /// A snapshot that is in the bucket, and waits until the tier has the log up to `log_end`.
 pub(crate) struct Uploaded {
@@ -60,7 +56,7 @@ impl Snapshots {
     }
 
     /// Uploads `snapshot` and stores it in `pending`. Leaves `pending` unchanged if nothing has changed since the last
-    /// upload, or if compaction or a deletion removes a file during this one.
+    /// upload, or if a file is removed during this one.
     pub(crate) async fn upload(
         &mut self,
         replica: &Replica,
@@ -73,7 +69,7 @@ impl Snapshots {
         let root = &replica.store_root;
         let state = replica.state();
         let lost = replica.lost.objects();
-        let files = list_wanted(root, host).await?;
+        let files = kept::list_wanted(root, host).await?;
         let deleted = host.deleted_compacted().await?;
         let last_deletion = snapshot.deletions.iter().map(|(_, at)| *at).max();
         let is_after_snapshot = |part: &Range<u64>| last_deletion.is_none_or(|last| part.end > last);
@@ -94,24 +90,34 @@ impl Snapshots {
         let former = former_files(replica, host, &snapshot).await?;
         let backed_up = Coverage::of(&former);
         let mut compacted = Vec::with_capacity(files.len());
+        // One object serves all new empty runs, of which each queue that is being consumed has one.
+        let mut empty = None;
         for identity in &files {
             if let Some(file) = known.get(identity).copied().or_else(|| self.unfinished.get(identity)) {
                 compacted.push(file.clone());
                 continue;
             }
-            let path = root.join(&identity.path);
+            if let Some(object) = empty
+                && kept::is_empty_run(identity)
+            {
+                compacted.push(CompactedFile { identity: identity.clone(), object });
+                continue;
+            }
             let id = namer.next(Kind::Compacted, snapshot.log_end);
-            let Some((built, is_intact)) = blocking(move || encode_file(&path, id)).await?? else { return Ok(()) };
+            let Some((built, is_intact)) = kept::encode(root, host, identity, id).await? else { return Ok(()) };
             // Leave a damaged file out if the last snapshot covers its offsets. `keep_lacking` then keeps those files.
             if !is_intact && backed_up.has_all_of(identity) {
                 continue;
             }
             bucket.put(&id.name(), built.payload).await?;
+            if kept::is_empty_run(identity) {
+                empty = Some(built.object);
+            }
             compacted.push(CompactedFile { identity: identity.clone(), object: built.object });
             self.unfinished.insert(identity.clone(), compacted[compacted.len() - 1].clone());
         }
-        // If compaction has changed the files meanwhile, the next attempt uploads only the new ones.
-        if list_wanted(root, host).await? != files {
+        // The next attempt uploads only the new files.
+        if kept::is_outdated(root, host, &files).await? {
             return Ok(());
         }
         keep_lacking(&mut compacted, former);
@@ -196,8 +202,8 @@ impl Coverage {
     }
 }
 
-/// Compaction never leaves an offset uncovered, so a queue whose `files` cover less than its `former` ones has lost a
-/// file. It keeps the former ones, in place of those that overlap them, until the broker has repaired it.
+/// Neither compaction nor a release leaves an offset uncovered, so a queue whose `files` cover less than its `former`
+/// ones has lost a file. It keeps the former ones, in place of those that overlap them, until it is repaired.
 fn keep_lacking(files: &mut Vec<CompactedFile>, mut former: Vec<CompactedFile>) {
     let on_disk = Coverage::of(files);
     let lost = former.iter().map(|file| &file.identity).filter(|file| !on_disk.has_all_of(file));
@@ -209,7 +215,7 @@ fn keep_lacking(files: &mut Vec<CompactedFile>, mut former: Vec<CompactedFile>) 
     files.sort_by(|one, other| one.identity.cmp(&other.identity));
 }
 
-/// The files of the last snapshot that the bucket still has, and whose topics `snapshot` still backs up.
+/// The files of the last snapshot that the bucket still has, and whose queues are still backed up.
 async fn former_files(replica: &Replica, host: &dyn Host, snapshot: &Snapshot) -> Result<Vec<CompactedFile>> {
     let mut files = replica.state().snapshot.as_ref().map(|former| former.compacted.clone()).unwrap_or_default();
     let lost = replica.lost.objects();
@@ -217,13 +223,9 @@ async fn former_files(replica: &Replica, host: &dyn Host, snapshot: &Snapshot) -
     let deletions: HashMap<&str, u64> = snapshot.deletions.iter().map(|(name, at)| (&**name, *at)).collect();
     files.retain(|file| file.is_live(*deletions.get(file.identity.topic()).unwrap_or(&0)));
     files.retain(|file| !lost.contains(&file.object));
-    let topics = files.iter().map(|file| file.identity.topic().into()).collect();
-    let retentions = host.retentions(topics).await?;
-    Ok(files
-        .into_iter()
-        .zip(retentions)
-        .filter_map(|(file, of)| (of == Retention::ForRestore).then_some(file))
-        .collect())
+    let wanted = kept::wanted_queues(host, ends_of(files.iter().map(|file| &file.identity))).await?;
+    files.retain(|file| file.identity.queue().is_some_and(|queue| wanted.contains(&queue)));
+    Ok(files)
 }
 
 /// The files that `snapshot` lists for a deleted compaction topic; `manifest/set_aside.rs` describes them. The last is
@@ -259,60 +261,4 @@ async fn set_aside(
         files.push(CompactedFile::keeping_packs(topic, log, from, empty.object));
     }
     Ok(files)
-}
-
-/// As [`list`], without the topics that opt out or are being deleted.
-async fn list_wanted(root: &Path, host: &dyn Host) -> Result<Vec<FileIdentity>> {
-    let files = list(root).await?;
-    let topics = files.iter().map(|file| file.topic().into()).collect();
-    let retentions = host.retentions(topics).await?;
-    let is_wanted = |retention| !matches!(retention, Retention::Hours(0) | Retention::Unknown);
-    Ok(files.into_iter().zip(retentions).filter_map(|(file, of)| is_wanted(of).then_some(file)).collect())
-}
-
-/// The finished files of all compaction topics, sorted.
-async fn list(root: &Path) -> Result<Vec<FileIdentity>> {
-    let root = root.to_owned();
-    let list = move || {
-        let mut paths = vec![PathBuf::from(compaction::DIR)];
-        // The directories of topics, then those of queues, then the files.
-        for _ in 0..3 {
-            paths = paths.iter().map(|dir| entries_of(&root, dir)).collect::<Result<Vec<_>>>()?.concat();
-        }
-        let identify = |path: PathBuf| {
-            if !compaction::is_run(path.file_name()?.to_str()?) {
-                return None;
-            }
-            let metadata = std::fs::metadata(root.join(&path)).ok()?;
-            let modified_ns = i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec());
-            Some(FileIdentity { path: path.to_str()?.to_owned(), bytes: metadata.len(), modified_ns })
-        };
-        let mut files = Vec::from_iter(paths.into_iter().filter_map(identify));
-        files.sort_unstable();
-        Ok(files)
-    };
-    blocking(list).await?
-}
-
-fn entries_of(root: &Path, dir: &Path) -> Result<Vec<PathBuf>> {
-    let entries =
-        std::fs::read_dir(root.join(dir)).and_then(|all| all.map(|entry| Ok(dir.join(entry?.file_name()))).collect());
-    match entries {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Vec::new()),
-        entries => entries.map_err(|error| TierError::file("list", &root.join(dir), &error)),
-    }
-}
-
-/// Builds an object from a file, with one section per `PIECE_BYTES` and an empty root section, and says whether the
-/// file's checksums hold. Returns `None` if the file no longer exists.
-fn encode_file(path: &Path, id: ObjectId) -> Result<Option<(Built, bool)>> {
-    let bytes = match std::fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        read => read.map_err(|error| TierError::file("read", path, &error))?,
-    };
-    let mut out = ObjectWriter::default();
-    for piece in bytes.chunks(PIECE_BYTES) {
-        out.push(piece);
-    }
-    Ok(Some((out.finish(id, &[]), compaction::records_of(&bytes).is_some())))
 }
