@@ -5,7 +5,7 @@
 //! so the table of generations keeps its *remains*: its configuration, and the parts of the log in which it existed.
 //! After that period the deletion is *final*, and the tier *erases* the messages. A topic with a retention of 0 hours
 //! *opts out*: its messages are not uploaded.
-use super::{queue_start, retention, snapshot, status};
+use super::{bounds, queue_start, retention, snapshot, status};
 use crate::replication::peers::calls::followed_master;
 use crate::replication::repair::undeleted;
 use crate::tiering::Tiering;
@@ -28,7 +28,7 @@ use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::codes::request;
 use uringmq_proto::types::PhyOffset;
-use uringmq_tier::{Clocks, Host, Progress, QueueId, Retention, Snapshot, TierError};
+use uringmq_tier::{Clocks, Host, OffsetOf, Progress, QueueId, Retention, Snapshot, TierError};
 
 pub(super) struct ShardZero {
     pub inbox: flume::Sender<Msg>,
@@ -96,7 +96,7 @@ async fn is_uploading(tiering: &Tiering, address: Option<Arc<str>>) -> Option<bo
     let shard = &tiering.shard;
     const TIMEOUT: Duration = Duration::from_secs(3);
     // A master that knows fewer commits than its slave may have been fenced without noticing.
-    let commit_min = if address.is_none() { status::status(shard).await.commit } else { 0 };
+    let commit_min = if address.is_none() { status::status(shard).commit } else { 0 };
     let address = address.or_else(|| Some(followed_master(tiering.control.local())?.broker.into()))?;
     let name = &shard.config().broker_name;
     let response =
@@ -164,6 +164,19 @@ impl Host for ShardZero {
 
     fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>, TierError>> {
         self.run(move |tiering| retentions(tiering, topics)).boxed()
+    }
+
+    fn first_owed(&self) -> BoxFuture<'_, Result<OffsetOf, TierError>> {
+        self.run(bounds::first_owed).map(|owed| owed?.map_err(|error| failed("find what is owed", error))).boxed()
+    }
+
+    fn floors(&self) -> BoxFuture<'_, Result<OffsetOf, TierError>> {
+        self.run(settled_generations).map(|table| table.map(bounds::floors)).boxed()
+    }
+
+    fn local_starts(&self, queues: Vec<QueueId>) -> BoxFuture<'_, Result<Vec<(QueueId, u64)>, TierError>> {
+        let starts = self.run(move |tiering| bounds::local_starts(&tiering.shard, queues));
+        starts.map(|starts| starts?.ok_or(TierError::Stopping)).boxed()
     }
 
     fn cutoff_ms(&self, _now_ms: i64, age_ms: i64) -> i64 {

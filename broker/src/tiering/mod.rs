@@ -9,12 +9,13 @@
 //! - For a *grace period*, `admin tier undelete` can undo a topic's deletion. Then that is *final*, and the messages
 //!   are *erased* from the tier.
 mod binding;
+mod bounds;
 mod host;
 mod keys;
 mod queue_start;
 pub(crate) mod read_only;
 pub(crate) mod restore;
-pub(crate) mod retention;
+mod retention;
 mod snapshot;
 pub(crate) mod start;
 pub(crate) mod status;

@@ -91,6 +91,10 @@ pub struct Snapshot {
 /// A topic's name, and the commit log offset before which its records belong to a deleted topic.
 type Deletion = (Arc<str>, u64);
 
+/// Gives a queue offset for any queue. The second argument is the commit log offset of one of the queue's records,
+/// which tells it from a deleted queue of the same name.
+pub type OffsetOf = Arc<dyn Fn(&QueueId, u64) -> u64 + Send + Sync>;
+
 /// The callbacks through which the tier queries its broker. They fail with `TierError::Stopping` once the broker is
 /// shutting down.
 pub trait Host: Send + Sync + 'static {
@@ -98,6 +102,15 @@ pub trait Host: Send + Sync + 'static {
 
     /// The retention of each of `topics`.
     fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>>>;
+
+    /// The first offset of each queue that must not expire, or `u64::MAX`. This surveys all consumer offsets.
+    fn first_owed(&self) -> BoxFuture<'_, Result<OffsetOf>>;
+
+    /// The offset below which a limit or `purgeTopic` has dropped each queue's messages, or 0.
+    fn floors(&self) -> BoxFuture<'_, Result<OffsetOf>>;
+
+    /// The first offset on the broker's disk of each of `queues` that can have kept files.
+    fn local_starts(&self, queues: Vec<QueueId>) -> BoxFuture<'_, Result<Vec<(QueueId, u64)>>>;
 
     /// A store time below which every record is older than `age_ms`. After a clock step, it differs from the default.
     fn cutoff_ms(&self, now_ms: i64, age_ms: i64) -> i64 {

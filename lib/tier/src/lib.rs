@@ -20,6 +20,9 @@
 //!    *erased*: the pack is uploaded again without them, and the old one is dropped.
 //! 4. After a second grace period, the dropped objects are *deleted* from the bucket.
 //!
+//! A queue expires only up to its first *owed* message, which a group has yet to consume. The messages below its
+//! *floor*, which a topic's limit or `purgeTopic` has set, leave without the first wait, whatever their age.
+//!
 //! A *purge* skips both waits. When an opt-out ends, a *late upload* adds the omitted messages that the disk still has.
 //!
 //! Throughout this crate, `phy` is a commit log offset, and `offset` is a queue offset.
@@ -79,7 +82,7 @@ pub use compacted::CompactedPiece;
 pub use error::TierError;
 pub use format::row::{QueueId, Row};
 pub use grace::Undeletion;
-pub use host::{Clocks, DELETIONS_FAULT, ERASURE_FAULT, Host, Progress, Retention, Role, Settings, Snapshot};
+pub use host::{Clocks, DELETIONS_FAULT, ERASURE_FAULT, Host, OffsetOf, Progress, Retention, Role, Settings, Snapshot};
 pub use location::Access;
 pub use loss::Loss;
 pub use read::lookup::KeyQuery;

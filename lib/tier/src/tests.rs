@@ -1,8 +1,10 @@
 //! Runs the tier on real log files and the in-memory store of `object_store`, with injected faults.
 mod backup;
+mod bounds;
 mod costs;
 mod faults;
 mod history;
+mod kept;
 mod packs;
 mod rig;
 mod undo;

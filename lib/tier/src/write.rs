@@ -11,9 +11,9 @@
 //! | `scan`, `selection`, `packing` | The steps of a round: read the log, leave out unwanted records, build packs |
 //! | `copies` | Finds the topic that a retry, a dead letter or a waiting message belongs to |
 //! | `summarize` | Closes the open span |
-//! | `snapshots` | Uploads the broker's tables and compacted files |
+//! | `snapshots`, `kept` | Uploads the broker's tables and kept files; selects and reads those files |
 //! | `upkeep` | Commits, and runs the work between two rounds |
-//! | `expiry`, `garbage` | Which messages have expired; which dropped objects may be deleted |
+//! | `expiry`, `garbage` | Which messages have expired or were dropped; which dropped objects may be deleted |
 //! | `undo` | An operator's undelete and purge |
 //! | `losses` | The list of missing and damaged objects |
 //! | `rewrite`, `jobs` | Runs the jobs (repair, late upload, erasure); the writer's record of them |
@@ -22,6 +22,7 @@ mod copies;
 pub(crate) mod expiry;
 mod garbage;
 mod jobs;
+mod kept;
 mod losses;
 pub(crate) mod packing;
 pub(crate) mod rewind;

@@ -74,6 +74,24 @@ pub(crate) async fn row_in(cache: &Arc<Cache>, span: &Span, queue: &QueueId, beg
     }
 }
 
+/// The index of the first of `spans` in which the queue's row satisfies `holds`, and that row. Once a row does, so must
+/// those of all later spans. If none does, the index is the number of spans.
+pub(crate) async fn first_span(
+    cache: &Arc<Cache>,
+    spans: &[Span],
+    (queue, begins): (&QueueId, u64),
+    holds: impl Fn(&Row) -> bool,
+) -> Result<(usize, Option<Row>)> {
+    let mut search = Bisection { low: 0, high: spans.len() };
+    let mut found = None;
+    while let Some(index) = search.next() {
+        let row = row_in(cache, &spans[index], queue, begins).await?.filter(&holds);
+        search.narrow(index, row.is_some());
+        found = row.or(found);
+    }
+    Ok((search.low, found))
+}
+
 impl History {
     pub(crate) fn of(cache: Arc<Cache>, state: Arc<State>, queue: QueueId) -> Option<Self> {
         let row = state.row(&queue.topic, queue.queue).filter(|row| !row.is_empty())?;
@@ -91,20 +109,14 @@ impl History {
         if let Target::StoreMs(ms) = target {
             spans = &spans[spans.partition_point(|span| span.last_ms < ms)..];
         }
-        let mut search = Bisection { low: 0, high: spans.len() };
-        let mut found = None;
-        while let Some(index) = search.next() {
-            let row = row_in(&self.cache, &spans[index], &self.queue, self.row.begins).await?;
-            let row = row.filter(|row| row.end > self.row.min && target.is_reached(row.end, row.last_ms));
-            search.narrow(index, row.is_some());
-            found = row.map(|row| (&spans[index], row)).or(found);
-        }
+        let reaches = |row: &Row| row.end > self.row.min && target.is_reached(row.end, row.last_ms);
+        let (index, found) = first_span(&self.cache, spans, (&self.queue, self.row.begins), reaches).await?;
         let own = |row: Row, all: &[PackRef]| Packs {
             packs: row.packs.select(all).filter(|pack| pack.log_end > from).copied().collect(),
             end: row.end,
         };
         Ok(Some(match found {
-            Some((span, row)) => own(row, &self.cache.root::<Summary>(span.summary).await?.packs),
+            Some(row) => own(row, &self.cache.root::<Summary>(spans[index].summary).await?.packs),
             None => own(self.row, &self.state.open),
         }))
     }

@@ -119,6 +119,30 @@ fn uploads_continue_after_everything_has_expired() {
     assert_eq!((rig.replay("T"), rig.tier.row("T", 0).map(|row| row.min..row.end)), (later, Some(1..4)));
 }
 
+/// No master runs while the time passes, so only the store times can expire a span.
+#[test]
+fn a_store_time_a_year_ahead_delays_no_expiry() {
+    let mut rig = Rig::master().without_grace();
+    rig.send("Earlier", 1);
+    rig.close_span();
+    rig.kill();
+    rig.pass_hours(8760);
+    rig.send("Ahead", 1);
+    rig.pass_hours(-8760);
+    rig.lead(1);
+    rig.close_span();
+    rig.send("Later", 1);
+    rig.close_span();
+    let rig = rig.replica();
+    rig.pass_hours(240);
+    let new = rig.send("Later", 1);
+    rig.lead(2);
+    rig.close_span();
+    rig.age(0);
+    until("the old messages expire", || rig.tier.row("Later", 0).unwrap().min == 1);
+    assert_eq!([rig.replay("Earlier"), rig.replay("Ahead"), rig.replay("Later")], [vec![], vec![], new]);
+}
+
 #[test]
 fn a_topic_that_the_broker_has_lost_keeps_its_retention() {
     let rig = Rig::master();

@@ -9,17 +9,17 @@ use object_store::ObjectStoreExt;
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_proto::message;
 
-fn keep(rig: &Rig, topic: &str, hours: u32) {
+pub(crate) fn keep(rig: &Rig, topic: &str, hours: u32) {
     rig.broker.log().retentions.insert(topic.into(), Retention::Hours(hours));
 }
 
-fn send(rig: &Rig, topic: &str, queue: u32, bytes: usize) -> Vec<u8> {
+pub(crate) fn send(rig: &Rig, topic: &str, queue: u32, bytes: usize) -> Vec<u8> {
     rig.broker.log().now_ms += 1;
     let key = format!("KEYS\u{1}k{}\u{2}", rig.broker.log().end);
     rig.send_with(topic, queue, &key, &vec![7; bytes])
 }
 
-fn settle(rig: &Rig) {
+pub(crate) fn settle(rig: &Rig) {
     rig.await_upload();
     until("nothing is left to rewrite", || {
         let state = rig.tier.replica.state();
@@ -31,16 +31,20 @@ fn settle(rig: &Rig) {
     });
 }
 
-/// The topics of all records in the bucket. `None` if a pack was deleted during the search.
-fn stored_topics(rig: &Rig) -> Option<BTreeSet<String>> {
-    let mut topics = BTreeSet::new();
+/// All records in the bucket, as topic, queue id and offset. `None` if a pack was deleted during the search.
+pub(crate) fn stored_records(rig: &Rig) -> Option<BTreeSet<(String, u32, u64)>> {
+    let mut records = BTreeSet::new();
     for pack in rig.objects("pack") {
         let bytes = rig.run(async { rig.store.objects.get(&pack.location).await?.bytes().await }).ok()?;
         for block in fuzzing::payloads(&bytes).into_iter().flat_map(Block::decode) {
-            topics.extend(block.all().map(|(id, _)| id.topic.to_string()));
+            records.extend(block.all().map(|(id, slot)| (id.topic.to_string(), id.queue, slot.offset)));
         }
     }
-    Some(topics)
+    Some(records)
+}
+
+fn stored_topics(rig: &Rig) -> Option<BTreeSet<String>> {
+    Some(stored_records(rig)?.into_iter().map(|(topic, ..)| topic).collect())
 }
 
 fn await_erasure(rig: &Rig, topic: &str) {
@@ -48,7 +52,7 @@ fn await_erasure(rig: &Rig, topic: &str) {
 }
 
 /// Checks a queue through a reader with an empty cache: in order, and by log offset, time and key.
-fn assert_has(rig: &Rig, topic: &'static str, queue: u32, records: &[Vec<u8>]) {
+pub(crate) fn assert_has(rig: &Rig, topic: &'static str, queue: u32, records: &[Vec<u8>]) {
     let reader = rig.replica();
     reader.tier.read_manifest().unwrap();
     let offsets = |all: &[Vec<u8>]| Vec::from_iter(all.iter().map(|bytes| parsed(bytes).queue_offset));

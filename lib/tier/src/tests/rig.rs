@@ -34,10 +34,22 @@ pub(crate) struct Log {
     pub retentions: HashMap<String, Retention>,
     pub deletions: Vec<(Arc<str>, u64)>,
     pub copies: HashMap<u64, Vec<u8>>,
+    pub first_owed: Offsets,
+    pub fails_survey: bool,
+    pub surveys: u64,
+    pub floors: Offsets,
+    pub local_starts: Offsets,
+}
+
+/// An offset for some queues, by topic and queue id.
+type Offsets = HashMap<(String, u32), u64>;
+
+fn offset_of(offsets: Offsets, default: u64) -> OffsetOf {
+    Arc::new(move |id, _| offsets.get(&(id.topic.to_string(), id.queue)).copied().unwrap_or(default))
 }
 
 pub(crate) struct Broker {
-    dir: TempDir,
+    pub dir: TempDir,
     log: Mutex<Log>,
 }
 
@@ -66,6 +78,24 @@ impl Host for Broker {
     fn retentions(&self, topics: Vec<Arc<str>>) -> BoxFuture<'_, Result<Vec<Retention>>> {
         let of = |topic: &Arc<str>| self.log().retentions.get(&**topic).copied().unwrap_or(Retention::Hours(72));
         std::future::ready(Ok(topics.iter().map(of).collect())).boxed()
+    }
+
+    fn first_owed(&self) -> BoxFuture<'_, Result<OffsetOf>> {
+        let mut log = self.log();
+        log.surveys += 1;
+        if log.fails_survey {
+            return std::future::ready(Err(TierError::File("a queue is damaged".into()))).boxed();
+        }
+        std::future::ready(Ok(offset_of(log.first_owed.clone(), u64::MAX))).boxed()
+    }
+
+    fn floors(&self) -> BoxFuture<'_, Result<OffsetOf>> {
+        std::future::ready(Ok(offset_of(self.log().floors.clone(), 0))).boxed()
+    }
+
+    fn local_starts(&self, queues: Vec<QueueId>) -> BoxFuture<'_, Result<Vec<(QueueId, u64)>>> {
+        let start_of = offset_of(self.log().local_starts.clone(), 0);
+        std::future::ready(Ok(queues.into_iter().map(|id| (id.clone(), start_of(&id, 0))).collect())).boxed()
     }
 
     fn clocks(&self) -> Clocks {

@@ -12,11 +12,12 @@
 //! - `Row::begins` is the offset of a queue's first uploaded record. A *row* is the manifest's entry for a queue.
 //! - [`Undeleted`] has the ranges of the log in which a topic existed, and `from`, the offset of its name's last
 //!   deletion.
-use super::expiry::{self, Rule};
+use super::expiry::{self, Sweeps};
 use super::snapshots::Snapshots;
 use super::writer::{LastRun, Writer};
 use crate::error::{Result, TierError};
-use crate::format::row::Row;
+use crate::format::row::{QueueId, Row};
+use crate::host::OffsetOf;
 use crate::manifest::change::Change;
 use crate::manifest::state::State;
 use crate::manifest::timeline::STAMP_EVERY_MS;
@@ -93,6 +94,15 @@ fn is_purged_with(state: &State, topic: &str, removal: &TierRemoval) -> bool {
     state.undo.deletions_of(topic).iter().any(|deleted| deleted.at == Some(deletion))
 }
 
+/// The removal that stands for a topic's dropped messages, if the broker has dropped some that were uploaded. They have
+/// no grace period, but a purge erases them sooner.
+fn dropped(state: &State, topic: &Arc<str>, floors: &OffsetOf) -> Option<TierRemoval> {
+    let has_floor =
+        |(queue, row): (&u32, &Row)| floors(&QueueId { topic: topic.clone(), queue: *queue }, row.begins) > 0;
+    let removal = TierRemoval { topic: topic.to_string(), cause: "dropped".to_owned(), ..TierRemoval::default() };
+    state.topics.get(topic)?.rows.iter().any(has_floor).then_some(removal)
+}
+
 impl Writer {
     /// Fails unless this writer has claimed the tier, and its last step succeeded.
     pub(crate) fn check_uploads_work(&self) -> Result<()> {
@@ -124,6 +134,8 @@ impl Writer {
         while self.expire(&progress, grace_hours).await? {}
         // Only closed spans expire, so the newest messages could otherwise be neither counted nor purged.
         self.close_span_if(!self.state().open.is_empty()).await?;
+        self.followed_floors_ms = None;
+        while self.follow_floors().await? {}
 
         let state = self.state();
         let mut selected = Vec::from_iter(removals(&state, grace_hours, progress.now_ms));
@@ -132,18 +144,25 @@ impl Writer {
         }
         // After a jump of the wall clock, ordinary expiry ignores that clock for a grace period. A purge skips that
         // wait too.
-        let rule = Rule { host: &*self.host, progress: &progress, timeline: state.timeline, trusts_wall_clock: true };
+        let trusts_wall_clock = true;
+        let rule = self.expiry_rule(&progress, state.timeline, trusts_wall_clock);
+        let mut sweeps = Sweeps::default();
         let mut changes = vec![Change::Undo(UndoChange::Purging(true))];
         let mut shown = Vec::new();
         for (mut removal, change) in selected {
             if let UndoChange::ShorteningIsFinal(name) = &change {
                 let lowered_hours = state.topics[name].hours;
-                let expiry = expiry::expiry_of(&self.replica.cache, &state, name, lowered_hours, &rule).await?;
+                let expiry =
+                    expiry::expiry_of(&self.replica.cache, &state, name, lowered_hours, &rule, &mut sweeps).await?;
                 removal.messages = Some(expiry::count(&state, &expiry));
                 changes.push(Change::Expired(expiry));
             }
             changes.push(Change::Undo(change));
             shown.push(removal);
+        }
+        changes.extend(sweeps.into_change(&state));
+        if let Some(topic) = &topic {
+            shown.extend(dropped(&state, topic, &self.host.floors().await?));
         }
         if is_confirmed {
             self.begin_purge(changes).await?;

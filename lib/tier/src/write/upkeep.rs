@@ -1,8 +1,8 @@
 //! The writer's commits, and its work between upload rounds. Data leaves the bucket in these steps, which
 //! [`Writer::maintain`] runs as they become due:
 //!
-//! 1. *Expiry* raises the queues' minimum offsets, and makes the deletions and shorter retentions final whose grace
-//!    period has passed.
+//! 1. *Expiry* raises the queues' minimum offsets, by age and up to their floors, and makes the deletions and shorter
+//!    retentions final whose grace period has passed.
 //! 2. A *sweep* drops the packs that no queue needs. It works on a *span*, a sequence of packs, once that is closed.
 //!    Packs that are still partly needed are left to `rewrite.rs`.
 //! 3. Dropped objects are deleted one grace period later (`garbage.rs`). During an operator's *purge*, that is at once.
@@ -17,7 +17,7 @@
 //! - `deleted_to`: the objects that the commits up to this one dropped are deleted.
 //!
 //! `Writer::garbage` has the next values of both, and the next commit saves them.
-use super::expiry::{self, Rule};
+use super::expiry::{self, Rule, Sweeps};
 use super::garbage::{BATCH_OBJECTS, Garbage};
 use super::summarize;
 use super::writer::{LastRun, Writer};
@@ -33,6 +33,7 @@ use crate::manifest::undo::{Deleted, UndoChange};
 use crate::manifest::{commits, history};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
@@ -43,6 +44,9 @@ const STATE_EVERY: u64 = 256;
 /// long.
 const SWEEPS_MAX: usize = 8;
 const EXPIRIES_MAX: usize = 1024;
+/// The minimums follow the floors at most this often, because each rise rewrites packs and their span's key tables. The
+/// broker hides the dropped messages meanwhile, and a snapshot has the floors.
+const FLOORS_EVERY_MS: i64 = HOUR_MS;
 
 impl Writer {
     /// Commits `changes`. The objects in `dropped` are deleted after the grace period.
@@ -102,7 +106,7 @@ impl Writer {
         let is_ahead = state.open.iter().any(|pack| pack.first_ms > progress.now_ms + HOUR_MS);
         self.close_span_if(is_caught_up && (is_ahead || summarize::is_due(&state, Some(progress.now_ms)))).await?;
         if self.last_expiry.has_passed(progress.period) {
-            let may_have_more = self.expire(progress, grace_hours).await?;
+            let may_have_more = self.expire(progress, grace_hours).await? || self.follow_floors().await?;
             if !may_have_more {
                 self.last_expiry.restart();
             }
@@ -243,7 +247,9 @@ impl Writer {
         let topics = Vec::from_iter(state.topics.keys().cloned());
         let trusts_wall_clock = timeline.trusts_wall_clock(grace_hours);
         let mut vanished = Vec::new();
-        let rule = Rule { host: &*self.host, progress, timeline, trusts_wall_clock };
+        let mut sweeps = Sweeps::default();
+        self.span_times.update(&self.replica.cache, &state).await?;
+        let rule = self.expiry_rule(progress, timeline, trusts_wall_clock);
         for (name, retention) in topics.clone().into_iter().zip(self.host.retentions(topics).await?) {
             let topic = &state.topics[&name];
             // A topic has *vanished* if the broker no longer has it, and the manifest has no queue of it. If it had
@@ -262,9 +268,10 @@ impl Writer {
             }
             // A shorter retention is recorded at once, but the former one applies until the change is final.
             let former_hours = state.undo.shortened.get(&name).map_or(0, |former| former.hours).max(topic.hours);
-            match expiry::expiry_of(&self.replica.cache, &state, &name, hours.max(former_hours), &rule).await {
-                // No further span has expired, and the retention is unchanged.
-                Ok(expiry) if expiry.to == topic.expired_to && hours == topic.hours => {}
+            let kept_hours = hours.max(former_hours);
+            match expiry::expiry_of(&self.replica.cache, &state, &name, kept_hours, &rule, &mut sweeps).await {
+                // Nothing more has expired, and the retention is unchanged.
+                Ok(expiry) if expiry.to == topic.expired_to && expiry.mins.is_empty() && hours == topic.hours => {}
                 // Skipping the topic only delays its expiry, because a later span's summary covers these offsets too.
                 Err(error) if error.is_loss() => {
                     warn!(%error, "failed to read a summary in the tier; messages will expire late")
@@ -281,7 +288,56 @@ impl Writer {
         if changes.is_empty() {
             return Ok(false);
         }
+        changes.extend(sweeps.into_change(&state));
         self.commit_removals(changes).await.map(|()| true)
+    }
+
+    pub(super) fn expiry_rule<'a>(
+        &'a self,
+        progress: &'a Progress,
+        timeline: Timeline,
+        trusts_wall_clock: bool,
+    ) -> Rule<'a> {
+        let first_owed = OnceCell::new();
+        Rule { host: &*self.host, progress, timeline, times: &self.span_times, trusts_wall_clock, first_owed }
+    }
+
+    /// If it is due, removes the messages that the broker has dropped, for up to `EXPIRIES_MAX` topics. Returns whether
+    /// more may be due.
+    pub(super) async fn follow_floors(&mut self) -> Result<bool> {
+        let now_ms = self.host.clocks().steady_ms;
+        if self.followed_floors_ms.is_some_and(|last_ms| now_ms - last_ms < FLOORS_EVERY_MS) {
+            return Ok(false);
+        }
+        let state = self.state();
+        let floors = self.host.floors().await?;
+        let mut sweeps = Sweeps::default();
+        let mut expiries = Vec::new();
+        for name in state.topics.keys() {
+            match expiry::up_to_floors(&self.replica.cache, &state, name, &floors, &mut sweeps).await {
+                Ok(expiry) if expiry.mins.is_empty() => {}
+                Err(error) if error.is_loss() => {
+                    warn!(%error, "failed to read a summary in the tier; messages will expire late")
+                }
+                expiry => expiries.push(expiry?),
+            }
+            if expiries.len() == EXPIRIES_MAX {
+                break;
+            }
+        }
+        if expiries.is_empty() {
+            return Ok(false);
+        }
+        let may_have_more = expiries.len() == EXPIRIES_MAX;
+        let counts = expiries.iter().map(|of| format!("{}: {}", of.topic, expiry::count(&state, of)));
+        let messages = Vec::from_iter(counts).join(", ");
+        let changes = expiries.into_iter().map(Change::Expired).chain(sweeps.into_change(&state)).collect();
+        self.commit(changes, Vec::new()).await?;
+        info!(messages, "removed dropped messages from the tier");
+        if !may_have_more {
+            self.followed_floors_ms = Some(now_ms);
+        }
+        Ok(may_have_more)
     }
 
     /// As [`Writer::commit`], for expiries and for removals that become final. Also logs how many messages they remove,

@@ -5,6 +5,7 @@
 //! the master that has committed the latest *claim* may commit (`claim.rs`).
 //!
 //! [`Writer::step`] lists the work of one iteration. The sibling modules add the methods for all but the rounds.
+use super::expiry::SpanTimes;
 use super::garbage::Garbage;
 use super::jobs::Jobs;
 use super::snapshots::Snapshots;
@@ -118,6 +119,9 @@ pub(crate) struct Writer {
     pub last_round: LastRun,
     pub last_snapshot: LastRun,
     pub last_expiry: LastRun,
+    /// The steady time at which the queues' minimums last followed their floors.
+    pub followed_floors_ms: Option<i64>,
+    pub span_times: SpanTimes,
     /// The last search for objects that the manifest does not refer to.
     pub last_listing: LastRun,
     pub garbage: Garbage,
@@ -144,6 +148,8 @@ impl Writer {
             last_round: LastRun(Some(Instant::now())),
             last_snapshot: LastRun::default(),
             last_expiry: LastRun::default(),
+            followed_floors_ms: None,
+            span_times: SpanTimes::default(),
             last_listing: LastRun::default(),
             garbage: Garbage::default(),
             jobs: Jobs::default(),

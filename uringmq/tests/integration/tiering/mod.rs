@@ -5,6 +5,7 @@
 //! super::*`.
 mod backup;
 mod operating;
+mod owed;
 mod owner;
 mod packs;
 mod pair;

@@ -127,6 +127,8 @@ fn a_purge_names_a_damaged_pack_that_it_cannot_rewrite() {
 #[test]
 fn opting_out_erases_every_copy_and_opting_in_uploads_them_again() {
     let (mut server, clock, ()) = start_shared("out-and-in", |client| {
+        // Otherwise the dead letters are owed, and stay.
+        client.update_config("fileReservedTime=72");
         client.create_group("g");
         for (topic, body) in [("Out", SECRET), ("T", PUBLIC), ("Out", SECRET)] {
             send_back(client, topic, body, "-1");

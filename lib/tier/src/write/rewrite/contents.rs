@@ -36,6 +36,15 @@ pub(super) async fn last_records(bucket: &Bucket, pack: ObjectRef) -> Result<BTr
     Ok(last)
 }
 
+/// The first record of a queue in a pack. Fetches one block.
+pub(super) async fn first_record(bucket: &Bucket, pack: ObjectRef, queue: &QueueId) -> Result<Option<Slot>> {
+    let directory = fetch_root::<Directory>(bucket, pack).await?;
+    let sections = directory.blocks_of(queue).take(1).map(|index| directory.blocks[index].section).collect();
+    let mut first = None;
+    each(bucket, pack.id, sections, |block: Block| first = block.slots[block.slots_of(queue)].first().copied()).await?;
+    Ok(first)
+}
+
 /// The commit log offsets of a pack's records, in ascending order.
 pub(super) async fn log_offsets(bucket: &Bucket, pack: PackRef) -> Result<Vec<u64>> {
     let mut offsets = Vec::new();

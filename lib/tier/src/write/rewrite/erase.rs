@@ -1,4 +1,4 @@
-//! Erases deleted, opted-out and expired records from packs that other queues still need.
+//! Erases deleted, dropped, opted-out and expired records from packs that other queues still need.
 //!
 //! To *erase* records is to upload their pack again without them (`repack.rs`). This module only finds the packs that
 //! need it. The manifest lists the places to check (`manifest/erasable.rs`): the restore packs, or the packs of one
@@ -14,10 +14,13 @@ use crate::error::{Result, TierError};
 use crate::format::block::Block;
 use crate::format::pack::{Class, PackRef};
 use crate::format::row::{PackSet, QueueId, Row};
+use crate::host::OffsetOf;
 use crate::manifest::rewrites::{Depth, Place};
 use crate::manifest::rewriting::Rewrite;
+use crate::manifest::salvage::unless_lost;
 use crate::manifest::state::{Span, State};
 use crate::manifest::undo::real_name;
+use crate::read::seek::row_in;
 use crate::write::copies::holds_copies;
 use tracing::info;
 
@@ -28,12 +31,17 @@ pub(super) fn span_ending(state: &State, log_end: u64) -> Option<&Span> {
     state.spans.binary_search_by_key(&log_end, |span| span.log_end).ok().map(|index| &state.spans[index])
 }
 
+/// The queue of a summary's row, which may be stored under an alias.
+fn real_id(id: &QueueId) -> QueueId {
+    QueueId { topic: real_name(&id.topic).into(), queue: id.queue }
+}
+
 /// Which of a span's `count` packs need a rewrite, judging by the `rows` of its summary.
 ///
 /// A pack with deleted or opted-out records always does. A pack with expired records does only if a topic of a higher
-/// retention class keeps it alive. Topics of the same class expire at less than twice the age, and then the whole pack
-/// is dropped. So ordinary expiry rewrites nothing.
-fn overdue(state: &State, rows: &[(QueueId, Row)], count: usize) -> PackSet {
+/// retention class keeps it alive, or a message that is still owed. Topics of the same class expire at less than twice
+/// the age, and then the whole pack is dropped. So ordinary expiry rewrites nothing.
+fn overdue(state: &State, rows: &[(QueueId, Row)], count: usize, first_owed: &OffsetOf) -> PackSet {
     let mut overdue = PackSet::default();
     // For each pack, the hours of the highest class that is still needed, and of the lowest that has expired.
     let mut longest_kept = vec![0; count];
@@ -46,7 +54,9 @@ fn overdue(state: &State, rows: &[(QueueId, Row)], count: usize) -> PackSet {
         match state.kept_row(id, then.begins) {
             // The queue still has unexpired messages in this span.
             Some(now) if now.min < then.end => {
-                packs.for_each(|pack| longest_kept[pack] = class.max(longest_kept[pack]))
+                let is_owed = first_owed(&real_id(id), then.begins) < then.end;
+                let kept_hours = if is_owed { u32::MAX } else { class };
+                packs.for_each(|pack| longest_kept[pack] = kept_hours.max(longest_kept[pack]))
             }
             // They have expired in the ordinary way.
             Some(_) if hours > 0 && !state.undo.is_purging => {
@@ -108,7 +118,8 @@ impl Job {
     /// them, or packs must be read.
     async fn erase_span(&self, span: &Span, depth: Depth) -> Result<Erasure> {
         let (summary, rows) = contents::summary(self.replica.bucket(), span.summary).await?;
-        let overdue = overdue(&self.start_state, &rows, summary.packs.len());
+        let overdue = overdue(&self.start_state, &rows, summary.packs.len(), &self.first_owed().await?);
+        let overdue = overdue.union(self.below_floors(span, &summary.packs, &rows).await?);
         let seeks_copies = depth >= Depth::Copies && !self.start_state.rewrites.opted_out.is_empty();
         // The packs with retries and dead letters, which may be copies of an opted-out topic's messages.
         let mut copies = PackSet::default();
@@ -132,6 +143,50 @@ impl Job {
         Ok(erasure)
     }
 
+    /// Those of a span's `packs` that have records below their queue's floor, as far as its minimum has followed that.
+    /// After an opt-out and during a purge, the first owed message is a floor too.
+    async fn below_floors(&self, span: &Span, packs: &[PackRef], rows: &[(QueueId, Row)]) -> Result<PackSet> {
+        let state = &self.start_state;
+        let floors = self.host.floors().await?;
+        let first_owed = self.first_owed().await?;
+        let previous = state.spans.iter().rfind(|other| other.log_end < span.log_end);
+        let mut found = PackSet::default();
+        for (id, then) in rows {
+            let id = real_id(id);
+            let Some(now) = state.kept_row(&id, then.begins) else { continue };
+            let erases_expired = state.undo.is_purging || state.topics.get(&id.topic).is_some_and(|of| of.hours == 0);
+            let is_held = first_owed(&id, then.begins) < then.end;
+            let floor = if erases_expired && is_held { now.min } else { floors(&id, then.begins).min(now.min) };
+            if floor == 0 || then.packs.is_empty() {
+                continue;
+            }
+            if then.end <= floor {
+                found = found.union(then.packs);
+                continue;
+            }
+            // Packs are read only for the span that has the floor.
+            if let Some(previous) = previous
+                && let Some(before) = unless_lost(row_in(&self.replica.cache, previous, &id, then.begins).await)?
+                && before.is_some_and(|before| before.end >= floor)
+            {
+                continue;
+            }
+            for (index, pack) in packs.iter().enumerate() {
+                if !then.packs.contains(index) || !span.live.contains(index) || found.contains(index) {
+                    continue;
+                }
+                let first = unless_lost(contents::first_record(self.replica.bucket(), pack.object, &id).await)?;
+                match first {
+                    Some(Some(slot)) if slot.end() <= floor => found.insert(index),
+                    Some(_) => break,
+                    // The pack is lost. It counts, so that a failure to erase it is reported.
+                    None => found.insert(index),
+                }
+            }
+        }
+        Ok(found)
+    }
+
     pub(super) async fn erase_restore_packs(&self) -> Result<()> {
         let mut erasure = Erasure::default();
         for pack in self.start_state.restore_packs.iter() {
@@ -147,9 +202,11 @@ impl Job {
     }
 
     async fn has_erasable(&self, pack: PackRef) -> Result<bool> {
+        let first_kept_copy = self.first_kept_copy().await?;
         let mut has_erasable = false;
         let check = |block: Block| {
-            has_erasable |= block.all().any(|of| !repack::is_kept(&self.start_state, pack.class, &block, of))
+            has_erasable |=
+                block.all().any(|of| !repack::is_kept(&self.start_state, &first_kept_copy, pack.class, &block, of))
         };
         contents::each_block(self.replica.bucket(), pack.object, check).await?;
         Ok(has_erasable)

@@ -14,7 +14,7 @@ use crate::cache::fetch_root;
 use crate::error::Result;
 use crate::format::pack::{Class, PackRef};
 use crate::format::summary::Summary;
-use crate::host::Retention;
+use crate::host::{OffsetOf, Retention};
 use crate::log_files::LogBuffer;
 use crate::manifest::rewriting::{First, Rewrite};
 use crate::manifest::state::State;
@@ -53,6 +53,8 @@ pub(super) struct Filled {
 struct Comparison {
     state: Arc<State>,
     wanted: Wanted,
+    floors: OffsetOf,
+    first_kept_copy: OffsetOf,
     /// The round's intact packs, each with the commit log offsets of its records.
     packs: Vec<(PackRef, Vec<u64>)>,
     /// Whether a scan shows only a part of the round, because the disk has lost its start or one scan cannot hold it.
@@ -125,7 +127,8 @@ impl Comparison {
             Retention::Hours(hours) => {
                 // A stored record that the queue's row excludes needs no upload, but the row must be extended to it.
                 let is_readable = |item: &Item| self.is_stored(phy(item)) && state.is_live(id, phy(item), item.end());
-                records.retain(|item| !is_readable(item));
+                let is_dropped = |item: &Item| item.end() <= (self.floors)(id, phy(item));
+                records.retain(|item| !is_readable(item) && !is_dropped(item));
                 // Records before the queue's start belong to a deleted topic of the same name.
                 let start = if records.is_empty() { None } else { writer.host.queue_start(id.clone()).await? };
                 records.retain(|item| start.is_some_and(|start| phy(item) >= start));
@@ -165,7 +168,8 @@ impl Comparison {
         let round = round.unwrap_or(range.start..to);
         for sources in [self.history, self.for_restore] {
             if !sources.records.is_empty() {
-                self.filled.edit.append(repack(writer, self.state.clone(), round.clone(), sources).await?);
+                let edit = repack(writer, self.state.clone(), self.first_kept_copy.clone(), round.clone(), sources);
+                self.filled.edit.append(edit.await?);
             }
         }
         Ok(Filled { to, ..self.filled })
@@ -192,6 +196,8 @@ impl Job {
         let mut comparison = Comparison {
             state: state.clone(),
             wanted,
+            floors: self.host.floors().await?,
+            first_kept_copy: self.first_kept_copy().await?,
             packs: Vec::new(),
             is_partial: round.as_ref().is_some_and(|round| round.start < range.start),
             history: Sources::default(),

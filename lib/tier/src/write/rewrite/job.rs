@@ -4,7 +4,7 @@
 use crate::error::{Result, TierError};
 use crate::format::pack::PackRef;
 use crate::format::row::QueueId;
-use crate::host::Host;
+use crate::host::{Host, OffsetOf};
 use crate::manifest::rewriting::First;
 use crate::manifest::state::State;
 use crate::replica::Replica;
@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{OnceCell, oneshot};
 
 pub(super) struct Job {
     /// The bucket, and this broker's copy of the manifest. The writer goes on committing while the job runs.
@@ -21,6 +21,7 @@ pub(super) struct Job {
     pub host: Arc<dyn Host>,
     /// The manifest when the job began.
     pub start_state: Arc<State>,
+    first_owed: OnceCell<OffsetOf>,
     commands: flume::Sender<Command>,
 }
 
@@ -51,9 +52,28 @@ impl Edit {
 impl Job {
     pub(crate) fn of(writer: &Writer) -> (Self, flume::Receiver<Command>) {
         let (commands, received) = flume::bounded(1);
-        let job =
-            Job { replica: writer.replica.clone(), host: writer.host.clone(), start_state: writer.state(), commands };
+        let job = Job {
+            replica: writer.replica.clone(),
+            host: writer.host.clone(),
+            start_state: writer.state(),
+            first_owed: OnceCell::new(),
+            commands,
+        };
         (job, received)
+    }
+
+    /// As [`Host::first_owed`], but a job surveys at most once.
+    pub(crate) async fn first_owed(&self) -> Result<OffsetOf> {
+        self.first_owed.get_or_try_init(|| self.host.first_owed()).await.cloned()
+    }
+
+    /// The offset of each queue from which the copies of opted-out topics must stay. Without such a topic, that needs
+    /// no survey: an opt-out that becomes final during this job gets a job of its own.
+    pub(crate) async fn first_kept_copy(&self) -> Result<OffsetOf> {
+        if self.start_state.rewrites.opted_out.is_empty() {
+            return Ok(Arc::new(|_, _| 0));
+        }
+        self.first_owed().await
     }
 
     /// Runs `command` in the writer's task, and waits for its result. A command that commits must also store a failure

@@ -8,7 +8,7 @@ use crate::format::block::{Block, Slot};
 use crate::format::object::ObjectWriter;
 use crate::format::pack::{Class, PackRef};
 use crate::format::row::QueueId;
-use crate::host::Retention;
+use crate::host::{OffsetOf, Retention};
 use crate::manifest::state::State;
 use crate::write::copies::{held_from, holds_copies, other_topics};
 use crate::write::packing;
@@ -35,25 +35,38 @@ pub(super) fn is_kept_for_restore(state: &State, topic: &str, phy: u64, record: 
 }
 
 /// Whether a record of a pack of this `class` goes into the new pack.
-pub(super) fn is_kept(state: &State, class: Class, block: &Block, (id, slot): (&QueueId, &Slot)) -> bool {
+pub(super) fn is_kept(
+    state: &State,
+    first_kept_copy: &OffsetOf,
+    class: Class,
+    block: &Block,
+    (id, slot): (&QueueId, &Slot),
+) -> bool {
     if class == Class::RESTORE {
         return is_kept_for_restore(state, &id.topic, slot.phy, block.record(slot));
     }
-    // Retries and dead letters of an opted-out topic are erased, but only from live queues. A deleted queue stays
-    // whole, because its end cannot be lowered.
+    // Retries and dead letters of an opted-out topic are erased unless they are owed, but only from live queues. A
+    // deleted queue stays whole, because its end cannot be lowered.
     let is_unwanted_copy = holds_copies(&id.topic)
         && other_topics(block.record(slot)).any(|topic| state.rewrites.opted_out.contains(topic))
-        && state.is_live(id, slot.phy, slot.end());
+        && state.is_live(id, slot.phy, slot.end())
+        && slot.end() <= first_kept_copy(id, slot.phy);
     !is_unwanted_copy && state.row_at(id, slot.phy).is_some_and(|row| slot.end() > row.min)
 }
 
 /// Uploads packs for the round `log`. Of the old packs, they get the records that `state` keeps.
-pub(super) async fn repack(writer: &mut Writer, state: Arc<State>, log: Range<u64>, sources: Sources) -> Result<Edit> {
+pub(super) async fn repack(
+    writer: &mut Writer,
+    state: Arc<State>,
+    first_kept_copy: OffsetOf,
+    log: Range<u64>,
+    sources: Sources,
+) -> Result<Edit> {
     let Sources { is_for_restore, packs, mut records } = sources;
     let replica = writer.replica.clone();
     for pack in &packs {
         let take = |block: Block| {
-            let kept = block.all().filter(|record| is_kept(&state, pack.class, &block, *record));
+            let kept = block.all().filter(|record| is_kept(&state, &first_kept_copy, pack.class, &block, *record));
             kept.for_each(|(_, slot)| records.extend_from_slice(block.record(slot)));
         };
         contents::each_block(replica.bucket(), pack.object, take).await?;
@@ -83,6 +96,8 @@ impl Job {
     /// Uploads a copy of `pack` without the records that may be erased.
     pub(super) async fn copy(&self, pack: PackRef) -> Result<Edit> {
         let sources = Sources { is_for_restore: pack.class == Class::RESTORE, packs: vec![pack], records: Vec::new() };
-        self.on_writer(move |writer| repack(writer, writer.state(), pack.log_range(), sources).boxed()).await
+        let first_kept_copy = self.first_kept_copy().await?;
+        self.on_writer(move |writer| repack(writer, writer.state(), first_kept_copy, pack.log_range(), sources).boxed())
+            .await
     }
 }
