@@ -3,9 +3,10 @@
 //!
 //! A *job* is a thread that runs one sequence after another, each on a new broker. A run of a sequence has two layers
 //! of result. The outer error means that the rig cannot go on; the inner one is a [`Failure`] of that sequence.
-use super::ops::{SHARDS, Sequence, WIDE_SEEDS_FROM, shard_count};
+use super::counts::Counts;
+use super::ops::{RETENTION_SEEDS_FROM, SHARDS, Sequence, shard_count};
 use super::reference::Symptom;
-use super::run::{self, Failure, Options, Outcome};
+use super::run::{self, Failure, Options, Outcome, Passed};
 use super::subject::Subject;
 use super::{generate, shrink};
 use crate::starts::Tally;
@@ -25,7 +26,8 @@ const SHRINKING_PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Args, Debug)]
 pub(crate) struct Plan {
     /// The seed of the first sequence; the others count up from it. Those from 2000000000 on also draw aged stores,
-    /// light queues and replicateState [default: a random one of those]
+    /// light queues and replicateState, and those from 4000000000 on retentions, limits and purges too [default: a
+    /// random one of the last]
     #[arg(long)]
     seed: Option<u32>,
     /// Start new sequences for this long
@@ -64,6 +66,7 @@ pub(crate) struct Campaign<'a> {
     /// How many runs were repeated after a timeout.
     pub(super) retries: AtomicUsize,
     starts: Mutex<Tally>,
+    counts: Mutex<Counts>,
 }
 
 fn seconds(count: u32) -> Duration {
@@ -72,7 +75,7 @@ fn seconds(count: u32) -> Duration {
 
 impl<'a> Campaign<'a> {
     pub(crate) fn new(plan: Plan, jobs: Vec<SubjectFactory<'a>>) -> Self {
-        Campaign { plan, jobs, retries: AtomicUsize::new(0), starts: Mutex::default() }
+        Campaign { plan, jobs, retries: AtomicUsize::new(0), starts: Mutex::default(), counts: Mutex::default() }
     }
 
     /// Runs a sequence, and starts over if a request times out.
@@ -110,19 +113,26 @@ impl<'a> Campaign<'a> {
         results.into_iter().map(|(_, result)| result).collect()
     }
 
-    fn print_starts(&self) {
+    fn print_totals(&self) {
         println!("{}", self.starts.lock().expect("nobody panics holding it"));
+        println!("{}", self.counts.lock().expect("nobody panics holding it"));
+    }
+
+    /// Adds a sequence that has passed to the totals, and returns the end of its line.
+    fn tally(&self, passed: &Passed) -> String {
+        self.counts.lock().expect("nobody panics holding it").absorb(&passed.counts);
+        format!("passed, {} deliveries", passed.deliveries)
     }
 
     pub(crate) fn run(&self) -> Result<(), BenchError> {
         if let Some(sequence) = &self.plan.replay {
-            let outcome = self.judge(&self.jobs[0], sequence)?;
-            self.print_starts();
-            println!("passed, {} deliveries", outcome.map_err(|failure| BenchError::Wrong(failure.fault.to_string()))?);
+            let outcome = self.judge(&self.jobs[0], sequence)?.map(|passed| self.tally(&passed));
+            self.print_totals();
+            println!("{}", outcome.map_err(|failure| BenchError::Wrong(failure.fault.to_string()))?);
             return Ok(());
         }
         let (count, failures) = self.search()?;
-        self.print_starts();
+        self.print_totals();
         let to_shorten = if self.plan.keep_going { failures.len() } else { 1 };
         for (seed, failure) in failures.iter().take(to_shorten) {
             let shortened = self.shorten(failure)?;
@@ -143,7 +153,7 @@ impl<'a> Campaign<'a> {
         let plan = &self.plan;
         let begun = Instant::now();
         let is_over = AtomicBool::new(false);
-        let first_seed = plan.seed.map_or_else(|| WIDE_SEEDS_FROM + fastrand::u64(..1 << 30), u64::from);
+        let first_seed = plan.seed.map_or_else(|| RETENTION_SEEDS_FROM + fastrand::u64(..1 << 28), u64::from);
         let sequence = if plan.resends { generate::sequence_with_resends } else { generate::sequence };
         let results = self.in_parallel(|factory, index| {
             let is_in_time = index == 0 || begun.elapsed() < seconds(plan.seconds);
@@ -153,7 +163,7 @@ impl<'a> Campaign<'a> {
             let seed = first_seed + index as u64;
             let result = self.judge(factory, &sequence(seed, &plan.shards));
             match &result {
-                Ok(Ok(deliveries)) => println!("seed {seed}: passed, {deliveries} deliveries"),
+                Ok(Ok(passed)) => println!("seed {seed}: {}", self.tally(passed)),
                 Ok(Err(failure)) => {
                     println!("seed {seed}: {}", failure.fault);
                     is_over.fetch_or(!plan.keep_going, Relaxed);

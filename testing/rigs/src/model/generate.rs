@@ -67,7 +67,8 @@ fn subset<T>(rng: &mut Rng, all: impl Iterator<Item = T>, most: usize) -> Vec<T>
 /// Each start draws its number of shards from `shards`.
 pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
     let mut rng = Rng::with_seed(seed);
-    let pairs = Group::ALL.iter().flat_map(|group| Topic::ALL.iter().map(move |topic| (*group, *topic)));
+    let groups = Group::ALL.iter().filter(|group| **group != Group::Idle);
+    let pairs = groups.flat_map(|group| Topic::ALL.iter().map(move |topic| (*group, *topic)));
     // All other modes pop, so pulling gets a second chance.
     let modes = Mode::ALL.iter().copied().filter(|mode| *mode != Mode::Lite).chain([Mode::Pull]);
     let mut g = Generator {
@@ -120,7 +121,74 @@ pub(super) fn sequence(seed: u64, shards: &[u32]) -> Sequence {
     let shards = pick(&mut rng, shards);
     let storage = Storage { has_tier: rng.bool(), ack_mode: pick(&mut rng, AckMode::ALL), ..drawn };
     let ops = if seed >= WIDE_SEEDS_FROM { with_arrivals(g.ops, &mut rng) } else { g.ops };
-    Sequence { shards, storage, ops }
+    let mut sequence = Sequence { shards, storage, ops };
+    if seed >= RETENTION_SEEDS_FROM {
+        add_retention(&mut sequence, &mut rng);
+    }
+    sequence
+}
+
+/// Draws `fileReservedTime`, and adds an expiry, and some of these: an idle group, attributes that keep or drop
+/// messages, and purges. Each addition goes to a place of its own, so they meet in any order.
+fn add_retention(sequence: &mut Sequence, rng: &mut Rng) {
+    use Attribute::*;
+    sequence.storage.keeps_owed = rng.u32(..4) > 0;
+    // A tier keeps everything, so it hides what the broker's own disk keeps.
+    sequence.storage.has_tier &= rng.bool();
+    let ops = &mut sequence.ops;
+    let set_up = ops.iter().take_while(|op| matches!(op, Op::Topic(..) | Op::Group(..) | Op::SendAndClose(_))).count();
+    let topics =
+        Vec::from_iter(ops.iter().filter_map(|op| if let Op::Topic(topic, _) = op { Some(*topic) } else { None }));
+    // Inserts operations at `from` or later, and returns the index after them.
+    let mut insert = |rng: &mut Rng, from: usize, added: Vec<Op>| {
+        let at = rng.usize(from.min(ops.len())..=ops.len());
+        let after = at + added.len();
+        ops.splice(at..at, added);
+        after
+    };
+    let mut expiry = vec![Op::Roll, Op::Expire];
+    expiry.extend((rng.u32(..3) == 0).then_some(Op::Kill(sequence.shards)));
+    insert(rng, set_up + STEPS / 3, expiry);
+    let mut at_first = Vec::new();
+    for (choices, removal) in [
+        (&[ReserveYear, ReserveHour][..], NoReserve),
+        (&[MaxAgeSeconds, MaxAgeMinutes], NoMaxAge),
+        (&[MaxBytes], NoMaxBytes),
+    ] {
+        if rng.u32(..3) > 0 {
+            continue;
+        }
+        let topic = pick(rng, &topics);
+        let set = Op::Set(topic, pick(rng, choices));
+        let mut after = set_up;
+        if rng.bool() {
+            at_first.push(set);
+        } else {
+            after = insert(rng, set_up, vec![set]);
+        }
+        if removal != NoMaxBytes && rng.u32(..3) == 0 {
+            let step = Op::Clock(pick(rng, CLOCK_ERRORS_S));
+            after = insert(rng, after, vec![step]);
+        }
+        if rng.bool() {
+            insert(rng, after, vec![Op::Set(topic, removal)]);
+        }
+    }
+    for _ in 0..rng.u32(..3) {
+        let purge = Op::Purge(pick(rng, &topics), pick(rng, Purge::ALL));
+        insert(rng, set_up + STEPS / 3, vec![purge]);
+    }
+    let topic = pick(rng, &topics);
+    if Group::Idle.can_read(topic) && rng.u32(..3) > 0 {
+        let member = MemberId::first(Group::Idle);
+        at_first.extend([
+            Op::Group(Group::Idle, pick(rng, &[Mode::Pull, Mode::Pop, Mode::OrderedPop, Mode::GrpcFifo]), Filter::All),
+            Op::Send { topic, kind: SendKind::Plain, count: 2, queue: 0 },
+            Op::Receive(member, topic, 1, Hold::Short),
+            Op::Settle(member, vec![pick(rng, &[Verdict::Ack, Verdict::DeadLetter, Verdict::DeadLetter])]),
+        ]);
+    }
+    ops.splice(set_up..set_up, at_first);
 }
 
 /// Adds sends that close their connection, mostly while their topic is missing, and received messages that are sent
@@ -333,7 +401,7 @@ mod tests {
 
     #[test]
     fn a_seed_always_gives_the_same_sequence_which_can_be_read_from_its_text() {
-        for seed in (0..200).chain(WIDE_SEEDS_FROM..WIDE_SEEDS_FROM + 50) {
+        for seed in [0, WIDE_SEEDS_FROM, RETENTION_SEEDS_FROM].into_iter().flat_map(|first| first..first + 100) {
             assert_eq!(sequence(seed, SHARDS).to_string().parse(), Ok(sequence(seed, SHARDS)));
             let with_resends = sequence_with_resends(seed, SHARDS);
             assert_eq!(with_resends.to_string().parse(), Ok(with_resends));
@@ -363,6 +431,16 @@ mod tests {
         };
         assert_eq!(modes(WIDE_SEEDS_FROM - 200), BTreeSet::from([[false, true, true]]));
         assert_eq!(modes(WIDE_SEEDS_FROM).len(), 8);
+    }
+
+    #[test]
+    fn only_the_seeds_for_retention_draw_it_and_in_every_form() {
+        let text = |first: u64| String::from_iter((first..first + 100).map(|seed| sequence(seed, SHARDS).to_string()));
+        let (earlier, later) = (text(RETENTION_SEEDS_FROM - 100), text(RETENTION_SEEDS_FROM));
+        let attributes = Attribute::ALL.iter().map(|attribute| attribute.name());
+        for words in attributes.chain(["reserved-time", " all;", "older-half", "settle idle dead-letter"]) {
+            assert!(later.contains(words) && !earlier.contains(words), "{words}");
+        }
     }
 
     fn later_shards(sequence: &Sequence) -> impl Iterator<Item = u32> {

@@ -9,6 +9,8 @@
 //! The modules are layers, listed from the lowest.
 mod time;
 
+mod counts;
+
 pub(crate) mod ops;
 
 mod generate;

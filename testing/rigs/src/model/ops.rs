@@ -13,6 +13,8 @@ pub(crate) const SHARDS: &[u32] = &[1, 2, 4, 8, 16];
 /// Seeds from this one on also draw an aged store, light queues, `replicateState`, and sends that close or are sent
 /// again. Releases have printed only lower seeds, which keep their meaning.
 pub(crate) const WIDE_SEEDS_FROM: u64 = 2_000_000_000;
+/// Seeds from this one on also draw `fileReservedTime`, retentions and limits of topics, purges and an idle group.
+pub(crate) const RETENTION_SEEDS_FROM: u64 = 4_000_000_000;
 /// A larger error could expire segments, or keep those that a run has aged.
 const CLOCK_ERROR_S_MAX: i64 = 86_400;
 
@@ -63,6 +65,8 @@ words! {
         ShopEu = "shop_eu",
         /// The lite consumer group, bound to [`Topic::Chat`].
         Readers = "readers",
+        /// Receives once, and is then away until the end of the sequence.
+        Idle = "idle",
     }
     Mode {
         Pull = "pull",
@@ -128,6 +132,25 @@ words! {
     Offsets {
         Keep = "keep-offsets",
         Clean = "clean-offsets",
+    }
+    /// A change of a topic's attributes, as `updateTopic -a` takes it.
+    Attribute {
+        ReserveYear = "+reserve.time=365d",
+        /// As long as a step of the clock, which must not use it up.
+        ReserveHour = "+reserve.time=1",
+        NoReserve = "-reserve.time",
+        MaxAgeSeconds = "+max.age=3s",
+        /// Less than a step of the clock, which must not drop anything.
+        MaxAgeMinutes = "+max.age=30m",
+        NoMaxAge = "-max.age",
+        /// About eight messages.
+        MaxBytes = "+max.bytes=2048",
+        NoMaxBytes = "-max.bytes",
+    }
+    Purge {
+        All = "all",
+        /// Drops what was stored before the topic's middle message, by its time.
+        OlderHalf = "older-half",
     }
     /// What the acknowledgement of a send waits for.
     AckMode {
@@ -234,6 +257,8 @@ pub(super) enum Op {
     /// Creates the topic with this number of queues, or resizes it.
     Topic(Topic, u32),
     DeleteTopic(Topic),
+    Set(Topic, Attribute),
+    Purge(Topic, Purge),
     /// Creates the group, or replaces its members by one of this mode.
     Group(Group, Mode, Filter),
     DeleteGroup(Group, Offsets),
@@ -292,6 +317,8 @@ impl Display for Op {
         match self {
             Op::Topic(topic, queues) => write!(f, "topic {topic} {queues}"),
             Op::DeleteTopic(topic) => write!(f, "delete-topic {topic}"),
+            Op::Set(topic, attribute) => write!(f, "set {topic} {attribute}"),
+            Op::Purge(topic, purge) => write!(f, "purge {topic} {purge}"),
             Op::Group(group, mode, Filter::All) => write!(f, "group {group} {mode}"),
             Op::Group(group, mode, filter) => write!(f, "group {group} {mode} {filter}"),
             Op::Join(member, filter) => write!(f, "join {member} {filter}"),
@@ -343,6 +370,8 @@ impl FromStr for Op {
                 Op::Topic(topic.parse()?, number("the number of queues", queues, 1..=QUEUES_MAX)?)
             }
             ["delete-topic", topic] => Op::DeleteTopic(topic.parse()?),
+            ["set", topic, attribute] => Op::Set(topic.parse()?, attribute.parse()?),
+            ["purge", topic, purge] => Op::Purge(topic.parse()?, purge.parse()?),
             ["group", group, mode] => Op::Group(group.parse()?, mode.parse()?, Filter::All),
             ["group", group, mode, filter] => Op::Group(group.parse()?, mode.parse()?, filter.parse()?),
             ["join", member, filter] => Op::Join(member.parse()?, filter.parse()?),
@@ -395,6 +424,8 @@ pub(crate) struct Storage {
     pub(super) has_light_queues: bool,
     /// The value of `replicateState`.
     pub(super) has_state_log: bool,
+    /// Whether `fileReservedTime` is unset, so that backlogs and dead letters outlive their segments.
+    pub(super) keeps_owed: bool,
 }
 
 impl Storage {
@@ -406,6 +437,7 @@ impl Storage {
         is_aged: false,
         has_light_queues: true,
         has_state_log: true,
+        keeps_owed: true,
     };
 }
 
@@ -435,6 +467,9 @@ impl Display for Sequence {
         if !self.storage.has_state_log {
             write!(f, " no-state-log")?;
         }
+        if !self.storage.keeps_owed {
+            write!(f, " reserved-time")?;
+        }
         if self.storage.ack_mode != AckMode::Sync {
             write!(f, " {}", self.storage.ack_mode)?;
         }
@@ -460,8 +495,10 @@ impl FromStr for Sequence {
                 "aged" => storage.is_aged = true,
                 "no-light-queues" => storage.has_light_queues = false,
                 "no-state-log" => storage.has_state_log = false,
+                "reserved-time" => storage.keeps_owed = false,
                 _ => {
-                    let with_others = |why| format!("{why}, tier, dedup, aged, no-light-queues, no-state-log");
+                    let with_others =
+                        |why| format!("{why}, tier, dedup, aged, no-light-queues, no-state-log, reserved-time");
                     storage.ack_mode = word.parse().map_err(with_others)?;
                 }
             }
@@ -486,7 +523,8 @@ mod tests {
                 deduplicates: false,
                 is_aged: false,
                 has_light_queues: true,
-                has_state_log: true
+                has_state_log: true,
+                keeps_owed: true,
             }
         );
     }
@@ -506,11 +544,12 @@ mod tests {
             ("start 1; topic orders 5", "in 'topic orders 5': the number of queues is '5', not 1 to 4"),
             (
                 "start 1 s3",
-                "'s3' is not one of write-ack, memory-ack, sync-flush, tier, dedup, aged, no-light-queues, no-state-log",
+                "'s3' is not one of write-ack, memory-ack, sync-flush, tier, dedup, aged, no-light-queues, \
+                 no-state-log, reserved-time",
             ),
             ("start 1; crash shop/3", "in 'crash shop/3': the member is '3', not 0 to 2"),
             ("start 1; clock -90000", "in 'clock -90000': the error in s is '-90000', not -86400 to 86400"),
-            ("start 1; lag x", "in 'lag x': 'x' is not one of shop, shop_eu, readers"),
+            ("start 1; lag x", "in 'lag x': 'x' is not one of shop, shop_eu, readers, idle"),
             ("start 1; settle shop", "in 'settle shop': unknown operation, or wrong number of words"),
         ] {
             assert_eq!(text.parse::<Sequence>().unwrap_err(), error);

@@ -171,6 +171,9 @@ impl Standalone {
         if !storage.has_state_log {
             conf += "replicateState=false\n";
         }
+        if !storage.keeps_owed {
+            conf += "fileReservedTime=72\n";
+        }
         if storage.has_tier {
             conf += &format!("tieredStoreUrl={}\n", file_url(&self.dir.join("tier")));
         }

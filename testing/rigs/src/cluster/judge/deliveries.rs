@@ -77,7 +77,7 @@ fn replay(history: &[&Operation]) -> Result<(), Fault> {
                 model.log.decide(id, operation.action == Action::Commit);
                 is_owed |= operation.is_acknowledged();
             }
-            Action::Receive => return model.stored(TOPIC, 0, Entry { id, log_offset: 0 }, done_ms),
+            Action::Receive => return model.stored(TOPIC, 0, Entry { id, ..Entry::default() }, done_ms),
             _ => {}
         }
     }

@@ -1,23 +1,29 @@
 //! The admin client of the model rig: changes topics, groups and offsets, and reads queues without acting as a
 //! consumer.
 use super::link::{Link, field, records};
-use super::{id_in, invalid, lite_topic};
-use crate::model::ops::{Group, Mode, Offsets, QUEUES_MAX, Storage, Topic};
-use crate::model::reference::{Entry, RETRIES_MAX};
+use super::{id_in, invalid, lite_topic, unique_key};
+use crate::model::ops::{Attribute, Group, Mode, Offsets, QUEUES_MAX, Storage, Topic};
+use crate::model::reference::{Entry, Id, RETRIES_MAX};
 use crate::model::subject::Addresses;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use uringmq_bench::support::error::BenchError;
+use uringmq_bench::support::peer::PullRequest;
 use uringmq_proto::body::stats::ConsumeStats;
-use uringmq_proto::codes::request;
+use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Value;
-use uringmq_proto::headers::admin::{DeleteSubscriptionGroup, ResetConsumerOffset};
+use uringmq_proto::headers::admin::{DeleteSubscriptionGroup, QueryMessage, ResetConsumerOffset};
 use uringmq_proto::headers::offset::QueryConsumerOffset;
 use uringmq_proto::headers::topic::{CreateTopic, QueryConsumeQueue};
+use uringmq_proto::message::{prop, property};
+use uringmq_proto::record::Record;
 use uringmq_proto::{body, names};
 
 /// A window that outlasts any run.
 pub(crate) const DEDUP_ATTRIBUTE: &str = "+dedup.window=86400";
+
+/// More than a queue of a sequence needs to be read to its end.
+const PULLS_MAX: usize = 1000;
 
 pub(crate) struct Admin(Link);
 
@@ -35,6 +41,24 @@ impl Queue {
     pub(crate) fn dead_letters(group: Group) -> Self {
         Queue(names::dlq_topic(group.name()), 0)
     }
+
+    /// Whether the record says that it is at this offset of the queue.
+    pub(crate) fn has(&self, record: &Record<'_>, offset: u64) -> bool {
+        let Queue(topic, id) = self;
+        if property(record.properties, prop::INNER_MULTI_DISPATCH) == Some(topic) {
+            return property(record.properties, prop::INNER_MULTI_QUEUE_OFFSET) == Some(&offset.to_string());
+        }
+        record.topic == topic && record.queue_id == *id && record.queue_offset == offset as i64
+    }
+}
+
+pub(crate) fn entry_of(record: &Record<'_>) -> Result<Entry, BenchError> {
+    Ok(Entry {
+        id: id_in(record.body)?,
+        log_offset: record.phy_offset as u64,
+        bytes: record.bytes as u64,
+        date_ms: record.store_timestamp_ms,
+    })
 }
 
 impl Admin {
@@ -46,8 +70,16 @@ impl Admin {
         body::parse(&self.0.succeed(code, ext, b"")?.body).map_err(|error| invalid("a query", error))
     }
 
-    pub(crate) fn put_topic(&mut self, topic: Topic, queues: u32, storage: Storage) -> Result<(), BenchError> {
+    /// Creates or changes a topic. Its earlier attributes stay, unless `change` names them.
+    pub(crate) fn put_topic(
+        &mut self,
+        topic: Topic,
+        queues: u32,
+        storage: Storage,
+        change: Option<Attribute>,
+    ) -> Result<(), BenchError> {
         let mut attributes = Vec::from_iter((topic == Topic::Chat).then_some("+message.type=LITE"));
+        attributes.extend(change.map(Attribute::name));
         attributes.extend(storage.deduplicates.then_some(DEDUP_ATTRIBUTE));
         let attributes = attributes.join(",");
         let header = CreateTopic {
@@ -67,6 +99,12 @@ impl Admin {
 
     pub(crate) fn delete_topic(&mut self, topic: Topic) -> Result<(), BenchError> {
         self.0.succeed(request::DELETE_TOPIC_IN_BROKER, &[("topic", topic.name().into())], b"").map(drop)
+    }
+
+    pub(crate) fn purge_topic(&mut self, topic: Topic, before_ms: Option<i64>) -> Result<(), BenchError> {
+        let mut ext = vec![("topic", topic.name().into())];
+        ext.extend(before_ms.map(|before_ms| ("before", before_ms.into())));
+        self.0.succeed(request::PURGE_TOPIC, &ext, b"").map(drop)
     }
 
     /// Only a group that `may_disagree` serves members with different subscriptions.
@@ -130,7 +168,53 @@ impl Admin {
         let entries: Json = self.query(request::QUERY_CONSUME_QUEUE, &header.ext())?;
         let log_offset = entries["queueData"][0]["physicOffset"].as_u64().ok_or_else(missing)?;
         let viewed = self.0.succeed(request::VIEW_MESSAGE_BY_ID, &[("offset", log_offset.into())], b"")?;
-        Ok(Entry { id: id_in(records(&viewed.body)?.first().ok_or_else(missing)?.body)?, log_offset })
+        entry_of(records(&viewed.body)?.first().ok_or_else(missing)?)
+    }
+
+    /// Pulls a queue from offset 0 to its end, without a commit. Returns the offset and the id of each message.
+    pub(crate) fn replay(&mut self, Queue(topic, id): &Queue) -> Result<Vec<(u64, Id)>, BenchError> {
+        let mut found = Vec::new();
+        let mut offset = 0;
+        for _ in 0..PULLS_MAX {
+            let ask = PullRequest { queue: *id as u32, offset, max_msgs: 32, hold: false };
+            let pulled = self.0.call(request::PULL_MESSAGE, &ask.header(topic).ext(), b"")?;
+            let next = field(&pulled, "nextBeginOffset").map_err(|_| BenchError::refused("a replay", &pulled))?;
+            let batch = records(&pulled.body)?;
+            // A record of a lite topic has its offset in the parent topic, so count back from the response's end.
+            for (at, record) in (next - batch.len() as i64..).zip(&batch) {
+                found.push((at as u64, id_in(record.body)?));
+            }
+            if next <= offset && pulled.code != response::PULL_RETRY_IMMEDIATELY {
+                return Ok(found);
+            }
+            offset = next;
+        }
+        Err(invalid("a replay", format!("queue {id} of {topic} has no end")))
+    }
+
+    /// Returns the ids that the queries by offset id and by unique key find for a message.
+    pub(crate) fn look_up(&mut self, topic: Topic, entry: Entry) -> Result<[Vec<Id>; 2], BenchError> {
+        let by_id = [("offset", entry.log_offset.into()), ("topic", topic.name().into())];
+        let by_key = QueryMessage {
+            topic: topic.name(),
+            key: &unique_key(entry.id),
+            max_num: 32,
+            begin_timestamp_ms: 0,
+            end_timestamp_ms: i64::MAX,
+            unique_key: true,
+            index_type: None,
+            last_key: None,
+        };
+        let mut ids = |code, ext: &[(&str, Value<'_>)]| -> Result<Vec<Id>, BenchError> {
+            records(&self.0.call(code, ext, b"")?.body)?.iter().map(|record| id_in(record.body)).collect()
+        };
+        Ok([ids(request::VIEW_MESSAGE_BY_ID, &by_id)?, ids(request::QUERY_MESSAGE, &by_key.ext())?])
+    }
+
+    /// The offset that a search for the earliest time finds.
+    pub(crate) fn search_earliest(&mut self, Queue(topic, id): &Queue) -> Result<u64, BenchError> {
+        let ext = [("topic", topic.as_str().into()), ("queueId", (*id).into()), ("timestamp", 0.into())];
+        Ok(field(&self.0.succeed(request::SEARCH_OFFSET_BY_TIMESTAMP, &ext, b"")?, "offset")? as u64)
     }
 
     pub(crate) fn properties_at(&mut self, log_offset: u64) -> Result<String, BenchError> {

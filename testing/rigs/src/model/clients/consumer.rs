@@ -105,7 +105,7 @@ pub(super) fn timed(
 ) -> Result<Settlement, BenchError> {
     let again_ms = steady_ms() + delay_ms;
     let refusal = request()?;
-    Ok(Settlement { verdict, again_ms, responded_ms: steady_ms(), refusal })
+    Ok(Settlement { verdict, again_ms, responded_ms: steady_ms(), refusal, is_copied: false })
 }
 
 pub(super) fn parse_receipt(text: &str) -> Result<Receipt<'_>, BenchError> {

@@ -19,7 +19,7 @@ mod session;
 mod transactions;
 
 pub(crate) use admin::DEDUP_ATTRIBUTE;
-pub(super) use admin::{Admin, Queue};
+pub(super) use admin::{Admin, Queue, entry_of};
 pub(super) use consumer::{Consumer, Handle, Profile, Receive, attempt_id};
 pub(crate) use link::{Fields, Link, field, records, refusal};
 pub(crate) use pop::receipt_of;

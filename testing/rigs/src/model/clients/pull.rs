@@ -110,10 +110,9 @@ impl PullConsumer {
         Ok(Delivery { id: id_in(record.body)?, topic, source })
     }
 
-    /// Sends a message back for a retry, or with `is_final` to the dead-letter queue. If the broker rejects that, as
-    /// when it cannot find the message, the client sends its own copy to the retry topic.
-    fn send_back(&mut self, record: &Record<'_>, topic: Topic, is_final: bool) -> Result<Option<String>, BenchError> {
-        let max_reconsume_times = Some(RETRIES_MAX as i32);
+    /// Sends a message back for a retry, or with `is_final` to the dead-letter queue. Returns whether the broker has
+    /// accepted that.
+    fn send_back(&mut self, record: &Record<'_>, topic: Topic, is_final: bool) -> Result<bool, BenchError> {
         let header = ConsumerSendMsgBack {
             offset: record.phy_offset,
             group: self.profile.group.name(),
@@ -121,11 +120,14 @@ impl PullConsumer {
             origin_msg_id: property(record.properties, prop::UNIQ_KEY),
             origin_topic: Some(topic.name()),
             unit_mode: false,
-            max_reconsume_times,
+            max_reconsume_times: Some(RETRIES_MAX as i32),
         };
-        if self.link.call(request::CONSUMER_SEND_MSG_BACK, &header.ext(), b"")?.code == response::SUCCESS {
-            return Ok(None);
-        }
+        Ok(self.link.call(request::CONSUMER_SEND_MSG_BACK, &header.ext(), b"")?.code == response::SUCCESS)
+    }
+
+    /// Sends the client's own copy to the retry topic, as when the broker cannot find a message that is sent back.
+    fn send_copy(&mut self, record: &Record<'_>, topic: Topic, is_final: bool) -> Result<Option<String>, BenchError> {
+        let max_reconsume_times = Some(RETRIES_MAX as i32);
         let mut properties = String::new();
         push_property(&mut properties, prop::RETRY_TOPIC, topic.name());
         push_property(&mut properties, prop::DELAY, "3");
@@ -169,12 +171,17 @@ impl Consumer for PullConsumer {
             Verdict::Fail | Verdict::Ignore if record.reconsume_times < RETRIES_MAX as i32 => Verdict::Fail,
             _ => Verdict::DeadLetter,
         };
-        let settlement = timed(verdict, DELAY_LEVEL_MS, || match verdict {
-            Verdict::Ack => Ok(None),
-            _ => self.send_back(record, handle.delivery.topic, verdict == Verdict::DeadLetter),
+        let (topic, is_final) = (handle.delivery.topic, verdict == Verdict::DeadLetter);
+        let mut is_copied = false;
+        let settlement = timed(verdict, DELAY_LEVEL_MS, || {
+            if verdict == Verdict::Ack || self.send_back(record, topic, is_final)? {
+                return Ok(None);
+            }
+            is_copied = true;
+            self.send_copy(record, topic, is_final)
         })?;
         self.progress(record.topic, record.queue_id).held.remove(&record.queue_offset);
-        self.commit(record.topic, record.queue_id).map(|()| settlement)
+        self.commit(record.topic, record.queue_id).map(|()| Settlement { is_copied, ..settlement })
     }
 
     fn forget(&mut self, topic: Topic) {

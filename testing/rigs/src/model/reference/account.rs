@@ -11,7 +11,7 @@
 use super::attempts::Attempts;
 use super::events::*;
 use super::fairness::Fairness;
-use super::log::Log;
+use super::log::{Fate, Log};
 use crate::model::ops::{Filter, Group, Mode, Offsets, QUEUES_MAX, Topic, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,6 +75,10 @@ pub(crate) struct GroupState {
     unsaved: BTreeMap<Delivery, i64>,
     /// For each message, how many more dead letters must and may appear.
     dead_letters: BTreeMap<Id, (u32, u32)>,
+    /// The messages of which a client has sent its own copy as a retry. No drop can reach that copy.
+    copied: BTreeSet<Id>,
+    /// How many retries were dropped with their messages. They count in the lag until the group passes them.
+    dropped_retries: usize,
 }
 
 impl GroupState {
@@ -91,6 +95,8 @@ impl GroupState {
             has_pulled: false,
             unsaved: BTreeMap::new(),
             dead_letters: BTreeMap::new(),
+            copied: BTreeSet::new(),
+            dropped_retries: 0,
         }
     }
 
@@ -201,7 +207,8 @@ impl GroupState {
         }
         for queue in 0..QUEUES_MAX {
             let bounds = log.bounds(topic, queue);
-            let is_required = log.on_disk(topic, queue).start == 0 && queue < log.readable_queues(topic);
+            let is_whole = log.on_disk(topic, queue).start == 0 && log.safe_from(topic, queue) == 0;
+            let is_required = is_whole && queue < log.readable_queues(topic);
             self.expected.extend(
                 bounds.map(|offset| PendingDelivery::new(log.at(topic, Position { queue, offset }), is_required)),
             );
@@ -247,17 +254,55 @@ impl GroupState {
         }
     }
 
-    /// Drops the pending deliveries of expired messages. Retries that were still waiting in the broker at `closed_ms`,
-    /// when the last expired segment was closed, must survive. With a tier, all retries must.
+    /// Records an expiry. Retries that were still waiting in the broker at `closed_ms`, when the last expired segment
+    /// was closed, must survive. With a tier, or without `fileReservedTime`, all retries must.
     pub(super) fn expired(&mut self, log: &Log, closed_ms: i64) {
-        let is_gone = |entry: &PendingDelivery| match entry.delivery.source {
-            Source::Queue(position) => position.offset < log.bounds(entry.delivery.topic, position.queue).start,
-            Source::Retry => false,
-        };
-        self.expected.retain(|entry| !is_gone(entry));
-        if !log.has_tier {
+        if !log.has_tier && !log.keeps_owed {
             self.make_optional(|entry| entry.may_be_pulled && entry.may_be_due(closed_ms));
         }
+    }
+
+    pub(super) fn reads(&self, topic: Topic) -> bool {
+        self.mode.is_some() && self.topics.contains(&topic)
+    }
+
+    /// A lite group is bound to its parent topic, so it may be owed all of that before its first receive.
+    pub(super) fn awaits(&self, topic: Topic) -> bool {
+        self.mode == Some(Mode::Lite) && self.group.can_read(topic) && !self.topics.contains(&topic)
+    }
+
+    /// The first offset of the queue that the broker must keep for this group. A deleted group needs none.
+    pub(super) fn first_owed(&self, topic: Topic, queue: u32) -> Option<u64> {
+        let required = self.expected.iter().filter(|entry| entry.is_required && self.mode.is_some());
+        required.filter_map(|entry| offset_in(&entry.delivery, topic, queue)).min()
+    }
+
+    /// Whether the broker may still see the message as unconsumed. Once a group `is_drained`, it has also passed what
+    /// was optional.
+    pub(super) fn may_be_owed(&self, id: Id, is_drained: bool) -> bool {
+        !(is_drained && self.mode.is_some()) && self.expected.iter().any(|entry| entry.delivery.id == id)
+    }
+
+    fn is_gone(&self, log: &Log, delivery: &Delivery) -> bool {
+        match delivery.source {
+            Source::Queue(position) => position.offset < log.bounds(delivery.topic, position.queue).start,
+            Source::Retry => matches!(log.fate(delivery.id), Fate::Dropped(_)) && !self.copied.contains(&delivery.id),
+        }
+    }
+
+    /// Removes the deliveries of messages that are gone, and makes those optional whose messages may be. Returns how
+    /// many retries it has removed.
+    pub(super) fn follow_retention(&mut self, log: &Log) -> usize {
+        let (gone, left): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.expected).into_iter().partition(|entry| self.is_gone(log, &entry.delivery));
+        self.expected = left;
+        self.make_optional(|entry| match entry.delivery.source {
+            Source::Queue(position) => position.offset < log.safe_from(entry.delivery.topic, position.queue),
+            Source::Retry => log.fate(entry.delivery.id) != Fate::Intact,
+        });
+        let retries = gone.iter().filter(|entry| entry.is_retry()).count();
+        self.dropped_retries += retries;
+        retries
     }
 
     /// Records a kill. Reviving or renewing a popped message stores its successor and ends the former lease in separate
@@ -380,6 +425,7 @@ impl GroupState {
         let due = owed().filter(|(_, entry)| entry.may_be_due(now_ms));
         match due.min_by_key(|(_, entry)| (!entry.is_required, entry.not_before_ms)) {
             Some((index, _)) => Ok(self.expected.remove(index)),
+            None if self.is_gone(log, &delivery) => wrong(Symptom::Returned, "which was dropped or has expired"),
             None if self.repeatable.contains(&delivery) => Ok(PendingDelivery::new(delivery, false)),
             None if topic != delivery.topic => wrong(Symptom::Misdelivered, &format!("which was sent to {topic}")),
             None if log.is_deleted(delivery.id) => wrong(Symptom::Resurrected, "which was deleted with its topic"),
@@ -414,7 +460,8 @@ impl GroupState {
         let index =
             if is_late { None } else { self.expected.iter().position(|entry| entry.lease == Some(lease.serial)) };
         let is_binding = index.is_some_and(|index| self.expected[index].is_required);
-        if verdict == Verdict::DeadLetter {
+        self.copied.extend(settlement.is_copied.then_some(id));
+        if verdict == Verdict::DeadLetter && !self.is_gone(log, &Delivery { source: Source::Retry, ..lease.delivery }) {
             let (must, may) = self.dead_letters.entry(id).or_default();
             (*must, *may) = (*must + u32::from(is_binding), *may + 1);
         }
@@ -498,7 +545,7 @@ impl GroupState {
     /// unless the group `is_drained`.
     pub(crate) fn check_lag(&self, reported: usize, is_drained: bool) -> Result<(), Fault> {
         let least = self.expected.iter().filter(|entry| entry.is_required).count();
-        let most = if is_drained { least } else { self.expected.len() };
+        let most = if is_drained { least } else { self.expected.len() + self.dropped_retries };
         let may_have_duplicates = !is_drained && !self.repeatable.is_empty();
         if reported >= least && (reported <= most || may_have_duplicates) {
             return Ok(());

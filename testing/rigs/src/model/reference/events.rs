@@ -23,10 +23,13 @@ pub(crate) struct Position {
     pub(crate) offset: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Entry {
     pub(crate) id: Id,
     pub(crate) log_offset: u64,
+    pub(crate) bytes: u64,
+    /// The record's store time, on the broker's wall clock.
+    pub(crate) date_ms: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +90,8 @@ pub(crate) struct Settlement {
     pub(crate) again_ms: i64,
     pub(crate) responded_ms: i64,
     pub(crate) refusal: Option<String>,
+    /// Whether the client has sent a copy of its own as the retry, which the broker cannot tell from a new message.
+    pub(crate) is_copied: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +112,10 @@ pub(crate) enum Symptom {
     WrongLag,
     Unreported,
     NotExpired,
+    /// A message that had to stay can no longer be read.
+    Lost,
+    /// A message that was dropped or has expired can be read again.
+    Returned,
     /// A start read more than its bound.
     LongStart,
     Unmeasured,

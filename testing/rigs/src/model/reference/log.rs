@@ -7,8 +7,14 @@
 //! Times are on the run's own clock. The *error* of the broker's wall clock is how far the run has set it ahead. A
 //! broker without a state log saves the progress of its timers, delays and transactions only now and then. After a
 //! kill it may therefore store such a message in its topic again, which is a further *copy*.
+mod retention;
+
+pub(super) use retention::Fate;
+
 use super::events::*;
+use crate::model::counts::Counts;
 use crate::model::ops::{QUEUES_MAX, Topic};
+use retention::{Start, Terms};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -41,12 +47,17 @@ struct Message {
     unsaved_since_ms: Option<i64>,
     /// How many further copies kills have allowed.
     repeats_allowed: u32,
+    /// Its time in the topic began at some moment in this range.
+    arrived_ms: Range<i64>,
+    fate: Fate,
 }
 
 #[derive(Default)]
 struct Queues {
     readable: u32,
     entries: [Vec<Entry>; QUEUES_MAX as usize],
+    starts: [Start; QUEUES_MAX as usize],
+    terms: Terms,
 }
 
 #[derive(Default)]
@@ -56,6 +67,10 @@ pub(crate) struct Log {
     /// Records below this log offset have expired from the disk.
     pub(super) start: u64,
     pub(super) has_tier: bool,
+    /// Whether backlogs and dead letters outlive their segments.
+    pub(super) keeps_owed: bool,
+    pub(crate) counts: Counts,
+    has_clock_stepped: bool,
     /// How far the broker's wall clock is ahead.
     clock_error_s: i64,
 }
@@ -83,14 +98,13 @@ impl Log {
         self.messages.iter_mut().for_each(|message| message.is_deleted |= message.topic == topic);
     }
 
-    fn entries(&self, topic: Topic, queue: u32) -> &[Entry] {
+    pub(crate) fn entries(&self, topic: Topic, queue: u32) -> &[Entry] {
         self.topics.get(&topic).map_or(&[], |queues| &queues.entries[queue as usize])
     }
 
-    /// The offsets of the messages that consumers can read. A tier keeps all of them, except those of lite topics.
+    /// The offsets of the messages that consumers may be able to read.
     pub(crate) fn bounds(&self, topic: Topic, queue: u32) -> Range<u64> {
-        let on_disk = self.on_disk(topic, queue);
-        if self.has_tier && topic != Topic::Chat { 0..on_disk.end } else { on_disk }
+        self.start_of(topic, queue).gone..self.entries(topic, queue).len() as u64
     }
 
     /// The offsets of the messages whose records have not expired from the broker's log.
@@ -108,7 +122,7 @@ impl Log {
         self.messages.get(id).map(|message| message.topic)
     }
 
-    pub(super) fn is_deleted(&self, id: Id) -> bool {
+    pub(crate) fn is_deleted(&self, id: Id) -> bool {
         self.messages[id].is_deleted
     }
 
@@ -123,8 +137,15 @@ impl Log {
             waits_in_broker: false,
             unsaved_since_ms: None,
             repeats_allowed: 0,
+            arrived_ms: 0..0,
+            fate: Fate::Intact,
         });
         self.messages.len() - 1
+    }
+
+    /// Records a time before which the broker cannot have stored the message.
+    pub(crate) fn sent_at(&mut self, id: Id, now_ms: i64) {
+        self.messages[id].arrived_ms.start = now_ms;
     }
 
     /// Records a resend to another queue. Of two halves, either may be the one that is delivered.
@@ -177,6 +198,7 @@ impl Log {
     pub(crate) fn clock_stepped(&mut self, error_s: i64, now_ms: i64) {
         let step_ms = (error_s - self.clock_error_s) * 1000;
         self.clock_error_s = error_s;
+        self.has_clock_stepped = true;
         for message in self.messages.iter_mut().filter(|message| message.dated_at_error_s.is_some()) {
             if let Promise::Due(due_ms) = &mut message.promise
                 && now_ms + CLOCK_SLACK_MS < *due_ms
@@ -218,6 +240,8 @@ impl Log {
                     message.repeats_allowed -= 1;
                 }
                 message.is_stored = true;
+                message.arrived_ms.end = now_ms;
+                message.fate = message.fate.with_new_copy();
                 message.unsaved_since_ms = Some(now_ms);
                 self.topics.entry(topic).or_default().entries[queue as usize].push(entry);
                 Ok(found)

@@ -1,4 +1,6 @@
 //! Tests the reference model of the model rig with invalid histories and their valid counterparts.
+mod retention;
+
 use super::Symptom::*;
 use super::*;
 use crate::model::ops::{Filter, Mode, Offsets, Verdict};
@@ -19,6 +21,10 @@ struct History {
 
 fn first(id: Id) -> Delivery {
     Delivery { id, topic: TOPIC, source: Source::Queue(Position { queue: 0, offset: id as u64 }) }
+}
+
+fn entry(id: Id) -> Entry {
+    Entry { id, log_offset: id as u64, bytes: 1000, date_ms: id as i64 }
 }
 
 fn retry(id: Id) -> Delivery {
@@ -53,7 +59,7 @@ impl History {
     }
 
     fn store(&mut self, id: Id) -> Option<Symptom> {
-        symptom(self.model.stored(TOPIC, 0, Entry { id, log_offset: id as u64 }, self.now_ms))
+        symptom(self.model.stored(TOPIC, 0, entry(id), self.now_ms))
     }
 
     fn later(&mut self) -> &mut Self {
@@ -70,7 +76,7 @@ impl History {
 
     fn settle(&mut self, nth: usize, verdict: Verdict, refusal: Option<&str>) -> Option<Symptom> {
         let (again_ms, refusal) = (self.now_ms + HOLD_MS, refusal.map(str::to_owned));
-        let settlement = Settlement { verdict, again_ms, responded_ms: self.now_ms, refusal };
+        let settlement = Settlement { verdict, again_ms, responded_ms: self.now_ms, refusal, is_copied: false };
         symptom(self.model.update(GROUP, |account, log| account.settled(log, &mut self.leases[nth], &settlement)))
     }
 
@@ -208,6 +214,7 @@ fn lag_counts_what_is_in_flight_and_not_what_has_expired() {
     assert_eq!([h.receive(&[first(0), first(1)]), h.settle(1, Verdict::Ack, None)], [None; 2]);
     assert_eq!(h.accepted_lags(), [4]);
     h.model.expired(4, h.now_ms);
+    h.model.began_at(TOPIC, 0, 4).unwrap();
     assert_eq!(h.accepted_lags(), [2]);
 }
 
@@ -360,7 +367,7 @@ fn starved_at(mode: Mode, event: fn(&mut History, Delivery)) -> Option<usize> {
     h.model.log.put_topic(TOPIC, 2);
     for _ in 0..2 {
         let id = h.model.log.send(TOPIC, Some(1), Promise::Visible);
-        h.model.stored(TOPIC, 1, Entry { id, log_offset: id as u64 }, h.now_ms).unwrap();
+        h.model.stored(TOPIC, 1, entry(id), h.now_ms).unwrap();
     }
     let waiting = h.model.log.at(TOPIC, Position { queue: 1, offset: 0 });
     for id in 0..20 {

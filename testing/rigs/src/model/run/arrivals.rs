@@ -4,7 +4,7 @@
 //! `model.log` is the model's record of the topics and their messages. `compose` creates the messages of a send, and
 //! tells the model to expect them. `audit` reads a topic's new queue entries from the broker, and reports them to it.
 use super::{Run, Stop};
-use crate::model::clients::{Outgoing, Producer, Queue};
+use crate::model::clients::{Outgoing, Producer};
 use crate::model::ops::{Op, QUEUES_MAX, SendKind, Topic};
 
 impl Run<'_> {
@@ -35,13 +35,16 @@ impl Run<'_> {
     /// passes messages on. The properties that the broker had set must not affect the new one.
     pub(super) fn send_again(&mut self, topic: Topic) -> Result<(), Stop> {
         self.audit(topic)?;
-        let mut newest = None;
-        for queue in 0..QUEUES_MAX {
-            if let Some(offset) = self.model.log.on_disk(topic, queue).next_back() {
-                newest = newest.max(Some(self.admin.entry(&Queue::of(topic, queue), offset)?.log_offset));
-            }
+        let log = &self.model.log;
+        let newest_of = |queue| {
+            let offset =
+                log.on_disk(topic, queue).next_back().filter(|offset| *offset >= log.safe_from(topic, queue))?;
+            Some(log.entries(topic, queue)[offset as usize].log_offset)
+        };
+        let Some(log_offset) = (0..QUEUES_MAX).filter_map(newest_of).max() else { return Ok(()) };
+        if log.is_limited(topic) {
+            return Ok(()); // The message may be dropped at any moment.
         }
-        let Some(log_offset) = newest else { return Ok(()) };
         let received = self.admin.properties_at(log_offset)?;
         let message = self.compose_one(topic, SendKind::Timer)?;
         self.producer.send_again(&message, &received)?;

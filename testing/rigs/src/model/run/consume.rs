@@ -4,6 +4,7 @@
 //! acknowledgement or a retry. So other operations, such as a kill, can come between the two.
 use super::{Run, Stop};
 use crate::model::clients::{Handle, Queue, Receive, attempt_id};
+use crate::model::counts::Counted;
 use crate::model::ops::{BATCH_MAX, Filter, Group, Hold, MemberId, Mode, QUEUES_MAX, ResetTo, Topic, Verdict};
 use crate::model::reference::{Fault, Lease, Position, Received, Symptom};
 use crate::model::subject::INVISIBLE_MS;
@@ -48,10 +49,13 @@ impl Run<'_> {
         // The model must know every message that this receive has returned or may have skipped.
         if !batch.is_empty() || filter != Filter::All || !self.topics_of(id.group).contains(&topic) {
             self.audit(topic)?;
+        } else {
+            self.follow_limits(topic)?;
         }
         self.audit_dead_letters(id.group)?;
         for delivery in batch {
             self.trace(format_args!("  {id} receives {delivery}"));
+            self.model.log.counts.add(Counted::KeptDelivery, self.model.log.is_kept(delivery).into());
         }
         let leases = self.model.update(id.group, |account, log| {
             account.subscribe(log, topic);
@@ -110,6 +114,7 @@ impl Run<'_> {
         }
         for ((mut lease, mut handle), verdict) in held.into_iter().zip(verdicts.iter().cycle()) {
             let settlement = self.member(id).consumer.settle(&mut handle, *verdict)?;
+            self.follow_limits(lease.delivery.topic)?;
             let response = settlement.refusal.as_deref().unwrap_or("done");
             self.trace(format_args!("  {id}: {} {}: {response}", settlement.verdict, lease.delivery));
             self.model.update(id.group, |account, log| account.settled(log, &mut lease, &settlement))?;
@@ -153,13 +158,26 @@ impl Run<'_> {
         Ok(lag.and(self.compare_conflicts(group)?))
     }
 
+    /// The broker refuses an offset that a limit has just dropped. The reset then follows the queue's start.
+    fn reset_to_offset(&mut self, group: Group, topic: Topic, queue: u32, offset: u64) -> Result<(), Stop> {
+        let Err(error) = self.admin.reset_to_offset(group, &Queue::of(topic, queue), offset) else { return Ok(()) };
+        self.read_starts(topic)?;
+        let start = self.model.log.bounds(topic, queue).start;
+        if start <= offset {
+            return Err(error.into());
+        }
+        self.reset_to_offset(group, topic, queue, self.model.log.safe_from(topic, queue))
+    }
+
     pub(super) fn reset(&mut self, group: Group, topic: Topic, to: ResetTo) -> Result<(), Stop> {
+        // The offsets that the reset may choose. A queue's start moves while messages are released or dropped.
         let target = |run: &Self, queue| {
             let bounds = run.model.log.bounds(topic, queue);
+            let safe = run.model.log.safe_from(topic, queue);
             match to {
-                ResetTo::Start => bounds.start,
-                ResetTo::Middle => bounds.start.midpoint(bounds.end),
-                ResetTo::End => bounds.end,
+                ResetTo::Start => bounds.start..=safe,
+                ResetTo::Middle => safe.midpoint(bounds.end)..=safe.midpoint(bounds.end),
+                ResetTo::End => bounds.end..=bounds.end,
             }
         };
         self.audit(topic)?;
@@ -167,7 +185,7 @@ impl Run<'_> {
         let targets = Vec::from_iter((0..QUEUES_MAX).map(|queue| target(self, queue)));
         if to == ResetTo::Middle || topic == Topic::Chat {
             for queue in used(self) {
-                self.admin.reset_to_offset(group, &Queue::of(topic, queue), targets[queue as usize])?;
+                self.reset_to_offset(group, topic, queue, *targets[queue as usize].end())?;
             }
         } else {
             self.admin.reset_to_time(group, topic, if to == ResetTo::End { -1 } else { 0 })?;
@@ -177,9 +195,10 @@ impl Run<'_> {
         let mut positions = Vec::new();
         for queue in used(self) {
             let offset = self.admin.consumer_offset(group, &Queue::of(topic, queue))?;
-            let least = targets[queue as usize];
-            if !(least..=target(self, queue)).contains(&offset) {
-                let details = format!("{group} was reset to {offset} in queue {queue} of {topic}, not to {least}");
+            self.follow_limits(topic)?;
+            let allowed = *targets[queue as usize].start()..=*target(self, queue).end();
+            if !allowed.contains(&offset) {
+                let details = format!("{group} was reset to {offset} in queue {queue} of {topic}, not to {allowed:?}");
                 return Err(Symptom::WrongOffset.because(details).into());
             }
             positions.push(Position { queue, offset });

@@ -12,12 +12,14 @@ mod arrivals;
 mod consume;
 mod members;
 mod resend;
+mod retention;
 mod starts;
 mod store;
 
 use super::clients::{Admin, Outgoing, Producer, is_timeout};
+use super::counts::{Counted, Counts};
 use super::ops::{Decision, Group, MemberId, Op, QUEUES_MAX, Sequence, Storage, Topic};
-use super::reference::{Fault, Model, Symptom};
+use super::reference::{Fault, Model, Moment, Symptom};
 use super::subject::{Addresses, Subject};
 use super::time::steady_ms;
 use crate::starts::Tally;
@@ -72,8 +74,12 @@ pub(super) struct Failure {
     pub(super) sequence: Sequence,
 }
 
-/// The number of deliveries, if the sequence passed.
-pub(super) type Outcome = Result<usize, Failure>;
+pub(super) struct Passed {
+    pub(super) deliveries: usize,
+    pub(super) counts: Counts,
+}
+
+pub(super) type Outcome = Result<Passed, Failure>;
 
 struct Run<'a> {
     subject: &'a mut dyn Subject,
@@ -87,8 +93,6 @@ struct Run<'a> {
     members: BTreeMap<MemberId, Member>,
     /// The groups that get a second member at some time, which may subscribe to other topics or tags.
     joined: Vec<Group>,
-    /// How far the dead-letter queue of each group has been read.
-    dead_letters: BTreeMap<Group, u64>,
     /// The new segment's start offset and the time of the last `Op::Roll`. Cleared by `Op::Expire`.
     rolled: Option<(u64, i64)>,
     /// When the last timer, delay or short invisible time ends.
@@ -96,8 +100,8 @@ struct Run<'a> {
     has_restarted: bool,
     /// Whether a push consumer has ended while it held messages.
     has_orphans: bool,
-    /// Whether the sequence has an `Op::Expire`.
-    has_expiry: bool,
+    /// Whether the sequence expires or drops messages.
+    removes_messages: bool,
     /// The messages of the last send whose resend the broker must recognise.
     last_sent: Vec<Outgoing>,
     /// The log offset at which the past of an aged store ends.
@@ -123,7 +127,7 @@ pub(super) fn run(
         storage: sequence.storage,
         options,
         begun: Instant::now(),
-        model: if sequence.storage.has_tier { Model::with_tier() } else { Model::new() },
+        model: Model::of(sequence.storage),
         addresses,
         admin: Admin::connect(addresses)?,
         producer: Producer::connect(addresses)?,
@@ -132,12 +136,11 @@ pub(super) fn run(
             Op::Join(member, _) => Some(member.group),
             _ => None,
         })),
-        dead_letters: BTreeMap::new(),
         rolled: None,
         horizon_ms: 0,
         has_restarted: false,
         has_orphans: false,
-        has_expiry: sequence.ops.contains(&Op::Expire),
+        removes_messages: sequence.ops.iter().any(|op| matches!(op, Op::Expire | Op::Set(..) | Op::Purge(..))),
         last_sent: Vec::new(),
         aged_to: 0,
         starts,
@@ -158,7 +161,7 @@ pub(super) fn run(
             return Err(BenchError::Wrong(violation));
         }
         let deliveries = Group::ALL.iter().map(|group| run.model.account(*group).deliveries()).sum();
-        return Ok(Ok(deliveries));
+        return Ok(Ok(Passed { deliveries, counts: run.model.log.counts }));
     };
     check_interrupt()?;
     let fault = match stop {
@@ -191,6 +194,8 @@ impl Run<'_> {
         match *op {
             Op::Topic(Topic::Chat, _) | Op::Group(Group::Readers, ..) if !self.storage.has_light_queues => false,
             Op::DeleteTopic(topic) | Op::Send { topic, .. } | Op::SendAgain(topic) => has_topic(topic),
+            Op::Purge(topic, _) => has_topic(topic),
+            Op::Set(topic, attribute) => has_topic(topic) && self.model.log.is_changed_by(topic, attribute),
             // A send cannot create the parent of lite topics.
             Op::SendAndClose(topic) => topic != Topic::Chat || has_topic(topic),
             Op::Group(group, mode, filter) => group.can_have(mode) && group.can_use(filter),
@@ -225,7 +230,7 @@ impl Run<'_> {
             Op::Topic(topic, queues) => {
                 self.model.log.put_topic(topic, queues);
                 self.model.rotation_restarted();
-                self.admin.put_topic(topic, self.model.log.readable_queues(topic), self.storage)?;
+                self.admin.put_topic(topic, self.model.log.readable_queues(topic), self.storage, None)?;
             }
             Op::DeleteTopic(topic) => {
                 self.admin.delete_topic(topic)?;
@@ -233,6 +238,8 @@ impl Run<'_> {
                 self.model.topic_deleted(topic, steady_ms());
                 self.members.values_mut().for_each(|member| member.forget(topic));
             }
+            Op::Set(topic, attribute) => self.set(topic, attribute)?,
+            Op::Purge(topic, purge) => self.purge(topic, purge)?,
             Op::Group(group, mode, filter) => self.put_group(group, mode, filter)?,
             Op::Join(id, filter) => self.join(id, filter)?,
             Op::Exit(id, exit) => self.exit(id, exit)?,
@@ -268,6 +275,7 @@ impl Run<'_> {
             }
             Op::Kill(shards) => {
                 self.subject.kill();
+                self.model.log.counts.add(Counted::Kill, self.model.log.has_kept_or_dropped().into());
                 self.model.killed(steady_ms());
                 if !self.storage.has_state_log {
                     self.model.unsaved_state_lost(steady_ms());
@@ -283,6 +291,7 @@ impl Run<'_> {
     fn step_clock(&mut self, error_s: i64) -> Result<(), BenchError> {
         self.subject.step_clock(error_s).map_err(BenchError::io("stepping the clock"))?;
         self.model.log.clock_stepped(error_s, steady_ms());
+        self.model.log.counts.add(Counted::ClockStep, self.model.log.has_terms().into());
         Ok(())
     }
 
@@ -293,7 +302,8 @@ impl Run<'_> {
         self.admin = Admin::connect(self.addresses)?;
         self.producer.reconnect(self.addresses)?;
         self.members.values_mut().try_for_each(|member| member.reconnect(self.addresses))?;
-        self.audit_all()
+        self.audit_all()?;
+        self.check_reads()
     }
 
     /// Repeats `check` until its inner result is `Ok`. The timeout is counted in completed polls rather than elapsed
@@ -313,7 +323,7 @@ impl Run<'_> {
     }
 
     /// Runs the final checks of every sequence: all expected messages arrive, every lag returns to 0, and then nothing
-    /// else arrives.
+    /// else arrives. What nobody needs any more leaves.
     fn finish(&mut self) -> Result<(), Stop> {
         self.trace("the end: commit, restore queues and drain");
         while self.decide(Decision::Commit)? {}
@@ -337,6 +347,10 @@ impl Run<'_> {
             self.perform(&Op::Clock(error_s))?;
         }
         sleep(Duration::from_millis((self.horizon_ms + AFTERMATH_MS - steady_ms()).max(0) as u64));
-        self.eventually(check)
+        self.eventually(|run| match check(run)? {
+            Ok(()) => run.compare_queue_starts(Moment::Drained),
+            missing => Ok(missing),
+        })?;
+        self.check_reads()
     }
 }

@@ -14,8 +14,10 @@ impl Run<'_> {
     pub(super) fn remember(&mut self, messages: &[Outgoing]) {
         // The broker stores a resent half message, and drops the duplicate only at its commit, which can come at any
         // later time. If the first delivery has expired by then, the second is rightly delivered too. So a sequence
-        // that expires segments resends no half messages.
-        let is_covered = |message: &&Outgoing| !(self.has_expiry && message.kind.is_half());
+        // that removes messages resends no half messages. A limit may drop any other message before its resend.
+        let is_covered = |message: &&Outgoing| {
+            !(self.removes_messages && message.kind.is_half()) && !self.model.log.is_limited(message.topic)
+        };
         self.last_sent = messages.iter().filter(is_covered).copied().collect();
     }
 

@@ -5,7 +5,7 @@
 use super::{ROUND, Run, Stop};
 use crate::model::clients::{Outgoing, Queue};
 use crate::model::ops::{Decision, Group, QUEUES_MAX, SendKind, Topic, Verdict};
-use crate::model::reference::{Fault, Promise, Symptom};
+use crate::model::reference::{Fault, Moment, Promise, Symptom};
 use crate::model::subject::{DELAY_LEVEL_MS, SEGMENT_BYTES};
 use crate::model::time::steady_ms;
 use uringmq_bench::support::error::BenchError;
@@ -41,6 +41,7 @@ impl Run<'_> {
                 SendKind::Plain | SendKind::Batch | SendKind::Grpc | SendKind::GrpcFifo => Promise::Visible,
             };
             let id = self.model.log.send(topic, (!kind.is_grpc() || topic == Topic::Chat).then_some(queue), promise);
+            self.model.log.sent_at(id, steady_ms());
             if kind.is_timer() {
                 self.model.log.dated(id);
             }
@@ -97,10 +98,13 @@ impl Run<'_> {
                 return Err(Symptom::WrongOffset.because(details).into());
             }
             for offset in known..end {
-                let entry = self.admin.entry(&queue, offset)?;
+                let entry = self.entry_even_if_dropped(&queue, offset)?;
                 self.trace(format_args!("  message {} is in {topic}, queue {id}, offset {offset}", entry.id));
                 self.model.stored(topic, id, entry, steady_ms())?;
             }
+        }
+        if self.model.log.is_limited(topic) {
+            self.model.apply_limits(topic, steady_ms());
         }
         Ok(())
     }
@@ -108,10 +112,10 @@ impl Run<'_> {
     pub(super) fn audit_dead_letters(&mut self, group: Group) -> Result<(), Stop> {
         let queue = Queue::dead_letters(group);
         let end = self.admin.max_offset(&queue)?;
-        for offset in self.dead_letters.insert(group, end).unwrap_or(0)..end {
-            let id = self.admin.entry(&queue, offset)?.id;
-            self.trace(format_args!("  message {id} is a dead letter of {group}"));
-            self.model.update(group, |account, _| account.dead_lettered(id))?;
+        for offset in self.model.dead_letter_count(group)..end {
+            let entry = self.admin.entry(&queue, offset)?;
+            self.trace(format_args!("  message {} is a dead letter of {group}", entry.id));
+            self.model.dead_lettered(group, entry)?;
         }
         Ok(())
     }
@@ -148,7 +152,8 @@ impl Run<'_> {
         self.eventually(|run| {
             age(run)?;
             run.compare_starts(start)
-        })
+        })?;
+        self.check_reads()
     }
 
     fn compare_starts(&mut self, log_start: u64) -> Result<Result<(), Fault>, Stop> {
@@ -156,16 +161,6 @@ impl Run<'_> {
         if found != log_start {
             return Ok(Err(Symptom::NotExpired.because(format!("the log begins at {found}, not at {log_start}"))));
         }
-        for topic in self.model.log.topics() {
-            for id in 0..QUEUES_MAX {
-                let found = self.admin.min_offset(&Queue::of(topic, id))?;
-                let start = self.model.log.bounds(topic, id).start;
-                if found != start {
-                    let details = format!("queue {id} of {topic} begins at {found}, not at {start}");
-                    return Ok(Err(Symptom::WrongOffset.because(details)));
-                }
-            }
-        }
-        Ok(Ok(()))
+        self.compare_queue_starts(Moment::Expiry)
     }
 }
