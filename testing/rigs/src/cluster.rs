@@ -41,11 +41,12 @@ mod setup;
 mod site;
 mod starts;
 mod tier;
+mod turnover;
 mod upgrade;
 mod wait;
 mod workloads;
 
-use crate::model::ops::WIDE_SEEDS_FROM;
+use crate::model::ops::RETENTION_SEEDS_FROM;
 use crate::starts::TIMER_WHEEL_BYTES;
 use crate::unlisted;
 pub(crate) use args::ClusterArgs;
@@ -85,7 +86,7 @@ const SILENCE_MS: i64 = 4000;
 pub(crate) fn main(mut args: ClusterArgs) -> Result<(), BenchError> {
     args.check().map_err(BenchError::Process)?;
     catch_interrupts();
-    let seed = args.seed.unwrap_or_else(|| WIDE_SEEDS_FROM + fastrand::u64(..1_000_000));
+    let seed = args.seed.unwrap_or_else(|| RETENTION_SEEDS_FROM + fastrand::u64(..1_000_000));
     let count = if args.nodes { BROKERS } else { NodeId::initial_nodes().len() };
     println!("seed {seed}, {count} nodes below {}", args.dir.display());
     let _claim = setup::claim(&args.dir)?;
@@ -95,6 +96,7 @@ pub(crate) fn main(mut args: ClusterArgs) -> Result<(), BenchError> {
         args.lacks_state_log = true;
         history.add(Event::Polling { window_ms: i64::from(args.window_secs) * 1000 });
     }
+    args.log_bytes_max = nodes.setting().layout.log_bytes_max(&args.set);
     let mut run = Run::start(args, nodes, history)?;
     let workloads = run.begin()?;
     run.attempt(|run| run.faults(SeededRng(mix(seed))))?;
@@ -119,6 +121,7 @@ struct Run {
     wrong: Vec<String>,
     trials: Trials,
     host_trials: HostTrials,
+    replays: Vec<turnover::Replay>,
 }
 
 impl Run {
@@ -149,6 +152,7 @@ impl Run {
             wrong: Vec::new(),
             trials: Trials::default(),
             host_trials: HostTrials::default(),
+            replays: Vec::new(),
         })
     }
 
@@ -187,6 +191,9 @@ impl Run {
             caller.create_topic(TOPIC, queues).await?;
             caller.create_group().await
         })?;
+        if self.args.log_bytes_max.is_some() {
+            turnover::reserve_topic(master, queues)?;
+        }
         self.age_stores(master)?;
         let brokers = NodeId::all(Role::Broker).map(|id| self.nodes.at(id)).collect();
         let selected = self.args.workloads();
@@ -361,6 +368,11 @@ impl Run {
             return Err(BenchError::Wrong("the consumers did not reach the end of their queues".to_owned()));
         }
         self.end_clients()?;
+        if let Some(bytes_max) = self.args.log_bytes_max {
+            turnover::await_kept(&self.nodes, self.args.queues, wait::join_timeout(&self.history, true))?;
+            self.nodes.log_start = turnover::check_logs(&self.nodes, readback::settled(&self.nodes)?, bytes_max)?;
+            self.replays = turnover::replay(&self.nodes, &self.args.workloads())?;
+        }
         for broker in 0..BROKERS {
             self.wrong.extend(secrets::leaks(&self.nodes.store(broker))?);
             self.wrong.extend(unlisted::files(&self.nodes.store(broker))?);
@@ -368,7 +380,8 @@ impl Run {
         let end = readback::settled(&self.nodes)?;
         let replicas = readback::replicas(&self.nodes, self.args.queues, self.history.clone())?;
         if self.nodes.setting().layout.has_light_queues(&self.args.set) {
-            self.wrong.extend(readback::differing_light_queues(&self.nodes, &replicas, &self.history)?);
+            let turns_over = self.args.log_bytes_max.is_some();
+            self.wrong.extend(readback::differing_light_queues(&self.nodes, &replicas, &self.history, turns_over)?);
         }
         // The files are read last, because with `asyncFlushAck=MEMORY` they follow the end that a broker reports.
         self.wrong.extend(readback::differing_logs(&self.nodes, end)?);
@@ -395,6 +408,7 @@ impl Run {
             println!("{}", self.nodes.starts.verdicts().tally);
         }
         self.wrong.append(&mut self.nodes.starts.verdicts().violations);
+        self.wrong.extend(self.replays.iter().filter_map(|replay| replay.violation(&events)));
         let mut all = self.wrong.clone();
         for workload in self.args.workloads() {
             let findings = judge::judge(&events, workload);

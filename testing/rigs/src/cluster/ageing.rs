@@ -26,7 +26,7 @@ pub(super) fn settings() -> String {
     format!("cleanResourceInterval=500\ndeleteWhen={}\n", every_hour())
 }
 
-fn connect(broker: SocketAddr) -> Result<Filler, BenchError> {
+pub(super) fn connect(broker: SocketAddr) -> Result<Filler, BenchError> {
     Filler::connect(broker, Some(secrets::operator()))
 }
 

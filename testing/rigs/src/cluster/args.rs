@@ -50,7 +50,8 @@ pub(crate) struct ClusterArgs {
     #[arg(long, requires = "nodes", value_enum, value_delimiter = ',')]
     pub(super) victims: Vec<Victim>,
     /// Random seed for the faults, the shards, the tier and the acknowledgement mode; printed in the output. Those
-    /// from 2000000000 on also draw aged stores, light queues and replicateState
+    /// from 2000000000 on also draw aged stores, light queues and replicateState, and those from 4000000000 on a log
+    /// that turns over too
     #[arg(long)]
     pub(super) seed: Option<u64>,
     /// Numbers of shards, from which the seed draws one for each broker
@@ -97,6 +98,9 @@ pub(crate) struct ClusterArgs {
     /// Whether the brokers have `replicateState=false`.
     #[arg(skip)]
     pub(super) lacks_state_log: bool,
+    /// The brokers' `commitLogBytesMax`, if their log turns over.
+    #[arg(skip)]
+    pub(super) log_bytes_max: Option<u64>,
 }
 
 /// A value of `--nemesis`.
@@ -180,7 +184,12 @@ impl ClusterArgs {
         if !self.has(Kind::Clock) {
             all.extend(Workload::TIMED);
             // A broker rightly stores a resend if the first record is damaged or has expired.
-            all.extend((!self.has_flaws()).then_some(Workload::Resends));
+            all.extend((!self.has_flaws() && self.log_bytes_max.is_none()).then_some(Workload::Resends));
+        }
+        if self.log_bytes_max.is_some() {
+            all.push(Workload::Backlog);
+            // Without a state log, a failover may undo a purge.
+            all.extend((!self.lacks_state_log).then_some(Workload::Purges));
         }
         if self.lacks_state_log {
             // These clients follow the messages of new topics, which are unreadable once a failover has undone those.

@@ -9,6 +9,7 @@ mod deliveries;
 mod keys;
 mod pops;
 mod resends;
+mod retained;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -17,6 +18,7 @@ use super::history::Event;
 use super::operation::{Action, Operation, Workload};
 use std::collections::BTreeMap;
 use timeline::Timeline;
+use uringmq_bench::support::ledger::Queue;
 
 /// Maximum number of operations printed with a violation.
 const EVIDENCE_MAX: usize = 12;
@@ -72,12 +74,21 @@ impl Judge<'_> {
     }
 }
 
-pub(super) fn judge(events: &[Event], workload: Workload) -> Findings {
-    let mut judge = Judge { timeline: &Timeline::of(events), findings: Findings::default() };
-    let all = Vec::from_iter(events.iter().filter_map(|event| match event {
+fn operations_of(events: &[Event], workload: Workload) -> Vec<&Operation> {
+    Vec::from_iter(events.iter().filter_map(|event| match event {
         Event::State(operation) if operation.workload == workload => Some(operation),
         _ => None,
-    }));
+    }))
+}
+
+/// Says what is wrong with the `queue` that one broker has replayed of a workload's retained topic.
+pub(super) fn judge_replay(events: &[Event], workload: Workload, queue: &Queue) -> Option<String> {
+    retained::check_replay(&operations_of(events, workload), queue)
+}
+
+pub(super) fn judge(events: &[Event], workload: Workload) -> Findings {
+    let mut judge = Judge { timeline: &Timeline::of(events), findings: Findings::default() };
+    let all = operations_of(events, workload);
     let mut by_key = BTreeMap::<usize, Vec<&Operation>>::new();
     for operation in &all {
         by_key.entry(operation.key).or_default().push(operation);
@@ -93,9 +104,14 @@ pub(super) fn judge(events: &[Event], workload: Workload) -> Findings {
         Timers | NewTopicTimers | Delays | Transactions => deliveries::check,
         Pops | OrderedPops => pops::check,
         Resends => resends::check,
+        Backlog | Purges => retained::check,
     };
-    for history in by_key.values() {
-        check(&mut judge, history);
+    if workload.retained_topic().is_some() {
+        check(&mut judge, &all);
+    } else {
+        for history in by_key.values() {
+            check(&mut judge, history);
+        }
     }
     if workload == OrderedPops {
         pops::check_order(&mut judge, &all);

@@ -10,6 +10,9 @@ const TIER_URL: &str = "tieredStoreUrl";
 
 const QUEUE_FILE_SIZE: &str = "mappedFileSizeConsumeQueue";
 pub(super) const AGED_QUEUE_FILE_BYTES: u64 = 10240;
+const LOG_BYTES_MAX: &str = "commitLogBytesMax";
+/// The load fills this in about 15 s, so a broker that misses one long fault is behind the start of its master's log.
+const TURNOVER_LOG_BYTES: u64 = 16 << 20;
 
 /// A departure from a young store with the broker's defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,16 +20,19 @@ pub(super) enum Variation {
     Aged,
     LightQueues,
     NoStateLog,
+    /// A small log that turns over during the run. It would expire the past of an aged store, so it replaces that.
+    Turnover,
 }
 
 impl Variation {
-    pub(super) const ALL: &[Variation] = &[Variation::Aged, Variation::LightQueues, Variation::NoStateLog];
+    pub(super) const ALL: &[Variation] =
+        &[Variation::Aged, Variation::LightQueues, Variation::NoStateLog, Variation::Turnover];
 
     /// How many seeds in eight draw it. A run without a state log checks less, so it is rare.
     fn eighths(self) -> u64 {
         match self {
             Variation::Aged => 6,
-            Variation::LightQueues => 4,
+            Variation::LightQueues | Variation::Turnover => 4,
             Variation::NoStateLog => 1,
         }
     }
@@ -36,6 +42,7 @@ impl Variation {
             Variation::Aged => vec![format!("{QUEUE_FILE_SIZE}={AGED_QUEUE_FILE_BYTES}")],
             Variation::LightQueues => vec!["enableLmq=true".to_owned(), "enableMultiDispatch=true".to_owned()],
             Variation::NoStateLog => vec!["replicateState=false".to_owned()],
+            Variation::Turnover => vec![format!("{LOG_BYTES_MAX}={TURNOVER_LOG_BYTES}")],
         }
     }
 }
@@ -80,12 +87,23 @@ impl Layout {
                 shared.extend(variation.lines());
             }
         }
-        Layout(shards.map(|shards| {
+        let mut layout = Layout(shards.map(|shards| {
             let mut lines = vec![format!("shards={shards}")];
             lines.extend_from_slice(&shared);
             lines.retain(|line| choices.set.iter().all(|set| key_of(set) != key_of(line)));
             lines
-        }))
+        }));
+        if layout.log_bytes_max(choices.set).is_some() {
+            for lines in &mut layout.0 {
+                lines.retain(|line| key_of(line) != QUEUE_FILE_SIZE);
+            }
+        }
+        layout
+    }
+
+    /// The size at which the log turns over, if the draw or the user's lines give it one.
+    pub(super) fn log_bytes_max(&self, set: &[String]) -> Option<u64> {
+        self.value_of(LOG_BYTES_MAX, set)?.parse().ok().filter(|bytes| *bytes > 0)
     }
 
     /// Whether the draw or the user's lines give the group a tier.
@@ -152,9 +170,11 @@ mod tests {
         for seed in 0..500 {
             let layout = Layout::draw(SeededRng(seed), &Choices { variations: Variation::ALL, ..plain });
             assert!(layout.0[2].starts_with(&Layout::draw(SeededRng(seed), &plain).0[2]));
-            drawn.insert([layout.is_aged(), layout.has_light_queues(&[]), layout.has_state_log(&[])]);
+            let turns_over = layout.log_bytes_max(&[]).is_some();
+            assert!(!(turns_over && layout.is_aged()));
+            drawn.insert([layout.is_aged(), turns_over, layout.has_light_queues(&[]), layout.has_state_log(&[])]);
         }
-        assert_eq!(drawn.len(), 8);
+        assert_eq!(drawn.len(), 12);
     }
 
     #[test]

@@ -27,6 +27,8 @@ pub(super) enum Workload {
     Pops,
     OrderedPops,
     Resends,
+    Backlog,
+    Purges,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -54,6 +56,7 @@ pub(super) enum Action {
     Check,
     Receive,
     Ack,
+    Purge,
 }
 
 impl Workload {
@@ -85,6 +88,17 @@ impl Workload {
             Self::Transactions => &[Send, Commit, Rollback, Check, Receive],
             Self::Pops | Self::OrderedPops => &[Send, Receive, Ack],
             Self::Resends => &[Send, Resend, Receive],
+            Self::Backlog => &[Send, Read],
+            Self::Purges => &[Send, Purge, Read],
+        }
+    }
+
+    /// The topic of a workload that nobody consumes, and whose messages every broker must replay at the end.
+    pub(super) fn retained_topic(self) -> Option<&'static str> {
+        match self {
+            Self::Backlog => Some("Backlog"),
+            Self::Purges => Some("Purges"),
+            _ => None,
         }
     }
 }

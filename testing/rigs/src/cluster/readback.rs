@@ -18,6 +18,7 @@ use uringmq_bench::support::ledger::{Ledger, Queue};
 use uringmq_bench::support::peer::Caller;
 use uringmq_proto::body::controller::EpochCache;
 use uringmq_proto::codes::request;
+use uringmq_proto::record::Record;
 use uringmq_runtime::Timer;
 
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -78,18 +79,21 @@ pub(super) fn replicas(nodes: &Nodes, queues: u32, history: Arc<History>) -> Res
     })
 }
 
-/// Describes each broker whose light queue does not have exactly the messages of its queue 0.
+/// Describes each broker whose light queue does not have exactly the messages of its queue 0. If the log
+/// `turns_over`, it may lack the oldest.
 pub(super) fn differing_light_queues(
     nodes: &Nodes,
     replicas: &[Replica],
     history: &Arc<History>,
+    turns_over: bool,
 ) -> Result<Vec<String>, BenchError> {
     let mut faults = Vec::new();
     for (index, replica) in replicas.iter().enumerate() {
         let (broker, history) = (nodes.at(NodeId::broker(index)), history.clone());
         let light = on_executor(None, move || async move { read_queue(broker, LIGHT_QUEUE, 0, &history).await })?;
         let parent = &replica.queues[0];
-        if light != *parent {
+        let is_rest = light.end() == parent.end() && parent.ids.ends_with(&light.ids) && !light.ids.is_empty();
+        if light != *parent && !(turns_over && is_rest) {
             let [light, parent] = [&light, parent].map(|queue| queue.start..queue.end());
             faults.push(format!("the light queue of broker {index} ({light:?}) differs from its queue 0 ({parent:?})"));
         }
@@ -98,10 +102,20 @@ pub(super) fn differing_light_queues(
 }
 
 async fn read_queue(broker: SocketAddr, topic: &str, queue: u32, history: &History) -> Result<Queue, BenchError> {
+    read_queue_with(broker, topic, queue, |record| history.originals.check(record)).await
+}
+
+/// Reads a queue from its first offset. `identify` returns a record's id, or says how it differs from what was sent.
+pub(super) async fn read_queue_with(
+    broker: SocketAddr,
+    topic: &str,
+    queue: u32,
+    identify: impl Fn(&Record<'_>) -> Result<u64, String>,
+) -> Result<Queue, BenchError> {
     let caller = Caller::dial(broker).await?;
     let unread = Queue::new(queue, caller.min_offset(topic, queue).await?);
     let mut ledger = Ledger { retries: EMPTY_MAX, ..Ledger::default() };
-    let read = ledger.read(&caller, topic, unread, |record| history.originals.check(record)).await?;
+    let read = ledger.read(&caller, topic, unread, identify).await?;
     caller.close().await;
     ledger.conclude(&format!("in {topic} at {broker}"))?;
     Ok(read)

@@ -10,7 +10,7 @@ use super::rng::SeededRng;
 use super::site::{SITE_DIR, Site};
 use super::{ageing, flaws, secrets, workloads};
 use crate::keys::check_known;
-use crate::model::ops::WIDE_SEEDS_FROM;
+use crate::model::ops::{RETENTION_SEEDS_FROM, WIDE_SEEDS_FROM};
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use uringmq_bench::support::error::BenchError;
@@ -73,7 +73,8 @@ pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError
     }
     let (mut segment_bytes, mut of_controllers) = (SEGMENT_BYTES, "");
     let mut settled_bytes = 0;
-    if args.has_flaws() || layout.is_aged() {
+    let turns_over = layout.log_bytes_max(&args.set).is_some();
+    if args.has_flaws() || layout.is_aged() || turns_over {
         more += &ageing::settings();
     }
     if args.has_flaws() {
@@ -82,6 +83,8 @@ pub(super) fn prepare(args: &ClusterArgs, seed: u64) -> Result<Nodes, BenchError
         (segment_bytes, of_controllers) = (flaws::SEGMENT_BYTES, flaws::CONTROLLER_SETTINGS);
     } else if layout.is_aged() {
         (segment_bytes, settled_bytes) = (ageing::SEGMENT_BYTES, ageing::SETTLED_BYTES);
+    } else if turns_over {
+        segment_bytes = ageing::SEGMENT_BYTES;
     }
     let disks = make_disks(args, &dir, args.disk_mib.saturating_add((settled_bytes >> 20) as u32))?;
     more.extend(args.set.iter().map(|line| format!("{line}\n")));
@@ -127,6 +130,8 @@ fn variations(args: &ClusterArgs, seed: u64) -> &'static [Variation] {
         &[Variation::LightQueues]
     } else if args.upgrade_from.is_some() || args.has_flaws() {
         &[Variation::Aged, Variation::LightQueues]
+    } else if seed < RETENTION_SEEDS_FROM {
+        &[Variation::Aged, Variation::LightQueues, Variation::NoStateLog]
     } else {
         Variation::ALL
     }

@@ -8,6 +8,7 @@ mod offsets;
 mod pops;
 mod requests;
 mod resends;
+mod retained;
 mod session;
 mod timers;
 mod topics;
@@ -68,6 +69,8 @@ fn client(workload: Workload) -> Box<dyn Client> {
         Workload::Pops => Box::new(pops::Pops::new(false)),
         Workload::OrderedPops => Box::new(pops::Pops::new(true)),
         Workload::Resends => Box::<resends::Resends>::default(),
+        Workload::Backlog => Box::new(retained::Backlog),
+        Workload::Purges => Box::<retained::Purges>::default(),
     }
 }
 
@@ -76,6 +79,8 @@ struct Shared {
     history: Arc<History>,
     /// Pause between two steps of a client.
     pause: Duration,
+    /// Whether the log turns over, so that topics need `reserve.time` to keep the messages that the clients read.
+    turns_over: bool,
     is_draining: AtomicBool,
     has_ended: AtomicBool,
 }
@@ -88,7 +93,15 @@ pub(super) struct Workloads {
 
 impl Workloads {
     pub(super) fn start(all: &[Workload], brokers: Vec<SocketAddr>, history: Arc<History>, pause: Duration) -> Self {
-        let shared = Arc::new(Shared { brokers, history, pause, is_draining: false.into(), has_ended: false.into() });
+        let turns_over = all.contains(&Workload::Backlog);
+        let shared = Arc::new(Shared {
+            brokers,
+            history,
+            pause,
+            turns_over,
+            is_draining: false.into(),
+            has_ended: false.into(),
+        });
         let spawn = |&workload| {
             let shared = shared.clone();
             thread::spawn(move || run(workload, &shared))
@@ -128,7 +141,10 @@ fn run(workload: Workload, shared: &Arc<Shared>) -> Result<(), String> {
             continue;
         }
         if !is_prepared {
-            is_prepared = session.put_topic(requests::SCRATCH, 1).and_then(|()| client.prepare(&mut session)).is_some();
+            is_prepared = session
+                .put_topic_with(requests::SCRATCH, 1, None)
+                .and_then(|()| client.prepare(&mut session))
+                .is_some();
             continue;
         }
         let is_complete = client.collect(&mut session) == Some(true);

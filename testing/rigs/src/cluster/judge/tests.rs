@@ -230,3 +230,36 @@ fn polling_excuses_only_what_a_new_master_may_not_have_polled() {
     assert!(!is_excused(Groups, &[at(99, Create).of("a"), at(101, Read).of("never written")]));
     assert!(is_excused(Locks, &[at(1, Lock).of("a"), at(99, Read).of("a"), at(101, Read).of(ABSENT)]));
 }
+
+fn with_key(key: usize, operation: Operation) -> Operation {
+    Operation { key, ..operation }
+}
+
+#[test]
+fn a_retained_queue_begins_where_its_last_purge_ended() {
+    for (purge, start, expected) in [
+        (at(99, Purge), 5, None),
+        (at(99, Purge), 4, Some("have returned")),
+        (at(99, Purge), 6, Some("has lost")),
+        (at(99, Purge).failed(), 2, None),
+        (at(99, Purge).failed(), 6, Some("has lost")),
+    ] {
+        let history =
+            [at(98, Send).of("0"), with_key(2, at(98, Purge)), with_key(5, purge), with_key(start, at(104, Read))];
+        let found = violations(Purges, Crash, &history);
+        assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+        assert!(found.iter().zip(expected).all(|(text, words)| text.contains(words)), "{found:?}");
+    }
+}
+
+#[test]
+fn a_replay_has_every_acknowledged_message_that_was_not_purged() {
+    let send = |id: usize| with_key(10 + id, at(98, Send).of(&id.to_string()));
+    let events = events(Purges, Crash, &[send(0), send(1), send(2), send(3).failed(), at(99, Purge)]);
+    let replay = |start, ids: &[u64]| judge_replay(&events, Purges, &Queue { number: 0, start, ids: ids.to_vec() });
+    assert_eq!([replay(1, &[11, 12]), replay(1, &[11, 12, 13])], [None, None]);
+    assert!(replay(0, &[10, 11, 12]).unwrap().contains("have returned"));
+    assert!(replay(2, &[12]).unwrap().contains("has lost"));
+    assert!(replay(1, &[11]).unwrap().contains("lacks the message"));
+    assert!(replay(1, &[12, 11]).unwrap().contains("lacks the message"));
+}

@@ -1,6 +1,7 @@
 //! The requests that several workloads of the cluster rig send. All messages go to queue 0, and their body is their
 //! number.
 use super::session::Session;
+use crate::cluster::turnover::RESERVE_ATTRIBUTE;
 use crate::model::clients::{id_in, records, unique_key};
 use serde_json::json;
 use uringmq_bench::support::peer::{Outgoing, PullRequest, topic_header};
@@ -8,6 +9,7 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::headers::admin::DeleteSubscriptionGroup;
 use uringmq_proto::headers::pull::PullMessage;
+use uringmq_proto::headers::topic::CreateTopic;
 use uringmq_proto::message::{parse_offset_id, prop, push_property};
 
 /// A topic for messages that are never consumed.
@@ -20,8 +22,14 @@ pub(super) fn log_offset(sent: &OwnedCommand) -> Option<i64> {
 }
 
 impl Session {
+    /// Creates or resizes a topic that keeps its messages for the whole run.
     pub(super) fn put_topic(&mut self, topic: &str, queues: u32) -> Option<()> {
-        self.change(request::UPDATE_AND_CREATE_TOPIC, &topic_header(topic, queues).ext(), b"").map(drop)
+        self.put_topic_with(topic, queues, self.does_log_turn_over().then_some(RESERVE_ATTRIBUTE))
+    }
+
+    pub(super) fn put_topic_with(&mut self, topic: &str, queues: u32, attributes: Option<&str>) -> Option<()> {
+        let header = CreateTopic { attributes, ..topic_header(topic, queues) };
+        self.change(request::UPDATE_AND_CREATE_TOPIC, &header.ext(), b"").map(drop)
     }
 
     pub(super) fn delete_topic(&mut self, topic: &str) -> Option<()> {

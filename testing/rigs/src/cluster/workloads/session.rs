@@ -63,6 +63,10 @@ impl Session {
         self.serial
     }
 
+    pub(super) fn does_log_turn_over(&self) -> bool {
+        self.shared.turns_over
+    }
+
     fn must_leave(&mut self) -> bool {
         let is_deposed = self.shared.history.live().epoch > self.last.epoch;
         self.shared.has_ended.load(Ordering::Relaxed)
