@@ -211,6 +211,8 @@ pub mod request {
         PROBE_LINKS = 31050, // UringMQ only
         CONTROLLER_CHANGE_NODES = 31051, // UringMQ only
         GET_ALL_KV_CONFIG = 31052, // UringMQ only
+        PURGE_TOPIC = 31053, // UringMQ only
+        LIST_KEPT = 31054, // UringMQ only
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

@@ -1,5 +1,8 @@
 //! Evaluates a subscription's property filter on the shard that owns the queue. That shard reads the record from the
 //! tail cache or the commit log and tests it before sending its position to the connection's shard.
+//!
+//! The same test hides dropped messages from retry topics and light queues. One such queue has messages of several
+//! topics, or in another order, so no floor can hide them.
 use crate::Shard;
 use crate::addresses::is_address;
 pub use crate::pull_messages::PropertyFilter;
@@ -10,7 +13,7 @@ use tracing::error;
 use uringmq_broker_rules::metadata::filters::UNBORN_MS;
 use uringmq_broker_rules::metadata::snapshot::GroupFilter;
 use uringmq_proto::message::{self, prop};
-use uringmq_proto::names::is_retry_topic_of;
+use uringmq_proto::names::{LMQ_PREFIX, RETRY_PREFIX, is_retry_topic_of};
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
 use uringmq_store::StoreError;
@@ -108,16 +111,34 @@ impl Shard {
         Ok(excluded)
     }
 
+    fn may_list_dropped(&self, ask: &PullAsk) -> bool {
+        let is_mixed = |name: &str| name.starts_with(RETRY_PREFIX) || name.starts_with(LMQ_PREFIX);
+        self.generations.borrow().has_drops()
+            && self.topics.borrow().by_id(ask.key.topic).is_some_and(|topic| is_mixed(&topic.name))
+    }
+
+    /// Whether the reader gets this stored record.
+    fn accepts(&self, ask: &PullAsk, stored: &[u8]) -> bool {
+        if self.may_list_dropped(ask)
+            && let Ok(Found::Record(record)) = record::parse(stored, false)
+            && self.generations.borrow().has_dropped(&record)
+        {
+            return false;
+        }
+        ask.by_properties.matches(stored)
+    }
+
     /// Whether an entry matches; `None` when its record would have to be read from the disk.
     pub(super) fn matches_hot(&self, ask: &PullAsk, entry: &Entry) -> Option<bool> {
         // An entry whose tag code is unknown passes, because the client filters by tag too.
         if entry.tags().is_some_and(|tags_code| !ask.filter.matches(tags_code)) {
             return Some(false);
         }
-        if ask.by_properties.is_none() || entry.phy < self.readable_from() || entry.is_hole() {
+        let needs_record = !ask.by_properties.is_none() || self.may_list_dropped(ask);
+        if !needs_record || entry.phy < self.readable_from() || entry.is_hole() {
             return Some(true);
         }
-        self.tail.borrow().get(entry.phy, entry.bytes).map(|stored| ask.by_properties.matches(stored))
+        self.tail.borrow().get(entry.phy, entry.bytes).map(|stored| self.accepts(ask, stored))
     }
 
     /// Tests the entries in order, reading records from disk as needed. Stops once enough match to fill a response, or
@@ -155,7 +176,7 @@ impl Shard {
                 self.stored_records(unread.iter().map(|index| (entries[*index].phy, entries[*index].bytes))).await;
             for (index, stored) in unread.into_iter().zip(records) {
                 match (stored?, entries[index].phy) {
-                    (Some(stored), _) => verdicts[index] = ask.by_properties.matches(&stored),
+                    (Some(stored), _) => verdicts[index] = self.accepts(ask, &stored),
                     (None, at) if at >= self.marks.min() && !is_address(at) => error!(%at, "skipped a damaged record"),
                     (None, _) => {}
                 }

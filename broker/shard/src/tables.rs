@@ -1,6 +1,8 @@
 //! Changes a shard's copies of what shard 0 publishes: the configuration and the tables. A change of a topic or a group
 //! also reaches the shard's queues, consumer offsets and held pulls.
 use crate::Shard;
+use crate::base::pace::{OFFSET_ROWS, yield_periodically};
+use crate::queues::Queue;
 use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,7 +13,7 @@ use uringmq_broker_rules::metadata::roster::Roster;
 use uringmq_broker_rules::metadata::snapshot::{FilterTable, GroupTable};
 use uringmq_broker_rules::metadata::snapshot::{Group, Topic, TopicChange, TopicTable};
 use uringmq_proto::names::{DRAIN_TOPIC, perm};
-use uringmq_proto::types::QueueKey;
+use uringmq_proto::types::{QueueKey, TopicId};
 
 /// The effects of topic changes that must still be applied to the shard's queues.
 #[derive(Clone, Copy, Default)]
@@ -54,6 +56,37 @@ impl Shard {
 
     pub fn set_generations(&self, generations: Arc<Generations>) {
         self.generations.replace(generations);
+    }
+
+    /// Gives this shard's queues of `topics` their floors, after the generations have replaced `former`.
+    pub async fn follow_floors(&self, former: &Generations, topics: &[Arc<str>]) {
+        for (row, name) in topics.iter().enumerate() {
+            let topic = self.topics.borrow().stored(name).cloned();
+            if let Some(topic) = topic {
+                self.set_floors(&topic, former.floors(name).map(|(queue, _)| queue));
+            }
+            yield_periodically(row, OFFSET_ROWS).await;
+        }
+    }
+
+    /// `former` has the ids of the queues that may have lost their floors.
+    fn set_floors(&self, topic: &Topic, former: impl Iterator<Item = u32>) {
+        let table = self.generations.borrow().clone();
+        let ids = former.chain(table.floors(&topic.name).map(|(queue, _)| queue));
+        for key in ids.map(|queue| QueueKey { topic: topic.id, queue }).filter(|key| self.owner(*key) == self.id) {
+            let floor = table.floor(&topic.name, key.queue);
+            let raised = self.queues.get(key).filter(|queue| queue.floor() < floor);
+            self.queues.set_floor(key, floor);
+            // An ordered pop may wait behind a message that is dropped now.
+            if let Some(queue) = raised {
+                self.events().queue_changed(&queue);
+            }
+        }
+    }
+
+    /// This shard's queues of a topic, including those that a resize has removed.
+    pub fn queues_of(&self, topic: TopicId) -> impl Iterator<Item = Rc<Queue>> {
+        (0..self.queues.width(topic)).filter_map(move |queue| self.queues.get(QueueKey { topic, queue }))
     }
 
     pub fn set_config(&self, config: Arc<BrokerConfig>) {
@@ -136,6 +169,10 @@ impl Shard {
                 && let Some(topic) = &change.topic
             {
                 self.offsets.drop_unknown(&topic.name);
+            }
+            // A slave can learn of a topic's floors before it has the topic.
+            if let Some(topic) = &change.topic {
+                self.set_floors(topic, std::iter::empty());
             }
             self.events().topic_changed(change.id, change.topic.as_deref());
         }

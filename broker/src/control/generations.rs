@@ -14,9 +14,10 @@ use uringmq_broker_rules::metadata::generations::{Generation, Generations};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_broker_shard::base::pace::OFFSET_ROWS;
+use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::names;
 use uringmq_proto::store_files;
-use uringmq_proto::types::PhyOffset;
+use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
@@ -98,10 +99,11 @@ async fn update(control: &Control, rows: usize, edit: impl FnOnce(&mut Generatio
         let mut table = Generations::clone(&current);
         edit(&mut table);
         let names = table.take_changed();
-        (table.patch_from(&current, &names), table, names)
+        let floored = names.iter().filter(|name| table.dropped(name) != current.dropped(name)).cloned().collect();
+        (table.patch_from(&current, &names), table, names, floored)
     });
-    let (patch, table, names) = changed.await;
-    publish(&control.shard, table, names.len()).await;
+    let (patch, table, names, floored) = changed.await;
+    publish(&control.shard, table, names.len(), floored).await;
     file.table.mark_changed(names);
     patch
 }
@@ -152,7 +154,8 @@ fn oldest_record(shard: &Shard) -> PhyOffset {
     /// A table of this size no longer waits for the tier, so that it stays bounded.
     const KEPT_FOR_TIER_MAX: usize = 10_000;
     let log_min = shard.marks.min();
-    if shard.generations.borrow().count() >= KEPT_FOR_TIER_MAX {
+    let table = shard.generations.borrow();
+    if table.count() - table.drop_count() >= KEPT_FOR_TIER_MAX {
         return log_min;
     }
     match shard.tier() {
@@ -186,21 +189,25 @@ pub(crate) async fn copy(control: &Control, mut table: Generations) {
     let log_min = shard.marks.min().0;
     let completed = run_off_shard(rows, move || {
         table.keep_unsettled(&own, log_min);
-        table
+        let floored = own.dropped_topics().chain(table.dropped_topics()).cloned().collect();
+        (table, floored)
     });
-    publish(shard, completed.await, rows).await;
+    let (table, floored) = completed.await;
+    publish(shard, table, rows, floored).await;
     file.table.want_whole();
     save_or_warn(control).await;
 }
 
 /// Gives every shard the table. `replaced` is the number of rows that only the former table has; if they are many,
-/// another thread frees them.
-async fn publish(shard: &Rc<Shard>, table: Generations, replaced: usize) {
+/// another thread frees them. `floored` has the topics whose floors may have changed.
+async fn publish(shard: &Rc<Shard>, table: Generations, replaced: usize, floored: Arc<[Arc<str>]>) {
     let table = Arc::new(table);
     let former = shard.generations.borrow().clone();
+    let shared = former.clone();
     let show = move |s: Rc<Shard>| {
         s.set_generations(table.clone());
-        async {}
+        let (former, floored) = (shared.clone(), floored.clone());
+        async move { s.follow_floors(&former, &floored).await }
     };
     shard.run_on_all_at_once(show).await;
     run_off_shard(replaced, move || drop(former)).await;
@@ -245,7 +252,8 @@ pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
     };
     control.generations_file.table.adopt(shard).await;
     let lowered = table.lower_to(PhyOffset(next(shard).phy));
-    publish(shard, table, 0).await;
+    let floored = table.dropped_topics().cloned().collect();
+    publish(shard, table, 0, floored).await;
     if lowered {
         control.generations_file.table.want_whole();
         advance_version(control).await;
@@ -253,6 +261,64 @@ pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
     follow_clock(control).await;
     save_or_warn(control).await;
     Ok(())
+}
+
+/// Lowers the cuts that lie beyond the end of the commit log, and the floors beyond the ends of their queues, because
+/// they would hide new messages. Must run once the queues know their ends, and before anything is appended.
+pub(crate) async fn lower_floors(control: &Control) -> Result<(), StoreError> {
+    let shard = &control.shard;
+    let log_end = next(shard).phy;
+    let lowered = shard.run_on_all(move |owner| async move { floors_to_lower(&owner, log_end) }).await.concat();
+    if lowered.is_empty() {
+        return Ok(());
+    }
+    warn!(log_end, "some dropped messages are no longer stored; new messages will take their offsets");
+    let lower = move |table: &mut Generations| {
+        for (topic, ends) in &lowered {
+            table.lower_floors(topic, log_end, ends);
+        }
+    };
+    change(control, lower).await;
+    save(control).await
+}
+
+/// A topic, with the ids and the ends of some of its queues.
+type QueueEnds = (Arc<str>, Vec<(u32, u64)>);
+
+/// The topics whose rows must be lowered, each with this shard's queues that end below their floors.
+fn floors_to_lower(owner: &Shard, log_end: u64) -> Vec<QueueEnds> {
+    let (table, topics) = (owner.generations.borrow(), owner.topics.borrow());
+    let mut all = Vec::new();
+    for name in table.dropped_topics() {
+        let has_lost_tail = table.dropped_before(name) > log_end;
+        // A slave may lack a queue because its log begins later, and then gets the queue's end from its master.
+        if owner.is_slave() && !has_lost_tail {
+            continue;
+        }
+        let end_below = |(queue, floor): (u32, u64)| {
+            let Some(topic) = topics.stored(name) else { return Some((queue, 0)) };
+            let key = QueueKey { topic: topic.id, queue };
+            let (_, end) = bounds(owner, key);
+            (owner.owner(key) == owner.id && end < floor).then_some((queue, end))
+        };
+        let ends = Vec::from_iter(table.floors(name).filter_map(end_below));
+        if has_lost_tail || !ends.is_empty() {
+            all.push((name.clone(), ends));
+        }
+    }
+    all
+}
+
+/// Removes the floors of deleted topics whose deletion the table does not [track](is_tracked).
+pub(super) async fn clear_floors(control: &Control, topics: &[Arc<str>]) {
+    // A change that is in progress may be adding some.
+    drop(control.generations_file.changing.take().await);
+    let table = control.shard.generations.borrow().clone();
+    let floored =
+        Vec::from_iter(topics.iter().filter(|name| !is_tracked(name) && table.dropped(name).is_some()).cloned());
+    if !floored.is_empty() {
+        change(control, move |table| floored.iter().for_each(|name| table.clear_floors(name))).await;
+    }
 }
 
 /// Builds the generations table from `deletedTopics.json`, for a store without `generations.json`. That file has only

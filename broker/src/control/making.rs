@@ -179,6 +179,7 @@ pub(crate) async fn purge(
     // The topics' last offsets must precede their deletion in the state log.
     control.log_queue.flush().await;
     let now = generations::next(shard);
+    generations::clear_floors(control, gone).await;
     end_generations(control, gone, now, &deleted_at, also).await;
     log_deletion(control, gone, now.phy).await;
     remove_offsets(shard, ids.clone()).await;

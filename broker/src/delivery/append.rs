@@ -6,7 +6,8 @@
 //! Meanwhile that topic, or the group of a retry, can be deleted and even recreated. The record is then an *orphan*,
 //! and must not reach the new topic. Only a comparison of its log offset with that of the deletion shows this, and a
 //! copy has a later offset. So every copy is checked here, at the last moment. An orphan is dropped, unless it is
-//! *held* because the deletion can still be undone ([`deleted_topics`]).
+//! *held* because the deletion can still be undone ([`deleted_topics`]). A message that a limit or a purge has dropped
+//! gets no copy either, and nor does a retry of it.
 //!
 //! A copy takes these steps:
 //! 1. [`NewCopy::new`] checks the source, chooses the queue ([`moved`]), and fits the properties ([`Edits`]).
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use tracing::warn;
 use uringmq_broker_rules::copies::destination::{destination, properties_room};
 use uringmq_broker_rules::copies::edits::Edits;
+use uringmq_broker_rules::metadata::generations::drops::retry_stamp;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::placement::{self, ShardId};
 use uringmq_broker_shard::Shard;
@@ -88,6 +90,7 @@ pub(crate) enum NotStored {
 }
 
 const DELETED: NotStored = NotStored::Obsolete("its topic or group was deleted");
+const DROPPED: NotStored = NotStored::Obsolete("a limit or a purge has dropped it");
 
 impl From<StoreError> for NotStored {
     fn from(error: StoreError) -> Self {
@@ -139,6 +142,7 @@ impl<'a> NewCopy<'a> {
             edits.keep_if_they_fit(&[prop::REAL_TOPIC, prop::REAL_QID]);
         }
         replace_dedup_stamp(&source, &mut edits);
+        name_retried(&copy_of, &to, &mut edits);
 
         let (topic, place) = route(shard, to, real_queue)?;
         let lights = light_queues::keys_for(copies.light_queues, &topic, source.properties, Limits::AlreadyMet)?;
@@ -239,10 +243,11 @@ impl<'a> NewCopy<'a> {
     }
 }
 
-/// Fails if the source's topic or group was deleted, or if it names no valid destination. For a waiting source, returns
-/// its real topic and queue.
+/// Fails if the source was dropped, if its topic or group was deleted, or if it names no valid destination. For a
+/// waiting source, returns its real topic and queue.
 fn check_source(shard: &Shard, source: &CopyOf<'_>, waits_again: bool) -> Result<Option<(Arc<Topic>, u32)>, NotStored> {
     match source {
+        CopyOf::Queued(record) | CopyOf::Waiting(record, _) if is_dropped(shard, record) => Err(DROPPED),
         CopyOf::Queued(record) if is_deleted(shard, record.topic, record) => Err(DELETED),
         CopyOf::Queued(_) => Ok(None),
         CopyOf::Waiting(record, waits_in) => {
@@ -272,6 +277,19 @@ fn replace_dedup_stamp(source: &Record<'_>, edits: &mut Edits) {
     let is_half = matches!(source.topic, names::TRANS_HALF_TOPIC | names::TRANS_CHECK_MAX_TIME_TOPIC);
     if !is_half && DedupStamp::find(source.properties).is_some() {
         edits.set(prop::DEDUP_STAMP, OWN_COPY);
+    }
+}
+
+/// A retry names the message that it retries, so that both are dropped together. A dead letter stands for itself.
+fn name_retried(source: &CopyOf<'_>, to: &To, edits: &mut Edits) {
+    match (source, to) {
+        (CopyOf::Waiting(..), _) => edits.keep_if_they_fit(&[prop::RETRY_OF]),
+        (CopyOf::Queued(_), To::Topic(topic)) if topic.name.starts_with(names::DLQ_PREFIX) => {
+            edits.remove(&[prop::RETRY_OF]);
+        }
+        // A half message that moves between system topics is no retry.
+        (CopyOf::Queued(record), _) if names::is_system_topic(record.topic) => {}
+        (CopyOf::Queued(record), _) => edits.set_if_it_fits(prop::RETRY_OF, &retry_stamp(record)),
     }
 }
 
@@ -377,12 +395,19 @@ pub(crate) fn is_deleted(shard: &Shard, topic: &str, record: &Record<'_>) -> boo
     shard.generations.borrow().is_deleted(topic, deleted_topics::generation_offset(shard, record))
 }
 
-/// Whether the destination topic or group of a waiting record was deleted after the record was stored.
+/// Whether a limit or a purge has dropped the record, or the message that it retries.
+pub(crate) fn is_dropped(shard: &Shard, record: &Record<'_>) -> bool {
+    shard.generations.borrow().has_dropped(record)
+}
+
+/// Whether the destination topic or group of a waiting record was deleted after the record was stored, or the record is
+/// a retry of a dropped message.
 pub(crate) fn is_orphan(shard: &Shard, record: &Record<'_>) -> bool {
     let properties = record.properties;
     let phy = PhyOffset(deleted_topics::generation_offset(shard, record));
     message::property(properties, prop::REAL_TOPIC)
         .is_some_and(|topic| shard.generations.borrow().is_orphan(topic, properties, phy))
+        || is_dropped(shard, record)
 }
 
 /// Submits one message to the writer immediately, and waits until it is stored.

@@ -1,5 +1,6 @@
 //! `LOCATE_MESSAGES` (UringMQ only): tells a tool where to read a topic. Unlike `QUERY_MESSAGE`, it also says which part
 //! of each queue the key index has covered, so that the tool can scan the rest.
+use crate::delivery::append;
 use crate::handlers::Services;
 use crate::handlers::query::{KeyKind, read_at};
 use crate::handlers::request::Request;
@@ -103,6 +104,9 @@ async fn find_matches(indexer: Rc<Shard>, topic: Arc<str>, keys: Vec<String>) ->
 async fn place_of(shard: &Shard, phy: PhyOffset, topic: &str, key: &str) -> Result<Option<(i32, i64)>, StoreError> {
     let Some(bytes) = read_at(shard, phy.0 as i64).await? else { return Ok(None) };
     let Ok(Found::Record(record)) = record::parse(&bytes, false) else { return Ok(None) };
+    if append::is_dropped(shard, &record) {
+        return Ok(None);
+    }
     let has_id = record.topic == topic && message::parse_offset_id(key) == Some((record.store_host, phy.0));
     Ok((has_id || KeyKind::Key.matches(&record, topic, key)).then_some((record.queue_id, record.queue_offset)))
 }
@@ -116,7 +120,7 @@ async fn coverage(owner: Rc<Shard>, topic: TopicId, from: PhyOffset) -> Result<V
         if owner.owner(key) == owner.id
             && let Some(queue) = owner.queues.get(key)
             && queue.cq.form() == QueueType::Plain
-            && queue.kept().is_none()
+            && !queue.compacts()
         {
             all.push((id as i32, first_offset_from(&queue, from).await? as i64));
         }
@@ -127,7 +131,7 @@ async fn coverage(owner: Rc<Shard>, topic: TopicId, from: PhyOffset) -> Result<V
 
 /// A binary search that tries the queue's first entry first, which usually ends it.
 async fn first_offset_from(queue: &Queue, from: PhyOffset) -> Result<u64, StoreError> {
-    let mut range = queue.cq.min().0..queue.cq.max().0;
+    let mut range = queue.cq.min().0.max(queue.min())..queue.cq.max().0;
     let mut probe = range.start;
     while !range.is_empty() {
         if entry_at(queue, probe).await?.is_some_and(|entry| entry.phy >= from) {

@@ -21,6 +21,7 @@ pub(crate) mod offset;
 pub(crate) mod pop;
 pub(crate) mod probe;
 pub mod pull;
+pub(crate) mod purge;
 pub(crate) mod query;
 pub(crate) mod redriven;
 pub(crate) mod relay;
@@ -54,6 +55,7 @@ use crate::delivery::append::Copies;
 use crate::delivery::delay::Delay;
 use crate::delivery::escape::Escape;
 use crate::delivery::light_queues::LightQueues;
+use crate::delivery::limits::Limits;
 use crate::delivery::lite::Lite;
 use crate::delivery::pop::Pop;
 use crate::delivery::timer::Timers;
@@ -91,6 +93,7 @@ pub struct Services {
     pub(crate) delay: &'static Delay,
     pub(crate) pop: &'static Pop,
     pub(crate) lite: &'static Lite,
+    pub(crate) limits: &'static Limits,
     pub(crate) replication: Remote<Replication>,
     pub(crate) election: &'static Election,
     pub(crate) repair: &'static Repair,

@@ -3,6 +3,8 @@
 //!
 //! An *offset id* holds a record's position in the commit log. The *key index* maps the hash of a topic and a key to
 //! such positions, so each record that it finds must still be compared. What has left the log is searched in the tier.
+//! No index covers the *kept* messages, which have left the log but not the disk, so a query by key says that it may
+//! have missed some.
 use crate::access::Sender;
 use crate::delivery::append;
 use crate::delivery::pop::source;
@@ -18,7 +20,7 @@ use uringmq_broker_rules::placement;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
 use uringmq_broker_shard::queue_info::queue_key;
-use uringmq_proto::body::on_call::QUERY_LIMIT;
+use uringmq_proto::body::on_call::{QUERY_IS_PARTIAL, QUERY_LIMIT};
 use uringmq_proto::body::stats::{ConsumeQueueData, QueryConsumeQueueBody};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
@@ -54,24 +56,33 @@ pub(crate) async fn view_message(services: &Services, req: &Request<'_>) -> Resu
     // Replicas compare their logs with this request, so they must also see the records of deleted topics. A replica is
     // recognized by a recent protocol version without the `topic` field, which recent clients send.
     let is_replica = req.cmd.ext.get("topic").is_none() && req.origin.version >= REPLICA_VERSION_MIN;
-    let found = if is_replica && h.offset >= shard.marks.min().0 as i64 {
+    let mut found = if is_replica && h.offset >= shard.marks.min().0 as i64 {
         read_for(services, &req.sender(), h.offset).await?
     } else {
         look_up(services, &req.sender(), h.offset).await?
     };
+    let has_left_log = found.is_none() && (0..shard.marks.min().0 as i64).contains(&h.offset);
+    if has_left_log && let Some(topic) = h.topic.and_then(|name| shard.topic(name)) {
+        let kept = source::find_expired(services.pop, Some(&topic), h.offset as u64).await?;
+        found = kept.filter(|bytes| exists(shard, bytes));
+    }
     match found {
         Some(bytes) => {
             req.sender().check(services.access, |judge| judge.record(None, &bytes, Actions::SUB | Actions::GET))?;
             Ok(Response::ok().body(bytes))
         }
         None => {
-            Err(BrokerError::refused(code::SYSTEM_ERROR, format!("can not find message by the offset, {}", h.offset)))
+            let mut remark = format!("can not find message by the offset, {}", h.offset);
+            if has_left_log && h.topic.is_none() {
+                remark += "; a message that is kept beyond the commit log is found only with its topic";
+            }
+            Err(BrokerError::refused(code::SYSTEM_ERROR, remark))
         }
     }
 }
 
 /// Reads the record at a commit log offset like [`read_for`], but also looks in tiered storage, and returns `None` for
-/// a message that has expired or whose topic was deleted.
+/// a message that has expired, was dropped, or whose topic was deleted.
 pub(super) async fn look_up(services: &Services, sender: &Sender, offset: i64) -> Result<Option<Vec<u8>>, StoreError> {
     let shard = &services.shard;
     let is_expired = || (0..shard.marks.min().0 as i64).contains(&offset);
@@ -82,15 +93,18 @@ pub(super) async fn look_up(services: &Services, sender: &Sender, offset: i64) -
     if is_expired() {
         found = shard.tiered_at(PhyOffset(offset as u64)).await?;
     }
-    let exists = |bytes: &[u8]| matches!(record::parse(bytes, false), Ok(Found::Record(r)) if !is_deleted(shard, &r));
-    Ok(found.filter(|bytes| exists(bytes)))
+    Ok(found.filter(|bytes| exists(shard, bytes)))
+}
+
+fn exists(shard: &Shard, bytes: &[u8]) -> bool {
+    matches!(record::parse(bytes, false), Ok(Found::Record(record)) if !is_deleted(shard, &record))
 }
 
 fn is_deleted(shard: &Shard, record: &Record<'_>) -> bool {
     // Timer, delayed and half messages are stored in a system topic, so check whether their real topic was deleted.
     let is_waiting = names::is_system_topic(record.topic);
     let real = if is_waiting { message::property(record.properties, prop::REAL_TOPIC) } else { None };
-    append::is_deleted(shard, real.unwrap_or(record.topic), record)
+    append::is_deleted(shard, real.unwrap_or(record.topic), record) || append::is_dropped(shard, record)
 }
 
 /// Like [`read_at`], for an untrusted offset from a client. Returns `None` if the record may be forged, that is,
@@ -173,7 +187,8 @@ pub(crate) async fn query_message(services: &Services, req: &Request<'_>) -> Res
     let begins = shard.generations.borrow().topic(h.topic).phy;
     let topic = h.topic.to_owned();
     let key = h.key.to_owned();
-    let first = shard.marks.min().max(PhyOffset(begins));
+    let cut = shard.generations.borrow().dropped_before(h.topic);
+    let first = shard.marks.min().max(PhyOffset(begins.max(cut)));
     let range = (h.begin_timestamp_ms, h.end_timestamp_ms);
     let search = move |indexer: Rc<Shard>| async move {
         indexer.caught_up().await;
@@ -184,15 +199,30 @@ pub(crate) async fn query_message(services: &Services, req: &Request<'_>) -> Res
         shard.run_on(placement::indexer(shard.shards), search).await.ok_or_else(stopping)??;
     add_tiered(shard, &h, kind, (begins, most), &mut found).await?;
     let body = found.concat();
+    let is_for_tool = req.cmd.ext.get(QUERY_LIMIT).is_some();
+    let is_partial = (body.is_empty() || is_for_tool) && has_kept(shard, h.topic).await;
     // As in the Apache broker, an empty result reports 0 for the index's last update.
     let (answer, last_ms, last_phy) = if body.is_empty() {
-        let remark = "can not find message, maybe time range not correct";
+        let mut remark = "can not find message, maybe time range not correct".to_owned();
+        if is_partial {
+            remark += "; the topic keeps messages beyond the commit log, which only `uringmq admin find` searches";
+        }
         (Response::err(code::QUERY_NOT_FOUND, remark), 0, PhyOffset(0))
     } else {
         (Response::ok().body(body), last_ms, last_phy)
     };
-    let answer = if req.cmd.ext.get(QUERY_LIMIT).is_some() { answer.with(QUERY_LIMIT, most as u64) } else { answer };
+    let answer = if is_for_tool { answer.with(QUERY_LIMIT, most as u64) } else { answer };
+    let answer = if is_for_tool && is_partial { answer.with(QUERY_IS_PARTIAL, true) } else { answer };
     Ok(answer.with("indexLastUpdateTimestamp", last_ms).with("indexLastUpdatePhyoffset", last_phy.0))
+}
+
+/// Whether the topic has kept messages that are older than the commit log.
+async fn has_kept(shard: &Rc<Shard>, topic: &str) -> bool {
+    let Some(id) = shard.topic(topic).map(|topic| topic.id) else { return false };
+    let on_owner = move |owner: Rc<Shard>| {
+        std::future::ready(owner.queues_of(id).any(|queue| queue.local_min() < queue.cq.min().0))
+    };
+    shard.run_on_all(on_owner).await.contains(&true)
 }
 
 /// Adds older matches from tiered storage to the local matches in `found`, up to `most` in total. Records before the
@@ -209,7 +239,8 @@ async fn add_tiered(
     // The local search has covered the log from `searched_from` on. Retention may have moved that past some matches.
     let searched_from = shard.marks.min().0.max(begins);
     let end = found.first().map_or(searched_from, |oldest| offset_of(oldest).min(searched_from));
-    let log = shard.generations.borrow().history_begins(h.topic)..end;
+    let generations = shard.generations.borrow().clone();
+    let log = generations.history_begins(h.topic).max(generations.dropped_before(h.topic))..end;
     // A unique key identifies one message, so stop at the first match. Otherwise the search could go on through a year
     // of tiered messages.
     let count_max = if kind == KeyKind::Unique { most.min(1) } else { most }.saturating_sub(found.len());
@@ -226,8 +257,9 @@ async fn add_tiered(
         _ => None,
     }));
     let hash = kind.hash(&topic, &key);
-    let matches =
-        Box::new(move |record: &Record<'_>| kind.matches(record, &topic, &key) && !local.contains(&place(record)));
+    let matches = Box::new(move |record: &Record<'_>| {
+        kind.matches(record, &topic, &key) && !local.contains(&place(record)) && !generations.has_dropped(record)
+    });
     let tiered = tier.find_key(KeyQuery { hash, store_ms, log, count_max, bytes_max, matches }).await;
     found.splice(0..0, tiered.records.into_iter().rev());
     while found.len() > 1 && found.iter().map(Vec::len).sum::<usize>() > ANSWER_BYTES_MAX {
@@ -325,7 +357,7 @@ pub(crate) async fn query_consume_queue(services: &Services, req: &Request<'_>) 
     let shard = &services.shard;
     let h = QueryConsumeQueue::decode(req.cmd)?;
     let queue = queue_key(shard, h.topic, h.queue_id).and_then(|key| shard.queues.get(key));
-    let range = queue.as_ref().map_or(0..0, |queue| queue.cq.min().0..queue.cq.max().0);
+    let range = queue.as_ref().map_or(0..0, |queue| queue.cq.min().0.max(queue.min())..queue.cq.max().0);
     if shard.topic(h.topic).is_none() {
         let remark = format!("{}@{} is not exist!", h.queue_id, h.topic);
         return Err(BrokerError::refused(code::SYSTEM_ERROR, remark));

@@ -38,7 +38,8 @@ pub(super) async fn collect(services: &Services, topics: &[Arc<str>]) -> Vec<Rem
         let mapping = control.mappings.borrow().get(&topic.name).and_then(|of| serde_json::to_string(of).ok());
         let modes = control.modes.borrow().table().message_request_mode_map.get(&*topic.name).cloned();
         let modes = modes.unwrap_or_default().into_values().collect();
-        all.push(Remains { log, config: topic.config.clone(), mapping, modes, offsets });
+        let dropped = table.dropped(&topic.name).cloned();
+        all.push(Remains { log, config: topic.config.clone(), mapping, modes, offsets, dropped });
     }
     all
 }

@@ -12,6 +12,7 @@ use crate::handlers::{create, query};
 use std::sync::Arc;
 use uringmq_broker_rules::copies::edits::Edits;
 use uringmq_broker_rules::metadata::snapshot::{Group, Topic};
+use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::responses;
 use uringmq_proto::codes::response as code;
@@ -146,6 +147,13 @@ fn edits_for(record: &Record<'_>) -> Edits {
 }
 
 impl SendBack {
+    /// Whether the message was dropped, as far as that can be told without its record.
+    fn is_below_cut(&self, shard: &Shard) -> bool {
+        self.topic
+            .as_ref()
+            .is_some_and(|topic| (self.phy as u64) < shard.generations.borrow().dropped_before(&topic.name))
+    }
+
     async fn store(&self, services: &Services) -> Result<(), BrokerError> {
         let shard = &services.shard;
         let mut bytes = query::read_for(services, &self.sender, self.phy).await?;
@@ -158,6 +166,8 @@ impl SendBack {
         }
         let record = match bytes.as_deref().map(|bytes| record::parse(bytes, false)) {
             Some(Ok(Found::Record(record))) => record,
+            // After an error, the client would send the message to the retry topic itself.
+            _ if is_expired && self.is_below_cut(shard) => return Ok(()),
             _ => {
                 let cause = if is_expired { ": the message has expired" } else { "" };
                 let remark = format!("look message by offset failed, {}{cause}", self.phy);
@@ -170,6 +180,7 @@ impl SendBack {
         let to = match decide_retry(record.reconsume_times, self.level, self.limit) {
             // Do not create a dead-letter topic for an obsolete message.
             RetryDecision::Dead if append::is_deleted(shard, record.topic, &record) => return Ok(()),
+            RetryDecision::Dead if append::is_dropped(shard, &record) => return Ok(()),
             RetryDecision::Dead => {
                 edits.set_if_it_fits(prop::DELAY, "0");
                 To::Topic(retry::dead_letter_topic(services.pop, &self.group.name).await?)

@@ -73,6 +73,7 @@ requests! {
     UPDATE_AND_CREATE_STATIC_TOPIC => Control, Light, edit, OPERATE, h::static_topic::create;
     DELETE_TOPIC_IN_BROKER   => Control, Light, edit, DELETE_TOPIC, h::topic::delete_topic;
     DELETE_TOPIC_IN_BROKER_LIST => Control, Light, edit, DELETE_TOPICS, h::topic::delete_topics;
+    PURGE_TOPIC              => Control, Light, task, DELETE_TOPIC, h::purge::purge_topic;
     GET_TOPIC_CONFIG         => Control, Light, sync, GET_TOPIC, h::topic::topic_config;
     GET_ALL_TOPIC_CONFIG     => Control, Light, sync, INSPECT, h::listing::all_topic_configs;
     GET_SYSTEM_TOPIC_LIST_FROM_BROKER => Control, Light, sync, INSPECT, h::topic::system_topics;
@@ -147,11 +148,12 @@ requests! {
     PREPARE_HAND_OVER        => Control, Light, task, NODE, succession::prepare;
     GET_GROUP_IDENTITY       => Local,   Light, sync, NODE, h::identity::group_identity;
     READ_COMPACTED           => Control, Light, task, NODE, h::compacted::read_compacted;
+    LIST_KEPT                => Control, Light, task, NODE, h::compacted::list_kept;
     READ_COMMIT_LOG          => Control, Light, task, NODE, h::replicas::read_commit_log;
     END_POPS                 => Local,   Light, task, LEAVE, forwarding::pops::end;
     DRAIN_BROKER             => Control, Light, task, OPERATE, h::drain::drain;
     PROBE_SERVERS            => Control, Light, task, INSPECT, h::probe::probe_servers;
-    GET_TIER_STATUS          => Control, Light, task, INSPECT, h::tier::tier_status;
+    GET_TIER_STATUS          => Control, Light, sync, INSPECT, h::tier::tier_status;
     MANAGE_TIER              => Control, Light, task, OPERATE, h::tier::manage_tier;
     UNDELETE_TOPIC           => Control, Light, edit, OPERATE, h::undelete::undelete_topic;
     PURGE_TIER               => Control, Light, task, OPERATE, h::undelete::purge_tier;

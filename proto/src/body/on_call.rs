@@ -19,6 +19,8 @@ pub const INITIAL_USER: &str = "initialUser";
 pub const IS_NODE: &str = "isNode";
 /// A field of `QUERY_MESSAGE`. If the request has it, the response has the most results that the broker would return.
 pub const QUERY_LIMIT: &str = "resultLimit";
+/// Beside [`QUERY_LIMIT`], the response has this field if the topic has kept messages, which no query by key can find.
+pub const QUERY_IS_PARTIAL: &str = "hasUnindexed";
 /// The `statsName` of `GET_TRAFFIC_HISTORY` for the lag of the group in `statsKey`.
 pub const GROUP_LAG: &str = "LAG_OF_GROUP";
 /// The `statsName` of `GET_TRAFFIC_HISTORY` for a topic's dropped resends, which the response has in its field `total`.

@@ -24,6 +24,15 @@ header! {
     pub struct TopicOnly<'c> {
         topic: &'c str = "topic",
     }
+    /// Header of `PURGE_TOPIC`. Without a bound, all messages go. The response has `messages` and `logOffset`.
+    pub struct PurgeTopic<'c> {
+        topic: &'c str = "topic",
+        /// Only messages with an earlier store time go.
+        before_ms: Option<i64> = "before",
+        /// Only messages below this commit log offset go. A dry run returns it.
+        log_offset: Option<i64> = "logOffset",
+        is_dry_run: bool = "dryRun" or false,
+    }
     /// Header of `GET_TOPIC_CONFIG`.
     pub struct GetTopicConfig<'c> {
         topic: &'c str = "topic",

@@ -60,6 +60,8 @@ names! {
     POP_SPARED = "POP_SPARED", Delivery;
     /// UringMQ only: the commit log offset that a waiting message had when its topic was deleted.
     HELD_FROM = "__HELD_FROM", Broker;
+    /// UringMQ only: on a retry, the commit log offset and the topic of the message that it retries.
+    RETRY_OF = "__RETRY_OF", Broker;
     RECONSUME_TIME = "RECONSUME_TIME", Client;
     MAX_RECONSUME_TIMES = "MAX_RECONSUME_TIMES", Client;
     CORRELATION_ID = "CORRELATION_ID", Client;

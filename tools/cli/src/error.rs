@@ -123,6 +123,8 @@ pub enum Error {
     NoTier,
     #[error("nothing of topic {0} is within a grace period; see tier status")]
     NoRemoval(String),
+    #[error("nothing was dropped, because that was not confirmed; --yes confirms it")]
+    PurgeNotConfirmed,
     #[error("the purge of {0} is not finished, and its master keeps trying: {1}")]
     PurgeUnfinished(String, String),
     #[error("the tier has objects that are missing or damaged, or could not be checked")]

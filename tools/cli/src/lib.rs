@@ -25,6 +25,7 @@ mod output;
 mod passwords;
 mod profiles;
 mod progress;
+mod purge;
 mod render;
 mod secrets;
 mod secure;

@@ -41,6 +41,8 @@ pub enum AttributeError {
     Aliases { topic: String, why: &'static str },
     #[error("{key} is '{value}'; {why}")]
     NotDuration { key: &'static str, value: String, why: InputError },
+    #[error("{key} is '{value}'; {why}, or -{key} for no limit")]
+    NotLimit { key: &'static str, value: String, why: InputError },
     #[error("{key} is '{value}'; expected a whole number without a unit")]
     NotNumber { key: &'static str, value: String },
 }
@@ -52,6 +54,10 @@ enum Kind {
     Long(i64, i64),
     /// As `Long`, or a duration such as `365d`. The plain number is stored, because other brokers read only that.
     Duration(Unit, i64, i64),
+    /// A duration of whole seconds. It is stored as typed, and a bare number gets the suffix `h`.
+    Age,
+    /// A size, stored as typed. A bare number is in bytes.
+    Size,
     /// `true` or `false`, case-insensitive.
     Switch,
     Text,
@@ -70,6 +76,10 @@ pub const MIXED: &str = "MIXED";
 pub const PRIORITY: &str = "PRIORITY";
 const CLEANUP_POLICY: &str = "cleanup.policy";
 pub const RESERVE_TIME: &str = "reserve.time";
+const MAX_AGE: &str = "max.age";
+const MAX_BYTES: &str = "max.bytes";
+/// A hundred years.
+const MAX_AGE_S_MAX: i64 = 36_525 * 86_400;
 const COMPACTION: &str = "COMPACTION";
 /// The percentage of a group's pops that read a priority topic's queues in priority order.
 const PRIORITY_FACTOR: &str = "priority.factor";
@@ -94,6 +104,8 @@ const TOPIC_RULES: &[Rule] = &[
         kind: Kind::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", PRIORITY, LITE, MIXED]),
     },
     Rule { key: RESERVE_TIME, changeable: true, kind: Kind::Duration(Unit::HOURS, -1, i64::MAX) },
+    Rule { key: MAX_AGE, changeable: true, kind: Kind::Age },
+    Rule { key: MAX_BYTES, changeable: true, kind: Kind::Size },
     Rule { key: LITE_EXPIRATION, changeable: true, kind: Kind::Duration(Unit::MINUTES, -1, i64::MAX) },
     Rule { key: DEDUP_WINDOW, changeable: true, kind: Kind::Duration(Unit::SECONDS, 0, DEDUP_WINDOW_S_MAX as i64) },
     Rule { key: DEDUP_BY, changeable: true, kind: Kind::OneOf(&["ID", DEDUP_BY_KEY]) },
@@ -122,6 +134,8 @@ fn known_keys() -> String {
             Kind::OneOf(values) => values.join("|"),
             Kind::Long(..) => "NUMBER".to_owned(),
             Kind::Duration(unit, ..) => format!("{}|DURATION", unit.name().to_uppercase()),
+            Kind::Age => "HOURS|DURATION".to_owned(),
+            Kind::Size => "BYTES|SIZE".to_owned(),
             Kind::Switch => "true|false".to_owned(),
             Kind::Text => "TEXT".to_owned(),
         };
@@ -144,6 +158,38 @@ pub fn is_compaction(topic: &TopicConfig) -> bool {
 /// Returns the topic's retention in tiered storage (`reserve.time`), in hours; `None` if the broker's default applies.
 pub fn reserve_hours(topic: &TopicConfig) -> Option<u32> {
     topic.attributes.get(RESERVE_TIME)?.parse::<u64>().ok().map(|hours| u32::try_from(hours).unwrap_or(u32::MAX))
+}
+
+/// Gives a bare number the unit that `reserve.time` has too.
+fn with_age_unit(text: &str) -> String {
+    let text = text.trim();
+    let is_bare = !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || matches!(c, '.' | '+'));
+    if is_bare { format!("{text}h") } else { text.to_owned() }
+}
+
+fn parse_age_s(text: &str) -> Result<i64, InputError> {
+    Unit::SECONDS.whole(&with_age_unit(text), &(1..=MAX_AGE_S_MAX)).map_err(|why| match why {
+        InputError::Malformed { examples, .. } => InputError::Malformed { unit: Unit::HOURS.name(), examples },
+        other => other,
+    })
+}
+
+fn parse_size(text: &str) -> Result<u64, InputError> {
+    Unit::BYTES.whole(text, &(1..=i64::MAX as u64))
+}
+
+/// The age at which the topic's messages are dropped (`max.age`).
+pub fn max_age_ms(topic: &TopicConfig) -> Option<i64> {
+    Some(parse_age_s(topic.attributes.get(MAX_AGE)?).ok()? * 1000)
+}
+
+/// The size beyond which the topic's oldest messages are dropped from this broker group (`max.bytes`).
+pub fn max_bytes(topic: &TopicConfig) -> Option<u64> {
+    parse_size(topic.attributes.get(MAX_BYTES)?).ok()
+}
+
+pub fn has_limit(topic: &TopicConfig) -> bool {
+    max_age_ms(topic).is_some() || max_bytes(topic).is_some()
 }
 
 /// The percentage of the group's pops that read queues in priority order.
@@ -324,7 +370,10 @@ fn alter(rules: &[Rule], current: Option<&Attributes>, signed: &Attributes) -> R
 }
 
 fn stored_form(rule: &Rule, value: &str) -> Result<String, AttributeError> {
+    let not_limit = |why| AttributeError::NotLimit { key: rule.key, value: value.to_owned(), why };
     match rule.kind {
+        Kind::Age => parse_age_s(value).map(|_| with_age_unit(value)).map_err(not_limit),
+        Kind::Size => parse_size(value).map(|_| value.trim().to_owned()).map_err(not_limit),
         // A plain number that is out of range gets Apache's remark.
         Kind::Duration(unit, min, max) if value.parse::<i128>().is_err() => match unit.whole(value, &(min..=max)) {
             Ok(number) => Ok(number.to_string()),
@@ -347,7 +396,7 @@ fn check_value(rule: &Rule, value: &str) -> Result<(), AttributeError> {
         },
         Kind::Switch if ["true", "false"].iter().any(|known| value.eq_ignore_ascii_case(known)) => Ok(()),
         Kind::Switch => Err(AttributeError::NotBoolean(value.to_owned())),
-        Kind::Text => Ok(()),
+        Kind::Age | Kind::Size | Kind::Text => Ok(()),
     }
 }
 

@@ -10,12 +10,16 @@
 //! - its *former consumers*, the groups that read a recreated topic from its beginning (`heirs.rs`);
 //! - its *opt-out*, if it had `reserve.time=0`, which keeps a topic out of the tier;
 //! - its *remains*, from which it can be undeleted (`remains.rs`).
+//!
+//! It also has the messages that a limit or a purge has dropped from a topic that exists (`drops.rs`).
+pub mod drops;
 pub mod expiry;
 mod heirs;
 pub mod name_map;
 mod patch;
 pub mod remains;
 
+use drops::Dropped;
 use heirs::Heirs;
 use name_map::NameMap;
 use remains::Past;
@@ -94,6 +98,9 @@ pub struct Generations {
     /// The deletions and undeletes of each topic name, on a broker with a tier.
     #[serde(skip_serializing_if = "NameMap::is_empty")]
     pasts: NameMap<Past>,
+    /// What limits and purges have dropped from each topic.
+    #[serde(skip_serializing_if = "NameMap::is_empty")]
+    drops: NameMap<Arc<Dropped>>,
     /// See [`Generations::forgotten`].
     #[serde(skip_serializing_if = "Generation::is_first")]
     forgotten: Generation,
@@ -112,7 +119,7 @@ impl Generations {
 
     /// Roughly the number of entries.
     pub fn count(&self) -> usize {
-        self.topics.len() + self.groups.len() + self.resets.len()
+        self.topics.len() + self.groups.len() + self.resets.len() + self.drops.len()
     }
 
     pub fn topic(&self, name: &str) -> Generation {
@@ -201,6 +208,10 @@ impl Generations {
     /// Records a deletion. A topic's generation never moves back, so a deletion may be applied twice.
     pub fn end_topic(&mut self, name: Arc<str>, next: Generation) {
         self.topics.set(&name, Some(self.topic(&name).later(next)));
+        // A higher cut belongs to a recreated topic.
+        if self.dropped_before(&name) <= next.phy {
+            self.clear_floors(&name);
+        }
         self.changed.insert(name);
     }
 
@@ -308,6 +319,9 @@ impl Generations {
             }
             if self.resets.get(name).is_some_and(NameMap::is_empty) {
                 self.resets.set(name, None);
+            }
+            if self.drops.get(name).is_some_and(|row| **row == Dropped::default()) {
+                self.drops.set(name, None);
             }
         }
         changed

@@ -313,6 +313,11 @@ impl Leases {
         self.counts.borrow().get(&(key, group.clone())).copied().unwrap_or(0)
     }
 
+    /// As [`Self::count`], without the leases below the queue offset `from`. Its cost grows with those.
+    pub fn count_from(&self, key: QueueKey, group: &Arc<str>, from: i64) -> u64 {
+        self.count(key, group) - self.all.borrow().range(ids(key, group, i64::MIN..=from - 1)).count() as u64
+    }
+
     /// Locates the copy of the leased message that was originally stored at the commit log offset `from`, if one was
     /// made.
     pub fn carried(&self, from: u64) -> Option<Carried> {

@@ -141,6 +141,18 @@ impl Orders {
         Acked::Next { offset: last.next(), all: last.blocked_to_ms().is_none() }
     }
 
+    /// Counts the batch's messages below `floor` as acknowledged, because they were dropped and must block nothing.
+    pub fn drop_before(&self, key: QueueKey, group: &Arc<str>, floor: i64) {
+        let mut batches = self.batches.borrow_mut();
+        let Some(last) = batches.get_mut(&(key, group.clone())) else { return };
+        let offsets = last.offsets.iter().take(OFFSETS_MAX).enumerate();
+        let acked = offsets.filter(|(_, offset)| **offset < floor).fold(last.acked, |bits, (at, _)| bits | (1 << at));
+        if acked != last.acked {
+            last.acked = acked;
+            self.changed(key, group);
+        }
+    }
+
     /// Sets the time at which one message becomes visible again. Returns false unless `pop_ms` and `offset` match the
     /// last pop.
     pub(super) fn change(&self, key: QueueKey, group: &Arc<str>, offset: i64, pop_ms: i64, visible_ms: i64) -> bool {

@@ -32,7 +32,7 @@
 //! - [`retry`] names and creates retry topics. [`handover`] and [`relocate`] move retries to the topic that their group
 //!   reads.
 //! - [`carry`] copies messages out of an expiring segment, and [`source`] locates the copies.
-//! - [`ended`] drops the state of deleted topics and groups.
+//! - [`ended`] drops the state of deleted topics and groups. [`dropped`] passes the retries of dropped messages.
 //!
 //! # Rules
 //!
@@ -54,6 +54,7 @@
 pub(crate) mod ask;
 mod busy;
 pub(crate) mod carry;
+pub(crate) mod dropped;
 mod ended;
 pub(crate) mod handover;
 pub(crate) mod lease_file;
@@ -96,7 +97,7 @@ use uringmq_broker_shard::sharded::Sharded;
 use uringmq_proto::types::QueueKey;
 use uringmq_runtime::yield_to_io;
 
-pub(crate) use ended::forget;
+pub(crate) use ended::{forget, forget_lite_orders};
 pub(crate) use order_file::{load as load_orders, save as save_orders, save_periodically as save_orders_periodically};
 
 /// The consumer group whose offsets record how far the revive topic has been processed.
@@ -230,19 +231,25 @@ pub(crate) struct Unacked {
     pub acked_ahead: u64,
 }
 
-/// Returns the group's acknowledgement state on a queue. Call on the queue's owner.
+/// The offset below which a limit or a purge has dropped the queue's messages. Call on the queue's owner.
+fn floor(pop: &Pop, key: QueueKey) -> i64 {
+    pop.shard.queues.get(key).map_or(0, |queue| queue.floor() as i64)
+}
+
+/// Returns the group's acknowledgement state on a queue, without the dropped messages. Call on the queue's owner.
 pub(crate) fn unacked(pop: &Pop, key: QueueKey, group: &Arc<str>) -> Unacked {
+    let floor = floor(pop, key);
     let ahead = |offsets: Vec<i64>| {
         if offsets.is_empty() || pop.shard.offsets.reset_waits(key, group) {
             0
         } else {
             let committed = pop.shard.offsets.get(key, group).unwrap_or(0);
-            offsets.iter().filter(|offset| **offset >= committed).count() as u64
+            offsets.iter().filter(|offset| **offset >= committed.max(floor)).count() as u64
         }
     };
     Unacked {
-        below: pop.leases.count(key, group),
-        oldest: pop.leases.first_from(key, group, 0).map(|offset| offset as u64),
+        below: pop.leases.count_from(key, group, floor),
+        oldest: pop.leases.first_from(key, group, floor).map(|offset| offset as u64),
         ordered: ahead(pop.orders.unacked(key, group)),
         acked_ahead: ahead(pop.orders.acked_ahead(key, group)),
     }

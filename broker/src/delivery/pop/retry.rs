@@ -26,7 +26,7 @@ use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
 
 /// Several groups can share a retry topic, because V1 names are ambiguous. At most this many messages, and about this
-/// many bytes, are read to exclude the other groups' messages from a group's lag.
+/// many bytes, are read to exclude the other groups' messages, and dropped ones, from a group's lag.
 const SCANNED_MESSAGES_MAX: u64 = 256;
 const SCANNED_BYTES_ENOUGH: usize = 1 << 20;
 
@@ -75,8 +75,8 @@ fn is_or_was_group(shard: &Shard, name: &str) -> bool {
     is_group(shard, name) || shard.generations.borrow().group(name) != Generation::default()
 }
 
-/// Counts the messages of a shared retry queue that `group` will skip because they belong to another group. Examines a
-/// limited number, starting at `from`. Call on the queue's owner.
+/// Counts the messages of a retry queue that `group` will skip, because they belong to another group or retry a dropped
+/// message. Examines a limited number, starting at `from`. Call on the queue's owner.
 pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, from: u64) -> Result<u64, StoreError> {
     let Some(queue) = owner.queues.get(key) else { return Ok(0) };
     // Count only local messages, because a metrics scrape must not read tiered storage.
@@ -85,7 +85,11 @@ pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, fro
     let count = queue.cq.max().0.saturating_sub(from).min(SCANNED_MESSAGES_MAX);
     let is_pulled = names::is_retry_topic_of(group, topic);
     let is_own = is_pulled || names::retried_topic(group, topic).is_some();
-    if count == 0 || !is_own || !may_hold_foreign(owner, topic, group) {
+    if count == 0 || !is_own {
+        return Ok(0);
+    }
+    let is_shared = may_hold_foreign(owner, topic, group);
+    if !is_shared && !owner.generations.borrow().has_drops() {
         return Ok(0);
     }
     let (mut entries, mut read, mut foreign) = (Vec::new(), 0, 0);
@@ -95,7 +99,7 @@ pub(crate) async fn count_foreign(owner: &Shard, key: QueueKey, group: &str, fro
         let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
         let is_foreign =
             if is_pulled { is_foreign_pop_retry(&record, group) } else { !is_pop_retry_of(owner, &record, group) };
-        foreign += u64::from(is_foreign);
+        foreign += u64::from((is_shared && is_foreign) || owner.generations.borrow().has_dropped(&record));
         read += bytes.len();
         if read >= SCANNED_BYTES_ENOUGH {
             break;

@@ -42,9 +42,11 @@ pub(crate) fn is_expired(pop: &Pop, handle: &Handle, offset: i64) -> bool {
     handle.is_expired(&pop.leases, &pop.orders, offset, pop.shard.steady_ms())
 }
 
-/// Whether the group may have this message in flight.
+/// Whether the group may have this message in flight. Its consumer cannot know that a message was dropped meanwhile.
 pub(crate) fn is_delivered(pop: &Pop, key: QueueKey, group: &Arc<str>, offset: i64) -> bool {
-    pop.leases.first_from(key, group, offset) == Some(offset) || pop.orders.unacked(key, group).contains(&offset)
+    (0..super::floor(pop, key)).contains(&offset)
+        || pop.leases.first_from(key, group, offset) == Some(offset)
+        || pop.orders.unacked(key, group).contains(&offset)
 }
 
 /// Acknowledges the given message offsets of each handle, and waits until the acknowledgements are stored.

@@ -1,6 +1,7 @@
 //! What only a master does, and what only a slave does. A role lasts for one start, so these tasks never ask for it.
 //! The methods are in the order of the start's phases, and run on shard 0.
 use super::{ShardContext, new_role};
+use crate::control::generations;
 use crate::delivery::dedup;
 use crate::delivery::delay;
 use crate::delivery::escape;
@@ -38,13 +39,14 @@ impl Role {
     }
 
     /// After the replay of the state log, which was last written at `logged_ms` if changes may have been lost: a master
-    /// finds what its consumers and producers were in the middle of.
+    /// finds what its consumers and producers were in the middle of. Both roles first correct the floors of the queues.
     pub(super) async fn recover(
         self,
         services: &Services,
         parts: &ShardContext,
         logged_ms: Option<i64>,
     ) -> Result<(), StoreError> {
+        generations::lower_floors(services.control.local()).await?;
         if self == Role::Slave {
             return Ok(());
         }
@@ -112,7 +114,9 @@ impl Role {
         match self {
             Role::Master => {
                 spawn_local(pop::handover::run(services.pop)).detach();
+                spawn_local(services.limits.run()).detach();
                 spawn_local(stats::expiring::watch(services)).detach();
+                spawn_local(stats::old_dead_letters::watch(services)).detach();
                 if services.replicas.is_none() {
                     spawn_local(whole_log::rivals::watch(services.repair)).detach();
                 }

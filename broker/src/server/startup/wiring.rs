@@ -8,6 +8,7 @@ use crate::delivery::delay::Delay;
 use crate::delivery::delivered::Delivered;
 use crate::delivery::escape::Escape;
 use crate::delivery::light_queues::LightQueues;
+use crate::delivery::limits::Limits;
 use crate::delivery::lite::Lite;
 use crate::delivery::pop::Pop;
 use crate::delivery::timer::Timers;
@@ -97,6 +98,7 @@ pub(super) async fn build(shard: &Rc<Shard>, parts: &ShardContext) -> Result<&'s
     let delay = all.delay.build(shard, |shards| Delay::new(shards, control.clone(), escape, copies, delivered, timers));
     let pop = all.pop.build(shard, |shards| Pop::new(shards, control.clone(), escape, copies, timers));
     let lite = all.lite.build(shard, |shards| Lite::new(shards, control.clone(), light_queues, pop));
+    let limits = leak(Limits::new(shard.clone(), control.clone(), pop));
 
     let replication = all.replication.at(parts.ha_shard, shard);
     if shard.id == parts.ha_shard {
@@ -170,6 +172,7 @@ pub(super) async fn build(shard: &Rc<Shard>, parts: &ShardContext) -> Result<&'s
         delay,
         pop,
         lite,
+        limits,
         replication,
         election,
         repair,

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::net::SocketAddr;
-use uringmq_proto::body::on_call::QUERY_LIMIT;
+use uringmq_proto::body::on_call::{QUERY_IS_PARTIAL, QUERY_LIMIT};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::compressed;
 use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
@@ -250,11 +250,20 @@ impl Cluster {
             Index::Keys => found.has_key(key),
         };
         let mut found = Vec::new();
+        let mut unsearched = Vec::new();
         for (broker, _) in brokers {
             let mut ext = super::no_aliases(header.ext());
             ext.push((QUERY_LIMIT, true.into()));
-            let answer = self.ok(&broker.address, request::QUERY_MESSAGE, &ext, b"");
-            let Some(answer) = none_if_code(response::QUERY_NOT_FOUND, answer)? else { continue };
+            let answer = self.call(&broker.address, request::QUERY_MESSAGE, &ext, b"")?;
+            if ![response::SUCCESS, response::QUERY_NOT_FOUND].contains(&answer.code) {
+                return Err(self.refusal(&broker.address, &answer));
+            }
+            if answer.get(QUERY_IS_PARTIAL).is_some() {
+                unsearched.push(&broker.name);
+            }
+            if answer.code == response::QUERY_NOT_FOUND {
+                continue;
+            }
             let messages = Message::all(&broker.name, &answer.body)?;
             let limit = super::number(&answer, QUERY_LIMIT).unwrap_or(most.min(QUERY_LIMIT_DEFAULT).into());
             if index != Index::Id && messages.len() as i64 >= limit {
@@ -264,6 +273,14 @@ impl Cluster {
                 ));
             }
             found.extend(messages.into_iter().filter(matches));
+        }
+        if index != Index::Id || found.is_empty() {
+            for broker in unsearched {
+                self.warn(format!(
+                    "broker {broker} keeps messages of topic {topic} that are too old for its key index; \
+                     uringmq admin find reads all"
+                ));
+            }
         }
         found.sort_by_key(|message| (message.stored_ms, message.position));
         Ok(found)

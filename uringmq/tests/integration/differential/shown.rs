@@ -105,6 +105,8 @@ fn body(bytes: &[u8]) -> String {
 
 fn record(message: &Message) -> String {
     let mut properties: Vec<String> = message::properties(&message.properties)
+        // Only UringMQ's retries have this. Showing it would hide any other difference in the cases with a retry.
+        .filter(|(name, _)| *name != message::prop::RETRY_OF)
         // Generated ids contain an IPv4 or IPv6 host address, so their length varies.
         .map(|(name, value)| {
             if name == "POP_CK" {

@@ -364,6 +364,7 @@ pub(crate) const BROKER: &[Request] = &[
     head(PREPARE_HAND_OVER, &[]),
     head(GET_GROUP_IDENTITY, &[]),
     head(PROBE_SERVERS, &[]),
+    head(LIST_KEPT, &[]),
     head(
         READ_COMPACTED,
         &[must("topic", Text, "x"), QUEUE_ID, OFFSET, must("endOffset", Long, "1"), must("lineage", Text, "x")],
@@ -383,6 +384,7 @@ pub(crate) const BROKER: &[Request] = &[
     head(MANAGE_TIER, &[must("action", Text, "verify")]),
     head(UNDELETE_TOPIC, &[TOPIC, may("deletion", Long, "0")]),
     head(PURGE_TIER, &[OPTIONAL_TOPIC, may("confirmed", Bool, "false")]),
+    head(PURGE_TOPIC, &[TOPIC, may("before", Long, "0"), may("logOffset", Long, "0"), may("dryRun", Bool, "true")]),
     head(END_POPS, &[may("consumerGroup", Text, "g")]),
     head(
         GET_WAITING_MESSAGES,

@@ -1,6 +1,8 @@
-//! Tests the memory limit, overload, and large metadata tables. `uringmq bench limits` measures them.
+//! Tests the memory limit, overload, and large metadata tables. `uringmq bench limits` measures them. `topics` tests
+//! the limits of a topic.
 mod memory;
 pub(crate) mod tables;
+pub(crate) mod topics;
 
 use crate::common::test_dir;
 use crate::common::tool::{Run, command};

@@ -138,6 +138,7 @@ fn every_broker_request_is_served_only_to_authorized_users() {
             request::ACT_FOR_ADDRESS,
             request::GET_GROUP_IDENTITY,
             request::READ_COMPACTED,
+            request::LIST_KEPT,
         ]
         .contains(&request.code);
         let answer = ask(if needs_super { &mut root } else { &mut entitled }, request, &half_at);

@@ -274,3 +274,43 @@ fn each_lite_attribute_turns_on_one_rule() {
         assert_eq!(rules.wildcard, rule == "wildcard", "{changes}");
     }
 }
+
+#[test]
+fn a_limit_is_stored_as_typed() {
+    for (key, typed, stored, amount) in [
+        ("max.age", "7d", "7d", 604_800_000),
+        ("max.age", " 1h30m ", "1h30m", 5_400_000),
+        ("max.age", "2s", "2s", 2000),
+        ("max.age", "72", "72h", 259_200_000),
+        ("max.age", "0.5", "0.5h", 1_800_000),
+        ("max.bytes", "10GiB", "10GiB", 10 << 30),
+        ("max.bytes", "1.5 MB", "1.5 MB", 1_500_000),
+        ("max.bytes", "2048", "2048", 2048),
+    ] {
+        let mut topic = TopicConfig::new("T", 1);
+        assert!(!has_limit(&topic));
+        topic.attributes = apply_to_topic(None, &map(&[(&format!("+{key}"), typed)])).unwrap();
+        let parsed = max_age_ms(&topic).map(|ms| ms as u64).or(max_bytes(&topic));
+        assert_eq!((topic.attributes[key].as_str(), parsed, has_limit(&topic)), (stored, Some(amount), true));
+    }
+}
+
+/// Other systems take 0 or -1 for no limit. Here they must not empty the topic.
+#[test]
+fn a_limit_that_could_be_misread_is_refused() {
+    for (key, typed, why) in [
+        ("max.age", "0", "expected from 1 to"),
+        ("max.age", "-1", "expected from 1 to"),
+        ("max.age", "500ms", "not a whole number of seconds"),
+        ("max.age", "3M", "minutes or months"),
+        ("max.age", "", "expected a number of hours"),
+        ("max.age", "+5", "expected a number of hours"),
+        ("max.age", "10GiB", "expected a number of hours"),
+        ("max.bytes", "0", "expected from 1 to"),
+        ("max.bytes", "-1", "expected from 1 to"),
+        ("max.bytes", "7d", "expected a number of bytes"),
+    ] {
+        let text = apply_to_topic(None, &map(&[(&format!("+{key}"), typed)])).unwrap_err().to_string();
+        assert!(text.contains(why) && text.ends_with(&format!("or -{key} for no limit")), "{text}");
+    }
+}

@@ -7,6 +7,7 @@
 //! - `opt_outs`, `heirs`, `pasts`: for a deleted topic, that it was kept out of the tier, which groups consumed it, and
 //!   what an undelete needs.
 //! - `resets`: a topic's last offset reset for each group.
+//! - `drops`: what limits and purges have dropped from a topic.
 //!
 //! Every part also has the table's `version`, which is the steady time of its last change, and `forgotten`, the latest
 //! deletion that it has dropped early (`expiry.rs`). `changed` collects the edited names for the next save.
@@ -35,6 +36,7 @@ impl Generations {
             patch.topics.set(name, changed(name, &self.topics, &before.topics));
             patch.groups.set(name, changed(name, &self.groups, &before.groups));
             patch.opt_outs.set(name, changed(name, &self.opt_outs, &before.opt_outs));
+            patch.drops.set(name, changed_or_emptied(name, &self.drops, &before.drops));
             // A forgotten topic has lost these two rows as well, which must not be sent as a change.
             if self.topics.contains_key(name) {
                 patch.heirs.set(name, changed_or_emptied(name, self.heirs.by_topic(), before.heirs.by_topic()));
@@ -69,6 +71,10 @@ impl Generations {
         for (name, past) in patch.pasts.iter() {
             self.edit_past(name, |own| own.clone_from(past));
         }
+        for (name, row) in patch.drops.iter() {
+            self.drops.set(name, Some(row.clone()));
+            self.changed.insert(name.clone());
+        }
         for (topic, groups) in patch.resets.iter() {
             for (group, reset) in groups.iter() {
                 self.set_reset(topic, group, *reset);
@@ -92,6 +98,7 @@ impl Generations {
             self.heirs.set(&name, other.heirs.by_topic().get(&name).cloned());
             self.pasts.set(&name, other.pasts.get(&name).cloned());
             self.resets.set(&name, other.resets.get(&name).cloned());
+            self.drops.set(&name, other.drops.get(&name).cloned());
         }
     }
 

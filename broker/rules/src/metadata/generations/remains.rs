@@ -20,6 +20,7 @@
 //! - `topic(name)`, `group(name)`: the offset (`phy`) and time (`ms`) of the name's last deletion, or zeros.
 //! - `pasts`: each name's [`Past`]. Change it only with `edit_past`, which has the row saved and replicated.
 //! - `deleting`: the topics whose deletion has begun, and has not added its remains yet. It is not saved.
+use super::drops::{Dropped, end_in};
 use super::{Generation, Generations};
 use crate::metadata::attributes;
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,9 @@ pub struct Remains {
     pub modes: Vec<SetMessageRequestMode>,
     /// The first unacknowledged offset, by group and queue.
     pub offsets: Vec<(Arc<str>, u32, i64)>,
+    /// What it had dropped. The tier may still have those messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<Arc<Dropped>>,
 }
 
 impl Remains {
@@ -272,6 +276,12 @@ impl Generations {
 
     /// Begins an undelete. [`Generations::remove_remains`] finishes it.
     pub fn undelete(&mut self, name: Arc<str>, undeleted: Undeleted) {
+        let remains = self.remains_of(&name).iter().find(|remains| remains.log == undeleted.log);
+        if let Some(dropped) = remains.and_then(|remains| remains.dropped.clone()) {
+            // A queue continues at the end of what the tier has, and a higher floor would hide new messages.
+            let end_of = |queue| Some(end_in(&undeleted.ends, queue).unwrap_or(0));
+            self.set_dropped(&name, dropped.lowered(undeleted.from, end_of));
+        }
         self.edit_past(&name, |past| past.undeleted = Some(Arc::new(undeleted)));
     }
 }

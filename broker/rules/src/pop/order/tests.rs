@@ -151,3 +151,15 @@ fn a_snapshot_drops_the_batches_that_it_does_not_list() {
         assert_eq!(orders.knows(KEY, &group()), is_listed);
     }
 }
+
+#[test]
+fn dropped_messages_block_nothing() {
+    let orders = Orders::default();
+    give(&orders, "a", 100, &[0, 1, 2]);
+    orders.ack(KEY, &group(), 2, 100);
+    orders.drop_before(KEY, &group(), 1);
+    assert_eq!((orders.unacked(KEY, &group()), orders.acked_ahead(KEY, &group())), (vec![1], vec![2]));
+    assert_eq!(orders.blocked_to_ms(KEY, &group(), None, 101), Some(110));
+    orders.drop_before(KEY, &group(), 2);
+    assert_eq!(orders.blocked_to_ms(KEY, &group(), None, 101), None);
+}

@@ -123,11 +123,19 @@ pub(crate) async fn send_retries(pop: &Pop, open: &mut Open) -> Result<(), Escap
     let retry = retry::name(shard, &c.topic, &c.group);
     let form = Form::Retry(first_topic(&c.topic, &c.group));
     while let Some(&offset) = open.left.first() {
+        if shard.generations.borrow().is_dropped(&c.topic, key.queue, offset as u64) {
+            open.left.remove(0);
+            continue;
+        }
         let find = move |owner: Rc<Shard>| async move { source::entry(&owner, key, offset).await };
         let entry = shard.run_on(shard.owner(key), find).await;
         let entry = entry.ok_or_else(stopping)??.ok_or(EscapeError::Odd("message is missing on this slave"))?;
         let bytes = escape::read(shard, &entry).await?;
         let record = escape::parsed(&bytes)?;
+        if shard.generations.borrow().has_dropped(&record) {
+            open.left.remove(0);
+            continue;
+        }
         let properties = &retry_edits(&record, open).apply(record.properties);
         let reconsume_times = retry_count(&record, open);
         escape::send(pop.escape, &Record { properties, reconsume_times, ..record }, &retry, form).await?;

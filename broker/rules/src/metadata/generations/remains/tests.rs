@@ -6,7 +6,14 @@ const LOG_END: u64 = 1000;
 fn remains(table: &Generations, name: &str) -> Remains {
     let mut log = table.earlier_parts(name).to_vec();
     log.push(table.topic(name).phy..u64::MAX);
-    Remains { log, config: TopicConfig::new(name, 1), mapping: None, modes: Vec::new(), offsets: Vec::new() }
+    Remains {
+        log,
+        config: TopicConfig::new(name, 1),
+        mapping: None,
+        modes: Vec::new(),
+        offsets: Vec::new(),
+        dropped: None,
+    }
 }
 
 /// A deletion at the offset `at`, whose time is ten times that number.
@@ -213,4 +220,17 @@ fn a_deletion_is_remembered_while_it_can_be_undone_or_has_held_copies() {
     table.remove_remains(&"T".into(), 200, LOG_END);
     assert!(is_needed(&table, LOG_END - 1));
     assert!(!is_needed(&table, LOG_END));
+}
+
+#[test]
+fn an_undelete_restores_the_floors_up_to_the_ends_of_the_queues() {
+    let mut table = Generations::default();
+    table.raise_floors(&"T".into(), 80, &[(0, 5), (1, 4), (2, 7)]);
+    let described = Remains { dropped: table.dropped("T").cloned(), ..remains(&table, "T") };
+    table.end_topic("T".into(), generation(100));
+    table.add_remains(described);
+    assert!(!table.has_drops());
+    let (log, ends) = (table.remains_of("T")[0].log.clone(), vec![(0, 9), (2, 6)]);
+    table.undelete("T".into(), Undeleted { log, from: 100, at: LOG_END, ends, commit: 1, is_compacted: false });
+    assert_eq!((table.dropped_before("T"), Vec::from_iter(table.floors("T"))), (80, vec![(0, 5), (2, 6)]));
 }
