@@ -13,6 +13,8 @@ pub mod consume_rate;
 pub mod dispatch;
 pub mod events;
 pub mod history;
+pub mod keeping;
+mod last_usage;
 mod long_polling;
 pub mod measures;
 pub mod memory;
@@ -39,6 +41,7 @@ pub mod time_search;
 pub mod traffic;
 mod unflushed;
 pub mod upkeep;
+pub mod usage;
 mod visibility;
 pub mod writer;
 
@@ -104,7 +107,7 @@ pub struct Marks {
     pub confirmed: AtomicU64,
     /// The number of connected slaves. Written by the replication shard.
     pub slaves: AtomicU64,
-    /// Hours until the disk is full at the present rate; `u64::MAX` when that is not known, or never.
+    /// Hours until the disk is full at the present rate; `u64::MAX` when that is not known, or never. Written by shard 0.
     pub disk_hours_left: AtomicU64,
     pub min: AtomicU64,
     /// The number of in-sync replicas, including this broker; in controller mode, based on the SyncStateSet. Written by
@@ -177,6 +180,8 @@ pub struct Shard {
     /// True while an operator drains the broker, which then refuses new sends. Caches whether the topic `rmq_sys_DRAIN`
     /// exists and is not writable.
     pub is_draining: Cell<bool>,
+    /// The topics that fill a short disk. Their producers are refused first.
+    pub disk_fillers: RefCell<Vec<TopicId>>,
     pub on_disk: Arc<records::OnDisk>,
     /// Wakes the shard's timer from its idle interval, for example after new entries or a held pull.
     pub timer_wake: uringmq_base::wake::Event,
@@ -242,8 +247,7 @@ impl Shard {
     pub fn steady_ms(&self) -> i64 {
         self.clock.steady_ms()
     }
-    /// The steady time of a past reading of the wall clock, such as a store time, that is in the record at `phy`. For a
-    /// reading that is in no record, pass `u64::MAX`.
+    /// The steady time of a past reading of the wall clock, such as a store time, that is in the record at `phy`.
     pub fn steady_of(&self, reading_ms: i64, phy: PhyOffset) -> i64 {
         self.clock.steady_of(reading_ms, phy)
     }

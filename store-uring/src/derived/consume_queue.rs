@@ -11,6 +11,7 @@ mod checks;
 pub mod extension;
 mod removal;
 mod repair;
+mod sizes;
 mod source;
 pub(crate) mod sums;
 mod units;
@@ -114,6 +115,8 @@ struct State<F: File> {
     writer: Option<(u64, Rc<F>)>,
     reader: Option<(u64, Rc<F>)>,
     chunks: VecDeque<Chunk>,
+    /// The running totals of the records' sizes. Set by the first query.
+    totals: Option<Box<sizes::Totals>>,
 }
 
 /// Consecutive encoded entries, cached from one file read.
@@ -187,6 +190,12 @@ impl<F: File> State<F> {
             self.unsynced.push(start);
         }
     }
+    /// Call this when the entries from `slot` on may have changed.
+    fn forget_totals_from(&mut self, slot: u64) {
+        if let Some(totals) = &mut self.totals {
+            totals.forget_from(slot);
+        }
+    }
     fn forget_files(&mut self) {
         self.writer = None;
         self.reader = None;
@@ -237,6 +246,7 @@ impl<I: Io> ConsumeQueue<I> {
             writer: None,
             reader: None,
             chunks: VecDeque::new(),
+            totals: None,
         };
         ConsumeQueue {
             io,
@@ -721,5 +731,7 @@ impl<I: Io> ConsumeQueue<I> {
 
 #[cfg(all(test, feature = "sim"))]
 mod extension_tests;
+#[cfg(all(test, feature = "sim"))]
+mod sizes_tests;
 #[cfg(all(test, feature = "sim"))]
 mod tests;

@@ -75,6 +75,7 @@ impl<I: Io> ConsumeQueue<I> {
             (s.min, s.min_offset) = (s.min.min(end), s.min_offset.min(max.0));
             s.written = s.written.min(end);
             s.forget_files();
+            s.forget_totals_from(end);
             s.names_unsynced = true;
             s.dir_made = true;
         }

@@ -221,6 +221,7 @@ impl<I: Io> ConsumeQueue<I> {
         let written = write_all(&*file, slots.start * size as u64 - start, buf).await.0;
         // Drop what was cached of the former entries, also if the write has failed halfway.
         self.state.borrow_mut().forget_files();
+        self.state.borrow_mut().forget_totals_from(slots.start);
         if let Some(checks) = self.checks.get() {
             checks.last_phy.set(None);
         }
