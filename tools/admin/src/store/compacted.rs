@@ -1,10 +1,30 @@
-//! Reads the files that hold the older messages of compaction topics.
+//! Reads the kept files: the messages that have outlived their commit log segment, in a directory for each queue.
+//!
+//! A record can be in several places: still in the log, and also in the files of each of its light queues, where it has
+//! its own topic and queue offset. [`Seen`] lets a reader take it only once.
 use super::ToolError;
 use super::report::{Fault, Report};
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::types::PhyOffset;
 use uringmq_store::derived::compaction;
+use uringmq_store::derived::dispatch::{self, Dispatch};
+
+/// The directory of one queue.
+pub(super) struct KeptQueue {
+    pub(super) topic: String,
+    id: u32,
+    /// In the order of their offsets.
+    files: Vec<PathBuf>,
+}
+
+fn name_of(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
 
 /// Returns the sorted paths in `dir`, or an empty list if `dir` is not a directory.
 fn paths_in(dir: &Path) -> Result<Vec<PathBuf>, ToolError> {
@@ -17,42 +37,108 @@ fn paths_in(dir: &Path) -> Result<Vec<PathBuf>, ToolError> {
     Ok(paths)
 }
 
-/// Hands each record of a topic's directory to `each`, queue by queue. Returns the files that are damaged.
-fn walk(topic: &Path, mut each: impl FnMut(&Record<'_>) -> Result<(), ToolError>) -> Result<Vec<PathBuf>, ToolError> {
-    let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let mut damaged = Vec::new();
-    for queue in paths_in(topic)?.iter().filter(|queue| name(queue).parse::<u32>().is_ok()) {
-        for path in paths_in(queue)?.into_iter().filter(|path| compaction::is_run(&name(path))) {
-            let file = fs::read(&path).map_err(ToolError::io("read", &path))?;
+/// The queues that have kept files. Light queues come last, as [`Seen::add`] needs.
+pub(super) fn queues(root: &Path) -> Result<Vec<KeptQueue>, ToolError> {
+    let mut queues = Vec::new();
+    for topic in paths_in(&root.join(compaction::DIR))? {
+        for dir in paths_in(&topic)? {
+            let Ok(id) = name_of(&dir).parse() else { continue };
+            let files = paths_in(&dir)?.into_iter().filter(|path| compaction::is_run(&name_of(path))).collect();
+            queues.push(KeptQueue { topic: name_of(&topic), id, files });
+        }
+    }
+    queues.sort_by_key(|queue| names::is_light_queue(&queue.topic));
+    Ok(queues)
+}
+
+impl KeptQueue {
+    /// Hands each record to `each`, with its place in this queue, until that returns false. Returns the damaged files.
+    pub(super) fn walk(
+        &self,
+        mut each: impl FnMut(&Record<'_>, &Dispatch<'_>) -> Result<bool, ToolError>,
+    ) -> Result<Vec<&Path>, ToolError> {
+        let mut damaged = Vec::new();
+        let mut next_offset = 0;
+        for path in &self.files {
+            let file = fs::read(path).map_err(ToolError::io("read", path))?;
             let Some(mut records) = compaction::records_of(&file) else {
-                damaged.push(path);
+                damaged.push(path.as_path());
                 continue;
             };
             while let Ok(Found::Record(record)) = record::parse(records, false) {
-                each(&record)?;
                 records = &records[record.bytes..];
+                // A crash can leave both a file and the one that replaces it.
+                if let Some(place) = self.place_of(&record).filter(|place| place.queue_offset >= next_offset) {
+                    next_offset = place.queue_offset + 1;
+                    if !each(&record, &place)? {
+                        return Ok(damaged);
+                    }
+                }
             }
         }
+        Ok(damaged)
     }
-    Ok(damaged)
+
+    fn place_of<'a>(&self, record: &Record<'a>) -> Option<Dispatch<'a>> {
+        let own = dispatch::of_record(record, PhyOffset(record.phy_offset as u64), &[]);
+        let mut place = (own.topic == self.topic).then_some(own);
+        dispatch::for_each_light_queue(&own, |light| {
+            if light.topic == self.topic {
+                place = Some(light);
+            }
+        });
+        place
+    }
 }
 
-/// Like [`walk`], but finds the topic's directory by the topic name.
-pub(super) fn each_record(
-    root: &Path,
-    topic: &str,
-    each: impl FnMut(&Record<'_>) -> Result<(), ToolError>,
-) -> Result<Vec<PathBuf>, ToolError> {
-    let dir = paths_in(&root.join(compaction::DIR))?
-        .into_iter()
-        .find(|dir| dir.file_name().is_some_and(|name| name == topic));
-    dir.map_or(Ok(Vec::new()), |dir| walk(&dir, each))
+/// The kept records that a reader has had.
+#[derive(Default)]
+pub(super) struct Seen {
+    /// The offsets in each queue, by topic and queue id.
+    offsets: BTreeMap<String, BTreeMap<u32, Range<u64>>>,
+    /// The log offsets and store times of the records that only light queues keep.
+    of_light_queues: HashSet<(i64, i64)>,
+}
+
+impl Seen {
+    fn offsets(&self, topic: &str, queue: u32) -> Option<&Range<u64>> {
+        self.offsets.get(topic)?.get(&queue)
+    }
+
+    /// Adds a record of `queue`. Returns false if another queue has had it.
+    pub(super) fn add(&mut self, queue: &KeptQueue, record: &Record<'_>, place: &Dispatch<'_>) -> bool {
+        let queues = self.offsets.entry(queue.topic.clone()).or_default();
+        queues.entry(queue.id).or_insert(place.queue_offset..0).end = place.queue_offset + 1;
+        if record.topic == queue.topic {
+            return true;
+        }
+        let of_parent = self.offsets(record.topic, record.queue_id as u32);
+        let is_in_parent = of_parent.is_some_and(|offsets| offsets.contains(&(record.queue_offset as u64)));
+        !is_in_parent && self.of_light_queues.insert((record.phy_offset, record.store_timestamp_ms))
+    }
+
+    /// Whether the kept files of a record's queue go beyond its `place`, and so stand for it.
+    pub(super) fn covers(&self, place: &Dispatch<'_>) -> bool {
+        place.queued && self.offsets(place.topic, place.queue).is_some_and(|offsets| place.queue_offset < offsets.end)
+    }
+
+    /// Whether a record of the log is one that the reader has had, or that the kept files stand for.
+    pub(super) fn has(&self, record: &Record<'_>) -> bool {
+        self.covers(&dispatch::of_record(record, PhyOffset(record.phy_offset as u64), &[]))
+            || self.of_light_queues.contains(&(record.phy_offset, record.store_timestamp_ms))
+    }
 }
 
 pub(super) fn check(root: &Path, report: &mut Report) -> Result<(), ToolError> {
-    for topic in paths_in(&root.join(compaction::DIR))? {
-        for path in walk(&topic, |_| Ok(()))? {
-            let file = path.strip_prefix(root).unwrap_or(&path).display().to_string();
+    for queue in queues(root)? {
+        report.kept_files += queue.files.len() as u64;
+        let damaged = queue.walk(|record, _| {
+            report.kept_records += 1;
+            report.kept_bytes += record.bytes as u64;
+            Ok(true)
+        })?;
+        for path in damaged {
+            let file = path.strip_prefix(root).unwrap_or(path).display().to_string();
             report.fault(Fault { file, at: 0, what: "does not match its checksums".to_owned() });
         }
     }

@@ -1,6 +1,7 @@
-//! `dump` and `export`: write records as JSON lines, in log order. Damaged ranges are reported on standard error and
-//! skipped. `export` also reads DLedger logs.
+//! `dump` and `export`: write records as JSON lines: those of the kept files queue by queue, and then the commit log's.
+//! Damaged ranges are reported on standard error and skipped. `export` also reads DLedger logs.
 use super::bar::Bar;
+use super::compacted::{self, Seen};
 use super::dledger::{self, ScanItem};
 use super::files::SegmentFiles;
 use super::filter::Filter;
@@ -9,10 +10,10 @@ use super::{DAMAGED, LockedStore, ReadConfig, SOUND, StoreLocation, ToolError};
 use crate::json;
 use crate::line::{Body, line};
 use clap::Args;
-use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use uringmq_proto::names;
 use uringmq_proto::record::Record;
 use uringmq_store::state::lock;
 
@@ -20,7 +21,7 @@ use uringmq_store::state::lock;
 pub(crate) struct DumpArgs {
     #[command(flatten)]
     place: StoreLocation,
-    /// Start at this commit log offset, which must be the start of a record
+    /// Start at this commit log offset, which must be the start of a record, and leave out the kept files
     #[arg(long, value_name = "N")]
     offset: Option<u64>,
     #[command(flatten)]
@@ -55,25 +56,27 @@ struct Printer<'a, W> {
     limit: u64,
     out: W,
     records: u64,
-    /// The number of damaged log ranges and damaged compaction files.
+    /// The number of damaged log ranges and damaged kept files.
     damaged: u64,
-    /// For each queue id, the queue offset after the last compacted message printed. It prevents duplicates, because a
-    /// crash may have left such a message in the log too.
-    compacted_to: BTreeMap<i32, i64>,
+    kept: Seen,
 }
 
 impl<'a, W: Write> Printer<'a, W> {
     fn new(filter: &'a Filter, body: Body, limit: u64, out: W) -> Self {
-        Printer { filter, body, limit, out, records: 0, damaged: 0, compacted_to: BTreeMap::new() }
+        Printer { filter, body, limit, out, records: 0, damaged: 0, kept: Seen::default() }
     }
 
     fn goes_on(&self) -> bool {
         self.records < self.limit
     }
 
+    /// Prints a record of the log, unless the kept files have stood for it.
     fn record(&mut self, record: &Record<'_>) -> Result<(), ToolError> {
-        let is_printed = self.compacted_to.get(&record.queue_id).is_some_and(|to| record.queue_offset < *to);
-        if self.filter.takes(record) && !is_printed {
+        if self.kept.has(record) { Ok(()) } else { self.print(record) }
+    }
+
+    fn print(&mut self, record: &Record<'_>) -> Result<(), ToolError> {
+        if self.filter.takes(record) {
             self.out.write_all(json::line(&line(record, self.body)).as_bytes()).map_err(ToolError::Output)?;
             self.records += 1;
         }
@@ -119,16 +122,23 @@ fn print<W: Write>(store: &LockedStore, from: Option<u64>, printer: &mut Printer
     printer.out.flush().map_err(ToolError::Output)
 }
 
-fn print_compacted<W: Write>(root: &Path, topic: &str, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
-    let damaged = super::compacted::each_record(root, topic, |record| {
-        printer.record(record)?;
-        let to = printer.compacted_to.entry(record.queue_id).or_default();
-        *to = (*to).max(record.queue_offset + 1);
-        Ok(())
-    })?;
-    printer.damaged += damaged.len() as u64;
-    for path in &damaged {
-        eprintln!("uringmq store: {} does not match its checksums", path.display());
+fn print_kept<W: Write>(root: &Path, printer: &mut Printer<'_, W>) -> Result<(), ToolError> {
+    for queue in compacted::queues(root)? {
+        // A light queue keeps records of other topics.
+        let may_match = |topic: &String| *topic == queue.topic || names::is_light_queue(&queue.topic);
+        if !printer.goes_on() || !printer.filter.topic.as_ref().is_none_or(may_match) {
+            continue;
+        }
+        let damaged = queue.walk(|record, place| {
+            if printer.kept.add(&queue, record, place) {
+                printer.print(record)?;
+            }
+            Ok(printer.goes_on())
+        })?;
+        printer.damaged += damaged.len() as u64;
+        for path in damaged {
+            eprintln!("uringmq store: {} does not match its checksums", path.display());
+        }
     }
     Ok(())
 }
@@ -163,6 +173,9 @@ pub(crate) fn main(args: DumpArgs, read_config: ReadConfig) -> Result<i32, ToolE
     let store = args.place.lock_to_read(read_config)?;
     let out = BufWriter::new(io::stdout().lock());
     let mut printer = Printer::new(&args.filter, args.body, args.limit.unwrap_or(u64::MAX), out);
+    if args.offset.is_none() {
+        print_kept(&store.root, &mut printer)?;
+    }
     print(&store, args.offset, &mut printer)?;
     Ok(printer.status())
 }
@@ -199,7 +212,7 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
     let out = BufWriter::new(create.map_err(ToolError::io("create", &part))?);
     let filter = Filter { topic: Some(args.topic.clone()), ..Filter::default() };
     let mut printer = Printer::new(&filter, args.body, u64::MAX, out);
-    print_compacted(&store.root, &args.topic, &mut printer)?;
+    print_kept(&store.root, &mut printer)?;
     // In a DLedger store, the plain commit log holds the messages from before DLedger was enabled.
     print(&store, None, &mut printer)?;
     for dir in &dledger {

@@ -27,6 +27,10 @@ pub(crate) struct Report {
     pub(crate) queue_entries: u64,
     pub(crate) index_files: u64,
     pub(crate) index_items: u64,
+    pub(crate) kept_files: u64,
+    /// A record counts once for each queue that keeps it.
+    pub(crate) kept_records: u64,
+    pub(crate) kept_bytes: u64,
     pub(crate) fault_count: u64,
     pub(crate) faults: Vec<Fault>,
     /// Informational findings that are not damage.
@@ -72,6 +76,13 @@ impl Report {
         )?;
         writeln!(out, "queues  {}, {} entries", self.queues, self.queue_entries)?;
         writeln!(out, "index   {} files, {} items", self.index_files, self.index_items)?;
+        if self.kept_files > 0 {
+            writeln!(
+                out,
+                "kept    {} files, {} records, {} bytes",
+                self.kept_files, self.kept_records, self.kept_bytes
+            )?;
+        }
         for remark in &self.remarks {
             writeln!(out, "note    {remark}")?;
         }

@@ -1,5 +1,6 @@
-//! `stat`: summarises the contents of a store by topic and queue.
+//! `stat`: summarises the contents of a store by topic and queue: its kept files and its commit log.
 use super::bar::Bar;
+use super::compacted::{self, Seen};
 use super::files::{has_light_queues, names, topic_forms};
 use super::log::{LogScanner, Step};
 use super::{ReadConfig, SOUND, StoreLocation, ToolError};
@@ -52,7 +53,7 @@ impl Count {
 struct Queue {
     #[serde(flatten)]
     count: Count,
-    /// The queue offset of the first message that is still in the log.
+    /// The queue offset of the first message that is still in the store.
     min_offset: i64,
     max_offset: i64,
 }
@@ -79,6 +80,9 @@ struct Stat {
     index_files: usize,
     /// The number of `consumequeue_ext` files.
     extension_files: usize,
+    /// The part of `count` that is in kept files.
+    kept: Count,
+    damaged_kept_files: usize,
     #[serde(flatten)]
     count: Count,
     topics: BTreeMap<String, Topic>,
@@ -124,6 +128,21 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
     // A message also counts for each of its light queues, but only once in the store's total.
     let lights = has_light_queues(&store.root)?;
     let forms = topic_forms(&store.root)?.unwrap_or_default();
+    // A batch record counts as several messages only in a batch consume queue.
+    let is_batch = |d: &Dispatch<'_>| d.count.is_some() && forms.get(d.topic) != Some(&QueueType::Plain);
+    let size = |d: &Dispatch<'_>| (if is_batch(d) { u64::from(d.messages()) } else { 1 }, d.bytes as usize);
+    let mut seen = Seen::default();
+    for queue in compacted::queues(&store.root)? {
+        let damaged = queue.walk(|record, place| {
+            if seen.add(&queue, record, place) {
+                stat.count.add(size(place), place.store_timestamp_ms);
+                stat.kept.add(size(place), place.store_timestamp_ms);
+            }
+            stat.add(place, place.queue as i32, is_batch(place));
+            Ok(true)
+        })?;
+        stat.damaged_kept_files += damaged.len();
+    }
     let mut walk = LogScanner::new(&log, log.first(), false);
     let mut bar = Bar::new("log", log.first(), log.end());
     loop {
@@ -132,13 +151,18 @@ pub(crate) fn main(args: StatArgs, read_config: ReadConfig) -> Result<i32, ToolE
                 let r = walk.record();
                 bar.at(walk.at());
                 let d = dispatch::of_record(&r, PhyOffset(walk.at()), &[]);
-                // A batch record counts as several messages only in a batch consume queue.
-                let batch = d.count.is_some() && forms.get(d.topic) != Some(&QueueType::Plain);
-                let messages = if batch { d.messages() as u64 } else { 1 };
-                stat.count.add((messages, r.bytes), r.store_timestamp_ms);
-                stat.add(&d, r.queue_id, batch);
+                if !seen.has(&r) {
+                    stat.count.add(size(&d), r.store_timestamp_ms);
+                }
+                if !seen.covers(&d) {
+                    stat.add(&d, r.queue_id, is_batch(&d));
+                }
                 if lights {
-                    dispatch::for_each_light_queue(&d, |light| stat.add(&light, 0, false));
+                    dispatch::for_each_light_queue(&d, |light| {
+                        if !seen.covers(&light) {
+                            stat.add(&light, 0, false);
+                        }
+                    });
                 }
             }
             Step::Bad { at, to, .. } => stat.damaged_bytes += to - at,
@@ -179,6 +203,12 @@ fn text(stat: &Stat, queues: bool, mut out: impl Write) -> io::Result<()> {
     }
     if stat.damaged_bytes > 0 {
         writeln!(out, "damaged  {} bytes of the log hold no record: see uringmq store check", stat.damaged_bytes)?;
+    }
+    if stat.damaged_kept_files > 0 {
+        writeln!(out, "damaged  {} kept files are not counted: see uringmq store check", stat.damaged_kept_files)?;
+    }
+    if stat.kept.messages > 0 {
+        writeln!(out, "kept     {} messages, {} bytes", stat.kept.messages, stat.kept.bytes)?;
     }
     writeln!(out, "index    {} files", stat.index_files)?;
     if stat.extension_files > 0 {
