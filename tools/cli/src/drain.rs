@@ -42,7 +42,7 @@ pub(crate) struct DrainArgs {
     /// Give up the topics, compacted state, consumer groups, users and settings that the other groups lack
     #[arg(id = "ignoreDifferences", long)]
     ignore_differences: bool,
-    /// Give up the history that its tier keeps for topics with reserve.time
+    /// Give up the history that it keeps for topics with reserve.time
     #[arg(id = "ignoreHistory", long)]
     ignore_history: bool,
 }

@@ -37,7 +37,7 @@ impl Holdings {
                 return Some(Difference { key, row, other: None, fields: BTreeSet::new() });
             };
             // A consumer group with only its default settings has nothing that should replace those of `other`.
-            if row == theirs || is_auto_created(key, row) {
+            if row == theirs || is_auto_created(key, row) || are_default_retentions(key, [row, theirs]) {
                 return None;
             }
             let fields = differing_fields(key.kind, row, theirs);
@@ -70,6 +70,13 @@ impl Holdings {
 /// Whether this is a consumer group with the settings that its first consumer would create.
 fn is_auto_created(key: &Key, row: &Value) -> bool {
     key.kind == Kind::Group && *row == json!(SubscriptionGroupConfig::new(&key.name))
+}
+
+/// Whether these are the two defaults of `fileReservedTime`: UringMQ's and Apache's. To make them equal would mean giving
+/// up `auto`, which Apache's broker does not know.
+fn are_default_retentions(key: &Key, rows: [&Value; 2]) -> bool {
+    let is_default = |row: &&Value| matches!(row["value"].as_str(), Some("auto" | "72"));
+    key.kind == Kind::Setting && key.name == "fileReservedTime" && rows.iter().all(is_default)
 }
 
 /// A row's fields and attributes, as text.

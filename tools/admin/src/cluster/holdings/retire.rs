@@ -31,20 +31,24 @@ pub fn obstacles(cluster: &Cluster, master: &Broker) -> Vec<Obstacle> {
     })
 }
 
-/// Only a running group replays what its tier keeps, so retiring it ends the history of topics that asked for one.
+/// Only a running group replays what it keeps, so retiring it ends the history of topics that asked for one.
 pub fn of_history(cluster: &Cluster, master: &Broker) -> Outcome<Option<Obstacle>> {
-    if cluster.broker_config(&master.address)?.get("tieredStoreUrl").is_none_or(String::is_empty) {
-        return Ok(None);
-    }
     let table: TopicConfigSerializeWrapper = cluster.get(&master.address, request::GET_ALL_TOPIC_CONFIG, &[])?;
     let mut topics = Vec::new();
     for (name, config) in table.topic_config_table {
-        if config.attributes.get(RESERVE_TIME).is_some_and(|time| time != NO_RESERVE_TIME) {
+        if config.attributes.get(RESERVE_TIME).is_some_and(|time| time != NO_RESERVE_TIME && time != "0") {
             topics.push(name);
         }
     }
     if topics.is_empty() {
         return Ok(None);
+    }
+    if cluster.broker_config(&master.address)?.get("tieredStoreUrl").is_none_or(String::is_empty) {
+        return Ok(Some(Obstacle::new(
+            format!("its disk keeps the history of {}, which no other group can replay", summary(&topics)),
+            "keep the group until that has expired, or copy it with uringmq admin export -t TOPIC; then add \
+             --ignoreHistory",
+        )));
     }
     Ok(Some(Obstacle::new(
         format!("its tier keeps the history of {}, which no other group can replay", summary(&topics)),
