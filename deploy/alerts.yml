@@ -57,12 +57,31 @@ groups:
         annotations:
           summary: "The {{ $labels.area }} of {{ $labels.cluster }} cannot be checked; run uringmq admin doctor."
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqnotchecked
+      # The finding follows diskFullWarningHours. The holder is no label of the alert, which would restart when that changes.
+      - alert: UringMQDiskWillFill
+        expr: uringmq_disk_full_in_seconds < 7 * 86400 and on (instance) uringmq_finding{finding="diskOutlook", level="Warning"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.node_id }} at {{ $labels.instance }} will be full in about {{ $value | humanizeDuration }}."
+          description: &holder |-
+            {{ range printf "topk(1, uringmq_disk_held_bytes{instance=%q})" $labels.instance | query -}}
+            {{ $topic := .Labels.topic }}{{ $group := .Labels.consumer_group -}}
+            Topic {{ $topic }} holds the most, {{ .Value | humanize1024 }}B{{ if eq .Labels.cause "backlog" -}}
+            , for group {{ $group }}. To skip it: uringmq admin skipAccumulatedMessage -g='{{ $group }}' -t='{{ $topic }}' --dry-run
+            {{- else if eq .Labels.cause "dead_letters" -}}
+            . To send them again: uringmq admin dlq redrive -g='{{ $group }}' --dry-run
+            {{- else -}}
+            . To empty it: uringmq admin purgeTopic -t='{{ $topic }}' --dry-run
+            {{- end }}{{ else }}No topic holds any of it.{{ end }}
+          runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqdiskwillfill
       - alert: UringMQDiskFilling
         expr: uringmq_disk_used_ratio > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.path }} of {{ $labels.node_id }} is over 80 % full; from 85 %, unexpired messages are deleted."
+          summary: "{{ $labels.path }} of {{ $labels.node_id }} is over 80 % full; from 90 %, sends are refused."
+          description: *holder
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqdiskfilling
       - alert: UringMQSendsFail
         expr: rate(uringmq_send_failures_total[5m]) > 1

@@ -25,6 +25,7 @@ SOURCES = {
         "broker/src/handlers/configuration.rs",
         "broker/src/handlers/security_findings.rs",
         "broker/src/handlers/stats/expiring.rs",
+        "broker/src/handlers/stats/holders.rs",
         "broker/src/handlers/stats/members.rs",
         "broker/src/handlers/stats/report.rs",
         "broker/src/handlers/stats/visible.rs",

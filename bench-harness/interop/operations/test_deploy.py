@@ -87,6 +87,42 @@ def test_a_replicated_group_counts_once(tmp_path: Path) -> None:
     promtool("test", "rules", tmp_path / "test.yml")
 
 
+def test_a_filling_disk_names_its_largest_holder(tmp_path: Path) -> None:
+    """The finding of `calm` is no warning, and only `short` is nearly full."""
+    holders = {
+        "a": ('topic="T|U",cause="backlog",consumer_group="g"', "Topic T|U holds the most, 3GiB, for group g. To skip it: uringmq admin skipAccumulatedMessage -g='g' -t='T|U' --dry-run"),
+        "b": ('topic="%DLQ%g",cause="dead_letters",consumer_group="g"', "Topic %DLQ%g holds the most, 3GiB. To send them again: uringmq admin dlq redrive -g='g' --dry-run"),
+        "short": ('topic="T",cause="no_group"', "Topic T holds the most, 3GiB. To empty it: uringmq admin purgeTopic -t='T' --dry-run"),
+    }
+    samples: dict[str, float] = {'uringmq_disk_used_ratio{node_id="n",instance="short",path="/s"}': 0.82}
+    for instance, (labels, _) in holders.items():
+        samples[f'uringmq_disk_held_bytes{{instance="{instance}",{labels}}}'] = 3 << 30
+        samples[f'uringmq_disk_held_bytes{{instance="{instance}",topic="Small",cause="reserve_time"}}'] = 1 << 20
+    for instance, level, hours in [("a", "Warning", 5), ("b", "Warning", 5), ("none", "Warning", 5), ("calm", "Fine", 100), ("short", "Warning", 900)]:
+        samples[f'uringmq_disk_full_in_seconds{{node_id="n",instance="{instance}"}}'] = hours * 3600
+        samples[f'uringmq_finding{{instance="{instance}",finding="diskOutlook",level="{level}"}}'] = 1
+
+    def alert(name: str, instance: str, summary: str, **labels: str) -> dict[str, dict[str, str]]:
+        description = holders[instance][1] if instance in holders else "No topic holds any of it."
+        runbook = f"file:///usr/share/doc/uringmq/docs/operate/runbooks.md#{name.lower()}"
+        return {
+            "exp_labels": {"severity": "warning", "node_id": "n", "instance": instance, **labels},
+            "exp_annotations": {"summary": summary, "description": description, "runbook_url": runbook},
+        }
+
+    alerts = {
+        "UringMQDiskWillFill": [alert("UringMQDiskWillFill", it, f"The disk of n at {it} will be full in about 5h 0m 0s.") for it in ("a", "b", "none")],
+        "UringMQDiskFilling": [alert("UringMQDiskFilling", "short", "/s of n is over 80 % full; from 90 %, sends are refused.", path="/s")],
+    }
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": f"{value}+0x20"} for name, value in samples.items()],
+        "alert_rule_test": [{"alertname": name, "eval_time": "19m", "exp_alerts": wanted} for name, wanted in alerts.items()],
+    }
+    (tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yml")], "tests": [test]}))
+    promtool("test", "rules", tmp_path / "test.yml")
+
+
 def test_each_alert_links_to_its_runbook() -> None:
     runbooks = (REPO / "docs/operate/runbooks.md").read_text()
     rules = yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]

@@ -74,6 +74,8 @@ def test_a_topic_has_fields_for_its_attributes_and_counts_dropped_resends(page):
     dialog(page).get_by_label("Name", exact=True).fill("Fielded")
     dialog(page).get_by_label("Message type").select_option("FIFO")
     dialog(page).get_by_label("Retention").fill("30d")
+    dialog(page).get_by_label("Age limit").fill("90d")
+    dialog(page).get_by_label("Size limit").fill("10GiB")
     dialog(page).get_by_label("Deduplication window").fill("10m")
     dialog(page).get_by_label("Deduplicates").select_option("KEY")
     picture(page, "attributes")
@@ -82,17 +84,18 @@ def test_a_topic_has_fields_for_its_attributes_and_counts_dropped_resends(page):
     for _ in range(3):
         text("produce", "-t", "Fielded", "--property", "DEDUP_KEY=once", "body")
     press(page.locator("#storage"), "Refresh")
-    expect(page.locator("#storage")).to_contain_text(re.compile("FIFO.*10 min, with a DEDUP_KEY.*start: 2"))
+    expect(page.locator("#storage")).to_contain_text(re.compile("FIFO.*10 min, with a DEDUP_KEY.*start: 2.*30 days.*90d, 10GiB"))
 
     press(page, "Edit")
     expect(dialog(page).get_by_label("Retention")).to_have_value("720")
     dialog(page).get_by_label("Retention").fill("")
+    dialog(page).get_by_label("Age limit").fill("")
     dialog(page).get_by_label("Other attributes").fill("lite.topic.expiration=2h")
     press(dialog(page), "Save")
     press(dialog(page), "Change")
     expect(status(page)).to_contain_text("Saved on")
     attributes = admin("getTopicConfig", "-t", "Fielded")[0]["config"]["attributes"]
-    assert attributes == {"message.type": "FIFO", "dedup.window": "600", "dedup.by": "KEY", "lite.topic.expiration": "120"}
+    assert attributes == {"message.type": "FIFO", "dedup.window": "600", "dedup.by": "KEY", "max.bytes": "10GiB", "lite.topic.expiration": "120"}
     pictures(page, "deduplicated")
 
 

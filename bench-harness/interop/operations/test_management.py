@@ -187,7 +187,7 @@ def test_a_topic_shows_its_type_size_retention_and_producers(page: Page, java: A
     until("the messages", lambda: admin("topicStatus", "-t", "Facts")[0]["maxOffset"] == 301)
     admin("updateBrokerConfig", "-b", BROKER, "-k", "fileReservedTime", "-v", 96)
     visit(page, "topic?name=Facts")
-    expect(page.locator("#storage td")).to_have_text(["broker-a", "FIFO", re.compile("^5 min, with a DEDUP_KEY"), "about 3 MiB", re.compile("^4 days"), "no tier"])
+    expect(page.locator("#storage td")).to_have_text(["broker-a", "FIFO", re.compile("^5 min, with a DEDUP_KEY"), "3 MiB", re.compile("^4 days"), "no tier", "none"])
     until("the producer's heartbeat", lambda: run("producerConnection", "-g", "shop", "-t", "Facts").returncode == 0)
     press(page, "Find producers")
     expect(line(page, "#producers", "1")).to_contain_text(re.compile("shop.*JAVA"))

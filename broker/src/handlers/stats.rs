@@ -3,17 +3,21 @@ mod admin_state;
 mod backlog;
 mod backlog_details;
 mod by_topic;
+pub(crate) mod disk_outlook;
 mod expired;
 pub(crate) mod expiring;
 mod forecast;
+mod holders;
 mod lag_history;
 mod lite_lags;
 mod members;
 pub(crate) mod metrics;
+pub(crate) mod old_dead_letters;
 pub(crate) mod position;
 pub(crate) mod report;
 mod samples;
 mod survey;
+mod topic_usage;
 pub(crate) mod traffic_history;
 mod visible;
 mod waiting_metrics;
@@ -44,7 +48,7 @@ use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_proto::body::on_call::{GROUP_LAG, TOPIC_RESENDS};
 use uringmq_proto::body::stats::{
     BrokerConsumeStats, BrokerStatsData, BrokerStatsItem, ConsumeStats, ConsumeTimeSpan, ConsumeTimeSpanBody,
-    GroupList, OffsetWrapper, QuerySubscriptionBody, TopicList, TopicStatsTable,
+    GroupList, OffsetWrapper, QuerySubscriptionBody, TopicList, TopicStatsTable, WITH_USAGE,
 };
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
@@ -78,17 +82,24 @@ fn find_topic(shard: &Shard, name: &str) -> Result<Arc<Topic>, BrokerError> {
     shard.topic(name).ok_or_else(|| BrokerError::NoTopic(name.to_owned()))
 }
 
-/// Handles `GET_TOPIC_STATS_INFO`.
+/// Handles `GET_TOPIC_STATS_INFO`. Only UringMQ's tools send [`WITH_USAGE`], so mqadmin gets no field that is new to it.
 pub(crate) async fn topic_stats(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let shard = &services.shard;
     let h = TopicOnly::decode(req.cmd)?;
     let topic = find_topic(shard, h.topic)?;
     let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums);
+    let until = tier_deadline();
     let all = gather(shard, &topic, queues, None, Wanted { last: true, ..Wanted::default() }).await?;
+    let mut usage = Vec::new();
+    if req.cmd.ext.get(WITH_USAGE) == Some("true") {
+        let (id, queues) = (topic.id, all.len() as u32);
+        let rows = services.shards.run_on_all(move |services| topic_usage::own_rows(services, id, queues, until));
+        usage.extend(rows.await.into_iter().flatten());
+    }
     let broker = shard.config().broker_name.clone();
     let rows = all.iter().map(|facts| (message_queue(&broker, &topic, facts.queue), facts.topic_offset()));
     let topic_put_tps = traffic_history::rate(services, Series::Put(topic.id)).await;
-    let body = TopicStatsTable { offset_table: rows.collect(), topic_put_tps };
+    let body = TopicStatsTable { offset_table: rows.collect(), topic_put_tps, usage };
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }
 

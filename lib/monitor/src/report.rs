@@ -121,12 +121,24 @@ parts! {
         perm: i32,
         /// The number of messages that the topic's queues currently retain.
         stored: u64,
+        /// `None` if the broker does not report it, or is still measuring. A report on one group leaves it out.
+        usage: Option<Usage>,
         put: Traffic,
         commits: u64,
         rollbacks: u64,
         /// Three time series, for the last minute, hour and day, of (interval start, messages per second). Filled only
         /// in a report scoped to this topic.
         history: Vec<Vec<(i64, f64)>>,
+    }
+    /// Where the messages of some queues are.
+    #[derive(Copy, Debug, PartialEq, Eq)]
+    Usage {
+        /// The size of their records on the broker's disk, in the commit log or in kept files.
+        disk_bytes: u64,
+        /// The store time of the oldest of those.
+        disk_oldest_time: Option<i64>,
+        /// The number of older messages that only the tier has.
+        tier_messages: u64,
     }
     /// One consumer group's progress on one topic.
     Subscription {
@@ -182,6 +194,26 @@ parts! {
     }
 }
 
+/// Shows a size in binary units, such as `3.2 GiB`.
+pub fn show_bytes(bytes: u64) -> String {
+    let power = bytes.checked_ilog(1024).unwrap_or(0) as usize;
+    let value = bytes as f64 / 1024f64.powi(power as i32);
+    let decimals = usize::from(power > 0 && value < 10.0);
+    format!("{value:.decimals$} {}", ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power])
+}
+
+impl Usage {
+    /// The sum is unknown if a part is.
+    pub fn sum(one: Option<Usage>, other: Option<Usage>) -> Option<Usage> {
+        let (one, other) = one.zip(other)?;
+        Some(Usage {
+            disk_bytes: one.disk_bytes + other.disk_bytes,
+            disk_oldest_time: one.disk_oldest_time.into_iter().chain(other.disk_oldest_time).min(),
+            tier_messages: one.tier_messages + other.tier_messages,
+        })
+    }
+}
+
 impl Queue {
     pub fn lag(&self) -> u64 {
         self.end.saturating_sub(self.committed)
@@ -220,5 +252,30 @@ impl Report {
 
     pub fn decode(body: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(body)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_shown_in_binary_units() {
+        let shown = [0, 1023, 1536, 10 << 20, 3 << 40, u64::MAX].map(show_bytes);
+        assert_eq!(shown, ["0 B", "1023 B", "1.5 KiB", "10 MiB", "3.0 TiB", "16 EiB"]);
+    }
+
+    #[test]
+    fn a_sum_of_usages_has_the_oldest_time_and_needs_every_part() {
+        let usage = |disk_bytes, disk_oldest_time| Some(Usage { disk_bytes, disk_oldest_time, tier_messages: 0 });
+        assert_eq!(Usage::sum(usage(1, Some(20)), usage(2, Some(10))), usage(3, Some(10)));
+        assert_eq!(Usage::sum(usage(0, None), usage(2, Some(10))), usage(2, Some(10)));
+        assert_eq!(Usage::sum(usage(1, Some(20)), None), None);
+    }
+
+    #[test]
+    fn a_report_without_usage_has_none() {
+        let report = Report::decode(br#"{"topics":[{"name":"T","stored":5}]}"#).unwrap();
+        assert_eq!((report.topics[0].stored, report.topics[0].usage), (5, None));
     }
 }

@@ -1,6 +1,6 @@
 //! The raw rows that a broker's shards copy from their tables, and the joins that turn them into a [`Report`]. The cost
 //! of the joins grows with the tables, so they never run on a shard.
-use crate::report::{self, Group, Lock, Report, Scope, Subscription, Topic, Traffic};
+use crate::report::{self, Group, Lock, Report, Scope, Subscription, Topic, Traffic, Usage};
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -40,6 +40,8 @@ pub struct ShardRows {
     /// Each queue with its minimum and maximum offset.
     pub bounds: Vec<(QueueKey, u64, u64)>,
     pub offsets: Vec<Offset>,
+    /// The sum for this shard's queues of each topic.
+    pub usage: Vec<(TopicId, Option<Usage>)>,
 }
 
 pub struct Offset {
@@ -90,6 +92,11 @@ impl Survey {
             if let Some((topic, queues)) = topics.get_mut(&key.topic) {
                 topic.stored += max.saturating_sub(min);
                 queues.push((key, min, max));
+            }
+        }
+        for (id, usage) in shards.iter().flat_map(|shard_rows| &shard_rows.usage) {
+            if let Some((topic, _)) = topics.get_mut(id) {
+                topic.usage = Usage::sum(topic.usage, *usage);
             }
         }
         let mut pairs: HashMap<(&Arc<str>, TopicId), GroupOnTopic<'_>> = HashMap::new();
@@ -210,7 +217,7 @@ mod tests {
         let members = members.iter().map(|text| Member { subscribes: (*text).into(), ..Member::default() }).collect();
         survey.report.groups.push(Group { name: "g".into(), mode: mode.to_owned(), members, ..Group::default() });
         let offset = Offset { key, group: "g".into(), committed, pulled: 0, last_pull: None, oldest_ms: None };
-        survey.shards.push(ShardRows { bounds: vec![(key, 10, 30)], offsets: vec![offset] });
+        survey.shards.push(ShardRows { bounds: vec![(key, 10, 30)], offsets: vec![offset], usage: Vec::new() });
         survey.into_report(&Scope::All).subscriptions.first()?.lag
     }
 

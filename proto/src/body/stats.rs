@@ -4,6 +4,9 @@ use super::{BareMap, MessageQueue, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The field of `GET_TOPIC_STATS_INFO` that asks for [`TopicStatsTable::usage`].
+pub const WITH_USAGE: &str = "withUsage";
+
 /// Declares body structs with serde derives, camel-case field names, and defaults for absent fields.
 macro_rules! bodies {
     ($($(#[$meta:meta])* pub struct $name:ident { $($(#[$note:meta])* $field:ident: $type:ty,)* })*) => {$(
@@ -111,6 +114,19 @@ bodies! {
         #[serde(deserialize_with = "nullable")]
         offset_table: BareMap<MessageQueue, TopicOffset>,
         topic_put_tps: f64,
+        /// UringMQ only, and only if the request has the field [`WITH_USAGE`].
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        usage: Vec<QueueUsage>,
+    }
+    /// Where one queue's messages are. The times are the store times of the oldest ones.
+    pub struct QueueUsage {
+        queue_id: u32,
+        /// The size of its records on the broker's disk. `None` while the broker is still measuring it.
+        disk_bytes: Option<u64>,
+        disk_oldest_time: Option<i64>,
+        /// The number of messages that only the tier has.
+        tier_messages: u64,
+        tier_oldest_time: Option<i64>,
     }
     pub struct TopicOffset {
         last_update_timestamp: i64,

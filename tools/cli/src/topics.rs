@@ -6,14 +6,15 @@ use crate::targets::{Changed, Targets, brokers_with, change_each, cluster_or_onl
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::IsTerminal;
 use std::sync::Arc;
 use uringmq_admin::cluster::rows::{merged_subscriptions, merged_topics};
 use uringmq_admin::cluster::settings::{Edit, QueueCounts, set};
 use uringmq_admin::cluster::{Cluster, parse};
-use uringmq_monitor::report::{Scope, is_system_topic};
-use uringmq_proto::body::stats::{TopicList, TopicStatsTable};
+use uringmq_admin::time;
+use uringmq_monitor::report::{Scope, is_system_topic, show_bytes};
+use uringmq_proto::body::stats::{TopicList, TopicStatsTable, WITH_USAGE};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::names;
@@ -25,7 +26,7 @@ pub(crate) enum Command {
     TopicList(TopicListArgs),
     /// Show the brokers and queues of a topic
     TopicRoute(TopicRouteArgs),
-    /// Show the offsets of a topic's queues
+    /// Show the offsets, the size on disk and the oldest message of a topic's queues
     TopicStatus(TopicStatusArgs),
     /// Show a topic's settings and attributes on each broker
     GetTopicConfig(TopicArgs),
@@ -37,6 +38,8 @@ pub(crate) enum Command {
     UpdateTopicPerm(UpdateTopicPermArgs),
     /// Delete a topic with its messages
     DeleteTopic(DeleteTopicArgs),
+    /// Drop a topic's messages, or those before a time, and keep the topic
+    PurgeTopic(crate::purge::PurgeTopicArgs),
     /// Show the rates and lags of topics and their groups
     StatsAll(StatsAllArgs),
 }
@@ -53,12 +56,13 @@ impl Command {
                 Ok(())
             }
             Self::TopicRoute(args) => out.finish(route(cluster, args)?),
-            Self::TopicStatus(args) => out.finish(status(cluster, args)?),
+            Self::TopicStatus(args) => status(cluster, args, out),
             Self::GetTopicConfig(args) => out.finish(config(cluster, &args.topic)?),
             Self::TopicClusterList(args) => out.finish(clusters(cluster, args)?),
             Self::UpdateTopic(args) => out.finish(update(cluster, args, out)?),
             Self::UpdateTopicPerm(args) => out.finish(update_perm(cluster, args, out)?),
             Self::DeleteTopic(args) => out.finish(delete(cluster, args, out)?),
+            Self::PurgeTopic(args) => crate::purge::run(cluster, args, out),
             Self::StatsAll(args) => out.finish(stats(cluster, args)?),
         }
     }
@@ -209,23 +213,48 @@ struct QueueStatus {
     min_offset: i64,
     max_offset: i64,
     last_time: i64,
+    /// Only UringMQ reports this field and the following ones.
+    disk_bytes: Option<u64>,
+    disk_oldest_time: Option<i64>,
+    tier_messages: Option<u64>,
+    tier_oldest_time: Option<i64>,
 }
 
-fn status(cluster: &Cluster, args: &TopicStatusArgs) -> Result<Vec<QueueStatus>> {
+fn status(cluster: &Cluster, args: &TopicStatusArgs, out: &Output<'_>) -> Result<()> {
     let topic = args.topic.as_str();
     let mut rows = Vec::new();
     for broker in brokers_with(cluster, topic, args.cluster.as_deref())? {
-        let stats: TopicStatsTable =
-            cluster.get(&broker.address, request::GET_TOPIC_STATS_INFO, &[("topic", topic.into())])?;
-        rows.extend(stats.offset_table.iter().map(|(queue, row)| QueueStatus {
-            broker: queue.broker_name.clone(),
-            queue: queue.queue_id,
-            min_offset: row.min_offset,
-            max_offset: row.max_offset,
-            last_time: row.last_update_timestamp,
-        }));
+        let ext = [("topic", topic.into()), (WITH_USAGE, true.into())];
+        let stats: TopicStatsTable = cluster.get(&broker.address, request::GET_TOPIC_STATS_INFO, &ext)?;
+        if stats.usage.iter().any(|usage| usage.disk_bytes.is_none()) {
+            cluster.warn(format!("{} is still measuring some queues, or cannot read them; try again", broker.name));
+        }
+        let usages = HashMap::<_, _>::from_iter(stats.usage.iter().map(|usage| (i64::from(usage.queue_id), usage)));
+        for (queue, row) in stats.offset_table.iter() {
+            let usage = usages.get(&i64::from(queue.queue_id));
+            rows.push(QueueStatus {
+                broker: queue.broker_name.clone(),
+                queue: queue.queue_id,
+                min_offset: row.min_offset,
+                max_offset: row.max_offset,
+                last_time: row.last_update_timestamp,
+                disk_bytes: usage.and_then(|usage| usage.disk_bytes),
+                disk_oldest_time: usage.and_then(|usage| usage.disk_oldest_time),
+                tier_messages: usage.map(|usage| usage.tier_messages).filter(|count| *count > 0),
+                tier_oldest_time: usage.and_then(|usage| usage.tier_oldest_time),
+            });
+        }
     }
-    Ok(rows)
+    out.finish(&rows)?;
+    if !out.is_json
+        && std::io::stdout().is_terminal()
+        && let Some(bytes) = rows.iter().map(|row| row.disk_bytes).sum::<Option<u64>>()
+        && let Some(oldest_ms) = rows.iter().filter_map(|row| row.disk_oldest_time).min()
+    {
+        let (size, oldest) = (show_bytes(bytes), time::show(oldest_ms));
+        out.note(&format!("{size} on disk, counting one replica; the oldest message there is from {oldest}"));
+    }
+    Ok(())
 }
 
 fn clusters(cluster: &Cluster, args: &TopicArgs) -> Result<BTreeSet<String>> {
@@ -263,7 +292,7 @@ pub(crate) struct UpdateTopicArgs {
     /// Whether the topic has unit subscribers
     #[arg(id = "hasUnitSub", short = 's', long, value_parser = boolean())]
     has_unit_sub: Option<Parsed<bool>>,
-    /// Attribute changes, as a=b or +a=b to set, and -c to remove; for example, dedup.window=5m,reserve.time=365d
+    /// Attribute changes, as a=b or +a=b to set, and -c to remove; for example, dedup.window=5m,max.age=7d
     #[arg(short = 'a', long)]
     attributes: Option<String>,
     /// Reset the settings that are not given to their defaults, as mqadmin does; attributes stay

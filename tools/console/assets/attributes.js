@@ -25,8 +25,16 @@ const ATTRIBUTES = {
       isFixed: true,
     },
     "reserve.time": {
-      label: t("Retention in the tier: hours, or such as 365d"),
+      label: t("Retention, even if consumed: hours, or such as 365d"),
       placeholder: t("the broker's default"),
+    },
+    "max.age": {
+      label: t("Age limit, even if unconsumed: hours, or such as 7d"),
+      placeholder: t("no limit"),
+    },
+    "max.bytes": {
+      label: t("Size limit on each broker, even if unconsumed: such as 10GiB"),
+      placeholder: t("no limit"),
     },
     "dedup.window": {
       label: t("Deduplication window: seconds, or such as 10m"),

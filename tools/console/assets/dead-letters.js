@@ -142,7 +142,7 @@ export function deadLetters(fields) {
     field(t("Send to"), target),
     needing("redrive", redriveAll),
     save,
-    note(t("A dead letter stays here until it expires. The broker remembers which were redriven.")),
+    note(t("By default, a dead letter expires only after it is redriven. The broker remembers which were.")),
   );
   showList();
   const figures = el("div", { className: "tiles" });

@@ -30,7 +30,7 @@ export function bytes(value) {
 }
 
 /** @type {Set<Show | undefined>} */
-const NUMBERS = new Set([count, rate, flagged, span]);
+const NUMBERS = new Set([count, rate, flagged, span, bytes]);
 
 /** @param {Show | undefined} show */
 export const isNumeric = (show) => NUMBERS.has(show);

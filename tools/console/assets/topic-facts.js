@@ -13,40 +13,74 @@ const KEY_WINDOW_SECONDS = 300;
 const hours = (value) =>
   value >= 48 && value % 24 === 0 ? t("{} days", count(value / 24)) : t("{} hours", count(value));
 
+/** @param {string} topic */
+const holdsOnlyCopies = (topic) => /^%(RETRY|DLQ)%/.test(topic);
+
 /** @param {Row} row */
 const isCompacted = (row) => row.attributes?.["cleanup.policy"] === "COMPACTION";
 
-/** @type {Show} */
-function size({ error, bytes: total, isEstimate }) {
-  if (error) return unread(error);
-  if (total === null) return t("unknown: no message is on the disk");
-  return isEstimate ? t("about {}", bytes(total)) : bytes(total);
+/**
+ * How long the tier keeps the topic; 0 if it is not uploaded.
+ * @param {number | null} tierHours The broker's default, or null without a tier.
+ * @param {Row} row
+ */
+function hoursInTier(tierHours, row) {
+  if (tierHours === null) return 0;
+  const own = Number(row.attributes?.["reserve.time"] ?? -1);
+  return own < 0 ? tierHours : own;
 }
 
-/** @type {Show} */
-function onDisk({ error, diskHours, logBytesMax, deletesWhenFull }, row) {
-  if (isCompacted(row)) return t("the newest message of each key");
-  if (error) return unread(error);
-  const limits = [
-    logBytesMax > 0 && t("less if the log exceeds {}", bytes(logBytesMax)),
-    deletesWhenFull && t("less if the disk fills"),
-  ];
-  return el(
+/** @type {(main: string, details: (string | false | undefined)[]) => HTMLElement} */
+const withDetails = (main, details) =>
+  el(
     "div",
     {},
-    hours(diskHours),
-    limits.map((text) => text && el("div", { className: "muted" }, text)),
+    main,
+    details.map((text) => text && el("div", { className: "muted" }, text)),
   );
+
+/** @type {Show} */
+function size({ error, bytes: total, isEstimate, tierMessages, tierOldestTime }) {
+  if (error) return unread(error);
+  if (total === null) return t("unknown: no message is on the disk");
+  return withDetails(isEstimate ? t("about {}", bytes(total)) : bytes(total), [
+    tierMessages > 0 && t("Messages only in the tier: {}", count(tierMessages)),
+    tierOldestTime > 0 && t("Oldest in the tier: {}", time(tierOldestTime)),
+  ]);
 }
 
 /** @type {Show} */
-function inTier({ error, tierHours }, row) {
+function onDisk(retention, row) {
+  const { error, diskHours, keepsOwed, logBytesMax, deletesWhenFull, deletesConsumedWhenFull, tierHours } = retention;
+  if (isCompacted(row)) return t("the newest message of each key");
+  if (error) return unread(error);
+  // With a tier, that keeps what must outlast the log, except retries and dead letters.
+  const staysOnDisk = retention.keepsBeyondLog && (hoursInTier(tierHours, row) === 0 || holdsOnlyCopies(row.topic));
+  const reservedHours = staysOnDisk ? Number(row.attributes?.["reserve.time"] ?? 0) : 0;
+  if (reservedHours >= diskHours && reservedHours > 0)
+    return withDetails(hours(reservedHours), [keepsOwed && t("longer until it is consumed")]);
+  return withDetails(hours(diskHours), [
+    keepsOwed && staysOnDisk && t("longer until it is consumed"),
+    logBytesMax > 0 && t("less if the log exceeds {}", bytes(logBytesMax)),
+    deletesWhenFull && t("less if the disk fills"),
+    deletesConsumedWhenFull && t("less if it is consumed and the disk fills"),
+    reservedHours > 0 && t("at least {}", hours(reservedHours)),
+  ]);
+}
+
+/** @type {Show} */
+function limits(attributes, { retention }) {
+  if (retention.keepsBeyondLog === false) return t("none");
+  return [attributes["max.age"], attributes["max.bytes"]].filter(Boolean).join(", ") || t("none");
+}
+
+/** @type {Show} */
+function inTier({ error, tierHours, keepsOwed }, row) {
   if (error) return t("unknown");
   if (tierHours === null) return t("no tier");
-  const own = Number(row.attributes?.["reserve.time"] ?? -1);
-  if (isCompacted(row) && own !== 0) return t("only for a restore");
-  const kept = own < 0 ? tierHours : own;
-  return kept === 0 ? t("not uploaded") : hours(kept);
+  if (isCompacted(row) && row.attributes["reserve.time"] !== "0") return t("only for a restore");
+  const kept = hoursInTier(tierHours, row);
+  return kept === 0 ? t("not uploaded") : withDetails(hours(kept), [keepsOwed && t("longer until it is consumed")]);
 }
 
 /** @type {Show} */
@@ -63,19 +97,20 @@ const STORAGE = [
   COLUMN.broker,
   [t("Message type"), "type"],
   [t("Deduplication window"), "windowSeconds", deduplication],
-  [t("Size"), "size", size],
+  [t("Size on disk"), "size", size],
   [t("Kept on disk"), "retention", onDisk],
   [t("Kept in the tier"), "retention", inTier],
+  [t("Limits"), "attributes", limits],
 ];
 
 /** @param {string} name */
 export function storageCard(name) {
-  const holdsOnlyCopies = /^%(RETRY|DLQ)%/.test(name);
   /** @param {Row} row */
   const withDefaults = (row) => ({
     ...row,
+    topic: name,
     type: row.attributes?.["message.type"] ?? "NORMAL",
-    windowSeconds: Number(row.attributes?.["dedup.window"] ?? (holdsOnlyCopies ? 0 : KEY_WINDOW_SECONDS)),
+    windowSeconds: Number(row.attributes?.["dedup.window"] ?? (holdsOnlyCopies(name) ? 0 : KEY_WINDOW_SECONDS)),
   });
   const content = panel("topic-storage", { name }, (rows) => [table(STORAGE, "", rows.map(withDefaults))]);
   content.load();

@@ -4,7 +4,7 @@ import { chart, differences } from "./chart.js";
 import { COLUMN, LAG, listPage } from "./cluster.js";
 import { deleteButton } from "./deletion.js";
 import { create, edit, sendMessage } from "./editors.js";
-import { count, rate } from "./format.js";
+import { bytes, count, rate, time } from "./format.js";
 import { t } from "./i18n.js";
 import { actions, button, card, el, href, select, statusLine, tiles } from "./parts.js";
 import { needing } from "./rights.js";
@@ -17,6 +17,8 @@ import { countWaiting } from "./waiting.js";
 const SIZE = [
   [t("Queues"), "queues", count],
   [t("Stored"), "stored", count],
+  [t("On disk"), "diskBytes", bytes],
+  [t("Oldest on disk"), "diskOldestTime", time],
 ];
 
 export const topics = () =>

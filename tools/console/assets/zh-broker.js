@@ -142,8 +142,6 @@ export const FINDINGS = {
     "{} 位于内存（tmpfs）：写入的数据会在重启或断电后丢失",
   "this store is from `store restore --read-only`: it never writes to the tier, has no controller or master, and registers only with readOnlyNamesrvAddr or the NameServer of `standalone`":
     "此存储来自 `store restore --read-only`：它不写入分层存储，没有控制器或主节点，只向 readOnlyNamesrvAddr 或 `standalone` 的 NameServer 注册",
-  "reserve.time of topic {} has no effect, because tieredStoreUrl is not set":
-    "未设置 tieredStoreUrl，主题 {} 的 reserve.time 不生效",
   "this store belongs to {}, but the controllers have {}. Correct controllerAddr or storePathRootDir. To replace their group with this one, stop its brokers and run `uringmq admin cleanBrokerMetadata -a CONTROLLER -bn {}`":
     "此存储属于 {}，但控制器记录的是 {}。请修正 controllerAddr 或 storePathRootDir。如需用此组取代原有的组，请停止原组的 Broker 并运行 `uringmq admin cleanBrokerMetadata -a CONTROLLER -bn {}`",
   "belongs to {}, but the controllers have the id {}": "属于 {}，但控制器记录的 ID 是 {}",
@@ -405,8 +403,6 @@ export const FINDINGS = {
     "queueId 和 offset 不能小于 0，且 endOffset 必须大于 offset",
   "lineage names another master than this replica's": "lineage 指向的不是此副本的主节点",
   "this replica lacks compacted messages of that topic and queueId": "此副本缺少该主题和 queueId 的压缩消息",
-  "messages were lost from {} compacted files, whose names give their offsets; send those keys again, and then remove {}":
-    "{} 个压缩文件丢失了消息，位点见文件名；请重新发送这些 Key，然后删除 {}",
   "the last scrub read the consume queues, the key index, and the compacted and timer files":
     "上次巡检读取了消费队列、Key 索引、压缩文件和定时消息文件",
   "damaged, so queries by key may miss messages; restart the broker to rebuild it":
@@ -495,8 +491,6 @@ export const FINDINGS = {
   "the replica at {} {}": "位于 {} 的副本{}",
   "this slave keeps what its master has, and stops copying when no space is left":
     "此从节点会保留主节点的全部数据，空间用尽时停止复制",
-  "this master will hand over, delete unexpired segments or refuse sends":
-    "此主节点将移交角色、删除未过期的日志段或拒绝发送",
   "the disk of {} is over its limit: {}; free space there, or lower fileReservedTime or commitLogBytesMax at the master":
     "{} 所在磁盘已超过上限：{}；请释放空间，或在主节点上调低 fileReservedTime 或 commitLogBytesMax",
   "this master began to serve without the record at {}, which its checkpoint named; check this disk, and whether a slave reports that it is ahead. A restart clears this finding":
@@ -648,4 +642,43 @@ export const FINDINGS = {
   "{} ({}); check the store's disk and directories before the next restart":
     "{}（{}）；请在下次重启前检查存储所在的磁盘和目录",
   "{} ({}); the broker keeps trying": "{}（{}）；Broker 会继续重试",
+  "send them again ({}), or drop them ({})": "请重投（{=0}）或丢弃（{=1}）",
+  "topic {} holds the most, {}; add space": "主题 {} 占用最多（{}）；请扩容",
+  "group {} holds the most, {} of topic {}; add consumers, or skip its backlog ({})":
+    "消费组 {0} 占用最多（主题 {2} 的 {1}）；请增加消费者，或跳过其堆积（{=3}）",
+  "group {} has no members and holds the most, {} of topic {}; start it, skip its backlog ({}), or if it is unused, delete it with its dead letters ({})":
+    "消费组 {0} 没有成员，且占用最多（主题 {2} 的 {1}）；请启动它或跳过其堆积（{=3}）；若已不再使用，可连同死信一起删除（{=4}）",
+  "the dead letters of group {} hold the most, {}; {}": "消费组 {} 的死信占用最多（{}）；{}",
+  "topic {} holds the most, {}; shorten its reserve.time, or limit it ({})":
+    "主题 {0} 占用最多（{1}）；请缩短其 reserve.time，或设置上限（{=2}）",
+  "topic {} has no consumer group and holds the most, {}; empty it ({}), or limit it ({})":
+    "主题 {0} 没有消费组，且占用最多（{1}）；请清空（{=2}）或设置上限（{=3}）",
+  "topic {} holds the most, {}; empty it ({}), or limit it ({})":
+    "主题 {0} 占用最多（{1}）；请清空（{=2}）或设置上限（{=3}）",
+  "no topic holds much of it; add space, or remove other files": "各主题的占用都不大；请扩容或删除其他文件",
+  "its disk is {} % full; {}": "磁盘已使用 {} %；{}",
+  "its disk is not known to be filling up": "未发现磁盘有写满的趋势",
+  "less than two hours": "不到两小时",
+  "about {} hours": "约 {} 小时",
+  "about {} days": "约 {} 天",
+  "at the last hour's rate, the disk fills up and sends are refused in {}":
+    "按最近一小时的速度，磁盘将在{}后写满并拒绝发送",
+  "at the last day's rate, the disk fills up and sends are refused in {}":
+    "按最近一天的速度，磁盘将在{}后写满并拒绝发送",
+  "{}; other groups with old dead letters: {}": "{}；另有 {} 个消费组存在长期未处理的死信",
+  "group {} has had dead letters for {} days; {}{}": "消费组 {} 的死信已有 {} 天未处理；{}{}",
+  "{}, or {}": "{}，或 {}",
+  "{} is '{}'; {}, or -{} for no limit": "{0} 为 '{=1}'；{2}，或用 -{3} 取消限制",
+  "failed to apply max.age or max.bytes": "无法应用 max.age 或 max.bytes",
+  "failed to look for old dead letters": "无法检查长期未处理的死信",
+  "failed to estimate when the disk will be full": "无法估计磁盘写满的时间",
+  "failed to release or merge kept messages": "无法释放或合并保留的消息",
+  "{} and others": "{} 等",
+  "the disk is short of space, so sends to {}{} are refused; consume or purge those messages, or add space":
+    "磁盘空间不足，已拒绝发往 {}{} 的消息；请消费或清空这些消息，或扩容",
+  "a segment was deleted during the read; ask again": "读取期间有日志段被删除；请重试",
+  "messages were lost from {} compacted files, whose names give their offsets; send them again, and then remove {}":
+    "{} 个保留文件中的消息已丢失，文件名给出了其位点；请重新发送，然后删除 {}",
+  "this master will hand over, delete segments early or refuse sends": "此主节点将移交角色、提前删除日志段或拒绝发送",
+  "find what is owed": "查找未消费的消息",
 };

@@ -48,15 +48,12 @@ export const CHECKS = {
     "不支持 dedup.window，成为主节点后会重复存储发往 {} 的重发消息",
   "Replace it with UringMQ.": "请换用 UringMQ。",
   "{} lacks the last {} s ({} bytes)": "{} 缺少最近 {} 秒的数据（{} 字节）",
-  "Set tieredStoreUrl, or remove the attribute.": "请设置 tieredStoreUrl，或删除该属性。",
   "Until this is solved, no later segment is deleted, and a full disk refuses sends.":
     "问题解决前不会删除之后的日志段，磁盘写满后将拒绝发送。",
   "Check the network to the bucket, and whether a replica in sync is behind.":
     "请检查到存储桶的网络，以及是否有同步副本落后。",
   "Its findings or its log name the cause.": "原因见其自检结果或日志。",
   "the disk of {} is {} % full": "{} 所在磁盘已使用 {} %",
-  "Add space, or lower fileReservedTime. By default, unexpired messages are deleted from 85 %, and sends refused from 90 %.":
-    "请扩容或调低 fileReservedTime。默认在 85 % 时删除未过期的消息，90 % 时拒绝发送。",
   "slave {} is {} bytes behind": "从节点 {} 落后 {} 字节",
   "Check the slave's disk, and the network between them.": "请检查从节点的磁盘以及主从之间的网络。",
   "clock, limits and keys": "时钟、资源限制和配置项",
@@ -214,4 +211,6 @@ export const CHECKS = {
   "its peers are configured with other ports": "其他节点配置了不同的端口",
   "node {}": "节点 {}",
   "runs, but waits: {}": "正在运行，但仍在等待：{}",
+  "Add space, remove other files, or free what holds the most: see diskBytes in uringmq admin top. By default, sends are refused from 90 %.":
+    "请扩容、删除其他文件，或释放占用最多的主题：见 uringmq admin top 的 diskBytes。默认在 90 % 时拒绝发送。",
 };

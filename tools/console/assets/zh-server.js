@@ -264,4 +264,6 @@ export const REMARKS = {
     "部分墓碑消息不会删除任何内容，因为主题 {} 没有它们的 Key",
   "queue {} of {} takes no sends, so it keeps its values of some keys of topic {}":
     "队列 {}（{}）不接受发送，因此其中主题 {} 的部分 Key 仍保留原值",
+  "broker {} keeps messages of topic {} that are too old for its key index; uringmq admin find reads all":
+    "Broker {} 保留了主题 {} 的一些消息，它们早于 Key 索引的范围；uringmq admin find 会读取全部",
 };

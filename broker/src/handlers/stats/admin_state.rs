@@ -1,6 +1,8 @@
 //! The statistics and administrative state on shard 0, and the task that updates them.
+use super::disk_outlook::Outlook;
 use super::expired::Unconsumed;
 use super::expiring::Risks;
+use super::topic_usage::Background;
 use super::traffic_history::TrafficHistory;
 use crate::handlers::Services;
 use std::cell::Ref;
@@ -28,6 +30,9 @@ pub(crate) struct AdminState {
     expiring: RefCell<Risks>,
     /// The unconsumed messages that retention has removed since startup.
     expired: RefCell<Unconsumed>,
+    outlook: RefCell<Outlook>,
+    /// Unlike the other fields, this is used on every shard.
+    pub(super) measuring: Background,
 }
 
 impl AdminState {
@@ -69,6 +74,10 @@ impl AdminState {
         self.expiring.replace(risks);
     }
 
+    pub(super) fn set_outlook(&self, outlook: Outlook) {
+        self.outlook.replace(outlook);
+    }
+
     pub(super) fn count_expired(&self, shard: &Shard, lost: Unconsumed) {
         let mut expired = self.expired.borrow_mut();
         expired.drop_deleted(shard);
@@ -77,6 +86,7 @@ impl AdminState {
 
     pub(super) fn add_expiry_metrics(&self, shard: &Shard, out: &mut Metrics) {
         self.expiring.borrow().add_metrics(out);
+        self.outlook.borrow().add_metrics(out);
         self.expired.borrow_mut().add_metrics(shard, out);
     }
 }

@@ -7,6 +7,7 @@
 use super::backlog;
 use super::backlog_details::Details;
 use super::lite_lags::{self, LiteLags};
+use super::topic_usage::Meter;
 use crate::handlers::Services;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::queue_info::steady_time_at;
 use uringmq_broker_shard::traffic::Series;
 use uringmq_monitor::metrics::Metrics;
-use uringmq_monitor::report::{self, Lock, Member, Scope};
+use uringmq_monitor::report::{self, Lock, Member, Scope, Usage};
 use uringmq_monitor::survey::{Offset, ShardRows, Survey};
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::{ConsumeType, MessageModel};
@@ -55,6 +56,7 @@ pub(super) async fn take(services: &Services, scope: &Scope, mut scrape: Option<
                 .map_or_else(|| normal.clone(), |kind| kind.to_lowercase().into()),
             read_queues: topic.config.read_queue_nums,
             perm: topic.config.perm,
+            usage: has_usage(scope).then(Usage::default),
             ..report::Topic::default()
         };
         if matches!(scope, Scope::Topic(only) if **only == *topic.name) {
@@ -102,6 +104,10 @@ pub(super) async fn take(services: &Services, scope: &Scope, mut scrape: Option<
     survey
 }
 
+fn has_usage(scope: &Scope) -> bool {
+    matches!(scope, Scope::All | Scope::Topic(_))
+}
+
 fn add_group(services: &Services, group: &Group, survey: &mut Survey) {
     let mut row = report::Group {
         name: group.name.clone(),
@@ -143,7 +149,7 @@ fn lock_on(services: &Services, group: &str, key: QueueKey) -> Option<(QueueKey,
     locks.holder(group, &queue, now_ms).map(|(holder, expires_in_ms)| (key, Lock { holder, expires_in_ms }))
 }
 
-/// Copies the bounds of this shard's queues, and the groups' offsets in them. The offsets in lite topics are only added
+/// Copies the bounds and the usage of this shard's queues, and the groups' offsets in them. The offsets in lite topics are only added
 /// up, in the [`LiteLags`].
 async fn shard_rows(services: &Services, scope: Scope, is_scrape: bool) -> (ShardRows, LiteLags, Details) {
     let shard = &services.shard;
@@ -151,18 +157,28 @@ async fn shard_rows(services: &Services, scope: Scope, is_scrape: bool) -> (Shar
     let mut shard_rows = ShardRows::default();
     let mut steps = 0;
     let mut lites = LiteLags::default();
+    let mut meter = Meter::new(services);
     for (index, topic) in shard.each_topic().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         if !backlog::is_reported(shard, &topic, &scope) {
             continue;
         }
+        let mut usage = Some(Usage::default());
         for key in backlog::own_queues(shard, &topic) {
             yield_periodically(steps, STATISTICS_ROWS).await;
             steps += 1;
-            shard_rows.bounds.extend(shard.queues.get(key).map(|queue| (key, queue.min(), queue.cq.max().0)));
+            let Some(queue) = shard.queues.get(key) else { continue };
+            shard_rows.bounds.push((key, queue.min(), queue.cq.max().0));
+            if has_usage(&scope) {
+                usage = Usage::sum(usage, meter.usage(&queue).await);
+            }
+        }
+        if usage != Some(Usage::default()) {
+            shard_rows.usage.push((topic.id, usage));
         }
         shard_rows.offsets.extend(backlog::implied_offsets(shard, &topic, &scope, &mut steps).await);
     }
+    meter.finish();
     let mut read_time = Duration::ZERO;
     let mut details = Details::default();
     for index in 0.. {

@@ -81,6 +81,11 @@ metrics! {
     RESERVE_TIME_MS = Gauge "rocketmq_storage_message_reserve_time_milliseconds" [storage_type storage_medium] "rocketmq_storage_message_reserve_time, as Apache 5.5.0 names it";
     DISK_SIZE = Gauge "uringmq_disk_size_bytes" [path] "Size of each filesystem of the store";
     DISK_USED = Gauge "uringmq_disk_used_ratio" [path] "Used fraction of each filesystem of the store";
+    DISK_FULL_IN = Gauge "uringmq_disk_full_in_seconds" [] "Time until sends are refused, while what a short disk cannot free is growing";
+    DISK_HELD = Gauge "uringmq_disk_held_bytes" [topic cause consumer_group] "The ten largest parts of what a short disk cannot free, by cause: backlog, dead_letters, reserve_time, compaction or no_group";
+    TOPIC_BYTES = Gauge "uringmq_topic_disk_bytes" [topic is_system] "Size of the topic's messages on this broker's disk";
+    TOPIC_OLDEST = Gauge "uringmq_topic_disk_oldest_timestamp_seconds" [topic is_system] "Store time of the oldest of them, in Unix time";
+    TOPIC_IN_TIER = Gauge "uringmq_topic_tier_only_messages" [topic is_system] "Older messages of the topic that only the tier has";
     DISK_FULL = Gauge "uringmq_disk_refuses_writes" [] "1 while sends are refused for lack of space";
     READS = Counter "uringmq_pull_reads_total" [source] "Pulls served from the tail cache, the block cache, the page cache or the disk";
     MEMORY = Gauge "uringmq_memory_used_bytes" [pool] "Memory that counts against uringmq_memory_limit_bytes, not including the caches";

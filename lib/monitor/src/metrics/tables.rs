@@ -1,6 +1,7 @@
 //! Derives metric samples from a broker's report.
 use super::{Metrics, Value, names as m};
 use crate::report::{Report, Subscription};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use uringmq_proto::names::{DLQ_PREFIX, RETRY_PREFIX, retried_topic};
@@ -63,6 +64,24 @@ impl Metrics {
         sum.map(|sum| if sum.ready == 0 { Backlog { ready_age_ms: Some(0), ..sum } } else { sum })
     }
 
+    /// The largest topics come first, so that the series limit keeps those.
+    fn add_usage(&mut self, report: &Report) {
+        let mut topics = Vec::from_iter(report.topics.iter().filter_map(|topic| Some((topic, topic.usage?))));
+        topics.sort_by_key(|(_, usage)| Reverse(usage.disk_bytes));
+        for (topic, usage) in topics {
+            let labels: Arc<[_]> = Arc::new([topic.name.clone(), topic.is_system.to_string().into()]);
+            for (metric, value) in [
+                (m::TOPIC_BYTES, Some(usage.disk_bytes as f64)),
+                (m::TOPIC_OLDEST, usage.disk_oldest_time.map(|ms| ms as f64 / 1e3)),
+                (m::TOPIC_IN_TIER, (usage.tier_messages > 0).then_some(usage.tier_messages as f64)),
+            ] {
+                if let Some(value) = value {
+                    self.push(metric, labels.clone(), Value::Number(value));
+                }
+            }
+        }
+    }
+
     /// Adds the report's samples in report order, so that the series limit keeps the busiest topics and largest lags.
     pub fn add_report(&mut self, report: &Report) {
         let words = ["false", "true"].map(Arc::<str>::from);
@@ -84,6 +103,7 @@ impl Metrics {
                 self.add(m::DEAD_LETTERS, &[group], topic.put.messages as f64);
             }
         }
+        self.add_usage(report);
         let system_topics: HashSet<&str> =
             report.topics.iter().filter(|row| row.is_system).map(|row| &*row.name).collect();
         let system_groups: HashSet<&str> =

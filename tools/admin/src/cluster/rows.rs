@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uringmq_monitor::conflicts::{Conflict, Kind};
-use uringmq_monitor::report::{Group, Node, Report, Scope, Subscription, Topic, Traffic};
+use uringmq_monitor::report::{Group, Node, Report, Scope, Subscription, Topic, Traffic, Usage};
 use uringmq_proto::names::dlq_topic;
 
 fn add(sum: &mut Traffic, more: Traffic) {
@@ -21,8 +21,9 @@ fn add(sum: &mut Traffic, more: Traffic) {
 pub fn merged_topics(reports: &[Report]) -> BTreeMap<&str, Topic> {
     let mut all: BTreeMap<&str, Topic> = BTreeMap::new();
     for topic in reports.iter().flat_map(|report| &report.topics) {
-        let sum = all.entry(&topic.name).or_default();
+        let sum = all.entry(&topic.name).or_insert_with(|| Topic { usage: Some(Usage::default()), ..Topic::default() });
         add(&mut sum.put, topic.put);
+        sum.usage = Usage::sum(sum.usage, topic.usage);
         (sum.read_queues, sum.stored, sum.is_system) =
             (sum.read_queues + topic.read_queues, sum.stored + topic.stored, topic.is_system);
     }
@@ -70,6 +71,11 @@ pub struct TopicLoad {
     pub topic: String,
     pub queues: i32,
     pub stored: u64,
+    /// On the disk of one replica of each broker group. `None` unless each of them reports it.
+    pub disk_bytes: Option<u64>,
+    pub disk_oldest_time: Option<i64>,
+    /// The part of `stored` that only the tier has, if any.
+    pub tier_messages: Option<u64>,
     pub in_total: u64,
     pub in_rate: f64,
     pub out_total: u64,
@@ -88,6 +94,9 @@ pub fn topics(reports: &[Report]) -> Vec<TopicRow> {
             topic: name.to_owned(),
             queues: topic.read_queues,
             stored: topic.stored,
+            disk_bytes: topic.usage.map(|usage| usage.disk_bytes),
+            disk_oldest_time: topic.usage.and_then(|usage| usage.disk_oldest_time),
+            tier_messages: topic.usage.map(|usage| usage.tier_messages).filter(|count| *count > 0),
             in_total: topic.put.messages,
             in_rate: topic.put.rate,
             out_total: read.got.messages,

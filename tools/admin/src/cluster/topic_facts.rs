@@ -1,4 +1,4 @@
-//! A topic's size and producers. Brokers record neither, so both come from samples.
+//! A topic's size and producers. The producers come from a sample, and so does the size if the broker reports none.
 use super::reader::PULLED_MAX;
 use super::{Broker, Cluster, Outcome};
 use serde::Serialize;
@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
-use uringmq_proto::body::stats::{ProducerTable, QueryConsumeQueueBody, TopicStatsTable};
+use uringmq_proto::body::stats::{ProducerTable, QueryConsumeQueueBody, TopicStatsTable, WITH_USAGE};
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::topic::QueryConsumeQueue;
 
@@ -17,13 +17,19 @@ const ENTRIES_MAX: i64 = 256;
 /// The producer group that every Java client registers for its own use.
 const INNER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Size {
     messages: i64,
-    /// The bytes of the records. `None` if there are messages, but none is on the broker's disk.
+    /// The bytes of the records on the broker's disk. An estimate is `None` if there are messages, but none to sample.
     bytes: Option<i64>,
     is_estimate: bool,
+    /// Whether the broker reports sizes, even if it is still measuring this one.
+    #[serde(skip)]
+    pub is_reported: bool,
+    /// The number of messages that only the tier has, and the store time of the oldest.
+    tier_messages: u64,
+    tier_oldest_time: Option<i64>,
 }
 
 /// The sampled messages of one connected client, or of one host's other connections.
@@ -51,8 +57,26 @@ impl Cluster {
         Ok(rows.into_iter().map(|(queue, row)| (queue.queue_id, row.min_offset..row.max_offset)).collect())
     }
 
-    /// Extrapolates from the newest consume queue entries, and reads no message.
     pub(crate) fn topic_size(&self, broker: &Broker, topic: &str) -> Outcome<Size> {
+        let ext = super::no_aliases(vec![("topic", topic.into()), (WITH_USAGE, true.into())]);
+        let stats: TopicStatsTable = self.get(&broker.address, request::GET_TOPIC_STATS_INFO, &ext)?;
+        let is_reported = !stats.usage.is_empty();
+        let measured = stats.usage.iter().map(|queue| queue.disk_bytes).sum::<Option<u64>>();
+        let Some(bytes) = measured.filter(|_| is_reported) else {
+            return Ok(Size { is_reported, ..self.estimated_size(broker, topic)? });
+        };
+        Ok(Size {
+            messages: stats.offset_table.values().map(|row| row.max_offset - row.min_offset).sum(),
+            bytes: Some(bytes as i64),
+            is_estimate: false,
+            is_reported,
+            tier_messages: stats.usage.iter().map(|queue| queue.tier_messages).sum(),
+            tier_oldest_time: stats.usage.iter().filter_map(|queue| queue.tier_oldest_time).min(),
+        })
+    }
+
+    /// Extrapolates from the newest consume queue entries, and reads no message.
+    fn estimated_size(&self, broker: &Broker, topic: &str) -> Outcome<Size> {
         let mut queues = self.filled_queues(broker, topic)?;
         queues.sort_by_key(|(_, offsets)| Reverse(offsets.end - offsets.start));
         let messages: i64 = queues.iter().map(|(_, offsets)| offsets.end - offsets.start).sum();
@@ -81,7 +105,8 @@ impl Cluster {
         }
         // The queues without a sample are taken to have messages of the same average size.
         let bytes = (covered_bytes * messages as f64 / f64::max(covered_messages, 1.0)).round() as i64;
-        Ok(Size { messages, bytes: (sampled > 0 || messages == 0).then_some(bytes), is_estimate: sampled < messages })
+        let bytes = (sampled > 0 || messages == 0).then_some(bytes);
+        Ok(Size { messages, bytes, is_estimate: sampled < messages, ..Size::default() })
     }
 
     /// Adds the senders of the newest messages on one broker. A sender that is still connected is found by its address.

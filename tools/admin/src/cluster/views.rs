@@ -62,6 +62,8 @@ impl Cluster {
             Some(json!({
                 "broker": report.node.name, "queues": topic.read_queues, "perm": topic.perm, "stored": topic.stored, "inRate": topic.put.rate,
                 "history": topic.history,
+                "diskBytes": topic.usage.map(|usage| usage.disk_bytes),
+                "diskOldestTime": topic.usage.and_then(|usage| usage.disk_oldest_time),
             }))
         };
         Ok(

@@ -9,3 +9,4 @@ mod lag;
 mod logs;
 mod metrics;
 mod on_call;
+mod usage;

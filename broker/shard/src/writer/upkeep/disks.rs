@@ -1,12 +1,11 @@
 //! Measures the commit log's disk usage for retention. With several log directories, logs when one fills up or becomes
 //! unavailable.
 use crate::Shard;
-use std::sync::atomic::Ordering;
 use tracing::{error, info, warn};
 use uringmq_config::log_dirs::LogDirs;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::places;
-use uringmq_store::commit_log::retention::{FillRate, Policy};
+use uringmq_store::commit_log::retention::Policy;
 use uringmq_store::io::Space;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,13 +19,10 @@ enum State {
 pub(super) struct Disks {
     /// The last logged state of each directory.
     states: Vec<State>,
-    /// The combined fill rate of all writable directories.
-    rate: FillRate,
 }
 
 impl Disks {
-    /// Returns the disk usage of the writable directory with the most room, on which retention bases its decision. Also
-    /// publishes the projected hours until all writable directories are full.
+    /// Returns the disk usage of the writable directory with the most room, on which retention bases its decision.
     pub(super) async fn measure(
         &mut self,
         shard: &Shard,
@@ -37,16 +33,11 @@ impl Disks {
         if dirs.are_several() {
             self.log_changes(dirs, &spaces, policy);
         }
-        let writable = || spaces[..dirs.writable().len()].iter().flatten().copied();
-        let Some(roomiest) = policy.roomiest(writable()) else {
+        let writable = spaces[..dirs.writable().len()].iter().flatten().copied();
+        let Some(roomiest) = policy.roomiest(writable) else {
             let source = spaces.swap_remove(0).expect_err("statfs failed for every writable directory");
             return Err(StoreError::File { op: "statfs", path: dirs.first().to_owned(), source });
         };
-        let used = |space: Space| space.total_bytes.saturating_sub(space.free_bytes);
-        self.rate.sample(shard.steady_ms(), writable().map(used).sum());
-        let limit = writable().map(|space| policy.full_at(space).max(used(space))).sum();
-        let hours = self.rate.hours_to(limit).map_or(u64::MAX, |hours| hours as u64);
-        shard.marks.disk_hours_left.store(hours, Ordering::Relaxed);
         Ok(roomiest)
     }
 

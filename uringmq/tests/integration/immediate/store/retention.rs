@@ -2,6 +2,7 @@
 //! space.
 use crate::common::Server;
 use crate::common::disk::Disk;
+use crate::common::findings::await_finding;
 use crate::immediate::Key;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -192,12 +193,11 @@ fn refuse_early_ratio(key: &Key) {
 
 fn full_warning_hours(key: &Key) {
     const WARNING: &str = "the disk fills up";
-    let settings = format!("diskFullWarningHours=0\ndiskRefuseEarlyRatio=10\ndiskRefuseEarlyTopics={TOPIC}");
-    let Some(mut broker) = Broker::on_small_disk(key, &settings) else { return };
+    let Some(mut broker) = Broker::on_small_disk(key, "diskFullWarningHours=0") else { return };
     let clock = broker.server.use_clock();
     broker.client = broker.server.restart();
-    // The early refusal shows that retention has taken its first sample of disk use.
-    assert!(eventually(|| broker.client.send(TOPIC, 0, "", b"x").code == SERVICE_NOT_AVAILABLE));
+    // The finding shows that the broker has taken its first sample of disk use.
+    await_finding(broker.server.broker, "diskOutlook", "Fine");
     std::fs::write(broker.root.with_file_name("growth"), vec![1; 8 << 20]).expect("free space");
     clock.elapse(600).expect("set");
     assert!(eventually(|| (0.0..24.0).contains(&broker.client.statistic::<f64>("diskFullInHours"))));
