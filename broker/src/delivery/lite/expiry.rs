@@ -14,7 +14,6 @@ use std::time::Duration;
 use tracing::{info, warn};
 use uringmq_broker_rules::copies::light_queues::MINUTE_MS;
 use uringmq_broker_rules::metadata::attributes;
-use uringmq_broker_rules::metadata::generations::Ended;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
@@ -60,7 +59,7 @@ async fn delete(
     deleted_at: impl Fn(&str) -> Option<PhyOffset>,
 ) -> Result<(), BrokerError> {
     let purged = making::purge(lite.control.local(), deleting, gone, None, deleted_at, |_| {}).await;
-    pop::forget(lite.pop, &Ended::Topics).await?;
+    pop::forget_lite_orders(lite.pop).await?;
     purged
 }
 

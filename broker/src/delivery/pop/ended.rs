@@ -15,17 +15,27 @@ pub(super) fn is_void(shard: &Shard, key: QueueKey, grant: &Grant) -> bool {
 
 /// Drops the in-flight state of the ordered and unordered pops that `ended`, a deletion or a backlog skip, invalidates.
 /// Call on shard 0, after every shard has seen the change.
-///
-/// No generation records the end of a lite topic, so its ordered pops must leave their file before the name is used again.
 pub(crate) async fn forget(pop: &Pop, ended: &Ended) -> Result<(), StoreError> {
     let ended = ended.clone();
     pop.shards.run_on_all(move |pop| forget_own(pop, ended.clone())).await;
     order_file::save(pop).await
 }
 
+/// Drops the ordered pops of lite topics that have ended. Call on shard 0, after every shard has seen the change.
+///
+/// No generation records the end of a lite topic, so its ordered pops must leave their file before the name is used again.
+pub(crate) async fn forget_lite_orders(pop: &Pop) -> Result<(), StoreError> {
+    pop.shards.run_on_all(|pop| async move { forget_orders_of_deleted_topics(pop) }).await;
+    order_file::save(pop).await
+}
+
+fn forget_orders_of_deleted_topics(pop: &Pop) {
+    pop.orders.retain(|key, _, _| pop.shard.topics.borrow().by_id(key.topic).is_some());
+}
+
 async fn forget_own(pop: &Pop, ended: Ended) {
     match &ended {
-        Ended::Topics => pop.orders.retain(|key, _, _| pop.shard.topics.borrow().by_id(key.topic).is_some()),
+        Ended::Topics => forget_orders_of_deleted_topics(pop),
         Ended::Group(group) => pop.orders.retain(|_, holder, _| holder != &**group),
         Ended::Skipped { group, topics } => pop.orders.retain(|key, holder, popped_ms| {
             let is_skipped = holder == &**group && topics.contains(&key.topic);
