@@ -103,8 +103,10 @@ store_files! {
     INDEX => "index", Folder, Follows::Records, Backup::No;
     /// Checksums of the queues, and the inventory of queues and index files
     QUEUE_SUMS => "queuesums", Folder, Follows::Log, Backup::No;
-    /// The messages of compaction topics
+    /// The messages that outlive their segment
     COMPACTED => "compacted", Folder, Follows::Log, Backup::No;
+    /// The queues that have messages in `compacted/`
+    KEPT_LIST => "config/keptFiles.json", Plain, Follows::Log, Backup::No;
     /// Apache's timer log
     TIMER_LOG => "timerlog", Folder, Follows::Log, Backup::No;
     /// Apache's timer wheel
@@ -256,6 +258,20 @@ store_files! {
     APACHE_COMPACTION => "compaction", Folder, Follows::Nothing, Backup::No;
     /// Apache's count of half messages, which UringMQ ignores
     TRANSACTION_METRICS => "config/transactionMetrics", Plain, Follows::Nothing, Backup::No;
+    /// Apache's popped messages in RocksDB, which UringMQ only checks
+    ROCKSDB_POPS => "kvStore", Folder, Follows::Nothing, Backup::No;
+    /// The same of its timers, transactions and key index
+    ROCKSDB_MESSAGES => "rocksdbstore", Folder, Follows::Nothing, Backup::No;
+    /// The same of its topics
+    ROCKSDB_TOPICS => "config/topics", Folder, Follows::Nothing, Backup::No;
+    /// The same of its consumer groups
+    ROCKSDB_GROUPS => "config/subscriptionGroups", Folder, Follows::Nothing, Backup::No;
+    /// The same of its consumer offsets
+    ROCKSDB_OFFSETS => "config/consumerOffsets", Folder, Follows::Nothing, Backup::No;
+    /// Those three tables with `useSingleRocksDBForAllConfigs`
+    ROCKSDB_TABLES => "config/metadata", Folder, Follows::Nothing, Backup::No;
+    /// Those three tables with `configManagerVersion=v2`
+    ROCKSDB_TABLES_V2 => "config/rdb", Folder, Follows::Nothing, Backup::No;
 }
 
 /// The folder of most small files.

@@ -23,6 +23,7 @@ pub(crate) mod queue_scan;
 mod rebuild;
 pub mod refill;
 mod renumbered;
+pub mod rocksdb;
 mod several_dirs;
 
 use crate::derived::consume_queue::ConsumeQueue;

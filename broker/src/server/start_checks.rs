@@ -88,7 +88,7 @@ fn lock_store(root: &Path) -> Result<Checked, StartError> {
         uringmq_store::StoreError::File { source, .. } => StartError::Directory { path: root.to_owned(), source },
         other => other.into(),
     })?;
-    uringmq_store::state::rocksdb_tables::check(root)?;
+    uringmq_store::recovery::rocksdb::check(root)?;
     Ok(Checked { lock, warnings })
 }
 

@@ -5,7 +5,6 @@ pub mod journal;
 pub mod json_table;
 pub mod lock;
 pub mod queue_ends;
-pub mod rocksdb_tables;
 pub mod small_file;
 pub(crate) mod table_mark;
 

@@ -115,6 +115,12 @@ impl TableChecksums {
         Ok(sums)
     }
 
+    /// Like `read`, for use before the shards start. Also returns `None` if the file cannot be read.
+    #[expect(clippy::disallowed_methods, reason = "runs before the shards start")]
+    pub(crate) fn read_blocking(table: &Path) -> Option<Self> {
+        TableChecksums::decode(&std::fs::read(path_of(table)).ok()?)
+    }
+
     /// Writes and syncs the checksum file of `table`.
     pub(crate) async fn write<I: Io>(&self, io: &I, table: &Path) -> Result<(), StoreError> {
         let dir = table.parent().unwrap_or(Path::new("."));

@@ -67,8 +67,8 @@ fn check(store: &LockedStore) -> Result<Report, ToolError> {
     for path in &log.spare {
         report.remark(format!("{}: a second copy of a segment, without records; a start removes it", path.display()));
     }
-    if let Err(error) = uringmq_store::state::rocksdb_tables::check(&store.root) {
-        report.fault(Fault { file: "config".to_owned(), at: 0, what: error.to_string() });
+    for pending in uringmq_store::recovery::rocksdb::pending(&store.root) {
+        report.fault(Fault { file: pending.folder.to_owned(), at: 0, what: pending.what });
     }
     let stop = read_shutdown_state(store, &mut report)?;
     report.clean = stop.clean;

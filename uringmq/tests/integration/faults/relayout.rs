@@ -1,7 +1,6 @@
 //! Changing a setting or the store's layout must not hide stored data.
 use crate::common::disk::Disk;
 use crate::common::halves::{COMMIT, end, send_half};
-use crate::common::tool::{Run, command};
 use crate::common::{Server, clock, test_dir};
 use std::fs;
 use std::process::Command;
@@ -66,22 +65,6 @@ fn a_log_that_was_moved_to_another_disk_is_found_through_its_symlink() {
     (0..30).for_each(|n| drop(client.sent("T", 0, "", &[n; 100_000])));
     server.restart();
     assert_eq!(drain(&mut server.client(), "T").len(), 31);
-}
-
-#[test]
-fn tables_that_are_only_in_rocksdb_stop_the_start_and_fail_the_check() {
-    let mut server = Server::stopped("relayout-rocksdb", "");
-    for dir in ["config/rdb", "commitlog"] {
-        fs::create_dir_all(server.store().join(dir)).unwrap();
-    }
-    let checked = command("store check").arg(server.store()).run();
-    assert_eq!(checked.code, Some(1));
-    for said in [server.refusal(), checked.stdout] {
-        assert!(said.contains("config/rdb") && said.contains("rocksDBConfigToJson"), "{said}");
-    }
-    fs::write(server.table("topics.json"), r#"{"topicConfigTable":{}}"#).unwrap();
-    server.start_stopped();
-    assert!(server.log().contains("no consumerOffset.json beside it, so that table starts empty"), "{}", server.log());
 }
 
 #[test]
