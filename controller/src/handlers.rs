@@ -342,6 +342,6 @@ pub(crate) fn is_from_peer(code: i32) -> bool {
 
 pub(crate) async fn peer(server: &Controller, call: &Call<'_>) -> Handled {
     network::ToPeer::decode(call.cmd)?.check(&server.node.group, server.node.number)?;
-    let answer = network::receive(&server.node.raft, call.cmd.code, call.cmd.body).await;
+    let answer = network::receive(&server.node.raft, &server.node.partial_snapshot, call.cmd.code, call.cmd.body).await;
     Ok(Response::ok().body(answer.map_err(BodyError::Json)?))
 }

@@ -32,6 +32,7 @@ use clock::Clock;
 use front::Front;
 use live::Live;
 use node::{Node, NodeError, NodeStartError};
+use openraft::async_runtime::WatchReceiver;
 use raft::{integrity, rejoin};
 use state::Group;
 use std::collections::BTreeSet;

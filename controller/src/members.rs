@@ -3,8 +3,8 @@
 //! 1. A new controller becomes a learner, which receives the log but does not vote.
 //! 2. The leader waits until the learner has the log and the heartbeats of all live brokers. A later leader without
 //!    those heartbeats would take the masters for dead.
-//! 3. openraft replaces the voters through a joint membership. If the leader fails in between, [`finish_changes`]
-//!    completes the change.
+//! 3. The leader replaces the voters through a joint membership. If it fails in between, [`finish_changes`] completes
+//!    the change.
 use crate::call::Call;
 use crate::lead::OUTLOOK_REQUEST;
 use crate::node::NodeError;
@@ -203,7 +203,7 @@ async fn apply(server: &Controller, change: &Change) -> Result<(), Refused> {
             Some((number, address)) => admit(server, change, (*number, address), &target).await?,
             None => check_majority(server, &target).await?,
         }
-        node.change_members(ChangeMembers::ReplaceAllVoters(target)).await?;
+        node.set_voters(target).await?;
     }
     if let Some(learner) = change.remove.filter(|number| node.members().all.address(*number).is_some()) {
         node.change_members(ChangeMembers::RemoveNodes([learner].into())).await?;

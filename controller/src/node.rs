@@ -2,26 +2,35 @@
 //! leader.
 use crate::config::ControllerConfig;
 use crate::peers::Peers;
-use crate::raft::Raft;
+use crate::raft::chunks::Partial;
 use crate::raft::journal::DiskError;
 use crate::raft::log_store::{LogStore, blocking};
 use crate::raft::machine::{Applied, Machine};
 use crate::raft::network::Network;
-use crate::raft::rejoin::History;
+use crate::raft::{Membership, Raft, Types};
 use crate::state::{ChangeRequest, Outcome};
-use openraft::error::{CheckIsLeaderError, ClientWriteError, Fatal, RaftError};
-use openraft::{BasicNode, ChangeMembers, Config, RaftMetrics, SnapshotPolicy};
+use futures_util::TryStreamExt;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
+use openraft::raft::WriteOption;
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{
+    BasicNode, ChangeMembers, Config, EntryPayload, Instant, LinearizerOption, Precondition, RaftMetrics, ReadPolicy,
+    SnapshotPolicy,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, watch};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use tracing::{info, warn};
 
-/// The interval of the Raft leader's heartbeats.
+/// The interval of the Raft leader's heartbeats. openraft also takes it for the time that one may take.
 const HEARTBEAT_MS: u64 = 300;
+/// How long a read waits for a majority to confirm the leader. Its heartbeat follows the one that is in flight.
+const CONFIRMATION_MAX: Duration = Duration::from_millis(2 * HEARTBEAT_MS);
 /// The shortest Raft election timeout. openraft also takes it for the time that a vote may take.
 pub(crate) const ELECTION_MS_MIN: u64 = 1_000;
 /// The longest Raft election timeout. openraft also takes it for the leader's lease.
@@ -30,7 +39,6 @@ pub(crate) const ELECTION_MS_MAX: u64 = 2_000;
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The log entries kept although a snapshot covers them, so that a slightly lagging follower needs no snapshot.
 const ENTRIES_KEPT: u64 = 100;
-const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 const NO_TERM: u64 = u64::MAX;
 
 /// Why a controller does not start.
@@ -59,7 +67,8 @@ fn leader_text(leader: Option<u64>) -> String {
     leader.map_or("; no leader is known".to_owned(), |number| format!("; the leader is n{number}"))
 }
 
-type Metrics = RaftMetrics<u64, BasicNode>;
+type Metrics = RaftMetrics<Types>;
+type WriteError = RaftError<Types, ClientWriteError<Types>>;
 
 /// The controller membership, according to this controller's Raft log.
 pub(crate) struct Members {
@@ -82,10 +91,8 @@ pub(crate) struct Node {
     pub group: String,
     /// The peers from `controllerDLegerPeers`. The Raft log decides the actual membership.
     pub peers: Peers,
+    pub partial_snapshot: Mutex<Partial>,
     machine: Machine,
-    /// The last log index at startup, which reads wait to see applied. A restarted controller without peers still
-    /// leads, and openraft then assumes at first that only the snapshot is committed.
-    startup_index: Option<u64>,
     /// An election can take two entries. A winner that saw the state between them would take itself for the only
     /// member, and acknowledge without members that can still be elected.
     electing: Arc<RwLock<()>>,
@@ -106,14 +113,13 @@ impl Node {
         let number = config.number();
         let peers = config.all_peers();
         let shown = dir.display().to_string();
-        let open = move || {
-            let (mut log, machine) = (LogStore::open(&dir)?, Machine::open(&dir)?);
-            if History::read(&dir)?.has_several_voters() {
-                log.demote(number);
-            }
-            Ok::<_, DiskError>((log, machine))
-        };
-        let (log, machine) = blocking(open).await?;
+        let (log, machine) =
+            blocking(move || Ok::<_, DiskError>((LogStore::open(&dir)?, Machine::open(&dir)?))).await?;
+        let members = members(number, &peers, config);
+        let is_new = log.is_new() && machine.applied().last.is_none();
+        if is_new {
+            log.found(members.clone().into()).await?;
+        }
         let network = Network {
             group: config.group.clone(),
             peers: peers.clone(),
@@ -123,36 +129,35 @@ impl Node {
         let settings = Arc::new(settings(config).validate().map_err(|error| NodeStartError::Raft(error.to_string()))?);
         let raft_error = |error: &dyn std::fmt::Display| NodeStartError::Raft(error.to_string());
         let raft = Raft::new(number, settings, network, log, machine.clone()).await.map_err(|e| raft_error(&e))?;
-        let members = members(number, &peers, config);
-        let mut startup_index = None;
-        if raft.is_initialized().await.map_err(|e| raft_error(&e))? {
-            startup_index = raft.metrics().borrow().last_log_index;
-            let stored: BTreeSet<u64> = raft.metrics().borrow().membership_config.membership().voter_ids().collect();
-            // `stored` is empty if only a vote was saved. The log, including the membership, then comes from the
-            // leader.
-            if !stored.is_empty() && !stored.iter().eq(members.keys()) {
-                let names = |numbers: Vec<&u64>| numbers.iter().map(|n| format!("n{n}")).collect::<Vec<_>>().join(",");
-                let is_voter = stored.contains(&number);
-                let configured = names(members.keys().collect());
-                let stored = names(stored.iter().collect());
-                if peers.is_empty() {
-                    let _ = raft.shutdown().await; // startup fails anyway, so ignore errors
-                    return Err(NodeStartError::Members { configured: "nobody".to_owned(), stored, dir: shown });
-                }
-                if config.is_of_node {
-                    info!("the members are {stored}");
-                } else if is_voter {
-                    warn!(
-                        "controllerDLegerPeers names {configured}, but the members are {stored}; `uringmq admin` changes them"
-                    );
-                } else {
-                    warn!(
-                        "n{number} takes no part unless `uringmq admin addController` adds it; the members are {stored}"
-                    );
-                }
+        let stored = raft.with_raft_state(|state| BTreeSet::from_iter(state.membership_state.effective().voter_ids()));
+        let stored = stored.await.map_err(|e| raft_error(&e))?;
+        let is_voter = stored.contains(&number);
+        // `stored` is empty if only a vote was saved. The log, including the membership, then comes from the leader.
+        if !stored.is_empty() && !stored.iter().eq(members.keys()) {
+            let names = |numbers: Vec<&u64>| numbers.iter().map(|n| format!("n{n}")).collect::<Vec<_>>().join(",");
+            let configured = names(members.keys().collect());
+            let stored = names(stored.iter().collect());
+            if peers.is_empty() {
+                let _ = raft.shutdown().await; // startup fails anyway, so ignore errors
+                return Err(NodeStartError::Members { configured: "nobody".to_owned(), stored, dir: shown });
             }
-        } else {
-            raft.initialize(members).await.map_err(|e| raft_error(&e))?;
+            if config.is_of_node {
+                info!("the members are {stored}");
+            } else if is_voter {
+                warn!(
+                    "controllerDLegerPeers names {configured}, but the members are {stored}; `uringmq admin` changes them"
+                );
+            } else {
+                warn!("n{number} takes no part unless `uringmq admin addController` adds it; the members are {stored}");
+            }
+        }
+        let is_only_voter = is_voter && stored.len() == 1;
+        if is_new || is_only_voter {
+            raft.trigger().elect(false).await.map_err(|e| raft_error(&e))?;
+        }
+        if is_only_voter {
+            // It leads before it gets its first request. If Raft fails instead, `Controller::watch` reports why.
+            let _ = raft.metrics().wait_until(|now| now.state.is_leader()).await;
         }
         info!(dir = shown, "controller n{number} of group {}, peers {}", config.group, peers.to_listing());
         Ok(Node {
@@ -160,8 +165,8 @@ impl Node {
             number,
             group: config.group.clone(),
             peers,
+            partial_snapshot: Mutex::default(),
             machine,
-            startup_index,
             electing: Arc::default(),
             silent_term: AtomicU64::new(NO_TERM),
             _lock: lock,
@@ -173,12 +178,12 @@ impl Node {
         self.machine.applied()
     }
 
-    pub(crate) fn metrics(&self) -> watch::Receiver<Metrics> {
+    pub(crate) fn metrics(&self) -> WatchReceiverOf<Types, Metrics> {
         self.raft.metrics()
     }
 
     pub(crate) fn members(&self) -> Members {
-        let stored = self.raft.metrics().borrow().membership_config.clone();
+        let stored = self.raft.metrics().borrow_watched().membership_config.clone();
         let all = self.peers.locate(stored.membership());
         Members {
             all: if all.is_empty() { self.peers.clone() } else { all },
@@ -191,32 +196,49 @@ impl Node {
     /// On the leader: returns the number of log entries that a member has not confirmed.
     pub(crate) fn entries_behind(&self, number: u64) -> u64 {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let matched = now.replication.as_ref().and_then(|all| *all.get(&number)?);
         let count = |last: Option<u64>| last.map_or(0, |index| index + 1);
         count(now.last_log_index).saturating_sub(count(matched.map(|id| id.index)))
     }
 
-    /// Commits a membership change. Once this returns, [`Node::members`] reflects it.
+    /// Commits a change of the learners or the addresses. Once this returns, [`Node::members`] reflects it.
     pub(crate) async fn change_members(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), NodeError> {
         let changed = async {
             let keeps_removed_as_learners = false;
             let written = self.raft.change_membership(change, keeps_removed_as_learners).await?;
             let shown = |now: &Metrics| now.last_applied >= Some(written.log_id);
-            let _ = self.raft.metrics().wait_for(shown).await; // fails only if Raft is shutting down
+            let _ = self.raft.metrics().wait_until(shown).await; // fails only if Raft is shutting down
             Ok(())
         };
         written(changed).await
     }
 
-    /// Makes the new voters of a joint membership the only ones.
+    /// Replaces the voters, always through a joint membership. openraft would drop a single voter in one entry. If that
+    /// entry were never committed, it would hide a voter for which [`crate::raft::rejoin`] must wait.
+    pub(crate) async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), NodeError> {
+        let old = self.raft.metrics().borrow_watched().membership_config.clone();
+        let nodes = BTreeMap::from_iter(old.nodes().map(|(number, node)| (*number, node.clone())));
+        let joint = Membership::new(vec![old.voter_ids().collect(), voters], nodes)
+            .map_err(|error| NodeError::Failed(error.to_string()))?;
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *old.log_id() };
+        written(self.raft.append_membership(joint, EntryPayload::Blank, [unchanged])).await?;
+        self.keep_new_voters().await
+    }
+
+    /// Completes an interrupted change of the voters, if there is one.
     pub(crate) async fn leave_joint(&self) -> Result<(), NodeError> {
         if self.members().is_joint {
-            // A change that adds nobody only makes openraft take the next step.
-            self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?;
+            self.keep_new_voters().await?;
             info!("completed an interrupted change; the controllers are {}", self.members().all.to_listing());
         }
         Ok(())
+    }
+
+    /// Makes the new voters of a joint membership the only ones.
+    async fn keep_new_voters(&self) -> Result<(), NodeError> {
+        // A change that adds nobody only makes openraft take the next step.
+        self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
     /// Returns the leader, as far as this controller knows. It reports none once the leader or its quorum has been
@@ -224,7 +246,7 @@ impl Node {
     pub(crate) fn leader(&self) -> Option<u64> {
         let has_quorum = self.has_quorum();
         let metrics = self.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let leader = now.current_leader?;
         let is_heard = if leader == self.number {
             has_quorum
@@ -237,7 +259,12 @@ impl Node {
 
     /// Whether this controller leads, and a quorum has responded within its lease.
     pub(crate) fn has_quorum(&self) -> bool {
-        self.raft.metrics().borrow().millis_since_quorum_ack.is_some_and(|silent| silent <= ELECTION_MS_MAX)
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        let is_only_voter = now.membership_config.voter_ids().eq([self.number]);
+        let is_confirmed =
+            now.last_quorum_acked.is_some_and(|at| at.elapsed() <= Duration::from_millis(ELECTION_MS_MAX));
+        now.state.is_leader() && (is_only_voter || is_confirmed)
     }
 
     pub(crate) fn set_silent_term(&self, term: Option<u64>) {
@@ -247,20 +274,14 @@ impl Node {
     /// Confirms leadership for a linearizable read. Once this returns, [`Node::applied`] includes everything committed
     /// before the call.
     pub(crate) async fn up_to_date(&self) -> Result<(), NodeError> {
-        let read = async {
-            self.raft.ensure_linearizable().await?;
-            let applied =
-                |now: &Metrics| now.last_applied.map(|id| id.index) >= self.startup_index.min(now.last_log_index);
-            let _ = self.raft.metrics().wait_for(applied).await; // fails only if Raft is shutting down
-            Ok(())
-        };
-        match tokio::time::timeout(QUORUM_TIMEOUT, read).await {
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(CONFIRMATION_MAX);
+        match tokio::time::timeout(QUORUM_TIMEOUT, self.raft.ensure_linearizable(option)).await {
             Err(_) => Err(NodeError::NoMajority),
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(to)))) => {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
                 Err(NodeError::NotLeader(to.leader_id))
             }
-            Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))) => Err(NodeError::NotLeader(None)),
+            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => Err(NodeError::NotLeader(None)),
             Ok(Err(RaftError::Fatal(why))) => Err(NodeError::Failed(why.to_string())),
         }
     }
@@ -308,9 +329,14 @@ impl Node {
         let raft = self.raft.clone();
         // The task keeps the lock after a timeout, because the entries may still be committed.
         let both = tokio::spawn(async move {
-            let (first, second) = tokio::join!(biased; raft.client_write(election), raft.client_write(sequel));
+            // One call appends both entries or neither.
+            let results = raft.client_write_many([election, sequel], WriteOption::default()).await?;
+            let results: Vec<_> = results.try_collect().await?;
             drop(lock);
-            Ok(Outcome { group: second?.data.group, ..first?.data })
+            let Ok([first, second]) = <[_; 2]>::try_from(results) else { unreachable!("one result for each entry") };
+            let first = first.map_err(WriteError::APIError)?.response;
+            let second = second.map_err(WriteError::APIError)?.response;
+            Ok::<_, WriteError>(Outcome { group: second.group, ..first })
         });
         written(async { both.await.unwrap_or(Err(RaftError::Fatal(Fatal::Stopped))) }).await
     }
@@ -323,13 +349,13 @@ impl Node {
 }
 
 /// Waits for a write to the log.
-pub(crate) async fn written<T>(
-    write: impl Future<Output = Result<T, RaftError<u64, ClientWriteError<u64, BasicNode>>>>,
-) -> Result<T, NodeError> {
+pub(crate) async fn written<T>(write: impl Future<Output = Result<T, WriteError>>) -> Result<T, NodeError> {
     match tokio::time::timeout(QUORUM_TIMEOUT, write).await {
         Err(_) => Err(NodeError::NoMajority),
         Ok(Ok(written)) => Ok(written),
-        Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(NodeError::NotLeader(to.leader_id)),
+        Ok(Err(RaftError::APIError(
+            ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to),
+        ))) => Err(NodeError::NotLeader(to.leader_id)),
         Ok(Err(error)) => Err(NodeError::Failed(error.to_string())),
     }
 }
@@ -342,8 +368,10 @@ fn settings(config: &ControllerConfig) -> Config {
         election_timeout_max: ELECTION_MS_MAX,
         install_snapshot_timeout: QUORUM_TIMEOUT.as_millis() as u64,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         max_in_snapshot_log_to_keep: ENTRIES_KEPT.min(config.snapshot_entries),
+        // `crate::lead` decides when to campaign. A former leader that did so at its start would depose its successor.
+        enable_elect: false,
+        enable_leader_restore: Some(false),
         ..Config::default()
     }
 }

@@ -1,5 +1,6 @@
 //! Supplies the controller's health and metrics to the HTTP port.
 use crate::front::Front;
+use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_monitor::watch::ServerStatus;
@@ -16,7 +17,7 @@ fn observe(front: &Front) -> ServerStatus {
     let leader = node.and_then(|node| node.leader());
     metrics.set(m::LEADER, (leader == Some(front.config.number())).into());
     if let Some(node) = node {
-        metrics.set(m::TERM, node.metrics().borrow().current_term as f64);
+        metrics.set(m::TERM, node.metrics().borrow_watched().current_term as f64);
         for (name, group) in &node.applied().state.groups {
             metrics.add(m::HAS_MASTER, &[name], group.master.is_some().into());
             metrics.add(m::EPOCH, &[name], group.master_epoch.into());

@@ -1,5 +1,5 @@
-//! Applies the [rules] on which controller leads. openraft 0.9 would campaign without asking, and never gives up the
-//! lead, so its own election timer is off and this module starts the campaigns.
+//! Applies the [rules] on which controller leads. openraft's election timer knows nothing of brokers, so it is off,
+//! and this module starts the campaigns.
 //!
 //! A controller *hears* a broker whose heartbeats and requests reach it. Its *outlook* is what it reports to its peers:
 //! how many brokers it hears, and whether it has a leader. A leader is *outdone* while a peer that could lead hears
@@ -10,7 +10,7 @@ pub mod rules;
 use crate::Controller;
 use crate::node::{ELECTION_MS_MAX, ELECTION_MS_MIN, NodeError};
 use crate::raft::Vote;
-use openraft::TokioInstant;
+use openraft::async_runtime::{TokioInstant, WatchReceiver};
 use openraft::raft::VoteRequest;
 pub(crate) use reports::OUTLOOK_REQUEST;
 use reports::Reports;
@@ -38,7 +38,8 @@ const OUTDONE_MS: i64 = 1_500;
 const REST_MS: i64 = 30_000;
 const RECHECK: Duration = Duration::from_millis(20);
 /// A leader steps down by voting for this number in its own term. openraft ranks that vote above the leader's own and
-/// below any of the next term.
+/// below any of the next term. openraft's own transfer needs a request that a peer may lack, and leaves the leader
+/// refusing all requests if it fails.
 const NOBODY: u64 = u64::MAX;
 
 #[derive(Default)]
@@ -70,14 +71,18 @@ fn lasted_ms(since_ms: &mut Option<i64>, holds: bool, now_ms: i64) -> Option<i64
 impl Controller {
     fn survey(&self) -> Survey {
         let metrics = self.node.metrics();
-        let voters = metrics.borrow().membership_config.membership().get_joint_config().clone();
+        let (voters, was_voter) = {
+            let now = metrics.borrow_watched();
+            let was_voter = now.committed_membership_config.voter_ids().any(|voter| voter == self.node.number);
+            (now.membership_config.get_joint_config().clone(), was_voter)
+        };
         let own = Outlook {
             has_leader: self.lead.has_leader.load(Ordering::Relaxed),
             reaches_majority: false,
             brokers: self.live().count_in_touch(self.now_ms()),
-            last_log: self.node.raft.data_metrics().borrow().last_log,
+            last_log: self.node.raft.data_metrics().borrow_watched().last_log,
         };
-        let mut survey = Survey { number: self.node.number, own, peers: self.lead.reports.latest(), voters };
+        let mut survey = Survey { number: self.node.number, own, peers: self.lead.reports.latest(), voters, was_voter };
         survey.own.reaches_majority = survey.reaches_majority();
         survey
     }
@@ -111,17 +116,15 @@ impl Controller {
     /// Runs until Raft stops.
     pub(crate) async fn mind_the_lead(self: Arc<Self>) {
         let mut times = Times::default();
-        while let Ok((vote, contact)) =
-            self.node.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await
+        let raft = &self.node.raft;
+        while let Ok((vote, contact, role)) =
+            raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified(), state.server_state)).await
         {
-            // The only voter has nobody to ask, and openraft elects it at once.
-            self.node.raft.runtime_config().elect(self.node.members().voters.len() == 1);
             let now_ms = self.now_ms();
             if contact != times.contact {
                 (times.contact, times.contact_ms) = (contact, now_ms);
             }
-            let leads = vote.committed && vote.leader_id.node_id == self.node.number;
-            let is_calm = if leads {
+            let is_calm = if role.is_leader() {
                 self.tick_as_leader(&mut times, vote).await
             } else {
                 self.tick_as_follower(&mut times, vote).await
@@ -148,7 +151,12 @@ impl Controller {
         if let Some(peer) = better
             && outdone_ms.is_some_and(|lasted_ms| lasted_ms >= OUTDONE_MS)
         {
-            let request = VoteRequest::new(Vote::new(vote.leader_id.term, NOBODY), self.survey().own.last_log);
+            let request = VoteRequest {
+                vote: Vote::new(vote.leader_id.term, NOBODY),
+                last_log_id: self.survey().own.last_log,
+                // Without its own consent, a leader refuses votes while a majority responds to it.
+                leadership_transfer_from: Some(vote),
+            };
             if self.node.raft.vote(request).await.is_ok_and(|response| response.vote_granted) {
                 warn!("controller n{peer} hears brokers that this one does not; giving up the lead");
                 times.gave_way_ms = Some(now_ms);
@@ -163,7 +171,9 @@ impl Controller {
         let silent_ms = now_ms - times.contact_ms;
         // A vote that is not committed went to a candidate, which counts as the leader while it campaigns.
         let patience_ms = if vote.committed { LEASE_MS } else { CAMPAIGN_MS };
-        let has_leader = silent_ms < patience_ms;
+        // The only voter has nobody to wait for.
+        let is_only_voter = self.node.members().voters.iter().eq([&self.node.number]);
+        let has_leader = silent_ms < patience_ms && !is_only_voter;
         times.outdone_ms = None;
         if has_leader && vote.committed {
             times.gave_way_ms = None;
@@ -176,7 +186,7 @@ impl Controller {
             && (survey.better_candidate().is_none() || waited_ms >= DEFERRAL_MS)
         {
             info!(silent_ms, "a majority of the controllers has no leader; campaigning");
-            let _ = self.node.raft.trigger().elect().await; // fails only if Raft is shutting down
+            let _ = self.node.raft.trigger().elect(false).await; // fails only if Raft is shutting down
         }
         has_leader
     }

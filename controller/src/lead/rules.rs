@@ -1,6 +1,6 @@
 //! Which controller should lead, as a pure function of what the controllers report to each other. The lead belongs to
 //! one that reaches a majority and hears the most brokers. Raft stays safe whatever these rules decide.
-use openraft::LogId;
+use crate::raft::LogId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ pub struct Outlook {
     pub reaches_majority: bool,
     /// The number of brokers whose heartbeats and requests reach it.
     pub brokers: usize,
-    pub last_log: Option<LogId<u64>>,
+    pub last_log: Option<LogId>,
 }
 
 /// What one controller knows of itself and of the peers that respond to it.
@@ -23,17 +23,20 @@ pub struct Survey {
     pub peers: BTreeMap<u64, Outlook>,
     /// One set, or two during a change of the members.
     pub voters: Vec<BTreeSet<u64>>,
+    /// It is a voter of the last membership that it knows to be committed. It may then be the only one that has the
+    /// entry of its own removal, and must lead to pass that on.
+    pub was_voter: bool,
 }
 
 impl Survey {
     pub fn reaches_majority(&self) -> bool {
-        self.is_majority(|_| true)
+        self.is_voter() && self.is_majority(|_| true)
     }
 
     /// Whether a campaign would succeed. One that fails raises the term, and so deposes a sound leader.
     pub fn would_win(&self) -> bool {
         let agrees = |peer: &Outlook| !peer.has_leader && peer.last_log <= self.own.last_log;
-        !self.own.has_leader && self.is_majority(agrees)
+        (self.is_voter() || self.was_voter) && !self.own.has_leader && self.is_majority(agrees)
     }
 
     /// A peer that should campaign before this controller does.
@@ -52,11 +55,14 @@ impl Survey {
         rival.map(|(number, _)| *number)
     }
 
-    /// Whether this controller is a voter, and forms a majority with the peers that `count`.
+    fn is_voter(&self) -> bool {
+        self.voters.iter().any(|voters| voters.contains(&self.number))
+    }
+
+    /// Whether the voters among this controller and the peers that `count` form a majority.
     fn is_majority(&self, count: impl Fn(&Outlook) -> bool) -> bool {
         let counts = |id: &&u64| **id == self.number || self.peers.get(id).is_some_and(&count);
-        self.voters.iter().any(|voters| voters.contains(&self.number))
-            && self.voters.iter().all(|voters| 2 * voters.iter().filter(counts).count() > voters.len())
+        self.voters.iter().all(|voters| 2 * voters.iter().filter(counts).count() > voters.len())
     }
 }
 
@@ -80,16 +86,17 @@ impl Hearing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::CommittedLeaderId;
+    use crate::raft::LeaderId;
 
     fn outlook(brokers: usize, index: u64) -> Outlook {
-        let last_log = Some(LogId::new(CommittedLeaderId::new(1, 0), index));
+        let last_log = Some(LogId::new(LeaderId { term: 1, node_id: 0 }, index));
         Outlook { has_leader: false, reaches_majority: true, brokers, last_log }
     }
 
     /// Controller 1 of three, which hears two brokers and has five entries, and one peer.
     fn with(number: u64, peer: Outlook) -> Survey {
-        Survey { number: 1, own: outlook(2, 5), peers: [(number, peer)].into(), voters: vec![[0, 1, 2].into()] }
+        let voters = vec![[0, 1, 2].into()];
+        Survey { number: 1, own: outlook(2, 5), peers: [(number, peer)].into(), voters, was_voter: true }
     }
 
     #[test]
@@ -101,6 +108,13 @@ mod tests {
         let joint = Survey { voters: vec![[0, 1, 2].into(), [1, 2, 3].into()], ..with(0, outlook(2, 5)) };
         assert!(!joint.would_win());
         assert!(!Survey { voters: vec![[0].into()], ..with(0, outlook(2, 5)) }.reaches_majority(), "it is no voter");
+    }
+
+    #[test]
+    fn a_removed_controller_campaigns_only_until_its_removal_is_committed() {
+        let removed = |was_voter| Survey { voters: vec![[0].into()], was_voter, ..with(0, outlook(2, 4)) };
+        assert!(removed(true).would_win());
+        assert!(!removed(false).would_win());
     }
 
     #[test]

@@ -197,7 +197,7 @@ async fn take(server: &Controller, name: &str, step: Step) -> Result<Progress, N
             format!("{} will not be added", Vec::from_iter(learners.into_keys()).join(", "))
         }
         Step::SetVoters(voters) => {
-            node.change_members(ChangeMembers::ReplaceAllVoters(voters.values().copied().collect())).await?;
+            node.set_voters(voters.values().copied().collect()).await?;
             format!("the members are now {}", Vec::from_iter(voters.into_keys()).join(", "))
         }
     };

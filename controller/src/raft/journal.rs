@@ -43,6 +43,12 @@ pub(crate) fn io_error(op: &'static str, path: &Path) -> impl FnOnce(io::Error) 
     move |source| DiskError::Io { op, path, source }
 }
 
+impl From<DiskError> for io::Error {
+    fn from(error: DiskError) -> Self {
+        io::Error::other(error)
+    }
+}
+
 /// One change of the Raft vote or log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Record {

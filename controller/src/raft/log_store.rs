@@ -2,11 +2,12 @@
 //! writes run on the runtime's blocking threads, and the in-memory state is locked only briefly.
 use super::journal::{DiskError, Journal, Record};
 use super::mark::Mark;
-use super::{Entry, LogId, Membership, StorageError, StorageIoError, Types, Vote};
-use openraft::storage::{LogFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend};
+use super::{Entry, LeaderId, LogId, Membership, Types, Vote};
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::{EntryPayload, LogIdOptionExt, OptionalSend};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::io;
 use std::ops::RangeBounds;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -89,8 +90,6 @@ pub(crate) struct LogStore {
     memory: Arc<Mutex<Memory>>,
     journal: Arc<Mutex<Journal>>,
     dir: Arc<Path>,
-    /// The controller whose stored leadership does not count.
-    demoted: Option<u64>,
 }
 
 impl LogStore {
@@ -106,14 +105,20 @@ impl LogStore {
         let memory = Memory::of(&found.records);
         Mark::new(memory.vote, memory.last()).write(dir)?;
         let (memory, journal) = (Arc::new(Mutex::new(memory)), Arc::new(Mutex::new(journal)));
-        Ok(LogStore { memory, journal, dir: dir.into(), demoted: None })
+        Ok(LogStore { memory, journal, dir: dir.into() })
     }
 
-    /// Makes controller `number` start as a follower, even if its stored vote says that it leads. openraft would resume
-    /// that term. If the directory is an older copy, the controller would then write other entries under ids that it
-    /// has used before, and its peers could not tell them from those that they have committed.
-    pub(crate) fn demote(&mut self, number: u64) {
-        self.demoted = Some(number);
+    /// Whether the log has never had a vote or an entry.
+    pub(crate) fn is_new(&self) -> bool {
+        let memory = self.memory();
+        memory.vote.is_none() && memory.last().is_none()
+    }
+
+    /// Writes the first entry of a new group. All founders give it the same id, so that their logs are equal. openraft's
+    /// `initialize` would put this controller's number into the id.
+    pub(crate) async fn found(&self, members: Membership) -> Result<(), DiskError> {
+        let log_id = LogId::new(LeaderId { term: 0, node_id: 0 }, 0);
+        self.write(Record::Append(vec![Entry { log_id, payload: EntryPayload::Membership(members) }])).await
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -144,24 +149,24 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
 }
 
-/// Converts a disk error to openraft's storage error, which stops the node.
-pub(crate) fn storage_error(subject: ErrorSubject<u64>, verb: ErrorVerb, error: &DiskError) -> StorageError {
-    StorageError::IO { source: StorageIoError::new(subject, verb, openraft::AnyError::new(error)) }
-}
-
 impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         Ok(self.memory().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.memory().vote)
     }
 }
 
+/// An error of these methods stops the controller.
 impl RaftLogStorage<Types> for LogStore {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let memory = self.memory();
         Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last() })
     }
@@ -170,51 +175,32 @@ impl RaftLogStorage<Types> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let saved = self.write(Record::Vote(*vote)).await;
-        saved.map_err(|error| storage_error(ErrorSubject::Vote, ErrorVerb::Write, &error))
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        Ok(self.write(Record::Vote(*vote)).await?)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let demote = |vote: Vote| match self.demoted {
-            Some(number) if vote.leader_id.node_id == number => Vote::new(vote.leader_id.term, number),
-            _ => vote,
-        };
-        Ok(self.memory().vote.map(demote))
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        match self.write(Record::Append(entries)).await {
-            Ok(()) => {
-                callback.log_io_completed(Ok(()));
-                Ok(())
-            }
-            Err(error) => {
-                let failure = storage_error(ErrorSubject::Logs, ErrorVerb::Write, &error);
-                callback.log_io_completed(Err(std::io::Error::other(error)));
-                Err(failure)
-            }
-        }
+        self.write(Record::Append(entries)).await?;
+        callback.io_completed(Ok(()));
+        Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId) -> Result<(), StorageError> {
-        let done = self.write(Record::Truncate(from.index)).await;
-        done.map_err(|error| storage_error(ErrorSubject::Log(from), ErrorVerb::Delete, &error))
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
+        Ok(self.write(Record::Truncate(last_kept.next_index())).await?)
     }
 
     /// Rewrites the journal without the entries up to `upto`.
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let (records, journal) = {
             let mut memory = self.memory();
             memory.apply(&Record::Purge(upto));
             (memory.records(), self.journal.clone())
         };
-        let done = blocking(move || journal.lock().expect("a panic ends the process").rewrite(&records)).await;
-        done.map_err(|error| storage_error(ErrorSubject::Log(upto), ErrorVerb::Delete, &error))
+        Ok(blocking(move || journal.lock().expect("a panic ends the process").rewrite(&records)).await?)
     }
 }

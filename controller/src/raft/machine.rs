@@ -2,29 +2,31 @@
 //! file `snapshot`, as one frame in the journal's format. After a restart, the state is that of the snapshot until the
 //! later log entries are known to be committed.
 use super::journal::{self, DiskError};
-use super::log_store::{blocking, storage_error};
+use super::log_store::blocking;
 use super::notes::{self, Note};
-use super::{Entry, LogId, StorageError, StorageIoError, Types};
+use super::{Entry, LeaderId, LogId, Membership, Types};
 use crate::state::{Outcome, State};
-use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine, Snapshot, SnapshotMeta};
-use openraft::{AnyError, BasicNode, EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, StoredMembership};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Cursor;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 pub(super) const NAME: &str = "snapshot";
 
-type Meta = SnapshotMeta<u64, BasicNode>;
-type Membership = StoredMembership<u64, BasicNode>;
+type Meta = openraft::SnapshotMeta<LeaderId, Membership>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, Applied>;
 
 /// The controller's state, with the id of the last applied log entry.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Applied {
     pub last: Option<LogId>,
-    membership: Membership,
+    membership: StoredMembership,
     /// Former voters. Their ids are never used again, so an outdated configuration cannot give a member another one's
     /// address.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -38,11 +40,27 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    pub(crate) fn membership(&self) -> &Membership {
+    pub(crate) fn membership(&self) -> &StoredMembership {
         &self.membership
     }
 
-    fn change_members(&mut self, new: Membership) {
+    fn apply(&mut self, entry: Entry) -> Outcome {
+        self.last = Some(entry.log_id);
+        match entry.payload {
+            EntryPayload::Blank => Outcome::default(),
+            EntryPayload::Normal(request) => {
+                let outcome = self.state.apply(&request);
+                notes::apply(&mut self.notes, &request, &self.state);
+                outcome
+            }
+            EntryPayload::Membership(members) => {
+                self.change_members(StoredMembership::new(Some(entry.log_id), members));
+                Outcome::default()
+            }
+        }
+    }
+
+    fn change_members(&mut self, new: StoredMembership) {
         let old = std::mem::replace(&mut self.membership, new);
         let is_gone = |number: &u64| self.membership.membership().get_node(number).is_none();
         self.retired.extend(old.voter_ids().filter(is_gone));
@@ -56,6 +74,12 @@ impl Applied {
 struct Saved {
     meta: Meta,
     applied: Applied,
+}
+
+impl Saved {
+    fn into_snapshot(self) -> Snapshot {
+        Snapshot { meta: self.meta, snapshot: self.applied }
+    }
 }
 
 /// A shared handle to the state machine.
@@ -85,11 +109,9 @@ impl Machine {
     }
 
     /// Writes `saved` to the snapshot file, unless the file holds a newer snapshot.
-    #[expect(clippy::result_large_err, reason = "the traits of openraft return this type")]
-    async fn save(&self, saved: Saved) -> Result<(), StorageError> {
+    async fn save(&self, saved: Saved) -> Result<(), DiskError> {
         let (path, on_disk) = (self.path.clone(), self.saved.clone());
-        let meta = saved.meta.clone();
-        let done = blocking(move || {
+        blocking(move || {
             let mut on_disk = on_disk.lock().expect("a panic ends the process");
             if on_disk.as_ref().is_some_and(|old| old.meta.last_log_id > saved.meta.last_log_id) {
                 return Ok(());
@@ -99,9 +121,8 @@ impl Machine {
             journal::replace(&path, &bytes)?;
             *on_disk = Some(saved);
             Ok(())
-        });
-        let subject = ErrorSubject::Snapshot(Some(meta.signature()));
-        done.await.map_err(|error: DiskError| storage_error(subject, ErrorVerb::Write, &error))
+        })
+        .await
     }
 }
 
@@ -114,76 +135,53 @@ pub(super) fn read_snapshot<T: DeserializeOwned>(dir: &Path) -> Result<Option<T>
     serde_json::from_slice(payload).map(Some).map_err(|error| damaged(error.to_string()))
 }
 
-fn encoded(saved: &Saved) -> Snapshot<Types> {
-    let bytes = serde_json::to_vec(&saved.applied).expect("serializable as JSON");
-    Snapshot { meta: saved.meta.clone(), snapshot: Box::new(Cursor::new(bytes)) }
-}
-
 impl RaftSnapshotBuilder<Types> for Machine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
+    type SnapshotData = Applied;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let applied = self.applied().clone();
-        let id = applied.last.map_or("empty".to_owned(), |last| last.to_string());
-        let meta = Meta { last_log_id: applied.last, last_membership: applied.membership.clone(), snapshot_id: id };
+        let meta = Meta { last_log_id: applied.last, last_membership: applied.membership.clone() };
         let saved = Saved { meta, applied };
         self.save(saved.clone()).await?;
-        Ok(encoded(&saved))
+        Ok(saved.into_snapshot())
     }
 }
 
 impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = Applied;
     type SnapshotBuilder = Machine;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let applied = self.applied();
         Ok((applied.last, applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcome>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut applied = self.applied();
-        let mut outcomes = Vec::new();
-        for entry in entries {
-            applied.last = Some(entry.log_id);
-            outcomes.push(match entry.payload {
-                EntryPayload::Blank => Outcome::default(),
-                EntryPayload::Normal(ask) => {
-                    let Applied { state, notes, .. } = &mut *applied;
-                    let outcome = state.apply(&ask);
-                    notes::apply(notes, &ask, state);
-                    outcome
-                }
-                EntryPayload::Membership(members) => {
-                    applied.change_members(StoredMembership::new(Some(entry.log_id), members));
-                    Outcome::default()
-                }
-            });
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcome = self.applied().apply(entry);
+            if let Some(responder) = responder {
+                responder.send(outcome);
+            }
         }
-        Ok(outcomes)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Machine {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<Cursor<Vec<u8>>>) -> Result<(), StorageError> {
-        let applied: Applied = serde_json::from_slice(snapshot.get_ref()).map_err(|error| StorageError::IO {
-            source: StorageIoError::read_snapshot(Some(meta.signature()), AnyError::new(&error)),
-        })?;
+    async fn install_snapshot(&mut self, meta: &Meta, applied: Applied) -> io::Result<()> {
         self.save(Saved { meta: meta.clone(), applied: applied.clone() }).await?;
         *self.applied() = applied;
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let saved = self.saved.clone();
-        Ok(blocking(move || saved.lock().expect("a panic ends the process").as_ref().map(encoded)).await)
+        Ok(blocking(move || saved.lock().expect("a panic ends the process").clone()).await.map(Saved::into_snapshot))
     }
 }
 
@@ -191,14 +189,15 @@ impl RaftStateMachine<Types> for Machine {
 mod tests {
     use super::*;
     use crate::raft::log_store::LogStore;
-    use openraft::testing::{StoreBuilder, Suite};
+    use openraft::StorageError;
+    use openraft::testing::log::{StoreBuilder, Suite};
     use std::fs;
     use tempfile::TempDir;
 
     struct Builder;
 
     impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
-        async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError> {
+        async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
             let dir = TempDir::new().unwrap();
             let log = LogStore::open(dir.path()).expect("a log");
             let machine = Machine::open(dir.path()).expect("a machine");
@@ -207,9 +206,9 @@ mod tests {
     }
 
     /// openraft's own tests of what it expects from a log and a state machine.
-    #[test]
-    fn openraft_storage_suite_passes() {
-        Suite::test_all(Builder).expect("every test of the suite");
+    #[tokio::test]
+    async fn openraft_storage_suite_passes() {
+        Suite::test_all(Builder).await.expect("every test of the suite");
     }
 
     #[test]

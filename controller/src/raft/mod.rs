@@ -2,8 +2,9 @@
 //! peers. openraft implements consensus itself.
 use crate::state::{ChangeRequest, Outcome};
 use openraft::BasicNode;
-use std::io::Cursor;
+use std::fmt;
 
+pub(crate) mod chunks;
 pub(crate) mod integrity;
 pub mod journal;
 pub(crate) mod log_store;
@@ -22,13 +23,18 @@ openraft::declare_raft_types!(
         R = Outcome,
         NodeId = u64,
         Node = BasicNode,
-        SnapshotData = Cursor<Vec<u8>>,
 );
 
-pub(crate) type Raft = openraft::Raft<Types>;
-pub type LogId = openraft::LogId<u64>;
-pub type Entry = openraft::Entry<Types>;
+/// openraft's log lines show the entries.
+impl fmt::Display for ChangeRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+pub(crate) type Raft = openraft::Raft<Types, machine::Machine>;
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
+pub type LogId = openraft::LogId<LeaderId>;
+pub type Entry = openraft::Entry<LeaderId, openraft::EntryPayload<ChangeRequest, Membership>>;
 pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
-pub type Vote = openraft::Vote<u64>;
-pub(crate) type StorageError = openraft::StorageError<u64>;
-pub(crate) type StorageIoError = openraft::StorageIOError<u64>;
+pub type Vote = openraft::Vote<LeaderId>;

@@ -1,21 +1,21 @@
 //! The transport between controllers. openraft's messages travel as JSON bodies of remoting frames on the port that
 //! brokers also use, as Apache's controllers do with their own messages. The request codes are specific to UringMQ, so
 //! other controller implementations reject them as unknown.
+use super::chunks::{self, CHUNK_BYTES, Chunk, Partial, Refusal};
+use super::machine::{Applied, Snapshot};
 use super::pool::Pool;
-use super::{Raft, Types};
+use super::{Raft, Types, Vote};
 use crate::ControllerError;
 use crate::peers::Peers;
-use openraft::BasicNode;
-use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
-};
-use serde::Serialize;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::{BasicNode, OptionalSend};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use uringmq_net::client::Request;
 use uringmq_net::tokio::{Client, connect_peer};
@@ -38,7 +38,7 @@ pub(crate) const ACKNOWLEDGED: i32 = 61_006;
 
 /// The pause between attempts to contact an unreachable peer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
-/// How long a call may take, also after openraft has stopped waiting for it.
+/// How long a call may take, also after its caller has stopped waiting.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
 /// The header that names a Raft message's addressee, so that a message misdirected by a wrong configured address is
@@ -68,20 +68,61 @@ impl<'c> Header<'c> for ToPeer<'c> {
     }
 }
 
+/// The response to `APPEND`. It leaves out the log ids, which the leader knows from its request.
+#[derive(Serialize, Deserialize)]
+enum Appended {
+    Success,
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl Appended {
+    fn of(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(_) => Appended::Success,
+            Err(AppendError::Conflict { .. }) => Appended::Conflict,
+            Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote),
+        }
+    }
+}
+
 /// Passes a peer's Raft message to this node, and returns the response body.
 ///
 /// # Errors
 /// Fails if the request body cannot be parsed.
-pub(crate) async fn receive(raft: &Raft, code: i32, body: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
+pub(crate) async fn receive(
+    raft: &Raft,
+    partial: &Mutex<Partial>,
+    code: i32,
+    body: &[u8],
+) -> Result<Vec<u8>, serde_json::Error> {
     match code {
-        APPEND => serde_json::to_vec(&raft.append_entries(serde_json::from_slice(body)?).await),
+        APPEND => serde_json::to_vec(&raft.append_entries(serde_json::from_slice(body)?).await.map(Appended::of)),
         VOTE => serde_json::to_vec(&raft.vote(serde_json::from_slice(body)?).await),
         ACKNOWLEDGED => {
             let number: u64 = serde_json::from_slice(body)?;
-            let matched = raft.metrics().borrow().replication.as_ref().and_then(|all| *all.get(&number)?);
+            let matched = raft.metrics().borrow_watched().replication.as_ref().and_then(|all| *all.get(&number)?);
             serde_json::to_vec(&matched)
         }
-        _ => serde_json::to_vec(&raft.install_snapshot(serde_json::from_slice(body)?).await),
+        _ => serde_json::to_vec(&receive_chunk(raft, partial, serde_json::from_slice(body)?).await),
+    }
+}
+
+async fn receive_chunk(
+    raft: &Raft,
+    partial: &Mutex<Partial>,
+    chunk: Chunk,
+) -> Result<SnapshotResponse<Types>, RaftError<Types, Refusal>> {
+    let leader_vote = chunk.vote;
+    let own_vote = raft.with_raft_state(|state| *state.vote_ref()).await?;
+    // A former leader must not disturb the transfer of the present one.
+    if leader_vote < own_vote {
+        return Ok(SnapshotResponse::new(own_vote));
+    }
+    let whole = partial.lock().expect("a panic ends the process").add(chunk).map_err(RaftError::APIError)?;
+    match whole {
+        Some(snapshot) => Ok(raft.install_full_snapshot(leader_vote, snapshot).await?),
+        None => Ok(SnapshotResponse::new(own_vote)),
     }
 }
 
@@ -120,7 +161,13 @@ pub(crate) struct PeerClient {
     transport: Arc<Transport>,
 }
 
-type Failed<E> = RPCError<u64, BasicNode, E>;
+/// openraft pauses before each retry only if the error is `Unreachable`.
+fn rpc_error(error: io::Error) -> RPCError<Types> {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => RPCError::Unreachable(Unreachable::new(&error)),
+        _ => RPCError::Network(NetworkError::new(&error)),
+    }
+}
 
 impl PeerClient {
     pub(crate) fn new(target: u64, address: String, group: String, transport: Arc<Transport>) -> Self {
@@ -133,25 +180,34 @@ impl PeerClient {
         Ok(serde_json::from_slice(&self.exchange(&mut client, code, &serde_json::to_vec(request)?).await?)?)
     }
 
-    #[expect(clippy::result_large_err, reason = "the traits of openraft return this type")]
-    async fn ask<Q: Serialize, A: DeserializeOwned, E: std::error::Error + DeserializeOwned>(
-        &mut self,
+    /// Sends one of openraft's requests. openraft would wait for the response without a limit, and meanwhile send this
+    /// peer no further heartbeat.
+    async fn ask<Q: Serialize, A: DeserializeOwned>(
+        &self,
         code: i32,
         request: &Q,
-    ) -> Result<A, Failed<E>> {
-        // openraft backs off before a retry only if the error is `Unreachable`.
-        let lost = |error: io::Error| match error.kind() {
-            io::ErrorKind::ConnectionRefused => Failed::Unreachable(Unreachable::new(&error)),
-            _ => Failed::Network(NetworkError::new(&error)),
-        };
-        let call = async {
-            // Spawn a task, so that the connection returns to the pool even if openraft cancels the call.
-            tokio::spawn(self.clone().call_logged(code, serde_json::to_vec(request)?)).await?
-        };
-        let answer = call.await.map_err(lost)?;
-        let answer: Result<A, E> =
-            serde_json::from_slice(&answer).map_err(|error| lost(io::Error::other(error.to_string())))?;
-        answer.map_err(|error| Failed::RemoteError(RemoteError::new(self.target, error)))
+        option: &RPCOption,
+    ) -> io::Result<A> {
+        // The task outlasts the timeout, so that a connection that opens slowly still reaches the pool.
+        let call = tokio::spawn(self.clone().call_logged(code, serde_json::to_vec(request)?));
+        let body = tokio::time::timeout(option.hard_ttl(), call).await???;
+        let response: Result<A, serde_json::Value> = serde_json::from_slice(&body)?;
+        response.map_err(|refusal| io::Error::new(io::ErrorKind::ConnectionRefused, refusal.to_string()))
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot,
+        option: &RPCOption,
+    ) -> io::Result<SnapshotResponse<Types>> {
+        for chunk in chunks::split(vote, snapshot, CHUNK_BYTES) {
+            let response: SnapshotResponse<Types> = self.ask(SNAPSHOT, &chunk, option).await?;
+            if response.vote > vote {
+                return Ok(response);
+            }
+        }
+        Ok(SnapshotResponse::new(vote))
     }
 
     async fn call_logged(self, code: i32, body: Vec<u8>) -> io::Result<Vec<u8>> {
@@ -193,28 +249,45 @@ impl PeerClient {
     }
 }
 
-impl RaftNetwork<Types> for PeerClient {
+impl RaftNetworkV2<Types> for PeerClient {
+    type SnapshotData = Applied;
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Failed<RaftError<u64>>> {
-        self.ask(APPEND, &rpc).await
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let appended: Appended = self.ask(APPEND, &rpc, &option).await.map_err(rpc_error)?;
+        match (appended, rpc.prev_log_id) {
+            (Appended::Success, _) => Ok(Ok(rpc.last_log_id())),
+            (Appended::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
+            (Appended::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            (Appended::Conflict, None) => Err(rpc_error(io::Error::other("a conflict before the first entry"))),
+        }
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<Types>,
-        _: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, Failed<RaftError<u64, InstallSnapshotError>>> {
-        self.ask(SNAPSHOT, &rpc).await
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, snapshot, &option) => Ok(sent.map_err(rpc_error)?),
+        }
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<u64>, _: RPCOption) -> Result<VoteResponse<u64>, Failed<RaftError<u64>>> {
-        self.ask(VOTE, &rpc).await
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask(VOTE, &rpc, &option).await.map_err(rpc_error)
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY_INTERVAL))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY_INTERVAL)))
     }
 }

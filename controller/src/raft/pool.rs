@@ -1,5 +1,5 @@
-//! Idle connections to the other controllers. openraft makes a new client for each vote and each check of its
-//! leadership, and allows it less time than DNS, TCP and TLS may need.
+//! Idle connections to the other controllers. openraft makes new clients for each campaign and each term, and allows a
+//! call less time than DNS, TCP and TLS may need.
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use tokio::sync::Mutex;

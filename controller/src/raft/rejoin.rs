@@ -73,10 +73,6 @@ impl History {
         both.max_by_key(|(id, _)| *id).map(|(_, members)| members)
     }
 
-    pub(crate) fn has_several_voters(&self) -> bool {
-        self.membership().is_some_and(|members| members.voter_ids().count() > 1)
-    }
-
     /// Whether a leader has written to this log. Entry 0 does not count: it is the initial membership, which each
     /// controller writes itself.
     fn had_leader(&self) -> bool {

@@ -83,7 +83,7 @@ impl Nodes {
     fn survey(&self, number: u64) -> Survey {
         let peers = NODES.into_iter().filter(|peer| *peer != number && self.reaches(number, *peer));
         let peers = peers.map(|peer| (peer, self.outlook(peer))).collect();
-        Survey { number, own: self.outlook(number), peers, voters: vec![NODES.into()] }
+        Survey { number, own: self.outlook(number), peers, voters: vec![NODES.into()], was_voter: true }
     }
 
     /// Whether Raft would give this candidate a second vote.

@@ -181,6 +181,36 @@ fn a_single_controller_grows_once_it_has_an_address() {
     assert!(all.knows(&[1], "early"));
 }
 
+/// Appends a membership with these sets of voters to the log of the stopped controller `n`.
+fn append_membership(all: &Controllers, n: u64, configs: &[&[u64]]) {
+    let (mut journal, found) = Journal::open(&all.nodes[&n].store().join(format!("uringmq-n{n}"))).unwrap();
+    let last_log_id = found.records.iter().rev().find_map(|record| match record {
+        Record::Append(entries) => entries.last().map(|entry| entry.log_id),
+        _ => None,
+    });
+    let mut next_log_id = last_log_id.unwrap();
+    next_log_id.index += 1;
+    let nodes = BTreeMap::from_iter(configs.concat().iter().map(|n| (n.to_string(), json!({"addr": all.addrs[n]}))));
+    let membership = json!({"configs": configs, "nodes": nodes});
+    let record = json!({"Append": [{"log_id": next_log_id, "payload": {"Membership": membership}}]});
+    journal.append(&serde_json::from_str(&record.to_string()).unwrap()).unwrap();
+}
+
+#[test]
+fn a_leader_that_died_while_removing_itself_from_a_pair_passes_that_on() {
+    let mut all = Controllers::new("members-leaving", "");
+    all.start(0, &[0]);
+    apply_id(&mut all.client_of_leader(&[0]), "before", 1, "h:1");
+    all.join(1, &[0], None);
+    (0..2).for_each(|n| all.kill(n));
+    (0..2).for_each(|n| append_membership(&all, n, &[&[0, 1], &[1]]));
+    // n1 cannot win: it needs the vote of n0, whose log is longer.
+    append_membership(&all, 0, &[&[1]]);
+    (0..2).for_each(|n| all.start(n, &[0, 1]));
+    assert!(all.knows(&[1], "before"));
+    assert_eq!(all.members(1), [1]);
+}
+
 #[test]
 fn the_next_leader_completes_an_interrupted_change() {
     let mut all = Controllers::three("members-joint", "");
@@ -190,17 +220,7 @@ fn the_next_leader_completes_an_interrupted_change() {
     // Raft changes its members with two log entries. The first, the joint configuration, has both the old and the new
     // members. Append only that one to the leader's log, as if the leader had died before the second.
     let (stays, goes) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (mut journal, found) = Journal::open(&all.nodes[&leader].store().join(format!("uringmq-n{leader}"))).unwrap();
-    let last_log_id = found.records.iter().rev().find_map(|record| match record {
-        Record::Append(entries) => entries.last().map(|entry| entry.log_id),
-        _ => None,
-    });
-    let mut next_log_id = last_log_id.unwrap();
-    next_log_id.index += 1;
-    let nodes = BTreeMap::from_iter(all.addrs.iter().map(|(n, addr)| (n.to_string(), json!({"addr": addr}))));
-    let joint = json!({"configs": [[0, 1, 2], [leader, stays]], "nodes": nodes});
-    let record = json!({"Append": [{"log_id": next_log_id, "payload": {"Membership": joint}}]});
-    journal.append(&serde_json::from_str(&record.to_string()).unwrap()).unwrap();
+    append_membership(&all, leader, &[&[0, 1, 2], &[leader, stays]]);
 
     for n in [leader, stays] {
         all.start(n, &[0, 1, 2]);
