@@ -33,6 +33,7 @@ mod refusals;
 mod relayout;
 mod restart;
 mod retry;
+mod rocksdb;
 mod sent_again;
 mod servers;
 mod settings;
