@@ -681,4 +681,6 @@ export const FINDINGS = {
     "{} 个保留文件中的消息已丢失，文件名给出了其位点；请重新发送，然后删除 {}",
   "this master will hand over, delete segments early or refuse sends": "此主节点将移交角色、提前删除日志段或拒绝发送",
   "find what is owed": "查找未消费的消息",
+  "add space, or let it delete consumed messages early with cleanFileForciblyEnable=auto":
+    "请扩容，或设置 cleanFileForciblyEnable=auto 以提前删除已消费的消息",
 };

@@ -158,7 +158,13 @@ fn finding(shard: &Shard, forecast: Option<Forecast>, fullest: Volume, largest: 
     let is_short = percent >= u64::from(shard.config().retention_policy().max_used_percent);
     match (forecast, holder) {
         (Some(forecast), holder) if forecast.is_near => {
-            let cause = holder.unwrap_or_else(|| "no topic holds much of it; add space, or remove other files".into());
+            let cause = match &holder {
+                Some(holder) => holder.as_str(),
+                None if shard.config().clean_forcibly == CleanForcibly::Never => {
+                    "add space, or let it delete consumed messages early with cleanFileForciblyEnable=auto"
+                }
+                None => "no topic holds much of it; add space, or remove other files",
+            };
             (Level::Warning, format!("{}; {cause}", show_forecast(forecast)))
         }
         // Without a holder there is nothing to add to `doctor`'s own check of the disk.

@@ -13,7 +13,7 @@ use uringmq_proto::codes::request::GET_TOPIC_STATS_INFO;
 /// The client timeout exceeds any step of the clock.
 const SETTINGS: &str = "shards=2\nmappedFileSizeCommitLog=1048576\ncleanResourceInterval=100\ndeleteWhen=;\n\
     deleteCommitLogFilesInterval=0\ndiskMaxUsedSpaceRatio=95\nchannelExpiredTimeout=36000000000\n\
-    metricsExporterType=PROM";
+    cleanFileForciblyEnable=auto\nmetricsExporterType=PROM";
 const OUTLOOK: &str = "diskOutlook";
 const DAY_S: i64 = 86_400;
 
