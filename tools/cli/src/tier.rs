@@ -153,11 +153,13 @@ fn tiered(cluster: &Cluster, name: Option<&str>) -> Result<Vec<(Broker, TierStat
 /// Returns the masters of the broker groups that have tiered storage. Fails if a group that may have it is missing, or
 /// has no master that responds.
 fn masters(cluster: &Cluster, name: Option<&str>) -> Result<Vec<Broker>> {
+    // List them first, so that a group that vanishes in between is in at least one of the two lists.
+    let brokers = selected(cluster, name);
     let mut gone = cluster.missing_brokers().into_iter().filter(|broker| broker.is_group_gone);
     if let Some(broker) = gone.find(|broker| name.is_none_or(|name| broker.name == name)) {
         return Err(Error::GroupWithoutMaster(broker.name));
     }
-    let brokers = selected(cluster, name)?;
+    let brokers = brokers?;
     let has_master = |name: &str| brokers.iter().any(|broker| broker.name == name && broker.is_master());
     let mut masters = Vec::new();
     for broker in brokers.iter().filter(|broker| broker.is_master() || !has_master(&broker.name)) {
