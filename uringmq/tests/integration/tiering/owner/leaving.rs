@@ -88,7 +88,8 @@ fn a_topic_that_is_recreated_while_the_tier_is_off_keeps_its_new_messages() {
     server.settings = format!("{settings}\ntieredStoreUrl=\n{}", leave(&server));
     server.start_stopped();
     server.client().delete_topic("T");
-    server.client().create_topic_with("T", "1", "+reserve.time=8760");
+    // With a reserve.time, the queue would be read from kept files, and not from the tier.
+    server.client().create_topic("T", 1);
     send(&mut server.client(), "T", 100..103);
     expire_log(&server);
     // A deletion makes the broker forget those that are this old.
