@@ -8,10 +8,13 @@
 //! A failure prints the seed, not the number. For a number below 500,000, the number is the seed modulo 500,000. So
 //! `FROM=21 SEEDS=1 ./test.sh campaign` replays the seed 1000021. `run::run(seed)` in a test replays any seed.
 //!
+//! [`kept`] is a second scenario, for kept files. Its seeds are the runs' numbers.
+//!
 //! Keep a seed that has found a bug as a new `replays_seed` test. Those tests and [`ONCE_FAILED`] all depend on the
 //! order in which a scenario draws its random numbers. If that order changes, they run other scenarios, and may pass
 //! without reaching their bugs.
 mod judge;
+mod kept;
 mod machine;
 mod model;
 mod plan;
@@ -54,7 +57,7 @@ fn seed_of(number: u64) -> u64 {
 }
 
 /// Runs seeds on all cores until they, or the time, are used up.
-fn campaign(seeds: impl Iterator<Item = u64> + Send, time: Option<Duration>) -> Totals {
+fn campaign(seeds: impl Iterator<Item = u64> + Send, time: Option<Duration>, run: fn(u64) -> Totals) -> Totals {
     let seeds = Mutex::new(seeds);
     let began = Instant::now();
     let worker = |first: bool| {
@@ -65,7 +68,7 @@ fn campaign(seeds: impl Iterator<Item = u64> + Send, time: Option<Duration>) -> 
                 return totals;
             }
             let Some(seed) = seeds.lock().unwrap().next() else { return totals };
-            totals.add(run::run(seed));
+            totals.add(run(seed));
             if first && reported.elapsed() >= REPORT_EVERY {
                 reported = Instant::now();
                 println!("after {} s, one core of several: {totals}", began.elapsed().as_secs());
@@ -86,10 +89,18 @@ fn campaign(seeds: impl Iterator<Item = u64> + Send, time: Option<Duration>) -> 
 
 #[test]
 fn no_crash_loses_or_invents_anything() {
-    campaign(ONCE_FAILED.into_iter(), None);
+    campaign(ONCE_FAILED.into_iter(), None, run::run);
     let (from, to, time) = main_seeds();
-    let totals = campaign((from..to).map(seed_of), time);
+    let totals = campaign((from..to).map(seed_of), time, run::run);
     assert!(totals.seeds > 0 && totals.crash_points > 100 * totals.seeds, "{totals}");
+}
+
+#[test]
+fn no_crash_loses_a_kept_message_or_returns_a_released_one() {
+    let (from, to, time) = main_seeds();
+    let totals = campaign(from..to.min(DIRS_SEEDS), time, kept::run);
+    assert!(totals.kept > 0 && totals.releases > 0 && totals.crash_points > 100 * totals.seeds, "{totals}");
+    assert!(totals.merges > 0 || totals.seeds < FIXED, "{totals}");
 }
 
 /// Regression: a damaged queue file marks a message as expired although the log still has it.

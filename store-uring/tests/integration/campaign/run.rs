@@ -29,6 +29,10 @@ pub(crate) struct Totals {
     pub recovery_crash_points: u64,
     pub recoveries: u64,
     pub errors_met: u64,
+    /// Records that were copied to kept files, and the releases and merges of those files.
+    pub kept: u64,
+    pub releases: u64,
+    pub merges: u64,
 }
 
 impl Totals {
@@ -40,6 +44,9 @@ impl Totals {
         self.recovery_crash_points += other.recovery_crash_points;
         self.recoveries += other.recoveries;
         self.errors_met += other.errors_met;
+        self.kept += other.kept;
+        self.releases += other.releases;
+        self.merges += other.merges;
     }
 }
 
@@ -55,7 +62,11 @@ impl fmt::Display for Totals {
             self.recovery_crash_points,
             self.recoveries,
             self.errors_met
-        )
+        )?;
+        if self.kept > 0 {
+            write!(f, "; {} records kept, {} releases, {} merges", self.kept, self.releases, self.merges)?;
+        }
+        Ok(())
     }
 }
 
