@@ -50,7 +50,7 @@ pub use tier::TierConfig;
 pub use uringmq_config::settings::key::Effect;
 pub use uringmq_config::settings::listed::UpdateError;
 pub use uringmq_config::settings::{ConfigError, ConfigValue, ValueSource};
-pub use values::HostPort;
+pub use values::{CleanForcibly, FileReservedTime, HostPort};
 pub use values::{AsyncFlushAck, BrokerRole, CpuSet, FlushDiskType, HostPortError, NamesrvAddrs, RequestMode};
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

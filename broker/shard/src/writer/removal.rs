@@ -93,7 +93,7 @@ async fn release(
         && !shard.stopping.is_closed()
     {
         removal.logged.set(end.0);
-        warn!(%end, %why, "the oldest segment is kept, because messages wait in it");
+        warn!(%end, %why, "the oldest segment is kept");
     }
     Some((vacated.outcome.ok()?, vacated.kept_bytes))
 }
