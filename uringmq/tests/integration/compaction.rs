@@ -197,7 +197,7 @@ fn a_segment_is_not_deleted_while_its_messages_cannot_be_compacted() {
     fs::write(&obstacle, "not a directory").unwrap();
     put_some(&mut client);
     begin_expiry(&mut client);
-    server.await_log("the oldest segment is not deleted");
+    server.await_log("failed to keep the messages that must stay");
     assert_eq!(read(&mut client, 0).len(), 5);
     fs::remove_file(obstacle).unwrap();
     assert!(eventually(|| is_expired(&mut client, &server.store())));

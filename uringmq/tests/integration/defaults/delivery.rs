@@ -13,7 +13,7 @@ const EXPIRING: &str = "mappedFileSizeCommitLog=1048576\ncleanResourceInterval=1
 
 #[test]
 fn a_group_gets_all_that_was_sent_since_its_creation() {
-    let (server, grpc) = serve("defaults-start", EXPIRING, &["t"]);
+    let (server, grpc) = serve("defaults-start", &format!("{EXPIRING}\nfileReservedTime=72"), &["t"]);
     let mut client = server.client();
     client.sent("t", 0, "", b"expired");
     tiering::expire_log(&server);

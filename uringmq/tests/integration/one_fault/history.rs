@@ -154,7 +154,7 @@ fn a_full_disk_of_one_member_costs_no_message() {
 
 #[test]
 fn a_slave_keeps_what_its_full_master_deletes_until_both_are_full() {
-    let pair = filled_pair("history-forced", COUNT, "");
+    let pair = filled_pair("history-forced", COUNT, "cleanFileForciblyEnable=true");
     pair.master.client().update_config(FULL);
     await_first_segment(&pair.master, LAST);
     await_finding(pair.master.addr, "commitLog", "free disk space");
