@@ -63,7 +63,11 @@ fn pops_in_flight_are_refused_until_they_are_exported() {
         assert_refused(&mut unpacked("pops", store), &["kvStore", "in flight: 5.", "exportPopRecord"]);
     }
     let mut server = unpacked("pops", "pops-exported");
-    let popped = opened_in_time(&mut server).pop_all(&Pop::of("T", "g"), 5);
+    let mut client = opened_in_time(&mut server);
+    // Apache's engine has not committed its last batch. With that skipped, only the exported pops bring messages back.
+    assert_eq!(client.committed("g", "T", 0), Some(384));
+    client.commit("g", "T", 0, 405);
+    let popped = client.pop_all(&Pop::of("T", "g"), 5);
     let mut bodies = Vec::from_iter(popped.iter().map(|it| it.body()));
     bodies.sort();
     assert_eq!(bodies, ["400", "401", "402", "403", "404"]);
