@@ -50,8 +50,8 @@ pub use tier::TierConfig;
 pub use uringmq_config::settings::key::Effect;
 pub use uringmq_config::settings::listed::UpdateError;
 pub use uringmq_config::settings::{ConfigError, ConfigValue, ValueSource};
-pub use values::{CleanForcibly, FileReservedTime, HostPort};
 pub use values::{AsyncFlushAck, BrokerRole, CpuSet, FlushDiskType, HostPortError, NamesrvAddrs, RequestMode};
+pub use values::{CleanForcibly, FileReservedTime, HostPort};
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;

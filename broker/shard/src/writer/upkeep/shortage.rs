@@ -32,7 +32,8 @@ impl Shortage {
         }
         let closed_end = now.closed.last().map_or(shard.marks.min(), |(start, _)| *start + now.segment_bytes);
         let measured = shard.run_on(0, move |zero| zero.events().measure_staying(closed_end)).await?;
-        let staying = measured.inspect_err(|error| warn!(%error, "failed to measure what must stay on the disk")).ok()?;
+        let staying =
+            measured.inspect_err(|error| warn!(%error, "failed to measure what must stay on the disk")).ok()?;
         let closed_bytes = now.closed.len() as u64 * now.segment_bytes;
         Some(Shortage { staying, closed_bytes, notable_bytes: now.segment_bytes / 2 })
     }
