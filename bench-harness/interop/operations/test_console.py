@@ -104,9 +104,11 @@ def test_metrics_mqadmin_admin_and_the_console_agree_with_a_known_load(page):
     assert is_rate_of(counts["in"], line[3]) and is_rate_of(counts["out"], line[4]), line
     visit(page, "topics")
     expect(row(page, "Known")).to_be_visible()
-    _, _, stored, sent, in_rate, delivered, out_rate, behind = row(page, "Known").get_by_role("cell").all_inner_texts()
+    _, _, stored, size, _, sent, in_rate, delivered, out_rate, behind = row(page, "Known").get_by_role("cell").all_inner_texts()
     assert [int(stored), int(sent), int(delivered), int(behind)] == [counts["in"], *counts.values()]
     assert is_rate_of(counts["in"], in_rate) and is_rate_of(counts["out"], out_rate)
+    assert sample("uringmq_topic_disk_bytes") == sample("rocketmq_throughput_in_total")
+    assert abs(float(size.removesuffix(" KiB")) * 1024 - sample("uringmq_topic_disk_bytes")) <= 512
 
 
 def test_every_other_page_shows_its_figures(page):

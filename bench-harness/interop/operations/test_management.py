@@ -232,7 +232,7 @@ def test_the_tier_shows_its_size_and_a_deleted_topic(page: Page, secured: Secure
     picture(page, "tier")
     expect_disabled(page, "Undelete")
     visit(page, "topic?name=Orders", secured.console)
-    expect(page.locator("#storage td").last).to_have_text("365 days")
+    expect(page.locator('#storage td[data-heading="Kept in the tier"]')).to_have_text(re.compile("^365 days"))
     visit(page, "tier")
     expect(page.locator("main")).to_contain_text("This broker has no tier.")
 
