@@ -74,15 +74,16 @@ async fn release(
     end: PhyOffset,
     occasion: Occasion,
     manual: bool,
-    may_drop: bool,
+    is_full: bool,
 ) -> Option<(Report, u64)> {
     let removal = &shard.writer().removal;
-    if shard.tier().is_some_and(|tier| !tier.releases(end.0)) && !(may_drop && shard.config().tier_allows_gaps) {
+    if shard.tier().is_some_and(|tier| !tier.releases(end.0)) && !(is_full && shard.config().tier_allows_gaps) {
         debug!(%end, "the oldest segment is kept until the tier has it");
         return None;
     }
     let written = || PhyOffset(shard.marks.written.load(Ordering::Relaxed));
     let may_copy = removal.copying_pays(shard.marks.min(), written()) || manual;
+    let may_drop = is_full && occasion == Occasion::ForcedDeletion;
     let expiring = ExpiringSegment { end, occasion, may_copy, may_drop };
     let vacated = shard.run_on(0, move |zero| zero.events().vacate(expiring)).await?;
     if vacated.copied_bytes > 0 {
@@ -142,8 +143,8 @@ pub(super) async fn remove_oldest(
         let synced = checkpoint::read(&shard.io, &config.store_root).await?.logics_phy;
         let before = keeper.min();
         let segment_end = PhyOffset((before.0 / config.segment_bytes + 1) * config.segment_bytes);
-        // Only the first deletion may drop pending messages. After it, disk usage must be measured again.
-        let may_drop = removed.segments == 0 && deletes_anything && (decision.over || situation.no_space);
+        // Only the first deletion may drop pending messages, or pass the tier. After it, disk usage must be measured again.
+        let is_full = removed.segments == 0 && decision.forced && (decision.over || situation.no_space);
         let mut report = None;
         // A segment that the checkpoint has not passed needs no preparation, because the keeper will not remove it.
         if segment_end <= synced {
@@ -151,7 +152,7 @@ pub(super) async fn remove_oldest(
             if removed.is_withheld || (occasion == Occasion::EarlyDeletion && !early_deletion_pays) {
                 break;
             }
-            let Some((then, kept_bytes)) = release(shard, segment_end, occasion, situation.manual, may_drop).await
+            let Some((then, kept_bytes)) = release(shard, segment_end, occasion, situation.manual, is_full).await
             else {
                 break;
             };
