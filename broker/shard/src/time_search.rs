@@ -69,8 +69,9 @@ async fn tiered_offset(
     if store_time_at(shard, queue, local_min).await?.is_some_and(|first_ms| first_ms < from_ms) {
         return Ok(None);
     }
-    let first =
-        Box::pin(tier.offset_at(queue.id(), from_ms)).await.map_err(tier_failed)?.unwrap_or(local_min).min(local_min);
+    let found = Box::pin(tier.offset_at(queue.id(), from_ms)).await.map_err(tier_failed)?;
+    // The tier may still have dropped messages, which lie below `min`.
+    let first = found.unwrap_or(local_min).min(local_min).max(min);
     Ok(Some(if boundary == Boundary::Lower { first } else { first.saturating_sub(1).max(min) }))
 }
 

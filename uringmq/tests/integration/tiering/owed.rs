@@ -52,6 +52,16 @@ fn a_message_from_a_clock_a_year_ahead_delays_no_expiry() {
 }
 
 #[test]
+fn a_search_by_time_in_the_tier_finds_no_purged_message() {
+    let (server, mut client) = start("dropped-search", "");
+    send(&mut client, "T", 0..3);
+    client.ok(request::PURGE_TOPIC, &[("topic", "T")], b"");
+    send(&mut client, "T", 3..5);
+    leave_only_in_tier(&server, &mut client);
+    assert_eq!(["lower", "upper"].map(|boundary| client.search("T", 0, 0, boundary)), [3, 3]);
+}
+
+#[test]
 fn purged_messages_stay_away_after_an_undelete_or_a_restore_and_leave_the_bucket() {
     let (mut server, mut client) = start("dropped", "");
     client.sent("T", 0, "", SECRET.as_bytes());
