@@ -60,16 +60,17 @@ impl Cluster {
     pub(crate) fn topic_size(&self, broker: &Broker, topic: &str) -> Outcome<Size> {
         let ext = super::no_aliases(vec![("topic", topic.into()), (WITH_USAGE, true.into())]);
         let stats: TopicStatsTable = self.get(&broker.address, request::GET_TOPIC_STATS_INFO, &ext)?;
-        let is_reported = !stats.usage.is_empty();
-        let measured = stats.usage.iter().map(|queue| queue.disk_bytes).sum::<Option<u64>>();
-        let Some(bytes) = measured.filter(|_| is_reported) else {
-            return Ok(Size { is_reported, ..self.estimated_size(broker, topic)? });
+        if stats.usage.is_empty() {
+            return self.estimated_size(broker, topic);
+        }
+        let Some(bytes) = stats.usage.iter().map(|queue| queue.disk_bytes).sum::<Option<u64>>() else {
+            return Ok(Size { is_reported: true, ..self.estimated_size(broker, topic)? });
         };
         Ok(Size {
             messages: stats.offset_table.values().map(|row| row.max_offset - row.min_offset).sum(),
             bytes: Some(bytes as i64),
             is_estimate: false,
-            is_reported,
+            is_reported: true,
             tier_messages: stats.usage.iter().map(|queue| queue.tier_messages).sum(),
             tier_oldest_time: stats.usage.iter().filter_map(|queue| queue.tier_oldest_time).min(),
         })
