@@ -73,6 +73,7 @@ use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
 use uringmq_remoting::connection::Conns;
 use uringmq_remoting::stop::Gate;
 use uringmq_runtime::{spawn_local, timeout};
+use uringmq_store::StoreError;
 use uringmq_store::io::Io as _;
 use uringmq_store::io::turn::AsyncLock;
 
@@ -390,6 +391,19 @@ impl Shard {
             all.extend(self.run_on(to, job).await);
         }
         all
+    }
+
+    /// As [`Shard::run_on_all`], for a job that every shard must do. A failure does not keep the later shards from it.
+    /// Returns the first error, and also fails if a shard has stopped.
+    pub async fn try_run_on_all<T: Send + 'static, Fut: Future<Output = Result<T, StoreError>> + 'static>(
+        self: &Rc<Self>,
+        job: impl Fn(Rc<Shard>) -> Fut + Clone + Send + 'static,
+    ) -> Result<Vec<T>, StoreError> {
+        let results = self.run_on_all(job).await;
+        if results.len() < usize::from(self.shards) {
+            return Err(base::error::stopping());
+        }
+        results.into_iter().collect()
     }
 
     /// As [`Shard::run_on_all`], but no shard's job waits for that of another.

@@ -8,6 +8,7 @@ use send_wrapper::SendWrapper;
 use std::rc::Rc;
 use std::sync::OnceLock;
 use uringmq_broker_rules::placement::ShardId;
+use uringmq_store::StoreError;
 
 /// The instances of one service, by shard. It is made before the shards start, and any thread may hold it.
 pub struct Instances<T: 'static>(&'static [OnceLock<SendWrapper<&'static T>>]);
@@ -85,6 +86,14 @@ impl<T> Sharded<T> {
     ) -> impl Future<Output = Vec<R>> {
         let instances = self.instances;
         self.shard.run_on_all(move |shard| job(instances.on(&shard)))
+    }
+
+    pub fn try_run_on_all<R: Send + 'static, Fut: Future<Output = Result<R, StoreError>> + 'static>(
+        &self,
+        job: impl Fn(&'static T) -> Fut + Clone + Send + 'static,
+    ) -> impl Future<Output = Result<Vec<R>, StoreError>> {
+        let instances = self.instances;
+        self.shard.try_run_on_all(move |shard| job(instances.on(&shard)))
     }
 
     pub fn run_on_all_at_once<R: Send + 'static, Fut: Future<Output = R> + 'static>(

@@ -17,7 +17,6 @@ use uringmq_broker_rules::metadata::snapshot::Topic;
 pub(crate) use uringmq_broker_rules::retention::Reason;
 use uringmq_broker_rules::retention::{Claim, Claims, Occasion};
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::keeping::first_young;
 use uringmq_broker_shard::queue_info::first_from;
@@ -38,14 +37,6 @@ pub(crate) struct Survey {
 pub(crate) async fn survey(pop: &Pop) -> Result<Arc<Survey>, StoreError> {
     let shard = &pop.shard;
     Ok(Arc::new(Survey { readers: Readers::gather(shard).await?, dead_letters: DeadLetters::gather(shard).await? }))
-}
-
-/// The results of a job that each shard had to do.
-pub(crate) fn of_all_shards<T>(shard: &Shard, results: Vec<Result<T, StoreError>>) -> Result<Vec<T>, StoreError> {
-    if results.len() < usize::from(shard.shards) {
-        return Err(stopping());
-    }
-    results.into_iter().collect()
 }
 
 impl Survey {
@@ -97,7 +88,6 @@ pub(crate) async fn stay_of(
     let shard = &pop.shard;
     let mut stay = Stay { claim: None, pinned_from: NOTHING, owed_from: NOTHING };
     let Some(topic) = shard.topics.borrow().by_id(queue.key.topic).cloned() else { return Ok(stay) };
-    shard.queues.follow_cleanup_policy(queue, &topic);
     if queue.kept_offsets().is_some() {
         // Without its configuration, a topic's reserve is unknown.
         let is_unknown = shard.topic(&topic.name).is_none() && !names::is_light_queue(&topic.name);
@@ -150,8 +140,8 @@ pub(crate) async fn first_owed(pop: &'static Pop) -> Result<HashMap<QueueKey, u6
         return Ok(HashMap::new());
     }
     let survey = survey(pop).await?;
-    let found = pop.shards.run_on_all(move |pop| first_owed_own(pop, survey.clone())).await;
-    Ok(of_all_shards(&pop.shard, found)?.into_iter().flatten().collect())
+    let found = pop.shards.try_run_on_all(move |pop| first_owed_own(pop, survey.clone())).await?;
+    Ok(found.into_iter().flatten().collect())
 }
 
 async fn first_owed_own(pop: &Pop, survey: Arc<Survey>) -> Result<Vec<(QueueKey, u64)>, StoreError> {
@@ -186,9 +176,9 @@ pub(crate) async fn holders(pop: &'static Pop) -> Result<Vec<Holder>, StoreError
 /// As [`holders`], without the messages from the log offset `below` on.
 pub(crate) async fn held_below(pop: &Pop, below: PhyOffset) -> Result<Vec<Holder>, StoreError> {
     let survey = survey(pop).await?;
-    let found = pop.shards.run_on_all(move |pop| held_on(pop, survey.clone(), below)).await;
+    let found = pop.shards.try_run_on_all(move |pop| held_on(pop, survey.clone(), below)).await?;
     let mut sums = HashMap::new();
-    for (index, held) in of_all_shards(&pop.shard, found)?.into_iter().flatten().enumerate() {
+    for (index, held) in found.into_iter().flatten().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         let key = (held.topic.clone(), held.reason.clone());
         let (bytes, logged_bytes) = (held.bytes, held.logged_bytes);

@@ -46,8 +46,8 @@ pub(super) async fn move_out(services: &Services, segment: ExpiringSegment) -> R
     let following = kept::ask_master(services.repair).await.ok_or(NotMoved::MasterUnknown)?;
     let survey = owed::survey(services.pop).await?;
     let round = Arc::new(Round { survey, following, occasion: segment.occasion, below: segment.end });
-    let moved = services.pop.shards.run_on_all(move |pop| move_out_own(pop, round.clone())).await;
-    let bytes = owed::of_all_shards(&services.shard, moved)?.into_iter().sum();
+    let moved = services.pop.shards.try_run_on_all(move |pop| move_out_own(pop, round.clone())).await?;
+    let bytes = moved.into_iter().sum();
     kept_list::save(&services.shard).await?;
     if bytes > 0 {
         info!(bytes, "moved the messages that must stay out of the oldest segment");
@@ -111,8 +111,7 @@ async fn review(services: &Services) -> Result<(), StoreError> {
     }
     let survey = owed::survey(services.pop).await?;
     let round = Arc::new(Round { survey, following, occasion: Occasion::Review, below: PhyOffset(0) });
-    let reviewed = services.pop.shards.run_on_all(move |pop| review_own(pop, round.clone())).await;
-    owed::of_all_shards(shard, reviewed)?;
+    services.pop.shards.try_run_on_all(move |pop| review_own(pop, round.clone())).await?;
     kept_list::save(shard).await
 }
 

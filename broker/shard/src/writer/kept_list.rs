@@ -3,7 +3,6 @@
 //!
 //! A compaction topic needs no entry, because its configuration says that it has files.
 use crate::Shard;
-use crate::base::error::stopping;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_proto::store_files::KEPT_LIST;
@@ -18,19 +17,15 @@ pub(super) async fn load(shard: &Shard) -> Result<Listed, StoreError> {
     Ok(KEPT_LIST.load(&shard.io, &shard.config().store_root).await?.unwrap_or_default())
 }
 
-/// Saves the list if it has changed. Call before a segment is deleted, and after a release.
+/// Saves the list if it has changed. Call before a segment is deleted, after a release, and before an undelete.
 pub async fn save(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let _turn = shard.checkpoint_turn.take().await;
     let list_own = |owner: Rc<Shard>| async move {
         let queues = owner.queues.all_with_kept_files().into_iter();
         let with_messages = queues.filter(|queue| !queue.compacts() && queue.kept_offsets().is_some());
-        Listed::from_iter(with_messages.map(|queue| (queue.topic.name.clone(), queue.key.queue)))
+        Ok(Listed::from_iter(with_messages.map(|queue| (queue.topic.name.clone(), queue.key.queue))))
     };
-    let parts = shard.run_on_all(list_own).await;
-    if parts.len() < usize::from(shard.shards) {
-        return Err(stopping());
-    }
-    let mut listed = parts.concat();
+    let mut listed = shard.try_run_on_all(list_own).await?.concat();
     listed.sort_unstable();
     if listed == load(shard).await? {
         return Ok(());

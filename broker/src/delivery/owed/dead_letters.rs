@@ -1,6 +1,5 @@
 //! Finds the first dead letter of each queue that no redrive has marked, and the marks that must stay with the letters.
 //! It reads only this broker's disk, which has all letters that are owed, and so all their marks.
-use super::of_all_shards;
 use crate::delivery::redriven::{self, Letters};
 use hashbrown::HashMap;
 use std::rc::Rc;
@@ -30,7 +29,7 @@ struct Waiting {
 impl DeadLetters {
     pub(super) async fn gather(shard: &Rc<Shard>) -> Result<Self, StoreError> {
         let Some(marks) = queue_key(shard, names::REDRIVEN_TOPIC, 0) else { return Ok(DeadLetters::default()) };
-        let by_tag = of_all_shards(shard, shard.run_on_all(waiting_on).await)?.into_iter().flatten().collect();
+        let by_tag = shard.try_run_on_all(waiting_on).await?.into_iter().flatten().collect();
         shard.run_on(shard.owner(marks), move |owner| apply_marks(owner, marks, by_tag)).await.ok_or_else(stopping)?
     }
 

@@ -3,7 +3,7 @@
 //! A group reads a topic if it has an offset in any of its queues, because it may get the others at any time. It also
 //! reads its own retry topic, a recreated topic that it consumed before, and all lite topics of the parent that it is bound
 //! to, because its subscriptions are unknown while it is away.
-use super::{HOUR_MS, of_all_shards};
+use super::HOUR_MS;
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(super) struct Readers {
 impl Readers {
     pub(super) async fn gather(shard: &Rc<Shard>) -> Result<Self, StoreError> {
         let mut readers = Readers::default();
-        let found = of_all_shards(shard, shard.run_on_all(with_offsets).await)?;
+        let found = shard.try_run_on_all(with_offsets).await?;
         for (index, (topic, group)) in found.into_iter().flatten().enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
             readers.by_topic.entry(topic).or_default().insert(group);

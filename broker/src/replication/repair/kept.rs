@@ -10,7 +10,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{debug, info};
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::queue_entry::QueueType;
@@ -55,10 +54,7 @@ impl Following {
 /// Answers `LIST_KEPT`.
 pub(crate) async fn list(shard: &Rc<Shard>, asked: &Asked) -> Result<Vec<Row>, StoreError> {
     let after = asked.after.clone();
-    let pages = shard.run_on_all(move |owner| list_own(owner, after.clone())).await;
-    if pages.len() < usize::from(shard.shards) {
-        return Err(stopping());
-    }
+    let pages = shard.try_run_on_all(move |owner| list_own(owner, after.clone())).await?;
     Ok(first_page(pages.concat()))
 }
 
@@ -68,7 +64,7 @@ fn first_page(mut rows: Vec<Row>) -> Vec<Row> {
     rows
 }
 
-async fn list_own(owner: Rc<Shard>, after: Option<(Arc<str>, u32)>) -> Vec<Row> {
+async fn list_own(owner: Rc<Shard>, after: Option<(Arc<str>, u32)>) -> Result<Vec<Row>, StoreError> {
     let mut rows = Vec::new();
     for (index, queue) in owner.queues.all_with_kept_files().into_iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
@@ -84,7 +80,7 @@ async fn list_own(owner: Rc<Shard>, after: Option<(Arc<str>, u32)>) -> Vec<Row> 
             rows = first_page(rows);
         }
     }
-    rows
+    Ok(rows)
 }
 
 /// Asks what this broker's master keeps. Returns `None` if it has one that cannot be asked now.
@@ -145,11 +141,8 @@ pub(crate) async fn request_missing_if_settled(repair: &Repair, following: &Foll
 /// Marks the messages as missing that the master must keep and this slave lacks. Returns whether it has them all.
 pub(crate) async fn request_missing(repair: &Repair, following: &Following) -> Result<bool, StoreError> {
     let following = following.clone();
-    let outcomes = repair.shard.run_on_all(move |owner| request_own(owner, following.clone())).await;
-    if outcomes.len() < usize::from(repair.shard.shards) {
-        return Err(stopping());
-    }
-    outcomes.into_iter().try_fold(true, |has_all, has_own| Ok(has_own? && has_all))
+    let have_all = repair.shard.try_run_on_all(move |owner| request_own(owner, following.clone())).await?;
+    Ok(!have_all.contains(&false))
 }
 
 async fn request_own(owner: Rc<Shard>, following: Following) -> Result<bool, StoreError> {

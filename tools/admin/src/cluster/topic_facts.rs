@@ -47,24 +47,22 @@ pub(crate) struct Producer {
 /// Producers by host and client id.
 pub(crate) type Producers = BTreeMap<(IpAddr, Option<String>), Producer>;
 
-impl Cluster {
-    /// Returns the id and the offsets of each queue that has messages, the most recently written first.
-    fn filled_queues(&self, broker: &Broker, topic: &str) -> Outcome<Vec<(i32, Range<i64>)>> {
-        let ext = super::no_aliases(vec![("topic", topic.into())]);
-        let stats: TopicStatsTable = self.get(&broker.address, request::GET_TOPIC_STATS_INFO, &ext)?;
-        let mut rows = Vec::from_iter(stats.offset_table.iter().filter(|(_, row)| row.min_offset < row.max_offset));
-        rows.sort_by_key(|(_, row)| Reverse(row.last_update_timestamp));
-        Ok(rows.into_iter().map(|(queue, row)| (queue.queue_id, row.min_offset..row.max_offset)).collect())
-    }
+/// Returns the id and the offsets of each queue that has messages, the most recently written first.
+fn filled_queues(stats: &TopicStatsTable) -> Vec<(i32, Range<i64>)> {
+    let mut rows = Vec::from_iter(stats.offset_table.iter().filter(|(_, row)| row.min_offset < row.max_offset));
+    rows.sort_by_key(|(_, row)| Reverse(row.last_update_timestamp));
+    rows.into_iter().map(|(queue, row)| (queue.queue_id, row.min_offset..row.max_offset)).collect()
+}
 
+impl Cluster {
     pub(crate) fn topic_size(&self, broker: &Broker, topic: &str) -> Outcome<Size> {
         let ext = super::no_aliases(vec![("topic", topic.into()), (WITH_USAGE, true.into())]);
         let stats: TopicStatsTable = self.get(&broker.address, request::GET_TOPIC_STATS_INFO, &ext)?;
         if stats.usage.is_empty() {
-            return self.estimated_size(broker, topic);
+            return self.estimated_size(broker, topic, &stats);
         }
         let Some(bytes) = stats.usage.iter().map(|queue| queue.disk_bytes).sum::<Option<u64>>() else {
-            return Ok(Size { is_reported: true, ..self.estimated_size(broker, topic)? });
+            return Ok(Size { is_reported: true, ..self.estimated_size(broker, topic, &stats)? });
         };
         Ok(Size {
             messages: stats.offset_table.values().map(|row| row.max_offset - row.min_offset).sum(),
@@ -77,8 +75,8 @@ impl Cluster {
     }
 
     /// Extrapolates from the newest consume queue entries, and reads no message.
-    fn estimated_size(&self, broker: &Broker, topic: &str) -> Outcome<Size> {
-        let mut queues = self.filled_queues(broker, topic)?;
+    fn estimated_size(&self, broker: &Broker, topic: &str, stats: &TopicStatsTable) -> Outcome<Size> {
+        let mut queues = filled_queues(stats);
         queues.sort_by_key(|(_, offsets)| Reverse(offsets.end - offsets.start));
         let messages: i64 = queues.iter().map(|(_, offsets)| offsets.end - offsets.start).sum();
         let mut sampled = 0;
@@ -112,8 +110,10 @@ impl Cluster {
 
     /// Adds the senders of the newest messages on one broker. A sender that is still connected is found by its address.
     pub(crate) fn add_producers(&self, broker: &Broker, topic: &str, all: &mut Producers) -> Outcome<()> {
+        let ext = super::no_aliases(vec![("topic", topic.into())]);
+        let stats: TopicStatsTable = self.get(&broker.address, request::GET_TOPIC_STATS_INFO, &ext)?;
         let mut sent = Vec::new();
-        for (queue, offsets) in self.filled_queues(broker, topic)?.into_iter().take(QUEUES_MAX) {
+        for (queue, offsets) in filled_queues(&stats).into_iter().take(QUEUES_MAX) {
             let mut next = offsets.start.max(offsets.end - i64::from(PULLED_MAX));
             while next < offsets.end {
                 let pulled = self.pull_any(broker, (topic, queue), next, PULLED_MAX)?;
