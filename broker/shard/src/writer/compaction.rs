@@ -5,6 +5,7 @@ use crate::Shard;
 use crate::base::error::stopping;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 use tracing::{error, info, warn};
 use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{QueueKey, QueueOffset};
@@ -37,25 +38,24 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
             taken.await.ok_or_else(stopping)??;
         }
     }
-    for key in kept_list::load(shard).await?.into_iter().filter_map(|(name, id)| key_of(&name, id)) {
-        let expect_files = move |owner: Rc<Shard>| async move {
-            if let Some(queue) = owner.queues.get(key) {
-                owner.queues.kept_files(&queue);
-            }
-        };
-        shard.run_on(shard.owner(key), expect_files).await;
-    }
-    shard.run_on_all(|owner| async move { find_damage(&owner) }).await;
+    let listed = kept_list::load(shard).await?.into_iter().filter_map(|(name, id)| key_of(&name, id));
+    let listed: Arc<[QueueKey]> = listed.collect();
+    shard.run_on_all(move |owner| find_damage(owner, listed.clone())).await;
     Ok(())
 }
 
 /// Reports damaged files, and missing ones: a queue's files cover every offset that has left the commit log.
-fn find_damage(shard: &Shard) {
+///
+/// A directory without files proves no loss, because a kill or a full disk can interrupt the first one.
+async fn find_damage(shard: Rc<Shard>, listed: Arc<[QueueKey]>) {
+    let mut expected = shard.queues.all_with_kept_files();
+    expected.retain(|queue| queue.compacts() || queue.kept().and_then(KeptFiles::start).is_some());
+    expected.extend(listed.iter().filter_map(|key| shard.queues.get(*key)));
+    for queue in expected {
+        shard.queues.kept_files(&queue).expect_all_below(queue.cq.min().0);
+    }
     for queue in shard.queues.all_with_kept_files() {
-        if let Some(compacted) = queue.kept() {
-            compacted.expect_all_below(queue.cq.min().0);
-            shard.report_compacted(&queue);
-        }
+        shard.report_compacted(&queue);
     }
 }
 

@@ -10,6 +10,7 @@ use tracing::warn;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::queue_info::entry_at;
+use uringmq_broker_shard::writer::kept_list;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_store::StoreError;
 
@@ -40,6 +41,10 @@ pub(crate) async fn continue_queues(repair: &Repair, name: &str) -> Result<(), S
     }
     shard.barrier().await;
     let Some(topic) = shard.topics.borrow().stored(name).map(|topic| topic.id) else { return Ok(()) };
+    // The list may still name the kept files of the deleted topic, which a start would then take for lost.
+    if let Err(error) = kept_list::save(shard).await {
+        warn!(%error, "failed to save the list of kept files");
+    }
     let from = PhyOffset(undeleted.from);
     let mut is_rebuilding = false;
     for &(queue, end) in &undeleted.ends {
