@@ -44,8 +44,6 @@ const ANSWER_BYTES_MAX: usize = 12 << 20;
 const INDEX_STEP_MS: i64 = 1000;
 /// The maximum number of entries that one `QUERY_CONSUME_QUEUE` returns.
 const ENTRIES_MAX: u64 = 1000;
-/// The lowest protocol version that a UringMQ replica sends. `view_message` uses it to tell replicas from old clients.
-const REPLICA_VERSION_MIN: i32 = 513;
 
 /// Handles `VIEW_MESSAGE_BY_ID` on the connection's shard. The commit log has no index of record boundaries, so the
 /// record's own physical offset must match the requested offset.
@@ -53,10 +51,10 @@ pub(crate) async fn view_message(services: &Services, req: &Request<'_>) -> Resu
     let shard = &services.shard;
     let h = ViewMessage::decode(req.cmd)?;
     let _reserved = shard.reserve_response(req.origin, shard.config().message_bytes_max).await?;
-    // Replicas compare their logs with this request, so they must also see the records of deleted topics. A replica is
-    // recognized by a recent protocol version without the `topic` field, which recent clients send.
-    let is_replica = req.cmd.ext.get("topic").is_none() && req.origin.version >= REPLICA_VERSION_MIN;
-    let mut found = if is_replica && h.offset >= shard.marks.min().0 as i64 {
+    // Replicas compare their logs with this request, so they must also see dropped records and those of deleted topics.
+    // They name no topic, and send `GET_GROUP_IDENTITY` before they take a record for absent.
+    let compares_logs = h.topic.is_none() && shard.conns.get(req.origin.conn).is_some_and(|conn| conn.is_of_replica());
+    let mut found = if compares_logs && h.offset >= shard.marks.min().0 as i64 {
         read_for(services, &req.sender(), h.offset).await?
     } else {
         look_up(services, &req.sender(), h.offset).await?

@@ -105,8 +105,8 @@ impl<'a> MasterLogClient<'a> {
         if let Some(theirs) = self.record_at(at).await? {
             return Ok(theirs == ours);
         }
-        // To a user who is not a super user, a UringMQ broker reports the records that are in no queue as absent, such
-        // as those of the state log. The second read covers rights that were granted just now.
+        // A UringMQ broker shows all its records only to a super user, and only on a connection that has passed the
+        // request below. To others, those of the state log, dropped ones and those of deleted topics are absent.
         self.check_super_user().await?;
         Ok(self.record_at(at).await?.is_some_and(|theirs| theirs == ours))
     }

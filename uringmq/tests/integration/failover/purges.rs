@@ -1,5 +1,6 @@
 //! What a master has dropped stays dropped on its slave, and the next master goes on applying the limits.
 use super::TOPIC;
+use crate::common::Pair;
 use crate::common::group::Group;
 use crate::limits::topics::{by_key, purge, put, readable};
 use uringmq_kit::eventually;
@@ -27,4 +28,19 @@ fn a_purge_and_a_limit_hold_after_a_failover() {
     group.in_sync(&[1, 2]);
     assert!(eventually(|| by_key(&mut group.brokers[0].client(), TOPIC) == ["two"]));
     group.no_panic();
+}
+
+/// Without the state log, a message is the last record, by which the slave compares its log.
+#[test]
+fn a_slave_whose_last_record_was_dropped_still_agrees_with_its_master() {
+    let mut pair = Pair::start("pair-purge", "replicateState=false", "");
+    let mut master = pair.master.client_with_topic(TOPIC, 1);
+    put(&mut master, TOPIC, 0, "purged");
+    assert!(eventually(|| by_key(&mut pair.slave.client(), TOPIC) == ["purged"]));
+    assert!(pair.slave.stop().success());
+    assert_eq!(purge(&mut master, TOPIC, &[]).0, 1);
+    put(&mut master, TOPIC, 0, "later");
+    pair.slave.start();
+    assert!(eventually(|| by_key(&mut pair.slave.client(), TOPIC) == ["later"]), "{}", pair.slave.log());
+    assert!(!pair.slave.log().contains("diverged") && !pair.slave.store().join("cut").exists());
 }

@@ -40,10 +40,10 @@ fn queries_find_no_message_of_a_deleted_topic() {
     client.delete_topic("T");
     assert_eq!(found(&mut client, &old), [false; 3]);
     // Neither a 4.9 client nor a replica names the topic. A replica compares logs, and needs every record.
-    let codes = [Some(401), None].map(|version| {
-        client.version = version;
-        client.call(request::VIEW_MESSAGE_BY_ID, &[("offset", &old.phy_offset.to_string())], b"").code
-    });
+    let mut replica = server.client();
+    replica.ok(request::GET_GROUP_IDENTITY, &[], b"");
+    let codes = [&mut client, &mut replica]
+        .map(|peer| peer.call(request::VIEW_MESSAGE_BY_ID, &[("offset", &old.phy_offset.to_string())], b"").code);
     assert_eq!(codes, [response::SYSTEM_ERROR, response::SUCCESS]);
     let new = send_keyed(&mut client, "new");
     let check = |mut client: Client| {

@@ -55,6 +55,8 @@ fn ask(client: &mut Client, request: &Request, half_at: &str) -> uringmq_proto::
 
 /// The topic of each record in the commit log, except for the state log, which the broker may append to at any time.
 fn logged_topics(root: &mut Client) -> Vec<String> {
+    // Only a replica gets the records of deleted topics.
+    root.ok(request::GET_GROUP_IDENTITY, &[], b"");
     let end: i64 = root.statistic("commitLogMaxOffset");
     let mut topics = Vec::new();
     let mut at = 0;

@@ -1,5 +1,6 @@
 //! The admin client of the model rig: changes topics, groups and offsets, and reads queues without acting as a
 //! consumer.
+use super::consumer::RETRY_MS;
 use super::link::{Link, field, records};
 use super::{id_in, invalid, lite_topic, unique_key};
 use crate::model::ops::{Attribute, Group, Mode, Offsets, QUEUES_MAX, Storage, Topic};
@@ -11,7 +12,7 @@ use uringmq_bench::support::error::BenchError;
 use uringmq_bench::support::peer::PullRequest;
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::command::Value;
+use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::headers::admin::{DeleteSubscriptionGroup, QueryMessage, ResetConsumerOffset};
 use uringmq_proto::headers::offset::QueryConsumerOffset;
 use uringmq_proto::headers::topic::{CreateTopic, QueryConsumeQueue};
@@ -110,6 +111,8 @@ impl Admin {
     /// Only a group that `may_disagree` serves members with different subscriptions.
     pub(crate) fn put_group(&mut self, group: Group, mode: Mode, may_disagree: bool) -> Result<(), BenchError> {
         let mut config = json!({"groupName": group.name(), "retryMaxTimes": RETRIES_MAX});
+        // The gateway gives a push consumer's failure this pause, whatever the consumer asks for.
+        config["groupRetryPolicy"] = json!({"type": "CUSTOMIZED", "customizedRetryPolicy": {"next": [RETRY_MS]}});
         config["consumeMessageOrderly"] = mode.is_ordered().into();
         if mode == Mode::Lite {
             config["attributes"]["+lite.bind.topic"] = Topic::Chat.name().into();
@@ -167,7 +170,7 @@ impl Admin {
         let header = QueryConsumeQueue { topic, queue_id: *id, index: offset as i64, count: 1, consumer_group: None };
         let entries: Json = self.query(request::QUERY_CONSUME_QUEUE, &header.ext())?;
         let log_offset = entries["queueData"][0]["physicOffset"].as_u64().ok_or_else(missing)?;
-        let viewed = self.0.succeed(request::VIEW_MESSAGE_BY_ID, &[("offset", log_offset.into())], b"")?;
+        let viewed = self.stored_record(log_offset)?;
         entry_of(records(&viewed.body)?.first().ok_or_else(missing)?)
     }
 
@@ -217,8 +220,14 @@ impl Admin {
         Ok(field(&self.0.succeed(request::SEARCH_OFFSET_BY_TIMESTAMP, &ext, b"")?, "offset")? as u64)
     }
 
+    /// Reads a record as a replica does, which also gets a dropped one.
+    fn stored_record(&mut self, log_offset: u64) -> Result<OwnedCommand, BenchError> {
+        self.0.call(request::GET_GROUP_IDENTITY, &[], b"")?;
+        self.0.succeed(request::VIEW_MESSAGE_BY_ID, &[("offset", log_offset.into())], b"")
+    }
+
     pub(crate) fn properties_at(&mut self, log_offset: u64) -> Result<String, BenchError> {
-        let viewed = self.0.succeed(request::VIEW_MESSAGE_BY_ID, &[("offset", log_offset.into())], b"")?;
+        let viewed = self.stored_record(log_offset)?;
         let found = records(&viewed.body)?.first().map(|record| record.properties.to_owned());
         found.ok_or_else(|| invalid("reading a message", format!("there is none at {log_offset}")))
     }

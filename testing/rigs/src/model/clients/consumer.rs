@@ -17,7 +17,7 @@ use uringmq_proto::receipt::{self, Receipt};
 /// How long a pop waits for messages.
 pub(super) const POLL_MS: i64 = 10;
 /// The first delay of the default retry policy.
-const RETRY_MS: i64 = 1000;
+pub(super) const RETRY_MS: i64 = 1000;
 
 /// What a consumer tells the broker about itself, from its start to its end.
 pub(crate) struct Profile {
