@@ -45,6 +45,13 @@ pub(crate) struct Line<'a> {
     body: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     body_base64: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    dropped: bool,
+}
+
+/// The line of a record that a limit or a purge has dropped. It has no properties and no body.
+pub(crate) fn dropped_line<'a>(record: &Record<'a>) -> Line<'a> {
+    Line { properties: BTreeMap::new(), dropped: true, ..line(record, Body::None) }
 }
 
 pub(crate) fn line<'a>(record: &Record<'a>, body: Body) -> Line<'a> {
@@ -71,5 +78,6 @@ pub(crate) fn line<'a>(record: &Record<'a>, body: Body) -> Line<'a> {
         body_bytes: record.body.len(),
         body: text,
         body_base64: (body != Body::None && text.is_none()).then(|| BASE64_STANDARD.encode(record.body)),
+        dropped: false,
     }
 }

@@ -5,7 +5,7 @@ use crate::common::files::{files_in, flip};
 use crate::common::keeping::{
     SETTINGS, assert_has, assert_numbered, await_deletion, close_segment, consume_to, expire, send_numbered,
 };
-use crate::common::tool::{self, Run, admin};
+use crate::common::tool::{self, Ran, Run, admin};
 use crate::common::{End, Server, clock};
 use uringmq_kit::{Client, Clock, Pop, Pull, props, stays, wait_for};
 
@@ -25,6 +25,10 @@ fn expire_after(client: &mut Client, clock: &Clock, days: i64) {
     clock.elapse(days * DAY_S).unwrap();
     client.update_config(&format!("deleteWhen={}", Vec::from_iter((0..24).map(|hour| hour.to_string())).join(";")));
     await_deletion(client, end);
+}
+
+fn check(server: &Server) -> Ran {
+    tool::command("store check store -c broker.conf").current_dir(&server.dir).run()
 }
 
 fn await_first(client: &mut Client, topic: &str, offset: i64) {
@@ -60,7 +64,7 @@ fn the_backlog_of_a_group_that_is_away_for_four_days_stays_and_consumed_messages
     clock.elapse(8 * DAY_S).unwrap();
     await_first(&mut client, "T", 52);
     End::Stopped.apply(&mut server);
-    tool::command("store check store -c broker.conf").current_dir(&server.dir).run().succeeds();
+    check(&server).succeeds();
 }
 
 #[test]
@@ -182,6 +186,7 @@ fn a_flipped_bit_in_a_kept_file_is_repaired_and_lost_files_are_reported() {
     let files = files_in(&server.store().join("compacted/T/0"));
     flip(&files[1], 100, 4);
     std::fs::remove_file(&files[0]).unwrap();
+    assert!(check(&server).stdout.contains("compacted/T/0 byte 0: the file with the queue offsets 0 to 2 is missing"));
     let mut client = server.resume();
     server.await_log("messages were lost from 1 compacted files");
     let pull = Pull::at("T", 0, 3).now();
@@ -191,6 +196,24 @@ fn a_flipped_bit_in_a_kept_file_is_repaired_and_lost_files_are_reported() {
 
     End::Stopped.apply(&mut server);
     std::fs::remove_dir_all(server.store().join("compacted")).unwrap();
+    let checked = check(&server);
+    assert!(checked.code == Some(1) && checked.stdout.contains("queue offsets 0 to 5 is missing"), "{checked:?}");
     server.start_stopped();
     server.await_log("offsets 0..6 of T/0 is damaged or missing");
+}
+
+#[test]
+fn a_kill_before_the_first_kept_file_of_a_queue_is_no_loss() {
+    let (mut server, _clock, mut client) = start("unfinished", "");
+    send_numbered(&mut client, "T", 0..3, 10);
+    expire(&mut client);
+    send_numbered(&mut client, "T", 3..6, 10);
+    consume_to(&mut client, "g", "T", 3);
+    End::Stopped.apply(&mut server);
+    std::fs::create_dir_all(server.store().join("compacted/T/0")).unwrap();
+    check(&server).succeeds();
+    let mut client = server.resume();
+    expire(&mut client);
+    assert_has(&mut client, "T", 3..6);
+    assert!(!server.log().contains("is damaged or missing"));
 }

@@ -5,7 +5,7 @@ pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const MESSAGE_TYPE: &str = "message.type";
 
 /// Whether this is a compaction topic: each of its queues keeps the newest message of each key.
-pub(super) fn is_compacted(config: &TopicConfig) -> bool {
+pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
     config.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy == "COMPACTION")
 }
 

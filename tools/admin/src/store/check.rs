@@ -114,9 +114,9 @@ fn check(store: &LockedStore) -> Result<Report, ToolError> {
     }
     report.end_offset = walk.at();
     drop(bar);
-    queues.finish(walk.at(), &mut report)?;
+    let log_starts = queues.finish(walk.at(), &mut report)?;
     index.finish(&mut report)?;
-    compacted::check(&store.root, &mut report)?;
+    compacted::check(&store.root, &log_starts, &mut report)?;
     check_checkpoint(&stop.checkpoint, is_found, last_ms, &mut report);
     Ok(report)
 }

@@ -3,16 +3,24 @@
 //! A record can be in several places: still in the log, and also in the files of each of its light queues, where it has
 //! its own topic and queue offset. [`Seen`] lets a reader take it only once.
 use super::ToolError;
+use super::files::topics;
 use super::report::{Fault, Report};
+use crate::cluster::attributes::is_compacted;
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use uringmq_config::store_file::ReadBlocking;
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_proto::store_files::{APACHE_COMPACTION, KEPT_LIST};
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::derived::compaction;
 use uringmq_store::derived::dispatch::{self, Dispatch};
+
+/// The offset at which the commit log begins to have a queue's messages, by topic and queue id. Leaves out the queues
+/// of which none has left the log.
+pub(super) type LogStarts = BTreeMap<(String, u32), u64>;
 
 /// The directory of one queue.
 pub(super) struct KeptQueue {
@@ -129,8 +137,10 @@ impl Seen {
     }
 }
 
-pub(super) fn check(root: &Path, report: &mut Report) -> Result<(), ToolError> {
-    for queue in queues(root)? {
+pub(super) fn check(root: &Path, log_starts: &LogStarts, report: &mut Report) -> Result<(), ToolError> {
+    let queues = queues(root)?;
+    report_missing(root, &queues, log_starts, report)?;
+    for queue in queues {
         report.kept_files += queue.files.len() as u64;
         let damaged = queue.walk(|record, _| {
             report.kept_records += 1;
@@ -143,4 +153,64 @@ pub(super) fn check(root: &Path, report: &mut Report) -> Result<(), ToolError> {
         }
     }
     Ok(())
+}
+
+/// A queue's files cover all its offsets that have left the log. A queue without any should have some if it is in
+/// `keptFiles.json`, or of a compaction topic.
+fn report_missing(root: &Path, queues: &[KeptQueue], starts: &LogStarts, report: &mut Report) -> Result<(), ToolError> {
+    let listed: HashSet<(String, u32)> = KEPT_LIST.read_copy(&KEPT_LIST.path(root)).unwrap_or_default();
+    let topics = topics(root)?.unwrap_or_default().topic_config_table;
+    // Apache's broker keeps compacted messages in a directory of its own.
+    let may_be_apaches = APACHE_COMPACTION.exists(root);
+    let files = BTreeMap::from_iter(queues.iter().map(|queue| ((queue.topic.as_str(), queue.id), &queue.files[..])));
+    for (key @ (topic, id), start) in starts {
+        let files = files.get(&(topic.as_str(), *id)).copied().unwrap_or_default();
+        let compacts = !may_be_apaches && topics.get(topic).is_some_and(is_compacted);
+        if files.is_empty() && !compacts && !listed.contains(key) {
+            continue;
+        }
+        for gap in gaps(files.iter().filter_map(|path| offsets_of(path)), *start) {
+            let what = format!("the file with the queue offsets {} to {} is missing", gap.start, gap.end - 1);
+            report.fault(Fault { file: format!("{}/{topic}/{id}", compaction::DIR), at: 0, what });
+        }
+    }
+    Ok(())
+}
+
+/// The queue offsets that a file covers, from its name.
+fn offsets_of(path: &Path) -> Option<Range<u64>> {
+    let (from, to) = path.file_stem()?.to_str()?.split_once('-')?;
+    Some(from.parse().ok()?..to.parse().ok()?)
+}
+
+/// The parts of `0..end` that are in none of the `covered` ranges. Those are sorted by their starts, and may overlap.
+fn gaps(covered: impl Iterator<Item = Range<u64>>, end: u64) -> Vec<Range<u64>> {
+    let mut gaps = Vec::new();
+    let mut reached = 0;
+    for range in covered.take_while(|range| range.start < end).chain(std::iter::once(end..end)) {
+        if range.start > reached {
+            gaps.push(reached..range.start);
+        }
+        reached = reached.max(range.end);
+    }
+    gaps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_uncovered_offsets_below_the_log_are_gaps() {
+        for (covered, missing) in [
+            (vec![(0, 3), (3, 9)], vec![]),
+            (vec![(0, 3), (0, 6), (3, 5), (6, 20), (30, 40)], vec![]),
+            (vec![], vec![(0, 9)]),
+            (vec![(2, 3), (5, 7)], vec![(0, 2), (3, 5), (7, 9)]),
+            (vec![(0, 3), (12, 20)], vec![(3, 9)]),
+        ] {
+            let found = gaps(covered.iter().map(|(from, to)| *from..*to), 9);
+            assert_eq!(Vec::from_iter(found.iter().map(|gap| (gap.start, gap.end))), missing, "{covered:?}");
+        }
+    }
 }

@@ -1,14 +1,17 @@
 //! `dump` and `export`: write records as JSON lines: those of the kept files queue by queue, and then the commit log's.
 //! Damaged ranges are reported on standard error and skipped. `export` also reads DLedger logs.
+//!
+//! A message that a limit or a purge has dropped is in the files until it expires. `export` leaves it out, and `dump`
+//! shows only its place.
 use super::bar::Bar;
 use super::compacted::{self, Seen};
 use super::dledger::{self, ScanItem};
 use super::files::SegmentFiles;
 use super::filter::Filter;
 use super::log::{LogScanner, Step};
-use super::{DAMAGED, LockedStore, ReadConfig, SOUND, StoreLocation, ToolError};
+use super::{DAMAGED, IsDropped, LockedStore, ReadConfig, ReadDrops, SOUND, StoreLocation, ToolError};
 use crate::json;
-use crate::line::{Body, line};
+use crate::line::{Body, dropped_line, line};
 use clap::Args;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -59,11 +62,27 @@ struct Printer<'a, W> {
     /// The number of damaged log ranges and damaged kept files.
     damaged: u64,
     kept: Seen,
+    is_dropped: IsDropped,
+    lists_dropped: bool,
+    /// The number of dropped records that were not printed.
+    left_out: u64,
 }
 
 impl<'a, W: Write> Printer<'a, W> {
-    fn new(filter: &'a Filter, body: Body, limit: u64, out: W) -> Self {
-        Printer { filter, body, limit, out, records: 0, damaged: 0, kept: Seen::default() }
+    fn new(filter: &'a Filter, body: Body, limit: u64, is_dropped: IsDropped, out: W) -> Self {
+        let kept = Seen::default();
+        Printer {
+            filter,
+            body,
+            limit,
+            out,
+            records: 0,
+            damaged: 0,
+            kept,
+            is_dropped,
+            lists_dropped: false,
+            left_out: 0,
+        }
     }
 
     fn goes_on(&self) -> bool {
@@ -76,10 +95,17 @@ impl<'a, W: Write> Printer<'a, W> {
     }
 
     fn print(&mut self, record: &Record<'_>) -> Result<(), ToolError> {
-        if self.filter.takes(record) {
-            self.out.write_all(json::line(&line(record, self.body)).as_bytes()).map_err(ToolError::Output)?;
-            self.records += 1;
+        if !self.filter.takes(record) {
+            return Ok(());
         }
+        let is_dropped = (self.is_dropped)(record);
+        if is_dropped && !self.lists_dropped {
+            self.left_out += 1;
+            return Ok(());
+        }
+        let shown = if is_dropped { dropped_line(record) } else { line(record, self.body) };
+        self.out.write_all(json::line(&shown).as_bytes()).map_err(ToolError::Output)?;
+        self.records += 1;
         Ok(())
     }
 
@@ -169,10 +195,13 @@ fn skipped_by_time(log: &SegmentFiles, filter: &Filter) -> Result<u64, ToolError
     Ok(start)
 }
 
-pub(crate) fn main(args: DumpArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
+pub(crate) fn main(args: DumpArgs, read_config: ReadConfig, read_drops: ReadDrops) -> Result<i32, ToolError> {
     let store = args.place.lock_to_read(read_config)?;
     let out = BufWriter::new(io::stdout().lock());
-    let mut printer = Printer::new(&args.filter, args.body, args.limit.unwrap_or(u64::MAX), out);
+    let is_dropped = read_drops(&store.root).map_err(ToolError::Unusable)?;
+    let mut printer = Printer::new(&args.filter, args.body, args.limit.unwrap_or(u64::MAX), is_dropped, out);
+    // A match would reveal the key.
+    printer.lists_dropped = args.filter.key.is_none();
     if args.offset.is_none() {
         print_kept(&store.root, &mut printer)?;
     }
@@ -180,7 +209,7 @@ pub(crate) fn main(args: DumpArgs, read_config: ReadConfig) -> Result<i32, ToolE
     Ok(printer.status())
 }
 
-pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, ToolError> {
+pub(crate) fn export(args: ExportArgs, read_config: ReadConfig, read_drops: ReadDrops) -> Result<i32, ToolError> {
     let dledger = dledger::data_dirs(&args.place.root)?;
     if dledger.len() > 1 {
         let all: Vec<String> = dledger.iter().map(|dir| dir.display().to_string()).collect();
@@ -205,24 +234,28 @@ pub(crate) fn export(args: ExportArgs, read_config: ReadConfig) -> Result<i32, T
     if args.output.exists() {
         return Err(ToolError::Unusable(format!("{} exists already", args.output.display())));
     }
+    let is_dropped = read_drops(&store.root).map_err(ToolError::Unusable)?;
     let mut name = args.output.clone().into_os_string();
     name.push(".part");
     let part = PathBuf::from(name);
     let create = OpenOptions::new().write(true).create(true).truncate(true).open(&part);
     let out = BufWriter::new(create.map_err(ToolError::io("create", &part))?);
     let filter = Filter { topic: Some(args.topic.clone()), ..Filter::default() };
-    let mut printer = Printer::new(&filter, args.body, u64::MAX, out);
+    let mut printer = Printer::new(&filter, args.body, u64::MAX, is_dropped, out);
     print_kept(&store.root, &mut printer)?;
     // In a DLedger store, the plain commit log holds the messages from before DLedger was enabled.
     print(&store, None, &mut printer)?;
     for dir in &dledger {
         print_dledger(dir, &mut printer)?;
     }
-    let records = printer.records;
+    let (records, left_out) = (printer.records, printer.left_out);
     let status = printer.status();
     let file: File = printer.out.into_inner().map_err(|e| ToolError::Output(e.into_error()))?;
     file.sync_all().map_err(ToolError::io("sync", &part))?;
     fs::rename(&part, &args.output).map_err(ToolError::io("rename", &part))?;
     println!("{records} messages of {} in {}", args.topic, args.output.display());
+    if left_out > 0 {
+        println!("left out, because a purge or a limit has dropped them: {left_out}");
+    }
     Ok(status)
 }

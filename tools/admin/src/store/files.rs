@@ -201,8 +201,8 @@ impl SegmentFiles {
     }
 }
 
-/// Returns the consume queue kind of each topic in `topics.json`, or `None` if the file is missing or invalid.
-pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, QueueType>>, ToolError> {
+/// Reads `topics.json` with its journal. Returns `None` if the file is missing or invalid.
+pub(super) fn topics(root: &Path) -> Result<Option<TopicConfigSerializeWrapper>, ToolError> {
     let path = store_files::TOPICS.path(root);
     let text = match fs::read(&path) {
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(ToolError::io("read", &path)(e)),
@@ -213,6 +213,11 @@ pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, QueueTyp
     if let (Some(file), Ok(text)) = (&mut file, fs::read(&path)) {
         journal::apply(&text, file).map_err(|why| ToolError::Unusable(format!("{}: {why}", path.display())))?;
     }
+    Ok(file)
+}
+
+/// Returns the consume queue kind of each of the [`topics`].
+pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, QueueType>>, ToolError> {
     let form = |topic: &TopicConfig| {
         if topic.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == QUEUE_TYPE_BATCH) {
             QueueType::Batch
@@ -220,7 +225,8 @@ pub(crate) fn topic_forms(root: &Path) -> Result<Option<HashMap<String, QueueTyp
             QueueType::Plain
         }
     };
-    Ok(file.map(|file| file.topic_config_table.iter().map(|(name, topic)| (name.clone(), form(topic))).collect()))
+    Ok(topics(root)?
+        .map(|file| file.topic_config_table.iter().map(|(name, topic)| (name.clone(), form(topic))).collect()))
 }
 
 /// Whether the store has light queues (LMQ), which index records of other topics.

@@ -26,6 +26,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 use uringmq_config::log_dirs::LogDirs;
+use uringmq_proto::record::Record;
 use uringmq_proto::store_files;
 use uringmq_runtime::Executor;
 use uringmq_store::commit_log::late_writes;
@@ -115,20 +116,25 @@ impl ToolError {
 /// given `None`.
 pub type ReadConfig = fn(Option<&Path>) -> Result<StoreConfig, String>;
 
+/// Says whether a limit or a purge has dropped a record.
+pub type IsDropped = Box<dyn Fn(&Record<'_>) -> bool>;
+/// A function that reads what the store at this path has dropped.
+pub(crate) type ReadDrops = fn(&Path) -> Result<IsDropped, String>;
+
 /// The exit status for an undamaged store.
 const SOUND: i32 = 0;
 const DAMAGED: i32 = 1;
 const FAILED: i32 = 2;
 
 /// Runs the subcommand and returns the exit status.
-pub fn main(args: StoreArgs, read_config: ReadConfig, restore: Restore) -> i32 {
+pub fn main(args: StoreArgs, read_config: ReadConfig, read_drops: ReadDrops, restore: Restore) -> i32 {
     let outcome = match args.what {
         StoreCommand::Check(args) => check::main(args, read_config),
-        StoreCommand::Dump(args) => dump::main(args, read_config),
+        StoreCommand::Dump(args) => dump::main(args, read_config, read_drops),
         StoreCommand::Stat(args) => stat::main(args, read_config),
         StoreCommand::Rebuild(args) => rebuild::main(args, read_config),
         StoreCommand::Replay(args) => replay::main(args, read_config),
-        StoreCommand::Export(args) => dump::export(args, read_config),
+        StoreCommand::Export(args) => dump::export(args, read_config, read_drops),
         StoreCommand::Restore(args) => restore::main(&args, restore),
     };
     match outcome {

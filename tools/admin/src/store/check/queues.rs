@@ -1,6 +1,7 @@
 //! Checks the consume queues against the commit log. Every record must have its entry, and every entry its record.
 use crate::store::ToolError;
 use crate::store::check::units::Units;
+use crate::store::compacted::LogStarts;
 use crate::store::files::{SegmentFiles, data_from, file_name, has_light_queues, names, read_at, topic_forms};
 use crate::store::report::{Fault, Report};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -58,6 +59,8 @@ struct Queue {
     /// Buffered faults, each with its record's commit log offset. They are discarded if the queue offsets restart at 0.
     found: Vec<(u64, Fault)>,
     records: u64,
+    /// The end of the entries whose records have left the log.
+    expired_to: u64,
 }
 
 impl Queue {
@@ -79,6 +82,7 @@ impl Queue {
             absent: None,
             found: Vec::new(),
             records: 0,
+            expired_to: 0,
         })
     }
 
@@ -355,12 +359,13 @@ impl Queues {
     }
 
     /// Reports the buffered faults and checks the entries that no record matched. `end` is the end offset of the log.
-    pub(super) fn finish(&mut self, end: u64, report: &mut Report) -> Result<(), ToolError> {
+    pub(super) fn finish(&mut self, end: u64, report: &mut Report) -> Result<LogStarts, ToolError> {
         let (log_min, settled_below) = (self.log_min, self.settled_below);
+        let mut log_starts = LogStarts::new();
         for (topic, queues) in std::mem::take(&mut self.by_topic) {
             let gone = self.topics.as_ref().is_some_and(|known| !known.contains(&topic));
             let mut in_no_queue = 0;
-            for (_, mut queue) in queues {
+            for (id, mut queue) in queues {
                 if gone && queue.files.parts.is_empty() {
                     in_no_queue += queue.records;
                     continue;
@@ -372,12 +377,16 @@ impl Queues {
                     report.found(phy >= settled_below, fault);
                 }
                 queue.rest(log_min, end, settled_below, report)?;
+                let start = queue.first.unwrap_or(queue.expired_to);
+                if start > 0 && !gone {
+                    log_starts.insert((topic.clone(), id), start);
+                }
             }
             if in_no_queue > 0 {
                 report.remark(format!("{in_no_queue} records of deleted topic {topic} are in no consume queue"));
             }
         }
-        Ok(())
+        Ok(log_starts)
     }
 }
 
@@ -409,7 +418,8 @@ impl Queue {
                     match self.form.decode(at, &bytes) {
                         None if bytes.iter().all(|b| *b == 0) => {}
                         None => self.stray(at, "invalid entry".to_owned(), u64::MAX, settled_below, report),
-                        Some(entry) if entry.is_hole() || entry.phy.0 < log_min => {}
+                        Some(entry) if entry.phy.0 < log_min => self.expired_to = entry.end(),
+                        Some(entry) if entry.is_hole() => {}
                         Some(entry) => {
                             let phy = entry.phy.0;
                             let place =
