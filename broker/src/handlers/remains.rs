@@ -6,10 +6,12 @@
 use crate::control::{deletions_file, generations};
 use crate::delivery::pop;
 use crate::handlers::Services;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_broker_rules::metadata::generations::remains::Remains;
+use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
 use uringmq_broker_shard::periodic::Task;
 use uringmq_proto::names;
@@ -32,6 +34,7 @@ pub(super) async fn collect(services: &Services, topics: &[Arc<str>]) -> Vec<Rem
         let id = topic.id;
         let offsets =
             services.shards.run_on_all(move |services| async move { unacknowledged(services, id) }).await.concat();
+        let kept = shard.run_on_all(move |owner| async move { kept_offsets(&owner, id) }).await.concat();
         let table = shard.generations.borrow();
         let mut log = table.earlier_parts(&topic.name).to_vec();
         log.push(table.topic(&topic.name).phy..u64::MAX); // `add_remains` sets the end
@@ -39,7 +42,17 @@ pub(super) async fn collect(services: &Services, topics: &[Arc<str>]) -> Vec<Rem
         let modes = control.modes.borrow().table().message_request_mode_map.get(&*topic.name).cloned();
         let modes = modes.unwrap_or_default().into_values().collect();
         let dropped = table.dropped(&topic.name).cloned();
-        all.push(Remains { log, config: topic.config.clone(), mapping, modes, offsets, dropped });
+        all.push(Remains { log, config: topic.config.clone(), mapping, modes, offsets, dropped, kept });
+    }
+    all
+}
+
+fn kept_offsets(owner: &Shard, topic: TopicId) -> Vec<(u32, Range<u64>)> {
+    let mut all = Vec::new();
+    for queue in owner.queues_of(topic).filter(|queue| !queue.compacts()) {
+        if let Some(kept) = queue.kept_offsets().filter(|kept| kept.end > queue.floor()) {
+            all.push((queue.key.queue, queue.local_min()..kept.end));
+        }
     }
     all
 }

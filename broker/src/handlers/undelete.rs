@@ -69,14 +69,21 @@ pub(crate) async fn purge_tier(services: &Services, req: &Request<'_>) -> Result
 /// Handles `UNDELETE_TOPIC`.
 pub(crate) async fn undelete_topic(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let h = UndeleteTopic::decode(req.cmd)?;
-    let messages = undelete(services, &h).await?;
+    let Back { messages, left } = undelete(services, &h).await?;
     info!(topic = h.topic, by = %req.origin.peer, "topic undeleted");
     await_files(&services.shard, h.topic).await?;
-    Ok(Response::ok().with("messages", messages))
+    let response = Response::ok().with("messages", messages);
+    Ok(if left.is_empty() { response } else { response.with("onlyKept", left.join("; ")) })
 }
 
-/// Returns the number of messages that are back.
-async fn undelete(services: &Services, h: &UndeleteTopic<'_>) -> Result<u64, BrokerError> {
+/// The outcome of an undelete.
+struct Back {
+    messages: u64,
+    /// What [`finish`] returns.
+    left: Vec<String>,
+}
+
+async fn undelete(services: &Services, h: &UndeleteTopic<'_>) -> Result<Back, BrokerError> {
     let shard = &services.shard;
     let tier = tier_of_master(shard)?;
     let control = services.control.local();
@@ -86,11 +93,11 @@ async fn undelete(services: &Services, h: &UndeleteTopic<'_>) -> Result<u64, Bro
         |name: &str, deletion: u64| name == h.topic && h.deletion.is_none_or(|wanted| wanted as u64 == deletion);
     let has_begun = shard.generations.borrow().undeleting().any(|(name, remains)| is_requested(name, remains.at()));
     let creations_wait = if has_begun { control.deletions.begin() } else { begin(services, tier, h).await? };
-    finish(services, creations_wait).await?;
+    let left = finish(services, creations_wait).await?;
     let compacted = shard.generations.borrow().undeleted(h.topic).filter(|undeleted| undeleted.is_compacted).cloned();
     let in_tier: u64 = tier.offsets_of(h.topic).into_iter().map(|(_, offsets)| offsets.end - offsets.start).sum();
     let in_compacted_files: u64 = compacted.iter().flat_map(|undeleted| &undeleted.ends).map(|(_, end)| *end).sum();
-    Ok(in_tier + in_compacted_files)
+    Ok(Back { messages: in_tier + in_compacted_files, left })
 }
 
 /// Undoes the deletion in the tier and in the generations.
@@ -146,7 +153,7 @@ pub(crate) async fn resume(services: &Services) {
     const RETRY: Duration = Duration::from_secs(600);
     if shard.generations.borrow().undeleting().next().is_some() {
         let creations_wait = services.control.local().deletions.begin_after_others().await;
-        log_resumed(&finish(services, creations_wait).await);
+        log_resumed(&finish(services, creations_wait).await.map(drop));
     }
     let Some(tier) = shard.tier() else { return };
     let mut seen_before = None;
@@ -194,7 +201,9 @@ fn log_resumed(outcome: &Result<(), BrokerError>) {
 
 /// Brings back the topics that the generations show as undeleted. Their remains are removed last, so that this can be
 /// repeated. Retry topics sort first, so they are back before a client sees their topic.
-async fn finish(services: &Services, _creations_wait: Deleting) -> Result<(), BrokerError> {
+///
+/// Returns a text for each queue with messages that stay away, because only kept files had them.
+async fn finish(services: &Services, _creations_wait: Deleting) -> Result<Vec<String>, BrokerError> {
     let shard = &services.shard;
     let begun = shard.generations.borrow().clone();
     for (name, remains) in begun.undeleting().filter(|(name, _)| shard.topic(name).is_none()) {
@@ -202,13 +211,22 @@ async fn finish(services: &Services, _creations_wait: Deleting) -> Result<(), Br
         restore_queues(services, name, remains, ends).await?;
         restore_tables(services, name, remains).await?;
     }
+    let mut left = Vec::new();
+    for (name, remains) in begun.undeleting() {
+        let in_tier = shard.tier().map(|tier| tier.offsets_of(name)).unwrap_or_default();
+        for (queue, offsets) in remains.only_kept(&in_tier) {
+            warn!(topic = %name, queue, ?offsets, "an undelete does not bring back messages that only kept files had");
+            left.push(format!("{name}/{queue} {}-{}", offsets.start, offsets.end - 1));
+        }
+    }
     services.control.local().changes_saved().await?;
     let log_end = generations::next(shard).phy;
     let remove = move |table: &mut Generations| {
         begun.undeleting().for_each(|(name, remains)| table.remove_remains(name, remains.at(), log_end))
     };
     generations::change(services.control.local(), remove).await;
-    Ok(persist::save_offsets(services.control.local()).await?)
+    persist::save_offsets(services.control.local()).await?;
+    Ok(left)
 }
 
 /// The end of each queue of a compaction topic. Reads all of it, so a missing object fails before anything changes.

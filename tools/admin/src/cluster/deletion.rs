@@ -33,6 +33,13 @@ impl Cluster {
             return Ok(None);
         };
         self.warn(NOT_UNDELETED.to_owned());
+        if let Some(offsets) = answer.get("onlyKept") {
+            self.warn(format!(
+                "on {}, these queue offsets are not back, because only kept files had them: {offsets}. If the tier has \
+                 backed those up, uringmq store restore --at recovers them, with a time before the deletion",
+                master.name
+            ));
+        }
         number(&answer, "messages").map(Some)
     }
 

@@ -82,6 +82,30 @@ fn purged_messages_stay_away_after_an_undelete_or_a_restore_and_leave_the_bucket
     assert_eq!(bodies(&mut client, "T"), [PUBLIC]);
 }
 
+#[test]
+fn an_undelete_names_the_messages_that_only_kept_files_had() {
+    let mut server = stopped("kept-undelete", "");
+    let with_tier = server.settings.clone();
+    server.settings.push_str("\ntieredStoreUrl=");
+    let mut client = server.resume();
+    client.subscribe("readers", "T");
+    send(&mut client, "T", 0..10);
+    client.commit("readers", "T", 0, 4);
+    expire_log(&server);
+    server.settings = with_tier;
+    let mut client = server.restart();
+    let later = send(&mut client, "T", 10..20);
+    await_upload(&mut client);
+    client.delete_topic("T");
+    let said = succeeds(&server, "tier undelete -t T");
+    assert!(said.contains("only kept files had them: T/0 4-9."), "{said}");
+
+    let mut client = server.restart();
+    assert_eq!(client.bounds("T", 0), (10, 20));
+    assert_replays(&mut client, &later);
+    assert!(!server.log().contains("is damaged or missing"));
+}
+
 /// The tier is added after the first messages have left the log, so only the kept files have those.
 #[test]
 fn kept_files_are_repaired_and_restored_from_the_backup_without_opt_outs() {

@@ -78,12 +78,28 @@ pub struct Remains {
     /// What it had dropped. The tier may still have those messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dropped: Option<Arc<Dropped>>,
+    /// The offsets that each queue had in kept files, which an undelete does not read. Empty for a compaction topic.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<(u32, Range<u64>)>,
 }
 
 impl Remains {
     /// The commit log offset of the deletion.
     pub fn at(&self) -> u64 {
         self.log.last().map_or(0, |part| part.end)
+    }
+
+    /// The offsets of each queue that an undelete leaves behind, because only kept files had them. `in_tier` has the
+    /// offsets that it brings back.
+    pub fn only_kept(&self, in_tier: &[(u32, Range<u64>)]) -> Vec<(u32, Range<u64>)> {
+        let mut left = self.kept.clone();
+        for (queue, offsets) in &mut left {
+            if let Some((_, back)) = in_tier.iter().find(|(id, _)| id == queue) {
+                offsets.end = offsets.end.min(back.start);
+            }
+        }
+        left.retain(|(_, offsets)| !offsets.is_empty());
+        left
     }
 
     /// Whether this was a compaction topic that the tier has. `reserve.time=0` keeps a topic out of the tier.

@@ -13,7 +13,15 @@ fn remains(table: &Generations, name: &str) -> Remains {
         modes: Vec::new(),
         offsets: Vec::new(),
         dropped: None,
+        kept: Vec::new(),
     }
+}
+
+#[test]
+fn an_undelete_leaves_the_kept_offsets_that_the_tier_lacks() {
+    let kept = vec![(0, 4..20), (1, 4..20), (2, 4..20), (3, 4..20)];
+    let deleted = Remains { kept, ..remains(&Generations::default(), "T") };
+    assert_eq!(deleted.only_kept(&[(0, 10..30), (1, 0..30), (2, 25..30)]), [(0, 4..10), (2, 4..20), (3, 4..20)]);
 }
 
 /// A deletion at the offset `at`, whose time is ten times that number.
