@@ -1,5 +1,6 @@
 //! Several broker groups: what `doctor` sees of them, `copyMetadata`, and retiring one.
 mod doctor;
+mod retention;
 mod retiring;
 
 use crate::common::security::{ACL, login};

@@ -4,12 +4,13 @@
 //! it finds what a copy from `self` to `other` would have to send, and ignores the rows that only `other` has.
 //!
 //! A [`Key`] is a row's kind and name. The row itself is a JSON object, as in the request that creates it.
-use super::table::{Holdings, Key, Kind};
+use super::table::{Holdings, Key, Kind, RETENTION};
 use crate::cluster::attributes::{CLEANUP_POLICY, MESSAGE_TYPE};
 use crate::cluster::key_moves::{is_keyed, writable_queues};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use uringmq_config::settings::key::AUTO;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::topic::QUEUE_TYPE;
 
@@ -37,7 +38,7 @@ impl Holdings {
                 return Some(Difference { key, row, other: None, fields: BTreeSet::new() });
             };
             // A consumer group with only its default settings has nothing that should replace those of `other`.
-            if row == theirs || is_auto_created(key, row) || are_default_retentions(key, [row, theirs]) {
+            if row == theirs || is_auto_created(key, row) || self.are_default_retentions(other, key) {
                 return None;
             }
             let fields = differing_fields(key.kind, row, theirs);
@@ -55,6 +56,13 @@ impl Holdings {
         self.topics.get(topic).is_some_and(|config| writable_queues(config) > 0)
     }
 
+    /// Whether the row is `fileReservedTime`, and each group has its default. If one does not know `auto`, they could
+    /// only be made equal by letting the other delete its backlogs too.
+    fn are_default_retentions(&self, other: &Holdings, key: &Key) -> bool {
+        let has_default = |side: &Holdings| side.has_plain_default_retention || side.rows[key]["value"] == AUTO;
+        key.kind == Kind::Setting && key.name == RETENTION && has_default(self) && has_default(other)
+    }
+
     /// Whether the row can be compared at all. A broker may not have listed its users, or may not know a setting. The
     /// *inner* user, as whom a broker signs its own requests, comes from its file and is never compared.
     fn compares(&self, other: &Holdings, key: &Key) -> bool {
@@ -70,13 +78,6 @@ impl Holdings {
 /// Whether this is a consumer group with the settings that its first consumer would create.
 fn is_auto_created(key: &Key, row: &Value) -> bool {
     key.kind == Kind::Group && *row == json!(SubscriptionGroupConfig::new(&key.name))
-}
-
-/// Whether these are the two defaults of `fileReservedTime`: UringMQ's and Apache's. To make them equal would mean giving
-/// up `auto`, which Apache's broker does not know.
-fn are_default_retentions(key: &Key, rows: [&Value; 2]) -> bool {
-    let is_default = |row: &&Value| matches!(row["value"].as_str(), Some("auto" | "72"));
-    key.kind == Kind::Setting && key.name == "fileReservedTime" && rows.iter().all(is_default)
 }
 
 /// A row's fields and attributes, as text.
@@ -164,4 +165,22 @@ pub(crate) fn summary(items: &[impl ToString]) -> String {
         listed.push(format!("and {} more", items.len() - LISTED_MAX));
     }
     listed.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn auto_agrees_only_with_the_default_of_a_broker_that_does_not_know_it() {
+        let group = |value: &str, has_plain_default_retention| Holdings {
+            rows: [(Key::new(Kind::Setting, RETENTION), json!({"value": value}))].into(),
+            has_plain_default_retention,
+            ..Holdings::default()
+        };
+        let auto = group(AUTO, false);
+        for (other, differences) in [(group("72", true), 0), (group("72", false), 1), (group("168", false), 1)] {
+            assert_eq!([auto.differences(&other).count(), other.differences(&auto).count()], [differences; 2]);
+        }
+    }
 }

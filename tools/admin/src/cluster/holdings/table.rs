@@ -7,6 +7,7 @@ use crate::cluster::{Broker, Cluster, Outcome, none_if_code, parse};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
+use uringmq_config::settings::key::AUTO;
 use uringmq_monitor::report::is_system_topic;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
@@ -18,12 +19,16 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::names::{self, perm};
 use uringmq_security::acl::wire::{AclInfo, UserInfo};
 
+pub(super) const RETENTION: &str = "fileReservedTime";
+/// The default of a broker that does not know `auto`, such as Apache's.
+const PLAIN_DEFAULT_HOURS: &str = "72";
+
 /// The keys whose difference clients notice when a topic moves to another group.
 const SETTINGS: &[&str] = &[
     "enableLmq",
     "enableMultiDispatch",
     "enablePropertyFilter",
-    "fileReservedTime",
+    RETENTION,
     "maxMessageSize",
     "messageDelayLevel",
     "rejectTransactionMessage",
@@ -98,6 +103,8 @@ pub struct Holdings {
     /// The static topics that have a logical queue here.
     pub(super) static_topics: BTreeMap<String, TopicConfig>,
     pub config: Config,
+    /// Whether the broker does not know `fileReservedTime=auto`, and has its own default.
+    pub(super) has_plain_default_retention: bool,
     /// Whether `drain` has stopped the sends to this group.
     pub is_draining: bool,
     /// The user that the broker's file defines for the broker itself. No request can change it.
@@ -115,6 +122,9 @@ impl Holdings {
         let mut holdings = Holdings { broker: broker.clone(), ..Holdings::default() };
         for (key, value) in config.iter().filter(|(key, _)| SETTINGS.contains(&key.as_str())) {
             holdings.add(Kind::Setting, key, json!({"value": value}));
+        }
+        if config.get(RETENTION).is_some_and(|hours| hours == PLAIN_DEFAULT_HOURS) {
+            holdings.has_plain_default_retention = !knows_auto_retention(cluster, broker)?;
         }
         holdings.config = config;
         holdings.read_topics(cluster)?;
@@ -216,6 +226,12 @@ impl Holdings {
         }
         Ok(())
     }
+}
+
+fn knows_auto_retention(cluster: &Cluster, broker: &Broker) -> Outcome<bool> {
+    let fields = [("withSources", true.into()), ("withDescriptions", true.into())];
+    let described = cluster.server_config(&broker.address, request::GET_BROKER_CONFIG, &fields)?;
+    Ok(described.get(&format!("{RETENTION}.values")).is_some_and(|values| values.contains(AUTO)))
 }
 
 /// Apache's broker sends an empty list as an empty body.
