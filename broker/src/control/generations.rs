@@ -14,10 +14,9 @@ use uringmq_broker_rules::metadata::generations::{Generation, Generations};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_broker_shard::base::pace::OFFSET_ROWS;
-use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::names;
 use uringmq_proto::store_files;
-use uringmq_proto::types::{PhyOffset, QueueKey};
+use uringmq_proto::types::PhyOffset;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::io::turn::AsyncLock;
@@ -261,52 +260,6 @@ pub(super) async fn load(control: &Control) -> Result<(), StoreError> {
     follow_clock(control).await;
     save_or_warn(control).await;
     Ok(())
-}
-
-/// Lowers the cuts that lie beyond the end of the commit log, and the floors beyond the ends of their queues, because
-/// they would hide new messages. Must run once the queues know their ends, and before anything is appended.
-pub(crate) async fn lower_floors(control: &Control) -> Result<(), StoreError> {
-    let shard = &control.shard;
-    let log_end = next(shard).phy;
-    let lowered = shard.run_on_all(move |owner| async move { floors_to_lower(&owner, log_end) }).await.concat();
-    if lowered.is_empty() {
-        return Ok(());
-    }
-    warn!(log_end, "some dropped messages are no longer stored; new messages will take their offsets");
-    let lower = move |table: &mut Generations| {
-        for (topic, ends) in &lowered {
-            table.lower_floors(topic, log_end, ends);
-        }
-    };
-    change(control, lower).await;
-    save(control).await
-}
-
-/// A topic, with the ids and the ends of some of its queues.
-type QueueEnds = (Arc<str>, Vec<(u32, u64)>);
-
-/// The topics whose rows must be lowered, each with this shard's queues that end below their floors.
-fn floors_to_lower(owner: &Shard, log_end: u64) -> Vec<QueueEnds> {
-    let (table, topics) = (owner.generations.borrow(), owner.topics.borrow());
-    let mut all = Vec::new();
-    for name in table.dropped_topics() {
-        let has_lost_tail = table.dropped_before(name) > log_end;
-        // A slave may lack a queue because its log begins later, and then gets the queue's end from its master.
-        if owner.is_slave() && !has_lost_tail {
-            continue;
-        }
-        let end_below = |(queue, floor): (u32, u64)| {
-            let Some(topic) = topics.stored(name) else { return Some((queue, 0)) };
-            let key = QueueKey { topic: topic.id, queue };
-            let (_, end) = bounds(owner, key);
-            (owner.owner(key) == owner.id && end < floor).then_some((queue, end))
-        };
-        let ends = Vec::from_iter(table.floors(name).filter_map(end_below));
-        if has_lost_tail || !ends.is_empty() {
-            all.push((name.clone(), ends));
-        }
-    }
-    all
 }
 
 /// Removes the floors of deleted topics whose deletion the table does not [track](is_tracked).

@@ -4,6 +4,7 @@
 pub(crate) mod confirm;
 pub(crate) mod deletions_file;
 pub(crate) mod dial;
+pub(crate) mod floors;
 pub(crate) mod generations;
 pub(crate) mod identity;
 mod journaled;

@@ -5,7 +5,7 @@ use crate::common::compaction::{self, expire};
 use crate::common::files::files_in;
 use crate::common::lite_consumer::{self, ME};
 use crate::common::tool::{admin, run_admin};
-use crate::common::{Server, clock, copy_dir};
+use crate::common::{Server, clock, copy_dir, keeping};
 use uringmq_kit::{Client, Message, Pop, Pull, assert_remark, eventually, props, texts};
 use uringmq_proto::body::stats::ConsumeStats;
 use uringmq_proto::codes::{request, response};
@@ -78,6 +78,12 @@ fn a_purge_hides_messages_from_every_read_also_after_a_kill() {
         assert_eq!([readable(&mut client, "T", 0), by_key(&mut client, "T")], [["late"]; 2]);
         assert_eq!(client.pop(&Pop::of("T", &format!("new-{is_restarted}"))).bodies(), ["late"]);
         assert!(is_viewed(&mut client, &late) && !old.iter().any(|message| is_viewed(&mut client, message)));
+        let without_topic =
+            |at: i64| client.call(request::VIEW_MESSAGE_BY_ID, &[("offset", &at.to_string())], b"").code;
+        assert_eq!(
+            [old[0].phy_offset, late.phy_offset].map(without_topic),
+            [response::SYSTEM_ERROR, response::SUCCESS]
+        );
         assert_eq!((client.search("T", 0, 0, ""), lag(&mut client, "g", "T")), (2, 1));
         let entries = [("topic", "T"), ("queueId", "0"), ("index", "1"), ("count", "1")];
         assert!(client.ok(request::QUERY_CONSUME_QUEUE, &entries, b"").body.is_empty());
@@ -269,6 +275,33 @@ fn floors_beyond_the_end_of_the_log_hide_no_new_message() {
         put(&mut client, "T", 0, "new");
     }
     assert_eq!(by_key(&mut server.kill_and_start(), "T"), ["new"; 9]);
+}
+
+/// The messages have expired and the inventory is lost too, so only the floor shows where the queue has got to.
+#[test]
+fn a_queue_whose_files_are_lost_or_outdated_continues_at_its_floor() {
+    let (mut server, mut client) = Server::start("purge-lost-queue", keeping::SETTINGS).with_topic("T", 2);
+    client.create_topic("Filler", 1);
+    let (queues, earlier) = (server.store().join("consumequeue/T"), server.dir.join("earlier"));
+    client.send_many("T", 1, "", 2);
+    server.stop();
+    copy_dir(&queues.join("1"), &earlier);
+    let mut client = server.resume();
+    client.send_many("T", 0, "", 5);
+    client.send_many("T", 1, "", 3);
+    assert_eq!(purge(&mut client, "T", &[]).0, 10);
+    keeping::expire(&mut client);
+    server.kill();
+    std::fs::remove_dir_all(server.store().join("queuesums")).unwrap();
+    std::fs::remove_dir_all(queues.join("0")).unwrap();
+    copy_dir(&earlier, &queues.join("1"));
+
+    let mut client = server.resume();
+    server.await_log("the queues continue after their dropped messages");
+    assert_eq!([0, 1].map(|queue| put(&mut client, "T", queue, "new").queue_offset), [5, 5]);
+    let mut client = server.kill_and_start();
+    assert_eq!([0, 1].map(|queue| client.bounds("T", queue)), [(5, 6); 2]);
+    assert_eq!([0, 1].map(|queue| readable(&mut client, "T", queue)), [["new"]; 2]);
 }
 
 #[test]
