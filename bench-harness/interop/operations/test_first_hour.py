@@ -98,6 +98,11 @@ def test_a_topic_has_fields_for_its_attributes_and_counts_dropped_resends(page):
     assert attributes == {"message.type": "FIFO", "dedup.window": "600", "dedup.by": "KEY", "max.bytes": "10GiB", "lite.topic.expiration": "120"}
     pictures(page, "deduplicated")
 
+    press(page, "Edit")
+    dialog(page).get_by_label("Size limit").fill("10")
+    press(dialog(page), "Save")
+    expect(dialog(page)).to_contain_text(re.compile(r"This drops up to \d+ messages at once"))
+
 
 def test_a_search_that_ran_out_of_time_says_not_yet_and_goes_on(page):
     create("Haystack", 1)

@@ -2,11 +2,13 @@
 //!
 //! The response names the commit log offset below which messages go. A tool first makes a dry run, and then confirms
 //! with that offset, so that what has arrived in between stays.
+//!
+//! With the field `attributes`, as in a change of the topic, the request only counts what that change would remove.
 use crate::control::persist;
 use crate::delivery::limits::search;
 use crate::delivery::pop;
 use crate::handlers::request::Request;
-use crate::handlers::{Services, replicated};
+use crate::handlers::{Services, replicated, topic};
 use tracing::info;
 use uringmq_broker_rules::metadata::ranges;
 use uringmq_broker_shard::base::error::BrokerError;
@@ -36,6 +38,10 @@ pub(crate) async fn purge_topic(services: &Services, req: &Request<'_>) -> Resul
     }
     let topic = shard.topic(h.topic).ok_or_else(|| BrokerError::NoTopic(h.topic.to_owned()))?;
 
+    if let Some(changes) = req.cmd.ext.get("attributes") {
+        let changed = topic::with_attributes(services, &topic.config, changes)?;
+        return Ok(Response::ok().with("messages", limits.count_removed_by(&topic, &changed).await?));
+    }
     let mut cut = shard.marks.readable().0.min(h.log_offset.map_or(u64::MAX, |offset| offset as u64));
     if let Some(before_ms) = h.before_ms.filter(|before_ms| *before_ms <= shard.now_ms()) {
         cut = cut.min(search::cut_for_time(shard, topic.id, shard.clock.steady_of_date(before_ms)).await?);
@@ -44,11 +50,15 @@ pub(crate) async fn purge_topic(services: &Services, req: &Request<'_>) -> Resul
     if h.is_dry_run {
         return Ok(respond(limits.count_before(&topic, cut).await?));
     }
-    let messages = limits.drop_before(&topic, cut).await?;
+    let messages = search::messages_of(&limits.drop_before(&topic, cut).await?, topic.id);
     info!(topic = h.topic, messages, log_offset = cut, "topic purged");
     // The drop is saved even if the retries cannot be read.
     let passed = pop::dropped::pass_retries(services.pop, &topic).await;
-    persist::save_offsets(services.control.local()).await?;
+    persist::save_offsets(services.control.local()).await.map_err(|error| {
+        let remark =
+            format!("the messages are dropped, but a restart may bring them back until that is saved: {error}");
+        BrokerError::refused(code::SYSTEM_ERROR, remark)
+    })?;
     passed?;
     replicated::settle(services, respond(messages)).await
 }

@@ -23,7 +23,7 @@ mod visible;
 mod waiting_metrics;
 
 pub(crate) use admin_state::{AdminState, sample};
-pub(crate) use expired::{report_expired, unconsumed_below};
+pub(crate) use expired::{count_dropped, report_expired, unconsumed_below};
 pub(crate) use expiring::unconsumed_expiry;
 pub(crate) use traffic_history::totals;
 
@@ -87,11 +87,21 @@ pub(crate) async fn topic_stats(services: &Services, req: &Request<'_>) -> Resul
     let shard = &services.shard;
     let h = TopicOnly::decode(req.cmd)?;
     let topic = find_topic(shard, h.topic)?;
-    let queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums);
+    let wants_usage = req.cmd.ext.get(WITH_USAGE) == Some("true");
+    let mut queues = topic.config.read_queue_nums.max(topic.config.write_queue_nums);
+    if wants_usage {
+        // The queues that a resize has removed still take space.
+        let id = topic.id;
+        let last_filled = move |owner: Rc<Shard>| async move {
+            owner.queues_of(id).filter(|queue| queue.min() < queue.cq.max().0).map(|queue| queue.key.queue).max()
+        };
+        let filled = shard.run_on_all(last_filled).await.into_iter().flatten();
+        queues = filled.map(|id| id as i32 + 1).fold(queues, i32::max);
+    }
     let until = tier_deadline();
     let all = gather(shard, &topic, queues, None, Wanted { last: true, ..Wanted::default() }).await?;
     let mut usage = Vec::new();
-    if req.cmd.ext.get(WITH_USAGE) == Some("true") {
+    if wants_usage {
         let (id, queues) = (topic.id, all.len() as u32);
         let rows = services.shards.run_on_all(move |services| topic_usage::own_rows(services, id, queues, until));
         usage.extend(rows.await.into_iter().flatten());

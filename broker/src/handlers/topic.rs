@@ -11,11 +11,12 @@ use uringmq_broker_rules::metadata::{attributes, ranges};
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::stats::TopicList;
 use uringmq_proto::body::topic::{CreateTopicList, TopicConfig, TopicConfigAndMapping};
-use uringmq_proto::codes::request;
+use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
 use uringmq_proto::headers::topic::{CreateTopic, GetTopicConfig, TopicOnly};
 use uringmq_proto::names;
+use uringmq_security::acl::Actions;
 
 pub(super) fn refused(e: TopicError) -> BrokerError {
     BrokerError::refused(e.code(), e.to_string())
@@ -73,6 +74,16 @@ fn check_all(services: &Services, req: &Request<'_>, wanted: &[TopicConfig]) -> 
     for config in wanted {
         ranges::check_topic(config)?;
         let checked = topics.check(config.clone(), policy).map_err(refused)?;
+        // A light queue has messages before it has settings.
+        let unlisted = || shard.topics.borrow().stored(&config.topic_name).cloned();
+        let existing = topics.get(&config.topic_name).cloned().or_else(unlisted);
+        let tier_hours = if shard.tier().is_some() { shard.config().tier_hours } else { 0 };
+        if let Some(now) = existing
+            && (attributes::tightens_limit(&now.config, &checked)
+                || attributes::shortens_reserve(&now.config, &checked, tier_hours))
+        {
+            check_may_drop(services, req, &config.topic_name)?;
+        }
         let is_static = req.cmd.code == request::UPDATE_AND_CREATE_STATIC_TOPIC
             || control.mappings.borrow().get(&config.topic_name).is_some();
         attributes::check_aliases(&checked, is_static, can_forward).map_err(|error| refused(error.into()))?;
@@ -82,6 +93,27 @@ fn check_all(services: &Services, req: &Request<'_>, wanted: &[TopicConfig]) -> 
     }
     let queues = wanted.iter().map(|config| (config.topic_name.as_str(), queues_of(config)));
     Ok(ranges::check_topic_count(&shard.config(), &topics, queues)?)
+}
+
+/// A limit or a shorter retention can empty a topic, so it needs the right of a purge.
+fn check_may_drop(services: &Services, req: &Request<'_>, topic: &str) -> Result<(), BrokerError> {
+    req.sender().check(services.access, |judge| judge.topic(topic, Actions::DELETE)).map_err(|denial| {
+        let remark =
+            format!("{denial} A lower max.age, max.bytes or reserve.time can remove messages, and so needs Delete.");
+        BrokerError::refused(response::NO_PERMISSION, remark)
+    })
+}
+
+/// The settings that a topic would have after the `changes` of its attributes, such as `+a=b,-c`.
+pub(super) fn with_attributes(
+    services: &Services,
+    now: &TopicConfig,
+    changes: &str,
+) -> Result<TopicConfig, BrokerError> {
+    let wanted =
+        config_of_header(&CreateTopic { attributes: Some(changes), ..CreateTopic::of(now) }).map_err(refused)?;
+    let policy = control::tables::topics::policy(&services.shard.config());
+    services.control.local().topics.borrow().check(wanted, policy).map_err(refused)
 }
 
 /// Handles `DELETE_TOPIC_IN_BROKER`. Succeeds even if the topic does not exist. Responds once the table is saved and no

@@ -43,6 +43,7 @@ const CALLS: &[Call] = &[
     Call("group", Access::View, |cluster, form| cluster.group_view(form.need("name")?, None)),
     Call("settings", Access::View, status::settings),
     Call("reset-preview", Access::View, |cluster, form| changes::reset(cluster, form, true)),
+    Call("limit-preview", Access::View, changes::preview_limits),
     Call("delete-topic-preview", Access::View, deletions::preview_topic),
     Call("delete-group-preview", Access::View, deletions::preview_group),
     Call("topic-storage", Access::View, topic_facts::storage),

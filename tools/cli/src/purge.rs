@@ -1,6 +1,7 @@
-//! `purgeTopic`. It first asks every master what it would drop, and then drops exactly that.
+//! `purgeTopic`. It first asks every master what it would drop, and then drops exactly that. `updateTopic` asks for
+//! the same confirmation of a limit or a shorter retention.
 use crate::error::{Error, Result};
-use crate::flags::{OptionalFlag, Parsed, check_single, time_ms};
+use crate::flags::{OptionalFlag, Parsed, Parser, check_single, parse_bound};
 use crate::output::Output;
 use crate::targets::{brokers_with, cluster_or_only};
 use clap::Args;
@@ -22,7 +23,7 @@ pub(crate) struct PurgeTopicArgs {
     #[arg(id = "clusterName", short = 'c', long)]
     cluster_name: Option<String>,
     /// Only the messages that were stored before this time, such as 2026-03-01 or 7d
-    #[arg(long, value_parser = time_ms())]
+    #[arg(long, value_parser = Parser::explaining(parse_before))]
     before: Option<Parsed<i64>>,
     /// Only count the messages
     #[arg(long)]
@@ -30,6 +31,13 @@ pub(crate) struct PurgeTopicArgs {
     /// Do not ask; a script needs this
     #[arg(long)]
     yes: bool,
+}
+
+fn parse_before(text: &str) -> std::result::Result<i64, String> {
+    match parse_bound(text).map_err(|why| why.to_string())? {
+        ..0 => Err("is no time; omit --before to drop all messages".to_owned()),
+        ms => Ok(ms),
+    }
 }
 
 #[derive(Serialize)]
@@ -85,6 +93,22 @@ pub(crate) fn run(cluster: &Cluster, args: &PurgeTopicArgs, out: &Output<'_>) ->
         done.push(purged);
     }
     out.finish(done)
+}
+
+/// Fails if these changes of a topic's attributes would drop messages at once, unless the user confirms that.
+pub(crate) fn confirm_limits(
+    cluster: &Cluster,
+    masters: &[Broker],
+    topic: &str,
+    attributes: &str,
+    out: &Output<'_>,
+) -> Result<()> {
+    let messages = cluster.dropped_by_limits(masters, topic, attributes)?;
+    if messages == 0 {
+        return Ok(());
+    }
+    out.note(&format!("{attributes} would drop up to {messages} messages of topic {topic} at once"));
+    if is_confirmed()? { Ok(()) } else { Err(Error::PurgeNotConfirmed) }
 }
 
 /// Asks at the terminal. Without one, nobody has confirmed.

@@ -301,6 +301,9 @@ pub(crate) struct UpdateTopicArgs {
     /// Warn if the topic did not exist
     #[arg(long, conflicts_with = "replace")]
     merge: bool,
+    /// Do not ask if a lower max.age, max.bytes or reserve.time drops messages at once
+    #[arg(long)]
+    yes: bool,
 }
 
 fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
@@ -323,6 +326,11 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     let ordered = RefCell::new(BTreeMap::new());
     cluster.warn_if_edit_moves_keys(&masters, &edit);
     out.print_warnings();
+    if !args.yes
+        && let Some(attributes) = edit.attributes
+    {
+        crate::purge::confirm_limits(cluster, &masters, edit.name, attributes, out)?;
+    }
     if !order.unwrap_or(edit.merges) && current.configs.iter().any(|config| config.order) {
         cluster.withdraw_order(edit.name)?;
     }

@@ -192,6 +192,21 @@ pub fn has_limit(topic: &TopicConfig) -> bool {
     max_age_ms(topic).is_some() || max_bytes(topic).is_some()
 }
 
+/// Whether a change of a topic sets or lowers a limit, and so can drop messages.
+pub fn tightens_limit(before: &TopicConfig, after: &TopicConfig) -> bool {
+    let limits = |topic| (max_age_ms(topic).unwrap_or(i64::MAX), max_bytes(topic).unwrap_or(u64::MAX));
+    let ((age_before_ms, bytes_before), (age_ms, bytes)) = (limits(before), limits(after));
+    age_ms < age_before_ms || bytes < bytes_before
+}
+
+/// Whether a change of a topic shortens its retention on disk, or in the tier. `tier_hours` is the tier's default, or 0
+/// without one.
+pub fn shortens_reserve(before: &TopicConfig, after: &TopicConfig, tier_hours: u32) -> bool {
+    [0, tier_hours]
+        .into_iter()
+        .any(|unset| reserve_hours(after).unwrap_or(unset) < reserve_hours(before).unwrap_or(unset))
+}
+
 /// The percentage of the group's pops that read queues in priority order.
 pub fn priority_factor(group: &Attributes) -> u32 {
     group.get(PRIORITY_FACTOR).and_then(|text| text.parse().ok()).unwrap_or(PRIORITY_FACTOR_DEFAULT)

@@ -1,7 +1,9 @@
-//! Counts and logs the messages that retention removes before a group has consumed them. Runs only on a master, because
-//! a slave's offsets lag and each replica would count the same loss.
+//! Counts and logs the messages that retention removes before a group has consumed them, and counts those that a topic's
+//! limit drops. Runs only on a master, because a slave's offsets lag and each replica would count the same loss.
 use super::backlog::topic_at_risk;
+use crate::delivery::limits::search::Rise;
 use crate::handlers::Services;
+use hashbrown::HashMap;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +15,7 @@ use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::queue_info::first_from;
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::names;
-use uringmq_proto::types::PhyOffset;
+use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
 
 /// The maximum number of topic and group pairs counted separately. The rest are summed under [`OTHERS`].
@@ -87,6 +89,36 @@ async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, 
         }
     }
     Ok(found)
+}
+
+/// Counts the unconsumed messages among those that limits have just dropped. Call on shard 0.
+pub(crate) async fn count_dropped(services: &Services, rises: Vec<Rise>) {
+    let mut dropped = HashMap::new();
+    for (index, rise) in rises.into_iter().enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        // A queue rises twice if its topic has both limits.
+        dropped.entry(rise.key).or_insert(rise.from..0).end = rise.floor;
+    }
+    let dropped = Arc::new(dropped);
+    for lost in services.shard.run_on_all(move |owner| unconsumed_among(owner, dropped.clone())).await {
+        services.admin.count_expired(&services.shard, lost);
+    }
+}
+
+async fn unconsumed_among(owner: Rc<Shard>, dropped: Arc<HashMap<QueueKey, Range<u64>>>) -> Unconsumed {
+    let mut found = Unconsumed::default();
+    for index in 0.. {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let Some((row, _)) = owner.offsets.metrics_row(index) else { break };
+        let (Some(offsets), Some(committed)) = (dropped.get(&row.key), row.committed) else { continue };
+        let messages = offsets.end.saturating_sub(offsets.start.max(committed));
+        if messages > 0
+            && let Some(topic) = topic_at_risk(&owner, row.key, &row.group)
+        {
+            found.add((counted_as(topic), counted_as(row.group)), messages);
+        }
+    }
+    found
 }
 
 /// Returns the name under which a loss is counted. Lite topics use their parent. Other light queues and their groups

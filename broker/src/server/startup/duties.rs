@@ -1,7 +1,7 @@
 //! What only a master does, and what only a slave does. A role lasts for one start, so these tasks never ask for it.
 //! The methods are in the order of the start's phases, and run on shard 0.
 use super::{ShardContext, new_role};
-use crate::control::generations;
+use crate::control::floors;
 use crate::delivery::dedup;
 use crate::delivery::delay;
 use crate::delivery::escape;
@@ -46,7 +46,7 @@ impl Role {
         parts: &ShardContext,
         logged_ms: Option<i64>,
     ) -> Result<(), StoreError> {
-        generations::lower_floors(services.control.local()).await?;
+        floors::reconcile(services.control.local()).await?;
         if self == Role::Slave {
             return Ok(());
         }
@@ -114,7 +114,8 @@ impl Role {
         match self {
             Role::Master => {
                 spawn_local(pop::handover::run(services.pop)).detach();
-                spawn_local(services.limits.run()).detach();
+                let count = async move |rises| stats::count_dropped(services, rises).await;
+                spawn_local(services.limits.run(count)).detach();
                 spawn_local(stats::expiring::watch(services)).detach();
                 spawn_local(stats::old_dead_letters::watch(services)).detach();
                 if services.replicas.is_none() {

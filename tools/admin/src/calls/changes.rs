@@ -81,6 +81,11 @@ fn on_each<T>(masters: Vec<Broker>, change: impl Fn(&str) -> Outcome<T>) -> Outc
     Ok(done)
 }
 
+/// Returns the number of messages that a change of a topic's attributes would drop at once.
+pub(super) fn preview_limits(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    Ok(cluster.dropped_by_limits(&cluster.masters_of(None)?, form.need("name")?, form.need("attributes")?)?.into())
+}
+
 /// Creates or updates a topic. Settings that are not in the form keep their values.
 pub(super) fn save_topic(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let name = form.need("name")?;

@@ -1,6 +1,7 @@
 //! Changes the settings of topics and groups. The protocol always replaces all of them, so a change of one setting
 //! reads the others first.
-use super::{Broker, Cluster, Failure, Fields, Outcome, none_if_code};
+use super::deletion::TIER_TIMEOUT;
+use super::{Broker, Cluster, Failure, Fields, Outcome, none_if_code, number};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -132,6 +133,32 @@ impl Cluster {
             }
         }
         Ok(current)
+    }
+
+    /// Counts the messages that `masters` would remove at once, at most, if a topic's attributes were changed like this.
+    pub fn dropped_by_limits(&self, masters: &[Broker], topic: &str, attributes: &str) -> Outcome<i64> {
+        // With these, nothing is dropped: the topic is new or has no limits there, or the change is refused too.
+        const HARMLESS: [i32; 5] = [
+            response::TOPIC_NOT_EXIST,
+            response::REQUEST_CODE_NOT_SUPPORTED,
+            response::INVALID_PARAMETER,
+            response::SLAVE_NOT_AVAILABLE,
+            response::NO_PERMISSION,
+        ];
+        let changes = Vec::from_iter(attribute_changes(attributes));
+        if !changes.iter().any(|change| change.contains("max.") || change.contains("reserve.time")) {
+            return Ok(0);
+        }
+        let ext = [("topic", topic.into()), ("dryRun", true.into()), ("attributes", changes.join(",").into())];
+        let mut messages = 0;
+        for Broker { address, .. } in masters {
+            match self.with_timeout(address, TIER_TIMEOUT, || self.ok(address, request::PURGE_TOPIC, &ext, b"")) {
+                Ok(answer) => messages += number(&answer, "messages")?,
+                Err(failure) if failure.code.is_some_and(|code| HARMLESS.contains(&code)) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(messages)
     }
 
     /// Creates or updates a topic on one broker. Returns the broker's remark and the new settings.

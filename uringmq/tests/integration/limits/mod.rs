@@ -1,7 +1,10 @@
-//! Tests the memory limit, overload, and large metadata tables. `uringmq bench limits` measures them. `topics` tests
-//! the limits of a topic.
+//! Tests the memory limit, overload, and large metadata tables. `uringmq bench limits` measures them. `changes`, `kinds`,
+//! `tools` and `topics` test the limits of a topic.
+mod changes;
+mod kinds;
 mod memory;
 pub(crate) mod tables;
+mod tools;
 pub(crate) mod topics;
 
 use crate::common::test_dir;

@@ -295,6 +295,40 @@ fn a_limit_is_stored_as_typed() {
     }
 }
 
+#[test]
+fn only_a_new_or_lower_limit_tightens() {
+    let mut before = TopicConfig::new("T", 1);
+    before.attributes = map(&[("max.age", "2d")]);
+    for (key, value, tightens) in [
+        ("+max.age", "47", true),
+        ("+max.age", "48", false),
+        ("+max.age", "3d", false),
+        ("-max.age", "", false),
+        ("+max.bytes", "10GiB", true),
+        ("+reserve.time", "1", false),
+    ] {
+        let attributes = apply_to_topic(Some(&before.attributes), &map(&[(key, value)])).unwrap();
+        assert_eq!(tightens_limit(&before, &TopicConfig { attributes, ..before.clone() }), tightens, "{key}={value}");
+    }
+}
+
+#[test]
+fn a_reserve_is_shortened_on_disk_or_in_the_tier() {
+    let topic = |hours| TopicConfig { attributes: map(&[(RESERVE_TIME, hours)]), ..TopicConfig::new("T", 1) };
+    for (before, after, tier_hours, shortens) in [
+        ("100", "99", 0, true),
+        ("100", "100", 72, false),
+        ("100", "0", 0, true),
+        ("5", "-1", 72, true),
+        ("0", "-1", 72, false),
+        ("-1", "5", 0, false),
+        ("-1", "5", 72, true),
+        ("-1", "72", 72, false),
+    ] {
+        assert_eq!(shortens_reserve(&topic(before), &topic(after), tier_hours), shortens, "{before} to {after}");
+    }
+}
+
 /// Other systems take 0 or -1 for no limit. Here they must not empty the topic.
 #[test]
 fn a_limit_that_could_be_misread_is_refused() {

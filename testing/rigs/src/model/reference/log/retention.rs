@@ -279,8 +279,7 @@ impl Log {
         {
             return stays(format!("still has message {}, which is older than its max.age", old.id));
         }
-        // The size of a lite topic's parent does not include what only the lite topics have kept.
-        let counts_kept = !self.has_tier && topic != Topic::Chat;
+        let counts_kept = !self.is_tiered(topic);
         let counted = readable.iter().filter(|entry| counts_kept || entry.log_offset >= self.start);
         let bytes: u64 = counted.map(|entry| entry.bytes).sum();
         if terms.bytes_max.is_some_and(|most| bytes > most) {
