@@ -39,7 +39,8 @@ if locked_memory_is_limited && [ "$(ulimit -Hl)" -ge "$LOCKED_KIB" ]; then ulimi
 # What no compiler says: imports against the layers, broken links, the manual's length, sources that no `mod` names, leftovers, absolute paths of one machine.
 tree() {
   (cd scripts && python3 -B -m unittest -q test_*.py) \
-    && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/manual.py && python3 -B scripts/excerpts.py && python3 -B scripts/tree.py
+    && python3 -B scripts/layers.py && python3 -B scripts/links.py && python3 -B scripts/manual.py && python3 -B scripts/excerpts.py && python3 -B scripts/tree.py \
+    && python3 -B bench-harness/interop/grpc/table/differences.py
 }
 
 format() { cargo fmt --all --check && rustfmt --edition 2024 --check testing/fuzz/targets/*.rs bench-harness/interop/grpc/rust/src/*.rs; }
@@ -64,7 +65,7 @@ with_interop() (
 )
 
 # Fetches Apache's jars and the Python clients once, before stages that run side by side need them.
-clients() { with_interop apache_lib && with_interop apache_lib_4 && with_interop python_env && grpc --fetch --only secure; }
+clients() { with_interop apache_lib && with_interop apache_lib_4 && with_interop python_env && grpc --fetch --only secure --client java --client python; }
 
 # Shell and Python outside these directories are older than the checks.
 lint() {
@@ -72,12 +73,12 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/node-tools-2
   [ -x "$node/node_modules/.bin/tsc" ] || npm install --silent --prefix "$node" eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 prettier@3.10.3 typescript@7.1.2 || return
-  shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,mqadmin,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,create-user,tls.sh} bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* scripts/debian-kernel/{run,fetch,build-root,guest/main,guest/*.sh} \
-    && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,mqadmin,manifests,availability,grpc/python,tiering} scripts \
+  shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,mqadmin,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,grpc/*/run,grpc/create-topics,create-user,tls.sh} bench-harness/interop/grpc/lint bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* scripts/debian-kernel/{run,fetch,build-root,guest/main,guest/*.sh} \
+    && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,mqadmin,manifests,availability,tiering} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/{tiering,availability} \
     && (cd tools/console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
     && (cd tools/console && "$node/node_modules/.bin/prettier" --log-level warn --check assets/*.js assets/*.css types.d.ts && "$node/node_modules/.bin/tsc" -p jsconfig.json) \
-    && (cd bench-harness/interop/grpc/node && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" .)
+    && bench-harness/interop/grpc/lint "$node"
 }
 
 # The definition of the hosted CI.
@@ -360,7 +361,7 @@ run_stage() {
     dledger) stage dledger dledger ;;
     security-short) stage security-short security --only mqadmin --only acl2 --only tls-default --only tls-closed ;;
     security) stage security security ;;
-    grpc-short) stage grpc-short grpc --only java --only python --only secure ;;
+    grpc-short) stage grpc-short grpc --only messages --only java --only secure --client java --client python ;;
     grpc) stage grpc grpc ;;
     grpc-apache) stage grpc-apache grpc --target apache ;;
     operations) stage operations bench-harness/interop/run-operations ;;

@@ -13,7 +13,7 @@ needs_of() {
     format) echo rustfmt ;;
     clippy) echo clippy ;;
     tree) echo python3 git checkout ;;
-    lint) echo python3 venv shellcheck npm ;;
+    lint) echo "$clients shellcheck npm go" ;;
     workflow) echo actionlint shellcheck ;;
     fuzz) echo rustup c++ ;;
     clients) echo "$clients" ;;
@@ -33,8 +33,9 @@ needs_of() {
     s3*) echo python3 ip namespaces minio ;;
     tiering) echo "$clients ip namespaces minio" ;;
     install) echo "$clients git" ;;
-    interop | interop-short | interop-3 | security* | examples* | stored-once) echo "$clients go" ;;
-    grpc | grpc-apache) echo "$clients npm" ;;
+    interop | interop-short | interop-3 | security* | examples-short | stored-once) echo "$clients go" ;;
+    examples | grpc-apache) echo "$clients npm go" ;;
+    grpc) echo "$clients npm go ip namespaces" ;;
     operations*) echo "$clients chromium promtool" ;;
     *) echo "$clients" ;;
   esac

@@ -2,10 +2,9 @@ package grpc;
 
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/** Runs the scenarios of one suite at the same time, and prints a line for each. {@code run-grpc} creates their topics and groups. */
+/** Runs the {@link Scenarios} at the same time, and prints a line for each. {@code run-grpc} creates their topics and groups. */
 public final class Main {
     interface Scenario {
         /** {@code name} is the scenario's own topic and group. */
@@ -17,25 +16,14 @@ public final class Main {
     private Main() {
     }
 
-    public static void main(String[] args) throws Exception {
+    public static void main() throws Exception {
         // The loggers of both clients print a warning if several threads initialize them at once.
         org.apache.rocketmq.shaded.org.slf4j.LoggerFactory.getILoggerFactory();
         org.apache.rocketmq.logging.org.slf4j.LoggerFactory.getILoggerFactory();
-        Map<String, Scenario> suite = switch (args[0]) {
-            case "scenarios" -> Scenarios.all();
-            case "secure" -> Map.of("acl", Secure::run);
-            case "two-masters" -> {
-                Map<String, Scenario> all = Scenarios.all();
-                all.put("both", Cluster::twoMasters);
-                yield all;
-            }
-            case "failover" -> Map.of("kill", name -> Cluster.failover(name, args[1], args[2], Long.parseLong(args[3]), args[4]));
-            default -> throw new IllegalArgumentException(args[0]);
-        };
         String selected = System.getenv().getOrDefault("SCENARIOS", "");
         AtomicBoolean failed = new AtomicBoolean();
         List<Thread> threads = new ArrayList<>();
-        suite.forEach((name, scenario) -> {
+        Scenarios.all().forEach((name, scenario) -> {
             if (selected.isEmpty() || List.of(selected.split(",")).contains(name)) {
                 threads.add(new Thread(() -> failed.compareAndSet(false, !passes(name, scenario))));
             }

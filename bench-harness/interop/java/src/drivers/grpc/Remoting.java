@@ -97,7 +97,7 @@ final class Remoting {
         }
     }
 
-    static synchronized DefaultMQAdminExt admin() throws Exception {
+    private static synchronized DefaultMQAdminExt admin() throws Exception {
         if (admin == null) {
             admin = new DefaultMQAdminExt(REQUEST_TIMEOUT.toMillis());
             admin.setNamesrvAddr(NAMESRV);
@@ -106,8 +106,8 @@ final class Remoting {
         return admin;
     }
 
-    /** Waits until the topic's consume queues have that many messages, and returns their number by broker. */
-    static Map<String, Long> awaitStored(String topic, long count) throws Exception {
+    /** Waits until the topic's consume queues have that many messages. */
+    static void awaitStored(String topic, long count) throws Exception {
         Map<String, Long> stored = new TreeMap<>();
         await(count + " messages in the queues", stored, () -> {
             stored.clear();
@@ -115,6 +115,5 @@ final class Remoting {
                 .forEach((queue, offsets) -> stored.merge(queue.getBrokerName(), offsets.getMaxOffset(), Long::sum));
             return stored.values().stream().mapToLong(Long::longValue).sum() >= count;
         });
-        return stored;
     }
 }

@@ -15,13 +15,10 @@ import org.apache.rocketmq.client.apis.ClientConfigurationBuilder;
 import org.apache.rocketmq.client.apis.ClientException;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
-import org.apache.rocketmq.client.apis.consumer.MessageListener;
-import org.apache.rocketmq.client.apis.consumer.PushConsumer;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageBuilder;
 import org.apache.rocketmq.client.apis.message.MessageView;
 import org.apache.rocketmq.client.apis.producer.Producer;
-import org.apache.rocketmq.client.apis.producer.ProducerBuilder;
 
 /** Clients with their default settings, TLS among them, except for timeouts and retries; and assertions. */
 final class Support {
@@ -40,28 +37,13 @@ final class Support {
     }
 
     /** It makes one attempt, so that no retry hides an error. */
-    static ProducerBuilder producerBuilder(String... topics) {
-        return CLIENTS.newProducerBuilder().setClientConfiguration(configuration().build()).setTopics(topics).setMaxAttempts(1);
-    }
-
     static Producer producer(String topic) throws ClientException {
-        return producerBuilder(topic).build();
+        return CLIENTS.newProducerBuilder().setClientConfiguration(configuration().build()).setTopics(topic).setMaxAttempts(1).build();
     }
 
     static SimpleConsumer simpleConsumer(String name) throws ClientException {
-        return simpleConsumer(configuration(), name, name, FilterExpression.SUB_ALL);
-    }
-
-    static SimpleConsumer simpleConsumer(ClientConfigurationBuilder configuration, String group, String topic, FilterExpression filter)
-        throws ClientException {
-        return CLIENTS.newSimpleConsumerBuilder().setClientConfiguration(configuration.build()).setConsumerGroup(group)
-            .setSubscriptionExpressions(Map.of(topic, filter)).setAwaitDuration(Duration.ofSeconds(5)).build();
-    }
-
-    /** Closing one waits for its long poll, up to 20 s, so most scenarios leave theirs to the end of the process. */
-    static PushConsumer pushConsumer(String name, MessageListener listener) throws ClientException {
-        return CLIENTS.newPushConsumerBuilder().setClientConfiguration(configuration().build()).setConsumerGroup(name)
-            .setSubscriptionExpressions(Map.of(name, FilterExpression.SUB_ALL)).setConsumptionThreadCount(4).setMessageListener(listener).build();
+        return CLIENTS.newSimpleConsumerBuilder().setClientConfiguration(configuration().build()).setConsumerGroup(name)
+            .setSubscriptionExpressions(Map.of(name, FilterExpression.SUB_ALL)).setAwaitDuration(Duration.ofSeconds(5)).build();
     }
 
     static MessageBuilder message(String topic, String body) {
@@ -84,22 +66,22 @@ final class Support {
     }
 
     /** Receives, without acknowledging, until {@code enough} holds for all that came. */
-    static List<MessageView> receive(SimpleConsumer consumer, Duration invisible, Predicate<List<MessageView>> enough) throws ClientException {
+    private static List<MessageView> receive(SimpleConsumer consumer, Predicate<List<MessageView>> enough) throws ClientException {
         long deadline = System.nanoTime() + PATIENCE.toNanos();
         List<MessageView> received = new ArrayList<>();
         while (!enough.test(received)) {
             that(System.nanoTime() < deadline, "within " + PATIENCE.toSeconds() + " s came only " + abridged(texts(received)));
-            received.addAll(consumer.receive(16, invisible));
+            received.addAll(consumer.receive(16, HOUR));
         }
         return received;
     }
 
     static List<MessageView> receive(SimpleConsumer consumer, int count) throws ClientException {
-        return receive(consumer, HOUR, received -> received.size() >= count);
+        return receive(consumer, received -> received.size() >= count);
     }
 
     static List<MessageView> receiveThrough(SimpleConsumer consumer, String last) throws ClientException {
-        return receive(consumer, HOUR, received -> texts(received).contains(last));
+        return receive(consumer, received -> texts(received).contains(last));
     }
 
     /** {@code state} is printed if the time runs out. */
