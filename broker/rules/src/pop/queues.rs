@@ -1,5 +1,6 @@
 //! The order in which a pop reads queues, and their division into visits to the shards that own them.
 use crate::placement::ShardId;
+use std::cmp::Reverse;
 
 /// The order in which a pop reads the queues of one topic.
 #[derive(Clone, Copy)]
@@ -18,6 +19,15 @@ impl QueueOrder {
             QueueOrder::LowestFirst => nth,
             QueueOrder::Rotating => (turn % count + nth) % count,
         })
+    }
+
+    /// Sorts the queues of several topics together by priority. Those of one priority keep their order.
+    pub fn merge<T>(self, queues: &mut [T], id_of: impl Fn(&T) -> u32) {
+        match self {
+            QueueOrder::HighestFirst => queues.sort_by_key(|queue| Reverse(id_of(queue))),
+            QueueOrder::LowestFirst => queues.sort_by_key(id_of),
+            QueueOrder::Rotating => {}
+        }
     }
 }
 
@@ -73,6 +83,18 @@ mod tests {
             (QueueOrder::LowestFirst, 3, 1, vec![0, 1, 2]),
         ] {
             assert_eq!(Vec::from_iter(order.queues(count, turn)), expected);
+        }
+    }
+
+    #[test]
+    fn retries_are_merged_with_the_new_messages_of_their_priority() {
+        for (order, expected) in [
+            (QueueOrder::HighestFirst, [('t', 2), ('r', 1), ('t', 1), ('r', 0), ('t', 0)]),
+            (QueueOrder::LowestFirst, [('r', 0), ('t', 0), ('r', 1), ('t', 1), ('t', 2)]),
+        ] {
+            let mut queues = [('r', 1), ('r', 0), ('t', 2), ('t', 1), ('t', 0)];
+            order.merge(&mut queues, |(_, id)| *id);
+            assert_eq!(queues, expected);
         }
     }
 

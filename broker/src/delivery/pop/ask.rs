@@ -175,7 +175,8 @@ impl Job {
         let config = shard.config.borrow();
         let topics = shard.topics.borrow();
         let topic = self.topic();
-        let order = if !self.by_priority(turn.pop) {
+        let by_priority = self.by_priority(turn.pop);
+        let order = if !by_priority {
             QueueOrder::Rotating
         } else if config.priority_order_asc {
             QueueOrder::HighestFirst
@@ -201,7 +202,16 @@ impl Job {
         }
         let retries = retries.iter().filter_map(|(topic, source)| Some((topic.as_ref()?, *source)));
         let retries = retries.flat_map(|(topic, source)| self.queues_of(topic, source, turn.pop, order));
-        if retry_first { retries.chain(own).collect() } else { own.chain(retries).collect() }
+        if retry_first {
+            return retries.chain(own).collect();
+        }
+        if !by_priority || !config.separate_retry_queues {
+            return own.chain(retries).collect();
+        }
+        // Each retry queue has the priority of its id, and older messages than the topic's queue with that id.
+        let mut all = Vec::from_iter(retries.chain(own));
+        order.merge(&mut all, |target| target.queue);
+        all
     }
 
     /// Pops the messages that are there, without waiting for new ones.

@@ -188,7 +188,7 @@ fn revive_for_absent_groups(key: &Key) {
 
 /// The retry topic has one queue at first, and grows when the key is set.
 fn separate_retry_queues(key: &Key) {
-    let (_server, mut client) = start(key, "");
+    let (_server, mut client) = start(key, "useSeparateRetryQueue=false");
     client.create_topic_with(PRIORITY_TOPIC, "4", "+message.type=PRIORITY");
     let retry_topic = names::pop_retry_topic("g", PRIORITY_TOPIC, false);
     let fail = |client: &mut Client, priority: i32, body: &str, count: usize| {
