@@ -69,6 +69,11 @@ impl SubscriptionGroupConfig {
     pub fn new(name: impl Into<String>) -> Self {
         SubscriptionGroupConfig { group_name: name.into(), ..SubscriptionGroupConfig::default() }
     }
+
+    /// The retries before a message is a dead letter. A `retryMaxTimes` of -1 means no limit.
+    pub fn retries_max(&self) -> i32 {
+        if self.retry_max_times < 0 { i32::MAX } else { self.retry_max_times }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
