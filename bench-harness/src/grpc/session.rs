@@ -37,6 +37,8 @@ async fn dial(address: SocketAddr) -> Result<Client, BenchError> {
     let mut client =
         Client::connect(address, &id, login::transport()).await.map_err(BenchError::io(address.to_string()))?;
     client.set(header::TIMEOUT, DEADLINE).map_err(failed("setting the deadline"))?;
+    // The consumers behave as Java's do, and the gateway gives extra assignments only to clients that it knows.
+    client.set(header::LANGUAGE, "JAVA").map_err(failed("setting the language"))?;
     Ok(client)
 }
 

@@ -3,16 +3,23 @@
 //! The body is a series of stored records. A *receipt* names one delivery of a message, and the broker needs it for the
 //! acknowledgement. It is assembled from the record and the response's fields: `startOffsetInfo` has the first popped
 //! offset of each queue, and `orderCountInfo` how often the messages of an ordered pop were delivered before.
+use crate::api::{self, Content, Encoding, ReceiveMessageResponse, Resource, SystemProperties};
+use crate::base::budget::Charge;
 use crate::base::fault::{Fault, Outcome};
-use crate::base::outgoing::record_in;
-use crate::clients::client::handle::{self, Handle, Subject};
+use crate::base::namespace;
+use crate::base::outgoing::{self, record_in};
+use crate::clients::client::handle::{self, Handle, Pushed, Subject};
 use crate::cluster::link::Frame;
 use bytes::Bytes;
+use prost::Message as _;
 use std::sync::Arc;
-use uringmq_proto::message::{self, prop};
+use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::receipt::{Receipt, Source};
 use uringmq_proto::record::Record;
+
+/// More than [`Popped::write_to`] adds to a converted message and the text of its handle.
+const ENVELOPE_BYTES: usize = 64;
 
 pub(crate) struct Popped {
     /// The message's commit log record.
@@ -26,11 +33,73 @@ pub(crate) struct Popped {
     is_new: bool,
     /// Whether it comes from the group's retry topic.
     pub is_retry: bool,
+    pub is_compressed: bool,
+    /// The result of an earlier conversion, which saves a second decompression.
+    converted: Option<(Converted, Charge)>,
+}
+
+/// A message as its consumer gets it, but without its receipt handle.
+#[derive(Clone)]
+pub(super) struct Converted(Box<api::Message>);
+
+impl Converted {
+    fn system(&self) -> &SystemProperties {
+        self.0.system_properties.as_ref().expect("the conversion sets them")
+    }
+
+    pub(super) fn id(&self) -> &str {
+        &self.system().message_id
+    }
+
+    /// False if the body is damaged, or too large to be decompressed.
+    pub(super) fn is_decompressed(&self) -> bool {
+        self.system().body_encoding() == Encoding::Identity
+    }
 }
 
 impl Popped {
     pub(crate) fn has_exhausted(&self, attempts: i32) -> bool {
         !self.is_new && self.failures >= attempts
+    }
+
+    fn attempt(&self) -> i32 {
+        self.failures.saturating_add(1)
+    }
+
+    pub(super) fn convert(&self, language: u8) -> Converted {
+        let record = record_in(&self.stored).expect("it was parsed before");
+        let mut message = outgoing::message_of(&self.stored, &record, &self.handle.subject.topic, language);
+        let system = message.system_properties.get_or_insert_default();
+        system.queue_offset = Some(self.queue_offset);
+        system.delivery_attempt = Some(self.attempt());
+        Converted(Box::new(message))
+    }
+
+    /// A close upper bound of the size of the message's response.
+    pub(super) fn response_bytes(&self, converted: &Converted) -> usize {
+        converted.0.encoded_len() + self.handle.text.len() + ENVELOPE_BYTES
+    }
+
+    pub(super) fn keep(&mut self, converted: Converted, charge: Charge) {
+        self.converted = Some((converted, charge));
+    }
+
+    /// Appends the message's response to `out`, with its length prefix. `topic` is as the client named it.
+    pub(super) fn write_to(&self, out: &mut Vec<u8>, language: u8, topic: &Resource) {
+        let Converted(mut message) =
+            self.converted.as_ref().map_or_else(|| self.convert(language), |(converted, _)| converted.clone());
+        message.system_properties.get_or_insert_default().receipt_handle = Some(self.handle.text.clone());
+        namespace::show_as(&mut message, topic);
+        api::frame(out, &ReceiveMessageResponse { content: Some(Content::Message(message)) });
+    }
+}
+
+/// Marks the handles of one response to a push consumer.
+pub(super) fn mark_pushed(messages: &mut [Popped], is_ordered: bool) {
+    let count = messages.len();
+    for (index, popped) in messages.iter_mut().enumerate() {
+        let pushed = Pushed { attempt: popped.attempt(), is_followed: is_ordered && index + 1 < count };
+        popped.handle.mark_pushed(pushed);
     }
 }
 
@@ -86,6 +155,8 @@ pub(crate) fn read(frame: &Frame, subject: &Arc<Subject>, broker: &str, is_lite:
             failures: ordered_failures.unwrap_or(record.reconsume_times),
             is_new: ordered_failures.is_none() && receipt.source == Source::Topic,
             is_retry: receipt.source != Source::Topic,
+            is_compressed: record.sys_flag & sys_flag::COMPRESSED != 0,
+            converted: None,
         });
         at += record.bytes;
     }

@@ -4,15 +4,17 @@
 //!
 //! An *assignment* is a queue for which a push consumer keeps one receive open. `clients/client/prefetch.rs` explains
 //! the *extra* ones.
-use super::{Call, Reply};
+use super::{Call, Reply, new_topic, telemetry};
 use crate::api::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType, Permission,
     QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse, Resource, Status,
 };
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse};
+use crate::base::namespace;
 use crate::base::peer::CALLS_MAX;
 use crate::clients::client::prefetch::MAIN_ID;
+use crate::clients::quirks::Quirks;
 use crate::cluster::route::{ANY_BROKER, BrokerGroup, MASTER_ID, Route};
 use prost::Message;
 use uringmq_security::acl::Actions;
@@ -78,7 +80,7 @@ fn extend(all: &mut Vec<MessageQueue>, first: MessageQueue, count: usize) -> Out
 
 fn queue_of(topic: &Option<Resource>, group: &BrokerGroup, broker_id: i64, endpoints: &Endpoints) -> MessageQueue {
     let broker = Broker { name: group.name.clone(), id: broker_id as i32, endpoints: Some(endpoints.clone()) };
-    MessageQueue { topic: topic.clone(), broker: Some(broker), ..MessageQueue::default() }
+    MessageQueue { topic: topic.clone().map(namespace::as_given), broker: Some(broker), ..MessageQueue::default() }
 }
 
 pub(crate) async fn query_route(call: &Call, request: QueryRouteRequest) -> Outcome<Reply> {
@@ -86,11 +88,11 @@ pub(crate) async fn query_route(call: &Call, request: QueryRouteRequest) -> Outc
     call.caller.may_use(topic, Actions::PUB | Actions::SUB)?;
     let mut endpoints = endpoints_of(call, request.endpoints)?;
     call.cluster.invalidate_route(topic);
-    let route = call.cluster.route(topic).await?;
+    let route = call.cluster.route_or_planned(topic).await?;
     withdraw_if_cut_off(call, &route, &mut endpoints);
     let takes_all = route.kind.is_none() || !call.cluster.settings.checks_message_type;
     let others = KNOWN_TO_ALL.into_iter().filter(|kind| takes_all && Some(*kind) != route.kind);
-    let types = Vec::from_iter(others.chain(route.kind).map(i32::from));
+    let types = Vec::from_iter(others.chain(route.kind).chain(new_topic::further_types(call, &route)).map(i32::from));
     // If no group has a master, slaves are listed as masters. A client would keep a route without one long after the
     // election. This way it goes on calling, and the gateway makes each call wait for the new master.
     let awaits_election = route.masters().next().is_none();
@@ -132,12 +134,20 @@ pub(crate) async fn query_assignment(call: &Call, request: QueryAssignmentReques
     let route = call.cluster.route(topic).await?;
     withdraw_if_cut_off(call, &route, &mut endpoints);
     let first = route.readable(ANY_BROKER).inspect_err(|_| call.cluster.invalidate_route(topic))?;
-    let group = call.cluster.group(first.address, group).await?;
     let client = call.client()?;
+    // Push consumers repeat this call every 5 s, so it also keeps their retry policy current.
+    let group = if client.commands.begin_policy_check(group) {
+        let current = call.cluster.refreshed_group(first.address, group).await?;
+        telemetry::update_policy(&client, &current);
+        current
+    } else {
+        call.cluster.group(first.address, group).await?
+    };
     // The limits hold for the whole client, so each pair of a topic and a broker group gets an equal part.
     let topics = client.role().map_or(1, |role| role.subscriptions.len().max(1));
     let sources = topics * route.groups.len();
-    let gets_extras = client.prefetch.record_query() && group.lite_parent.is_none();
+    let may_get_extras = Quirks::of(client.language).divides_cache && group.lite_parent.is_none();
+    let gets_extras = may_get_extras && client.prefetch.record_query();
     let extras = if gets_extras { (CONCURRENT_ASSIGNMENTS / sources).saturating_sub(1) } else { 0 };
     let share = (ASSIGNMENTS_MAX / sources).clamp(1, ASSIGNMENTS_OF_BROKER_MAX);
     let mut queues = Vec::new();

@@ -1,19 +1,25 @@
 //! Handles `Telemetry`, the stream on which a client sends its settings and receives the server's settings and broker
 //! commands.
-use super::{Call, receive, session};
+use super::{Call, keepalive, receive, retries, session};
 use crate::api::{
     ClientType, Code, Command, Duration, ExponentialBackoff, Metric, PubSub, Publishing, RetryPolicy, Settings, Status,
     Strategy, Subscription, TelemetryCommand,
 };
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse};
-use crate::clients::client::commands::{self, Stream};
+use crate::base::namespace;
+use crate::clients::client::commands::{self, Announced, Stream};
 use crate::clients::client::prefetch::FULL_BATCH;
 use crate::clients::client::{Client, Role};
+use crate::clients::quirks::Quirks;
 use crate::cluster::group::Group;
 use futures_util::future::join_all;
+use prost::Message as _;
 use std::sync::{Arc, Weak};
 use uringmq_security::acl::Actions;
+
+/// The pauses before the copies of the settings, for a client that may have missed them.
+const REPEAT_PAUSES_MS: [u64; 5] = [100, 400, 1500, 6000, 24_000];
 
 /// The server side of one open telemetry stream.
 pub(crate) struct Telemetry {
@@ -50,12 +56,13 @@ impl Telemetry {
 
     async fn apply_settings(&mut self, mut settings: Settings) -> Outcome<()> {
         let call = &self.call;
+        call.qualify(&mut settings)?;
         call.caller.check_unchanged(&call.cluster.settings.users)?;
         let role = role_of(call, &settings)?;
         match &mut settings.pub_sub {
             Some(PubSub::Subscription(subscription)) => {
                 let group = group_of(call, &role).await?;
-                settings.backoff_policy = Some(group.retry_policy());
+                settings.backoff_policy = Some(retries::policy_for(Quirks::of(call.caller.language), &group));
                 complete_consumer(subscription, &group, has_ordered_topic(call, &role).await);
             }
             Some(PubSub::Publishing(publishing)) => settings.backoff_policy = Some(complete_producer(call, publishing)),
@@ -69,7 +76,18 @@ impl Telemetry {
         let role = session::replace_role(&client, role);
         let budget = &call.cluster.budgets.responses;
         budget.check(0)?;
+        let is_first_on_stream = self.client.strong_count() == 0;
+        if is_first_on_stream {
+            keepalive::start(call, &settings, &self.stream);
+        }
+        namespace::restore(&mut settings);
+        let has_several_topics = role.published.len() + role.subscriptions.len() > 1;
+        if is_first_on_stream && has_several_topics && Quirks::of(client.language).misses_early_settings {
+            self.repeat(settings.clone());
+        }
+        let announced = role.group.as_deref().map(|group| Announced::new(group, &settings));
         commands::send(&self.stream, budget, Status::ok(), Some(Command::Settings(Box::new(settings))))?;
+        client.commands.set_announced(announced);
         client.commands.attach(self.stream.clone(), call.caller.peer.clone());
         self.client = Arc::downgrade(&client);
         // Register again, because a producer joins its groups only once its stream is attached.
@@ -78,6 +96,29 @@ impl Telemetry {
         }
         Ok(())
     }
+
+    /// Sends the settings again a few times, so that one copy arrives after the client has got all its routes.
+    fn repeat(&self, settings: Settings) {
+        // The stream ends when its last strong sender is dropped.
+        let stream = self.stream.downgrade();
+        let budgets = self.call.cluster.budgets.clone();
+        let charge = budgets.held.charge(settings.encoded_len());
+        tokio::spawn(async move {
+            let _charge = charge;
+            for pause_ms in REPEAT_PAUSES_MS {
+                tokio::time::sleep(std::time::Duration::from_millis(pause_ms)).await;
+                let Some(stream) = stream.upgrade() else { return };
+                let command = Command::Settings(Box::new(settings.clone()));
+                // This fails only if the stream's queue is full, and the next copy then takes its place.
+                let _ = commands::send(&stream, &budgets.responses, Status::ok(), Some(command));
+            }
+        });
+    }
+}
+
+/// Sends a consumer its settings again if its group's retry policy has changed.
+pub(super) fn update_policy(client: &Client, group: &Group) {
+    commands::announce_policy(client, retries::policy_for(Quirks::of(client.language), group));
 }
 
 fn role_of(call: &Call, settings: &Settings) -> Outcome<Role> {
@@ -124,7 +165,7 @@ async fn group_of(call: &Call, role: &Role) -> Outcome<Arc<Group>> {
     let name = role.group.as_deref().unwrap_or_default();
     let first = role.subscriptions.first();
     let route = match first {
-        Some(first) => call.cluster.route(&first.topic).await.ok(),
+        Some(first) => call.cluster.route_or_planned(&first.topic).await.ok(),
         None => None,
     };
     let masters = route.iter().flat_map(|route| route.masters()).map(|(_, address)| address);

@@ -4,13 +4,14 @@
 //! pop waits for the replicas, so with one assignment a consumer gets only one batch for each round trip to them. It
 //! therefore gets *extra* assignments, with ids below `MAIN_ID`. All of them pop from the same queues.
 //!
-//! Apache's clients divide their cache among their assignments, but fill each share with at least one whole response.
-//! That would overrun a cache that was made small for long jobs or large messages. So the extra assignments deliver
-//! nothing until the consumer has *qualified*, by consuming small messages quickly. It stays qualified, because a
-//! client may discard the messages of an assignment that it loses.
+//! Only clients that divide their cache among their assignments get extra ones. They fill each share with at least one
+//! whole response, which would overrun a cache that was made small for long jobs or large messages. So the extra
+//! assignments deliver nothing until the consumer has *qualified*, by consuming small messages quickly. It stays
+//! qualified, because a client may discard the messages of an assignment that it loses.
 use super::Client;
 use super::receives::Receive;
 use crate::base::lock;
+use crate::clients::quirks::Quirks;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -144,6 +145,9 @@ pub(crate) async fn admit(
     batch_size: i32,
     poll: Duration,
 ) -> Option<i32> {
+    if !Quirks::of(client.language).divides_cache {
+        return Some(batch_size);
+    }
     let prefetch = &client.prefetch;
     let step = lock(&prefetch.observed).receive(queue_id, batch_size);
     match step {

@@ -31,7 +31,9 @@ fn acknowledge_all(grpc: &Grpc, messages: &[Message]) {
 #[test]
 fn extra_assignments_deliver_only_once_the_consumer_has_qualified() {
     let (server, _) = serve("grpc-extras", "", &["t", "u", "v"]);
-    let grpc = Grpc::connect(&server);
+    let with_cache_for_each = connect_as(&server, "CPP");
+    assert_eq!(ids(&with_cache_for_each.assignments("g", "t")), [-1]);
+    let grpc = connect_as(&server, "JAVA");
     let on_trial = grpc.assignments("g", "t");
     assert_eq!(ids(&on_trial), [-8, -7, -6, -5, -4, -3, -2, -1]);
     let (extra, main) = (&on_trial[0], &on_trial[7]);
