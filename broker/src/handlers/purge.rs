@@ -46,12 +46,16 @@ pub(crate) async fn purge_topic(services: &Services, req: &Request<'_>) -> Resul
     if let Some(before_ms) = h.before_ms.filter(|before_ms| *before_ms <= shard.now_ms()) {
         cut = cut.min(search::cut_for_time(shard, topic.id, shard.clock.steady_of_date(before_ms)).await?);
     }
-    let respond = |messages: u64| Response::ok().with("messages", messages).with("logOffset", cut);
+    let retries = pop::dropped::count::count(services.pop, services.delay, services.timers, &topic, cut).await?;
+    let respond = |messages: u64| {
+        let response = Response::ok().with("messages", messages).with("logOffset", cut);
+        response.with("retries", retries.count).with("mayHaveMoreRetries", u64::from(retries.is_partial))
+    };
     if h.is_dry_run {
         return Ok(respond(limits.count_before(&topic, cut).await?));
     }
     let messages = search::messages_of(&limits.drop_before(&topic, cut).await?, topic.id);
-    info!(topic = h.topic, messages, log_offset = cut, "topic purged");
+    info!(topic = h.topic, messages, retries = retries.count, log_offset = cut, "topic purged");
     // The drop is saved even if the retries cannot be read.
     let passed = pop::dropped::pass_retries(services.pop, &topic).await;
     persist::save_offsets(services.control.local()).await.map_err(|error| {

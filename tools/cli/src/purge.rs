@@ -45,6 +45,9 @@ struct Purged {
     broker: String,
     address: String,
     messages: i64,
+    retries: i64,
+    #[serde(skip)]
+    may_have_more_retries: bool,
     /// The messages are those below this commit log offset.
     #[serde(skip)]
     log_offset: i64,
@@ -58,6 +61,8 @@ fn purge(cluster: &Cluster, master: &Broker, header: &PurgeTopic<'_>) -> Outcome
         broker: master.name.clone(),
         address: master.address.clone(),
         messages: number(&answer, "messages")?,
+        retries: number(&answer, "retries")?,
+        may_have_more_retries: number(&answer, "mayHaveMoreRetries")? != 0,
         log_offset: number(&answer, "logOffset")?,
     })
 }
@@ -75,9 +80,11 @@ pub(crate) fn run(cluster: &Cluster, args: &PurgeTopicArgs, out: &Output<'_>) ->
     let preview = PurgeTopic { topic, before_ms, log_offset: None, is_dry_run: true };
     let planned = masters.iter().map(|master| purge(cluster, master, &preview)).collect::<Outcome<Vec<_>>>()?;
     let messages: i64 = planned.iter().map(|plan| plan.messages).sum();
+    let retries: i64 = planned.iter().map(|plan| plan.retries).sum();
+    let more = if planned.iter().any(|plan| plan.may_have_more_retries) { " or more" } else { "" };
     let scope = before_ms.map_or(String::new(), |ms| format!(" from before {}", time::describe(ms)));
     let verb = if args.yes && !args.dry_run { "dropping" } else { "would drop" };
-    out.note(&format!("{verb} the messages of topic {topic}{scope}, with their retries; messages: {messages}"));
+    out.note(&format!("{verb} the messages of topic {topic}{scope}; messages: {messages}, retries: {retries}{more}"));
     if args.dry_run {
         return out.finish(planned);
     }

@@ -1,5 +1,7 @@
 //! Moves groups past the retries of messages that a limit or a purge has dropped. No read returns such a retry, but
 //! until its group has passed it, it is kept as owed, and can count in the lag.
+pub(crate) mod count;
+
 use crate::delivery::pop::Pop;
 use crate::delivery::pop::busy::Busy;
 use std::sync::Arc;
@@ -22,18 +24,25 @@ const STEP_ENTRIES: usize = 128;
 pub(crate) async fn pass_retries(pop: &Pop, topic: &Topic) -> Result<(), StoreError> {
     let shard = &pop.shard;
     for group in groups_of_topic(shard, topic.id).await {
-        let [v1, v2] = [false, true].map(|v2| names::pop_retry_topic(&group, &topic.name, v2));
-        for name in [names::retry_topic(&group), v1, v2] {
-            let Some(retries) = shard.topic(&name) else { continue };
-            for queue in 0..retries.config.read_queue_nums.max(0) as u32 {
-                let (key, group) = (QueueKey { topic: retries.id, queue }, group.clone());
-                let passed = pop.shards.run_on(shard.owner(key), move |pop| pass_queue(pop, key, group));
-                passed.await.ok_or_else(stopping)??;
-            }
+        for key in retry_queues(shard, &group, topic) {
+            let group = group.clone();
+            let passed = pop.shards.run_on(shard.owner(key), move |pop| pass_queue(pop, key, group));
+            passed.await.ok_or_else(stopping)??;
         }
         yield_if_needed().await;
     }
     Ok(())
+}
+
+/// The queues that can hold the group's retries of the topic.
+fn retry_queues(shard: &Shard, group: &str, topic: &Topic) -> Vec<QueueKey> {
+    let [v1, v2] = [false, true].map(|v2| names::pop_retry_topic(group, &topic.name, v2));
+    let mut keys = Vec::new();
+    for retries in [names::retry_topic(group), v1, v2].iter().filter_map(|name| shard.topic(name)) {
+        let queues = 0..retries.config.read_queue_nums.max(0) as u32;
+        keys.extend(queues.map(|queue| QueueKey { topic: retries.id, queue }));
+    }
+    keys
 }
 
 /// Stops if the group reads the queue meanwhile, because it then skips the dropped retries itself.

@@ -1,6 +1,7 @@
-//! Tests the memory limit, overload, and large metadata tables. `uringmq bench limits` measures them. `changes`, `kinds`,
-//! `tools` and `topics` test the limits of a topic.
+//! Tests the memory limit, overload, and large metadata tables. `uringmq bench limits` measures them. `changes`, `counts`,
+//! `kinds`, `tools` and `topics` test the limits of a topic.
 mod changes;
+mod counts;
 mod kinds;
 mod memory;
 pub(crate) mod tables;
