@@ -1,5 +1,6 @@
 //! Topic and group statistics for operators. Querying an unknown topic or queue never creates it.
 mod admin_state;
+mod ages;
 mod backlog;
 mod backlog_details;
 mod by_topic;
@@ -23,7 +24,7 @@ mod visible;
 mod waiting_metrics;
 
 pub(crate) use admin_state::{AdminState, sample};
-pub(crate) use expired::{count_dropped, report_expired, unconsumed_below};
+pub(crate) use expired::{count_dropped, report_expired, report_released, unconsumed_below};
 pub(crate) use expiring::unconsumed_expiry;
 pub(crate) use traffic_history::totals;
 

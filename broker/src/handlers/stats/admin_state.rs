@@ -7,6 +7,7 @@ use super::traffic_history::TrafficHistory;
 use crate::handlers::Services;
 use std::cell::Ref;
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Instant;
 use uringmq_broker_shard::Shard;
 use uringmq_monitor::metrics::Metrics;
@@ -31,8 +32,10 @@ pub(crate) struct AdminState {
     /// The unconsumed messages that retention has removed since startup.
     expired: RefCell<Unconsumed>,
     outlook: RefCell<Outlook>,
-    /// Unlike the other fields, this is used on every shard.
+    /// Unlike the fields above, this and the next are used on every shard.
     pub(super) measuring: Background,
+    /// Whether the ages of backlogs are being read from the tier.
+    pub(super) is_reading_ages: Rc<Cell<bool>>,
 }
 
 impl AdminState {

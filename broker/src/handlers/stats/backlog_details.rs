@@ -3,6 +3,7 @@
 //!
 //! A *scrape* is a request for the metrics. `survey.rs` calls this on the queue's owner. A backlog has two parts:
 //! messages *in flight* are delivered but not consumed, and *ready* ones are not yet delivered.
+use super::ages::Ages;
 use super::backlog::Position;
 use crate::delivery::pop;
 use crate::handlers::Services;
@@ -33,7 +34,14 @@ pub(super) struct Details {
 
 impl Details {
     /// `oldest_ms` is the steady store time of the group's oldest message.
-    pub(crate) async fn add(&mut self, services: &Services, row: &Offset, at: &Position, oldest_ms: Option<i64>) {
+    pub(crate) async fn add(
+        &mut self,
+        services: &Services,
+        row: &Offset,
+        at: &Position,
+        oldest_ms: Option<i64>,
+        ages: &mut Ages<'_>,
+    ) {
         let shard = &services.shard;
         let Some(queue) = shard.queues.get(row.key) else { return };
         let end = queue.cq.max().0;
@@ -53,11 +61,13 @@ impl Details {
             }
             self.sampling += since.elapsed();
         }
-        // A scrape must not read tiered storage.
-        let first_ready = at.delivered.max(queue.local_min());
+        let first_ready = at.delivered;
         let mut stored_ms = None;
-        if at.delivered == at.oldest {
+        if first_ready == at.oldest.max(queue.min()) && at.consumed == first_ready {
             stored_ms = oldest_ms;
+        } else if first_ready < queue.local_min() {
+            // A scrape must not wait for the tier.
+            stored_ms = ages.disk_start_ms(&queue).await;
         } else if first_ready < end && self.reading < BUDGET {
             let since = Instant::now();
             stored_ms = steady_time_at(shard, &queue, first_ready).await.ok().flatten();

@@ -2,10 +2,11 @@
 //! limit drops. Runs only on a master, because a slave's offsets lag and each replica would count the same loss.
 use super::backlog::topic_at_risk;
 use crate::delivery::limits::search::Rise;
+use crate::delivery::owed::Survey;
 use crate::handlers::Services;
 use hashbrown::HashMap;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use tracing::warn;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::queue_info::first_from;
+use uringmq_broker_shard::queues::Queue;
 use uringmq_monitor::metrics::{Metrics, names as m};
 use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey};
@@ -89,6 +91,46 @@ async fn unconsumed_on(owner: Rc<Shard>, log: Range<u64>) -> Result<Unconsumed, 
         }
     }
     Ok(found)
+}
+
+/// Logs and counts the unconsumed messages at `offsets`, which have just left the queue's kept files. They were owed from
+/// `owed_from` on. Call on the queue's owner.
+pub(crate) async fn report_released(
+    services: &Services,
+    survey: &Survey,
+    queue: &Queue,
+    offsets: Range<u64>,
+    owed_from: u64,
+) {
+    let owner = &services.shard;
+    let start = offsets.start.max(queue.floor()).max(owed_from);
+    if start >= offsets.end || owner.is_slave() {
+        return;
+    }
+    // The offsets are taken before any await, because a group that runs soon skips the lost messages.
+    let groups = BTreeSet::from_iter(survey.readers_of(&queue.topic));
+    let at_risk = |group: &Arc<str>| {
+        let committed = owner.offsets.get(queue.key, group)? as u64;
+        Some(((counted_as(topic_at_risk(owner, queue.key, group)?), counted_as(group.clone())), committed))
+    };
+    let readers = Vec::from_iter(groups.into_iter().filter_map(at_risk));
+    // What the commit log or the tier still has is not lost.
+    let logged_from = first_from(queue, queue.cq.min().0, owner.marks.min().0).await.unwrap_or(u64::MAX);
+    let tiered_from = queue.tier_row().filter(|row| !row.is_empty()).map_or(u64::MAX, |row| row.min);
+    let end = offsets.end.min(logged_from).min(tiered_from);
+    let mut lost = Unconsumed::default();
+    for (pair, committed) in readers {
+        let messages = end.saturating_sub(start.max(committed));
+        if messages > 0 {
+            lost.add(pair, messages);
+        }
+    }
+    if !lost.0.is_empty() {
+        services.shards.run_on(0, move |zero| async move { report_expired(zero, lost) }).await;
+    } else if start < end {
+        // Dead letters, or a queue in which its groups have no offset.
+        warn!(topic = %queue.topic.name, messages = end - start, "retention removed unconsumed messages");
+    }
 }
 
 /// Counts the unconsumed messages among those that limits have just dropped. Call on shard 0.

@@ -2,12 +2,13 @@
 //! consumed. Runs on shard 0 of a master, whether or not metrics are exported.
 //!
 //! Each check first predicts which segments will go in that time (`forecast.rs`). Each shard then compares those with
-//! the groups' offsets in its queues. The result is logged, and kept for the metrics and `doctor`.
+//! the groups' offsets in its queues, and does the same for its kept files. The result is logged, and kept for the metrics and `doctor`.
 use super::backlog::topic_at_risk;
 use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
 use crate::handlers::Services;
 use chrono::{Local, TimeZone, Timelike};
 use hashbrown::HashMap;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_broker_shard::periodic::Task;
 use uringmq_broker_shard::queue_info::{entry_at, first_from};
+use uringmq_broker_shard::queues::Queue;
 use uringmq_broker_shard::writer::upkeep::closed_segments;
 use uringmq_config::log_dirs::LogDirs;
 use uringmq_monitor::metrics::{Metrics, names as m};
@@ -29,6 +31,7 @@ use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 use uringmq_store::commit_log::places;
 use uringmq_store::commit_log::retention::{FillRate, Policy};
+use uringmq_store::derived::compaction::Stored;
 use uringmq_store::io::Space;
 
 /// The period of the expiry check, as a multiple of `cleanResourceInterval`.
@@ -141,7 +144,9 @@ type ExpiringSegments = BTreeMap<u64, Removal>;
 async fn check(shard: &Rc<Shard>, growth: &mut Growth) -> Result<Risks, StoreError> {
     let segments = Arc::new(expiring_segments(shard, growth).await?);
     let mut risks = Risks::default();
-    if !segments.is_empty() {
+    let config = shard.config();
+    let kept_files_expire = config.expiry_warning_hours > 0 && !config.file_reserved.keeps_owed();
+    if !segments.is_empty() || kept_files_expire {
         for part in shard.run_on_all(move |owner| risks_on(owner, segments.clone())).await {
             part?.0.into_iter().for_each(|(pair, risk)| risks.add(pair, risk));
             yield_to_io().await;
@@ -195,7 +200,7 @@ async fn writable_space(shard: &Shard, dirs: &LogDirs) -> Option<Space> {
     spaces.reduce(|a, b| Space { total_bytes: a.total_bytes + b.total_bytes, free_bytes: a.free_bytes + b.free_bytes })
 }
 
-/// Finds the unconsumed messages of this shard's queues that lie in `segments`.
+/// Finds the unconsumed messages of this shard's queues that lie in `segments`, or in kept files that go as soon.
 async fn risks_on(owner: Rc<Shard>, segments: Arc<ExpiringSegments>) -> Result<Risks, StoreError> {
     let mut risks = Risks::default();
     // For each queue that was searched, the offset of its first message after the expiring segments.
@@ -205,17 +210,24 @@ async fn risks_on(owner: Rc<Shard>, segments: Arc<ExpiringSegments>) -> Result<R
         yield_periodically(index, STATISTICS_ROWS).await;
         let Some((row, _)) = owner.offsets.metrics_row(index) else { break };
         let (Some(queue), Some(committed)) = (owner.queues.get(row.key), row.committed) else { continue };
-        let first_unconsumed = committed.max(queue.cq.min().0).max(queue.floor());
+        let kept_end = queue.kept_offsets().map_or(0, |kept| kept.end);
+        if committed < kept_end
+            && let Some(topic) = topic_at_risk(&owner, row.key, &row.group)
+            && !names::is_light_queue(&topic)
+            && let Some(risk) = kept_risk(&owner, &queue, committed, &segments).await?
+        {
+            risks.add((topic, row.group.clone()), risk);
+        }
+        let first_unconsumed = committed.max(queue.cq.min().0).max(queue.floor()).max(kept_end);
         let known_first_safe = first_safe_offsets.get(&row.key).copied();
         let is_past_expiring = first_unconsumed >= known_first_safe.unwrap_or(queue.cq.max().0);
         // No segment is deleted before the tier has it, so a group that reads within the tier's range loses nothing.
         let is_in_tier = queue.tier_row().is_some_and(|tiered| !tiered.is_empty() && tiered.min <= first_unconsumed);
-        if is_past_expiring || is_in_tier {
+        if segments.is_empty() || is_past_expiring || is_in_tier {
             continue;
         }
         let Some(topic) = topic_at_risk(&owner, row.key, &row.group) else { continue };
-        let reserve_hours = owner.topic(&topic).and_then(|topic| attributes::reserve_hours(&topic.config));
-        let is_reserved = reserve_hours.is_some_and(|hours| hours > owner.config.borrow().file_reserved.hours());
+        let is_reserved = reserve_hours(&owner, &topic) > owner.config.borrow().file_reserved.hours();
         if is_reserved || names::is_light_queue(&topic) {
             continue;
         }
@@ -230,6 +242,61 @@ async fn risks_on(owner: Rc<Shard>, segments: Arc<ExpiringSegments>) -> Result<R
         risks.add((topic, row.group), Risk { removal: *removal, messages: first_safe - first_unconsumed });
     }
     Ok(risks)
+}
+
+/// The topic's `reserve.time`, or 0.
+fn reserve_hours(shard: &Shard, topic: &str) -> u32 {
+    shard.topic(topic).and_then(|topic| attributes::reserve_hours(&topic.config)).unwrap_or(0)
+}
+
+/// Finds the kept messages from the offset `committed` on that are about to go.
+///
+/// A kept file goes when its last message is older than both a written `fileReservedTime` and the topic's `reserve.time`.
+/// Only the latter holds it when a segment goes with its unconsumed messages, because that segment is younger.
+async fn kept_risk(
+    owner: &Shard,
+    queue: &Queue,
+    committed: u64,
+    segments: &ExpiringSegments,
+) -> Result<Option<Risk>, StoreError> {
+    let (Some(kept), Some(offsets)) = (queue.kept(), queue.kept_offsets()) else { return Ok(None) };
+    let config = owner.config();
+    let first = committed.max(offsets.start).max(queue.floor());
+    let tiered_from = queue.tier_row().filter(|row| !row.is_empty()).map_or(u64::MAX, |row| row.min);
+    let end = offsets.end.min(tiered_from);
+    let next_segment = segments.values().next();
+    let can_go = next_segment.is_some() || !config.file_reserved.keeps_owed();
+    // Damage has its own finding.
+    if first >= end || !can_go || kept.damaged().is_some() {
+        return Ok(None);
+    }
+    let reserve_hours = reserve_hours(owner, &queue.topic.name);
+    let until_aged = |stored: Stored, hours: u32| {
+        let age_ms = owner.clock.with_downtime(i64::from(hours) * HOUR_MS);
+        (owner.steady_of(stored.ms, stored.phy).saturating_add(age_ms) - owner.steady_ms()).max(0)
+    };
+    let removal_of = |last: Stored| {
+        let in_ms = until_aged(last, reserve_hours.max(config.file_reserved.hours()));
+        let by_age = (!config.file_reserved.keeps_owed()).then_some(Removal { in_ms, cause: Cause::Age });
+        let with_segment = next_segment.filter(|removal| until_aged(last, reserve_hours) <= removal.in_ms);
+        let limit_ms = i64::from(config.expiry_warning_hours) * HOUR_MS;
+        by_age.into_iter().chain(with_segment.copied()).min().filter(|removal| removal.in_ms < limit_ms)
+    };
+    let first_safe = kept.first_young(|last| removal_of(last).is_some()).await?.unwrap_or(end).min(end);
+    if first >= first_safe {
+        return Ok(None);
+    }
+    // The file that holds the first unconsumed message is the first that does not end before it.
+    let mut entries = Vec::new();
+    kept.entries(first, 1, &mut entries).await?;
+    let Some(entry) = entries.first() else { return Ok(None) };
+    let holding = Cell::new(None);
+    let ends_before = |last: Stored| {
+        holding.set(Some(last));
+        last.phy < entry.phy
+    };
+    kept.first_young(ends_before).await?;
+    Ok(holding.get().and_then(removal_of).map(|removal| Risk { removal, messages: first_safe - first }))
 }
 
 #[cfg(test)]

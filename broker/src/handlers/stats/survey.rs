@@ -4,31 +4,25 @@
 //! The result is a [`Survey`]: raw rows, which another thread joins into a report. Shard 0 has the topics, the groups,
 //! the traffic and the queue locks. Each queue's owner has its bounds and the groups' offsets. A *scrape* is a request
 //! for the metrics, which needs further [`Details`].
+use super::ages::Ages;
 use super::backlog;
 use super::backlog_details::Details;
 use super::lite_lags::{self, LiteLags};
 use super::topic_usage::Meter;
 use crate::handlers::Services;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 use uringmq_broker_rules::metadata::clients;
 use uringmq_broker_rules::metadata::snapshot::{Group, Topic};
-use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
-use uringmq_broker_shard::queue_info::steady_time_at;
 use uringmq_broker_shard::traffic::Series;
 use uringmq_monitor::metrics::Metrics;
 use uringmq_monitor::report::{self, Lock, Member, Scope, Usage};
-use uringmq_monitor::survey::{Offset, ShardRows, Survey};
+use uringmq_monitor::survey::{ShardRows, Survey};
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::{ConsumeType, MessageModel};
 use uringmq_proto::command::language_name;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
-
-/// Each shard's time budget for reading messages to find the age of backlogs. Remaining rows are reported without an
-/// age.
-const LAG_AGE_BUDGET: Duration = Duration::from_millis(40);
 
 /// Collects the topic, group and offset rows in `scope`. Call on shard 0, after [`TrafficHistory::collect`]. Light
 /// queues are omitted, because there may be millions. For a `scrape`, also adds the details of the backlogs to it.
@@ -179,7 +173,8 @@ async fn shard_rows(services: &Services, scope: Scope, is_scrape: bool) -> (Shar
         shard_rows.offsets.extend(backlog::implied_offsets(shard, &topic, &scope, &mut steps).await);
     }
     meter.finish();
-    let mut read_time = Duration::ZERO;
+    let implied_rows = shard_rows.offsets.len();
+    let mut ages = Ages::new(services);
     let mut details = Details::default();
     for index in 0.. {
         yield_periodically(index, STATISTICS_ROWS).await;
@@ -194,9 +189,9 @@ async fn shard_rows(services: &Services, scope: Scope, is_scrape: bool) -> (Shar
                 row.committed = Some(position.consumed);
             }
             row.pulled = position.delivered;
-            let stored_ms = oldest_ms(shard, &row, position.oldest, cached_offset, &mut read_time).await;
+            let stored_ms = ages.oldest_ms(&row, position.oldest, Some(cached_offset)).await;
             if is_scrape && lite_parent.is_none() {
-                details.add(services, &row, &position, stored_ms).await;
+                details.add(services, &row, &position, stored_ms, &mut ages).await;
             }
             // The report subtracts these steady times from the wall clock.
             let skew_ms = shard.skew_ms();
@@ -208,27 +203,12 @@ async fn shard_rows(services: &Services, scope: Scope, is_scrape: bool) -> (Shar
             }
         }
     }
+    // These come last, because their times are not cached and would use up the time for reads.
+    for (index, row) in shard_rows.offsets[..implied_rows].iter_mut().enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        let stored_ms = ages.oldest_ms(row, 0, None).await;
+        row.oldest_ms = stored_ms.map(|steady_ms| steady_ms + shard.skew_ms());
+    }
+    ages.finish();
     (shard_rows, lites, details)
-}
-
-/// Returns the steady store time of a group's oldest unconsumed message, at queue offset `oldest`. Reuses `row.oldest_ms` if
-/// that was cached for the same offset (`cached`). Otherwise reads the message, unless the read time `spent` has
-/// reached `LAG_AGE_BUDGET`. A metrics scrape must not read tiered storage, so if the message is only there, this
-/// returns the store time of the oldest local message.
-async fn oldest_ms(owner: &Shard, row: &Offset, oldest: u64, cached: u64, spent: &mut Duration) -> Option<i64> {
-    let queue = owner.queues.get(row.key)?;
-    let first = oldest.max(queue.local_min());
-    if first >= queue.cq.max().0 {
-        return None;
-    }
-    if first == cached {
-        return row.oldest_ms;
-    }
-    if *spent >= LAG_AGE_BUDGET {
-        return None;
-    }
-    let since = Instant::now();
-    let stored_ms = steady_time_at(owner, &queue, first).await.ok().flatten();
-    *spent += since.elapsed();
-    stored_ms.inspect(|stored_ms| owner.offsets.cache_store_time(row.key, &row.group, first, *stored_ms))
 }

@@ -1,9 +1,10 @@
 //! Tests that metrics, `uringmq admin`, the console and the statistics requests agree on a group's lag, and that
 //! expired unconsumed messages are reported.
 use crate::common::http::Http;
+use crate::common::keeping::{self, consume_to, send_numbered};
 use crate::common::lite::pop_ext;
 use crate::common::tool::admin;
-use crate::common::{Server, lite_consumer};
+use crate::common::{Server, clock, lite_consumer};
 use serde_json::Value;
 use uringmq_kit::{Client, Pop, Pull, eventually, now_ms, props};
 use uringmq_proto::body::stats::{BrokerConsumeStats, ConsumeStats};
@@ -139,9 +140,10 @@ fn messages_that_expire_unconsumed_are_logged_and_counted() {
         client.sent("Filler", 0, "", &body);
     }
     assert!(eventually(|| client.bounds("T", 0) == (4, 4)), "{}", server.log());
-    // The popped but unacknowledged message outlives its segment and still counts as lag.
+    // The popped but unacknowledged message outlives its segment and still counts as lag, with an age.
     assert_lag(&server, [1, 1]);
     let http = Http::of(&server);
+    assert!(eventually(|| http.metric("rocketmq_consumer_lag_latency", &[("consumer_group", "g")]) > Some(0.0)));
     let expired = |group| http.metric("uringmq_consumer_expired_messages_total", &[("consumer_group", group)]);
     let counts = || ["g", "current", "%LMQ%"].map(expired);
     assert!(eventually(|| counts() == [Some(3.0), None, Some(2.0)]), "{:?}", counts());
@@ -149,6 +151,41 @@ fn messages_that_expire_unconsumed_are_logged_and_counted() {
         let line = format!("retention removed unconsumed messages group=g topic=T messages={messages}");
         server.await_log(&line);
     }
+}
+
+#[test]
+fn a_backlog_in_kept_files_is_announced_and_counted_when_it_expires() {
+    const HOUR_S: i64 = 3600;
+    let settings = format!("{}\nshards=2\nchannelExpiredTimeout=360000000000", keeping::SETTINGS);
+    let (server, clock) = clock::start("lag-kept", &settings);
+    let (http, mut client) = (Http::of(&server), server.client_with_topic("T", 1));
+    client.create_topic("Filler", 1);
+    client.create_topic_with("Year", "1", "+reserve.time=365d");
+    send_numbered(&mut client, "T", 0..10, 10);
+    send_numbered(&mut client, "Year", 0..10, 10);
+    let groups = [("away", "T", 4), ("slow", "T", 7), ("current", "T", 10), ("reserved", "Year", 0)];
+    for (group, topic, offset) in groups {
+        consume_to(&mut client, group, topic, offset);
+    }
+    keeping::expire(&mut client);
+    clock.elapse(120 * HOUR_S).unwrap();
+    client.update_config("fileReservedTime=125");
+
+    let by_group = |name: &str| groups.map(|(group, ..)| http.metric(name, &[("consumer_group", group)]));
+    let await_backlogs = |name: &str| {
+        assert!(eventually(|| by_group(name) == [Some(6.0), Some(3.0), None, None]), "{name}: {:?}", by_group(name));
+    };
+    await_backlogs("uringmq_consumer_expiring_messages");
+    let hours_left = by_group("uringmq_consumer_expiry_seconds")[0].map(|seconds| (seconds / 3600.0).ceil());
+    assert_eq!(hours_left, Some(5.0));
+    server.await_log("unconsumed messages are about to expire group=away topic=T messages=6");
+    assert_eq!(by_group("uringmq_consumer_expired_messages_total"), [None; 4]);
+
+    clock.elapse(126 * HOUR_S).unwrap();
+    await_backlogs("uringmq_consumer_expired_messages_total");
+    server.await_log("retention removed unconsumed messages group=away topic=T messages=6");
+    assert_eq!([client.bounds("T", 0), client.bounds("Year", 0)], [(10, 10), (0, 10)]);
+    assert!(eventually(|| by_group("uringmq_consumer_expiring_messages") == [None; 4]));
 }
 
 #[test]

@@ -217,20 +217,30 @@ fn a_deleted_topic_has_no_history_at_once_and_its_objects_go() {
 }
 
 #[test]
-fn messages_that_the_tier_has_do_not_count_as_lost_and_a_scrape_does_not_read_them() {
-    let (server, mut client) = start("lag", "");
+fn a_backlog_in_the_tier_is_no_loss_and_is_read_only_once_for_its_age() {
+    let (server, clock, mut client) = start_with_clock("lag", "");
     client.subscribe("g", "T");
     send(&mut client, "T", 0..50);
     client.commit("g", "T", 0, 10);
+    fill(&mut client, SEGMENT_BYTES);
+    clock.elapse(2 * 3600).unwrap();
+    fill(&mut client, SEGMENT_BYTES);
     expire_log(&server);
+    clock.elapse(3 * 3600).unwrap();
+    send(&mut client, "T", 50..51);
+    let http = Http::of(&server);
+    let age_hours = || Some(http.metric("rocketmq_consumer_lag_latency", &[("topic", "T")])? as u64 / 3_600_000);
+    assert!(matches!(until("an age", age_hours), 1 | 3), "the age of the commit log stands in");
+    assert!(eventually(|| age_hours() == Some(3)));
+
     // The writer's heartbeat fetches a commit that is in progress, so the count begins after the last one.
     await_snapshot(&mut client);
     wait_for("an idle writer", || {
         let commit = status(&mut client)["commit"].clone();
         stays(|| status(&mut client)["commit"] == commit)
     });
-    let (http, gets) = (Http::of(&server), status(&mut client)["traffic"]["gets"].clone());
-    assert!(eventually(|| http.metric("rocketmq_consumer_lag_messages", &[("topic", "T")]) == Some(40.0)));
+    let gets = status(&mut client)["traffic"]["gets"].clone();
+    assert!(eventually(|| http.metric("rocketmq_consumer_lag_messages", &[("topic", "T")]) == Some(41.0)));
     assert!(stays(|| status(&mut client)["traffic"]["gets"] == gets));
     assert!(!server.log().contains("unconsumed"), "{}", server.log());
 }
