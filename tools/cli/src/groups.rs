@@ -203,11 +203,12 @@ fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs, out: &Output<'_>) -> Res
         Some(address) => format!("from {address}, keeping its dead letters"),
         None => format!("from cluster {}, with its dead letters", masters[0].cluster),
     };
-    let offsets = if with_offsets { "with" } else { "keeping" };
-    out.note(&format!(
-        "deleting group {group} {scope}, {offsets} its offsets; {}",
-        cluster.group_loss(&masters, group)
-    ));
+    let offsets = if with_offsets {
+        "with its offsets"
+    } else {
+        "keeping its offsets, but its backlog is no longer kept and can expire"
+    };
+    out.note(&format!("deleting group {group} {scope}, {offsets}; {}", cluster.group_loss(&masters, group)));
     let done = cluster.delete_group(&masters, group, with_offsets)?;
     if args.targets.broker_addr.is_none() {
         for topic in topics_of_group(group) {

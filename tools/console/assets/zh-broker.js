@@ -613,6 +613,8 @@ export const FINDINGS = {
     "生产者组 {} 的部分事务经多次回查仍未决；请检查其回查逻辑",
   "open transactions wait for a producer that can answer their checks, in the producer groups {}. Start a producer of the group, and let it send to that topic: a Java producer does not connect before its first send":
     "生产者组 {} 中有未结束的事务在等待能够应答回查的生产者。请启动该组的生产者，并让它向该主题发送消息：Java 生产者在首次发送之前不会连接",
+  "open transactions wait for the gRPC producers on the hosts {}, which have no telemetry stream for their checks. Start or restart these producers: some clients do not open the stream again after their gateway has stopped. Behind nginx, raise grpc_read_timeout and client_body_timeout to 1h":
+    "有未结束的事务在等待主机 {} 上的 gRPC 生产者，它们没有用于回查的 telemetry 流。请启动或重启这些生产者：有些客户端在其网关停止后不会重新打开该流。若位于 nginx 之后，请把 grpc_read_timeout 和 client_body_timeout 提高到 1h",
   "the commit log's disk has failed, and writes are stopped until a restart":
     "CommitLog 所在磁盘发生故障，重启之前不再写入",
   "the commit log's disk has stalled": "CommitLog 所在磁盘卡顿",
@@ -646,8 +648,8 @@ export const FINDINGS = {
   "topic {} holds the most, {}; add space": "主题 {} 占用最多（{}）；请扩容",
   "group {} holds the most, {} of topic {}; add consumers, or skip its backlog ({})":
     "消费组 {0} 占用最多（主题 {2} 的 {1}）；请增加消费者，或跳过其堆积（{=3}）",
-  "group {} has no members and holds the most, {} of topic {}; start it, skip its backlog ({}), or if it is unused, delete it with its dead letters ({})":
-    "消费组 {0} 没有成员，且占用最多（主题 {2} 的 {1}）；请启动它或跳过其堆积（{=3}）；若已不再使用，可连同死信一起删除（{=4}）",
+  "group {} has no members and holds the most, {} of topic {}; start it, skip its backlog ({}), or empty the topic for all its groups ({})":
+    "消费组 {0} 没有成员，且占用最多（主题 {2} 的 {1}）；请启动它或跳过其堆积（{=3}），或为所有消费组清空该主题（{=4}）",
   "the dead letters of group {} hold the most, {}; {}": "消费组 {} 的死信占用最多（{}）；{}",
   "topic {} holds the most, {}; shorten its reserve.time, or limit it ({})":
     "主题 {0} 占用最多（{1}）；请缩短其 reserve.time，或设置上限（{=2}）",
@@ -658,7 +660,7 @@ export const FINDINGS = {
   "no topic holds much of it; add space, or remove other files": "各主题的占用都不大；请扩容或删除其他文件",
   "its disk is {} % full; {}": "磁盘已使用 {} %；{}",
   "its disk is not known to be filling up": "未发现磁盘有写满的趋势",
-  "less than two hours": "不到两小时",
+  "less than {} minutes": "不到 {} 分钟",
   "about {} hours": "约 {} 小时",
   "about {} days": "约 {} 天",
   "at the last hour's rate, the disk fills up and sends are refused in {}":

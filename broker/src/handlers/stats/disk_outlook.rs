@@ -176,7 +176,8 @@ fn finding(shard: &Shard, forecast: Option<Forecast>, fullest: Volume, largest: 
 
 fn show_forecast(forecast: Forecast) -> String {
     let time = match forecast.hours as u64 {
-        ..2 => "less than two hours".to_owned(),
+        // Steps keep the finding's text from changing with each estimate.
+        ..2 => format!("less than {} minutes", (forecast.hours * 6.0) as u64 * 10 + 10),
         hours @ ..48 => format!("about {hours} hours"),
         hours => format!("about {} days", hours / 24),
     };

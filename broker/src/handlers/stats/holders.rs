@@ -45,10 +45,10 @@ pub(super) fn describe(holder: &Holder, has_members: impl Fn(&str) -> bool) -> S
                     "group {group} holds the most, {size} of topic {topic}; add consumers, or skip its backlog ({skip})"
                 );
             }
-            let delete = format!("uringmq admin deleteSubGroup {} -r true", flag('g', group));
+            // Deleting the group may free nothing: another may lag as well, and a topic without groups counts as unread.
             format!(
                 "group {group} has no members and holds the most, {size} of topic {topic}; start it, skip its backlog \
-                 ({skip}), or if it is unused, delete it with its dead letters ({delete})"
+                 ({skip}), or empty the topic for all its groups ({purge})"
             )
         }
         (Reason::DeadLetters, Some(group)) => {
@@ -94,8 +94,8 @@ mod tests {
     fn each_holder_is_named_with_the_command_that_frees_it() {
         let group = |name: &str| Reason::Group(name.into());
         for (topic, reason, said, unsaid) in [
-            ("T", group("busy"), "(uringmq admin skipAccumulatedMessage -g busy -t T --dry-run)", "deleteSubGroup"),
-            ("T", group("a|b"), "(uringmq admin deleteSubGroup -g 'a|b' -r true)", "purgeTopic"),
+            ("T", group("busy"), "(uringmq admin skipAccumulatedMessage -g busy -t T --dry-run)", "purgeTopic"),
+            ("T", group("a|b"), "its groups (uringmq admin purgeTopic -t T --dry-run)", "deleteSubGroup"),
             ("%DLQ%g", Reason::DeadLetters, "(uringmq admin dlq redrive -g g --dry-run)", "max.bytes"),
             ("T", Reason::ReserveTime, "(uringmq admin updateTopic -t T -a +max.bytes=SIZE)", "purgeTopic"),
             ("T", Reason::NoGroup, "(uringmq admin purgeTopic -t T --dry-run)", "skip"),

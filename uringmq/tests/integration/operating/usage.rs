@@ -131,7 +131,7 @@ fn an_abandoned_group_that_fills_the_disk_is_named_with_a_command_that_frees_it(
     let Some(disk) = Disk::mount(&test_dir("usage-disk")) else { return };
     let (server, clock) = clock::start("usage-outlook", &format!("{SETTINGS}\n{}", disk.store_setting()));
     let (http, mut client) = (Http::of(&server), server.client_with_topic("Filler", 1));
-    for group in [GROUP, "reader"] {
+    for group in [GROUP, "other-idle", "reader"] {
         client.create_group(group);
         client.commit(group, "Filler", 0, 0);
     }
@@ -141,7 +141,7 @@ fn an_abandoned_group_that_fills_the_disk_is_named_with_a_command_that_frees_it(
     client.commit("reader", "Filler", 0, messages.len() as i64);
     clock.elapse(600).unwrap();
 
-    await_finding(server.broker, OUTLOOK, &format!("less than two hours; group {GROUP} has no members"));
+    await_finding(server.broker, OUTLOOK, &format!(" minutes; group {GROUP} has no members"));
     let held = [("topic", "Filler"), ("cause", "backlog"), ("consumer_group", GROUP)];
     wait_for("the size", || http.metric("uringmq_disk_held_bytes", &held) == Some(bytes_of(&messages) as f64));
     assert!(http.metric("uringmq_disk_full_in_seconds", &[]).is_some_and(|seconds| seconds < 7200.0));
@@ -156,7 +156,7 @@ fn an_abandoned_group_that_fills_the_disk_is_named_with_a_command_that_frees_it(
     };
     paste(commands[0]);
     assert_eq!(client.committed(GROUP, "Filler", 0), Some(0), "the skip is a dry run");
-    paste(commands[1]);
+    paste(&commands[1].replace("--dry-run", "--yes"));
     // The log is as large as before, but a short disk could now delete it.
     await_finding(server.broker, OUTLOOK, "Fine");
 }
