@@ -103,7 +103,8 @@ export function edit(kind, name, settings) {
     );
     if (kind === "topic" && attributes.changes()) {
       const dropped = await api("limit-preview", { name, attributes: attributes.changes() });
-      if (dropped > 0) lines.push(el("p", {}, t("This drops up to {} messages at once, and cannot be undone.", count(dropped))));
+      if (dropped > 0)
+        lines.push(el("p", {}, t("This drops up to {} messages at once, and cannot be undone.", count(dropped))));
     }
     if (!(await confirmed(t("Change {}?", name), t("Change"), ...lines))) return undefined;
     return t("Saved on {}.", (await change(`save-${kind}`, { ...Object.fromEntries(changed), name })).join(", "));
