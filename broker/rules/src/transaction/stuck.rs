@@ -6,15 +6,27 @@ use uringmq_proto::record::Record;
 /// The number of producer groups that a finding names. One more is collected, to tell whether there are more.
 const NAMED_MAX: usize = 5;
 
+/// The host of the gRPC producer that sent this half message, or `None` if a remoting producer did. A gRPC producer has
+/// no group, so its gateway uses the topic as one.
+pub fn grpc_sender<'a>(half: &Record<'a>) -> Option<&'a str> {
+    let property = |name| message::property(half.properties, name);
+    if property(prop::PGROUP) == property(prop::REAL_TOPIC) { property(prop::BORN_HOST) } else { None }
+}
+
 /// The first few producer groups, with their topics, that a pass has found in some state.
 #[derive(Default)]
 pub struct Groups(BTreeSet<String>);
 
 impl Groups {
     pub fn add(&mut self, half: &Record<'_>) {
-        let property = |name| message::property(half.properties, name).unwrap_or_default();
+        self.insert(message::property(half.properties, prop::PGROUP).unwrap_or_default(), half);
+    }
+
+    /// Adds a name that stands for a producer group, such as that of [`grpc_sender`].
+    pub fn insert(&mut self, name: &str, half: &Record<'_>) {
+        let topic = message::property(half.properties, prop::REAL_TOPIC).unwrap_or_default();
         let groups = &mut self.0;
-        groups.insert(format!("{:?} (topic {:?})", property(prop::PGROUP), property(prop::REAL_TOPIC)));
+        groups.insert(format!("{name:?} (topic {topic:?})"));
         if groups.len() > NAMED_MAX + 1 {
             groups.pop_last();
         }
@@ -35,6 +47,15 @@ mod tests {
     use super::*;
     use crate::transaction::half::half_in;
     use crate::transaction::half::tests::stored;
+
+    #[test]
+    fn only_a_gateways_half_message_has_a_grpc_sender() {
+        let host = (prop::BORN_HOST, "shop-1");
+        for (group, more, want) in [("T", &[host][..], Some("shop-1")), ("T", &[], None), ("g", &[host], None)] {
+            let bytes = stored(&[&[(prop::PGROUP, group), (prop::REAL_TOPIC, "T")], more].concat());
+            assert_eq!(grpc_sender(&half_in(&bytes).unwrap()), want);
+        }
+    }
 
     #[test]
     fn the_first_five_groups_are_named_once_each() {

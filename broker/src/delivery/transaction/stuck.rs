@@ -1,7 +1,7 @@
 //! Names the producer groups whose transactions stay open, as findings. Such a transaction waits without a limit.
 use std::cell::RefCell;
 use uringmq_broker_rules::findings::Level;
-use uringmq_broker_rules::transaction::stuck::Groups;
+use uringmq_broker_rules::transaction::stuck::{Groups, grpc_sender};
 use uringmq_broker_shard::Shard;
 use uringmq_proto::record::Record;
 
@@ -10,13 +10,18 @@ use uringmq_proto::record::Record;
 pub(super) struct Stuck {
     /// The producer groups that the pass could not ask.
     unanswered: RefCell<Groups>,
-    /// Those that have left many checks of a message without an outcome.
+    /// The hosts of the gRPC producers that it could not ask.
+    unanswered_grpc: RefCell<Groups>,
+    /// The groups that have left many checks of a message without an outcome.
     undecided: RefCell<Groups>,
 }
 
 impl Stuck {
     pub(super) fn add_unanswered(&self, half: &Record<'_>) {
-        self.unanswered.borrow_mut().add(half);
+        match grpc_sender(half) {
+            Some(host) => self.unanswered_grpc.borrow_mut().insert(host, half),
+            None => self.unanswered.borrow_mut().add(half),
+        }
     }
 
     pub(super) fn add_undecided(&self, half: &Record<'_>) {
@@ -31,12 +36,21 @@ impl Stuck {
                  a producer of the group, and let it send to that topic: a Java producer does not connect before its first send"
             )
         });
+        let unanswered_grpc = self.unanswered_grpc.take().into_text().map(|hosts| {
+            format!(
+                "open transactions wait for the gRPC producers on the hosts {hosts}, which have no telemetry stream for \
+                 their checks. Start or restart these producers: some clients do not open the stream again after their \
+                 gateway has stopped. Behind nginx, raise grpc_read_timeout and client_body_timeout to 1h"
+            )
+        });
         let undecided = self.undecided.take().into_text().map(|groups| {
             format!(
                 "many checks have not decided some transactions of the producer groups {groups}; look at their checkers"
             )
         });
-        for (finding, text) in [("transactions", unanswered), ("undecided", undecided)] {
+        for (finding, text) in
+            [("transactions", unanswered), ("grpcTransactions", unanswered_grpc), ("undecided", undecided)]
+        {
             match text {
                 Some(text) => shard.findings.set(finding, Level::Warning, text),
                 None => shard.findings.clear(finding),
