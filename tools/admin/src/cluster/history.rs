@@ -2,6 +2,8 @@
 //!
 //! A broker keeps *series* of rates under Apache's names: `PUT` counts sends, `GET` deliveries, and `SNDBCK` the
 //! deliveries that consumers have failed. A chart has two lines, and each is the sum of series from all brokers.
+pub(super) mod past;
+
 use super::{Broker, Cluster, Outcome, none_if_code, number};
 use std::collections::BTreeSet;
 use uringmq_monitor::report::Scope;
@@ -107,6 +109,7 @@ impl Cluster {
         let mut windows = none_if_code(response::REQUEST_CODE_NOT_SUPPORTED, asked)?.unwrap_or_default().into_iter();
         let (minute, hour) = (windows.next().unwrap_or_default(), windows.next().unwrap_or_default());
         let minute_ms = minute.first().map_or(i64::MAX, |step| step.0);
-        Ok(hour.into_iter().filter(|step| step.0 < minute_ms).chain(minute).collect())
+        let present = hour.into_iter().filter(|step| step.0 < minute_ms).chain(minute).collect();
+        Ok(self.past_charts.complete([&broker.name, stats_name, stats_key], present))
     }
 }
