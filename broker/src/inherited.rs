@@ -1,7 +1,7 @@
 //! Passes sockets across the `exec` by which the broker restarts itself. The socket list and the pending requests are
 //! written to a memfd. Both sides are the same binary, so the format has no version.
+use crate::across_exec::{adopt, keep_across_exec};
 use crate::replication::election::controller::HeartbeatSockets;
-use crate::replication::election::controller::heartbeat_sockets::{adopt, keep_across_exec};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -23,6 +23,8 @@ pub(crate) enum Kind {
         peer: SocketAddr,
         fast: bool,
     },
+    /// A connection of the gateway, for the client at this address or for the gateway itself.
+    Local(Option<SocketAddr>),
     /// A NameServer connection, kept open because the NameServer drops a broker's routes when it closes.
     NameServer,
 }

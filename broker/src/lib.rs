@@ -4,6 +4,8 @@
 //! them. The binary starts a broker with [`run`].
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod across_exec;
+
 mod access;
 
 mod control;

@@ -1,28 +1,27 @@
-//! Starts the gRPC gateway inside a broker's process.
+//! Starts the gRPC gateway, in a broker's process or in its [front](crate::front).
+use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
 use tracing::{info, warn};
-use uringmq_broker::server::embedded::{EmbeddedService, Host};
+use uringmq_broker::server::embedded::Host;
 use uringmq_broker_rules::config::{BrokerConfig, HostPort};
-use uringmq_gateway::{Broker, Settings};
+use uringmq_gateway::{Broker, Settings, Tracing};
 use uringmq_monitor::Watch;
 use uringmq_proto::store_files;
+use uringmq_remoting::listener;
 
 /// What happens if the gRPC port cannot be bound.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum IfUnbound {
     FailStart,
     RunWithoutGrpc,
 }
 
 /// A gRPC gateway that is started together with its broker.
-#[derive(Clone)]
 pub(crate) struct Gateway {
     pub watch: Watch,
     wanted: SocketAddr,
     if_unbound: IfUnbound,
-    bound: Arc<OnceLock<SocketAddr>>,
 }
 
 struct Hosted(Host);
@@ -49,15 +48,21 @@ impl Broker for Hosted {
     }
 
     fn is_cut_off(&self) -> bool {
-        self.0.is_cut_off()
+        self.0.group.load().is_cut_off
     }
 
     fn lost_replicas(&self) -> Option<Vec<String>> {
-        self.0.lost_replicas()
+        self.0.config.load().controller_mode.then(|| self.0.group.load().lost_replicas.clone())
     }
 
-    fn is_restarting(&self) -> bool {
-        self.0.shutdown.should_restart()
+    fn master_address(&self) -> Option<String> {
+        self.0.group.load().master_address.clone()
+    }
+
+    fn tracing(&self) -> Option<Tracing> {
+        let config = self.0.config.load();
+        let tracing = || Tracing { topic: config.trace_topic_name.clone(), region: config.region_id.clone() };
+        (config.trace_topic && config.trace_on).then(tracing)
     }
 
     fn holders_path(&self) -> Option<PathBuf> {
@@ -73,36 +78,32 @@ impl Gateway {
     /// Prepares the gateway, or returns `None` if `grpcPort` is not set.
     pub(crate) fn of(config: &BrokerConfig, if_unbound: IfUnbound) -> Option<Self> {
         let wanted = SocketAddr::new(config.listen_addr().ip(), config.grpc.grpc_port.try_into().ok()?);
-        Some(Gateway { watch: Watch::default(), wanted, if_unbound, bound: Arc::default() })
+        Some(Gateway { watch: Watch::default(), wanted, if_unbound })
     }
 
-    /// Returns the bound address, or `None` if the broker is not ready yet or the port could not be bound.
-    pub(crate) fn address(&self) -> Option<SocketAddr> {
-        self.bound.get().copied()
-    }
-
-    /// Returns the callback with which the broker starts the gateway. The port opens only once the broker is serving,
-    /// so that a client with several endpoints does not wait on this broker during recovery.
-    pub(crate) fn into_embedded_service(self) -> EmbeddedService {
-        Box::new(move |mut host| {
-            let stop = host.shutdown.clone();
-            let listened = host.listen(self.wanted);
-            let socket = match listened.map_err(|e| format!("cannot listen on {}: {e} (grpcPort)", self.wanted)) {
-                Ok(bound) => {
-                    info!(addr = %self.bound.get_or_init(|| bound.addr), "gRPC port is open");
-                    Some(bound.into_socket())
-                }
-                Err(why) if self.if_unbound == IfUnbound::FailStart => return Err(why),
-                Err(why) => {
-                    warn!("running without gRPC: {why}");
-                    None
-                }
-            };
-            // A stopping gateway still needs the broker. `on_gateway_stopped` lifts this.
-            host.delay_shutdown(true);
-            uringmq_gateway::start(settings_of(host), socket, self.watch, Box::pin(async move { stop.wait().await }))
-                .map_err(|error| format!("failed to start the gRPC gateway: {error}"))
-        })
+    /// Opens the port and starts the threads. Returns the bound address, or `None` if the broker runs without gRPC.
+    ///
+    /// Call it only once the broker is serving, so that a client with several endpoints does not wait on this broker
+    /// during recovery.
+    pub(crate) fn start(self, host: Host) -> Result<Option<SocketAddr>, String> {
+        let bound = listener::bind(self.wanted);
+        let (addr, socket) = match bound.map_err(|e| format!("cannot listen on {}: {e} (grpcPort)", self.wanted)) {
+            Ok(bound) => {
+                info!(addr = %bound.addr, "gRPC port is open");
+                (Some(bound.addr), Some(bound.into_socket()))
+            }
+            Err(why) if self.if_unbound == IfUnbound::FailStart => return Err(why),
+            Err(why) => {
+                warn!("running without gRPC: {why}");
+                (None, None)
+            }
+        };
+        // A stopping gateway still needs the broker. `on_gateway_stopped` lifts this.
+        host.delay_shutdown(true);
+        let stop = host.shutdown.clone();
+        uringmq_gateway::start(settings_of(host), socket, self.watch, Box::pin(async move { stop.wait().await }))
+            .map_err(|error| format!("failed to start the gRPC gateway: {error}"))?;
+        Ok(addr)
     }
 }
 
@@ -130,6 +131,7 @@ fn settings_of(host: Host) -> Settings {
         threads: threads(config.grpc.grpc_threads, host.parallelism),
         cpus: host.cpus.clone(),
         checks_message_type: config.grpc.checks_message_type,
+        ignores_namespaces: config.grpc.ignores_namespaces,
         renewed_invisible_ms: config.grpc.renewed_invisible_ms,
         renew_max_ms: config.grpc.renew_max_ms,
         invisible_min_ms: config.grpc.invisible_min_ms,

@@ -4,10 +4,14 @@ mod allocator;
 mod cli;
 mod doctor;
 mod drill;
+mod drops;
+mod front;
 mod gateway;
 #[cfg(test)]
 mod key_tables;
 mod node;
+mod ports;
+mod program;
 mod reference;
 #[cfg(test)]
 mod released_interface;
@@ -23,7 +27,7 @@ use uringmq_broker_shard::base::stop_signal::can_ignore_panic;
 use uringmq_monitor::logs;
 
 fn main() {
-    servers::restore_process_name();
+    program::restore_process_name();
     uringmq_monitor::build::set_version(cli::VERSION);
     let cli = Cli::parse_as_meant(uringmq_cli::arguments()).unwrap_or_else(|error| {
         // `--help` and `--version` exit with status 0. A bad option exits with status 1, like Apache's commands.
@@ -46,7 +50,7 @@ fn main() {
         Command::Controller(args) => servers::controller(args).unwrap_or_else(|why| refuse("controller", &why)),
         Command::Broker(args) => servers::broker(args).unwrap_or_else(|why| refuse("broker", &why)),
         Command::Bench(args) => uringmq_bench::main(*args),
-        Command::Store(args) => uringmq_admin::store::main(*args, servers::store_config, restore::run),
+        Command::Store(args) => uringmq_admin::store::main(*args, servers::store_config, drops::read, restore::run),
         Command::Admin(args) => uringmq_cli::main(args, doctor::check_file),
         Command::Completions { shell } => reference::completions(shell),
         Command::Man { dir } => reference::man(dir.as_deref()),

@@ -1,16 +1,20 @@
 //! The server subcommands. Each one loads its configuration, runs the startup checks, reports readiness on standard
 //! output, and serves until it receives a signal.
 use crate::cli::{BrokerArgs, ControllerArgs, NamesrvArgs, StandaloneArgs};
-use crate::gateway::{Gateway, IfUnbound};
+use crate::front::{self, Front};
+use crate::gateway::IfUnbound;
+use crate::ports::{Addresses, Ports};
+use crate::program::this_program;
 use crate::{allocator, drill, watching};
 use std::io::{IsTerminal, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Duration;
+use uringmq_broker::server::embedded::Host;
 use uringmq_broker::server::startup::EmbeddedServer;
 use uringmq_broker::server::{kept_config, start_checks};
 use uringmq_broker::{BrokerRun, Ended};
@@ -96,6 +100,9 @@ pub(crate) fn broker(args: BrokerArgs) -> Exit {
     let machine = Machine::this();
     let read = || BrokerConfig::load_marked(args.config_file.as_deref(), args.namesrv_addr.as_deref(), &machine);
     let loaded = kept_config::load(read)?;
+    if front::is_this_process() {
+        return Ok(front::run(loaded.config));
+    }
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     if args.print || args.important {
         say(&if args.important { loaded.config.to_text(machine.cpus, true) } else { loaded.to_marked_text() });
@@ -112,13 +119,10 @@ pub(crate) fn broker(args: BrokerArgs) -> Exit {
 
 /// Calls `on_ready` after the broker has announced that it serves.
 pub(crate) fn serve_broker(config: BrokerConfig, on_ready: impl FnOnce() + Send + 'static) -> Exit {
-    allocator::tune_for(&config);
-    let gateway = Gateway::of(&config, IfUnbound::FailStart);
-    let (stop, _) = watching::start(watching::http_of_broker(&config, gateway.iter().map(|it| &it.watch)))?;
     let name = config.broker_name.clone();
     let namesrv = config.to_namesrv_text();
     let for_ready = config.clone();
-    let ready = move |addr: SocketAddr| {
+    let ready = move |addr: SocketAddr, _: Addresses| {
         let listens = for_ready.broker_addr(addr.port());
         let with = if namesrv.is_empty() { String::new() } else { format!(" and name server is {namesrv}") };
         announce(&format!(
@@ -126,41 +130,55 @@ pub(crate) fn serve_broker(config: BrokerConfig, on_ready: impl FnOnce() + Send 
         ));
         on_ready();
     };
-    let embedded = gateway.map(Gateway::into_embedded_service);
-    end(uringmq_broker::run(BrokerRun { config, beside: None, stop, ready: Box::new(ready) }, embedded))
+    serve(config, None, IfUnbound::FailStart, ready)
 }
 
-/// Returns the exit status or, if the broker requested a restart, re-executes the program. That keeps the PID,
-/// arguments and environment (plus one variable), and the descriptors that this variable names.
-fn end(ended: Ended) -> Exit {
+/// Runs a broker with its ports, and with the NameServer `beside` it, if any. `ready` gets the addresses of the broker and
+/// of the ports.
+fn serve(
+    config: BrokerConfig,
+    beside: Option<NamesrvConfig>,
+    if_unbound: IfUnbound,
+    ready: impl FnOnce(SocketAddr, Addresses) + Send + 'static,
+) -> Exit {
+    allocator::tune_for(&config);
+    let stop = watching::handle_signals()?;
+    let inside = Vec::from_iter(beside.iter().map(|namesrv| namesrv.monitor.watch.clone()));
+    let mut front = None;
+    let serve_ports: Box<dyn FnOnce(Host) -> Result<Addresses, String> + Send> =
+        if config.controller_mode && Ports::are_wanted(&config) {
+            let started = Front::start(&config, &inside, if_unbound, &stop);
+            let (process, serve) = started.map_err(|error| format!("cannot start the front process: {error}"))?;
+            front = Some(process);
+            Box::new(serve)
+        } else {
+            let ports = Ports::open(&config, &inside, if_unbound, Duration::ZERO);
+            Box::new(move |host| ports.serve(host))
+        };
+    let addresses = Arc::new(OnceLock::new());
+    let opened = addresses.clone();
+    let ended = uringmq_broker::run(BrokerRun {
+        config,
+        beside: beside.map(in_process),
+        embedded: Box::new(move |host| serve_ports(host).map(|all| _ = opened.set(all))),
+        stop,
+        ready: Box::new(move |addr| ready(addr, *addresses.get().expect("the embedded service starts first"))),
+    });
+    end(ended, front)
+}
+
+/// Returns the exit status or, if the broker requested a restart, re-executes the program. That keeps the PID, the
+/// arguments, the environment and the front. Two more variables name the descriptors that stay open.
+fn end(ended: Ended, front: Option<Front>) -> Exit {
     let (variable, value) = match ended {
-        Ended::Status(status) => return Ok(status),
+        Ended::Status(status) => return Ok(front.map_or(status, |front| status.max(front.end()))),
         Ended::Again { variable, value } => (variable, value),
     };
     uringmq_monitor::logs::summarise();
-    let why = this_program().env(variable, value).exec();
+    let mut command = this_program();
+    let kept = front.map_or(Ok(()), |front| front.hand_on(&mut command));
+    let why = kept.err().unwrap_or_else(|| command.env(variable, value).exec());
     Err(format!("failed to restart the process: {why}; start it manually").into())
-}
-
-/// The command that started this process, even if its file has been replaced since.
-pub(crate) fn this_program() -> Command {
-    let mut arguments = std::env::args_os();
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0(arguments.next().unwrap_or_else(|| "uringmq".into())).args(arguments);
-    command.env(uringmq_resolve::VARIABLE, uringmq_resolve::known_addresses());
-    command
-}
-
-/// Restores the process name after a restart by [`end`]. The kernel names a process after the executed path, which is
-/// then `/proc/self/exe`.
-pub(crate) fn restore_process_name() {
-    const NAME_FILE: &str = "/proc/self/comm";
-    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    if let Some(name) = program.file_name()
-        && std::fs::read(NAME_FILE).is_ok_and(|current| current == b"exe\n")
-    {
-        let _ = std::fs::write(NAME_FILE, name.as_encoded_bytes()); // The name is only cosmetic.
-    }
 }
 
 /// Reads the store configuration from a broker's properties file, or returns Apache's defaults if `file` is `None`.
@@ -186,7 +204,7 @@ pub(crate) fn namesrv(args: NamesrvArgs) -> Exit {
     let config = loaded.config;
     let controller = inside.as_ref().map(|(config, _)| &config.monitor.watch);
     let http = watching::http(&config.monitor, &config.security, config.listen_addr().ip(), controller);
-    let (stop, _) = watching::start(http)?;
+    let stop = watching::start(http)?;
     warn_of(&Vec::from_iter(start_checks::open_files()));
     descriptors::share_out(0);
     let ready = |addr| say(&format!("The Controller Server boot success. serializeType=JSON, address {addr}\n"));
@@ -231,7 +249,7 @@ pub(crate) fn controller(args: ControllerArgs) -> Exit {
         return Ok(0);
     }
     let config = loaded.config;
-    let (stop, _) = watching::start(watching::http(&config.monitor, &config.security, config.bind_ip(), None))?;
+    let stop = watching::start(watching::http(&config.monitor, &config.security, config.bind_ip(), None))?;
     warn_of(&Vec::from_iter(start_checks::open_files()));
     let ready = |addr| {
         announce(&format!(
@@ -301,6 +319,9 @@ fn namesrv_variable_warning(machine: &Machine, config: &BrokerConfig) -> Option<
 
 pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
     let loaded = kept_config::load(|| load_standalone(&args, &Machine::this()))?;
+    if front::is_this_process() {
+        return Ok(front::run(loaded.config));
+    }
     watching::start_log(&loaded.config.monitor, &loaded.warnings);
     check_no_other_store(&loaded.config)?;
     if args.print {
@@ -310,26 +331,19 @@ pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
     let mut config = loaded.config;
     check_not_of_node(&config)?;
     drill::confine(&mut config)?;
-    allocator::tune_for(&config);
     let namesrv = namesrv_config(&config);
     check_namesrv_has_users(&config, &namesrv)?;
-    let gateway = Gateway::of(&config, IfUnbound::RunWithoutGrpc);
-    let inside = [&namesrv.monitor.watch].into_iter().chain(gateway.iter().map(|it| &it.watch));
-    let (stop, http) = watching::start(watching::http_of_broker(&config, inside))?;
-    let console = if config.console.is_enabled { http } else { None };
     let clients_use = config.namesrv_addr.0[0].to_string();
     let store = std::path::absolute(&config.store_root).unwrap_or_else(|_| config.store_root.clone());
     let addrs = config.clone();
-    let embedded = gateway.clone().map(Gateway::into_embedded_service);
-    let ready = move |addr: SocketAddr| {
-        let grpc = gateway.and_then(|gateway| gateway.address());
+    let ready = move |addr: SocketAddr, Addresses { http, grpc }| {
+        let console = if addrs.console.is_enabled { http } else { None };
         tracing::info!("boot success"); // Testcontainers classes wait for these words.
         let banner =
             startup_banner(&clients_use, &addrs.broker_addr(addr.port()), &store, console, grpc, &exposure(&addrs));
         announce(&set_off(banner));
     };
-    let run = BrokerRun { config, beside: Some(in_process(namesrv)), stop, ready: Box::new(ready) };
-    end(uringmq_broker::run(run, embedded))
+    serve(config, Some(namesrv), IfUnbound::RunWithoutGrpc, ready)
 }
 
 /// The banner's line that says who can reach its ports. Their addresses there are only those for a client on this host.

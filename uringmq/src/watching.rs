@@ -2,13 +2,14 @@
 use sd_notify::NotifyState;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
 use tracing::{info, warn};
-use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_shard::base::stop_signal::{self, StopHandle};
-use uringmq_console::{Password, Settings};
+use uringmq_console::Settings;
 use uringmq_monitor::{MonitorConfig, Watch, logs};
-use uringmq_proto::store_files;
 use uringmq_security::SecurityConfig;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Sets up logging, and logs the configuration warnings.
 pub(crate) fn start_log(config: &MonitorConfig, warnings: &[String]) {
@@ -33,22 +34,12 @@ pub(crate) fn http<'a>(
     }
 }
 
-pub(crate) fn http_of_broker<'a>(config: &'a BrokerConfig, inside: impl IntoIterator<Item = &'a Watch>) -> Settings {
-    let password = Password {
-        configured: config.console.password.clone(),
-        file: store_files::CONSOLE_PASSWORD.path(&config.store_root),
-    };
-    Settings {
-        console: config.console.is_enabled.then_some(password),
-        allowed_hosts: config.console.allowed_hosts.clone(),
-        ..http(&config.monitor, &config.security, config.listen_addr().ip(), inside)
-    }
-}
-
 /// Starts signal handling, log summaries and the HTTP port. Must be called before any other thread exists. Returns the
-/// shutdown handle that signals trigger, and the HTTP address if the port is open.
-pub(crate) fn start(http: Settings) -> io::Result<(StopHandle, Option<SocketAddr>)> {
-    Ok((handle_signals()?, open_http(http)))
+/// shutdown handle that signals trigger.
+pub(crate) fn start(http: Settings) -> io::Result<StopHandle> {
+    let stop = handle_signals()?;
+    open_http(http, Duration::ZERO);
+    Ok(stop)
 }
 
 /// The first half of [`start`].
@@ -59,12 +50,17 @@ pub(crate) fn handle_signals() -> io::Result<StopHandle> {
     Ok(stop)
 }
 
-/// The second half of [`start`].
-pub(crate) fn open_http(settings: Settings) -> Option<SocketAddr> {
+/// The second half of [`start`]. It waits up to `patience` for a port that is in use, and returns the address.
+pub(crate) fn open_http(settings: Settings, patience: Duration) -> Option<SocketAddr> {
     if !settings.monitor.serves_http() {
         return None;
     }
-    let opened = uringmq_console::start(settings);
+    let begun = Instant::now();
+    let mut opened = uringmq_console::start(settings.clone());
+    while opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) && begun.elapsed() < patience {
+        std::thread::sleep(RETRY_PAUSE);
+        opened = uringmq_console::start(settings.clone());
+    }
     match &opened {
         Ok(addr) => info!(%addr, "HTTP port is open"),
         Err(error) => warn!("running without metrics and console: {error} (metricsPromExporterPort)"),

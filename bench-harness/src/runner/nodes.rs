@@ -8,7 +8,7 @@ use crate::support::error::BenchError;
 use crate::support::peer::{Caller, query};
 use crate::support::process::{Server, check_interrupt, shown, unknown_key_warning};
 use crate::support::scratch::Scratch;
-use crate::support::usage::children;
+use crate::support::usage::descendants;
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use std::cell::RefCell;
@@ -157,12 +157,12 @@ impl Nodes {
         self.master =
             retry(&self.servers, || (1..NODES).fold(self.leads(0), |found, node| found.or_else(|_| self.leads(node))))?;
         for server in &self.servers {
-            let brokers = children(server.pid());
-            if brokers.is_empty() {
+            let broker_and_front = descendants(server.pid());
+            if broker_and_front.is_empty() {
                 return Err(server.failure("has no broker process"));
             }
             self.pids.push(server.pid());
-            self.pids.extend(brokers);
+            self.pids.extend(broker_and_front);
         }
         Ok(self)
     }

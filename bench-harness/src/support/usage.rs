@@ -45,10 +45,16 @@ pub(crate) fn cpu_time(pid: u32) -> Result<Duration, BenchError> {
     Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
-/// The pids of a process's children. Not every kernel has `/proc/PID/task/TID/children`, so this reads all parents.
-pub fn children(parent: u32) -> Vec<u32> {
+/// The pids of a process's children, followed by those of their children, and so on. Not every kernel has
+/// `/proc/PID/task/TID/children`, so this reads all parents.
+pub fn descendants(ancestor: u32) -> Vec<u32> {
     let stats = all_processes().into_iter().flatten().flatten().filter_map(|process| process.stat().ok());
-    stats.filter(|stat| stat.ppid as u32 == parent).map(|stat| stat.pid as u32).collect()
+    let mut others = Vec::from_iter(stats.map(|stat| (stat.pid as u32, stat.ppid as u32)));
+    let mut family = vec![ancestor];
+    while let Some(at) = others.iter().position(|(_, parent)| family.contains(parent)) {
+        family.push(others.swap_remove(at).0);
+    }
+    family.split_off(1)
 }
 
 /// A process's cumulative resource usage. Values that the kernel does not report are 0.
@@ -108,7 +114,7 @@ mod tests {
     #[test]
     fn a_child_is_found_with_its_memory() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
-        let found = children(std::process::id());
+        let found = descendants(std::process::id());
         let peak_kb = peak_resident_kb(child.id());
         child.kill().unwrap();
         child.wait().unwrap();

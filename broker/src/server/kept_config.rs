@@ -1,13 +1,14 @@
 //! Keeps the running configuration, certificates and ACL files across the `exec` by which the broker restarts itself.
 //! They hold secrets, so they travel in a memfd, and the environment has only its descriptor's number.
+use crate::across_exec::{adopt, keep_across_exec};
 use crate::replication::election::controller::HeartbeatSockets;
-use crate::replication::election::controller::heartbeat_sockets::{adopt, keep_across_exec};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufReader, Seek, Write};
 use std::os::fd::RawFd;
+use std::process::{Child, Command};
 use tracing::warn;
 use uringmq_base::kept_files;
 use uringmq_broker_rules::config::{BrokerConfig, ConfigError};
@@ -61,6 +62,14 @@ pub(super) fn hand_on(updates: &Pending) -> String {
             String::new()
         }
     }
+}
+
+/// Starts a child in which [`load`] returns the same configuration as in this process, whatever the files are by then.
+pub fn spawn(command: &mut Command, config: &BrokerConfig) -> io::Result<Child> {
+    let fd = write(&Kept { files: kept_files::in_use(), updates: Pending::clone(&config.updates.load()) })?;
+    let child = command.env(HeartbeatSockets::VARIABLE, format!("{ENTRY}{fd}")).spawn();
+    drop(adopt(fd));
+    child
 }
 
 fn write(kept: &Kept) -> io::Result<RawFd> {

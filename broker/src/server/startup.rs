@@ -77,6 +77,7 @@ pub type EmbeddedServer = Box<dyn FnOnce(Rc<Gate>) -> Pin<Box<dyn Future<Output 
 pub struct BrokerRun {
     pub config: BrokerConfig,
     pub beside: Option<EmbeddedServer>,
+    pub embedded: EmbeddedService,
     pub stop: StopHandle,
     /// Called with the main listener's address once the broker is ready for clients.
     pub ready: Box<dyn FnOnce(SocketAddr) + Send>,
@@ -120,11 +121,11 @@ pub enum Ended {
     Again { variable: &'static str, value: String },
 }
 
-/// Runs the broker until it is stopped. `embedded` starts an in-process service such as the gRPC gateway.
-pub fn run(run: BrokerRun, embedded: Option<EmbeddedService>) -> Ended {
+/// Runs the broker until it is stopped.
+pub fn run(run: BrokerRun) -> Ended {
     let (stop, updates) = (run.stop.clone(), run.config.updates.clone());
     let (restart_tx, sockets) = flume::unbounded(); // unbounded is safe: at most one entry per open socket
-    match try_run(run, embedded, restart_tx) {
+    match try_run(run, restart_tx) {
         Ok(heartbeat_sockets) if stop.commits_to_restart() => Ended::Again {
             variable: HeartbeatSockets::VARIABLE,
             value: heartbeat_sockets.hand_on()
@@ -140,14 +141,10 @@ pub fn run(run: BrokerRun, embedded: Option<EmbeddedService>) -> Ended {
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs on the main thread")]
-fn try_run(
-    run: BrokerRun,
-    embedded: Option<EmbeddedService>,
-    restart_tx: RestartSockets,
-) -> Result<HeartbeatSockets, RunError> {
+fn try_run(run: BrokerRun, restart_tx: RestartSockets) -> Result<HeartbeatSockets, RunError> {
     let started = Instant::now();
     machine::small_pages();
-    let BrokerRun { mut config, beside, stop, ready } = run;
+    let BrokerRun { mut config, beside, embedded, stop, ready } = run;
     let findings = Arc::new(Findings::default());
     config.rebuild_added_properties();
     let Resources { cpus, disk_interrupt_cpu, shards, is_pinned, selection, pools } = probe_host(&config)?;
@@ -247,13 +244,11 @@ fn try_run(
         stop,
         outcome,
     };
-    let embedded = embedded.map(|embedded| (embedded, parts.host(ports, bound.addr.port(), spare_cpus)));
-    let departure = ShutdownContext {
-        stop: parts.stop.clone(),
-        embedded: embedded.as_ref().map(|(_, host)| host.shutdown.clone()),
-        restart_tx,
-    };
-    let of_shard_zero = ShardZeroContext { bound, fast, connections, departure, beside, embedded, ready, started };
+    drop(ports);
+    let host = parts.host(bound.addr.port(), spare_cpus);
+    let departure = ShutdownContext { stop: parts.stop.clone(), embedded: host.shutdown.clone(), restart_tx };
+    let of_shard_zero =
+        ShardZeroContext { bound, fast, connections, departure, beside, embedded, host, ready, started };
     run_shards(parts, of_shard_zero, ha, is_pinned.then_some(&cores), &outcomes)?;
     // Keep the controller session until here. On a restart it is passed on, so the controller still sees the broker as
     // alive.
@@ -313,13 +308,11 @@ fn marks_at_start(opened: &Opened, replicas: Option<&Replicas>) -> Marks {
 }
 
 impl ShardContext {
-    /// What an embedded service gets of the broker that listens on `port`.
-    fn host(&self, ports: Ports, port: u16, cpus: Vec<usize>) -> Host {
+    /// What the embedded service gets of the broker that listens on `port`.
+    fn host(&self, port: u16, cpus: Vec<usize>) -> Host {
         Host {
             shutdown: StopHandle::new(),
-            cut_off: Arc::default(),
-            reach: self.replicas.as_ref().map(|(replicas, _)| replicas.reach.clone()),
-            ports,
+            group: Arc::default(),
             entrance: LocalConnector::new(self.balancer.clone()),
             address: self.config.broker_addr(port),
             config: Arc::new(ArcSwap::new(self.config.clone())),
@@ -379,7 +372,8 @@ struct ShardZeroContext {
     connections: Vec<Socket>,
     departure: ShutdownContext,
     beside: Option<EmbeddedServer>,
-    embedded: Option<(EmbeddedService, Host)>,
+    embedded: EmbeddedService,
+    host: Host,
     ready: Box<dyn FnOnce(SocketAddr) + Send>,
     started: Instant,
 }

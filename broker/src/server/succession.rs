@@ -4,7 +4,7 @@
 //! A planned change of master begins with [`prepare`]. A shutdown calls [`ShutdownContext::begin`], `leave_routes` and
 //! `finish`, in that order. `startup/new_role.rs` has the start that follows.
 //!
-//! The *embedded* service is the gRPC gateway. The *holders* are the slaves that have the end of the master's log, and
+//! The *embedded* service stands for the gRPC gateway, which outlives a restart in controller mode. The *holders* are the slaves that have the end of the master's log, and
 //! so can take over without a loss.
 use crate::control::{self, confirm};
 use crate::delivery::pop::Pop;
@@ -32,8 +32,6 @@ use uringmq_runtime::{sleep, spawn_local};
 const APPENDS_MAX: Duration = Duration::from_millis(100);
 /// How long a master that has paused for a handover waits for the election before it resumes serving.
 const ELECTION_MAX: Duration = Duration::from_millis(1500);
-/// The grace period in which the gateway tells its clients to reconnect and their calls finish.
-const EMBEDDED_NOTICE: Duration = Duration::from_millis(30);
 /// How long the gateway may take to finish its receives and to renew the messages that its clients hold.
 const EMBEDDED_STOP_MAX: Duration = Duration::from_secs(6);
 /// How long pops in progress have to respond.
@@ -105,8 +103,8 @@ async fn has_other_members(services: &Services) -> bool {
 /// The handles needed to hand over the master role and the connections during shutdown.
 pub(super) struct ShutdownContext {
     pub stop: StopHandle,
-    /// Stops the in-process service, such as the gRPC gateway, if there is one.
-    pub embedded: Option<StopHandle>,
+    /// Stops the embedded service.
+    pub embedded: StopHandle,
     pub restart_tx: RestartSockets,
 }
 
@@ -149,15 +147,17 @@ impl ShutdownContext {
         }
     }
 
-    /// Stops the in-process service and waits for it, unless that has been done.
+    /// Stops the embedded service and waits for it, unless that has been done.
     async fn stop_embedded(&self) {
-        let Some(embedded) = self.embedded.as_ref().filter(|embedded| !embedded.requested()) else { return };
+        let embedded = &self.embedded;
+        if embedded.requested() {
+            return;
+        }
         if self.stop.should_restart() {
             embedded.request_restart();
         } else {
             embedded.request();
         }
-        sleep(EMBEDDED_NOTICE).await;
         poll::until(EMBEDDED_STOP_MAX, || !embedded.is_busy.load(Ordering::SeqCst)).await;
     }
 

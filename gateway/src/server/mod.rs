@@ -3,6 +3,7 @@ mod authority;
 mod dispatch;
 mod framing;
 mod listener;
+mod masters;
 mod metrics;
 mod server_name;
 mod stopping;
@@ -71,6 +72,8 @@ pub fn start(
     let socket = tokio::net::TcpListener::from_std(socket)?;
     runtime.spawn(run_periodic_tasks(gateway.clone()));
     runtime.spawn(gateway.cluster.clone().watch_replicas());
+    runtime.spawn(gateway.cluster.clone().write_traces());
+    runtime.spawn(masters::follow(gateway.clone()));
     runtime.spawn(async move {
         listener::accept(socket, threads, gateway.clone(), stop).await;
         stopping::stop(&gateway).await;

@@ -29,14 +29,12 @@ pub(super) async fn stop(gateway: &Gateway) {
     gateway.is_closing.send_replace(true);
     // On timeout, the unconfirmed messages return after their invisible time.
     let _ = timeout(CONFIRMATION_MAX, gateway.is_closing.closed()).await;
-    // A restart for a new role is brief, and meanwhile there may be no master to renew anything.
-    if !broker.is_restarting() {
-        let prolonged = join_all(clients.iter().map(|client| renewal::prolong(client, DOWNTIME_MAX)));
-        if timeout(PROLONGING_MAX, prolonged).await.is_err() {
-            warn!("failed to renew all messages of push consumers before stopping; some may be redelivered");
-        }
+    let prolonged = join_all(clients.iter().map(|client| renewal::prolong(client, DOWNTIME_MAX)));
+    if timeout(PROLONGING_MAX, prolonged).await.is_err() {
+        warn!("failed to renew all messages of push consumers before stopping; some may be redelivered");
     }
     sleep(NOTICE).await;
+    gateway.cluster.flush_traces().await;
     if let Some(path) = broker.holders_path()
         && let Err(error) = holders_file::save(&gateway.clients, &path)
     {

@@ -8,6 +8,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
@@ -97,19 +99,43 @@ impl Buckets {
     }
 }
 
+/// The state of [`Buckets`] at a scrape.
+#[derive(Clone, Serialize, Deserialize)]
+struct Histogram {
+    bounds: Cow<'static, [u64]>,
+    counts: [u64; 12],
+    sum: u64,
+}
+
+#[derive(Serialize, Deserialize)]
 enum Value {
-    Number(f64),
+    Number(#[serde(with = "as_bits")] f64),
     /// A histogram, and the divisor that converts its values to the metric's unit.
-    Buckets(Box<Buckets>, f64),
+    Buckets(Box<Histogram>, f64),
+}
+
+/// Serializes a number exactly. JSON has no infinity and no NaN.
+mod as_bits {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(number: &f64, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(number.to_bits())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+        u64::deserialize(deserializer).map(f64::from_bits)
+    }
 }
 
 type Sample = (Arc<[Arc<str>]>, Value);
 
-#[derive(Default)]
+/// One server's samples. They can pass to another process of the same binary, after [`Metrics::add_report`].
+#[derive(Default, Serialize, Deserialize)]
 pub struct Metrics {
     node: [String; 3],
-    samples: BTreeMap<&'static str, Vec<Sample>>,
+    samples: BTreeMap<Cow<'static, str>, Vec<Sample>>,
     /// By consumer group and topic.
+    #[serde(skip)]
     backlogs: HashMap<(Arc<str>, Arc<str>), BacklogDetails>,
 }
 
@@ -129,12 +155,13 @@ impl Metrics {
     }
 
     pub fn add_histogram(&mut self, metric: &Metric, labels: &[&str], buckets: &Buckets, units: f64) {
-        self.push(metric, labels.iter().copied().map(Arc::from).collect(), Value::Buckets(Box::new(*buckets), units));
+        let histogram = Histogram { bounds: buckets.bounds.into(), counts: buckets.counts, sum: buckets.sum };
+        self.push(metric, labels.iter().copied().map(Arc::from).collect(), Value::Buckets(Box::new(histogram), units));
     }
 
     fn push(&mut self, metric: &Metric, labels: Arc<[Arc<str>]>, value: Value) {
         assert!(labels.len() <= metric.labels.len(), "{}", metric.name);
-        self.samples.entry(metric.name).or_default().push((labels, value));
+        self.samples.entry(metric.name.into()).or_default().push((labels, value));
     }
 
     fn add_names_with_units(&mut self) {
@@ -145,7 +172,7 @@ impl Metrics {
             };
             if let Some(samples) = self.samples.get(plain.name) {
                 let converted = samples.iter().map(convert).collect();
-                self.samples.insert(with_unit.name, converted);
+                self.samples.insert(with_unit.name.into(), converted);
             }
         }
     }
@@ -248,6 +275,16 @@ mod tests {
         let node = r#"zone="east",node_type="broker",node_id="b""#;
         let commits = format!(r#"rocketmq_commit_messages_total{{{node},topic="a\"\n\\"}} 7.0"#);
         assert_eq!(samples, [commits, format!("uringmq_dropped_series{{{node}}} 2.0")]);
+    }
+
+    #[test]
+    fn samples_are_the_same_in_another_process() {
+        let mut metrics = Metrics::of_node("cluster", "broker", "b");
+        metrics.add(names::COMMITS, &["t"], 0.1);
+        metrics.set(names::LAG_AGE, f64::INFINITY);
+        metrics.add_histogram(names::RPC_LATENCY, &["send"], &Buckets::REQUESTS, 1e3);
+        let passed = serde_json::from_str(&serde_json::to_string(&metrics).unwrap()).unwrap();
+        assert_eq!(encode(vec![passed], &[], 9), encode(vec![metrics], &[], 9));
     }
 
     #[test]

@@ -16,7 +16,7 @@ const QUESTIONS_MAX: usize = 16;
 pub struct Watch {
     has_started: Arc<AtomicBool>,
     halted: Arc<OnceLock<&'static str>>,
-    has_halted_child: Arc<AtomicBool>,
+    has_halted_broker: Arc<AtomicBool>,
     /// Where this process reaches the server, whatever address that advertises. Only a broker sets it.
     pub socket: Arc<OnceLock<SocketAddr>>,
     ask: flume::Sender<Question>,
@@ -53,7 +53,7 @@ impl Default for Watch {
         Watch {
             has_started: Arc::default(),
             halted: Arc::default(),
-            has_halted_child: Arc::default(),
+            has_halted_broker: Arc::default(),
             socket: Arc::default(),
             ask,
             asked,
@@ -67,6 +67,11 @@ impl Watch {
         self.has_started.store(true, Ordering::Release);
     }
 
+    /// Marks a server of another process as starting again.
+    pub fn await_restart(&self) {
+        self.has_started.store(false, Ordering::Release);
+    }
+
     pub fn has_started(&self) -> bool {
         self.has_started.load(Ordering::Acquire)
     }
@@ -76,15 +81,15 @@ impl Watch {
         self.halted.get_or_init(|| why);
     }
 
-    /// Records whether a node's broker, which is a process of its own, has halted. A change of its role restarts it.
-    pub fn set_child_halted(&self, is_halted: bool) {
-        self.has_halted_child.store(is_halted, Ordering::Release);
+    /// Records whether the broker, which runs in another process, has halted. A change of its role restarts it.
+    pub fn set_broker_halted(&self, is_halted: bool) {
+        self.has_halted_broker.store(is_halted, Ordering::Release);
     }
 
-    /// The fault that [`Watch::halt`] or [`Watch::set_child_halted`] recorded.
+    /// The fault that [`Watch::halt`] or [`Watch::set_broker_halted`] recorded.
     pub fn halted(&self) -> Option<&'static str> {
-        if self.has_halted_child.load(Ordering::Acquire) {
-            return Some("the writes of this node's broker are stopped until a restart");
+        if self.has_halted_broker.load(Ordering::Acquire) {
+            return Some("the broker's writes are stopped until a restart");
         }
         self.halted.get().copied()
     }

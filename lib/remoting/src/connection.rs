@@ -92,6 +92,7 @@ pub struct Conn {
     peer: Cell<SocketAddr>,
     local: SocketAddr,
     is_servers_own: Cell<bool>,
+    is_of_replica: Cell<bool>,
     /// Whether the PROXY protocol header and the TLS handshake, if any, have been processed.
     is_greeted: Cell<bool>,
     /// Requests that were read and await a response.
@@ -159,6 +160,15 @@ impl Conn {
     /// Whether this is an in-process connection that carries the server's own requests ([`Party::Server`]).
     pub fn is_servers_own(&self) -> bool {
         self.is_servers_own.get()
+    }
+
+    /// Whether the service has recognized the peer as a replica of this server.
+    pub fn is_of_replica(&self) -> bool {
+        self.is_of_replica.get()
+    }
+
+    pub fn set_of_replica(&self) {
+        self.is_of_replica.set(true);
     }
 
     pub fn is_open(&self) -> bool {
@@ -581,8 +591,10 @@ impl std::fmt::Debug for Conn {
 /// Serves an accepted or connected socket until it closes. Dispatches requests to `service`, and responses to their
 /// callers. `party` is set for an in-process connection, which has no TCP options, PROXY protocol header or TLS
 /// handshake.
+/// Serves a connection until it ends. A local one has a `party`, and `unread` has what an earlier server read from it.
 pub(crate) async fn run<S: Service>(
     party: Option<Party>,
+    unread: Vec<u8>,
     stream: Stream,
     shard: u16,
     conns: Rc<Conns>,
@@ -598,7 +610,7 @@ pub(crate) async fn run<S: Service>(
     match opened {
         Ok(conn) if party.is_some() => {
             conn.is_servers_own.set(party == Some(Party::Server));
-            drive(conn, conns, service, Start::With(Vec::new())).await
+            drive(conn, conns, service, Start::With(unread)).await
         }
         Ok(conn) => {
             if let Err(error) = conn.with_socket(|socket| socket.set_tcp_notsent_lowat(SOCKET_BYTES as u32)) {
@@ -651,6 +663,7 @@ fn new_conn(
         peer: Cell::new(peer),
         local,
         is_servers_own: Cell::new(false),
+        is_of_replica: Cell::new(false),
         is_greeted: Cell::new(false),
         unanswered: Cell::new(0),
         is_leaving: Cell::new(false),

@@ -11,7 +11,6 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -218,9 +217,18 @@ pub async fn accept(bound: Bound, balancer: ConnectionBalancer, gate: Rc<Gate>) 
 
 /// Continues a connection that was [detached](connection::Conn::detach). The frames in `unread` are served first.
 pub async fn resume(balancer: &ConnectionBalancer, socket: OwnedFd, peer: SocketAddr, unread: Vec<u8>) {
+    hand_to_shard(balancer, QueuedSocket::Resumed(socket, peer, unread)).await
+}
+
+/// Like [`resume`], for a [local](crate::local) connection.
+pub async fn resume_local(balancer: &ConnectionBalancer, socket: OwnedFd, party: Party, unread: Vec<u8>) {
+    hand_to_shard(balancer, QueuedSocket::Local(socket, party, unread)).await
+}
+
+async fn hand_to_shard(balancer: &ConnectionBalancer, socket: QueuedSocket) {
     let Ok(permit) = ConnectionPermit::take() else { return };
     let (queue, guard) = balancer.assign(permit);
-    let handed = queue.send_async((QueuedSocket::Resumed(socket, peer, unread), guard)).await;
+    let handed = queue.send_async((socket, guard)).await;
     assert!(handed.is_ok(), "the balancer keeps a receiver of each queue");
 }
 
@@ -311,16 +319,17 @@ pub async fn serve<S: Service>(
 /// A socket on its way to a shard.
 pub(crate) enum QueuedSocket {
     Accepted(Accepted),
-    Local(UnixStream, Party),
+    /// The socket of a local connection, its party, and the frames already read from it.
+    Local(OwnedFd, Party, Vec<u8>),
     /// The socket of a detached connection, its peer address, and the frames already read from it.
     Resumed(OwnedFd, SocketAddr, Vec<u8>),
 }
 
 impl QueuedSocket {
     async fn run<S: Service>(self, shard: u16, conns: Rc<Conns>, service: Rc<S>, limits: Limits) {
-        let (stream, party) = match self {
-            QueuedSocket::Accepted(stream) => (stream.bind_to_executor(), None),
-            QueuedSocket::Local(stream, party) => (Stream::adopt(stream.into()), Some(party)),
+        let (stream, party, unread) = match self {
+            QueuedSocket::Accepted(stream) => (stream.bind_to_executor(), None, Vec::new()),
+            QueuedSocket::Local(socket, party, unread) => (Stream::adopt(socket), Some(party), unread),
             QueuedSocket::Resumed(socket, peer, unread) => {
                 conns.shard.set(shard);
                 let opened = Stream::adopt(socket).and_then(|stream| connection::open(stream, &conns, &limits, None));
@@ -330,7 +339,7 @@ impl QueuedSocket {
             }
         };
         match stream {
-            Ok(stream) => connection::run(party, stream, shard, conns, service, limits).await,
+            Ok(stream) => connection::run(party, unread, stream, shard, conns, service, limits).await,
             Err(error) => warn!(%error, "closed a connection that epoll cannot watch; see fs.epoll.max_user_watches"),
         }
     }

@@ -1,10 +1,12 @@
 //! Lists of IP addresses and CIDR ranges.
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use uringmq_config::settings::ConfigValue;
 use uringmq_config::typed;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "Vec<String>", try_from = "Vec<String>")]
 pub struct Networks(Vec<IpNet>);
 
 impl Networks {
@@ -54,6 +56,20 @@ impl Networks {
             if net.prefix_len() == net.max_prefix_len() { net.addr().to_string() } else { net.to_string() }
         };
         self.0.iter().map(text).collect()
+    }
+}
+
+impl From<Networks> for Vec<String> {
+    fn from(networks: Networks) -> Self {
+        networks.0.iter().map(IpNet::to_string).collect()
+    }
+}
+
+impl TryFrom<Vec<String>> for Networks {
+    type Error = String;
+
+    fn try_from(items: Vec<String>) -> Result<Self, String> {
+        Self::parse(items.iter().map(String::as_str)).map_err(str::to_owned)
     }
 }
 

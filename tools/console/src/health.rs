@@ -14,12 +14,18 @@ const HEALTH_MAX: Duration = Duration::from_secs(5);
 const SURVEY_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) async fn query_status(server: &Watch, wants_metrics: bool) -> Result<Box<ServerStatus>, String> {
-    if !server.has_started() {
-        return Err("the server is starting".to_owned());
-    }
     let limit = if wants_metrics { SURVEY_MAX } else { HEALTH_MAX };
-    let server_status = timeout(limit, server.ask(wants_metrics)).await.ok().flatten();
-    server_status.ok_or_else(|| format!("the server has not responded for {} s", limit.as_secs()))
+    if server.has_started()
+        && let Ok(Some(server_status)) = timeout(limit, server.ask(wants_metrics)).await
+    {
+        return Ok(server_status);
+    }
+    // A broker may have begun a new start during the wait.
+    if server.has_started() {
+        Err(format!("the server has not responded for {} s", limit.as_secs()))
+    } else {
+        Err("the server is starting".to_owned())
+    }
 }
 
 fn verdict(fault: Option<String>) -> Reply {
@@ -32,7 +38,7 @@ fn verdict(fault: Option<String>) -> Reply {
 pub(crate) async fn alive(port: &Port) -> Reply {
     let mut fault = None;
     for server in port.settings.servers.iter().filter(|server| server.has_started()) {
-        let silence = query_status(server, false).await.err();
+        let silence = query_status(server, false).await.err().filter(|_| server.has_started());
         fault = fault.or(silence).or(server.halted().map(str::to_owned));
     }
     verdict(fault)

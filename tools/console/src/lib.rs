@@ -21,6 +21,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
+use uringmq_admin::cluster::PastCharts;
 use uringmq_monitor::{MonitorConfig, Watch, priority};
 use uringmq_net::listen;
 use uringmq_security::config::Secret;
@@ -29,6 +30,7 @@ use uringmq_security::config::Secret;
 const SCRAPES_MAX: usize = 2;
 const CALLS_MAX: usize = 4;
 
+#[derive(Clone)]
 pub struct Settings {
     pub monitor: MonitorConfig,
     /// The address to listen on if `metricsPromExporterHost` is empty.
@@ -36,7 +38,7 @@ pub struct Settings {
     /// The value of `consoleAllowedHosts`.
     pub allowed_hosts: String,
     pub metrics_token: Secret,
-    /// The servers of this process. The first one gives the TLS settings, and is the console's broker.
+    /// The servers that this port reports on. The first one gives the TLS settings, and is the console's broker.
     pub servers: Vec<Watch>,
     /// The console's password settings, or `None` to disable the console.
     pub console: Option<Password>,
@@ -49,6 +51,7 @@ struct Port {
     scrapes: Arc<Semaphore>,
     calls: Arc<Semaphore>,
     checks: checks::ClusterChecks,
+    charts: Arc<PastCharts>,
 }
 
 /// Serves until the process ends. Returns the address that it listens on.
@@ -76,6 +79,7 @@ pub fn start(settings: Settings) -> io::Result<SocketAddr> {
         scrapes,
         calls,
         checks: Default::default(),
+        charts: Arc::default(),
     });
     std::thread::Builder::new().name("http".to_owned()).spawn(move || {
         priority::lower_thread_priority();

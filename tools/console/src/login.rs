@@ -37,6 +37,7 @@ pub(crate) enum LoginError {
 }
 
 /// The password of `admin` while ACL is off.
+#[derive(Clone)]
 pub struct Password {
     pub configured: Secret,
     /// The file that holds a generated password if none is configured.

@@ -3,9 +3,10 @@
 //! that only a restart makes it write again.
 use super::settings::Assignment;
 use super::waiting::{Setback, Step, fail};
-use crate::servers::{BROKER_READY, say, this_program};
+use crate::program::this_program_as_child;
+use crate::servers::{BROKER_READY, say};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getppid};
+use nix::unistd::Pid;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -53,20 +54,12 @@ impl BrokerProcess {
     }
 
     fn try_spawn(assignment: &Assignment, lock: &File, watch: Watch) -> io::Result<Self> {
-        let mut command = this_program();
-        command.env(VARIABLE, serde_json::to_string(assignment)?).env_remove("NOTIFY_SOCKET");
+        let mut command = this_program_as_child();
+        command.env(VARIABLE, serde_json::to_string(assignment)?);
         command.stdin(lock.try_clone()?).stdout(Stdio::piped());
         // Ctrl-C must reach only the parent. The broker would take its SIGTERM for a second signal, and exit at once.
         command.process_group(0);
-        let parent = Pid::this();
-        let die_with_parent = move || {
-            // SAFETY: this option takes no pointers.
-            let is_set = unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) } == 0;
-            // The parent may have ended before the option was set.
-            if is_set && getppid() == parent { Ok(()) } else { Err(io::Error::last_os_error()) }
-        };
-        // SAFETY: the closure makes only system calls, and neither allocates nor locks.
-        let mut child = unsafe { command.pre_exec(die_with_parent) }.spawn()?;
+        let mut child = command.spawn()?;
         let output = BufReader::new(child.stdout.take().expect("piped"));
         let address = Arc::new(OnceLock::new());
         let announced = address.clone();
@@ -74,9 +67,9 @@ impl BrokerProcess {
             for line in output.lines().map_while(Result::ok) {
                 if line.starts_with(BROKER_READY) {
                     announced.get_or_init(|| line.rsplit(' ').next().unwrap_or_default().to_owned());
-                    watch.set_child_halted(false);
+                    watch.set_broker_halted(false);
                 } else if line == BROKER_HALTED {
-                    watch.set_child_halted(true);
+                    watch.set_broker_halted(true);
                 }
             }
         })?;

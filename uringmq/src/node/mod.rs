@@ -1,5 +1,5 @@
 //! `uringmq node`: one host of a cluster. This process runs the NameServer and the controller. The broker is its child,
-//! because a broker executes itself again for each new role.
+//! because a broker executes itself again for each new role. The broker in turn has a child, its [front](crate::front).
 //!
 //! A start has these steps. Each returns a [`Step`], and [`until`] repeats one for as long as it has to wait.
 //!
@@ -29,7 +29,7 @@ mod waiting;
 
 use crate::cli::NodeArgs;
 use crate::servers::{controller_inside, refuse, say, serve_broker, warn_of};
-use crate::watching;
+use crate::{front, watching};
 use args::{CONTROLLER_PORT, NAMESRV_PORT, endpoint, endpoints};
 use broker::BrokerProcess;
 use card::{Card, Store};
@@ -80,13 +80,16 @@ pub(crate) fn main(mut args: NodeArgs) -> i32 {
     }
 }
 
-/// Runs in the child process. The parent has logged the configuration's warnings.
+/// Runs in the child process, and in that one's front. The parent has logged the configuration's warnings.
 fn run_broker(args: &NodeArgs, mut assignment: Assignment) -> Step<i32> {
     // The hosts may have changed since this process first executed.
     let saved = sealed_file::read::<Card>(&args.dir.join(card::FILE)).and_then(|card| card.group);
     assignment.group = saved.or(assignment.group);
     let read = || NodeSettings::load(args, &assignment).map(|settings| settings.broker);
     let config = kept_config::load(read).map_err(fail)?.config;
+    if front::is_this_process() {
+        return Ok(front::run(config));
+    }
     watching::start_log(&config.monitor, &[]);
     let watch = config.monitor.watch.clone();
     Ok(serve_broker(config, move || broker::report_halt(watch)).unwrap_or_else(|why| refuse("broker", &why)))
@@ -123,7 +126,7 @@ fn run(args: &NodeArgs) -> Step<i32> {
     namesrv.greeter = Some(Arc::new(NodeService::new(roster.clone(), &settings.broker.config)));
     let mut http = watching::http(&namesrv.monitor, &namesrv.security, ip, [&monitor.watch]);
     http.allowed_hosts.clone_from(&settings.broker.config.console.allowed_hosts);
-    watching::open_http(http);
+    watching::open_http(http, Duration::ZERO);
 
     // The broker needs both servers to hand over, so a signal does not reach them directly.
     let servers_stop = StopHandle::new();

@@ -93,6 +93,9 @@ fn detach(shard: &Shard, client: &Client) -> Option<Socket> {
     let fd = conn.detach()?;
     client.write_registration(&mut unread);
     client.take_all().iter().for_each(|held| unread.extend_from_slice(&held.frame));
-    let fast = conn.local().port() != shard.store_host.port();
-    Some(Socket { kind: Kind::Client { peer: conn.peer(), fast }, fd, unread })
+    let kind = match conn.party() {
+        Some(party) => Kind::Local(party.address()),
+        None => Kind::Client { peer: conn.peer(), fast: conn.local().port() != shard.store_host.port() },
+    };
+    Some(Socket { kind, fd, unread })
 }

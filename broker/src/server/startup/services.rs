@@ -28,6 +28,7 @@ use uringmq_broker_shard::queue_info::bounds;
 use uringmq_broker_shard::writer::checkpoint::{checkpoint_periodically, inventory};
 use uringmq_broker_shard::writer::compaction;
 use uringmq_remoting::listener::{self, Bound};
+use uringmq_remoting::local::Party;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 use uringmq_store::recovery::cut;
@@ -157,8 +158,11 @@ async fn maintain(services: &'static Services, parts: &ShardContext) {
 /// expect every service.
 async fn resume(parts: &ShardContext, clients: Vec<Socket>) {
     for Socket { kind, fd, unread } in clients {
-        if let Kind::Client { peer, fast } = kind {
-            listener::resume(if fast { &parts.fast_balancer } else { &parts.balancer }, fd, peer, unread).await;
+        match kind {
+            Kind::Client { peer, fast: true } => listener::resume(&parts.fast_balancer, fd, peer, unread).await,
+            Kind::Client { peer, fast: false } => listener::resume(&parts.balancer, fd, peer, unread).await,
+            Kind::Local(address) => listener::resume_local(&parts.balancer, fd, Party::at(address), unread).await,
+            Kind::Listener(_) | Kind::NameServer => {}
         }
     }
 }

@@ -259,17 +259,16 @@ async fn serve(services: &'static Services, parts: ShardContext, first: Option<S
         ))
         .detach();
     }
-    let Some(ShardZeroContext { bound, fast, connections, departure, beside, embedded, ready, started }) = first else {
+    let Some(ShardZeroContext { bound, fast, connections, departure, beside, embedded, host, ready, started }) = first
+    else {
         // Shards other than 0 keep running until shard 0 signals them, because its shutdown steps run jobs on them.
         shard.gate.closed().await;
         return;
     };
     clock_file::save(shard).await;
-    let opened = match (start_services(services, &parts, bound, fast, connections, beside).await, embedded) {
-        (Ok(addr), Some((embedded, host))) => {
-            embedded::start_embedded_service(services, embedded, host).await.map(|()| addr)
-        }
-        (opened, _) => opened,
+    let opened = match start_services(services, &parts, bound, fast, connections, beside).await {
+        Ok(addr) => embedded::start_embedded_service(services, embedded, host).await.map(|()| addr),
+        Err(error) => Err(error),
     };
     match opened {
         Ok(addr) => {

@@ -4,12 +4,19 @@
 //! (`is_greeted`), no buffered input (`input`) and no unsent output. `unanswered` counts the requests that were read
 //! and have no response yet.
 use super::{Conn, IN_PROCESS_ADDR};
+use crate::party::Party;
 use std::os::fd::OwnedFd;
 
 impl Conn {
-    /// Whether the socket alone is enough to continue the connection. That excludes TLS and in-process connections.
+    /// Whether the socket alone is enough to continue the connection. That excludes TLS connections.
     pub fn is_detachable(&self) -> bool {
-        self.is_open() && self.is_greeted.get() && self.tls.borrow().is_none() && self.local != IN_PROCESS_ADDR
+        self.is_open() && self.is_greeted.get() && self.tls.borrow().is_none()
+    }
+
+    /// Who sends the requests of a [local](crate::local) connection. `None` for a TCP connection.
+    pub fn party(&self) -> Option<Party> {
+        let party = if self.is_servers_own() { Party::Server } else { Party::Client(self.peer()) };
+        (self.local == IN_PROCESS_ADDR).then_some(party)
     }
 
     /// Whether no frame is partly read or written, and exactly `unanswered` requests still await a response.

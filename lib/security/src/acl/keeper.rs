@@ -7,6 +7,8 @@
 //!
 //! [`AclStore::table`] takes no lock. The methods that load or manage the table block, and must not run on a shard.
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "callers run it outside the shards")]
+pub(super) mod mirror;
+
 use super::admin::{self, RequestContext};
 use super::echo;
 use super::error::AclError;
@@ -22,7 +24,7 @@ use arc_swap::{ArcSwap, Guard};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::{info, warn};
 use uringmq_config::settings::security::world_readable_warning;
@@ -66,6 +68,8 @@ pub struct AclStore {
     codes_without_signature: Vec<i32>,
     /// The request codes of `authorizationWhitelist`.
     codes_without_policy: Vec<i32>,
+    /// Called after each change of the table. See `mirror.rs`.
+    on_change: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 struct State {
@@ -119,6 +123,7 @@ impl AclStore {
             admits_unsigned: security.is_being_secured,
             codes_without_signature,
             codes_without_policy,
+            on_change: OnceLock::new(),
         };
         if let Some(paths) = &acl_store.plain {
             let texts = paths.read()?;
@@ -246,6 +251,13 @@ impl AclStore {
         self.inner.iter().for_each(|inner| table.put(User::new(inner.clone(), true)));
     }
 
+    fn publish(&self, table: Table) {
+        self.table.store(Arc::new(table));
+        if let Some(on_change) = self.on_change.get() {
+            on_change();
+        }
+    }
+
     /// Loads and publishes the stored table, and repairs its files.
     fn read_stored(&self) -> Result<Table, AclError> {
         let can_fetch = self.inner.is_some();
@@ -278,7 +290,7 @@ impl AclStore {
         }
         state.revision = (state.revision + 1).max(changed_ms);
         self.files.save(&table, state.revision)?;
-        self.table.store(Arc::new(table));
+        self.publish(table);
         state.version += 1;
         if was_lost {
             self.found.store(Arc::new(StoredUsers::Restored));
@@ -358,7 +370,7 @@ impl AclStore {
     fn publish_plain(&self, mut table: Table) {
         ineffective::log(&table);
         self.add_inner(&mut table);
-        self.table.store(Arc::new(table));
+        self.publish(table);
     }
 
     /// Reloads the ACL files if they have changed, and returns whether a new table was published. If the files are

@@ -2,6 +2,7 @@
 use super::error::RuleError;
 use super::wire::EntryInfo;
 use crate::networks::Networks;
+use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fmt;
 use std::net::IpAddr;
@@ -17,7 +18,7 @@ const ENTRIES_MAX: usize = 10_000;
 const PATTERNS_MAX: usize = 200;
 
 /// A bit set of actions. A check for several actions matches an entry that lists any of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actions(u8);
 
 impl Actions {
@@ -68,7 +69,7 @@ impl BitOr for Actions {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Kind {
     Cluster,
     Namespace,
@@ -77,7 +78,7 @@ pub enum Kind {
     Any,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Resource {
     pub(super) kind: Kind,
     pub(super) name: String,
@@ -121,7 +122,7 @@ impl fmt::Display for Resource {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub(super) resource: Resource,
     pub(super) actions: Actions,
@@ -184,7 +185,7 @@ impl Entry {
 }
 
 /// A list of entries, sorted by precedence.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Policy {
     entries: Vec<Entry>,
     /// The number of entries with literal names. The pattern entries follow them.

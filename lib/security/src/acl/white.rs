@@ -2,12 +2,13 @@
 //! accepted.
 use super::error::RuleError;
 use crate::networks::Networks;
+use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 const PATTERNS_MAX: usize = 1000;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Pattern {
     Any,
     Networks(Networks),
@@ -16,7 +17,7 @@ enum Pattern {
 }
 
 /// A list of address patterns. An empty list matches no address.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WhiteList(Vec<Pattern>);
 
 impl WhiteList {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use std::{fmt, fs, io};
 use uringmq_bench::support::error::BenchError;
 use uringmq_bench::support::process::{Server, shown};
-use uringmq_bench::support::usage::children;
+use uringmq_bench::support::usage::descendants;
 use uringmq_kit::Clock;
 
 /// Lets other hosts reach a server without users.
@@ -473,9 +473,9 @@ impl Nodes {
     pub(super) fn signal(&mut self, id: NodeId, signal: Signal) {
         let Some(server) = &self.node(id).server else { return };
         server.signal(signal);
-        // `uringmq node` passes a stop on to its broker, but cannot pass on a pause.
+        // A node or a broker passes a stop on to its child, but cannot pass on a pause.
         if matches!(signal, Signal::SIGSTOP | Signal::SIGCONT) {
-            for child in children(server.pid()) {
+            for child in descendants(server.pid()) {
                 let _ = kill(Pid::from_raw(child as i32), signal); // It may have exited already.
             }
         }

@@ -12,6 +12,7 @@
 //!   sends end with an error: they are stored, but not *confirmed*.
 mod aliases;
 mod epochs;
+mod front;
 mod healing;
 mod joining;
 mod keeping;

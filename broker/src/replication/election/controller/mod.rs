@@ -9,7 +9,7 @@ mod agent;
 mod beats;
 mod call;
 mod controller_list;
-pub(crate) mod heartbeat_sockets;
+mod heartbeat_sockets;
 pub mod identity;
 pub(super) mod last_master;
 mod leader;

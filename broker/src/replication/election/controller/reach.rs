@@ -84,6 +84,10 @@ impl Reach {
         peer.contact.load().is_silent(self.period, Instant::now())
     }
 
+    pub(crate) fn master_address(&self) -> Option<String> {
+        self.master.load().as_ref().map(|master| master.address.clone())
+    }
+
     /// The addresses of the replicas that neither lead nor respond. A request to one is not worth waiting for.
     pub(crate) fn lost(&self) -> Vec<String> {
         let master = self.master.load();

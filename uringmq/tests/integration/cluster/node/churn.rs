@@ -36,14 +36,19 @@ struct Gauge {
     noise: u64,
 }
 
-const GAUGES: [Gauge; 6] = [
+const GAUGES: [Gauge; 7] = [
     Gauge { name: "broker KiB", read: |hosts, host| memory_kib(hosts.broker_pid(host), "RssAnon"), noise: 2048 },
+    Gauge { name: "front KiB", read: front_kib, noise: 2048 },
     Gauge { name: "node KiB", read: |hosts, host| memory_kib(hosts.running[&host].pid(), "RssAnon"), noise: 2048 },
     Gauge { name: "routes", read: routes, noise: 0 },
     Gauge { name: "series", read: series, noise: 20 },
     Gauge { name: "config bytes", read: |hosts, host| sizes(hosts, host, "config").iter().sum(), noise: 64 << 10 },
     Gauge { name: "store files", read: |hosts, host| sizes(hosts, host, "").len() as u64, noise: 20 },
 ];
+
+fn front_kib(hosts: &Hosts, host: u8) -> u64 {
+    memory_kib(uringmq_bench::support::usage::descendants(hosts.broker_pid(host))[0], "RssAnon")
+}
 
 fn address(hosts: &Hosts, host: u8, port: u16) -> SocketAddr {
     hosts.expand(&format!("@{host}:{port}")).parse().unwrap()

@@ -1,4 +1,5 @@
-//! Pops over TLS and gRPC, whose connections close when their broker changes its role or stops.
+//! Pops over TLS and gRPC while their broker changes its role or stops. A stop closes both kinds of connection, and a
+//! change of role closes the first.
 use crate::common::group::Group;
 use crate::common::grpc::{Grpc, ask, ask_renewed, body, port_of, unique, wait};
 use crate::common::routes::{master, name_server};
@@ -182,21 +183,23 @@ fn clean_stops_of_a_lone_broker_hide_no_message() {
 }
 
 #[test]
-fn a_push_consumer_keeps_its_message_when_the_broker_of_its_gateway_changes_its_role() {
+fn a_push_consumer_keeps_its_message_while_the_broker_of_its_gateway_changes_its_role_or_restarts() {
     let settings = "allAckInSyncStateSet=true\ngrpcPort=0\ndefaultInvisibleTimeMills=3600000";
-    let group = Group::synced("planned-holder", 2, settings);
+    let mut group = Group::synced("planned-holder", 2, settings);
     group.client_of_master().create_topic("t", 1);
     group.client_of_master().sent("t", 0, "", b"job");
-    let (gateway, holder) = (&group.brokers[0], Grpc::connect(&group.brokers[0]));
+    let holder = Grpc::connect(&group.brokers[0]);
     holder.await_route("t", 1);
     holder.receive_all(&ask_renewed("g", "t"), 1);
     group.elect(1);
-    assert!(eventually(|| gateway.log().matches("gRPC port is open").count() > 1));
     group.await_take_over();
     group.in_sync(&[1, 2]);
-    let other = Grpc::connect(gateway);
+    assert_eq!(holder.try_receive(&ask("g", "t")).1, []);
+    group.brokers[0].restart();
+    group.in_sync(&[1, 2]);
+    let other = Grpc::connect(&group.brokers[0]);
     assert_eq!(other.try_receive(&ask("g", "t")).1, []);
     // Only a gateway that still knows the holder can release the message.
-    holder.again_at(port_of(gateway)).terminate();
+    holder.again_at(port_of(&group.brokers[0])).terminate();
     assert!(eventually(|| other.try_receive(&ask("g", "t")).1.iter().any(|got| body(got) == "job")));
 }

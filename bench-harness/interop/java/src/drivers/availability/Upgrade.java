@@ -104,8 +104,9 @@ final class Upgrade {
         for (Server node : cluster.nodes()) {
             Path expected = Path.of(upgraded.contains(node) ? newBinary : oldBinary).toRealPath();
             List<Path> running = node.executables();
-            report.check(running.equals(List.of(expected, expected)),
-                stage + ": " + node + " and its broker run the " + (upgraded.contains(node) ? "new" : "old") + " binary: " + running);
+            // A node, its broker and, after release 0.1.2, the broker's front.
+            report.check(running.size() >= 2 && running.stream().allMatch(expected::equals),
+                stage + ": " + node + " and its children run the " + (upgraded.contains(node) ? "new" : "old") + " binary: " + running);
         }
     }
 
