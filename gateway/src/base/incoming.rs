@@ -104,6 +104,7 @@ impl<'a> Incoming<'a> {
         }
         let sharding_key = push_order(system, to)?;
         push_times(system, broker.delay_max_ms(), to)?;
+        check_start_time(message, broker)?;
         let body = plain_body(message, system, broker.message_bytes_max())?;
         Ok(Incoming { id: &system.message_id, kind: type_of(&properties), sharding_key, born_ms, properties, body })
     }
@@ -189,14 +190,30 @@ fn push_order<'a>(system: &'a SystemProperties, to: &mut String) -> Outcome<Opti
     Ok(group.or(lite))
 }
 
+fn check_delay(field: &str, at_ms: i64, delay_max_ms: i64) -> Outcome<()> {
+    let delay_ms = at_ms.saturating_sub(now_ms());
+    if delay_ms > delay_max_ms {
+        let why = format!("{field} is {delay_ms} ms ahead, limit {delay_max_ms} (timerMaxDelaySec)");
+        return refuse(Code::IllegalDeliveryTime, why);
+    }
+    Ok(())
+}
+
+/// Validates the user property `__STARTDELIVERTIME`, which the broker obeys. It does not change the message's type:
+/// the client knows nothing of it, and would refuse to send the message to a DELAY topic.
+fn check_start_time(message: &Message, broker: &dyn Broker) -> Outcome<()> {
+    const NAME: &str = prop::START_DELIVER_TIME;
+    let Some(text) = message.user_properties.get(NAME).filter(|text| !text.is_empty()) else { return Ok(()) };
+    match text.parse() {
+        Ok(at_ms) => check_delay(NAME, at_ms, broker.delay_max_ms()),
+        Err(_) => refuse(Code::IllegalDeliveryTime, format!("{NAME} is '{text:.40}', not a Unix time in ms")),
+    }
+}
+
 /// Validates and appends the delivery time and the transaction properties.
 fn push_times(system: &SystemProperties, delay_max_ms: i64, to: &mut String) -> Outcome<()> {
     if let Some(at_ms) = system.delivery_timestamp.as_ref().map(Timestamp::ms) {
-        let delay_ms = at_ms.saturating_sub(now_ms());
-        if delay_ms > delay_max_ms {
-            let why = format!("delivery_timestamp is {delay_ms} ms ahead, limit {delay_max_ms} (timerMaxDelaySec)");
-            return refuse(Code::IllegalDeliveryTime, why);
-        }
+        check_delay("delivery_timestamp", at_ms, delay_max_ms)?;
         push_property(to, prop::TIMER_DELIVER_MS, &at_ms.to_string());
     }
     if system.message_type() != MessageType::Transaction {

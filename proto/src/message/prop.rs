@@ -98,6 +98,9 @@ names! {
     DLQ_ORIGIN_MESSAGE_ID = "DLQ_ORIGIN_MESSAGE_ID", Client;
 }
 
+/// The cloud vendors' name for [`TIMER_DELIVER_MS`], which a broker adds on arrival. Applications set and read it as a
+/// user property, so it is not in [`ALL`].
+pub const START_DELIVER_TIME: &str = "__STARTDELIVERTIME";
 /// UringMQ only: the key by which a topic with `dedup.window` recognises a resend. It is a user property, and so
 /// not in [`ALL`].
 pub const DEDUP_KEY: &str = "DEDUP_KEY";

@@ -8,6 +8,7 @@
 use super::skew::slot_of;
 use crate::config::{BrokerConfig, TIMER_PRECISION_MAX_MS};
 use crate::refusal::Refusal;
+use std::borrow::Cow;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::message::{self, prop};
 
@@ -143,6 +144,17 @@ impl<'a> TimerProperties<'a> {
     }
 }
 
+/// Returns the properties with the date of `__STARTDELIVERTIME` as their `TIMER_DELIVER_MS`. A received message that is
+/// sent again can have both. The later one then holds, or one that is not a number, so that the send is refused.
+pub fn with_start_time(sent: &str) -> Cow<'_, str> {
+    let Some(start) = message::property(sent, prop::START_DELIVER_TIME) else { return sent.into() };
+    let rank = |date: &str| date.parse::<i64>().unwrap_or(i64::MAX);
+    let other = message::property(sent, prop::TIMER_DELIVER_MS).filter(|other| rank(other) > rank(start));
+    let mut text = message::without(sent, &[prop::TIMER_DELIVER_MS]);
+    message::push_property(&mut text, prop::TIMER_DELIVER_MS, other.unwrap_or(start));
+    text.into()
+}
+
 /// Appends the properties that a message needs in the timer topic: its slot time and its real destination.
 pub fn push_times(text: &mut String, out_ms: i64, topic: &str, queue: u32) {
     message::push_property(text, prop::TIMER_OUT_MS, &out_ms.to_string());
@@ -230,6 +242,24 @@ mod tests {
         assert_eq!(decide(&[]), Ok(TimerDecision::Now));
         assert_eq!(decide(&[("TIMER_DEL_UNIQKEY", "k")]), Ok(TimerDecision::Now));
         assert_eq!(decide(&[("TIMER_DEL_UNIQKEY", "k"), ("TIMER_DELIVER_MS", "5")]), Err(13));
+    }
+
+    #[test]
+    fn the_vendors_start_time_is_a_date_of_delivery() {
+        for (sent, date) in [
+            ("TAGS=a", None),
+            ("__STARTDELIVERTIME=", None),
+            ("__STARTDELIVERTIME=900", Some("900")),
+            ("__STARTDELIVERTIME=900 TIMER_DELIVER_MS=80", Some("900")),
+            ("TIMER_DELIVER_MS=1000 __STARTDELIVERTIME=900", Some("1000")),
+            ("__STARTDELIVERTIME=soon TIMER_DELIVER_MS=80", Some("soon")),
+            ("__STARTDELIVERTIME=900 TIMER_DELIVER_MS=soon", Some("soon")),
+        ] {
+            let encoded = sent.replace('=', "\u{1}").replace(' ', "\u{2}");
+            let stored = with_start_time(&encoded);
+            assert_eq!(message::property(&stored, prop::TIMER_DELIVER_MS), date, "{sent}");
+            assert_eq!(with_start_time(&stored), stored, "{sent}");
+        }
     }
 
     #[test]

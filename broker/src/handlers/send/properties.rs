@@ -4,7 +4,7 @@ use super::{AdmittedSend, TargetQueue};
 use crate::handlers::arrival::{self, Arrival};
 use uringmq_broker_rules::copies::light_queues;
 use uringmq_broker_rules::metadata::attributes;
-use uringmq_broker_rules::timer::request::TimerProperties;
+use uringmq_broker_rules::timer::request::{TimerProperties, with_start_time};
 use uringmq_broker_shard::appends::KeyProps;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::codes::{request, response as code};
@@ -21,8 +21,8 @@ pub(super) struct SendProps<'a> {
     /// Whether TRAN_MSG is true.
     pub half: bool,
     pub timer: TimerProperties<'a>,
-    /// Whether the properties must be [`rewritten`], because they name a lite topic or include one that a broker has
-    /// set.
+    /// Whether the properties must be [`rewritten`], because they name a lite topic, have a `__STARTDELIVERTIME` or
+    /// include one that a broker has set.
     to_rewrite: bool,
     pub inner_num: Option<&'a str>,
     /// The light queues named by INNER_MULTI_DISPATCH.
@@ -59,6 +59,11 @@ impl<'a> SendProps<'a> {
                     p.timer.take(name, value);
                     p.to_rewrite |= name == prop::TIMER_OUT_MS;
                 }
+                // The messages inside an inner batch are checked, but not rewritten.
+                prop::START_DELIVER_TIME => {
+                    p.timer.take(prop::TIMER_DELIVER_MS, value);
+                    p.to_rewrite = true;
+                }
                 prop::INNER_NUM => p.inner_num = Some(value),
                 prop::INNER_MULTI_DISPATCH => p.lights = Some(value),
                 prop::LITE_TOPIC => (p.lite_topic, p.to_rewrite) = (Some(value), true),
@@ -84,7 +89,7 @@ impl<'a> SendProps<'a> {
         } else if self.delay.is_some_and(|level| level.trim().parse().is_ok_and(|level: i32| level > 0)) {
             "has a delay level (DELAY)"
         } else if self.timer.has_time() && self.timer.time(send.now_ms).is_none_or(|due_ms| due_ms > send.now_ms) {
-            "has a delay (TIMER_DELAY_SEC, TIMER_DELAY_MS or TIMER_DELIVER_MS)"
+            "has a delay (TIMER_DELAY_SEC, TIMER_DELAY_MS, TIMER_DELIVER_MS or __STARTDELIVERTIME)"
         } else if light_queues::wanted(send.config, &topic.name, self.lights.or(self.lite_topic)).is_some() {
             "names light queues or a lite topic (INNER_MULTI_DISPATCH or __LITE_TOPIC)"
         } else if self.has_other_priority(send.requested) {
@@ -108,11 +113,11 @@ impl<'a> SendProps<'a> {
     }
 }
 
-/// Returns the properties of one message without those that earlier brokers set. If the message names a lite topic,
-/// sets `INNER_MULTI_DISPATCH` to that topic's queue alone.
+/// Returns the properties of one message without those that earlier brokers set, and [`with_start_time`]. If the
+/// message names a lite topic, sets `INNER_MULTI_DISPATCH` to that topic's queue alone.
 fn rewritten(send: &AdmittedSend<'_>, sent: &str) -> Result<String, BrokerError> {
     let topic = &send.requested.topic.name;
-    let mut kept = Arrival::of(send.shard, send.header).cleaned(sent);
+    let mut kept = Arrival::of(send.shard, send.header).cleaned(&with_start_time(sent));
     if names::may_dispatch(topic)
         && let Some(lite) = message::property(sent, prop::LITE_TOPIC)
     {

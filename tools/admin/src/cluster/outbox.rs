@@ -34,8 +34,14 @@ const RATE_LIMIT_REMARK: &str = "[RATE_LIMIT]";
 /// These remarks say that a broker is too busy, and has not stored the message.
 const BUSY_REMARKS: [&str; 4] = [RATE_LIMIT_REMARK, "[OVERLOAD]", "[TIMEOUT_CLEAN_QUEUE]", "[PCBUSY_CLEAN_QUEUE]"];
 /// `SEND_COPIES` refuses a message with one of these properties.
-const SENT_ALONE: [&str; 5] =
-    [prop::TIMER_DELIVER_MS, prop::LITE_TOPIC, prop::INNER_MULTI_DISPATCH, prop::PRIORITY, prop::TIMER_DEL_UNIQKEY];
+const SENT_ALONE: [&str; 6] = [
+    prop::TIMER_DELIVER_MS,
+    prop::START_DELIVER_TIME,
+    prop::LITE_TOPIC,
+    prop::INNER_MULTI_DISPATCH,
+    prop::PRIORITY,
+    prop::TIMER_DEL_UNIQKEY,
+];
 
 /// A broker name and a queue id.
 pub(super) type QueueName = (String, i32);

@@ -171,6 +171,7 @@ fn type_warning(message: &Message, settings: &TopicConfig) -> Option<String> {
     let kind = message_type(settings);
     let (property, effect) = match kind {
         "FIFO" => (prop::SHARDING_KEY, "belong to no message group"),
+        "DELAY" if message.property(prop::START_DELIVER_TIME).is_some() => return None,
         "DELAY" => (prop::TIMER_DELIVER_MS, "are delivered at once"),
         "PRIORITY" => (prop::PRIORITY, "get the priority of their queue"),
         "LITE" => (prop::LITE_TOPIC, "reach no consumer of a lite topic"),

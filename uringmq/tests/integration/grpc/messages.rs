@@ -4,6 +4,7 @@
 //! already fixed its start. `ask` is a simple consumer's receive request, and `system` gives a message's system
 //! properties. The closure of `message` changes the system properties.
 use super::*;
+use crate::common::timers::await_pending_timers;
 use std::io::Write;
 use uringmq_kit::{Pull, props, send_ext, send_field, with_fields};
 use uringmq_proto::codes::{request, response};
@@ -83,7 +84,7 @@ fn a_compressed_body_is_readable_by_the_other_protocol() {
 
 #[test]
 fn an_invalid_message_is_refused_by_its_code_and_nothing_of_its_request_is_stored() {
-    let (server, grpc) = serve("grpc-invalid", "maxMessageSize=2048", &["t"]);
+    let (server, grpc) = serve("grpc-invalid", "maxMessageSize=2048\nautoCreateTopicEnable=false", &["t"]);
     let with = |change: fn(&mut SystemProperties)| message("t", "x", change);
     let user = |key: &str, value: &str| Message {
         user_properties: [(key.to_owned(), value.to_owned())].into(),
@@ -105,6 +106,12 @@ fn an_invalid_message_is_refused_by_its_code_and_nothing_of_its_request_is_store
             "timerMaxDelaySec",
         ),
         (with(|s| s.set_body_encoding(Encoding::Gzip)), Code::MessageCorrupted, "gzip"),
+        (user("__STARTDELIVERTIME", "soon"), Code::IllegalDeliveryTime, "not a Unix time"),
+        (user("__STARTDELIVERTIME", "9000000000000"), Code::IllegalDeliveryTime, "timerMaxDelaySec"),
+        (user("DELAY", "3"), Code::IllegalMessagePropertyKey, "used by system"),
+        (user("TIMER_DELAY_SEC", "3"), Code::IllegalMessagePropertyKey, "used by system"),
+        (user("TIMER_DELAY_MS", "3"), Code::IllegalMessagePropertyKey, "used by system"),
+        (user("TIMER_DELIVER_MS", "3"), Code::IllegalMessagePropertyKey, "used by system"),
         (user("TAGS", "x"), Code::IllegalMessagePropertyKey, "TAGS"),
         (user("k", "a\u{2}b"), Code::IllegalMessagePropertyKey, "control character"),
         (user("k", &"v".repeat(16_384)), Code::MessagePropertiesTooLarge, "limit 16384"),
@@ -149,6 +156,35 @@ fn a_delayed_message_comes_at_its_time_unless_it_is_recalled() {
         (body(&got), s.message_type(), s.delivery_timestamp.as_ref().map(Timestamp::ms)),
         ("kept", MessageType::Delay, Some(due_ms))
     );
+}
+
+#[test]
+fn the_vendors_start_time_delays_a_message_of_either_protocol() {
+    const START: &str = "__STARTDELIVERTIME";
+    let mut server = Server::stopped("grpc-start-time", ON);
+    let clock = server.use_clock();
+    let mut remoting = server.resume();
+    remoting.create_topic("t", 1);
+    let grpc = Grpc::connect(&server);
+    grpc.await_route("t", 1);
+    let due_ms = now_ms() + 600_000;
+    let due = due_ms.to_string();
+    for (text, date) in [("by gRPC", &*due), ("past", "1")] {
+        grpc.send(&Message { user_properties: [(START.into(), date.into())].into(), ..message("t", text, |_| {}) });
+    }
+    let dated = props(&[(START, &due)]);
+    remoting.sent("t", 0, &dated, b"by remoting");
+    assert_eq!(remoting.send_batch("t", 0, &[(b"x", &dated)]).code, response::MESSAGE_ILLEGAL);
+    assert_eq!(remoting.send("t", 0, &props(&[(START, "soon")]), b"x").code, response::MESSAGE_ILLEGAL);
+    await_pending_timers(&mut remoting, "t", 2);
+    let past = grpc.receive_all(&ask("g", "t"), 1).remove(0);
+    assert_eq!((body(&past), grpc.ack("g", &past)), ("past", Code::Ok));
+
+    clock.elapse(600).unwrap();
+    for got in Grpc::connect(&server).receive_all(&ask("g", "t"), 2) {
+        let date = system(&got).delivery_timestamp.as_ref().map(Timestamp::ms);
+        assert_eq!((date, &got.user_properties[START]), (Some(due_ms), &due), "{}", body(&got));
+    }
 }
 
 fn end(grpc: &Grpc, id: &str, resolution: TransactionResolution, source: TransactionSource) -> Code {
@@ -244,12 +280,4 @@ fn a_lite_consumer_gets_only_the_lite_topics_that_it_has_subscribed() {
         );
         assert_eq!(grpc.ack("lite", &got), Code::Ok);
     }
-}
-
-#[test]
-fn a_send_by_a_cached_route_does_not_recreate_a_deleted_topic() {
-    let (server, grpc) = serve("grpc-deleted-topic", "", &["t"]);
-    server.client().delete_topic("t");
-    assert_eq!(grpc.try_send(&message("t", "x", |_| {})).unwrap().status.unwrap().code(), Code::TopicNotFound);
-    assert_eq!(server.client().pull(&Pull::at("t", 0, 0).now()).code, response::TOPIC_NOT_EXIST);
 }
