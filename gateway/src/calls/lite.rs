@@ -1,4 +1,5 @@
-//! Handles `SyncLiteSubscription`, which changes a client's lite topic subscriptions.
+//! Handles `SyncLiteSubscription`, which changes a client's lite topic subscriptions, and restores them on a broker
+//! that has lost them.
 use super::{Call, Reply};
 use crate::api::{Code, LiteSubscriptionAction, OffsetType, SyncLiteSubscriptionRequest};
 use crate::base::check;
@@ -10,11 +11,14 @@ use futures_util::future::join_all;
 use std::time::Duration;
 use uringmq_proto::body::lite::{Action, OffsetOption, SubscriptionChange, SubscriptionChanges};
 use uringmq_proto::codes::request;
+use uringmq_proto::command::Value;
 use uringmq_proto::fastjson;
+use uringmq_proto::headers::lite::CAN_RESTORE;
 
 /// How many lite topics a request may list beyond the quota. Clients enforce the quota themselves, but may exceed it
 /// just after it is lowered.
 const QUOTA_SLACK: usize = 300;
+const RESTORE_MAX: Duration = Duration::from_secs(3);
 
 /// Fails if the local broker hosts the topic but has light queues disabled, because it would store lite messages and
 /// never deliver them. Other brokers' settings are not known here.
@@ -60,9 +64,35 @@ pub(crate) async fn sync_subscription(call: &Call, request: SyncLiteSubscription
         OffsetType::TailN(count) => OffsetOption::TailN(count),
         OffsetType::Timestamp(ms) => OffsetOption::Timestamp(ms),
     });
-    let change =
+    let mut change =
         SubscriptionChange { lite_topic_set: request.lite_topic_set, offset_option, ..change_of(action, name, topic) };
-    send_to_brokers(&*call.client()?, change, call.timeout()).await.map(|()| Reply::ok())
+    if action == Action::PartialAdd {
+        call.cluster.budgets.held.check(0)?;
+    }
+    let client = call.client()?;
+    client.lite_topics.begin_change(&mut change);
+    send_to_brokers(&client, change.clone(), call.timeout()).await?;
+    client.lite_topics.end_change(change);
+    Ok(Reply::ok())
+}
+
+/// The field with which a pop asks the broker to report that it lacks the client's subscriptions.
+pub(super) fn pop_field(client: &Client) -> Option<(&'static str, Value<'static>)> {
+    client.lite_topics.are_known().then(|| (CAN_RESTORE, true.into()))
+}
+
+/// Sends the client's subscriptions to a broker that has responded to a pop with `SUBSCRIPTION_NOT_EXIST`.
+pub(super) async fn restore(client: &Client, address: &str) -> Outcome<()> {
+    let Some(change) = client.lite_topics.restoration() else { return Ok(()) };
+    let topic = change.topic.clone();
+    let body = body_of(client, change);
+    let request = Request { body: &body, ..Request::new(request::LITE_SUBSCRIPTION_CTL, &[], RESTORE_MAX) };
+    client.ask_ok(&topic, address, request).await.map(drop)
+}
+
+fn body_of(client: &Client, change: SubscriptionChange) -> Vec<u8> {
+    let change = SubscriptionChange { client_id: client.id.clone(), ..change };
+    fastjson::to_vec(&SubscriptionChanges { subscription_set: vec![change] })
 }
 
 pub(crate) fn change_of(action: Action, group: &str, topic: &str) -> SubscriptionChange {
@@ -70,9 +100,9 @@ pub(crate) fn change_of(action: Action, group: &str, topic: &str) -> Subscriptio
 }
 
 pub(crate) async fn send_to_brokers(client: &Client, change: SubscriptionChange, timeout: Duration) -> Outcome<()> {
-    let (topic, change) = (change.topic.clone(), SubscriptionChange { client_id: client.id.clone(), ..change });
+    let topic = change.topic.clone();
     let route = client.cluster.route(&topic).await?;
-    let body = fastjson::to_vec(&SubscriptionChanges { subscription_set: vec![change] });
+    let body = body_of(client, change);
     let request = || Request { body: &body, ..Request::new(request::LITE_SUBSCRIPTION_CTL, &[], timeout) };
     let sent = Vec::from_iter(route.masters().map(|(_, address)| client.ask_ok(&topic, address, request())));
     join_all(sent).await.into_iter().try_for_each(|outcome| outcome.map(drop))

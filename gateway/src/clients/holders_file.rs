@@ -1,12 +1,13 @@
 //! Passes the *holders* from a clean stop to the next start: the push consumers that have messages which they have not
 //! acknowledged yet. The gateway keeps such messages invisible by renewing their receipt handles (`client/renewal.rs`).
+//! Lite consumers count too, for their subscriptions (`client/lite_topics.rs`).
 //! `server/stopping.rs` calls [`save`], and the start calls [`restore`] before it accepts connections.
 //!
 //! A restored consumer keeps its messages if it calls again before it times out (`client/presence.rs`). A message that
 //! is not restored is only delivered again when its invisible time ends.
 use super::Clients;
 use super::caller::Caller;
-use super::client::{Client, renewal};
+use super::client::{Client, lite_topics, renewal};
 use crate::base::peer::Peer;
 use crate::cluster::Cluster;
 use serde::{Deserialize, Serialize};
@@ -25,18 +26,22 @@ struct Holder {
     /// The remoting protocol's code for the client's language.
     language: u8,
     messages: Vec<renewal::Saved>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lite: Option<lite_topics::Listed>,
 }
 
-/// Writes the file, unless no message is held. It is not synced, because its loss only causes redeliveries.
+/// Writes the file, unless there is no holder. It is not synced, because its loss only causes redeliveries and delays.
 pub(crate) fn save(clients: &Clients, path: &Path) -> io::Result<()> {
     let holder = |client: Arc<Client>| Holder {
         client_id: client.id.clone(),
         user: client.user_name(),
-        address: client.address,
+        address: client.address(),
         language: client.language,
         messages: renewal::save(&client),
+        lite: client.lite_topics.save(),
     };
-    let holders = Vec::from_iter(clients.all().into_iter().map(holder).filter(|holder| !holder.messages.is_empty()));
+    let holds_any = |holder: &Holder| !holder.messages.is_empty() || holder.lite.is_some();
+    let holders = Vec::from_iter(clients.all().into_iter().map(holder).filter(holds_any));
     if holders.is_empty() { Ok(()) } else { fs::write(path, serde_json::to_vec(&holders)?) }
 }
 
@@ -62,6 +67,9 @@ pub(crate) fn restore(clients: &Clients, cluster: &Arc<Cluster>, path: &Path) ->
         let caller = Caller::restored(peer.clone(), holder.client_id, holder.language, user);
         // This fails only for lack of memory, which the remaining holders would lack too.
         let client = clients.of(cluster, &caller).map_err(|fault| io::Error::other(fault.message))?;
+        if let Some(listed) = holder.lite {
+            client.lite_topics.restore(listed);
+        }
         for message in holder.messages {
             renewal::restore(&client, message, &peer);
         }

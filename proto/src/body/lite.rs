@@ -48,8 +48,14 @@ bodies! {
         action: Option<Action>,
         #[serde(deserialize_with = "nullable")]
         client_id: String,
+        /// UringMQ only, with `COMPLETE_ADD`: the listed lite topics from which the client is known to be evicted.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        evicted_set: Vec<String>,
         #[serde(deserialize_with = "nullable")]
         group: String,
+        /// UringMQ only, with `COMPLETE_ADD`: the client's other subscriptions stay.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        keeps_unlisted: bool,
         #[serde(deserialize_with = "nullable")]
         lite_topic_set: Vec<String>,
         offset_option: Option<OffsetOption>,

@@ -42,3 +42,7 @@ header! {
         client_id: Option<&'c str> = "clientId",
     }
 }
+
+/// UringMQ only. A field of `POP_LITE_MESSAGE` from a gateway that can restore the client's subscriptions. A broker
+/// that has had no `COMPLETE_ADD` of the client then responds with `SUBSCRIPTION_NOT_EXIST`.
+pub const CAN_RESTORE: &str = "canRestore";

@@ -1,5 +1,6 @@
 //! The lite topics that each client of each group subscribes to, by queue name. The state lives on shard 0 and is not
-//! persisted, because clients periodically resend their full subscription set. It does not access queues or offsets.
+//! persisted, because clients periodically resend their full subscription set, and gateways restore it. It
+//! does not access queues or offsets.
 //!
 //! A pop does not search all its client's queues. It checks those on an [`Agenda`], where a queue is put when the
 //! client subscribes to it, and when it may have new messages. An *attempt id* identifies a client's pop request. The
@@ -25,6 +26,8 @@ pub struct Client {
     pub conn: ConnId,
     /// The steady time at which the client last subscribed or popped.
     pub heard_ms: i64,
+    /// Whether a full list of its subscriptions has arrived. Otherwise it may have some from before the broker's start.
+    pub has_listed: bool,
     agenda: Agenda,
     /// The attempt ids of the latest pops that returned messages, each with its queues; newest first.
     attempts: VecDeque<(Arc<str>, Vec<Arc<str>>)>,
@@ -49,11 +52,32 @@ impl Members {
 
     /// Registers the client if it is new, and updates its connection and last activity time.
     pub fn join(&mut self, id: &Arc<str>, conn: ConnId, heard_ms: i64) {
-        let new =
-            || Client { queues: BTreeSet::new(), conn, heard_ms, agenda: Agenda::default(), attempts: VecDeque::new() };
+        let new = || Client {
+            queues: BTreeSet::new(),
+            conn,
+            heard_ms,
+            has_listed: false,
+            agenda: Agenda::default(),
+            attempts: VecDeque::new(),
+        };
         let client = self.clients.entry(id.clone()).or_insert_with(new);
         client.conn = conn;
         client.heard_ms = heard_ms;
+    }
+
+    pub fn mark_listed(&mut self, id: &str) {
+        if let Some(client) = self.clients.get_mut(id) {
+            client.has_listed = true;
+        }
+    }
+
+    /// Whether the full list of a client in an exclusive group subscribes it to `queue`. Such a list only repeats what
+    /// the client believes, so it neither evicts another client nor undoes an eviction.
+    pub fn may_list(&self, id: &str, queue: &str, is_evicted: bool) -> bool {
+        match self.by_queue.get(queue) {
+            Some(subscribers) => subscribers.iter().any(|subscriber| &**subscriber == id),
+            None => !is_evicted,
+        }
     }
 
     /// Updates the client's last activity time, so that a client that only pops does not expire.
@@ -325,6 +349,20 @@ mod tests {
         assert_eq!(members(&mut registry).evict_others("b", &queue("y")), [(Arc::<str>::from("a"), CONN)]);
         assert_eq!(subscribers(&registry, "y"), ["b"]);
         assert_eq!(subscribers(&registry, "x"), ["a"]);
+    }
+
+    #[test]
+    fn a_full_list_neither_evicts_nor_undoes_an_eviction() {
+        let mut registry = registry();
+        for (id, name, is_evicted, wanted) in [
+            ("a", "x", false, true),
+            ("a", "x", true, true),
+            ("b", "x", false, false),
+            ("b", "free", false, true),
+            ("b", "free", true, false),
+        ] {
+            assert_eq!(members(&mut registry).may_list(id, &queue(name), is_evicted), wanted, "{id} {name}");
+        }
     }
 
     #[test]

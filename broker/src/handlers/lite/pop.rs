@@ -28,7 +28,7 @@ use uringmq_broker_shard::property_filter::PropertyFilter;
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::Header;
-use uringmq_proto::headers::lite::PopLiteMessage;
+use uringmq_proto::headers::lite::{CAN_RESTORE, PopLiteMessage};
 use uringmq_proto::names::perm;
 use uringmq_proto::receipt::{ORDER_REVIVE_QUEUE, Source};
 use uringmq_proto::types::QueueKey;
@@ -68,6 +68,11 @@ pub(crate) async fn pop_lite_message(services: &Services, req: &Request<'_>) -> 
     let refused = |e| responses::of_error(&e).with("popTime", 0).with("invisibleTime", 0).with("reviveQid", 0);
     if req.frame.len() > REQUEST_BYTES_MAX {
         return Ok(refused(invalid(format!("the request has {} bytes, limit {REQUEST_BYTES_MAX}", req.frame.len()))));
+    }
+    let has_listed = |members: &mut Members| members.client(h.client_id).is_some_and(|client| client.has_listed);
+    if req.cmd.ext.get(CAN_RESTORE).is_some() && with_members(services, &h, has_listed) != Some(true) {
+        let unknown = BrokerError::refused(code::SUBSCRIPTION_NOT_EXIST, "the client's lite topics are not known");
+        return Ok(refused(check(services, req.origin, &h).err().unwrap_or(unknown)));
     }
     Ok(poll(services, req.origin, &h).await.unwrap_or_else(refused))
 }

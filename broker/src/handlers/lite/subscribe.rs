@@ -94,7 +94,9 @@ fn check_quota(services: &Services, change: &SubscriptionChange, queues: &Queues
     let client = registry.members_mut(&change.topic, &change.group).and_then(|all| all.client(&change.client_id));
     let more = match (client, change.action) {
         (None, _) => queues.len(),
-        (Some(client), Some(Action::CompleteAdd)) => queues.len().saturating_sub(client.queues.len()),
+        (Some(client), Some(Action::CompleteAdd)) if !change.keeps_unlisted => {
+            queues.len().saturating_sub(client.queues.len())
+        }
         (Some(client), _) => queues.difference(&client.queues).count(),
     };
     for (what, now, more) in [("subscriptions", subscriptions, more), ("clients", clients, client.is_none().into())] {
@@ -145,11 +147,33 @@ async fn add(services: &Services, change: &SubscriptionChange, conn: ConnId) -> 
 
 fn replace(services: &Services, change: &SubscriptionChange, conn: ConnId) -> Result<(), BrokerError> {
     let rules = admit(services, change)?;
-    let queues = if rules.wildcard { Queues::new() } else { queues_of(change)? };
+    let mut queues = if rules.wildcard { Queues::new() } else { queues_of(change)? };
+    if rules.exclusive {
+        remove_lost(services, change, conn, &mut queues);
+    }
     check_quota(services, change, &queues)?;
-    services.lite.registry().members_or_new(&change.topic, &change.group).keep_only(&change.client_id, &queues);
+    if !change.keeps_unlisted {
+        services.lite.registry().members_or_new(&change.topic, &change.group).keep_only(&change.client_id, &queues);
+    }
     register(services, change, conn, &queues, rules);
+    services.lite.registry().members_or_new(&change.topic, &change.group).mark_listed(&change.client_id);
     Ok(())
+}
+
+/// Removes from a full list the queues that the client has lost to another. It may have missed the notice, and gets it
+/// again.
+fn remove_lost(services: &Services, change: &SubscriptionChange, conn: ConnId, queues: &mut Queues) {
+    let evicted = BTreeSet::from_iter(change.evicted_set.iter().map(String::as_str));
+    let mut registry = services.lite.registry();
+    let members = registry.members_or_new(&change.topic, &change.group);
+    queues.retain(|queue| {
+        let (_, lite) = names::lite_parts(queue).unwrap_or_default();
+        let is_kept = members.may_list(&change.client_id, queue, evicted.contains(lite));
+        if !is_kept {
+            notify_eviction(services, &change.group, lite, &change.client_id, conn);
+        }
+        is_kept
+    });
 }
 
 /// Registers the client and its subscriptions to `queues`, and wakes its waiting pops.
@@ -192,11 +216,15 @@ fn evict(services: &Services, change: &SubscriptionChange, queue: &str) -> bool 
     let evicted = members.evict_others(&change.client_id, queue);
     let (_, lite) = names::lite_parts(queue).unwrap_or_default();
     for (id, conn) in &evicted {
-        let ext = [("liteTopic", lite), ("consumerGroup", &change.group), ("clientId", id)];
-        let ext = ext.map(|(name, value)| (name, Value::from(value.to_owned())));
-        services.shard.push_oneway(*conn, request::NOTIFY_UNSUBSCRIBE_LITE, ext.into(), Vec::new());
+        notify_eviction(services, &change.group, lite, id, *conn);
     }
     !evicted.is_empty()
+}
+
+fn notify_eviction(services: &Services, group: &str, lite: &str, client_id: &str, conn: ConnId) {
+    let ext = [("liteTopic", lite), ("consumerGroup", group), ("clientId", client_id)];
+    let ext = ext.map(|(name, value)| (name, Value::from(value.to_owned())));
+    services.shard.push_oneway(conn, request::NOTIFY_UNSUBSCRIBE_LITE, ext.into(), Vec::new());
 }
 
 /// Returns the offset that `option` selects, given the group's offset `now` and the queue's max offset `end`. `None`
