@@ -20,20 +20,34 @@ pub(crate) struct Presence {
     peer: Arc<Peer>,
     silent_ticks: u32,
     unconnected_ticks: u32,
-    /// The ticks since the client sent a half message without a telemetry stream. Reset once it has a stream.
+    is_transactional: bool,
+    /// For a transactional producer, the ticks since it lost its telemetry stream or sent a half message without one.
+    /// `None` after a warning.
     streamless_ticks: Option<u32>,
 }
 
 impl Presence {
     pub(crate) fn new(peer: &Arc<Peer>) -> Self {
-        Presence { peer: peer.clone(), silent_ticks: 0, unconnected_ticks: 0, streamless_ticks: None }
+        Presence {
+            peer: peer.clone(),
+            silent_ticks: 0,
+            unconnected_ticks: 0,
+            is_transactional: false,
+            streamless_ticks: None,
+        }
     }
 
     pub(crate) fn record_call(&mut self, peer: &Arc<Peer>) {
         (self.peer, self.silent_ticks, self.unconnected_ticks) = (peer.clone(), 0, 0);
     }
 
+    /// The connection of the last call.
+    pub(crate) fn peer(&self) -> &Peer {
+        &self.peer
+    }
+
     pub(crate) fn expect_stream(&mut self) {
+        self.is_transactional = true;
         self.streamless_ticks.get_or_insert(0);
     }
 
@@ -49,14 +63,15 @@ impl Presence {
         self.silent_ticks += 1;
         self.unconnected_ticks += u32::from(stream.is_none() && self.peer.is_closed());
         if stream.is_some() {
-            self.streamless_ticks = None;
+            self.streamless_ticks = self.is_transactional.then_some(0);
         } else if let Some(ticks) = &mut self.streamless_ticks {
             *ticks += 1;
         }
         if self.streamless_ticks.take_if(|ticks| *ticks > STREAMLESS_TICKS_MAX).is_some() && !self.peer.is_broken() {
             warn!(
                 client = ?client_id,
-                "a transactional gRPC producer has no telemetry stream, so it gets no checks; restart it if this lasts"
+                "a transactional gRPC producer has no telemetry stream, so it gets no checks; restart it if this \
+                 lasts; behind nginx, set grpc_read_timeout and client_body_timeout to 1h"
             );
         }
     }
