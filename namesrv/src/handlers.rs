@@ -219,8 +219,17 @@ pub(crate) fn route(server: &Namesrv, header: GetRouteInfo<'_>, req: &Request<'_
     if server.waits_for_brokers() {
         return Err(NamesrvError::NotReady);
     }
+    // Only gateways ask for absent queues, and they need no aliases.
+    let wants_absent_queues = req.cmd.ext.get(ABSENT_QUEUES).is_some();
     let found = server.table.borrow().route(header.topic);
-    let mut route = found.ok_or_else(|| NamesrvError::NoRoute(header.topic.to_owned()))?;
+    let mut route = match found {
+        Some(route) => route,
+        // A gateway must not take a topic whose brokers are all down for a missing one, and create it elsewhere.
+        None if wants_absent_queues && !server.table.borrow().absent_queues(header.topic).is_empty() => {
+            TopicRouteData::default()
+        }
+        None => return Err(NamesrvError::NoRoute(header.topic.to_owned())),
+    };
     if config.order_message {
         let kv = server.kv.borrow();
         // An empty order configuration would break static topics, so treat it as absent.
@@ -231,8 +240,6 @@ pub(crate) fn route(server: &Namesrv, header: GetRouteInfo<'_>, req: &Request<'_
     if is_zone_mode && let Some(zone) = header.zone_name {
         keep_zone(&mut route, zone);
     }
-    // Only gateways ask for absent queues, and they need no aliases.
-    let wants_absent_queues = req.cmd.ext.get(ABSENT_QUEUES).is_some();
     if !wants_absent_queues && req.cmd.ext.get(NO_ALIASES).is_none() {
         server.table.borrow().add_aliases(header.topic, &mut route);
     }

@@ -213,6 +213,7 @@ pub mod request {
         GET_ALL_KV_CONFIG = 31052, // UringMQ only
         PURGE_TOPIC = 31053, // UringMQ only
         LIST_KEPT = 31054, // UringMQ only
+        CREATE_TOPIC_FOR_SEND = 31055, // UringMQ only
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

@@ -127,7 +127,7 @@ pub(crate) const REPLY: Rule = rule("Pub on the topic and on the cluster's reply
     (SEND.check)(j, cmd)?;
     j.topic(&j.reply_topic(), A::PUB)
 });
-pub(crate) const RECALL: Rule = rule("Pub on the topic", |j, cmd| topic(j, cmd, A::PUB));
+pub(crate) const PUBLISH: Rule = rule("Pub on the topic", |j, cmd| topic(j, cmd, A::PUB));
 pub(crate) const END: Rule = rule("Pub on the half message's real topic", |_, _| Ok(()));
 pub(crate) const RESUME: Rule = rule("Update on the named topic and on the half message's real topic", |j, cmd| {
     j.topic(optional(cmd, "topic").unwrap_or(names::TRANS_CHECK_MAX_TIME_TOPIC), A::UPDATE)

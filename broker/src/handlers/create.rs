@@ -11,6 +11,8 @@
 //!
 //! Every send to a retry topic takes this way too, and so does a timer while the slots of the timer wheel have a limit.
 //! The first `DEDUP_KEY` of a topic does too, even if it was retried before.
+pub(crate) mod typed;
+
 use crate::control;
 use crate::control::tables::topics::TopicRegistry;
 use crate::delivery::append;
@@ -71,6 +73,7 @@ pub(crate) fn make_missing(services: &'static Services, req: &Request<'_>) -> Re
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => make_for_pull(services, req),
         request::POP_MESSAGE | request::PEEK_MESSAGE | request::NOTIFICATION => Ok(make_for_pop(services, req)),
         request::CONSUMER_SEND_MSG_BACK => make_for_send_back(services, req),
+        request::CREATE_TOPIC_FOR_SEND => typed::make(services, req),
         _ => make_for_send(services, req),
     }
 }
@@ -172,7 +175,8 @@ fn first_send(services: &'static Services, req: &Request<'_>, h: &SendMessage<'_
     }
     let default_topic = h.default_topic;
     let enabled = shard.config().auto_create_topic;
-    let template = Template { default_topic, queues: h.default_topic_queue_nums, unit: h.unit_mode, enabled };
+    let queues = h.default_topic_queue_nums;
+    let template = Template { default_topic, queues, unit: h.unit_mode, enabled, message_type: None };
     // The client's default topic is the template, and a new topic gets no more queues than that has.
     let template_queues = shard.topic(h.default_topic).map_or(0, |topic| topic.config.write_queue_nums);
     with_topic(services, req, (h.topic, h.default_topic_queue_nums.min(template_queues)), |topics| {
@@ -256,7 +260,7 @@ fn retry_when_published(services: &'static Services, req: &Request<'_>, topic: A
 pub(super) fn retry_limit(asked: Option<i32>, group: &SubscriptionGroupConfig, version: i32) -> i32 {
     match asked {
         Some(limit) if version >= OWN_LIMIT_FROM_VERSION => limit,
-        _ => group.retry_max_times,
+        _ => group.retries_max(),
     }
 }
 

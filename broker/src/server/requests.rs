@@ -52,6 +52,7 @@ requests! {
     SEND_MESSAGE_V2          => Local,   Write, sync, SEND, h::send::send_message;
     SEND_BATCH_MESSAGE       => Local,   Write, sync, SEND, h::send::send_message;
     SEND_COPIES              => Local,   Write, sync, SEND, h::send::send_message;
+    CREATE_TOPIC_FOR_SEND    => Local,   Write, sync, PUBLISH, h::create::typed::create_for_send;
     SEND_REPLY_MESSAGE       => Control, Write, task, REPLY, h::reply::send_reply;
     SEND_REPLY_MESSAGE_V2    => Control, Write, task, REPLY, h::reply::send_reply;
     PULL_MESSAGE             => Local,   Read,  sync, PULL, h::pull::pull_message, main_only;
@@ -174,7 +175,7 @@ requests! {
     GET_ALL_DELAY_OFFSET     => Control, Light, task, INSPECT, h::admin::all_delay_offsets;
     GET_TIMER_CHECK_POINT    => Control, Light, sync, INSPECT, h::timer::check_point;
     GET_TIMER_METRICS        => Control, Light, sync, INSPECT, h::timer::metrics;
-    RECALL_MESSAGE           => Local,   Write, task, RECALL, h::timer::recall_message;
+    RECALL_MESSAGE           => Local,   Write, task, PUBLISH, h::timer::recall_message;
 
     GET_CONSUMER_RUNNING_INFO => Control, Light, task, GET_CONSUMERS, h::relay::consumer_running_info;
     CONSUME_MESSAGE_DIRECTLY => Control, Light, task, DELIVER, h::relay::consume_directly;

@@ -31,6 +31,7 @@ pub fn frame(out: &mut Vec<u8>, message: &impl prost::Message) {
 pub mod header {
     pub const CLIENT_ID: &str = "x-mq-client-id";
     pub const LANGUAGE: &str = "x-mq-language";
+    pub const VERSION: &str = "x-mq-client-version";
     pub(crate) const DATE_TIME: &str = "x-mq-date-time";
     pub(crate) const AUTHORIZATION: &str = "authorization";
     pub const TIMEOUT: &str = "grpc-timeout";

@@ -31,7 +31,7 @@ impl Route {
     }
 
     /// Includes groups that are down, because a resend is most likely during a failover.
-    fn writable_groups(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn writable_groups(&self) -> impl Iterator<Item = &str> {
         self.shares.iter().filter(|(_, share)| share.queues > 0).map(|(group, _)| group.as_str())
     }
 
@@ -67,7 +67,7 @@ impl Route {
 }
 
 /// Gateways of different releases must agree on this value.
-fn weight(group: &str, name: &str) -> u128 {
+pub(super) fn weight(group: &str, name: &str) -> u128 {
     u128::from_be_bytes(Md5::new().chain_update(group).chain_update("\n").chain_update(name).finalize().into())
 }
 

@@ -62,6 +62,8 @@ pub(crate) struct Route {
     pub(super) sends: Arc<AtomicUsize>,
     /// Whether the topic is of the type FIFO, or marked as ordered.
     pub is_ordered: bool,
+    /// Whether the topic does not exist yet, and this is the route that a send would give it (`template.rs`).
+    pub is_planned: bool,
     pub(super) dedup: Dedup,
     /// For messages that are deduplicated, when each unreachable broker group was first found so.
     pub(super) outages: Arc<Mutex<BTreeMap<String, Instant>>>,
@@ -102,11 +104,23 @@ impl Route {
             });
             groups.extend(group.map(|group| (&queues.broker_name, group)));
         }
-        let groups: Vec<BrokerGroup> = groups.into_values().collect();
+        Route::of_groups(groups.into_values().collect())
+    }
+
+    pub(super) fn of_groups(groups: Vec<BrokerGroup>) -> Self {
         let share = |group: &BrokerGroup| Share { queues: group.write_queues, listed: Instant::now() };
         let shares = groups.iter().map(|group| (group.name.clone(), share(group))).collect();
         let sends = Arc::new(random().into());
-        Route { groups, kind: None, shares, sends, is_ordered: false, dedup: Dedup::None, outages: Arc::default() }
+        Route {
+            groups,
+            kind: None,
+            shares,
+            sends,
+            is_ordered: false,
+            is_planned: false,
+            dedup: Dedup::None,
+            outages: Arc::default(),
+        }
     }
 
     /// The groups that have a master, with its address.
@@ -136,7 +150,7 @@ impl Route {
         Fault::new(Code::HaNotAvailable, format!("{name} is down; if it is retired, run `uringmq admin forgetBroker`"))
     }
 
-    fn no_writable_queue(&self, broker: &str) -> Fault {
+    pub(super) fn no_writable_queue(&self, broker: &str) -> Fault {
         self.no_queue(broker, Fault::new(Code::Forbidden, "no writable queue"))
     }
 

@@ -6,7 +6,7 @@
 //! not mention it at all.
 use super::Cluster;
 use super::link::Frame;
-use super::route::{Dedup, Route, Share, type_named};
+use super::route::{ANY_BROKER, Dedup, Route, Share, type_named};
 use crate::api::{Code, MessageType};
 use crate::base::fault::{Fault, Outcome};
 use futures_util::future::join_all;
@@ -35,6 +35,10 @@ pub(super) async fn fetch(cluster: Arc<Cluster>, topic: String, old: Option<Arc<
         route.outages = old.outages.clone();
     }
     if route.groups.is_empty() {
+        // The topic exists, on brokers that are down. If it counted as missing, a send would create it elsewhere.
+        if route.writable_groups().next().is_some() {
+            return Err(route.no_writable_queue(ANY_BROKER));
+        }
         // No broker of the old route serves the topic either, so a "topic not found" stands.
         response?;
     }
@@ -61,7 +65,7 @@ pub(super) async fn fetch(cluster: Arc<Cluster>, topic: String, old: Option<Arc<
     Ok(route)
 }
 
-fn listed_in(response: &Frame) -> Outcome<Route> {
+pub(super) fn listed_in(response: &Frame) -> Outcome<Route> {
     let mut route = Route::new(&body::parse(&response.body).map_err(Fault::internal)?);
     let absent = response.head.get(ABSENT_QUEUES).unwrap_or("{}");
     let absent: BTreeMap<String, u32> = serde_json::from_str(absent).map_err(Fault::internal)?;

@@ -24,6 +24,14 @@ header! {
     pub struct TopicOnly<'c> {
         topic: &'c str = "topic",
     }
+    /// Header of `CREATE_TOPIC_FOR_SEND`.
+    pub struct CreateTopicForSend<'c> {
+        topic: &'c str = "topic",
+        /// The topic gets no more queues than the template `TBW102` has.
+        queue_nums: i32 = "queueNums",
+        /// The value of the attribute `message.type`.
+        message_type: &'c str = "messageType",
+    }
     /// Header of `PURGE_TOPIC`. Without a bound, all messages go. The response has `messages` and `logOffset`.
     pub struct PurgeTopic<'c> {
         topic: &'c str = "topic",

@@ -83,6 +83,8 @@ pub struct Template<'a> {
     pub unit: bool,
     /// The broker's `autoCreateTopicEnable` setting.
     pub enabled: bool,
+    /// The topic's `message.type`, if it gets one.
+    pub message_type: Option<&'a str>,
 }
 
 #[derive(Debug)]
@@ -332,7 +334,7 @@ impl Topics {
     /// allowed.
     ///
     /// # Errors
-    /// Fails if the name is invalid or the requested queue count is not positive.
+    /// Fails if the name or the message type is invalid, or the requested queue count is not positive.
     pub fn auto_create(
         &mut self,
         name: &str,
@@ -353,7 +355,13 @@ impl Topics {
             return Err(TopicError::Number { what: "defaultTopicQueueNums", value: template.queues });
         }
         let queues = template.queues.min(default.config.write_queue_nums);
+        let key = format!("+{}", attributes::MESSAGE_TYPE);
+        let signed = Attributes::from_iter(template.message_type.map(|kind| (key, kind.to_owned())));
+        if attributes::asks_mixed(&signed) {
+            return Err(TopicError::Mixed);
+        }
         let config = TopicConfig {
+            attributes: attributes::apply_to_topic(None, &signed)?,
             perm: default.config.perm & !perm::INHERIT,
             topic_filter_type: default.config.topic_filter_type,
             topic_sys_flag: if template.unit { UNIT } else { 0 },

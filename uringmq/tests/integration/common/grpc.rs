@@ -86,6 +86,11 @@ pub(crate) fn subscribing(kind: ClientType, group: &str, topic: &str) -> Setting
     Settings { client_type: Some(kind.into()), pub_sub: Some(PubSub::Subscription(subscription)), ..Default::default() }
 }
 
+/// Whether the queue's topic does not exist yet. No topic that exists takes all six types.
+pub(crate) fn is_planned(queue: &MessageQueue) -> bool {
+    queue.accept_message_types.len() == 6
+}
+
 /// A blocking client.
 #[derive(Clone)]
 pub(crate) struct Grpc(pub Client);
@@ -119,8 +124,18 @@ impl Grpc {
         self.call("QueryRoute", &QueryRouteRequest { topic: Resource::named(topic), endpoints: None })
     }
 
+    /// Waits until the topic exists with this number of queues.
     pub(crate) fn await_route(&self, topic: &str, queues: usize) {
-        assert!(eventually(|| self.route(topic).message_queues.len() == queues), "{:?}", self.route(topic));
+        let has_route = || {
+            let listed = self.route(topic).message_queues;
+            listed.len() == queues && !listed.iter().any(is_planned)
+        };
+        assert!(eventually(has_route), "{:?}", self.route(topic));
+    }
+
+    /// Waits until a send would create the topic.
+    pub(crate) fn await_route_of_new_topic(&self, topic: &str) {
+        assert!(eventually(|| self.route(topic).message_queues.iter().any(is_planned)), "{:?}", self.route(topic));
     }
 
     pub(crate) fn try_send(&self, message: &Message) -> std::io::Result<SendMessageResponse> {
@@ -169,6 +184,7 @@ impl Grpc {
         let request = ChangeInvisibleDurationRequest {
             group: Resource::named(group),
             topic: message.topic.clone(),
+            message_id: system(message).message_id.clone(),
             receipt_handle: system(message).receipt_handle().to_owned(),
             invisible_duration: Some(Duration::of_ms(invisible_ms)),
             ..Default::default()
@@ -181,6 +197,7 @@ impl Grpc {
             delivery_attempt: system(message).delivery_attempt(),
             group: Resource::named(group),
             topic: message.topic.clone(),
+            message_id: system(message).message_id.clone(),
             receipt_handle: system(message).receipt_handle().to_owned(),
             ..Default::default()
         };
@@ -232,6 +249,7 @@ pub(crate) async fn read_delivery(mut stream: Stream) -> (Status, Vec<Message>) 
 pub(crate) fn serve(name: &str, more: &str, topics: &[&str]) -> (Server, Grpc) {
     let server = Server::start(name, &format!("{ON}{more}"));
     let grpc = Grpc::connect(&server);
+    server.await_registration();
     for topic in topics {
         let (topic, kind) = topic.split_once(':').unwrap_or((topic, "NORMAL"));
         server.client().create_topic_with(topic, "2", &format!("+message.type={kind}"));

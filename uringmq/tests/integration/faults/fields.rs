@@ -385,6 +385,7 @@ pub(crate) const BROKER: &[Request] = &[
     head(UNDELETE_TOPIC, &[TOPIC, may("deletion", Long, "0")]),
     head(PURGE_TIER, &[OPTIONAL_TOPIC, may("confirmed", Bool, "false")]),
     head(PURGE_TOPIC, &[TOPIC, may("before", Long, "0"), may("logOffset", Long, "0"), may("dryRun", Bool, "true")]),
+    head(CREATE_TOPIC_FOR_SEND, &[TOPIC, must("queueNums", Int, "4"), must("messageType", Text, "NORMAL")]),
     head(END_POPS, &[may("consumerGroup", Text, "g")]),
     head(
         GET_WAITING_MESSAGES,

@@ -7,7 +7,7 @@ use crate::common::security::{ACL, add_user, login, secured};
 use uringmq_proto::codes::{request, response};
 use uringmq_security::signature::Credentials;
 
-fn signing(server: &Process, name: &str, secret: &str) -> Grpc {
+pub(super) fn signing(server: &Process, name: &str, secret: &str) -> Grpc {
     Grpc::through(port_of(server), &Transport::for_client(Some(Credentials::new(name, secret)), true).unwrap())
 }
 

@@ -30,7 +30,7 @@ fn a_port_in_use_stops_a_broker_and_only_warns_in_standalone() {
 
 #[test]
 fn a_route_has_the_endpoints_that_were_asked_with_and_the_topics_type() {
-    let (server, grpc) = serve("grpc-route", "", &["fifo:FIFO"]);
+    let (server, grpc) = serve("grpc-route", "autoCreateTopicEnable=false", &["fifo:FIFO"]);
     let addresses = vec![Address { host: "mq.example".into(), port: 443 }];
     let endpoints = Some(Endpoints { scheme: AddressScheme::DomainName.into(), addresses });
     let route: QueryRouteResponse =

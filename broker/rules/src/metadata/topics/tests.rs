@@ -12,7 +12,7 @@ fn fresh() -> Topics {
 }
 
 fn template(default_topic: &str, queues: i32) -> Template<'_> {
-    Template { default_topic, queues, unit: false, enabled: true }
+    Template { default_topic, queues, unit: false, enabled: true, message_type: None }
 }
 
 fn names(topics: &Topics) -> Vec<String> {
@@ -104,6 +104,23 @@ fn an_identical_update_keeps_the_data_version() {
     let wider = topics.put(TopicConfig { perm: 99, ..TopicConfig::new("T", 5_000_000) }, POLICY, 9).unwrap().unwrap();
     assert_eq!((wider.id, wider.config.attributes["message.type"].as_str()), (made.id, "FIFO"));
     assert!(!Arc::ptr_eq(&made, &wider), "what shards hold never changes under them");
+}
+
+#[test]
+fn auto_creation_sets_a_message_type_only_on_a_new_topic() {
+    let mut topics = fresh();
+    for (name, asked, wanted) in [
+        ("T", Some("FIFO"), Ok(Some("FIFO"))),
+        ("T", Some("DELAY"), Ok(Some("FIFO"))),
+        ("U", None, Ok(None)),
+        ("V", Some("MIXED"), Err(())),
+        ("V", Some("fast"), Err(())),
+    ] {
+        let made = topics.auto_create(name, Template { message_type: asked, ..template("TBW102", 4) }, 8);
+        let kind = made.map(|topic| topic.unwrap().config.attributes.get("message.type").cloned()).map_err(drop);
+        assert_eq!(kind, wanted.map(|kind| kind.map(String::from)), "{name} {asked:?}");
+    }
+    assert!(topics.get("V").is_none());
 }
 
 #[test]

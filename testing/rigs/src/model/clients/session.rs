@@ -151,7 +151,14 @@ impl Session {
         let endpoints = Some(Endpoints { scheme: AddressScheme::Ipv4.into(), addresses });
         let request = QueryRouteRequest { topic: Resource::named(topic.name()), endpoints };
         await_cache("QueryRoute", || {
-            let found = self.call::<QueryRouteResponse>("QueryRoute", &request)?.message_queues.len() as u32;
+            let listed = self.call::<QueryRouteResponse>("QueryRoute", &request)?.message_queues;
+            // Only the planned route of a missing topic takes both of these types.
+            let is_planned = |queue: &&MessageQueue| {
+                [MessageType::Lite, MessageType::Priority]
+                    .iter()
+                    .all(|kind| queue.accept_message_types.contains(&(*kind).into()))
+            };
+            let found = listed.iter().filter(|queue| !is_planned(queue)).count() as u32;
             Ok(found > 0 && queues.is_none_or(|queues| queues == found))
         })
     }

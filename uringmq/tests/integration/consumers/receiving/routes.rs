@@ -67,7 +67,7 @@ fn a_name_server_that_has_restarted_refuses_no_send_and_moves_no_key() {
     }
     assert!(eventually(|| {
         names.client().ok(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", "t")], b"");
-        grpc.route("t").status.unwrap().code() == Code::TopicNotFound
+        grpc.route("t").message_queues.iter().any(crate::common::grpc::is_planned)
     }));
 }
 
