@@ -22,5 +22,5 @@ mod calls;
 
 mod server;
 
-pub use base::settings::{Broker, Settings};
+pub use base::settings::{Broker, Settings, Tracing};
 pub use server::start;

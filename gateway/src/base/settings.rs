@@ -25,9 +25,13 @@ pub trait Broker: Send + Sync {
     fn lost_replicas(&self) -> Option<Vec<String>> {
         None
     }
-    /// Whether the broker stops only to restart at once, for a new role.
-    fn is_restarting(&self) -> bool {
-        false
+    /// The address of the master of the broker's own group. `None` during an election, and outside controller mode.
+    fn master_address(&self) -> Option<String> {
+        None
+    }
+    /// `None` unless the gateway traces messages.
+    fn tracing(&self) -> Option<Tracing> {
+        None
     }
     /// The file in which a stopping gateway lists the messages that push consumers hold, for its next start.
     fn holders_path(&self) -> Option<PathBuf> {
@@ -35,6 +39,13 @@ pub trait Broker: Send + Sync {
     }
     /// Called when a stopping gateway no longer needs the broker.
     fn on_gateway_stopped(&self) {}
+}
+
+#[derive(Default)]
+pub struct Tracing {
+    pub topic: String,
+    /// The broker's `regionId`.
+    pub region: String,
 }
 
 pub struct Settings {
@@ -52,6 +63,8 @@ pub struct Settings {
     /// The CPUs that the gateway's threads may run on.
     pub cpus: Vec<usize>,
     pub checks_message_type: bool,
+    /// Whether a client's namespace is left out of the names of its topics and groups.
+    pub ignores_namespaces: bool,
     /// The invisible time that the gateway sets, and keeps renewing, for a push consumer's messages.
     pub renewed_invisible_ms: i64,
     pub renew_max_ms: i64,

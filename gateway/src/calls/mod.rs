@@ -1,16 +1,22 @@
 //! The handlers of the gRPC methods. Each validates its request, checks the caller's permissions, and then sends
 //! remoting requests to brokers.
+mod keepalive;
 pub(crate) mod lite;
+mod new_topic;
 mod popped;
 pub(crate) mod receive;
+mod retries;
 pub(crate) mod route;
+mod screening;
 pub(crate) mod send;
 pub(crate) mod session;
 pub(crate) mod settle;
 pub(crate) mod telemetry;
+mod trace;
 
 use crate::api::{Code, Status, StatusResponse, frame};
 use crate::base::fault::{Fault, Outcome};
+use crate::base::namespace::{self, Named};
 use crate::clients::Clients;
 use crate::clients::caller::Caller;
 use crate::clients::client::Client;
@@ -34,6 +40,15 @@ pub(crate) struct Call {
 impl Call {
     fn client(&self) -> Outcome<Arc<Client>> {
         self.clients.of(&self.cluster, &self.caller)
+    }
+
+    /// Replaces the names in a request by their full names. See `base/namespace.rs`.
+    pub(crate) fn qualify(&self, request: &mut impl Named) -> Outcome<()> {
+        if self.cluster.settings.ignores_namespaces {
+            namespace::ignore(request);
+            return Ok(());
+        }
+        self.caller.qualify(request)
     }
 
     /// Returns the timeout for a broker request, derived from the call's deadline.

@@ -1,5 +1,5 @@
 //! Handles `SendMessage`, `EndTransaction` and `RecallMessage`.
-use super::{Call, Reply, each, lite, overall, session};
+use super::{Call, Reply, each, lite, new_topic, overall, session, trace};
 use crate::api::{
     Code, EndTransactionRequest, MessageType, RecallMessageRequest, RecallMessageResponse, SendMessageRequest,
     SendMessageResponse, SendResultEntry, Status, TransactionResolution, TransactionSource,
@@ -50,13 +50,12 @@ fn check_type(call: &Call, topic: &str, route: &Route, kind: MessageType) -> Out
     }
 }
 
-/// Sends the request's messages. Nothing is stored unless all are valid. Each message is then stored separately and
-/// gets its own result entry.
+/// Sends the request's messages. Nothing is stored or created unless all are valid. Each message is then stored
+/// separately and gets its own result entry.
 pub(crate) async fn send_message(call: &Call, request: SendMessageRequest) -> Outcome<Reply> {
     let Some(first) = request.messages.first() else { return refuse(Code::MessageCorrupted, "no message to send") };
     let topic = check::topic(&first.topic)?;
     call.caller.may_use(topic, Actions::PUB)?;
-    let mut route = call.cluster.route(topic).await?;
     let mut all = Vec::with_capacity(request.messages.len());
     // The request's size limit and memory charge cover gzip bodies only as they arrived. So the bodies are counted
     // again here. Once one has grown, `inflated` has the charge for those that have, and the request's size.
@@ -78,6 +77,13 @@ pub(crate) async fn send_message(call: &Call, request: SendMessageRequest) -> Ou
             charge.add(message.body.len());
             budget.check(*request_bytes + body_bytes)?;
         }
+        all.push(message);
+    }
+    let mut route = match call.cluster.route(topic).await {
+        Ok(route) => route,
+        Err(fault) => Box::pin(new_topic::create(call, topic, &all, fault)).await?,
+    };
+    for message in &all {
         let check = |route: &Route| check_type(call, topic, route, message.kind);
         if check(&route).is_err() {
             route = Box::pin(call.cluster.checked_route(topic, check)).await?;
@@ -85,7 +91,6 @@ pub(crate) async fn send_message(call: &Call, request: SendMessageRequest) -> Ou
         if message.kind == MessageType::Lite {
             lite::check_enabled(call, &route)?;
         }
-        all.push(message);
     }
     let client = call.client()?;
     if all.iter().any(|message| message.kind == MessageType::Transaction) {
@@ -115,13 +120,14 @@ async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, mess
     let mut tries_before_waiting = if is_broker_fixed { 1 } else { route.groups.len() };
     let mut waiting_since = None;
     let mut newer_route: Option<Arc<Route>> = None;
+    let traced = trace::Send::begin(call, topic, message);
     let fault = loop {
         let route = newer_route.as_deref().unwrap_or(route);
         let stored = match target_of(call, route, message).inspect_err(|_| call.cluster.invalidate_route(topic)) {
             Ok(target) => store(call, client, topic, &target, message)
                 .await
                 .inspect(|_| route.end_outage(target.broker))
-                .and_then(|stored| entry_of(&stored, &target, message)),
+                .and_then(|stored| entry_of(&stored, &target, message, traced.as_ref())),
             Err(fault) => Err(Fault { is_unsent: fault.is_unsent || route.lacks_master(), ..fault }),
         };
         match stored {
@@ -137,6 +143,9 @@ async fn send_one(call: &Call, client: &Client, topic: &str, route: &Route, mess
             Err(fault) => break fault,
         }
     };
+    if let Some(traced) = traced {
+        traced.end(None);
+    }
     SendResultEntry { status: Some(fault.into()), message_id: message.id.to_owned(), ..SendResultEntry::default() }
 }
 
@@ -151,7 +160,7 @@ fn store<'a>(
         producer_group: topic,
         topic,
         // Name the topic as its own auto-creation template, so that a stale cached route cannot recreate a deleted
-        // topic.
+        // topic without its type.
         default_topic: topic,
         default_topic_queue_nums: 4,
         queue_id: target.queue,
@@ -170,7 +179,12 @@ fn store<'a>(
     client.ask_ok(topic, target.address, request)
 }
 
-fn entry_of(stored: &Frame, target: &Target<'_>, message: &Incoming<'_>) -> Outcome<SendResultEntry> {
+fn entry_of(
+    stored: &Frame,
+    target: &Target<'_>,
+    message: &Incoming<'_>,
+    traced: Option<&trace::Send<'_>>,
+) -> Outcome<SendResultEntry> {
     let offset = stored.number("queueOffset")?;
     // A resend that was recognised by its key gets the id under which consumers see the message.
     let id = stored.head.get("duplicate").and_then(|_| stored.head.get("transactionId")).unwrap_or(message.id);
@@ -182,6 +196,10 @@ fn entry_of(stored: &Frame, target: &Target<'_>, message: &Incoming<'_>) -> Outc
         }
         _ => id.to_owned(),
     };
+    if let Some(traced) = traced {
+        let offset_id = stored.head.get("msgId").unwrap_or_default();
+        traced.end(Some(trace::Stored { id, address: target.address, offset_id }));
+    }
     let recall_handle = stored.head.get("recallHandle").unwrap_or_default().to_owned();
     Ok(SendResultEntry { status: Some(Status::ok()), message_id: id.to_owned(), transaction_id, offset, recall_handle })
 }
@@ -211,6 +229,7 @@ pub(crate) async fn end_transaction(call: &Call, request: EndTransactionRequest)
     };
     let ext = header.ext();
     call.client()?.ask_master(topic, id.broker, Request::new(request::END_TRANSACTION, &ext, call.timeout())).await?;
+    trace::transaction_ended(call, topic, id.broker, &request);
     Ok(Reply::ok())
 }
 
@@ -222,6 +241,8 @@ pub(crate) async fn recall_message(call: &Call, request: RecallMessageRequest) -
     let header = RecallMessage { producer_group: Some(topic), topic, recall_handle: &request.recall_handle };
     let ext = header.ext();
     let request = Request::new(request::RECALL_MESSAGE, &ext, call.timeout());
-    call.client()?.ask_master(topic, &named.broker_name, request).await?;
+    let recalled = call.client()?.ask_master(topic, &named.broker_name, request).await;
+    trace::recalled(call, topic, &named.uniq_key, recalled.is_ok());
+    recalled?;
     Ok(Reply::of(Status::ok(), |status| RecallMessageResponse { status, message_id: named.uniq_key }))
 }

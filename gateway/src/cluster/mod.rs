@@ -4,8 +4,11 @@ pub(crate) mod group;
 mod home_group;
 pub(crate) mod link;
 pub(crate) mod links;
+mod pauses;
 pub(crate) mod route;
 mod route_lookup;
+pub(crate) mod template;
+pub(crate) mod traces;
 
 use crate::api::Code;
 use crate::base::budget::Budgets;
@@ -21,6 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use traces::Traces;
 use uringmq_proto::body::{self, route::TopicRouteData, topic::TopicConfig};
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
@@ -39,7 +43,10 @@ const FAILOVER_LEFT_MIN: Duration = FAILOVER_POLL.saturating_mul(4);
 const LOST_POLL: Duration = Duration::from_millis(100);
 
 fn names_all_masters(response: &Frame) -> bool {
-    body::parse::<TopicRouteData>(&response.body).is_ok_and(|data| !Route::new(&data).lacks_master())
+    body::parse::<TopicRouteData>(&response.body).is_ok_and(|data| {
+        let route = Route::new(&data);
+        !route.groups.is_empty() && !route.lacks_master()
+    })
 }
 
 fn group_key(address: &str, name: &str) -> String {
@@ -53,7 +60,8 @@ pub(crate) struct Cluster {
     pub is_stopping: AtomicBool,
     /// See [`links::LostBrokers`].
     pub lost: watch::Sender<Vec<String>>,
-    /// The gateway's own connections for metadata lookups, which are signed with the broker's credentials.
+    pub traces: Traces,
+    /// The gateway's own connections for lookups and traces, which are signed with the broker's credentials.
     links: Links,
     routes: Cache<Route>,
     groups: Cache<Group>,
@@ -70,8 +78,10 @@ impl Cluster {
         let lost = watch::Sender::new(Vec::new());
         let links = Links::new(&settings, &budgets, lost.subscribe(), Party::Server, None);
         let name_server = AtomicUsize::new(settings.local_name_server().unwrap_or(0));
+        let traces = Traces::default();
+        traces.configure(&*settings.broker);
         let (is_stopping, routes, groups, avoided) = Default::default();
-        Arc::new(Cluster { settings, budgets, is_stopping, lost, links, routes, groups, name_server, avoided })
+        Arc::new(Cluster { settings, budgets, is_stopping, lost, traces, links, routes, groups, name_server, avoided })
     }
 
     /// Tells all links which replicas the local broker has lost.
@@ -159,8 +169,11 @@ impl Cluster {
     }
 
     async fn look_up(&self, address: &str, code: i32, ext: &[(&str, Value<'_>)]) -> Outcome<Frame> {
-        let link = self.links.to(address);
-        let asked = link.ask(Request::new(code, ext, LOOKUP_MAX), self.settings.transport.credentials()).await;
+        self.ask_as_gateway(address, Request::new(code, ext, LOOKUP_MAX)).await
+    }
+
+    async fn ask_as_gateway(&self, address: &str, request: Request<'_>) -> Outcome<Frame> {
+        let asked = self.links.to(address).ask(request, self.settings.transport.credentials()).await;
         // A refusal of the gateway's credentials is not the client's fault.
         asked?.ok().map_err(|fault| match fault.code {
             Code::Unauthorized => Fault::internal(format!("{address} refuses this gateway: {}", fault.message)),

@@ -163,7 +163,7 @@ function progressOf(message, { groups, events }) {
       ],
       !events
         ? t("This user may not read the trace topic.")
-        : t("There is no trace. It needs traceTopicEnable=true on a broker, and enableMsgTrace in the clients."),
+        : t("There is no trace. It needs traceTopicEnable=true on a broker, and enableMsgTrace in remoting clients."),
       events ?? [],
     ),
   ];

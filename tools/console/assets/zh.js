@@ -51,6 +51,7 @@ export const TEXTS = new Map([
   ["Cause", "原因"],
   ["Change", "修改"],
   ["Change {}?", "修改 {}？"],
+  ["This drops {} messages at once, and cannot be undone.", "这会立即丢弃 {} 条消息，且无法撤销。"],
   ["Changeable at run time", "运行时可改的配置"],
   ["Character set", "字符集"],
   ["Check", "检查"],
@@ -354,8 +355,8 @@ export const TEXTS = new Map([
   ["There are no policies.", "没有策略。"],
   ["There are no users.", "没有用户。"],
   [
-    "There is no trace. It needs traceTopicEnable=true on a broker, and enableMsgTrace in the clients.",
-    "没有轨迹。需要在 Broker 上设置 traceTopicEnable=true，并在客户端启用 enableMsgTrace。",
+    "There is no trace. It needs traceTopicEnable=true on a broker, and enableMsgTrace in remoting clients.",
+    "没有轨迹。需要在 Broker 上设置 traceTopicEnable=true，并在 Remoting 客户端启用 enableMsgTrace。",
   ],
   ["They go to their original topics, so all groups get them again.", "消息将发回原主题，所有消费组都会再次收到。"],
   [

@@ -1,4 +1,4 @@
-//! The traces that clients with `enableMsgTrace` send to the trace topic.
+//! The traces that gateways, and remoting clients with `enableMsgTrace`, send to the trace topic.
 //!
 //! A trace message has the ids of the traced messages as its keys. Its body holds the events of several messages, with
 //! `VALUE_END` between events and `NAME_END` between an event's fields.
@@ -17,14 +17,26 @@ struct EventType {
     message_id: usize,
     took_ms: Option<usize>,
     outcome: Option<usize>,
+    /// A field that only UringMQ's gateway adds. It replaces the outcome.
+    exact_outcome: Option<usize>,
 }
 
+const SENT: &str = "sent";
+
 /// The indexes that most types share.
-const USUAL: EventType =
-    EventType { wire_name: "", shown_as: "", time: 1, group: 3, message_id: 5, took_ms: None, outcome: None };
+const USUAL: EventType = EventType {
+    wire_name: "",
+    shown_as: "",
+    time: 1,
+    group: 3,
+    message_id: 5,
+    took_ms: None,
+    outcome: None,
+    exact_outcome: None,
+};
 
 const EVENT_TYPES: [EventType; 5] = [
-    EventType { wire_name: "Pub", shown_as: "sent", took_ms: Some(10), outcome: Some(13), ..USUAL },
+    EventType { wire_name: "Pub", shown_as: SENT, took_ms: Some(10), outcome: Some(13), ..USUAL },
     EventType { wire_name: "SubBefore", shown_as: "received", ..USUAL },
     EventType {
         wire_name: "SubAfter",
@@ -34,6 +46,7 @@ const EVENT_TYPES: [EventType; 5] = [
         message_id: 2,
         took_ms: Some(3),
         outcome: Some(4),
+        exact_outcome: Some(9),
     },
     EventType { wire_name: "EndTransaction", shown_as: "transaction ended", outcome: Some(11), ..USUAL },
     EventType { wire_name: "Recall", shown_as: "recalled", outcome: Some(6), ..USUAL },
@@ -58,7 +71,7 @@ fn event(line: &str, id: &str) -> Option<TraceEvent> {
     if text(kind.message_id) != Some(id) {
         return None;
     }
-    let outcome = kind.outcome.and_then(text).map(|outcome| match outcome {
+    let outcome = kind.exact_outcome.and_then(text).or(kind.outcome.and_then(text)).map(|outcome| match outcome {
         "true" => "success",
         "false" => "failure",
         state => state,
@@ -85,7 +98,8 @@ impl Cluster {
         {
             events.extend(String::from_utf8_lossy(&message.body()).split(VALUE_END).filter_map(|line| event(line, id)));
         }
-        events.sort_by_key(|event| event.event_time);
+        // A delivery can be recorded before the send that has caused it, within one millisecond.
+        events.sort_by_key(|event| (event.event_time, event.event != SENT));
         Ok(events)
     }
 }

@@ -9,15 +9,23 @@
 //!   consumer's, whose invisible time the gateway renews. `renewed` counts the messages that it is renewing.
 //! - A `Grpc` blocks, and its field `0` is the async client inside. `again_at` opens another connection with the same
 //!   client id.
+mod addresses;
+mod broker_groups;
 mod changes;
 mod cluster;
 mod consuming;
 mod guards;
+mod kept;
+mod lite;
 mod messages;
+mod namespaces;
+mod new_topics;
+mod policy;
 mod port;
 mod prefetch;
 mod renewal;
 mod telemetry;
+mod traces;
 mod wire;
 
 use crate::common::grpc::{
@@ -36,6 +44,13 @@ use uringmq_security::Transport;
 /// A transaction's message for the topic `t`.
 pub(crate) fn half(text: &str) -> Message {
     message("t", text, |s| s.set_message_type(MessageType::Transaction))
+}
+
+/// Connects a client that gives this language in `x-mq-language`, by which the gateway knows its quirks.
+fn connect_as(server: &Process, language: &str) -> Grpc {
+    let mut grpc = Grpc::connect(server);
+    grpc.0.set(header::LANGUAGE, language).unwrap();
+    grpc
 }
 
 /// A FIFO message for the topic `t`. All have the same message group, so they go to one queue.
