@@ -507,7 +507,7 @@ fn unpark(pop: &Pop, job: &Job) {
 }
 
 /// Responds to a waiter. A separate task confirms and reads its messages, so that neither the replicas nor a slow
-/// client block the wait list.
+/// client block the wait list. A pop whose messages cannot be sent, as when the replicas do not confirm it, waits on.
 fn answer_waiter(pop: &'static Pop, waiter: Rc<Waiter>, reply: Reply) {
     let shard = &pop.shard;
     unpark(pop, waiter.job());
@@ -520,7 +520,7 @@ fn answer_waiter(pop: &'static Pop, waiter: Rc<Waiter>, reply: Reply) {
         let _counted = pause::count_task(pop);
         let outcome = waiter.job().answer(pop, pass).await;
         drop(charge);
-        shard.respond(waiter.job().origin, outcome.map_or_else(|e| refused(&e), |outcome| outcome.response));
+        respond_or_park(pop, waiter.job().clone(), outcome);
     })
     .detach();
 }

@@ -5,6 +5,7 @@
 //! checkpoint. So a test stops the slave with SIGSTOP, pops, and counts the checkpoints that reach the master's log.
 use crate::common::group::{ALL_ACK, Group, NEVER_SHRINKS};
 use crate::common::state::{GroupQueue, LOG_ONLY, count_in_log, shards};
+use serde_json::json;
 use uringmq_kit::{Client, Pop, wait_for};
 use uringmq_proto::codes::response;
 
@@ -108,4 +109,18 @@ fn waiting_pops_of_one_queue_share_a_round() {
     let mut popped = asked.map(|opaque| offsets(&mut client, opaque));
     popped.sort();
     assert_eq!(popped, [[0], [1], [2]]);
+}
+
+#[test]
+fn a_waiting_pop_that_the_slave_does_not_confirm_waits_on() {
+    let (group, mut client) = pair("round-unconfirmed", 2, 1);
+    client.update_group(json!({"groupName": "g", "consumeEnable": true, "attributes": {"+consume.rate": "1"}}));
+    client.send_many("T", 0, "", 100);
+    client.update_config("slaveTimeout=200");
+    group.brokers[1].signal("STOP");
+    let opaque = client.ask_pop(&Pop { poll_ms: 120_000, ..pop(1) });
+    // The pop and the release of its message store a checkpoint each, so this is the third attempt.
+    await_in_log(&group, CHECK_POINT, 5);
+    group.brokers[1].signal("CONT");
+    assert_eq!(offsets(&mut client, opaque).len(), 1);
 }
