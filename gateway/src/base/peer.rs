@@ -94,6 +94,12 @@ impl Peer {
         lock(&self.activity).end.is_some()
     }
 
+    /// False once the connection has closed, and for one from before the gateway's restart.
+    pub(crate) fn is_in_use(&self) -> bool {
+        let activity = lock(&self.activity);
+        activity.end.is_none() && activity.last_call.is_some()
+    }
+
     pub(crate) fn is_broken(&self) -> bool {
         lock(&self.activity).end.is_some_and(|end| end != End::Finished)
     }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::debug;
-use uringmq_proto::body::heartbeat::{ConsumeType, ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
+use uringmq_proto::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use uringmq_proto::body::lite::Action;
 use uringmq_proto::codes::request;
 use uringmq_proto::fastjson;
@@ -50,17 +50,13 @@ pub(crate) async fn heartbeat(call: &Call, _: HeartbeatRequest) -> Outcome<Reply
 /// unreachable master will get the next heartbeat.
 pub(crate) async fn register(client: &Client, role: &Role) -> Outcome<()> {
     let topics = Vec::from_iter(role.published.iter().chain(role.subscriptions.iter().map(|data| &data.topic)));
-    let routes = join_all(topics.iter().map(|topic| Box::pin(client.cluster.route(topic)))).await;
+    let routes = join_all(topics.iter().map(|topic| Box::pin(client.cluster.route_or_planned(topic)))).await;
     let mut masters = BTreeMap::new();
     for (topic, route) in topics.into_iter().zip(&routes) {
         masters.extend(route.iter().flat_map(|route| route.masters()).map(|(_, address)| (address, topic)));
     }
     let consumer = |group: &String| ConsumerData {
-        consume_type: if role.kind == ClientType::SimpleConsumer {
-            ConsumeType::Actively
-        } else {
-            ConsumeType::Passively
-        },
+        consume_type: role.consume_type(),
         group_name: group.clone(),
         subscription_data_set: role.subscriptions.clone(),
         ..ConsumerData::default()
@@ -137,9 +133,7 @@ fn extend(client: &Client, mut role: Role, add: impl FnOnce(&mut Role)) -> Optio
 
 /// Registers the client as a producer of `topic`, so that it receives the topic's transaction checks.
 pub(crate) async fn register_producer_topic(client: &Client, topic: &str) {
-    if !client.commands.is_attached() {
-        client.expect_stream();
-    }
+    client.expect_stream();
     if client.role().is_some_and(|role| role.published.contains(topic)) {
         return;
     }

@@ -3,13 +3,14 @@ mod acks;
 pub(crate) mod commands;
 mod expiry;
 pub(crate) mod handle;
+pub(crate) mod lite_topics;
 pub(crate) mod prefetch;
 mod presence;
 pub(crate) mod receives;
 pub(crate) mod renewal;
 
 use super::caller::Caller;
-use crate::api::ClientType;
+use crate::api::{ClientType, now_ms};
 use crate::base::budget::Charge;
 use crate::base::fault::Outcome;
 use crate::base::lock;
@@ -20,15 +21,17 @@ use crate::cluster::route::Route;
 use acks::Acks;
 use commands::Commands;
 use futures_util::FutureExt;
+use lite_topics::LiteTopics;
 use prefetch::Prefetch;
 use presence::Presence;
 use receives::Receives;
 use renewal::Renewals;
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Instant;
-use uringmq_proto::body::heartbeat::SubscriptionData;
+use uringmq_proto::body::heartbeat::{ConsumeType, SubscriptionData};
 use uringmq_remoting::local::Party;
 use uringmq_security::acl::User;
 
@@ -58,6 +61,10 @@ impl Role {
         }
     }
 
+    pub(crate) fn consume_type(&self) -> ConsumeType {
+        if self.kind == ClientType::SimpleConsumer { ConsumeType::Actively } else { ConsumeType::Passively }
+    }
+
     pub(crate) fn is_lite(&self) -> bool {
         matches!(self.kind, ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer)
     }
@@ -66,15 +73,17 @@ impl Role {
 pub(crate) struct Client {
     pub id: String,
     pub language: u8,
-    /// The address of the first call, by which the local broker knows the client.
-    pub address: SocketAddr,
     pub cluster: Arc<Cluster>,
     pub links: Links,
+    pub lite_topics: LiteTopics,
     pub prefetch: Prefetch,
     pub receives: Receives,
     pub renewals: Renewals,
     pub commands: Commands,
     acks: Acks,
+    namespace: OnceLock<String>,
+    /// When the gateway first saw the client, in ms since the epoch.
+    created_ms: i64,
     role: Mutex<Option<Arc<Role>>>,
     /// The user who made the client's latest call. Broker requests are signed as this user.
     user: Mutex<Option<Arc<User>>>,
@@ -95,7 +104,6 @@ impl Client {
             Client {
                 id: caller.client_id.clone(),
                 language: caller.language,
-                address: caller.peer.address,
                 links: Links::new(
                     &cluster.settings,
                     &cluster.budgets,
@@ -104,11 +112,14 @@ impl Client {
                     Some(listener),
                 ),
                 cluster: cluster.clone(),
+                lite_topics: LiteTopics::new(cluster.budgets.held.charge(0)),
                 prefetch: Prefetch::default(),
                 receives: Receives::default(),
                 renewals: Renewals::default(),
                 commands: Commands::default(),
                 acks: Acks::default(),
+                namespace: caller.namespace().map(|name| name.to_owned().into()).unwrap_or_default(),
+                created_ms: now_ms(),
                 role: Mutex::default(),
                 user: Mutex::new(caller.user.clone()),
                 presence: Mutex::new(Presence::new(&caller.peer)),
@@ -120,9 +131,36 @@ impl Client {
     pub(crate) fn record_call(&self, caller: &Caller) {
         lock(&self.user).clone_from(&caller.user);
         lock(&self.presence).record_call(&caller.peer);
+        if let Some(namespace) = caller.namespace() {
+            self.namespace.get_or_init(|| namespace.to_owned());
+        }
     }
 
-    /// Arranges for a warning to be logged unless the client opens a telemetry stream soon.
+    /// The address of the latest call. Brokers know the client by the same IP address.
+    pub(crate) fn address(&self) -> SocketAddr {
+        lock(&self.presence).peer().address
+    }
+
+    /// Whether neither its latest call nor a telemetry stream has an open connection.
+    pub(crate) fn is_disconnected(&self) -> bool {
+        !self.commands.is_attached() && !lock(&self.presence).peer().is_in_use()
+    }
+
+    /// The namespace of the client's topics, or an empty text.
+    pub(crate) fn namespace(&self) -> &str {
+        self.namespace.get().map_or("", String::as_str)
+    }
+
+    /// The properties of a consumer's running info. `mqadmin consumerStatus` fails without its type and start time.
+    pub(crate) fn running_properties(&self) -> serde_json::Value {
+        json!({
+            "protocol": "grpc",
+            "PROP_CONSUME_TYPE": self.role().map_or(ConsumeType::Passively, |role| role.consume_type()),
+            "PROP_CONSUMER_START_TIMESTAMP": self.created_ms.to_string(),
+        })
+    }
+
+    /// Marks the client as a transactional producer. A warning is logged if it stays without a telemetry stream.
     pub(crate) fn expect_stream(&self) {
         lock(&self.presence).expect_stream();
     }

@@ -1,23 +1,35 @@
 //! The remoting connections of one client, or of the gateway itself, keyed by server address. Brokers identify a client
 //! by its connection: they send transaction checks on it, and end the client's memberships and pending pops when it
 //! closes.
-use super::link::{Link, Listener};
+//!
+//! The local broker gets the client's address with the connection. To any other, the first request is
+//! `ACT_FOR_ADDRESS`, signed with the local broker's own credentials. The other broker decides whether to believe it,
+//! and otherwise goes by the gateway's address.
+use super::link::{Link, Listener, Request};
+use crate::api::Code;
 use crate::base::budget::Budgets;
 use crate::base::fault::Fault;
 use crate::base::lock;
 use crate::base::settings::Settings;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::UnixStream;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tracing::warn;
 use uringmq_net::tokio::Stream;
+use uringmq_proto::codes::{request, response};
+use uringmq_proto::headers::admin::ForwardForClient;
 use uringmq_remoting::listener::ConnectionPermit;
 use uringmq_remoting::local::Party;
 use uringmq_security::tls::Purpose;
 
 const CONNECT_MAX: Duration = Duration::from_millis(1500);
+/// The timeout of `ACT_FOR_ADDRESS`. No request waits for its response.
+const ANNOUNCE_MAX: Duration = Duration::from_secs(30);
 
 /// The addresses of brokers that neither lead nor respond. Their requests fail at once, and can go to the new master.
 pub(crate) type LostBrokers = watch::Receiver<Vec<String>>;
@@ -26,9 +38,12 @@ pub(crate) struct Links {
     settings: Arc<Settings>,
     budgets: Arc<Budgets>,
     lost: LostBrokers,
-    party: Party,
+    /// Changed only while `open` is locked.
+    party: Mutex<Party>,
     listener: Option<Listener>,
     open: Mutex<Vec<Arc<Link>>>,
+    /// The runtime of the call that created the client. A link that runs on another costs two wake-ups a request.
+    runtime: Option<Handle>,
 }
 
 impl Links {
@@ -39,7 +54,16 @@ impl Links {
         party: Party,
         listener: Option<Listener>,
     ) -> Self {
-        Links { settings: settings.clone(), budgets: budgets.clone(), lost, party, listener, open: Mutex::default() }
+        let (party, runtime) = (Mutex::new(party), Handle::try_current().ok());
+        Links {
+            settings: settings.clone(),
+            budgets: budgets.clone(),
+            lost,
+            party,
+            listener,
+            open: Mutex::default(),
+            runtime,
+        }
     }
 
     pub(crate) fn to(&self, address: &str) -> Arc<Link> {
@@ -50,8 +74,22 @@ impl Links {
         open.retain(|link| link.is_open());
         let link = Link::new(address, self.budgets.clone());
         open.push(link.clone());
-        tokio::spawn(run(link.clone(), self.settings.clone(), self.lost.clone(), self.party, self.listener.clone()));
+        let party = *lock(&self.party);
+        if let Party::Client(client) = party
+            && !self.settings.is_local(address)
+        {
+            announce(&link, client, &self.settings);
+        }
+        let runtime = self.runtime.clone().unwrap_or_else(Handle::current);
+        runtime.spawn(run(link.clone(), self.settings.clone(), self.lost.clone(), party, self.listener.clone()));
         link
+    }
+
+    /// Closes the links of a client that has a new address, so that the brokers learn it from the next ones.
+    pub(crate) fn move_to(&self, client: SocketAddr) {
+        let mut open = lock(&self.open);
+        *lock(&self.party) = Party::Client(client);
+        open.drain(..).for_each(|link| link.close(Fault::internal("the client has moved to another address")));
     }
 
     pub(crate) fn addresses(&self) -> Vec<Box<str>> {
@@ -67,6 +105,36 @@ impl Drop for Links {
     fn drop(&mut self) {
         self.close();
     }
+}
+
+/// Queues `ACT_FOR_ADDRESS`. A broker applies it before it reads the next request.
+fn announce(link: &Arc<Link>, client: SocketAddr, settings: &Settings) {
+    let address = client.to_string();
+    let header = ForwardForClient { client_address: &address };
+    let ext = header.ext();
+    let request = Request::new(request::ACT_FOR_ADDRESS, &ext, ANNOUNCE_MAX);
+    let asked = link.clone().ask(request, settings.transport.credentials());
+    let link = link.clone();
+    tokio::spawn(async move {
+        // Without a response, the link's other requests report the failure.
+        let Ok(frame) = asked.await else { return };
+        let is_passing = matches!(frame.head.code, response::SYSTEM_BUSY | response::SERVICE_NOT_AVAILABLE);
+        match frame.ok() {
+            Ok(_) => {}
+            // Apache's broker has no such request.
+            Err(fault) if fault.code == Code::NotImplemented => {}
+            // The next link tries again. This one may carry out later requests, so they do not count as unsent.
+            Err(fault) if is_passing => link.close(Fault { is_unsent: false, ..fault }),
+            Err(fault) => warn!(
+                broker = &*link.address,
+                %client,
+                why = fault.message,
+                "a broker refuses the address of a gRPC client, so its limits and policies see this gateway's; it \
+                 needs this host in nodeAddresses, and this broker's innerClientAuthenticationCredentials as a \
+                 super user"
+            ),
+        }
+    });
 }
 
 async fn run(

@@ -47,8 +47,8 @@ listed_config! {
     "innerClientAuthenticationCredentials" => inner_user: Secret = Secret::default();
     /// UringMQ only. The bearer token that a request for `/metrics` carries in place of a login. Empty: none.
     "metricsToken" => metrics_token: Secret = Secret::default();
-    /// UringMQ only. Who may use a broker's HA port, which then needs no login, change a NameServer or reach a
-    /// controller. Empty: any address.
+    /// UringMQ only. Who may use a broker's HA port, which then needs no login, pass a client's address to a broker,
+    /// change a NameServer or reach a controller. Empty: any address.
     "nodeAddresses" => node_addresses: Networks = Networks::default();
     /// UringMQ only. The load balancers whose PROXY protocol header is trusted. Empty: none.
     "proxyProtocolAddresses" => proxy_addresses: Networks = Networks::default();

@@ -10,7 +10,7 @@
 //! *holders* are the leaders of the groups that have it, each with its number of read queues.
 pub mod agreement;
 mod apache;
-mod attributes;
+pub(crate) mod attributes;
 pub mod changes;
 pub mod contact;
 pub mod dead_letters;
@@ -48,6 +48,8 @@ pub mod transfer;
 pub mod users;
 pub(crate) mod views;
 pub mod waiting;
+
+pub use history::past::PastCharts;
 
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -175,14 +177,18 @@ pub struct Cluster {
     pub namesrv: Vec<String>,
     transport: Arc<Transport>,
     credentials: Option<Credentials>,
-    /// The client address that brokers use for ACL decisions instead of this host's; see [`Cluster::act_for`].
+    /// The client address that brokers use instead of this host's; see [`Cluster::act_for`].
     acts_for: Option<SocketAddr>,
+    /// Whether a broker that refuses `acts_for` must get no request.
+    needs_address: bool,
     /// How long to wait for each response.
     pub timeout: Cell<Duration>,
     /// The broker to list in place of the whole cluster while no NameServer responds.
     pub fallback: Option<BrokerData>,
     /// Where that broker listens. It is used if its advertised address cannot be reached from its own host.
     pub fallback_socket: Option<SocketAddr>,
+    /// What the charts have shown. The clients of one console share it.
+    pub past_charts: Arc<PastCharts>,
     /// Whether a broker group was left out, because it is missing, has no master or does not respond.
     pub is_partial: Cell<bool>,
     connect_max: Duration,
@@ -203,9 +209,11 @@ impl Cluster {
             transport,
             credentials,
             acts_for: None,
+            needs_address: false,
             timeout,
             fallback: None,
             fallback_socket: None,
+            past_charts: Arc::default(),
             is_partial: Cell::new(false),
             connect_max: CONNECT_MAX,
             clients: RefCell::default(),
@@ -222,6 +230,12 @@ impl Cluster {
     /// Makes the brokers authorize requests as if they came from `address`. The transport must hold a super user's
     /// credentials, as a broker's transport does for requests to other brokers.
     pub fn act_for(&mut self, address: IpAddr) {
+        self.offer_address(address);
+        self.needs_address = true;
+    }
+
+    /// As [`Cluster::act_for`], but a broker that refuses the address gets the requests all the same.
+    pub fn offer_address(&mut self, address: IpAddr) {
         self.acts_for = Some((address, 0).into());
     }
 
@@ -262,7 +276,7 @@ impl Cluster {
             let ext = header.ext();
             let signer = self.transport.credentials();
             let answer = client.call(Request { code: request::ACT_FOR_ADDRESS, ext: &ext, body: b"", signer })?;
-            if answer.code != response::SUCCESS {
+            if answer.code != response::SUCCESS && self.needs_address {
                 let why = answer.remark.unwrap_or_default();
                 return Err(io::Error::other(format!(
                     "the user's rights depend on the client address, which the broker refused to apply: {why}"

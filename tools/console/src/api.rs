@@ -144,6 +144,7 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
     let mut cluster = Cluster::new(&broker.namesrv, server_status.transport, signer);
     cluster.fallback = Some(broker.own.clone());
     cluster.fallback_socket = port.settings.monitor.watch.socket.get().copied();
+    cluster.past_charts = port.charts.clone();
     if needs_address {
         let refuse =
             |why: &str| Err((StatusCode::FORBIDDEN, format!("This user's rights depend on the address, {why}.")));
@@ -152,6 +153,9 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
             (_, false) => return refuse("and this broker has no innerClientAuthenticationCredentials to pass it on"),
             _ => cluster.act_for(peer.ip),
         }
+    } else if call.access() == Access::Change {
+        // For the brokers' rate limits and logs, and the born host of a message.
+        cluster.offer_address(peer.ip);
     }
     let result = call.run(&cluster, form);
     if call.access() == Access::Change {

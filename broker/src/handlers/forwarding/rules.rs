@@ -44,6 +44,7 @@ pub(super) fn is_served_while_stopping(code: i32) -> bool {
     matches!(
         code,
         code::FORWARD_FOR_CLIENT
+            | code::ACT_FOR_ADDRESS
             | code::GET_GROUP_IDENTITY
             | code::END_POPS
             | code::NOTIFY_BROKER_ROLE_CHANGED

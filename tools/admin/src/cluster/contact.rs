@@ -56,6 +56,7 @@ impl Cluster {
     fn twin(&self) -> Cluster {
         let mut twin = Cluster::new("", self.transport.clone(), self.credentials.clone());
         twin.acts_for = self.acts_for;
+        twin.needs_address = self.needs_address;
         twin.fallback.clone_from(&self.fallback);
         twin.fallback_socket = self.fallback_socket;
         twin.timeout.set(self.timeout.get());

@@ -65,3 +65,13 @@ fn a_policy_for_a_source_address_applies_to_the_browser_and_not_to_the_console()
         );
     }
 }
+
+#[test]
+fn a_send_from_the_console_has_the_browsers_address() {
+    let (server, mut root) = secured("on-call-born-host", "");
+    create(&server, &mut root, "T", 1);
+    let browser = Http::of(&server).from([127, 0, 0, 2].into());
+    let session = log_in(&browser, "root", "root-s3cret").unwrap();
+    assert_eq!(browser.call("POST /api/send", &[CSRF_HEADER, &session], "topic=T&body=x").0, 200);
+    assert_eq!(root.pull_all("T", 0, 0, 1)[0].born_host.ip().to_string(), "127.0.0.2");
+}
