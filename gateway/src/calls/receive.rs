@@ -1,38 +1,43 @@
-//! `ReceiveMessage`: one pop, with long polling.
+//! `ReceiveMessage`: one pop, with long polling. `receive/any_broker.rs` waits for several broker groups at once.
 //!
 //! A popped message is *invisible* to its group for a time, and comes again unless it is acknowledged by then. A
 //! *simple consumer* chooses that time. A *push consumer* sets `auto_renew`, and the gateway then extends the time for
 //! as long as the consumer has the message (`clients/client/renewal.rs`). A request's *attempt id* is the client's name
 //! for the receive, which it repeats if it got no response.
 //!
-//! The order of the steps in [`pop`] matters in these places:
+//! The order of the steps matters in these places:
 //!
 //! - The caller's rights are checked before the group is looked up, because that lookup can create the group.
 //! - The messages of an earlier receive with the same attempt id are released before the pop, so it can get them again.
 //! - A [`Receive`] exists from before the pop until its messages are sent or released. A stop waits for it.
 //! - Renewal begins before the response is sent, so that an acknowledgement always finds its message there.
+mod any_broker;
+
 use super::popped::{self, Popped};
-use super::{Call, Reply, session};
-use crate::api::{ClientType, Code, Content, ReceiveMessageRequest, ReceiveMessageResponse, Timestamp, frame, now_ms};
+use super::screening::Screen;
+use super::{Call, Reply, lite, retries, session, trace};
+use crate::api::{
+    ClientType, Code, Content, MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Timestamp, frame,
+    now_ms,
+};
+use crate::base::check;
 use crate::base::fault::{Fault, Outcome, refuse};
-use crate::base::{check, outgoing};
 use crate::clients::client::Client;
-use crate::clients::client::handle::{Handle, Subject};
+use crate::clients::client::handle::Subject;
 use crate::clients::client::prefetch::{self, FULL_BATCH};
 use crate::clients::client::receives::Receive;
 use crate::clients::client::renewal;
+use crate::clients::quirks::Quirks;
+use crate::cluster::group::Group;
 use crate::cluster::link::{Frame, Request};
-use crate::cluster::route::ANY_BROKER;
-use futures_util::future::join_all;
+use crate::cluster::route::{ANY_BROKER, Route, Target};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tracing::warn;
 use uringmq_proto::body::heartbeat::SubscriptionData;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::lite::PopLiteMessage;
 use uringmq_proto::headers::pop::PopMessage;
-use uringmq_proto::message::{self, prop};
 
 pub(crate) const POLL_MS_MAX: i64 = 20_000;
 /// A long poll ends this long before the call's deadline, or halfway to the deadline if that is later.
@@ -71,6 +76,8 @@ pub(crate) struct Delivery {
 struct Batch {
     client: Arc<Client>,
     messages: Vec<Popped>,
+    /// The topic in the request, with its namespace.
+    topic: Resource,
     /// The broker's response, whose memory stays charged while the messages refer to it.
     frame: Frame,
     receive: Receive,
@@ -108,6 +115,11 @@ impl Delivery {
         self.batch.as_ref().map_or(0, |batch| batch.messages.len())
     }
 
+    /// Whether the broker has reported further messages for the group.
+    fn leaves_messages(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.frame.head.get("restNum") != Some("0"))
+    }
+
     pub(crate) fn has_more(&self) -> bool {
         !self.first.is_empty() || self.given < self.count()
     }
@@ -120,7 +132,7 @@ impl Delivery {
             while piece.len() < PIECE_BYTES
                 && let Some(popped) = batch.messages.get(self.given)
             {
-                frame(&mut piece, &ReceiveMessageResponse { content: Some(message_of(popped, batch.client.language)) });
+                popped.write_to(&mut piece, batch.client.language, &batch.topic);
                 self.given += 1;
             }
         }
@@ -137,16 +149,6 @@ impl Delivery {
     }
 }
 
-fn message_of(popped: &Popped, language: u8) -> Content {
-    let record = outgoing::record_in(&popped.stored).expect("it was parsed before");
-    let mut message = outgoing::message_of(&popped.stored, &record, &popped.handle.subject.topic, language);
-    let system = message.system_properties.get_or_insert_default();
-    system.receipt_handle = Some(popped.handle.text.clone());
-    system.queue_offset = Some(popped.queue_offset);
-    system.delivery_attempt = Some(popped.failures.saturating_add(1));
-    Content::Message(Box::new(message))
-}
-
 /// How long the broker may hold the pop: what the client asks for, within `POLL_MS_MAX` and the call's deadline.
 fn poll_ms(call: &Call, request: &ReceiveMessageRequest) -> Outcome<i64> {
     let left_ms = call.caller.remaining().map_or(i64::MAX, |left| left.as_millis() as i64);
@@ -157,16 +159,17 @@ fn poll_ms(call: &Call, request: &ReceiveMessageRequest) -> Outcome<i64> {
 }
 
 /// Pops messages. If the master is unavailable, waits for a failover and retries, until `await_failover` gives up.
-pub(crate) async fn receive_message(call: &Call, request: ReceiveMessageRequest) -> Outcome<Delivery> {
+pub(crate) async fn receive_message(call: &Call, mut request: ReceiveMessageRequest) -> Outcome<Delivery> {
+    call.qualify(&mut request)?;
     let mut first_failure = None;
     loop {
-        match (pop(call, &request).await, &request.message_queue) {
+        match (receive(call, &request).await, &request.message_queue) {
             (Err(fault), Some(queue)) if fault.is_unsent => {
                 let topic = check::topic(&queue.topic)?;
                 let since = *first_failure.get_or_insert_with(Instant::now);
                 Box::pin(call.cluster.await_failover(topic, since, call.timeout())).await.ok_or(fault)?;
             }
-            (outcome, _) => return outcome,
+            (outcome, _) => return outcome.map_err(|fault| call.caller.explain(fault)),
         }
     }
 }
@@ -195,151 +198,180 @@ fn is_rejected_as_late(response: &Frame) -> bool {
     response.head.remark.as_ref().is_some_and(|text| text.ends_with(TOO_LATE))
 }
 
-async fn pop(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> {
-    let (queue, settings) = (request.message_queue.clone().unwrap_or_default(), &call.cluster.settings);
-    let (topic, group_name) = (check::topic(&queue.topic)?, check::group(&request.group)?);
-    call.caller.may_consume(group_name, topic)?;
+async fn receive(call: &Call, request: &ReceiveMessageRequest) -> Outcome<Delivery> {
+    let no_queue = MessageQueue::default();
+    let (queue, settings) = (request.message_queue.as_ref().unwrap_or(&no_queue), &call.cluster.settings);
+    let (topic, group) = (check::topic(&queue.topic)?, check::group(&request.group)?);
+    call.caller.may_consume(group, topic)?;
     let invisible_ms = if request.auto_renew {
         settings.renewed_invisible_ms
     } else {
         check::invisible_ms(&request.invisible_duration, settings.invisible_min_ms)?
     };
-    let (filter, attempt_id) = (check::subscription(topic, &request.filter_expression)?, request.attempt_id.as_deref());
+    let filter = check::subscription(topic, &request.filter_expression)?;
     check_limits(request)?;
     let client = call.client()?;
-    if let Some(id) = attempt_id {
+    if let Some(id) = &request.attempt_id {
         renewal::release_attempt(&client, id).await;
     }
     if request.auto_renew && client.renewals.count() >= RENEWED_MAX {
         return refuse(Code::TooManyRequests, format!("the client has {RENEWED_MAX} messages that it has not settled"));
     }
     let _waiting = call.cluster.budgets.held.take(WAITING_BYTES + session::filter_bytes(&filter))?;
-    // Pop nothing while there is no memory for a response.
-    call.cluster.budgets.responses.check(0)?;
+    let consumer = Consumer { call, request, client, queue, topic, group, filter, invisible_ms };
     let broker = queue.broker.as_ref().map_or(ANY_BROKER, |broker| &broker.name);
     let route = call.cluster.route(topic).await?;
+    if any_broker::applies(request, &route) {
+        return Box::pin(any_broker::receive(&consumer, route, broker)).await;
+    }
     let target = route.readable(broker).inspect_err(|_| call.cluster.invalidate_route(topic))?;
-    let group = call.cluster.group(target.address, group_name).await?;
-    let is_lite = group.lite_parent.is_some();
-    let kind = consumer_type(request, is_lite);
-    session::subscribe(&client, kind, group_name, &filter).await;
-    let poll = Duration::from_millis(poll_ms(call, request)? as u64);
-    let Some(mut receive) = Receive::begin(&client) else {
-        Box::pin(tokio::time::sleep(STOPPING_PAUSE)).await;
-        return no_new_message();
-    };
-    let is_ordered = group.is_ordered(route.is_ordered);
-    let is_concurrent_push = kind == ClientType::PushConsumer && !is_ordered;
-    let admitted = if is_concurrent_push {
-        prefetch::admit(&client, &receive, queue.id, request.batch_size, poll).await
-    } else if kind == ClientType::PushConsumer && !is_lite && !group.is_ordered(false) {
-        // A client decides at its start whether it works in order, and may have subscribed to this topic since.
-        Some(1)
-    } else {
-        Some(request.batch_size)
-    };
-    let Some(batch_size) = admitted else { return no_new_message() };
-    // The wait may have used up some of the call's time.
-    let (poll_ms, max_msg_nums) = (poll_ms(call, request)?, batch_size.min(FULL_BATCH));
-    // A UringMQ broker treats 0 as its own current time, so clock skew does not matter.
-    let born_ms = 0;
-    let lite = PopLiteMessage {
-        client_id: &client.id,
-        consumer_group: group_name,
-        topic,
-        max_msg_num: max_msg_nums,
-        invisible_ms,
-        poll_ms,
-        born_ms,
-        attempt_id,
-    };
-    let plain = PopMessage {
-        consumer_group: group_name,
-        topic,
-        queue_id: target.queue,
-        max_msg_nums,
-        invisible_ms,
-        poll_ms,
-        born_ms,
-        init_mode: INIT_MODE_MAX,
-        exp_type: Some(&filter.expression_type),
-        exp: Some(&filter.sub_string),
-        order: is_ordered,
-        attempt_id,
-    };
-    let (code, mut ext) =
-        if is_lite { (request::POP_LITE_MESSAGE, lite.ext()) } else { (request::POP_MESSAGE, plain.ext()) };
-    let timeout = Duration::from_millis(poll_ms as u64) + LATE_MAX;
-    let mut asked = receive.pop(&client, target.address, group_name, Request::new(code, &ext, timeout)).await;
-    if asked.as_ref().is_ok_and(is_rejected_as_late) {
-        ext.iter_mut().filter(|field| field.0 == "bornTime").for_each(|field| field.1 = now_ms().into());
-        asked = receive.pop(&client, target.address, group_name, Request::new(code, &ext, timeout)).await;
+    consumer.pop(&route, &target, Duration::MAX).await
+}
+
+/// A receive that has passed its checks.
+struct Consumer<'a> {
+    call: &'a Call,
+    request: &'a ReceiveMessageRequest,
+    client: Arc<Client>,
+    queue: &'a MessageQueue,
+    topic: &'a str,
+    group: &'a str,
+    filter: SubscriptionData,
+    invisible_ms: i64,
+}
+
+impl Consumer<'_> {
+    /// Registers the client's subscription, and returns its group as the broker at `address` has it.
+    async fn join(&self, address: &str) -> Outcome<Arc<Group>> {
+        let group = self.call.cluster.group(address, self.group).await?;
+        let kind = consumer_type(self.request, group.lite_parent.is_some());
+        session::subscribe(&self.client, kind, self.group, &self.filter).await;
+        Ok(group)
     }
-    match asked.as_ref().map(|frame| frame.head.code) {
-        Ok(response::POLLING_TIMEOUT | response::PULL_NOT_FOUND) => return no_new_message(),
-        // The broker holds at most `popPollingSize` pops, and a large group can have more receives open. That is no
-        // error, since the pops that are held get the messages. The pause keeps the client from repeating this at once.
-        Ok(response::POLLING_FULL) if is_concurrent_push => {
-            Box::pin(receive.wait(poll.min(POLLING_FULL_PAUSE), pending())).await;
-            return no_new_message();
+
+    /// Returns `None` if the client has ended, or the gateway is stopping.
+    async fn begin(&self) -> Option<Receive> {
+        let receive = Receive::begin(&self.client);
+        if receive.is_none() {
+            Box::pin(tokio::time::sleep(STOPPING_PAUSE)).await;
         }
-        _ => {}
+        receive
     }
-    let frame =
-        asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.record_fault(topic, target.address, fault))?;
-    let subject = Arc::new(Subject { group: group_name.to_owned(), topic: topic.to_owned() });
-    let (all, mut attempts_max) = (popped::read(&frame, &subject, target.broker, is_lite)?, group.attempts_max);
-    // Refresh the retry limit first: it may have been raised during the poll, and dead-lettering cannot be undone.
-    if all.iter().any(|popped| popped.has_exhausted(attempts_max)) {
-        let current = call.cluster.refreshed_group(target.address, group_name).await;
-        attempts_max = current.map_or(attempts_max, |group| group.attempts_max);
+
+    /// Pops at one broker, which may hold the pop for at most `poll_max`.
+    async fn pop(&self, route: &Route, target: &Target<'_>, poll_max: Duration) -> Outcome<Delivery> {
+        let Consumer { call, request, ref client, topic, .. } = *self;
+        // Pop nothing while there is no memory for a response.
+        call.cluster.budgets.responses.check(0)?;
+        let group = self.join(target.address).await?;
+        let is_lite = group.lite_parent.is_some();
+        let poll = || poll_ms(call, request).map(|ms| Duration::from_millis(ms as u64).min(poll_max));
+        let whole_poll = poll()?;
+        let Some(mut receive) = self.begin().await else { return no_new_message() };
+        let kind = consumer_type(request, is_lite);
+        let is_ordered = group.is_ordered(route.is_ordered);
+        let is_concurrent_push = kind == ClientType::PushConsumer && !is_ordered;
+        let admitted = if is_concurrent_push {
+            prefetch::admit(client, &receive, self.queue.id, request.batch_size, whole_poll).await
+        } else if retries::needs_single_messages(Quirks::of(client.language), kind, &group) {
+            Some(1)
+        } else {
+            Some(request.batch_size)
+        };
+        let Some(batch_size) = admitted else { return no_new_message() };
+        // The wait may have used up some of the call's time.
+        let terms = Terms { batch_size: batch_size.min(FULL_BATCH), poll: poll()?, is_ordered, is_lite };
+        let asked = self.ask(&mut receive, target, terms).await;
+        match asked.as_ref().map(|frame| frame.head.code) {
+            Ok(response::POLLING_TIMEOUT | response::PULL_NOT_FOUND) => return no_new_message(),
+            // The broker holds at most `popPollingSize` pops, and a large group can have more receives open. That is no
+            // error, since the pops that are held get the messages. The pause keeps the client from repeating this at
+            // once.
+            Ok(response::POLLING_FULL) if is_concurrent_push => {
+                Box::pin(receive.wait(whole_poll.min(POLLING_FULL_PAUSE), pending())).await;
+                return no_new_message();
+            }
+            _ => {}
+        }
+        let frame =
+            asked.and_then(Frame::ok).inspect_err(|fault| call.cluster.record_fault(topic, target.address, fault))?;
+        let subject = Arc::new(Subject { group: self.group.to_owned(), topic: topic.to_owned() });
+        let all = popped::read(&frame, &subject, target.broker, is_lite)?;
+        let screen = Screen { client, filter: &self.filter, group: &group, address: target.address };
+        let mut messages = screen.retain_deliverable(all).await;
+        if messages.is_empty() {
+            return refuse(Code::MessageNotFound, "no match message");
+        }
+        if request.auto_renew {
+            popped::mark_pushed(&mut messages, is_ordered || is_lite);
+            let handles = messages.iter().map(|popped| popped.handle.clone());
+            renewal::begin(client, handles, &call.caller.peer, request.attempt_id.as_deref());
+        }
+        client.prefetch.record_response(frame.body.len());
+        call.caller.peer.record_delivery();
+        trace::delivered(client, &messages);
+        let topic = self.queue.topic.clone().unwrap_or_default();
+        Ok(Delivery::new(Reply::ok(), Some(Batch { client: client.clone(), messages, topic, frame, receive })))
     }
-    let messages = retain_deliverable(&client, all, &filter, attempts_max).await;
-    if messages.is_empty() {
-        return refuse(Code::MessageNotFound, "no match message");
+
+    /// Sends the pop, and returns the broker's response.
+    async fn ask(&self, receive: &mut Receive, target: &Target<'_>, terms: Terms) -> Outcome<Frame> {
+        let Consumer { ref client, topic, group, ref filter, invisible_ms, .. } = *self;
+        let (poll_ms, attempt_id) = (terms.poll.as_millis() as i64, self.request.attempt_id.as_deref());
+        // A UringMQ broker treats 0 as its own current time, so clock skew does not matter.
+        let born_ms = 0;
+        let lite = PopLiteMessage {
+            client_id: &client.id,
+            consumer_group: group,
+            topic,
+            max_msg_num: terms.batch_size,
+            invisible_ms,
+            poll_ms,
+            born_ms,
+            attempt_id,
+        };
+        let plain = PopMessage {
+            consumer_group: group,
+            topic,
+            queue_id: target.queue,
+            max_msg_nums: terms.batch_size,
+            invisible_ms,
+            poll_ms,
+            born_ms,
+            init_mode: INIT_MODE_MAX,
+            exp_type: Some(&filter.expression_type),
+            exp: Some(&filter.sub_string),
+            order: terms.is_ordered,
+            attempt_id,
+        };
+        let (code, mut ext) =
+            if terms.is_lite { (request::POP_LITE_MESSAGE, lite.ext()) } else { (request::POP_MESSAGE, plain.ext()) };
+        if terms.is_lite {
+            ext.extend(lite::pop_field(client));
+        }
+        let timeout = terms.poll + LATE_MAX;
+        let asked = receive.pop(client, target.address, group, Request::new(code, &ext, timeout)).await;
+        if terms.is_lite && asked.as_ref().is_ok_and(|frame| frame.head.code == response::SUBSCRIPTION_NOT_EXIST) {
+            Box::pin(lite::restore(client, target.address)).await?;
+            return receive.pop(client, target.address, group, Request::new(code, &ext, timeout)).await;
+        }
+        if !asked.as_ref().is_ok_and(is_rejected_as_late) {
+            return asked;
+        }
+        ext.iter_mut().filter(|field| field.0 == "bornTime").for_each(|field| field.1 = now_ms().into());
+        receive.pop(client, target.address, group, Request::new(code, &ext, timeout)).await
     }
-    if request.auto_renew {
-        let handles = messages.iter().map(|popped| Handle {
-            is_last_attempt: !is_ordered && !is_lite && popped.failures >= attempts_max - 1,
-            ..popped.handle.clone()
-        });
-        renewal::begin(&client, handles, &call.caller.peer, attempt_id);
-    }
-    client.prefetch.record_response(frame.body.len());
-    call.caller.peer.record_delivery();
-    Ok(Delivery::new(Reply::ok(), Some(Batch { client, messages, frame, receive })))
+}
+
+/// What the gateway has decided about one pop.
+#[derive(Clone, Copy)]
+struct Terms {
+    batch_size: i32,
+    poll: Duration,
+    is_ordered: bool,
+    is_lite: bool,
 }
 
 fn no_new_message() -> Outcome<Delivery> {
     refuse(Code::MessageNotFound, "no new message")
-}
-
-/// Returns the messages to deliver. Messages that have exhausted their attempts are dead-lettered, and new ones that
-/// matched only by a tag hash collision are acknowledged. A retry is owed to the group whatever its present filter.
-async fn retain_deliverable(
-    client: &Arc<Client>,
-    all: Vec<Popped>,
-    filter: &SubscriptionData,
-    attempts_max: i32,
-) -> Vec<Popped> {
-    let matches = |popped: &Popped| {
-        let tag = || message::property(outgoing::record_in(&popped.stored)?.properties, prop::TAGS);
-        let is_wanted = |tag| filter.tags_set.iter().any(|wanted| wanted == tag);
-        filter.tags_set.is_empty() || popped.is_retry || tag().is_some_and(is_wanted)
-    };
-    let (kept, others): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|popped| matches(popped) && !popped.has_exhausted(attempts_max));
-    let settle = async |popped: &Popped| {
-        if matches(popped) {
-            popped.handle.dead_letter(client, Some(popped.failures)).await
-        } else {
-            popped.handle.acknowledge(client).await
-        }
-    };
-    for fault in
-        join_all(others.iter().map(|popped| Box::pin(settle(popped)))).await.into_iter().filter_map(Result::err)
-    {
-        warn!(client = ?client.id, fault.message, "failed to dead-letter or skip a message; it will be popped again");
-    }
-    kept
 }

@@ -37,6 +37,10 @@ impl Receive {
         may_begin.then_some(Receive(must_end))
     }
 
+    pub(crate) fn must_end(&self) -> bool {
+        *self.0.borrow()
+    }
+
     /// Waits until `event` happens, `limit` has passed or the receive must end.
     pub(crate) async fn wait(&self, limit: Duration, event: impl Future<Output = ()>) {
         let mut must_end = self.0.clone();

@@ -27,8 +27,9 @@ fn a_queue_of_another_broker_is_served_and_a_dead_broker_is_avoided() {
     let of = |queue: &MessageQueue| ReceiveMessageRequest { message_queue: Some(queue.clone()), ..ask("g", "t") };
     let queues = grpc.route("t").message_queues;
     (0..8).for_each(|_| drop(grpc.send(&message("t", "x", |_| {}))));
+    // A push consumer has a receive for each broker, which takes only that broker's messages.
     for (queue, broker) in [&queues[0], &queues[2]].into_iter().zip(&brokers) {
-        for got in grpc.receive_all(&of(queue), 4) {
+        for got in grpc.receive_all(&ReceiveMessageRequest { auto_renew: true, ..of(queue) }, 4) {
             assert_eq!((&system(&got).store_host, grpc.ack("g", &got)), (&broker.addr.to_string(), Code::Ok));
         }
     }
@@ -185,7 +186,7 @@ fn a_gateway_gives_up_on_a_silent_master_once_it_is_replaced() {
     });
     group.brokers[master].signal("STOP");
     let (winner, _) = group.await_other_master(master);
-    // The winner's own gateway restarts.
+    // The winner's own broker restarts, and forgets for a moment which replicas it has lost.
     let (_, grpc, started) = receives.into_iter().find(|(slave, ..)| *slave != winner).unwrap();
     let (status, _) = wait(read_delivery(started));
     assert!(status.message.starts_with("gave up on"), "{status:?}");
