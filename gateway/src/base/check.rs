@@ -1,28 +1,16 @@
 //! Validates the names, durations and filter expressions in requests.
 use super::fault::{Fault, Outcome, refuse};
 use crate::api::{Code, Duration, FilterExpression, FilterType, Resource};
-use std::sync::Once;
-use tracing::warn;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, SUB_ALL, SubscriptionData};
 use uringmq_proto::{message, names};
 
 pub(crate) const LITE_TOPIC_BYTES_MAX: usize = 64;
-const INVISIBLE_MS_MAX: i64 = 12 * 3_600_000;
+pub(crate) const INVISIBLE_MS_MAX: i64 = 12 * 3_600_000;
 const EXPRESSION_BYTES_MAX: usize = 32 * 1024;
 
-/// Returns a resource's name. Its namespace is ignored, as in Apache's proxy.
+/// Returns a resource's name, into which `namespace.rs` has put its namespace.
 fn name_of(resource: &Option<Resource>) -> &str {
-    static WARNING: Once = Once::new();
-    let Some(resource) = resource else { return "" };
-    if !resource.resource_namespace.is_empty() {
-        WARNING.call_once(|| {
-            warn!(
-                namespace = ?format!("{:.127}", resource.resource_namespace),
-                "gRPC namespaces do not separate topics or groups; clients that use the same name share its messages"
-            );
-        });
-    }
-    &resource.name
+    resource.as_ref().map_or("", |resource| &resource.name)
 }
 
 pub(crate) fn topic(resource: &Option<Resource>) -> Outcome<&str> {

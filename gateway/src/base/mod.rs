@@ -3,6 +3,7 @@ pub(crate) mod budget;
 pub(crate) mod check;
 pub(crate) mod fault;
 pub(crate) mod incoming;
+pub(crate) mod namespace;
 pub(crate) mod outgoing;
 pub(crate) mod peer;
 pub(crate) mod settings;

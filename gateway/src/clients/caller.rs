@@ -1,24 +1,34 @@
 //! Authenticates and authorizes a caller from the call's metadata. Brokers authorize each request again, based on the
 //! data it accesses. The gateway also checks topic and group names, because some calls reach no broker, and because a
-//! remote broker sees the gateway's address instead of the client's.
+//! remote broker may not take the client's address from the gateway (`cluster/links.rs`).
 use crate::api::{Code, header};
 use crate::base::fault::{Fault, Outcome, refuse};
+use crate::base::namespace::{self, Named};
 use crate::base::peer::Peer;
 use http::HeaderMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use uringmq_proto::command::language_code;
 use uringmq_proto::names;
 use uringmq_security::acl::{self, AclStore, Actions, Entry, Kind, User};
 
 const CLIENT_ID_BYTES_MAX: usize = 255;
+const NAMESPACE_HEADER: &str = "x-mq-namespace";
+/// A longer namespace fits into no name. It is refused before it is copied into every name of a request.
+const NAMESPACE_BYTES_MAX: usize = names::TOPIC_BYTES_MAX;
 
 pub(crate) struct Caller {
     pub peer: Arc<Peer>,
     pub client_id: String,
     pub language: u8,
+    /// The major and minor number of the client's release, or zeros.
+    pub release: [u16; 2],
     /// The authenticated user. `None` if the call needs no signature.
     pub user: Option<Arc<User>>,
+    /// The namespace in the call's metadata, or an empty text.
+    header_namespace: String,
+    /// The first namespace that [`Caller::qualify`] has put into a name.
+    namespace: OnceLock<String>,
     needs_policy: bool,
     deadline: Option<Instant>,
 }
@@ -42,6 +52,9 @@ impl Caller {
             peer,
             client_id: client_id.to_owned(),
             language: language_code(text(header::LANGUAGE).unwrap_or_default()),
+            release: text(header::VERSION).map_or([0, 0], release),
+            header_namespace: text(NAMESPACE_HEADER).unwrap_or_default().to_owned(),
+            namespace: OnceLock::new(),
             needs_policy: users.authorizes() && user.as_ref().is_some_and(|user| !user.is_super()),
             user,
             deadline: text(header::TIMEOUT).and_then(timeout).and_then(|left| Instant::now().checked_add(left)),
@@ -50,7 +63,53 @@ impl Caller {
 
     /// The identity of a client from before a restart. It makes no calls.
     pub(crate) fn restored(peer: Arc<Peer>, client_id: String, language: u8, user: Option<Arc<User>>) -> Self {
-        Caller { peer, client_id, language, user, needs_policy: true, deadline: None }
+        let (release, header_namespace, namespace) = Default::default();
+        Caller {
+            peer,
+            client_id,
+            language,
+            release,
+            user,
+            header_namespace,
+            namespace,
+            needs_policy: true,
+            deadline: None,
+        }
+    }
+
+    /// Replaces the names in a request by their full names.
+    pub(crate) fn qualify(&self, request: &mut impl Named) -> Outcome<()> {
+        if self.header_namespace.len() > NAMESPACE_BYTES_MAX {
+            return refuse(Code::BadRequest, format!("{NAMESPACE_HEADER} has more than {NAMESPACE_BYTES_MAX} bytes"));
+        }
+        request.visit(|resource| {
+            namespace::qualify(resource, &self.header_namespace);
+            if !resource.resource_namespace.is_empty() {
+                self.namespace.get_or_init(|| resource.resource_namespace.clone());
+            }
+        });
+        Ok(())
+    }
+
+    /// The namespace that has changed a name of this call.
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        self.namespace.get().filter(|namespace| namespace.len() <= NAMESPACE_BYTES_MAX).map(String::as_str)
+    }
+
+    /// Adds to the refusal of a name that the client's namespace is a part of it.
+    pub(crate) fn explain(&self, mut fault: Fault) -> Fault {
+        use Code::{ConsumerGroupNotFound, IllegalConsumerGroup, IllegalTopic, TopicNotFound, Unauthorized};
+        if let Some(namespace) = self.namespace()
+            && matches!(
+                fault.code,
+                TopicNotFound | ConsumerGroupNotFound | IllegalTopic | IllegalConsumerGroup | Unauthorized
+            )
+        {
+            let hint =
+                format!(" (the namespace {namespace:?} is a part of each name, unless grpcIgnoreNamespace=true)");
+            fault.message.push_str(&hint);
+        }
+        fault
     }
 
     /// Returns the time left until the call's deadline, if it has one.
@@ -138,6 +197,11 @@ fn is_date(text: &str) -> bool {
     text.len() <= 40
         && text.contains('T')
         && text.bytes().all(|byte| byte.is_ascii_digit() || b"TZ:+-.".contains(&byte))
+}
+
+fn release(version: &str) -> [u16; 2] {
+    let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
+    [(); 2].map(|()| numbers.next().unwrap_or(0))
 }
 
 /// Parses a `grpc-timeout` value: up to 8 digits followed by a unit letter.

@@ -45,7 +45,9 @@ macro_rules! unary {
     ($handler:path $(, $check:path)?) => {
         Form::Unary(|call, request| {
             $($check(&request)?;)?
-            Ok(Box::pin($handler(call, decode(request)?)))
+            let mut request = decode(request)?;
+            call.qualify(&mut request)?;
+            Ok(Box::pin($handler(call, request)))
         })
     };
 }
@@ -163,7 +165,7 @@ impl Exchange {
         let served = async {
             let call = call.as_ref().map_err(Fault::clone)?;
             let (request, _charge) = self.read(body).await?;
-            handler(call, request)?.await
+            handler(call, request)?.await.map_err(|fault| call.caller.explain(fault))
         };
         let reply = served.await.unwrap_or_else(|fault| {
             // Log the reason, because some clients report only that they have no route.

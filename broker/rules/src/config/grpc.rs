@@ -10,6 +10,9 @@ listed_config! {
     "grpcPort" => grpc_port: i32 = -1, Restart, -1..=65_535;
     /// The gateway's threads. 0: one for every two cores within the CPU quota, and at most 16.
     "grpcThreads" => grpc_threads: usize = 0, Restart, 0..=1024;
+    /// Leave a gRPC client's namespace out of the names of its topics and groups, as Apache's proxy does. Clients of
+    /// all namespaces then share their messages.
+    "grpcIgnoreNamespace" => ignores_namespaces: bool = false, Restart;
     /// A gRPC producer may send only messages of the topic's `message.type`.
     "enableTopicMessageTypeCheck" => checks_message_type: bool = true, Restart;
     /// The invisible time of a push consumer's messages, in ms. The gateway renews it while the consumer lives.

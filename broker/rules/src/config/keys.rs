@@ -108,11 +108,12 @@ listed_config! {
     "clusterTopicEnable" => cluster_topic: bool = true, Restart;
     /// The topic named after the broker is created readable and writable.
     "brokerTopicEnable" => broker_topic: bool = true, Restart;
-    /// Creates the topic for message traces.
+    /// Creates the topic for message traces, and has the gateway trace gRPC messages.
     "traceTopicEnable" => trace_topic: bool = false, Restart;
     /// The name of the trace topic.
     "msgTraceTopicName" => trace_topic_name: String = "RMQ_SYS_TRACE_TOPIC".to_owned(), Restart, Limit::Name(127);
-    /// The value of `TRACE_ON` in messages and send responses, which tells clients to trace.
+    /// The value of `TRACE_ON` in messages and send responses, which tells clients to trace. It also applies to the
+    /// gateway.
     "traceOn" => trace_on: bool = true, AtOnce;
     /// The value of `MSG_REGION` in messages and send responses.
     "regionId" => region_id: String = "DefaultRegion".to_owned(), AtOnce;
@@ -169,7 +170,7 @@ listed_config! {
     /// The highest queue of a priority topic is read first; otherwise the lowest.
     "priorityOrderAsc" => priority_order_asc: bool = true, AtOnce;
     /// Gives the POP retry topics of a priority topic a queue for each priority, so that retries keep their rank.
-    "useSeparateRetryQueue" => separate_retry_queues: bool = false, AtOnce;
+    "useSeparateRetryQueue" => separate_retry_queues: bool = true, AtOnce;
     /// How a client that lets the broker assign its queues reads, unless `mqadmin setConsumeMode` has set its group's
     /// mode.
     "defaultMessageRequestMode" => default_request_mode: RequestMode = RequestMode::Pull, AtOnce;

@@ -45,7 +45,12 @@ fn settings_come_back_with_the_groups_order_and_retry_policy() {
         &[("consumerGroup", "o"), ("clientId", member["clientId"].as_str().unwrap())],
         b"",
     );
-    assert_eq!(serde_json::from_slice::<Value>(&info.body).unwrap()["subscriptionSet"][0]["topic"], "t");
+    let info: Value = serde_json::from_slice(&info.body).unwrap();
+    assert_eq!(info["subscriptionSet"][0]["topic"], "t");
+    // `mqadmin consumerStatus` parses these two.
+    assert_eq!(info["properties"]["PROP_CONSUME_TYPE"], "CONSUME_PASSIVELY");
+    let started_ms: i64 = info["properties"]["PROP_CONSUMER_START_TIMESTAMP"].as_str().unwrap().parse().unwrap();
+    assert!((1..=now_ms()).contains(&started_ms));
     grpc.terminate();
     assert!(eventually(|| members().code == response::CONSUMER_NOT_ONLINE));
 
@@ -283,19 +288,6 @@ fn an_ordered_push_consumer_of_1024_queues_has_calls_left_and_reaches_every_queu
         grpc.receive(&ask_renewed("o", &topic));
     }
     assert_eq!(grpc.assignments("o", "t").len(), 16);
-}
-
-#[test]
-fn namespaces_share_messages_and_the_log_says_so_once() {
-    let (server, grpc) = serve("grpc-namespaces", "", &["t"]);
-    let warnings = || server.log().matches("namespaces do not separate").count();
-    assert_eq!(warnings(), 0);
-    for namespace in ["test", "live"] {
-        let topic = Some(Resource { resource_namespace: namespace.into(), name: "t".into() });
-        grpc.send(&Message { topic, ..message("t", "x", |_| {}) });
-    }
-    grpc.receive_all(&ask("g", "t"), 2);
-    assert!(eventually(|| warnings() == 1), "{}", server.log());
 }
 
 #[test]
