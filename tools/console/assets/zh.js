@@ -51,7 +51,7 @@ export const TEXTS = new Map([
   ["Cause", "原因"],
   ["Change", "修改"],
   ["Change {}?", "修改 {}？"],
-  ["This drops {} messages at once, and cannot be undone.", "这会立即丢弃 {} 条消息，且无法撤销。"],
+  ["This drops up to {} messages at once, and cannot be undone.", "这会立即丢弃最多 {} 条消息，且无法撤销。"],
   ["Changeable at run time", "运行时可改的配置"],
   ["Character set", "字符集"],
   ["Check", "检查"],
