@@ -7,6 +7,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_broker_rules::metadata::mappings::MappingTable;
 use uringmq_broker_rules::metadata::roster::Roster;
@@ -127,6 +128,10 @@ impl Shard {
         let mut effects = TopicChangeEffects::default();
         let topics = Arc::make_mut(&mut topics);
         for change in changes {
+            if let Some(topic) = &change.topic {
+                let compacts = attributes::is_compaction(&topic.config);
+                self.queues_of(topic.id).for_each(|queue| self.queues.set_compacts(&queue, compacts));
+            }
             match (topics.change(change), &change.topic) {
                 (_, None) => {
                     effects.deleted = true;

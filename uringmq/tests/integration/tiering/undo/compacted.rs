@@ -60,6 +60,15 @@ fn the_newest_values_come_back_after_a_restore_and_outlast_every_retention() {
 }
 
 #[test]
+fn an_undeleted_topic_is_compacted_without_a_round_of_retention() {
+    let (server, mut client) = start("undelete-compacted-at-once", "");
+    fill_and_delete(&mut client, &mut server.client());
+    client.update_config("cleanResourceInterval=3600000");
+    succeeds(&server, "tier undelete -t State");
+    await_values(&mut client, &BEFORE_DELETION);
+}
+
+#[test]
 fn a_second_deletion_keeps_the_values_when_the_deletion_of_a_successor_becomes_final() {
     let (server, time, mut client) = start_with_time("undelete-compacted-twice", "");
     fill_and_delete(&mut client, &mut server.client());
