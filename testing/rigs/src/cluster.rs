@@ -398,7 +398,7 @@ impl Run {
         self.end_clients()?;
         let events = self.history.finish()?;
         let window_ms = i64::from(self.args.window_secs) * 1000;
-        let rules = Rules { nothing_lost: !self.args.asynchronous, window_ms };
+        let rules = Rules { nothing_lost: !self.args.asynchronous, window_ms, log_start: self.nodes.log_start as i64 };
         report::print_failovers(&events, seed);
         self.trials.print();
         self.wrong.splice(..0, self.trials.violations.drain(..));

@@ -4,7 +4,8 @@
 //! - The final master satisfies the rules of a [`Ledger`], and no consumer received an altered message.
 //! - No two brokers acknowledge messages in the same epoch. The evidence is the epoch that each broker reports, the
 //!   epoch that contains the message's log offset, and the master that the controllers named.
-//! - All replicas have the same messages at the same queue offsets, and the same epochs.
+//! - All replicas have the same messages at the same queue offsets, and the same epochs wherever their logs are
+//!   compared byte by byte. Only a master forgets the epochs of expired segments.
 //! - Every acknowledged message was consumed. Every consumed message is in the final log.
 //! - A consumer never resumes before an offset that it committed more than one window before its last commit. A period
 //!   in which it could not commit, because no broker was serving, counts as at most one second: slaves copy offsets
@@ -23,6 +24,8 @@ pub(super) struct Rules {
     /// A resuming consumer may lose the offset commits of this many milliseconds before its last commit. Checked only
     /// with `nothing_lost`, because otherwise a partitioned master keeps accepting commits.
     pub(super) window_ms: i64,
+    /// The log offset from which every replica must still have its commit log.
+    pub(super) log_start: i64,
 }
 
 /// The final state of a replica, after all faults are healed.
@@ -58,7 +61,7 @@ pub(super) fn check(events: &[Event], replicas: &[Replica], master: usize, rules
     let mut verdict = Verdict::default();
     verdict.ledger.tolerates_loss = !rules.nothing_lost;
     let last = &replicas[master];
-    same_replicas(replicas, master, &mut verdict.ledger);
+    same_replicas(replicas, master, rules.log_start, &mut verdict.ledger);
     sends(events, last, &mut verdict);
     alterations(events, &mut verdict.ledger);
     epochs(events, last, &mut verdict.ledger);
@@ -67,10 +70,12 @@ pub(super) fn check(events: &[Event], replicas: &[Replica], master: usize, rules
     verdict
 }
 
-fn same_replicas(replicas: &[Replica], master: usize, ledger: &mut Ledger) {
+fn same_replicas(replicas: &[Replica], master: usize, log_start: i64, ledger: &mut Ledger) {
     let of_master = &replicas[master];
+    let unexpired =
+        |replica: &Replica| Vec::from_iter(replica.epochs.iter().filter(|(.., end)| *end > log_start).copied());
     for (index, replica) in replicas.iter().enumerate() {
-        if replica.epochs != of_master.epochs {
+        if unexpired(replica) != unexpired(of_master) {
             let (here, there) = (&replica.epochs, &of_master.epochs);
             ledger.violation(format!("broker {index} has the epochs {here:?}, the master {there:?}"));
         }

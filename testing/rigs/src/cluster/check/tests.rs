@@ -1,7 +1,7 @@
 //! Tests the message checker of the cluster rig on constructed histories, each with one kind of violation.
 use super::*;
 
-const ALL_ACK: Rules = Rules { nothing_lost: true, window_ms: 15_000 };
+const ALL_ACK: Rules = Rules { nothing_lost: true, window_ms: 15_000, log_start: 0 };
 
 fn acknowledged(id: u64, broker: usize, epoch: i32, offset: i64, phy: u64) -> Event {
     let outcome = Outcome::Acknowledged { offset, phy };
@@ -89,6 +89,14 @@ fn two_masters_of_one_epoch_are_seen_each_way() {
         by_controller.len() == 1 && by_controller[0].contains("{1, 2} were masters of epoch 4"),
         "{by_controller:?}"
     );
+}
+
+#[test]
+fn a_replica_may_lack_an_epoch_only_if_all_its_bytes_have_expired() {
+    let (events, mut replicas) = good();
+    replicas[1].epochs.remove(0);
+    let violations = |log_start| check(&events, &replicas, 1, &Rules { log_start, ..ALL_ACK }).ledger.violations;
+    assert_eq!([0, 199, 200].map(violations), [2, 2, 0]);
 }
 
 #[test]
