@@ -73,23 +73,24 @@ impl Shard {
     }
 
     /// Reads records of one queue by their virtual addresses (queue number and queue offset). Skips records that are
-    /// damaged, expired, dropped or removed by compaction. Can be called on any shard.
-    pub(super) async fn read_addressed(&self, addresses: Vec<PhyOffset>) -> Result<Vec<u8>, StoreError> {
+    /// damaged, expired, dropped or removed by compaction. `bytes` is their size, or 0 if unknown. Can be called on any
+    /// shard.
+    pub(super) async fn read_addressed(&self, addresses: Vec<PhyOffset>, bytes: usize) -> Result<Vec<u8>, StoreError> {
         let Some(first) = addresses.first() else { return Ok(Vec::new()) };
         let owner = (parts(*first).0 % u32::from(self.shards)) as ShardId;
         if owner == self.id {
-            return self.read_own(&addresses).await;
+            return self.read_own(&addresses, bytes).await;
         }
         let read = self.run_boxed(owner, move |owner| async move {
-            let records = owner.read_own(&addresses).await;
+            let records = owner.read_own(&addresses, bytes).await;
             owner.read_ahead();
             records
         });
         read.await.ok_or_else(stopping)?
     }
 
-    async fn read_own(&self, addresses: &[PhyOffset]) -> Result<Vec<u8>, StoreError> {
-        let mut records = Vec::new();
+    async fn read_own(&self, addresses: &[PhyOffset], bytes: usize) -> Result<Vec<u8>, StoreError> {
+        let mut records = Vec::with_capacity(bytes);
         for (done, (number, offset)) in addresses.iter().copied().map(parts).enumerate() {
             let key = self.queues.numbers.key(number);
             let Some(queue) = key.and_then(|key| self.queues.get(key)) else { break };

@@ -140,7 +140,7 @@ impl Shard {
         if !is_address(phy) {
             return self.read_logged(phy, bytes, out).await;
         }
-        let record = Box::pin(self.read_addressed(vec![phy])).await?;
+        let record = Box::pin(self.read_addressed(vec![phy], bytes as usize)).await?;
         out.extend_from_slice(&record);
         if record.is_empty() { Err(StoreError::OutOfRange(phy)) } else { Ok(()) }
     }
@@ -252,7 +252,8 @@ impl Shard {
         records: &mut Records,
     ) -> Result<(), StoreError> {
         if positions.first().is_some_and(|(phy, ..)| is_address(*phy)) {
-            let read = Box::pin(self.read_addressed(positions.iter().map(|(phy, ..)| *phy).collect())).await?;
+            let bytes = positions.iter().map(|(_, bytes, _)| *bytes as usize).sum();
+            let read = Box::pin(self.read_addressed(positions.iter().map(|(phy, ..)| *phy).collect(), bytes)).await?;
             records.0.extend((!read.is_empty()).then_some(Stored::Copied(read)));
             return Ok(());
         }

@@ -33,8 +33,10 @@ use uringmq_proto::store_files;
 pub const DIR: &str = store_files::COMPACTED.name();
 /// One call of [`KeptFiles::entries`] reads about this much.
 const SCAN_BYTES_ENOUGH: usize = 4 * run::BLOCK_BYTES;
-/// The cached blocks hold a whole scan, so a consumer reads each block from its file only once.
-const CACHED_BYTES_MAX: usize = 2 * SCAN_BYTES_ENOUGH;
+/// The most that is read at once for a consumer that goes through a file.
+const READ_AHEAD_BYTES: u64 = 5 * run::BLOCK_BYTES as u64;
+/// The cached blocks hold a whole scan and the blocks ahead of it, so a consumer reads each block only once.
+const CACHED_BYTES_MAX: usize = 2 * SCAN_BYTES_ENOUGH + READ_AHEAD_BYTES as usize;
 
 /// The messages of one queue that outlive the commit log's retention.
 pub struct KeptFiles<I: Io> {
@@ -205,19 +207,40 @@ impl<I: Io> KeptFiles<I> {
 
     /// Reads the block that [`KeptFiles::find`] finds.
     async fn block_from(&self, offset: u64) -> Result<Option<Rc<Block>>, StoreError> {
+        if let Some(block) = self.find(offset).and_then(|(run, index)| self.cached_block(&run, index)) {
+            return Ok(Some(block));
+        }
         let _guard = self.lock.take().await;
         let Some((run, index)) = self.find(offset) else { return Ok(None) };
-        if let Some((.., block)) = self.cached.borrow().iter().find(|(of, at, _)| Rc::ptr_eq(of, &run) && *at == index)
-        {
-            return Ok(Some(block.clone()));
+        if let Some(block) = self.cached_block(&run, index) {
+            return Ok(Some(block));
         }
-        let block = Rc::new(self.reader(&run).await?.block(index).await?);
+        let is_sequential = index > 0 && self.cached_block(&run, index - 1).is_some();
+        let reader = self.reader(&run).await?;
+        let block = self.cache(&run, index, reader.block(index).await?);
+        // Opening the file costs as much as reading a block, so a consumer gets its next blocks too.
+        let is_near = |next: &usize| run.bytes_from_block(index) - run.bytes_from_block(next + 1) <= READ_AHEAD_BYTES;
+        for next in (index + 1..run.blocks()).take_while(|next| is_sequential && is_near(next)) {
+            // The read that needs this block will report its failure.
+            let Ok(ahead) = reader.block(next).await else { break };
+            self.cache(&run, next, ahead);
+        }
+        Ok(Some(block))
+    }
+
+    fn cached_block(&self, run: &Rc<Run>, index: usize) -> Option<Rc<Block>> {
+        let cached = self.cached.borrow();
+        cached.iter().rev().find(|(of, at, _)| *at == index && Rc::ptr_eq(of, run)).map(|(.., block)| block.clone())
+    }
+
+    fn cache(&self, run: &Rc<Run>, index: usize, block: Block) -> Rc<Block> {
+        let block = Rc::new(block);
         let mut cached = self.cached.borrow_mut();
-        cached.push_back((run, index, block.clone()));
+        cached.push_back((run.clone(), index, block.clone()));
         while cached.iter().map(|(.., block)| block.bytes()).sum::<usize>() > CACHED_BYTES_MAX {
             cached.pop_front();
         }
-        Ok(Some(block))
+        block
     }
 
     async fn reader<'r>(&self, run: &'r Run) -> Result<Reader<'r, I::File>, StoreError> {

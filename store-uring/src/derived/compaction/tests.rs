@@ -187,6 +187,22 @@ fn with_runs(io: &SimIo, count: u64) -> KeptFiles<SimIo> {
 }
 
 #[test]
+fn only_a_consumer_gets_blocks_ahead_and_none_is_read_twice() {
+    let io = disk(1);
+    let kept = loaded(&io).unwrap();
+    let all = Vec::from_iter((0..12).map(|offset| row(offset, "k", &"v".repeat(run::BLOCK_BYTES))));
+    add(&kept, 0..12, &all).unwrap();
+    let reads_for = |offset| {
+        let before = io.counts().reads;
+        assert!(block_on(kept.record(offset, &mut Vec::new())).unwrap());
+        io.counts().reads - before
+    };
+    assert_eq!([9, 3].map(reads_for), [1, 1]);
+    kept.release_cache();
+    assert_eq!(Vec::from_iter((0..12).map(reads_for)), [1, 4, 0, 0, 0, 4, 0, 0, 0, 3, 0, 0]);
+}
+
+#[test]
 fn a_release_deletes_whole_runs_and_leaves_no_gap() {
     let io = disk(1);
     let kept = with_runs(&io, 3);
