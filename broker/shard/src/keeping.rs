@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::error;
+use uringmq_broker_rules::findings::{self, Level};
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
 use uringmq_runtime::yield_to_io;
@@ -28,6 +29,22 @@ impl Queue {
     pub fn claimed_from(&self) -> u64 {
         self.claimed_from.get()
     }
+}
+
+/// How long an operator has to put tables right that no replica can confirm.
+pub const PAUSE_HOURS: i64 = 72;
+
+/// Releases nothing for [`PAUSE_HOURS`]. A table that was lost or edited may lack the group or the `reserve.time` that
+/// claims a message.
+pub async fn pause_releases(shard: &Rc<Shard>) {
+    let until_ms = shard.steady_ms() + PAUSE_HOURS * 3_600_000;
+    shard.run_on_all(move |each| async move { each.queues.releases_paused_until_ms.set(until_ms) }).await;
+}
+
+/// Whether the tables may lack claims, so that all that has outlived the commit log must stay.
+pub fn are_releases_paused(shard: &Shard) -> bool {
+    shard.steady_ms() < shard.queues.releases_paused_until_ms.get()
+        || matches!(shard.findings.level(findings::TABLES), Some(Level::Incomplete | Level::Fault))
 }
 
 /// Whether a release takes effect at once, or only as far as the previous one agreed.

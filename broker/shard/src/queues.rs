@@ -219,6 +219,8 @@ pub struct Queues {
     /// The queues that have, or may have, kept files.
     with_kept_files: RefCell<HashSet<QueueKey>>,
     keeping_rounds: Cell<u64>,
+    /// The steady time until which nothing kept is released: see [`crate::keeping::pause_releases`].
+    pub(super) releases_paused_until_ms: Cell<i64>,
     /// Each [`Queue::floor`] above 0, also of queues that do not exist yet.
     floors: RefCell<HashMap<QueueKey, u64>>,
     source_of: OnceCell<SourceOf>,
@@ -241,6 +243,7 @@ impl Queues {
             compaction_due: Event::default(),
             with_kept_files: RefCell::default(),
             keeping_rounds: Cell::new(0),
+            releases_paused_until_ms: Cell::new(i64::MIN),
             floors: RefCell::default(),
             source_of: OnceCell::new(),
         }
@@ -305,16 +308,16 @@ impl Queues {
         if let Some(source_of) = self.source_of.get() {
             queue.cq.check_against(source_of(&queue));
         }
-        self.follow_cleanup_policy(&queue, &queue.topic);
+        self.set_compacts(&queue, attributes::is_compaction(&queue.topic.config));
         queue
     }
 
-    /// Records whether the queue's topic is a compaction topic. A slave can make a queue before it has the topic's
-    /// configuration, so the queue's own copy of that may be out of date.
-    pub fn follow_cleanup_policy(&self, queue: &Queue, topic: &Topic) {
-        queue.compacts.set(attributes::is_compaction(&topic.config));
-        if queue.compacts() {
-            self.kept_files(queue);
+    /// Records whether the queue's topic is a compaction topic. A queue can be older than its topic's configuration, on
+    /// a slave or after an undelete, so each change of that is followed.
+    pub(super) fn set_compacts(&self, queue: &Queue, compacts: bool) {
+        let compacted_before = queue.compacts.replace(compacts);
+        if compacts && self.kept_files(queue).wants_pass() && !compacted_before {
+            self.compaction_due.set();
         }
     }
 
@@ -399,6 +402,7 @@ impl Queues {
     pub fn replace_with_empty(&self, former: Rc<Queue>) -> Rc<Queue> {
         let key = former.key;
         let queue = self.put_empty(key, former.cq.form(), former.topic.clone());
+        self.set_compacts(&queue, former.compacts());
         queue.held.swap(&former.held);
         queue.due_ms.swap(&former.due_ms);
         queue.pollers.swap(&former.pollers);

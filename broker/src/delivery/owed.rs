@@ -15,10 +15,10 @@ use std::sync::Arc;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 pub(crate) use uringmq_broker_rules::retention::Reason;
-use uringmq_broker_rules::retention::{Claim, Claims, Occasion};
+use uringmq_broker_rules::retention::{Claim, Claims, Occasion, first_outside};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
-use uringmq_broker_shard::keeping::first_young;
+use uringmq_broker_shard::keeping::{are_releases_paused, first_young};
 use uringmq_broker_shard::queue_info::first_from;
 use uringmq_broker_shard::queues::Queue;
 use uringmq_proto::names;
@@ -40,7 +40,12 @@ pub(crate) async fn survey(pop: &Pop) -> Result<Arc<Survey>, StoreError> {
 }
 
 impl Survey {
-    fn unread(&self, shard: &Shard, queue: &Queue, topic: &Topic) -> Option<Claim> {
+    /// The groups to which the topic's messages are owed. One may appear twice.
+    pub(crate) fn readers_of(&self, topic: &Topic) -> impl Iterator<Item = &Arc<str>> {
+        self.readers.of(topic)
+    }
+
+    fn unread(&self, pop: &Pop, queue: &Queue, topic: &Topic) -> Option<Claim> {
         let name = &*topic.name;
         // The delivery services carry what waits in their topics.
         if names::is_send_forbidden(name) || name.starts_with(names::SYSTEM_TOPIC_PREFIX) {
@@ -50,7 +55,7 @@ impl Survey {
         if groups.peek().is_some() {
             // POP carries its retries too.
             let groups = groups.filter(|group| names::retried_topic(group, name).is_none());
-            let offsets = groups.map(|group| (shard.offsets.get(queue.key, group).unwrap_or(0) as u64, group));
+            let offsets = groups.map(|group| (first_unread(pop, queue, group), group));
             return offsets.min().map(|(from, group)| Claim { from, reason: Reason::Group(group.clone()) });
         }
         if name.starts_with(names::DLQ_PREFIX) {
@@ -66,6 +71,16 @@ impl Survey {
         let leased = self.readers.of(topic).filter_map(|group| pop::unacked(pop, queue.key, group).oldest);
         leased.min().unwrap_or(NOTHING)
     }
+}
+
+/// An ordered group's offset waits at a dropped message until its next pop, even if later ones are acknowledged.
+fn first_unread(pop: &Pop, queue: &Queue, group: &Arc<str>) -> u64 {
+    let committed = pop.shard.offsets.get(queue.key, group).unwrap_or(0) as u64;
+    if committed >= queue.floor() {
+        return committed;
+    }
+    let acked = pop.orders.acked_ahead(queue.key, group).into_iter().map(|offset| (offset as u64, offset as u64 + 1));
+    first_outside(acked.collect(), queue.floor())
 }
 
 /// What must stay of one queue. An offset is `u64::MAX` if there is no such message.
@@ -91,12 +106,13 @@ pub(crate) async fn stay_of(
     if queue.kept_offsets().is_some() {
         // Without its configuration, a topic's reserve is unknown.
         let is_unknown = shard.topic(&topic.name).is_none() && !names::is_light_queue(&topic.name);
-        stay.pinned_from = if is_unknown { 0 } else { survey.first_leased(pop, queue, &topic) };
+        let is_in_doubt = is_unknown || are_releases_paused(shard);
+        stay.pinned_from = if is_in_doubt { 0 } else { survey.first_leased(pop, queue, &topic) };
     } else if is_in_tier(shard, &topic) {
         return Ok(stay);
     }
     let retention = shard.config.borrow().file_reserved;
-    let unread = survey.unread(shard, queue, &topic);
+    let unread = survey.unread(pop, queue, &topic);
     let mut claims = Claims { is_compacted: queue.compacts(), unread, ..Claims::default() };
     if let Some(owed) = claims.unread.as_ref().filter(|unread| unread.is_owed()) {
         stay.owed_from = owed.from;
@@ -150,7 +166,7 @@ async fn first_owed_own(pop: &Pop, survey: Arc<Survey>) -> Result<Vec<(QueueKey,
     for (index, queue) in shard.queues.all().into_iter().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         let Some(topic) = shard.topics.borrow().by_id(queue.key.topic).cloned() else { continue };
-        let owed = survey.unread(shard, &queue, &topic).filter(Claim::is_owed).map_or(NOTHING, |claim| claim.from);
+        let owed = survey.unread(pop, &queue, &topic).filter(Claim::is_owed).map_or(NOTHING, |claim| claim.from);
         let first = owed.min(survey.first_leased(pop, &queue, &topic)).max(queue.floor());
         if first < queue.cq.max().0 {
             found.push((queue.key, first));

@@ -3,14 +3,14 @@
 //!
 //! Every replica does this by itself. A slave also keeps all that its master keeps, so it has at least as much.
 use crate::delivery::owed::{self, Survey};
-use crate::delivery::pop::Pop;
-use crate::handlers::Services;
+use crate::handlers::{Services, stats};
 use crate::replication::repair::kept::{self, Following};
 use hashbrown::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tracing::{info, warn};
+use tracing::info;
 use uringmq_broker_rules::retention::Occasion;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
@@ -46,7 +46,7 @@ pub(super) async fn move_out(services: &Services, segment: ExpiringSegment) -> R
     let following = kept::ask_master(services.repair).await.ok_or(NotMoved::MasterUnknown)?;
     let survey = owed::survey(services.pop).await?;
     let round = Arc::new(Round { survey, following, occasion: segment.occasion, below: segment.end });
-    let moved = services.pop.shards.try_run_on_all(move |pop| move_out_own(pop, round.clone())).await?;
+    let moved = services.shards.try_run_on_all(move |own| move_out_own(own, round.clone())).await?;
     let bytes = moved.into_iter().sum();
     kept_list::save(&services.shard).await?;
     if bytes > 0 {
@@ -55,13 +55,13 @@ pub(super) async fn move_out(services: &Services, segment: ExpiringSegment) -> R
     Ok(bytes)
 }
 
-async fn move_out_own(pop: &'static Pop, round: Arc<Round>) -> Result<u64, StoreError> {
-    let shard = &pop.shard;
+async fn move_out_own(services: &'static Services, round: Arc<Round>) -> Result<u64, StoreError> {
+    let shard = &services.shard;
     let move_all = async {
         let mut bytes = 0;
         for (index, queue) in shard.queues.all().into_iter().enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
-            let from = release(pop, &round, &queue, Release::AtOnce).await?;
+            let from = release(services, &round, &queue, Release::AtOnce).await?;
             bytes += keeping::move_out(shard, &queue, from, round.below).await?;
         }
         Ok(bytes)
@@ -72,8 +72,8 @@ async fn move_out_own(pop: &'static Pop, round: Arc<Round>) -> Result<u64, Store
 }
 
 /// Releases what the queue keeps without need. Returns the first offset that must stay.
-async fn release(pop: &Pop, round: &Round, queue: &Queue, how: Release) -> Result<u64, StoreError> {
-    let stay = owed::stay_of(pop, &round.survey, queue, round.occasion, round.below).await?;
+async fn release(services: &Services, round: &Round, queue: &Queue, how: Release) -> Result<u64, StoreError> {
+    let stay = owed::stay_of(services.pop, &round.survey, queue, round.occasion, round.below).await?;
     let from = stay.claim.map_or(u64::MAX, |claim| claim.from).min(round.following.kept_from(queue.key));
     let before = queue.kept_offsets().unwrap_or_default();
     if let Err(error) = keeping::release(queue, from.min(stay.pinned_from), how).await
@@ -82,10 +82,7 @@ async fn release(pop: &Pop, round: &Round, queue: &Queue, how: Release) -> Resul
         return Err(error);
     }
     let released_to = queue.kept_offsets().map_or(before.end, |now| now.start).min(before.end);
-    let messages = released_to.saturating_sub(stay.owed_from.max(before.start).max(queue.floor()));
-    if messages > 0 && !pop.shard.is_slave() {
-        warn!(topic = %queue.topic.name, queue = queue.key.queue, messages, "retention removed unconsumed messages");
-    }
+    stats::report_released(services, &round.survey, queue, before.start..released_to, stay.owed_from).await;
     Ok(from)
 }
 
@@ -111,26 +108,28 @@ async fn review(services: &Services) -> Result<(), StoreError> {
     }
     let survey = owed::survey(services.pop).await?;
     let round = Arc::new(Round { survey, following, occasion: Occasion::Review, below: PhyOffset(0) });
-    services.pop.shards.try_run_on_all(move |pop| review_own(pop, round.clone())).await?;
+    services.shards.try_run_on_all(move |own| review_own(own, round.clone())).await?;
     kept_list::save(shard).await
 }
 
 /// Tries all queues, and returns the first error.
-async fn review_own(pop: &'static Pop, round: Arc<Round>) -> Result<(), StoreError> {
+async fn review_own(services: &'static Services, round: Arc<Round>) -> Result<(), StoreError> {
+    let shard = &services.shard;
     let mut outcome = Ok(());
-    for (index, queue) in pop.shard.queues.all_with_kept_files().into_iter().enumerate() {
+    for (index, queue) in shard.queues.all_with_kept_files().into_iter().enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        if pop.shard.stopping.is_closed() {
+        if shard.stopping.is_closed() {
             return Err(stopping());
         }
         let Some(kept) = queue.kept().filter(|kept| kept.offsets().is_some()) else { continue };
-        let mut reviewed = release(pop, &round, &queue, Release::IfConfirmed).await.map(drop);
-        if reviewed.is_ok() && !queue.compacts() {
+        let mut reviewed = release(services, &round, &queue, Release::IfConfirmed).await.map(drop);
+        // A merge needs room for a second copy.
+        if reviewed.is_ok() && !queue.compacts() && shard.marks.disk_early.load(Ordering::Relaxed) == 0 {
             reviewed = kept.merge_small().await;
         }
         // Damage has its own finding, and its repair.
         if kept.damaged().is_some() {
-            pop.shard.report_compacted(&queue);
+            shard.report_compacted(&queue);
         } else if !kept.is_destroyed() {
             outcome = outcome.and(reviewed);
         }

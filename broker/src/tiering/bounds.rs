@@ -10,6 +10,7 @@ use std::sync::Arc;
 use uringmq_broker_rules::metadata::generations::Generations;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
+use uringmq_broker_shard::keeping::are_releases_paused;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
@@ -19,6 +20,9 @@ use uringmq_tier::{OffsetOf, QueueId};
 /// offsets back.
 pub(super) async fn first_owed(tiering: &'static Tiering) -> Result<OffsetOf, StoreError> {
     let shard = &tiering.shard;
+    if are_releases_paused(shard) {
+        return Ok(Arc::new(|_, _| 0));
+    }
     if !shard.config().file_reserved.keeps_owed() {
         return Ok(Arc::new(|_, _| u64::MAX));
     }

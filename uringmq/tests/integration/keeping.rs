@@ -1,4 +1,5 @@
 //! What must stay outlives its segment, and leaves when nothing claims it any more.
+mod doubts;
 mod short_disk;
 
 use crate::common::files::{files_in, flip};
@@ -140,6 +141,18 @@ fn a_kept_message_that_is_popped_stays_until_its_retry() {
 }
 
 #[test]
+fn an_acknowledged_message_is_not_kept_for_an_ordered_group_that_stopped_at_a_dropped_one() {
+    let (_server, _clock, mut client) = start("acked-ahead", "");
+    send_numbered(&mut client, "T", 0..3, 0);
+    let popped = client.pop_all(&Pop { attempt: "a", count: 2, invisible_ms: 600_000, ..Pop::of("T", "g") }, 2);
+    client.acked("g", &popped[1]);
+    let after_first = (client.pull_all("T", 0, 0, 3)[0].phy_offset + 1).to_string();
+    crate::limits::topics::purge(&mut client, "T", &[("logOffset", &after_first)]);
+    expire(&mut client);
+    assert_has(&mut client, "T", 2..3);
+}
+
+#[test]
 fn a_light_queue_keeps_its_backlog_under_its_own_offsets() {
     let (mut server, _clock, mut client) = start("light", "enableLmq=true\nenableMultiDispatch=true");
     client.sent("T", 0, "", b"in no light queue");
@@ -198,6 +211,7 @@ fn a_flipped_bit_in_a_kept_file_is_repaired_and_lost_files_are_reported() {
     std::fs::remove_dir_all(server.store().join("compacted")).unwrap();
     let checked = check(&server);
     assert!(checked.code == Some(1) && checked.stdout.contains("queue offsets 0 to 5 is missing"), "{checked:?}");
+    std::fs::create_dir_all(server.store().join("compacted/T/0")).unwrap(); // accepts the loss
     server.start_stopped();
     server.await_log("offsets 0..6 of T/0 is damaged or missing");
 }

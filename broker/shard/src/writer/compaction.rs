@@ -23,7 +23,9 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
     let root = shard.config().store_root.clone();
     let key_of =
         |name: &str, queue| shard.topics.borrow().stored(name).map(|topic| QueueKey { topic: topic.id, queue });
-    for (name, id) in compaction::stored_queues(&shard.io, &root).await? {
+    let stored = compaction::stored_queues(&shard.io, &root).await?;
+    let has_no_directory = stored.is_empty();
+    for (name, id) in stored {
         match key_of(&name, id) {
             Some(key) => {
                 shard.run_on(shard.owner(key), move |owner| load_own(owner, key)).await.ok_or_else(stopping)??
@@ -38,10 +40,24 @@ pub async fn load(shard: &Rc<Shard>) -> Result<(), StoreError> {
             taken.await.ok_or_else(stopping)??;
         }
     }
-    let listed = kept_list::load(shard).await?.into_iter().filter_map(|(name, id)| key_of(&name, id));
-    let listed: Arc<[QueueKey]> = listed.collect();
-    shard.run_on_all(move |owner| find_damage(owner, listed.clone())).await;
-    Ok(())
+    let listed = kept_list::load(shard).await?;
+    let keys: Arc<[QueueKey]> = listed.iter().filter_map(|(name, id)| key_of(name, *id)).collect();
+    shard.run_on_all(move |owner| find_damage(owner, keys.clone())).await;
+    let lacks_all = has_no_directory && shard.findings.level(Shard::COMPACTED_FILES).is_some();
+    let can_follow_master = shard.is_slave() || shard.config().controller_mode;
+    match listed.first() {
+        Some((name, id)) if lacks_all && !can_follow_master => Err(all_missing(&root, name, *id)),
+        _ => Ok(()),
+    }
+}
+
+/// Without its files the broker would move consumers past their backlogs, and then release those when the files return.
+fn all_missing(root: &Path, topic: &str, queue: u32) -> StoreError {
+    let what = format!(
+        "all kept messages are missing; if they are on another disk, mount it; if they are lost, create the directory \
+         {topic}/{queue} in there to start without them"
+    );
+    StoreError::Refused { path: root.join(compaction::DIR), what }
 }
 
 /// Reports damaged files, and missing ones: a queue's files cover every offset that has left the commit log.

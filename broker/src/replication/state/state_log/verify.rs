@@ -9,6 +9,7 @@ use crate::control::{persist, stamps};
 use uringmq_broker_rules::findings::Level;
 use uringmq_broker_rules::state_log::start::Start;
 use uringmq_broker_rules::state_log::verify::{Difference, Differences, Mismatch};
+use uringmq_broker_shard::keeping::{self, PAUSE_HOURS};
 use uringmq_store::StoreError;
 use uringmq_store::state::json_table::Condition;
 
@@ -32,7 +33,9 @@ pub(super) async fn corrected(
     };
     let correction = mismatch.correct(snapshot);
     if let Some(finding) = correction.finding {
-        shard.findings.set(FINDING, finding.level, finding.text);
+        keeping::pause_releases(shard).await;
+        let text = format!("{}; kept messages stay for {PAUSE_HOURS} hours, or until a restart", finding.text);
+        shard.findings.set(FINDING, finding.level, text);
     }
     Ok(Some(correction.position))
 }
