@@ -64,10 +64,13 @@ pub(crate) fn send_back(services: &'static Services, req: &Request<'_>) -> Resul
         return Err(BrokerError::refused(code::NO_PERMISSION, remark));
     }
     let failures = req.cmd.ext.get("failures").map(str::parse::<i32>).transpose();
+    let lite = h.origin_topic.zip(req.cmd.ext.get("liteTopic")).map(|(parent, lite)| names::lite_queue(parent, lite));
+    let keeper = lite.as_deref().or(h.origin_topic).and_then(|name| shard.topics.borrow().stored(name).cloned());
     let back = SendBack {
         sender: req.sender(),
         phy: h.offset,
         topic: h.origin_topic.and_then(|name| shard.topic(name)),
+        keeper,
         level: h.delay_level,
         limit: retry_limit(h.max_reconsume_times, &group.config, req.origin.version),
         failures: failures
@@ -95,6 +98,8 @@ struct SendBack {
     phy: i64,
     /// The message's topic according to the client (`originTopic`).
     topic: Option<Arc<Topic>>,
+    /// The topic whose kept files may have the message. That is its lite topic, if UringMQ's gateway names one.
+    keeper: Option<Arc<Topic>>,
     /// The requested delay level. 0 lets the broker choose, and a negative value means no more retries.
     level: i32,
     limit: i32,
@@ -159,7 +164,7 @@ impl SendBack {
         let mut bytes = query::read_for(services, &self.sender, self.phy).await?;
         let is_expired = bytes.is_none() && (0..shard.marks.min().0 as i64).contains(&self.phy);
         if is_expired {
-            bytes = source::find_expired(services.pop, self.topic.as_deref(), self.phy as u64).await?;
+            bytes = source::find_expired(services.pop, self.keeper.as_deref(), self.phy as u64).await?;
         }
         if is_expired && bytes.is_none() {
             bytes = shard.tiered_at(PhyOffset(self.phy as u64)).await?;
@@ -266,6 +271,7 @@ mod tests {
         let config = SubscriptionGroupConfig { retry_max_times: 16, ..SubscriptionGroupConfig::default() };
         assert_eq!((retry_limit(Some(3), &config, 121), retry_limit(Some(3), &config, 120)), (3, 16));
         assert_eq!(retry_limit(None, &config, 513), 16);
+        assert_eq!(retry_limit(None, &SubscriptionGroupConfig { retry_max_times: -1, ..config }, 513), i32::MAX);
     }
 
     #[test]

@@ -67,11 +67,10 @@ pub(crate) fn log_offset(bytes: &[u8]) -> Option<u64> {
 /// Finds the message that was stored at `phy`, an offset in a deleted segment. Searches the kept files of `topic`
 /// and the copies of leased messages. May be called on any shard.
 pub(crate) async fn find_expired(pop: &Pop, topic: Option<&Topic>, phy: u64) -> Result<Option<Vec<u8>>, StoreError> {
-    let queues = topic.map(|t| (t.id, t.config.read_queue_nums.max(t.config.write_queue_nums).max(0)));
-    let (topic, count) = queues.unwrap_or_default();
+    let topic = topic.map(|topic| topic.id);
     for owner in 0..pop.shard.shards {
         let found = pop.shards.run_on(owner, move |pop| async move {
-            let own = (0..count as u32).filter_map(|queue| pop.shard.queues.get(QueueKey { topic, queue }));
+            let own = topic.into_iter().flat_map(|topic| pop.shard.queues_of(topic));
             for queue in own.filter(|queue| queue.kept_offsets().is_some()) {
                 if let Some(bytes) = search(&pop.shard, &queue, phy).await? {
                     return Ok(Some(bytes));
