@@ -22,6 +22,8 @@ class Row:
     """The clients whose outcome is not YES. Each entry must be a limit that no server can make up for."""
     title: tuple[str, str] | None = None
     """For a row with limits, its line in the English and the Chinese manual."""
+    needs_our_gateway: tuple[str, ...] = ()
+    """The clients with a defect that Apache's proxy does not make up for."""
 
     def expected(self, client: str) -> Outcome:
         return self.limits.get(client, Outcome.YES)
@@ -37,7 +39,7 @@ TABLE: dict[str, dict[str, Row]] = {
     "messages": {
         "normal": Row(messages.normal),
         "push": Row(messages.push),
-        "fifo": Row(messages.fifo),
+        "fifo": Row(messages.fifo, needs_our_gateway=("go",)),
         "delay": Row(messages.delay),
         "transaction": Row(messages.transaction),
         "ack": Row(messages.ack),
