@@ -9,6 +9,8 @@ use super::expiry::{self, Acknowledged};
 use crate::api::Code;
 use crate::base::fault::{Fault, Outcome, refuse};
 use crate::cluster::link::{Frame, Request};
+use std::fmt::Write as _;
+use std::str::SplitAsciiWhitespace;
 use std::sync::Arc;
 use std::time::Duration;
 use uringmq_proto::codes::request;
@@ -25,6 +27,8 @@ const GONE: &str = "the message has expired";
 
 /// In a handle's text, stands for a commit log offset that is not known.
 const NO_LOG_OFFSET: i64 = -1;
+/// In a handle's text, follows the attempt if [`Pushed::is_followed`].
+const FOLLOWED: &str = "f";
 /// The delay level with which `CONSUMER_SEND_MSG_BACK` stores a dead letter instead of a retry.
 const DEAD_LETTER_LEVEL: i32 = -1;
 
@@ -46,12 +50,21 @@ pub(crate) struct Subject {
 pub(crate) struct Handle {
     pub subject: Arc<Subject>,
     pub lite_topic: Option<String>,
-    /// The broker's POP receipt (`extraInfo`), followed by a space and the message's commit log offset.
+    /// The broker's POP receipt (`extraInfo`), followed by a space and the message's commit log offset. A push
+    /// consumer's has a further field, [`Pushed`].
     pub text: String,
     /// The pop time of the original handle, which the client still holds. Set only after a renewal.
     pub first_pop_ms: Option<i64>,
-    /// Whether a push consumer holds the message, and its next failure makes it a dead letter.
-    pub is_last_attempt: bool,
+}
+
+/// What the retry policy needs to know of a delivery to a push consumer. It travels in the handle, so that it also
+/// reaches another gateway, or this one after a kill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pushed {
+    /// The delivery attempt, which counts from 1.
+    pub attempt: i32,
+    /// Whether the message is ordered, and not the last of its response.
+    pub is_followed: bool,
 }
 
 /// Whether a delivery counts against the group's retry limit if the message comes again.
@@ -70,7 +83,24 @@ pub(crate) fn text_of(receipt: &Receipt<'_>, log_offset: i64) -> String {
 
 impl Handle {
     pub(crate) fn new(subject: Arc<Subject>, lite_topic: Option<&str>, text: String) -> Self {
-        Handle { subject, lite_topic: lite_topic.map(str::to_owned), text, first_pop_ms: None, is_last_attempt: false }
+        Handle { subject, lite_topic: lite_topic.map(str::to_owned), text, first_pop_ms: None }
+    }
+
+    pub(crate) fn mark_pushed(&mut self, pushed: Pushed) {
+        let followed = if pushed.is_followed { FOLLOWED } else { "" };
+        let _ = write!(self.text, " {}{followed}", pushed.attempt); // Writing to a `String` cannot fail.
+    }
+
+    /// Returns `None` unless this is the handle with which a push consumer got its message.
+    pub(crate) fn pushed(&self) -> Option<Pushed> {
+        let field = self.added_fields(&self.receipt().ok()?).nth(1)?;
+        let attempt = field.trim_end_matches(FOLLOWED).parse().ok()?;
+        Some(Pushed { attempt, is_followed: field.ends_with(FOLLOWED) })
+    }
+
+    /// The name of the broker group that has the message.
+    pub(crate) fn broker(&self) -> Outcome<&str> {
+        self.receipt().map(|receipt| receipt.broker_name)
     }
 
     fn receipt(&self) -> Outcome<Receipt<'_>> {
@@ -91,8 +121,13 @@ impl Handle {
         Ok((receipt, stored_in))
     }
 
+    /// The fields that follow the broker's receipt.
+    fn added_fields(&self, receipt: &Receipt<'_>) -> SplitAsciiWhitespace<'_> {
+        self.text.strip_prefix(&receipt.text()).unwrap_or_default().split_ascii_whitespace()
+    }
+
     fn log_offset(&self, receipt: &Receipt<'_>) -> Option<i64> {
-        self.text.strip_prefix(&receipt.text())?.trim().parse().ok()
+        self.added_fields(receipt).next()?.parse().ok()
     }
 
     async fn ask(&self, client: &Client, broker: &str, code: i32, ext: &[(&str, Value<'_>)]) -> Outcome<Frame> {
@@ -131,8 +166,6 @@ impl Handle {
     /// as another attempt.
     pub(crate) async fn change(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
         let attempt = if suspend { Attempt::Uncounted } else { Attempt::Counted };
-        // A push consumer reports a failure by setting the pause before the retry. No retry follows the last attempt.
-        let invisible_ms = if self.is_last_attempt && !suspend { 0 } else { invisible_ms };
         self.replace(client, invisible_ms, attempt, None).await
     }
 
@@ -199,6 +232,7 @@ impl Handle {
         };
         let mut ext = header.ext();
         ext.extend(failures.map(|count| ("failures", i64::from(count).into())));
+        ext.extend(self.lite_topic.as_deref().map(|lite| ("liteTopic", lite.into())));
         let stored = self.ask(client, receipt.broker_name, request::CONSUMER_SEND_MSG_BACK, &ext).await;
         stored.map(drop).or_else(|fault| if fault.message.ends_with(GONE) { Ok(()) } else { Err(fault) })?;
         match self.acknowledge_alone(client, IfExpired::Accept).await {
