@@ -185,7 +185,7 @@ store_files! {
     TIMER_STOPS => "config/timerStops.json", PrivateTable, Follows::Nothing, Backup::No;
     /// Popped messages in flight
     POP_LEASES => "config/popLeases.json", PrivateTable, Follows::Nothing, Backup::No;
-    /// The messages that gRPC push consumers held at a clean stop
+    /// The messages that gRPC push consumers held at a clean stop, and the subscriptions of lite consumers
     GRPC_HOLDERS => "config/grpcHolders.json", Plain, Follows::Nothing, Backup::No;
 
     // Replication

@@ -473,6 +473,7 @@ export const FINDINGS = {
   "using its backup and the retained state log": "改用其备份和保留的状态日志",
   "using the tables as they are": "按现状使用元数据表",
   "{}; {}; no replica can confirm them, so check them": "{}；{}；没有副本能确认，请自行检查",
+  "{}; kept messages stay for {} hours, or until a restart": "{}；保留的消息在 {} 小时内或重启之前不会释放",
   "this broker keeps pausing; check its CPU limit and its host": "此 Broker 反复停顿；请检查其 CPU 限额和所在主机",
   "both copies of accessControl.json are lost or damaged, so clients are refused; start another replica, or restore config/accessControl.json; to begin with initAuthenticationUser, delete accessControl.* in the store and in its config/":
     "accessControl.json 的两份拷贝都已丢失或损坏，客户端将被拒绝；请启动其他副本，或恢复 config/accessControl.json；如需从 initAuthenticationUser 重新开始，请删除存储目录及其 config/ 中的 accessControl.*",

@@ -226,6 +226,8 @@ export const REMARKS = {
     "{} 仍以 {} 的身份签名；请先用新的 security.conf 重启它",
   "timer and delayed messages that came due while the topic was deleted arrive within an hour, in any order; the messages of lite topics come back only in their parent topic":
     "主题被删除期间到期的定时和延迟消息将在一小时内到达，顺序不定；轻量主题的消息只会恢复到其父主题中",
+  "on {}, these queue offsets are not back, because only kept files had them: {}. If the tier has backed those up, uringmq store restore --at recovers them, with a time before the deletion":
+    "在 {} 上，以下队列位点未恢复，因为它们只存在于保留文件中：{}。如果分层存储已备份这些文件，可用 uringmq store restore --at 指定删除之前的时间来找回",
   "timers and delayed messages that still wait were left out: {}; uringmq admin export --waiting includes them":
     "未导出仍在等待的定时和延迟消息：{} 条；uringmq admin export --waiting 会包含它们",
   "waiting messages were left out, and could not be counted: {}": "未导出等待中的消息，且无法统计其数量：{}",
