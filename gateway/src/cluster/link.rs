@@ -12,15 +12,17 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use uringmq_net::client::{self, Calls, Decoded, Framing};
 use uringmq_net::tokio::Stream;
-use uringmq_proto::codes::response;
+use uringmq_proto::codes::{self, response};
 use uringmq_proto::command::{self, Command, Response, Value};
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_security::signature::Credentials;
 
+/// How long pops are awaited after `END_POPS`. A broker without that request does not end a pop early.
+pub(crate) const END_POPS_MAX: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 8192;
 const RESERVE_BYTES_MAX: usize = 128 * 1024;
 const BUDGET_POLL: Duration = Duration::from_millis(5);
@@ -112,6 +114,7 @@ pub(crate) struct Link {
     /// Notified when `State::first_deadline` becomes earlier.
     has_deadline: Notify,
     closed: Notify,
+    is_closing: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -126,18 +129,41 @@ struct State {
     first_deadline: Option<Instant>,
     /// When the first request timed out since the server last sent anything.
     overdue_since: Option<Instant>,
+    has_popped: bool,
     /// Why the link was closed, or `None` while it is open.
     end: Option<Fault>,
 }
 
 impl Link {
     pub(crate) fn new(address: &str, budgets: Arc<Budgets>) -> Arc<Self> {
-        let (has_output, has_deadline, closed) = Default::default();
-        Arc::new(Link { address: address.into(), budgets, state: Mutex::default(), has_output, has_deadline, closed })
+        let (has_output, has_deadline, closed, is_closing) = Default::default();
+        Arc::new(Link {
+            address: address.into(),
+            budgets,
+            state: Mutex::default(),
+            has_output,
+            has_deadline,
+            closed,
+            is_closing,
+        })
     }
 
     pub(crate) fn is_open(&self) -> bool {
         lock(&self.state).end.is_none()
+    }
+
+    /// Call before the link is closed for its broker's silence. A broker that only changes its role may be passing a pop
+    /// on just now, and a response that is cut off hides its messages.
+    pub(super) async fn let_pops_end(&self) {
+        if lock(&self.state).has_popped {
+            self.is_closing.send_replace(true);
+            sleep(END_POPS_MAX).await;
+        }
+    }
+
+    /// Returns when the link's pops must be ended, because it closes after [`END_POPS_MAX`].
+    pub(crate) async fn closing(&self) {
+        let _ = self.is_closing.subscribe().wait_for(|is_closing| *is_closing).await; // The link has the sender.
     }
 
     /// Closes the link and fails all pending requests.
@@ -172,6 +198,7 @@ impl Link {
         if let Some(end) = &state.end {
             return Err(Fault { is_unsent: true, ..end.clone() });
         }
+        state.has_popped |= matches!(request.code, codes::request::POP_MESSAGE | codes::request::POP_LITE_MESSAGE);
         let deadline = Instant::now() + request.timeout;
         let opaque = state.calls.start((sender, deadline));
         if state.first_deadline.is_none_or(|first| deadline < first) {

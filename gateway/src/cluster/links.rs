@@ -137,25 +137,29 @@ fn announce(link: &Arc<Link>, client: SocketAddr, settings: &Settings) {
     });
 }
 
-async fn run(
-    link: Arc<Link>,
-    settings: Arc<Settings>,
-    mut lost: LostBrokers,
-    party: Party,
-    listener: Option<Listener>,
-) {
+/// Returns once the broker at `address` counts as lost.
+async fn await_loss(mut lost: LostBrokers, address: &str) {
+    if lost.wait_for(|all| all.iter().any(|listed| listed == address)).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+async fn run(link: Arc<Link>, settings: Arc<Settings>, lost: LostBrokers, party: Party, listener: Option<Listener>) {
     const LOST: &str = "it does not respond, and is not the master";
-    let is_listed = |lost: &Vec<String>| lost.iter().any(|address| **address == *link.address);
     let connecting = Box::pin(timeout(CONNECT_MAX, connect(&link.address, &settings, party)));
     let connected = tokio::select! {
         biased;
-        Ok(_) = lost.wait_for(is_listed) => Err(io::Error::other(LOST)),
+        () = await_loss(lost.clone(), &link.address) => Err(io::Error::other(LOST)),
         connected = connecting => connected.unwrap_or_else(|late| Err(late.into())),
+    };
+    let given_up = async {
+        await_loss(lost, &link.address).await;
+        link.let_pops_end().await;
     };
     match connected {
         Ok((socket, _permit)) => tokio::select! {
             () = link.run(socket, listener, !settings.is_local(&link.address)) => {}
-            Ok(_) = lost.wait_for(is_listed) => link.close(Fault::internal(format!("gave up on {}: {LOST}", link.address))),
+            () = given_up => link.close(Fault::internal(format!("gave up on {}: {LOST}", link.address))),
         },
         Err(error) => {
             let why = Fault::internal(format!("cannot connect to {}: {error}", link.address));

@@ -2,16 +2,13 @@
 //! transit would stay invisible.
 use super::Client;
 use crate::base::fault::Outcome;
-use crate::cluster::link::{Frame, Request};
+use crate::cluster::link::{END_POPS_MAX, Frame, Request};
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use uringmq_proto::codes::request;
-
-/// How long the end of a client's receives is awaited. A broker without `END_POPS` does not end a pop early.
-const END_MAX: Duration = Duration::from_secs(1);
 
 /// Whether the client's receives must end. Each receive in progress subscribes to it.
 #[derive(Default)]
@@ -21,7 +18,7 @@ impl Receives {
     /// Ends the receives in progress, and waits until their messages are sent or released. No other can begin.
     pub(crate) async fn end(&self) {
         self.0.send_replace(true);
-        let _ = timeout(END_MAX, self.0.closed()).await; // On timeout, messages return after their invisible time.
+        let _ = timeout(END_POPS_MAX, self.0.closed()).await; // On timeout, messages return after their invisible time.
     }
 }
 
@@ -50,7 +47,8 @@ impl Receive {
         }
     }
 
-    /// Sends a pop and awaits its response. Asks the broker to respond early if the receive must end.
+    /// Sends a pop and awaits its response. Asks the broker to respond early if the receive must end, or if the
+    /// link is about to close because the broker counts as lost.
     pub(crate) async fn pop(
         &mut self,
         client: &Client,
@@ -58,14 +56,16 @@ impl Receive {
         group: &str,
         pop: Request<'_>,
     ) -> Outcome<Frame> {
+        let link = client.links.to(address);
         let mut response = pin!(client.ask(address, pop));
         tokio::select! {
             biased;
             frame = &mut response => return frame,
             _ = self.0.changed() => {}
+            () = link.closing() => {}
         }
         // `ask` queues the request immediately, and only the pop's response matters.
-        drop(client.ask(address, Request::new(request::END_POPS, &[("consumerGroup", group.into())], END_MAX)));
+        drop(client.ask(address, Request::new(request::END_POPS, &[("consumerGroup", group.into())], END_POPS_MAX)));
         response.await
     }
 }
