@@ -5,13 +5,15 @@
 use super::holders;
 use crate::delivery::owed::{self, Holder};
 use crate::handlers::Services;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uringmq_broker_rules::config::CleanForcibly;
 use uringmq_broker_rules::disk_outlook::{Forecast, Limits, Trend, Window};
 use uringmq_broker_rules::findings::Level;
 use uringmq_broker_shard::Shard;
+use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_broker_shard::periodic::Task;
 use uringmq_monitor::metrics::{Metrics, names as m};
@@ -106,7 +108,7 @@ async fn check(services: &'static Services, trends: &mut Trends) -> Result<(), S
         return Ok(());
     }
     let mut volumes = vec![(log, freeable_bytes, &mut trends.log)];
-    if !shard.io.same_mount(&config.store_root, dirs.first()).await
+    if are_on_two_devices([&config.store_root, dirs.first()]).await
         && let Ok(space) = shard.io.space(&config.store_root).await
     {
         volumes.push((Volume::of(shard, [space]), 0, &mut trends.root));
@@ -129,6 +131,13 @@ async fn check(services: &'static Services, trends: &mut Trends) -> Result<(), S
     holders.truncate(HOLDERS_MAX);
     services.admin.set_outlook(Outlook { forecast, holders });
     Ok(())
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs off the shard")]
+async fn are_on_two_devices(dirs: [&Path; 2]) -> bool {
+    let dirs = dirs.map(Path::to_owned);
+    let [one, other] = run_off_shard(usize::MAX, move || dirs.map(|dir| Some(dir.metadata().ok()?.dev()))).await;
+    one != other
 }
 
 /// The space of the segments in `dirs` that holds nothing which must stay. That includes the unwritten ones, because
