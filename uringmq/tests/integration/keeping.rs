@@ -69,6 +69,18 @@ fn the_backlog_of_a_group_that_is_away_for_four_days_stays_and_consumed_messages
 }
 
 #[test]
+fn a_recreated_topic_is_owed_to_a_former_consumer_that_runs_without_it() {
+    let (_server, _clock, mut client) = start("recreated", "");
+    consume_to(&mut client, "g", "T", 0);
+    client.delete_topic("T");
+    client.subscribe("g", "Filler");
+    client.create_topic("T", 1);
+    send_numbered(&mut client, "T", 0..3, 10);
+    expire(&mut client);
+    assert_has(&mut client, "T", 0..3);
+}
+
+#[test]
 fn a_written_retention_deletes_a_backlog_but_no_reserve() {
     let (_server, clock, mut client) = start("written", "fileReservedTime=72");
     client.create_topic_with("Year", "1", "+reserve.time=365d");

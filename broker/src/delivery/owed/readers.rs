@@ -38,8 +38,10 @@ impl Readers {
         for (index, group) in groups.by_name.values().enumerate() {
             yield_periodically(index, STATISTICS_ROWS).await;
             let retry_topic = names::retry_topic(&group.name);
-            let awaited = generations.formerly_consumed_by(&group.name).map(|topic| &**topic).chain([&*retry_topic]);
-            for topic in awaited.filter_map(|name| shard.topic(name)).filter(|topic| !has_left(group, &topic.name)) {
+            let retried = Some(&*retry_topic).filter(|name| !has_left(group, name));
+            // These count whatever the group subscribes to just now, for as long as their deletion is remembered.
+            let recreated = generations.formerly_consumed_by(&group.name).map(|topic| &**topic);
+            for topic in recreated.chain(retried).filter_map(|name| shard.topic(name)) {
                 readers.by_topic.entry(topic.id).or_default().insert(group.name.clone());
             }
             if let Some(parent) = attributes::lite_parent(&group.config.attributes) {
