@@ -29,6 +29,9 @@ fn a_topic_that_is_kept_for_a_year_replays_whole_from_a_replaced_node_after_a_fl
     for turn in 0..20 {
         send_numbered(&mut client, "Year", 5 * turn..5 * (turn + 1), MESSAGE_BYTES);
         (0..8).for_each(|_| drop(client.sent("Flood", 0, "", &vec![7; LOG_BYTES as usize / 8])));
+        // On a slow disk, expiry would otherwise fall further behind than one wait allows.
+        let end = client.log_range().end;
+        await_deletion(&mut client, end.saturating_sub(4 * LOG_BYTES));
     }
     let end = client.log_range().end;
     await_deletion(&mut client, end - LOG_BYTES);

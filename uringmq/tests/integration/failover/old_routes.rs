@@ -170,13 +170,16 @@ fn elections_keep_connections_order_and_registrations() {
     consumer.subscribe(READERS.group, TOPIC);
     let mut name_server = group.servers[NAME_SERVER].client();
     assert_unnoticed(&mut group, &[0, 1, 2], [1, 2, 0, 1], |group, next| {
-        group.elect(next);
+        // The controller refuses until the replica has caught up with the previous change.
+        let id = group.id_of(next);
+        let begun = until("the election", || Some(Instant::now()).filter(|_| group.designate(id).code == SUCCESS));
         wait_for("a full SyncStateSet", || {
             let route =
                 name_server.ok(GET_ROUTEINFO_BY_TOPIC, &[("topic", TOPIC), ("acceptStandardJsonOnly", "true")], b"");
             assert!(String::from_utf8_lossy(&route.body).contains("\"0\":"), "the route has no master");
             group.set().len() == 3
         });
+        begun
     });
     consumer.ok(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", READERS.group)], b"");
     assert_eq!(consumer.pull(&Pull::at(TOPIC, 0, 0).of("")).code, SUCCESS);
@@ -214,8 +217,10 @@ fn a_promoted_slave_refuses_the_waiting_send_of_a_tls_client() {
 fn a_stopping_master_hands_over_and_a_stopping_slave_leaves_the_set() {
     let mut group = start("roles-stops", 3, "checkSyncStateSetPeriod=600000");
     assert_unnoticed(&mut group, &[2], [(1, vec![1, 3]), (0, vec![3])], |group, (index, remaining)| {
+        let begun = Instant::now();
         assert!(group.brokers[index].stop().success());
         group.in_sync(&remaining);
+        begun
     });
     group.brokers[0].await_log("resigned as master");
 }

@@ -109,12 +109,12 @@ fn assert_caused_by_host(failed: &Outcome, starts: &[Instant], ticks: &[Instant]
 }
 
 /// Calls `change` for each of `steps`, while each of `brokers` has a producer. Every message must be stored once, and
-/// in order.
+/// in order. `change` returns the time at which the change began.
 pub(crate) fn assert_unnoticed<T>(
     group: &mut Group,
     brokers: &[usize],
     steps: impl IntoIterator<Item = T>,
-    mut change: impl FnMut(&mut Group, T),
+    mut change: impl FnMut(&mut Group, T) -> Instant,
 ) {
     let is_over = &AtomicBool::new(false);
     let acknowledged = Vec::from_iter(brokers.iter().map(|_| AtomicUsize::new(0)));
@@ -130,8 +130,7 @@ pub(crate) fn assert_unnoticed<T>(
         let changed = catch_unwind(AssertUnwindSafe(|| {
             await_service(&acknowledged);
             for step in steps {
-                starts.push(Instant::now());
-                change(group, step);
+                starts.push(change(group, step));
                 await_service(&acknowledged);
             }
         }));
