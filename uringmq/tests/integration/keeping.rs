@@ -165,6 +165,18 @@ fn an_acknowledged_message_is_not_kept_for_an_ordered_group_that_stopped_at_a_dr
 }
 
 #[test]
+fn an_ordered_group_does_not_get_again_what_it_acknowledged_after_a_dropped_message() {
+    let (_server, _clock, mut client) = start("acked-after-dropped", "");
+    send_numbered(&mut client, "T", 0..3, 0);
+    let ordered = |attempt| Pop { attempt, count: 2, invisible_ms: 600_000, ..Pop::of("T", "g") };
+    let popped = client.pop_all(&ordered("a"), 2);
+    client.acked("g", &popped[1]);
+    let after_first = (client.pull_all("T", 0, 0, 3)[0].phy_offset + 1).to_string();
+    crate::limits::topics::purge(&mut client, "T", &[("logOffset", &after_first)]);
+    assert_eq!(client.pop(&ordered("b")).bodies(), ["2"]);
+}
+
+#[test]
 fn a_light_queue_keeps_its_backlog_under_its_own_offsets() {
     let (mut server, _clock, mut client) = start("light", "enableLmq=true\nenableMultiDispatch=true");
     client.sent("T", 0, "", b"in no light queue");

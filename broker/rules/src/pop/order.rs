@@ -142,15 +142,18 @@ impl Orders {
     }
 
     /// Counts the batch's messages below `floor` as acknowledged, because they were dropped and must block nothing.
-    pub fn drop_before(&self, key: QueueKey, group: &Arc<str>, floor: i64) {
+    /// If that changes any, returns the offset to which the group's must advance, as after an acknowledgement.
+    pub fn drop_before(&self, key: QueueKey, group: &Arc<str>, floor: i64) -> Option<i64> {
         let mut batches = self.batches.borrow_mut();
-        let Some(last) = batches.get_mut(&(key, group.clone())) else { return };
+        let last = batches.get_mut(&(key, group.clone()))?;
         let offsets = last.offsets.iter().take(OFFSETS_MAX).enumerate();
         let acked = offsets.filter(|(_, offset)| **offset < floor).fold(last.acked, |bits, (at, _)| bits | (1 << at));
-        if acked != last.acked {
-            last.acked = acked;
-            self.changed(key, group);
+        if acked == last.acked {
+            return None;
         }
+        last.acked = acked;
+        self.changed(key, group);
+        Some(last.next())
     }
 
     /// Sets the time at which one message becomes visible again. Returns false unless `pop_ms` and `offset` match the

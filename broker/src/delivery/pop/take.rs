@@ -8,7 +8,7 @@ mod start;
 
 use crate::control::persist;
 use crate::delivery::pop::busy::Busy;
-use crate::delivery::pop::{Pop, position, retry};
+use crate::delivery::pop::{Pop, dropped, position, retry};
 use claim::Popped;
 pub(crate) use claim::{Claim, Confirmed, confirm_locks};
 use start::pop_offset;
@@ -302,8 +302,10 @@ async fn take_one(
         }
         shard.offsets.record_pull(key, group, None, (attempt.popped_ms, attempt.origin.conn.serial));
     }
-    if attempt.mode == Mode::Ordered {
-        pop.orders.drop_before(key, group, super::floor(pop, key));
+    if attempt.mode == Mode::Ordered
+        && let Some(next) = dropped::pass_ordered(pop, key, group, super::floor(pop, key))
+    {
+        offset = offset.max(next);
     }
     match attempt.mode {
         Mode::Ordered if order_blocked_to_ms(pop, attempt, key).is_some() => return Ok(0),

@@ -157,9 +157,9 @@ fn dropped_messages_block_nothing() {
     let orders = Orders::default();
     give(&orders, "a", 100, &[0, 1, 2]);
     orders.ack(KEY, &group(), 2, 100);
-    orders.drop_before(KEY, &group(), 1);
+    assert_eq!([1, 1].map(|floor| orders.drop_before(KEY, &group(), floor)), [Some(1), None]);
     assert_eq!((orders.unacked(KEY, &group()), orders.acked_ahead(KEY, &group())), (vec![1], vec![2]));
     assert_eq!(orders.blocked_to_ms(KEY, &group(), None, 101), Some(110));
-    orders.drop_before(KEY, &group(), 2);
+    assert_eq!(orders.drop_before(KEY, &group(), 2), Some(3), "the acknowledged one is passed too");
     assert_eq!(orders.blocked_to_ms(KEY, &group(), None, 101), None);
 }
