@@ -98,6 +98,7 @@ def test_a_topic_has_fields_for_its_attributes_and_counts_dropped_resends(page):
     assert attributes == {"message.type": "FIFO", "dedup.window": "600", "dedup.by": "KEY", "max.bytes": "10GiB", "lite.topic.expiration": "120"}
     pictures(page, "deduplicated")
 
+    press(page, "English")
     press(page, "Edit")
     dialog(page).get_by_label("Size limit").fill("10")
     press(dialog(page), "Save")

@@ -172,7 +172,10 @@ fn elections_keep_connections_order_and_registrations() {
     assert_unnoticed(&mut group, &[0, 1, 2], [1, 2, 0, 1], |group, next| {
         // The controller refuses until the replica has caught up with the previous change.
         let id = group.id_of(next);
-        let begun = until("the election", || Some(Instant::now()).filter(|_| group.designate(id).code == SUCCESS));
+        let begun = until("the election", || {
+            let asked = Instant::now();
+            (group.designate(id).code == SUCCESS).then_some(asked)
+        });
         wait_for("a full SyncStateSet", || {
             let route =
                 name_server.ok(GET_ROUTEINFO_BY_TOPIC, &[("topic", TOPIC), ("acceptStandardJsonOnly", "true")], b"");
