@@ -30,8 +30,10 @@ fn other_files_that_fill_the_disk_cause_refusals_and_no_loss() {
     client.sent("Other", 0, "", b"goes on");
     disk.fill_to(92);
     assert!(refusal(&mut client, "Other").contains("the disk is nearly full"));
-    assert_eq!(client.bounds("T", 0).0, 0);
-    assert_numbered(&client.pull_all("T", 0, 0, 50), 0..50);
+    // The sends before the first refusal follow the numbered ones.
+    let (first, end) = client.bounds("T", 0);
+    assert_eq!(first, 0);
+    assert_numbered(&client.pull_all("T", 0, 0, end as usize)[..50], 0..50);
     disk.fill_to(50);
     wait_for("sends", || client.send("T", 0, "", b"again").code == SUCCESS);
     drop(server);
