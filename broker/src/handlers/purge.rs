@@ -43,8 +43,10 @@ pub(crate) async fn purge_topic(services: &Services, req: &Request<'_>) -> Resul
         return Ok(Response::ok().with("messages", limits.count_removed_by(&topic, &changed).await?));
     }
     let mut cut = shard.marks.readable().0.min(h.log_offset.map_or(u64::MAX, |offset| offset as u64));
-    if let Some(before_ms) = h.before_ms.filter(|before_ms| *before_ms <= shard.now_ms()) {
-        cut = cut.min(search::cut_for_time(shard, topic.id, shard.clock.steady_of_date(before_ms)).await?);
+    // After the clock was set back, a date that looks like the future can be in the past.
+    let before_steady_ms = h.before_ms.map(|date_ms| shard.clock.steady_of_date(date_ms));
+    if let Some(before_ms) = before_steady_ms.filter(|before_ms| *before_ms <= shard.steady_ms()) {
+        cut = cut.min(search::cut_for_time(shard, topic.id, before_ms).await?);
     }
     let retries = pop::dropped::count::count(services.pop, services.delay, services.timers, &topic, cut).await?;
     let respond = |messages: u64| {

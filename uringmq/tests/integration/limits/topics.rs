@@ -147,6 +147,18 @@ fn retries_go_with_their_message_but_dead_letters_and_timers_stay() {
 }
 
 #[test]
+fn a_purge_by_time_keeps_later_messages_after_the_clock_was_set_back() {
+    let (server, clock) = clock::start("purge-set-back", SETTINGS);
+    let mut client = server.client_with_topic("T", 1);
+    let old = put(&mut client, "T", 0, "old");
+    clock.elapse(60).unwrap();
+    put(&mut client, "T", 0, "new");
+    clock.set(-3600).unwrap();
+    purge(&mut client, "T", &[("before", &(old.store_timestamp_ms + 30_000).to_string())]);
+    assert_eq!(readable(&mut client, "T", 0), ["new"]);
+}
+
+#[test]
 fn a_dropped_message_no_longer_blocks_its_ordered_queue() {
     let (server, mut client) = Server::start("purge-ordered", SETTINGS).with_topic("T", 1);
     let ordered = |attempt| Pop { attempt, count: 1, invisible_ms: 600_000, ..Pop::of("T", "g") };
