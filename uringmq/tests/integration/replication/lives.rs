@@ -56,7 +56,8 @@ fn lite_topics_end_at_a_slave_that_never_saw_their_parent_in_a_table() {
     let mut slave = pair.slave.client();
     let mut count = |queue| slave.pull(&Pull::at(queue, 0, 0).now()).messages.len();
     wait_for("the other one", || count("%LMQ%$kept$a") == 1);
-    assert_eq!(count("%LMQ%$gone$a"), 0);
+    // The slave saves the deletion before it empties the queue.
+    wait_for("the end of the orphan", || count("%LMQ%$gone$a") == 0);
 }
 
 /// The topic's configuration is the same before and after, so the slave cannot detect the recreation by comparing it.
