@@ -152,7 +152,7 @@ mod tests {
             };
             let given_up = GivenUp::of(&request);
             let may_retry = given_up.may_be_early(Pushed { attempt: delivery_attempt, is_followed });
-            let found_ms = given_up.pause_ms(&group(2, true)).filter(|_| may_retry);
+            let found_ms = if may_retry { given_up.pause_ms(&group(2, true)) } else { None };
             assert_eq!(found_ms, expected_ms, "{request:?}");
         }
     }

@@ -68,7 +68,7 @@ async fn change(call: &Call, request: &ChangeInvisibleDurationRequest) -> Outcom
     let client = call.client()?;
     let asked_ms = check::invisible_ms(&request.invisible_duration, 0);
     // A suspension is no failure, and its time is the application's.
-    let failed = handle.pushed().filter(|_| !request.suspend());
+    let failed = if request.suspend() { None } else { handle.pushed() };
     let invisible_ms = match failed {
         Some(pushed) => {
             let (_, group) = Box::pin(group_of(call, &handle)).await?;

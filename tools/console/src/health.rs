@@ -38,7 +38,9 @@ fn verdict(fault: Option<String>) -> Reply {
 pub(crate) async fn alive(port: &Port) -> Reply {
     let mut fault = None;
     for server in port.settings.servers.iter().filter(|server| server.has_started()) {
-        let silence = query_status(server, false).await.err().filter(|_| server.has_started());
+        let status = query_status(server, false).await;
+        // A broker that has begun to restart during the query is not silent.
+        let silence = if server.has_started() { status.err() } else { None };
         fault = fault.or(silence).or(server.halted().map(str::to_owned));
     }
     verdict(fault)
