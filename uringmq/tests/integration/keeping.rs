@@ -56,8 +56,10 @@ fn the_backlog_of_a_group_that_is_away_for_four_days_stays_and_consumed_messages
 
     consume_to(&mut client, "away", "T", 50);
     await_first(&mut client, "T", 50);
-    let sizes = files_in(&server.store().join("compacted/T/0")).into_iter().map(|file| file.metadata().unwrap().len());
-    assert!(sizes.sum::<u64>() < 100);
+    wait_for("the removal of their files", || {
+        let files = files_in(&server.store().join("compacted/T/0"));
+        files.iter().flat_map(|file| file.metadata()).map(|about| about.len()).sum::<u64>() < 100
+    });
     expire(&mut client);
     assert_has(&mut client, "T", 50..52);
     client.delete_group("away");
