@@ -1,8 +1,8 @@
 //! Estimates when a disk will be full. It follows only the bytes that a short disk cannot free, so a log whose messages
 //! are all consumed in time gives no warning, however fast it grows.
 use std::collections::VecDeque;
+use uringmq_base::units::HOUR_MS;
 
-const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 /// The last hour's rate is known once the samples span this long. The last day's needs a whole day, because a backlog
 /// that grows by day may drain at night.

@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::error;
+use uringmq_base::units::HOUR_MS;
 use uringmq_broker_rules::findings::{self, Level};
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::types::{PhyOffset, QueueOffset};
@@ -37,7 +38,7 @@ pub const PAUSE_HOURS: i64 = 72;
 /// Releases nothing for [`PAUSE_HOURS`]. A table that was lost or edited may lack the group or the `reserve.time` that
 /// claims a message.
 pub async fn pause_releases(shard: &Rc<Shard>) {
-    let until_ms = shard.steady_ms() + PAUSE_HOURS * 3_600_000;
+    let until_ms = shard.steady_ms() + PAUSE_HOURS * HOUR_MS;
     shard.run_on_all(move |each| async move { each.queues.releases_paused_until_ms.set(until_ms) }).await;
 }
 

@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::info;
+use uringmq_base::units::HOUR_MS;
 use uringmq_base::wake::Event;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::generations::Generations;
@@ -31,7 +32,6 @@ use uringmq_proto::types::TopicId;
 use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 
-const HOUR_MS: i64 = 3_600_000;
 /// How often, at most, a limit moves a topic's groups past their dropped retries. Finding those groups reads all
 /// consumer offsets, and a group that runs skips such retries by itself.
 const RETRIES_PERIOD: Duration = Duration::from_secs(300);

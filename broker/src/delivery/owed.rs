@@ -12,6 +12,7 @@ use hashbrown::HashMap;
 use readers::Readers;
 use std::cmp::Reverse;
 use std::sync::Arc;
+use uringmq_base::units::HOUR_MS;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 pub(crate) use uringmq_broker_rules::retention::Reason;
@@ -25,7 +26,6 @@ use uringmq_proto::names;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_store::StoreError;
 
-const HOUR_MS: i64 = 3_600_000;
 const NOTHING: u64 = u64::MAX;
 
 pub(crate) struct Survey {

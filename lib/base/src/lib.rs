@@ -7,4 +7,5 @@ pub mod memory;
 pub mod private;
 pub mod store_reads;
 pub mod text_file;
+pub mod units;
 pub mod wake;

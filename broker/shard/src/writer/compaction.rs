@@ -7,6 +7,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{error, info, warn};
+use uringmq_base::units::HOUR_MS;
 use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{QueueKey, QueueOffset};
 use uringmq_runtime::yield_if_needed;
@@ -116,7 +117,7 @@ pub async fn compact(shard: Rc<Shard>) {
             {
                 let (topic, id) = (&queue.topic.name, queue.key.queue);
                 let hours = i64::from(shard.config().file_reserved.hours()) + TOMBSTONE_HOURS;
-                let tombstone_ms = shard.clock.with_downtime(hours * 3_600_000);
+                let tombstone_ms = shard.clock.with_downtime(hours * HOUR_MS);
                 match compacted.compact(shard.clock.cutoff_ms(tombstone_ms)).await {
                     Ok(removed_bytes) => info!(%topic, queue = id, removed_bytes, "compacted a queue"),
                     Err(_) if compacted.is_destroyed() => break,

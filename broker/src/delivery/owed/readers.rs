@@ -3,10 +3,10 @@
 //! A group reads a topic if it has an offset in any of its queues, because it may get the others at any time. It also
 //! reads its own retry topic, a recreated topic that it consumed before, and all lite topics of the parent that it is bound
 //! to, because its subscriptions are unknown while it is away.
-use super::HOUR_MS;
 use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_base::units::HOUR_MS;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 use uringmq_broker_rules::retention::has_left;

@@ -4,7 +4,7 @@
 //! Each check first predicts which segments will go in that time (`forecast.rs`). Each shard then compares those with
 //! the groups' offsets in its queues, and does the same for its kept files. The result is logged, and kept for the metrics and `doctor`.
 use super::backlog::topic_at_risk;
-use super::forecast::{Cause, HOUR_MS, Removal, RetentionForecast};
+use super::forecast::{Cause, Removal, RetentionForecast};
 use crate::handlers::Services;
 use chrono::{Local, TimeZone, Timelike};
 use hashbrown::HashMap;
@@ -14,6 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
+use uringmq_base::units::HOUR_MS;
 use uringmq_broker_rules::config::CleanForcibly;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_shard::Shard;

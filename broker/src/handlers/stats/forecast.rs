@@ -1,11 +1,10 @@
 //! Predicts when retention will remove each closed segment: by age, by `commitLogBytesMax`, or by disk usage at the
 //! last hour's growth. Each `by_x` returns the ms until rule x removes the segment that begins at the log offset
 //! `start`, or `None` if that rule never will.
+use uringmq_base::units::HOUR_MS;
 use uringmq_proto::types::PhyOffset;
 use uringmq_store::commit_log::retention::Policy;
 use uringmq_store::io::Space;
-
-pub(super) const HOUR_MS: i64 = 3_600_000;
 
 /// The rule that will remove a segment first. A later variant is more pressing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,8 +2,8 @@
 //! which a dropped object stays in the bucket. Its *elapsed time* adds up the steady time for which masters have run,
 //! so no wall clock can make it advance. `write/garbage.rs` advances it with each commit.
 use serde::{Deserialize, Serialize};
+use uringmq_base::units::HOUR_MS;
 
-pub(crate) const HOUR_MS: i64 = 3_600_000;
 /// An idle master commits at least this often, so that a restart loses little elapsed time.
 pub(crate) const STAMP_EVERY_MS: i64 = 10 * 60_000;
 /// The wall clock has jumped if it gains this much on the elapsed time between two commits.

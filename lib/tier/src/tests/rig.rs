@@ -12,11 +12,11 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
+pub(crate) use uringmq_base::units::HOUR_MS;
 use uringmq_config::tier_url::Location;
 use uringmq_proto::body::tier::TierStatus;
 use uringmq_proto::record::{self, Found, NewRecord};
 
-pub(crate) const HOUR_MS: i64 = 3_600_000;
 pub(crate) const START_MS: i64 = 1_800_000_000_000;
 const SEGMENT_BYTES: u64 = 4 << 20;
 

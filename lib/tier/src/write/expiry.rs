@@ -14,7 +14,7 @@ use crate::manifest::change::{Change, Expiry};
 use crate::manifest::rewriting::{Replacement, Rewrite};
 use crate::manifest::salvage::unless_lost;
 use crate::manifest::state::{Span, State};
-use crate::manifest::timeline::{HOUR_MS, Timeline};
+use crate::manifest::timeline::Timeline;
 use crate::read::seek::{first_span, row_in};
 use crate::write::summarize::SPAN_MS_MAX;
 use hashbrown::HashMap;
@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 use tracing::warn;
+use uringmq_base::units::HOUR_MS;
 
 /// The most summaries that one call of [`SpanTimes::update`] reads, so that uploads are not delayed for long.
 const SUMMARIES_MAX: usize = 64;

@@ -10,10 +10,11 @@ use crate::format::object::ObjectId;
 use crate::host::Clocks;
 use crate::manifest::history;
 use crate::manifest::state::State;
-use crate::manifest::timeline::{HOUR_MS, STAMP_EVERY_MS, Timeline};
+use crate::manifest::timeline::{STAMP_EVERY_MS, Timeline};
 use futures_util::TryStreamExt;
 use std::time::Instant;
 use tokio::task::JoinSet;
+use uringmq_base::units::HOUR_MS;
 
 /// A batch ends at this many commits or objects, so that uploads are not delayed for long.
 const BATCH_COMMITS: usize = 64;

@@ -32,11 +32,11 @@ use crate::manifest::change::Change;
 use crate::manifest::rewrites::Place;
 use crate::manifest::rewriting::Rewrite;
 use crate::manifest::state::State;
-use crate::manifest::timeline::HOUR_MS;
 use job::Job;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
+use uringmq_base::units::HOUR_MS;
 
 /// In one step, the writer starts commands of a job for at most this long.
 const SLICE: Duration = Duration::from_millis(100);

@@ -16,12 +16,12 @@ use crate::format::summary::{KeyPart, PAGE_ROWS, RowPage, Summary};
 use crate::format::table::{Page, Pair, Table};
 use crate::manifest::salvage::unless_lost;
 use crate::manifest::state::{Span, State};
-use crate::manifest::timeline::HOUR_MS;
 use crate::replica::Replica;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
+use uringmq_base::units::HOUR_MS;
 
 /// The maximum duration of a span, which limits how late messages expire, because a span expires as a whole. A span is
 /// also limited to half of its shortest retention.

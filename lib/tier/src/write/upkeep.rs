@@ -28,7 +28,7 @@ use crate::inventory;
 use crate::manifest::change::{Change, Expiry};
 use crate::manifest::rewriting::Rewrite;
 use crate::manifest::state::{State, Topic};
-use crate::manifest::timeline::{HOUR_MS, Stamp, Timeline};
+use crate::manifest::timeline::{Stamp, Timeline};
 use crate::manifest::undo::{Deleted, UndoChange};
 use crate::manifest::{commits, history};
 use std::sync::atomic::Ordering;
@@ -36,6 +36,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
+use uringmq_base::units::HOUR_MS;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The number of commits after which the manifest's full state is stored in the bucket again.

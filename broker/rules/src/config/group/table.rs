@@ -5,9 +5,8 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use uringmq_base::units::HOUR_MS;
 use uringmq_config::settings::key::Keeps;
-
-const HOUR_MS: i64 = 3_600_000;
 
 pub type Values = BTreeMap<String, String>;
 /// The keys that belong to the group.
