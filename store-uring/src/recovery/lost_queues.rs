@@ -145,12 +145,14 @@ impl<I: Io> Recovery<'_, I> {
         progress: &mut impl FnMut(Progress),
     ) -> Result<Vec<usize>, StoreError> {
         // The log offset up to which a queue may have records that its files lack; 0 if it can have none.
-        let front_to =
-            |q: &Queue<I>| if q.found.lacks_front { q.found.min_phy.unwrap_or(self.next_scan.from) } else { 0 };
+        let front_to = |i: usize| {
+            let found = &self.queues[i].found;
+            if found.lacks_front && !self.had_no_entries(i) { found.min_phy.unwrap_or(self.next_scan.from) } else { 0 }
+        };
         let mut incomplete = Vec::new();
-        let Some(furthest) = self.queues.iter().max_by_key(|q| front_to(q)) else { return Ok(incomplete) };
+        let Some(furthest) = (0..self.queues.len()).max_by_key(|i| front_to(*i)) else { return Ok(incomplete) };
         let to = front_to(furthest).min(self.segments.limit());
-        let cause = format!("{}: its oldest files are missing or damaged", furthest.found.name());
+        let cause = format!("{}: its oldest files are missing or damaged", self.queues[furthest].found.name());
         let scan = Scan { from: self.segments.min(), cause };
         let mut cursor = Cursor::new(self.io.clone(), self.segments, scan.from);
         let mut reporter = Reporter::begin(&self.io, scan, Ends { at_least: to, at_most: to }, progress);
@@ -165,8 +167,7 @@ impl<I: Io> Recovery<'_, I> {
             let d = dispatch::of_record(&cursor.record(), PhyOffset(phy), &self.config.delay_levels_ms);
             let mut check_record = |d: Dispatch<'_>| {
                 if let Some(i) = self.index_of(d.topic, d.queue) {
-                    let q = &self.queues[i];
-                    let lacks_entry = d.queued && phy < front_to(q) && d.queue_offset < q.bounds.min.0;
+                    let lacks_entry = d.queued && phy < front_to(i) && d.queue_offset < self.queues[i].bounds.min.0;
                     if lacks_entry && !self.is_of_deleted_topic(&d) && !incomplete.contains(&i) {
                         incomplete.push(i);
                     }

@@ -1,4 +1,4 @@
-//! A queue is recreated, and the store is killed before the deletion of its topic is recorded.
+//! A queue is created or recreated after the checkpoint, and the store is killed before anything else records that.
 use crate::common::*;
 use futures_util::future::LocalBoxFuture;
 use std::ops::Range;
@@ -8,6 +8,7 @@ use uringmq_proto::types::PhyOffset;
 use uringmq_store::StoreError;
 use uringmq_store::derived::consume_queue::Source;
 use uringmq_store::derived::inventory::{self, Rows};
+use uringmq_store::io::Io;
 use uringmq_store::io::sim::{Faults, SimIo, block_on};
 use uringmq_store::state::checkpoint;
 
@@ -36,12 +37,51 @@ impl Source for UnusedSource {
     }
 }
 
+/// Returns the log offset that it covers.
+async fn save_inventory(store: &Store) -> PhyOffset {
+    let (root, mut rows) = (Path::new(ROOT), Rows::default());
+    for ((topic, id), queue) in &store.queues {
+        queue.check_against(Box::new(UnusedSource));
+        rows.add_queue(topic, *id, &queue.summary().await.unwrap());
+    }
+    let covered = checkpoint::read(&store.io, root).await.unwrap().logics_phy;
+    inventory::save(&store.io, root, &inventory::encode(PhyOffset(0), covered, &[], &[rows])).await.unwrap();
+    covered
+}
+
+#[test]
+fn a_new_queue_without_its_first_file_causes_no_search_of_the_settled_log() {
+    let reads_of_start = async |has_first_file: bool| {
+        let io = SimIo::new(1, Faults::none());
+        let mut store = Store::open(io.clone(), config()).await.unwrap();
+        for n in 0..2000 {
+            store.put("A", 0, &[body("A", 0, n)], false).await.unwrap();
+        }
+        store.sync().await.unwrap();
+        save_inventory(&store).await;
+        for n in 0..15 {
+            store.put("New", 0, &[body("New", 0, n)], true).await.unwrap();
+        }
+        store.queues[&("New".to_owned(), 0)].flush().await.unwrap();
+        let io = io.after_kill();
+        if !has_first_file {
+            io.remove(&queue_dir("New", 0).join(format!("{:020}", 0))).await.unwrap();
+        }
+        let before = io.counts().reads;
+        let store = Store::open(io.clone(), config()).await.unwrap();
+        let reads = io.counts().reads - before;
+        assert_eq!(store.read_all().await[&("New".to_owned(), 0)].len(), 15);
+        reads
+    };
+    let [with_file, without] = [true, false].map(|has_first_file| block_on(reads_of_start(has_first_file)));
+    assert!(without <= with_file + 5, "{without} reads against {with_file}");
+}
+
 #[test]
 fn only_a_queue_that_was_not_recreated_is_rebuilt_from_the_settled_log() {
     for (new_count, is_last_checkpointed) in [0, 1, 3].into_iter().flat_map(|count| [(count, false), (count, true)]) {
         block_on(async {
             let io = SimIo::new(1, Faults::none());
-            let root = Path::new(ROOT);
             let mut store = Store::open(io.clone(), config()).await.unwrap();
             let id = ("A".to_owned(), 0);
             let old = Vec::from_iter((0..5).map(|n| body("A", 0, n)));
@@ -50,19 +90,9 @@ fn only_a_queue_that_was_not_recreated_is_rebuilt_from_the_settled_log() {
                 store.put("B", 0, &[body("B", 0, 0)], true).await.unwrap();
             }
             store.sync().await.unwrap();
+            let covered = save_inventory(&store).await;
 
-            let queue = store.queues.remove(&id).unwrap();
-            queue.check_against(Box::new(UnusedSource));
-            let mut rows = Rows::default();
-            rows.add_queue("A", 0, &queue.summary().await.unwrap());
-            if let Some(other) = store.queues.get(&("B".to_owned(), 0)) {
-                other.check_against(Box::new(UnusedSource));
-                rows.add_queue("B", 0, &other.summary().await.unwrap());
-            }
-            let covered = checkpoint::read(&io, root).await.unwrap().logics_phy;
-            inventory::save(&io, root, &inventory::encode(PhyOffset(0), covered, &[], &[rows])).await.unwrap();
-
-            queue.destroy().await.unwrap();
+            store.queues.remove(&id).unwrap().destroy().await.unwrap();
             store.forget("A", 0);
             let new = Vec::from_iter((0..new_count).map(|n| body("New", 0, n)));
             for one in new.chunks(1) {
