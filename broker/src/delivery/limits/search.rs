@@ -301,7 +301,8 @@ async fn try_cut(owner: Rc<Shard>, spans: Arc<[Span]>, cut: u64) -> Result<Vec<S
     let mut own = Vec::new();
     for span in spans.iter() {
         let Some(queue) = owner.queues.get(span.key) else { continue };
-        let floor = floor_within(&owner, &queue, span.offsets.clone(), cut).await?;
+        // No cut passes a message that has left during the search. If it still counted, newer ones would go in its place.
+        let floor = floor_within(&owner, &queue, span.offsets.clone(), cut).await?.max(queue.local_min());
         let bytes = if floor == span.floor {
             span.bytes
         } else {
