@@ -208,7 +208,15 @@ impl Log {
     /// have raced with it.
     pub(in crate::model::reference) fn purged(&mut self, topic: Topic, known: &[Entry], before_ms: Option<i64>) {
         let is_selected = |entry: &&Entry| before_ms.is_none_or(|before_ms| entry.date_ms < before_ms);
-        self.allow_drop(topic, self.all_entries(topic).iter().rfind(is_selected), Counted::DroppedByPurge);
+        let all = self.all_entries(topic);
+        self.allow_drop(topic, all.iter().rfind(is_selected), Counted::DroppedByPurge);
+        // If the clock was set back to that date or an earlier one, what came before is older, whatever date it bears.
+        let is_set_back = |[earlier, later]: &&[Entry; 2]| {
+            earlier.date_ms > later.date_ms && before_ms.is_some_and(|before_ms| later.date_ms <= before_ms)
+        };
+        if let Some([earlier, _]) = all.array_windows().rfind(is_set_back) {
+            self.allow_drop(topic, Some(earlier), Counted::DroppedByPurge);
+        }
         // After a step of the clock a date is ambiguous, and the broker takes its earliest meaning.
         if before_ms.is_some() && self.has_clock_stepped {
             return;

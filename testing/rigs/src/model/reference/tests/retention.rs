@@ -135,6 +135,19 @@ fn a_purge_before_a_time_drops_exactly_the_earlier_messages() {
 }
 
 #[test]
+fn a_purge_may_drop_what_a_fast_clock_has_dated_later() {
+    for (before_ms, third_gone) in [(49, Some(Lost)), (50, None)] {
+        let mut h = History::keeping(Mode::Pop, 1);
+        for date_ms in [3600, 3601, 50, 50] {
+            let id = h.send(Promise::Visible);
+            h.model.stored(TOPIC, 0, Entry { date_ms, ..entry(id) }, h.now_ms).unwrap();
+        }
+        h.purge(Some(before_ms));
+        assert_eq!([h.begins_at(4), h.begins_at(3)], [Some(Lost), third_gone]);
+    }
+}
+
+#[test]
 fn max_bytes_drops_no_more_than_it_must() {
     let mut h = History::keeping(Mode::Pop, 5);
     h.model.set(TOPIC, Attribute::MaxBytes);
