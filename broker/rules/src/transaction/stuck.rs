@@ -1,16 +1,18 @@
 //! Collects the producer groups whose transactions stay open, for a finding.
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::Record;
 
 /// The number of producer groups that a finding names. One more is collected, to tell whether there are more.
 const NAMED_MAX: usize = 5;
 
-/// The host of the gRPC producer that sent this half message, or `None` if a remoting producer did. A gRPC producer has
-/// no group, so its gateway uses the topic as one.
-pub fn grpc_sender<'a>(half: &Record<'a>) -> Option<&'a str> {
+/// The address of the gRPC producer that sent this half message, or `None` if a remoting producer did. A gRPC producer
+/// has no group, so its gateway uses the topic as one. `BORN_HOST` is what the client calls itself, often 127.0.0.1.
+pub fn grpc_sender(half: &Record<'_>) -> Option<IpAddr> {
     let property = |name| message::property(half.properties, name);
-    if property(prop::PGROUP) == property(prop::REAL_TOPIC) { property(prop::BORN_HOST) } else { None }
+    let is_of_gateway = property(prop::PGROUP) == property(prop::REAL_TOPIC) && property(prop::BORN_HOST).is_some();
+    is_of_gateway.then(|| half.born_host.ip())
 }
 
 /// The first few producer groups, with their topics, that a pass has found in some state.
@@ -51,9 +53,10 @@ mod tests {
     #[test]
     fn only_a_gateways_half_message_has_a_grpc_sender() {
         let host = (prop::BORN_HOST, "shop-1");
-        for (group, more, want) in [("T", &[host][..], Some("shop-1")), ("T", &[], None), ("g", &[host], None)] {
+        for (group, more, want) in [("T", &[host][..], true), ("T", &[], false), ("g", &[host], false)] {
             let bytes = stored(&[&[(prop::PGROUP, group), (prop::REAL_TOPIC, "T")], more].concat());
-            assert_eq!(grpc_sender(&half_in(&bytes).unwrap()), want);
+            let half = Record { born_host: "10.0.0.7:4000".parse().unwrap(), ..half_in(&bytes).unwrap() };
+            assert_eq!(grpc_sender(&half), want.then_some([10, 0, 0, 7].into()));
         }
     }
 

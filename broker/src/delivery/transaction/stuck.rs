@@ -19,7 +19,7 @@ pub(super) struct Stuck {
 impl Stuck {
     pub(super) fn add_unanswered(&self, half: &Record<'_>) {
         match grpc_sender(half) {
-            Some(host) => self.unanswered_grpc.borrow_mut().insert(host, half),
+            Some(host) => self.unanswered_grpc.borrow_mut().insert(&host.to_string(), half),
             None => self.unanswered.borrow_mut().add(half),
         }
     }
