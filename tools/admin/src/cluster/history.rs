@@ -27,6 +27,16 @@ fn times_of<'s>(all: impl Iterator<Item = &'s Steps>) -> BTreeSet<i64> {
     all.max_by_key(|steps| steps.len()).into_iter().flatten().map(|step| step.0).collect()
 }
 
+/// The points of two lines, from each broker's series for them. They cover the time that all brokers with a series
+/// remember: before that, a sum would lack one broker's traffic.
+fn points_of(brokers: &[[Vec<Steps>; 2]]) -> Vec<(i64, f64, f64)> {
+    let begins = |lines: &[Vec<Steps>; 2]| lines.iter().flatten().filter_map(|steps| Some(steps.first()?.0)).min();
+    let known_from = brokers.iter().filter_map(begins).max().unwrap_or_default();
+    let times = times_of(brokers.iter().flatten().flatten()).into_iter();
+    let sum = |line: usize, ms| brokers.iter().map(|lines| sum_at(&lines[line], ms)).sum();
+    times.filter(|ms| ms + STEP_TOLERANCE_MS >= known_from).map(|ms| (ms, sum(0, ms), sum(1, ms))).collect()
+}
+
 /// Adds up the values that the series have at the time `ms`.
 fn sum_at(all: &[Steps], ms: i64) -> f64 {
     all.iter().filter_map(|steps| steps.iter().rfind(|step| step.0 <= ms + STEP_TOLERANCE_MS)).map(|step| step.1).sum()
@@ -36,11 +46,11 @@ impl Cluster {
     /// Returns chart points as (time in ms, rate, rate). The two rates are messages sent and delivered per second, or
     /// for a group, messages delivered and failed.
     pub(crate) fn history(&self, scope: &Scope) -> Outcome<Vec<(i64, f64, f64)>> {
-        let mut series: [Vec<Steps>; 2] = Default::default();
+        let mut series = Vec::new();
         let brokers = self.leaders()?;
         let mut refusals = 0;
         for broker in &brokers {
-            let Err(failure) = self.add_history(broker, scope, &mut series) else { continue };
+            let Err(failure) = self.add_history(broker, scope, series.push_mut(Default::default())) else { continue };
             // A user whom every broker refuses gets the error, and not an empty chart.
             refusals += usize::from(failure.code == Some(response::NO_PERMISSION));
             if refusals == brokers.len() {
@@ -48,8 +58,7 @@ impl Cluster {
             }
             self.warn(format!("the history omits broker {}: {}", broker.name, failure.text));
         }
-        let point = |ms| (ms, sum_at(&series[0], ms), sum_at(&series[1], ms));
-        Ok(times_of(series.iter().flatten()).into_iter().map(point).collect())
+        Ok(points_of(&series))
     }
 
     /// Returns chart points of a group's lag, for the time that all brokers remember.
@@ -111,5 +120,18 @@ impl Cluster {
         let minute_ms = minute.first().map_or(i64::MAX, |step| step.0);
         let present = hour.into_iter().filter(|step| step.0 < minute_ms).chain(minute).collect();
         Ok(self.past_charts.complete([&broker.name, stats_name, stats_key], present))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chart_begins_where_every_broker_with_a_series_knows_its_traffic() {
+        let sends = |seconds: &[i64], rate| [vec![seconds.iter().map(|s| (s * 1000, rate)).collect()], Vec::new()];
+        let (old, new_master, without_topic) = (sends(&[0, 10, 20, 30], 1.0), sends(&[15, 25], 18.0), sends(&[], 0.0));
+        assert_eq!(points_of(&[old.clone(), without_topic]).len(), 4);
+        assert_eq!(points_of(&[old, new_master]), [(20_000, 19.0, 0.0), (30_000, 19.0, 0.0)]);
     }
 }
