@@ -11,11 +11,15 @@ use uringmq_admin::cluster::replicas::{ReplicaRow, replica_rows};
 use uringmq_admin::cluster::{Cluster, Fields, number, parse};
 use uringmq_config::typed;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember};
+use uringmq_proto::body::route::ClusterInfo;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
 use uringmq_proto::headers::controller::{CHANGE_WAIT_SECONDS, ChangeControllerMembers, CleanBrokerData, ElectMaster};
 
+/// How long `electMaster` waits for the new master to register.
+const ROUTE_WAIT_MAX: Duration = Duration::from_secs(15);
+const ROUTE_POLL: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The time that the leading controller may need for a membership change, in addition to the `--wait` seconds in which
 /// a new controller catches up.
@@ -255,11 +259,33 @@ fn elect(cluster: &Cluster, args: &ElectMasterArgs) -> Result<Election> {
     };
     let response =
         args.controller.call_leader(cluster, request::CONTROLLER_ELECT_MASTER, &header.ext(), b"", Duration::ZERO)?;
+    let master = response.get("masterAddress");
+    if let Some(master) = master {
+        await_route(cluster, &args.broker_name, master);
+    }
     Ok(Election {
         broker: args.broker_name.clone(),
-        master: response.get("masterAddress").map(str::to_owned),
+        master: master.map(str::to_owned),
         master_epoch: number(&response, "masterEpoch").ok(),
     })
+}
+
+/// Waits until the NameServer names the new master, so that a command that follows reaches it. The election stands
+/// also if no NameServer responds, or knows the group.
+fn await_route(cluster: &Cluster, group: &str, master: &str) {
+    let is_behind = || {
+        let info =
+            cluster.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[]).and_then(|info| parse::<ClusterInfo>(&info));
+        let replicas = info.ok().and_then(|mut info| info.broker_addr_table.remove(group));
+        replicas.is_some_and(|replicas| replicas.broker_addrs.0.get(&0).is_none_or(|listed| listed != master))
+    };
+    let begun = Instant::now();
+    while is_behind() {
+        if begun.elapsed() >= ROUTE_WAIT_MAX {
+            return cluster.warn(format!("{master} is elected, but the NameServer does not list it as the master yet"));
+        }
+        std::thread::sleep(ROUTE_POLL);
+    }
 }
 
 #[derive(Args)]

@@ -2,6 +2,7 @@
 use crate::error::{Error, Result};
 use crate::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
 use crate::output::{Output, warn_unless};
+use crate::retry_policy;
 use crate::targets::{Changed, Targets, brokers_with, change_each, replicas_of};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -19,7 +20,6 @@ use uringmq_proto::body::stats::{
     BrokerConsumeStats, Connection, ConsumeStats, ConsumerConnection, ProducerConnection,
 };
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::fastjson;
 use uringmq_proto::headers::admin::GroupForbidden;
 use uringmq_proto::names::is_light_queue;
 
@@ -116,8 +116,8 @@ pub(crate) struct UpdateSubGroupArgs {
     /// The number of queues in the group's retry topic [default: 1]
     #[arg(id = "retryQueueNums", short = 'q', long, value_parser = within(0..=i32::MAX))]
     retry_queue_nums: Option<Parsed<i32>>,
-    /// Retries before a message is a dead letter [default: 16]
-    #[arg(id = "retryMaxTimes", short = 'r', long, value_parser = within(0..=i32::MAX))]
+    /// Retries before a message is a dead letter; -1 for no limit [default: 16]
+    #[arg(id = "retryMaxTimes", short = 'r', long, value_parser = within(-1..=i32::MAX))]
     retry_max_times: Option<Parsed<i32>>,
     #[arg(
         id = "groupRetryPolicy",
@@ -147,7 +147,7 @@ pub(crate) struct UpdateSubGroupArgs {
 }
 
 fn update(cluster: &Cluster, args: &UpdateSubGroupArgs) -> Result<Vec<Changed>> {
-    let policy = args.group_retry_policy.as_ref().map(|text| fastjson::from_slice(text.as_bytes()));
+    let policy = args.group_retry_policy.as_deref().map(retry_policy::parse);
     let policy = policy.transpose().map_err(Error::InvalidRetryPolicy)?;
     let (enabled, from_min) = (args.consume_enable.get()?, args.consume_from_min_enable.get()?);
     let (broadcasts, orderly) = (args.consume_broadcast_enable.get()?, args.consume_message_orderly.get()?);

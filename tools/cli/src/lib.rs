@@ -27,6 +27,7 @@ mod profiles;
 mod progress;
 mod purge;
 mod render;
+mod retry_policy;
 mod secrets;
 mod secure;
 mod streams;

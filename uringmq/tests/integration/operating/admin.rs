@@ -32,6 +32,7 @@ fn replicas_are_shown_and_a_master_is_elected() {
         elected["master"] == group.brokers[1 - master].addr.to_string() && elected["masterEpoch"] == epoch + 1,
         "{elected}"
     );
+    assert_eq!(admin(namesrv, "updateTopic -t AfterElection")[0]["address"], elected["master"]);
 }
 
 #[test]
