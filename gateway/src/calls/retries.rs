@@ -5,22 +5,19 @@
 //! consumer's application chooses its own pauses, so only the limit of attempts applies to it (`screening.rs`).
 use crate::api::{ClientType, ForwardMessageToDeadLetterQueueRequest, RetryPolicy};
 use crate::clients::client::handle::Pushed;
-use crate::clients::quirks::{OwnRetries, Quirks};
+use crate::clients::quirks::Quirks;
 use crate::cluster::group::Group;
 
 /// The group's retry policy, in the form that this client obeys.
 pub(super) fn policy_for(quirks: &Quirks, group: &Group) -> RetryPolicy {
-    let (max_attempts, strategy) = match quirks.own_retries {
-        OwnRetries::ByPolicy => (group.attempts_max, group.pauses.strategy()),
-        OwnRetries::ByListOfSeconds => (group.attempts_max, group.pauses.list_of_seconds()),
-        OwnRetries::Unusable => (1, group.pauses.strategy()),
-    };
+    let (max_attempts, strategy) =
+        if quirks.retries_in_order { (group.attempts_max, group.pauses.strategy()) } else { (1, group.pauses.list()) };
     RetryPolicy { max_attempts, strategy: Some(strategy) }
 }
 
 /// Whether a consumer would not keep the order within a batch. Applies only to ordered and lite pops.
 pub(super) fn needs_single_messages(quirks: &Quirks, kind: ClientType, group: &Group) -> bool {
-    let overtakes_retries = quirks.own_retries == OwnRetries::Unusable;
+    let overtakes_retries = !quirks.retries_in_order;
     match kind {
         // A client decides at its start whether it works in order, and may have subscribed to this topic since.
         ClientType::PushConsumer => overtakes_retries || !group.is_ordered(false),
@@ -51,7 +48,7 @@ pub(super) struct GivenUp {
 
 impl GivenUp {
     pub(super) fn of(request: &ForwardMessageToDeadLetterQueueRequest) -> Self {
-        // The Python client names the attempt at which it received the message, and not its last.
+        // A client may name the attempt at which it received the message, and not its last.
         let limit = request.max_delivery_attempts;
         GivenUp { attempts: request.delivery_attempt.max(limit), limit }
     }
@@ -92,9 +89,9 @@ mod tests {
             ("JAVA", 3, 4, false),
             ("JAVA", -1, i32::MAX, false),
             ("CPP", 0, 1, false),
-            ("PYTHON", 3, 4, true),
-            ("HTTP", 3, 1, false),
-            ("GO", 3, 1, false),
+            ("PYTHON", 3, 1, true),
+            ("HTTP", 3, 1, true),
+            ("GO", 3, 1, true),
         ] {
             let policy = policy_for(quirks(language), &group(retries, true));
             let has_list = matches!(policy.strategy, Some(Strategy::CustomizedBackoff(_)));
@@ -107,7 +104,8 @@ mod tests {
         for (language, kind, is_group_ordered, is_single) in [
             ("JAVA", ClientType::PushConsumer, true, false),
             ("JAVA", ClientType::PushConsumer, false, true),
-            ("PYTHON", ClientType::LitePushConsumer, false, false),
+            ("JAVA", ClientType::LitePushConsumer, false, false),
+            ("PYTHON", ClientType::PushConsumer, true, true),
             ("HTTP", ClientType::PushConsumer, true, true),
             ("GO", ClientType::PushConsumer, true, true),
             ("GO", ClientType::LitePushConsumer, true, true),

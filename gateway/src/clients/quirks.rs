@@ -7,21 +7,12 @@ use uringmq_proto::command::language_name;
 /// The default limit of gRPC libraries for one received message.
 const GRPC_DEFAULT_BYTES_MAX: usize = 4 << 20;
 
-/// How a push consumer that works in order repeats a failed message. Any other push consumer hands it back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OwnRetries {
-    /// By the retry policy in its settings, while the rest of its batch waits.
-    ByPolicy,
-    /// The same, but it reads only a list of pauses, and only their whole seconds.
-    ByListOfSeconds,
-    /// Wrongly, whatever policy it gets. So it is allowed one attempt, and the gateway turns its dead letter into a
-    /// retry. It then goes on with its batch, so it gets ordered messages one at a time.
-    Unusable,
-}
-
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Quirks {
-    pub own_retries: OwnRetries,
+    /// Whether a push consumer that works in order repeats a failed message by the latest policy in its settings, while
+    /// the rest of its batch waits. If not, it is allowed one attempt, and the gateway turns its dead letter into a
+    /// retry. It then goes on with its batch, so it gets ordered messages one at a time.
+    pub retries_in_order: bool,
     /// Whether the application can change the invisible time of a push consumer's message. The client reports a
     /// failure by the same call, so a time that is not the policy's pause counts as the application's.
     pub exposes_invisible_time: bool,
@@ -42,7 +33,7 @@ pub(crate) struct Quirks {
 
 /// A client without a row, such as that for C++, which has a whole cache for each assignment.
 const UNKNOWN: Quirks = Quirks {
-    own_retries: OwnRetries::ByPolicy,
+    retries_in_order: true,
     exposes_invisible_time: false,
     divides_cache: false,
     response_bytes_max: None,
@@ -56,20 +47,21 @@ const JAVA: Quirks = Quirks { divides_cache: true, all_types_from: [5, 2], ..UNK
 
 /// `rocketmq-clients/golang` 5.1.4. It starts on the next ordered message while a failed one waits for its retry.
 const GO: Quirks = Quirks {
-    own_retries: OwnRetries::Unusable,
+    retries_in_order: false,
     exposes_invisible_time: true,
     divides_cache: true,
     needs_keepalive: true,
     ..UNKNOWN
 };
 
-/// `rocketmq-python-client` 5.1.2. It takes an exponential policy for 17 attempts, 1 s apart.
-const PYTHON: Quirks = Quirks { own_retries: OwnRetries::ByListOfSeconds, divides_cache: true, ..UNKNOWN };
+/// `rocketmq-python-client` 5.1.2. A push consumer reads only its first settings, and takes an exponential policy for
+/// 17 attempts, 1 s apart.
+const PYTHON: Quirks = Quirks { retries_in_order: false, divides_cache: true, ..UNKNOWN };
 
 /// `rocketmq-client-nodejs` 1.0.8. It takes a list of pauses for one attempt, and the seconds of an exponential policy
 /// for milliseconds.
 const NODE_JS: Quirks = Quirks {
-    own_retries: OwnRetries::Unusable,
+    retries_in_order: false,
     divides_cache: true,
     response_bytes_max: Some(GRPC_DEFAULT_BYTES_MAX),
     misses_early_settings: true,

@@ -60,13 +60,13 @@ impl Pauses {
         }
     }
 
-    /// The same pauses as a list, each rounded up to whole seconds.
-    pub(crate) fn list_of_seconds(&self) -> Strategy {
+    /// The same pauses as a list, which is the only form that every client reads.
+    pub(crate) fn list(&self) -> Strategy {
         let count = match self {
             Pauses::Listed(all) => all.len() as i32,
             Pauses::Exponential { .. } => GROWING_ATTEMPTS_MAX,
         };
-        listed((1..=count).map(|attempt| (self.after_ms(attempt) + 999) / 1000 * 1000))
+        listed((1..=count).map(|attempt| self.after_ms(attempt)))
     }
 }
 
@@ -111,13 +111,13 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_seconds_shortens_no_pause_and_ends_with_the_last() {
+    fn a_list_ends_with_the_longest_pause() {
         for (policy, first_two, last) in [
-            (list(&[100, 2000, 2500]), [1000, 2000], 3000),
+            (list(&[100, 2000, 2500]), [100, 2000], 2500),
             (exponential(6000, 20_000, 2), [6000, 12_000], 20_000),
-            (exponential(1, i64::MAX, 2), [1000, 1000], HOURS_12),
+            (exponential(1, i64::MAX, 2), [1, 2], HOURS_12),
         ] {
-            let Strategy::CustomizedBackoff(list) = pauses(&policy).list_of_seconds() else { panic!("{policy}") };
+            let Strategy::CustomizedBackoff(list) = pauses(&policy).list() else { panic!("{policy}") };
             let all = Vec::from_iter(list.next.iter().map(Duration::ms));
             assert_eq!((&all[..2], all.last()), (&first_two[..], Some(&last)), "{policy}");
         }

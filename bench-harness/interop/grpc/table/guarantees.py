@@ -40,22 +40,23 @@ def follows_policy(run: Run, message_type: str, policy: Policy, pauses: list[int
 
 
 def changed_policy(run: Run) -> None:
-    """A group gets retries under its running FIFO consumer. No client tells when it has the change, so messages fail until one is retried."""
-    name = run.prepare("FIFO", retries=0)
-    deliveries = run.connection.push_consumer(name, lambda got: texts(deliveries).count(got.text) > 1).deliveries
+    """The limit rises and falls under a running FIFO consumer. No client tells when it has a change, so messages fail until one shows it."""
+    name = run.prepare("FIFO", retries=1, policy=customized(1))
+    deliveries = run.connection.push_consumer(name, lambda _: False).deliveries
     producer = run.connection.producer(name)
 
-    def is_retried(body: str) -> bool:
-        before = run.admin.dead_letters(name)
+    def attempts_of_a_message() -> int:
+        body, before = str(time.monotonic_ns()), run.admin.dead_letters(name)
         producer.send(body, messageGroup="a")
-        wait_for(f"the fate of {body}", lambda: texts(deliveries).count(body) > 1 or run.admin.dead_letters(name) > before, lambda: texts(deliveries))
-        return texts(deliveries).count(body) > 1
+        wait_for(f"the dead letter of {body}", lambda: run.admin.dead_letters(name) > before, lambda: texts(deliveries))
+        return texts(deliveries).count(body)
 
-    that(not is_retried("before"), "a group without retries has retried")
-    run.admin.set_group(name, 16, customized(1))
-    deadline = time.monotonic() + LATE_SECONDS
-    while not is_retried(f"after {time.monotonic_ns()}"):
-        that(time.monotonic() < deadline, f"still no retry {LATE_SECONDS} s after the change")
+    equal("attempts before a change", 2, attempts_of_a_message())
+    for retries in (2, 0):
+        run.admin.set_group(name, retries, customized(1))
+        deadline = time.monotonic() + LATE_SECONDS
+        while (attempts := attempts_of_a_message()) != retries + 1:
+            that(time.monotonic() < deadline, f"{attempts} attempts, {LATE_SECONDS} s after the change to {retries} retries")
 
 
 def largest_body(run: Run, message_type: str) -> Outcome:

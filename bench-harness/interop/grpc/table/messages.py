@@ -8,7 +8,6 @@ from dataclasses import replace
 
 from agent import HOUR, ClientError, Connection, Message, SimpleConsumer, texts
 from checks import equal, that, wait_for
-from outcomes import Outcome
 from run import Run
 from servers import customized
 
@@ -160,8 +159,8 @@ def dead(run: Run) -> None:
     equal("attempts", [1, 2, 3], [got.attempt for got in deliveries])
 
 
-def fifo_dead(run: Run) -> Outcome:
-    """After a dead letter, its message group goes on. Returns whether the listener sees the number of each attempt."""
+def fifo_dead(run: Run) -> None:
+    """After a dead letter, its message group goes on."""
     name, reader = run.prepare("FIFO", queues=4), dead_letter_reader(run)
     deliveries = run.connection.push_consumer(name, lambda got: got.text != "poison").deliveries
     producer = run.connection.producer(name)
@@ -169,7 +168,7 @@ def fifo_dead(run: Run) -> Outcome:
     producer.send("next", messageGroup="a")
     wait_for("the next message", lambda: "next" in texts(deliveries), lambda: deliveries)
     equal("deliveries", ["poison", "poison", "poison", "next"], texts(deliveries))
-    return Outcome.YES if [got.attempt for got in deliveries] == [1, 2, 3, 1] else Outcome.NO
+    equal("attempts", [1, 2, 3, 1], [got.attempt for got in deliveries])
 
 
 def acl(run: Run) -> None:

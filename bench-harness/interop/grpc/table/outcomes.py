@@ -7,7 +7,6 @@ class Outcome(Enum):
     """The English and the Chinese text."""
 
     YES = ("Yes", "是")
-    NO = ("No", "否")
     DEAD_LETTER = ("No, a dead letter", "否，成为死信")
     NAME_ONLY = ("No, use a name", "否，须用主机名")
     WITH_KEEPALIVE = ("With keepalive", "需要 keepalive")

@@ -48,8 +48,7 @@ TABLE: dict[str, dict[str, Row]] = {
         "sql": Row(partial(messages.filtered, expression="n > 2 AND TAGS <> 'red'", sql=True, expected=["4", "5"])),
         "retry": Row(messages.retry),
         "dead": Row(messages.dead),
-        # Python retries in its own process, and leaves the message as it is.
-        "fifo-dead": Row(messages.fifo_dead, {"python": Outcome.NO}, ("A FIFO message's attempt number counts its retries", "顺序消息的投递次数包含重试")),
+        "fifo-dead": Row(messages.fifo_dead, needs_our_gateway=("python",)),
     },
     "secure": {"acl": Row(messages.acl)},
     "gateway": {

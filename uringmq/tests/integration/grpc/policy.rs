@@ -105,7 +105,7 @@ fn a_concurrent_consumer_gets_the_groups_pauses_whatever_it_asks_for() {
 fn the_server_retries_ordered_messages_for_clients_that_cannot() {
     let (server, _) = serve("grpc-ordered-retries", "", &["t:FIFO"]);
     send_in_order(&server, &["poison", "slow", "last"]);
-    for (group, language) in [("node", NODE_JS), ("go", "GO")] {
+    for (group, language) in [("node", NODE_JS), ("go", "GO"), ("python", "PYTHON")] {
         put_group(&server, group, true, 2, listed(&[0]));
         let consumer = connect_as(&server, language);
         let (_stream, policy) = start(&consumer, group);
@@ -125,19 +125,19 @@ fn the_server_retries_ordered_messages_for_clients_that_cannot() {
 }
 
 #[test]
-fn python_gets_an_exponential_policy_as_a_list() {
-    let (server, _) = serve("grpc-python-policy", "", &["t:FIFO"]);
+fn java_retries_ordered_messages_itself_and_gets_them_in_batches() {
+    let (server, _) = serve("grpc-java-policy", "", &["t:FIFO"]);
     send_in_order(&server, &["poison", "next"]);
-    put_group(&server, "p", true, 2, json!({"type": "EXPONENTIAL", "exponentialRetryPolicy": {"initial": 6000}}));
-    let python = connect_as(&server, "PYTHON");
-    let (_stream, policy) = start(&python, "p");
-    let Some(Strategy::CustomizedBackoff(list)) = &policy.strategy else { panic!("{policy:?}") };
-    assert_eq!((policy.max_attempts, list.next[0].seconds, list.next[1].seconds), (3, 6, 12));
+    put_group(&server, "j", true, 2, json!({"type": "EXPONENTIAL", "exponentialRetryPolicy": {"initial": 6000}}));
+    let java = connect_as(&server, "JAVA");
+    let (_stream, policy) = start(&java, "j");
+    assert!(matches!(policy.strategy, Some(Strategy::ExponentialBackoff(_))), "{policy:?}");
+    assert_eq!(policy.max_attempts, 3);
 
-    let batch = python.receive(&ask_renewed("p", "t"));
+    let batch = java.receive(&ask_renewed("j", "t"));
     assert_eq!(batch.len(), 2);
-    give_up(&python, "p", &batch[0], &policy);
-    assert_eq!(attempts_of_dead_letter(&server, "p"), 3);
+    give_up(&java, "j", &batch[0], &policy);
+    assert_eq!(attempts_of_dead_letter(&server, "j"), 3);
 }
 
 #[test]
