@@ -51,8 +51,8 @@ impl Broker for Hosted {
         self.0.group.load().is_cut_off
     }
 
-    fn lost_replicas(&self) -> Option<Vec<String>> {
-        self.0.config.load().controller_mode.then(|| self.0.group.load().lost_replicas.clone())
+    fn silent_replicas(&self) -> Option<Vec<String>> {
+        self.0.config.load().controller_mode.then(|| self.0.group.load().silent_replicas.clone())
     }
 
     fn master_address(&self) -> Option<String> {

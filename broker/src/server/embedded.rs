@@ -56,8 +56,8 @@ pub struct GroupState {
     pub master_address: Option<String>,
     /// Whether the broker is a slave that has had no connection to a master for some seconds.
     pub is_cut_off: bool,
-    /// The addresses of the other replicas that neither lead nor respond.
-    pub lost_replicas: Vec<String>,
+    /// The addresses of the other replicas that do not respond.
+    pub silent_replicas: Vec<String>,
 }
 
 impl Host {
@@ -109,7 +109,7 @@ fn follow_group(services: &'static Services, host: &Host) {
             group.store(Arc::new(GroupState {
                 master_address: replicas.reach.master_address(),
                 is_cut_off: connected.elapsed() > CUT_OFF_AFTER,
-                lost_replicas: replicas.reach.lost(),
+                silent_replicas: replicas.reach.silent(),
             }));
             sleep(GROUP_PERIOD).await;
         }

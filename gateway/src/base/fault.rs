@@ -10,6 +10,8 @@ pub(crate) struct Fault {
     pub message: String,
     /// Whether the request is known not to have been executed, so that a retry cannot cause a duplicate.
     pub is_unsent: bool,
+    /// Whether the connection closed before the response. The request may have been executed.
+    pub is_cut_off: bool,
 }
 
 /// The remark prefixes of a broker's authentication and authorization errors. The response code alone is ambiguous,
@@ -26,7 +28,7 @@ impl Fault {
     pub(crate) const EXPIRED: &str = "receipt handle is expired (INVALID_RECEIPT_HANDLE)";
 
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Fault { code, message: message.into(), is_unsent: false }
+        Fault { code, message: message.into(), is_unsent: false, is_cut_off: false }
     }
 
     pub(crate) fn internal(message: impl ToString) -> Self {

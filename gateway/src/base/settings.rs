@@ -21,8 +21,8 @@ pub trait Broker: Send + Sync {
     fn is_cut_off(&self) -> bool {
         false
     }
-    /// The addresses of the group's other replicas that neither lead nor respond. `None` if the broker never knows.
-    fn lost_replicas(&self) -> Option<Vec<String>> {
+    /// The addresses of the group's other replicas that do not respond. `None` if the broker never knows.
+    fn silent_replicas(&self) -> Option<Vec<String>> {
         None
     }
     /// The address of the master of the broker's own group. `None` during an election, and outside controller mode.

@@ -15,7 +15,7 @@ use crate::base::budget::Charge;
 use crate::base::fault::Outcome;
 use crate::base::lock;
 use crate::cluster::Cluster;
-use crate::cluster::link::{Frame, Listener, Request};
+use crate::cluster::link::{Frame, Link, Listener, Request};
 use crate::cluster::links::Links;
 use crate::cluster::route::Route;
 use acks::Acks;
@@ -190,8 +190,12 @@ impl Client {
 
     /// Queues a request immediately, signed as this client's user. The future yields the response, whatever its code.
     pub(crate) fn ask(&self, address: &str, request: Request<'_>) -> impl Future<Output = Outcome<Frame>> + use<> {
+        self.ask_on(self.links.to(address), request)
+    }
+
+    fn ask_on(&self, link: Arc<Link>, request: Request<'_>) -> impl Future<Output = Outcome<Frame>> + use<> {
         let user = lock(&self.user).clone();
-        self.links.to(address).ask(request, user.as_deref().map(User::credentials))
+        link.ask(request, user.as_deref().map(User::credentials))
     }
 
     /// Like `ask`, but fails on an error response. A failure may invalidate the cached route of `topic`.
@@ -208,7 +212,8 @@ impl Client {
     }
 
     /// Like `ask_ok`, but sends to the master of the broker group `broker`. If the master is unavailable, waits for a
-    /// failover and retries.
+    /// failover and retries. So it does if the connection closes before the response: these requests settle a message,
+    /// and a repetition costs at most the second delivery that a failure would cost too.
     pub(crate) async fn ask_master(&self, topic: &str, broker: &str, request: Request<'_>) -> Outcome<Frame> {
         let since = Instant::now();
         let left = || request.timeout.saturating_sub(since.elapsed());
@@ -221,7 +226,7 @@ impl Client {
             let asked =
                 async { self.ask_ok(topic, route.master_of(broker)?, Request { timeout: left(), ..request }).await };
             match asked.await {
-                Err(fault) if fault.is_unsent => {
+                Err(fault) if fault.is_unsent || fault.is_cut_off => {
                     route = Box::pin(self.cluster.await_failover(topic, since, left())).await.ok_or(fault)?
                 }
                 outcome => return outcome,

@@ -184,11 +184,12 @@ impl Link {
         let timeout = request.timeout;
         async move {
             // The sender is dropped without a response when the link closes, or when `expire` times the request out.
-            started?.await.map_err(|_| {
-                lock(&self.state).end.clone().unwrap_or_else(|| {
+            started?.await.map_err(|_| match lock(&self.state).end.clone() {
+                Some(end) => Fault { is_cut_off: true, ..end },
+                None => {
                     let why = format!("no response from {} in {} ms", self.address, timeout.as_millis());
                     Fault::new(Code::ProxyTimeout, why)
-                })
+                }
             })
         }
     }

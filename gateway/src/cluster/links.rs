@@ -31,7 +31,7 @@ const CONNECT_MAX: Duration = Duration::from_millis(1500);
 /// The timeout of `ACT_FOR_ADDRESS`. No request waits for its response.
 const ANNOUNCE_MAX: Duration = Duration::from_secs(30);
 
-/// The addresses of brokers that neither lead nor respond. Their requests fail at once, and can go to the new master.
+/// The addresses of the lost brokers (`losses.rs`). Their requests fail at once, and can go to the new master.
 pub(crate) type LostBrokers = watch::Receiver<Vec<String>>;
 
 pub(crate) struct Links {

@@ -4,6 +4,7 @@ pub(crate) mod group;
 mod home_group;
 pub(crate) mod link;
 pub(crate) mod links;
+mod losses;
 mod pauses;
 pub(crate) mod route;
 mod route_lookup;
@@ -19,6 +20,7 @@ use cache::Cache;
 use group::Group;
 use link::{Frame, Request};
 use links::Links;
+use losses::Losses;
 use route::Route;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, RwLock};
@@ -39,7 +41,7 @@ const FAILOVER_MAX: Duration = Duration::from_secs(5);
 const FAILOVER_POLL: Duration = Duration::from_millis(50);
 /// A call with no more time left than this does not wait for a failover.
 const FAILOVER_LEFT_MIN: Duration = FAILOVER_POLL.saturating_mul(4);
-/// How often the local broker is asked which replicas it has lost.
+/// How often the local broker is asked which replicas are silent.
 const LOST_POLL: Duration = Duration::from_millis(100);
 
 fn names_all_masters(response: &Frame) -> bool {
@@ -86,7 +88,9 @@ impl Cluster {
 
     /// Tells all links which replicas the local broker has lost.
     pub(crate) async fn watch_replicas(self: Arc<Self>) {
-        while let Some(lost) = self.settings.broker.lost_replicas() {
+        let (broker, mut losses) = (&self.settings.broker, Losses::default());
+        while let Some(silent) = broker.silent_replicas() {
+            let lost = losses.among(silent, broker.master_address(), Instant::now());
             if *self.lost.borrow() != lost {
                 self.lost.send_replace(lost);
             }
@@ -208,7 +212,9 @@ impl Cluster {
                 }
                 Ok(found) => without_master = without_master.or(Some(found)),
                 Err(fault) if fault.code == Code::TopicNotFound => {
-                    let text = format!("the topic {topic} has no route; `uringmq admin updateTopic` creates it");
+                    let text = format!(
+                        "the topic {topic} has no route; `uringmq admin updateTopic -a +message.type=TYPE` creates it"
+                    );
                     why = Fault::new(fault.code, text);
                 }
                 Err(fault) if why.code != Code::TopicNotFound => why = fault,

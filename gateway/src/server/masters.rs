@@ -41,7 +41,7 @@ pub(super) async fn follow(gateway: Arc<Gateway>) {
 /// Waits for at most [`PERIOD`] until the local broker's group has another master than `known`.
 async fn await_election(cluster: &Cluster, known: &mut Option<String>) -> Option<Election> {
     let broker = &cluster.settings.broker;
-    let is_in_controller_mode = broker.lost_replicas().is_some();
+    let is_in_controller_mode = broker.silent_replicas().is_some();
     let begun = Instant::now();
     while begun.elapsed() < PERIOD {
         let before = std::mem::replace(known, broker.master_address());

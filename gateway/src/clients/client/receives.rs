@@ -57,7 +57,7 @@ impl Receive {
         pop: Request<'_>,
     ) -> Outcome<Frame> {
         let link = client.links.to(address);
-        let mut response = pin!(client.ask(address, pop));
+        let mut response = pin!(client.ask_on(link.clone(), pop));
         tokio::select! {
             biased;
             frame = &mut response => return frame,

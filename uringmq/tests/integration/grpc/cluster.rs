@@ -194,6 +194,24 @@ fn a_gateway_gives_up_on_a_silent_master_once_it_is_replaced() {
 }
 
 #[test]
+fn an_acknowledgement_that_is_cut_off_by_its_masters_death_goes_to_the_next() {
+    let mut group = Group::synced("grpc-cut-ack", 2, "allAckInSyncStateSet=true\ngrpcPort=0");
+    group.client_of_master().create_topic("t", 1);
+    let (master, _) = group.master();
+    let grpc = Grpc::connect(&group.brokers[1 - master]);
+    grpc.await_route("t", 1);
+    grpc.send(&message("t", "x", |_| {}));
+    let received = grpc.receive_all(&ask("g", "t"), 1);
+    group.brokers[master].signal("STOP");
+    std::thread::scope(|scope| {
+        let acknowledging = scope.spawn(|| grpc.ack("g", &received[0]));
+        assert!(uringmq_kit::stays(|| !acknowledging.is_finished()));
+        group.brokers[master].kill();
+        assert_eq!(acknowledging.join().unwrap(), Code::Ok);
+    });
+}
+
+#[test]
 fn a_gateway_holds_a_send_until_there_is_a_master_again() {
     let mut group = Group::synced("grpc-hold", 2, "allAckInSyncStateSet=true");
     group.client_of_master().create_topic("t", 2);
@@ -253,8 +271,9 @@ fn a_gateway_holds_an_acknowledgement_while_the_route_has_no_master() {
     // The first call refreshes the cached route, so the second sees a route without a master.
     for _ in 0..2 {
         let begun = std::time::Instant::now();
-        assert_ne!(grpc.ack("g", &received[0]), Code::Ok);
-        assert!(begun.elapsed().as_secs() >= 1, "it failed without waiting");
+        let code = grpc.ack("g", &received[0]);
+        assert_ne!(code, Code::Ok);
+        assert!(begun.elapsed().as_secs() >= 1, "it failed without waiting: {code:?}");
     }
     let queues = grpc.route("t").message_queues;
     let as_listed = queues.iter().map(|queue| (queue.broker.as_ref().unwrap().id, queue.permission));

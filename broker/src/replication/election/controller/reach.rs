@@ -88,13 +88,9 @@ impl Reach {
         self.master.load().as_ref().map(|master| master.address.clone())
     }
 
-    /// The addresses of the replicas that neither lead nor respond. A request to one is not worth waiting for.
-    pub(crate) fn lost(&self) -> Vec<String> {
-        let master = self.master.load();
-        let leads = |peer: &Peer| master.as_ref().is_some_and(|master| master.address == peer.address);
-        let peers = self.peers.load();
-        let lost = peers.iter().filter(|peer| !leads(peer) && self.is_silent(peer));
-        lost.map(|peer| peer.address.clone()).collect()
+    /// The addresses of the replicas that have not just responded.
+    pub(crate) fn silent(&self) -> Vec<String> {
+        self.peers.load().iter().filter(|peer| self.is_silent(peer)).map(|peer| peer.address.clone()).collect()
     }
 }
 
