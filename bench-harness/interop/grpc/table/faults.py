@@ -117,9 +117,12 @@ class Checks:
         wait_for("a half message is acknowledged", is_sent)
         return sent[0]
 
-    def expect_check(self, when: str) -> None:
-        sent = self.open_transaction()
-        wait_for(f"a check {when}", lambda: sent in self.checked)
+    def expect_check(self, when: str, *earlier: str) -> None:
+        """A new transaction and the `earlier` ones are checked in the first round after they are due."""
+        due = {self.open_transaction(), *earlier}
+        # The margin is less than an interval, so a missed round fails.
+        deadline = time.monotonic() + Nodes.TRANSACTION_SECONDS + Nodes.CHECK_SECONDS * 1.5
+        that(holds_by(deadline, lambda: due <= self.checked), f"no check within one interval {when}: {due - self.checked}")
 
     def _commit(self, got: Message) -> bool:
         self.checked.add(got.id)
@@ -127,10 +130,7 @@ class Checks:
 
 
 def elections(run: Run) -> None:
-    """Ten changes of role close no connection, lose no message and end no transaction checks.
-
-    On a busy machine, a new master takes longer than it holds requests, so failed sends are left to ../../run-availability.
-    """
+    """Ten changes of role close no connection, fail no send and end no transaction checks."""
     nodes, master = nodes_of(run)
     with ExitStack() as stack:
         streams = start_streams(stack, run, run.connection)
@@ -139,10 +139,12 @@ def elections(run: Run) -> None:
         run.together(nodes.release_clients)
         connections = run.together(nodes.client_connections)
         for number in range(1, 11):
+            left_open = checks.open_transaction()
             run.together(partial(nodes.elect, nodes.HOSTS[(nodes.HOSTS.index(master) + number) % len(nodes.HOSTS)]))
-            checks.expect_check(f"after election {number}")
+            checks.expect_check(f"after election {number}", left_open)
         expect_recovery(streams, "after the elections")
         equal("connections that have closed", set(), connections - run.together(nodes.client_connections))
+        equal("failed sends", [], [failure for stream in streams for failure in stream.failures])
 
 
 def rolling_restart(run: Run) -> None:

@@ -85,13 +85,19 @@ class Nodes:
     ALL_HOSTS = (*HOSTS, DEFAULT_HOST, TUNED_HOST)
     NAME = "mq"
     """Has the addresses of all nodes, after `steer_clients`."""
-    CHECK_SECONDS = 2
+    TRANSACTION_SECONDS = 1
+    CHECK_SECONDS = 5
 
     def __init__(self, binary: str, work: Path) -> None:
         self._binary, self._work = binary, work
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.admin = Admin([binary, "admin", "-n", ";".join(self.HOSTS), "--timeout", "60"], [])
-        settings = {"shards": 1, "mappedFileSizeCommitLog": 1 << 24, "transactionTimeOut": 1000, "transactionCheckInterval": self.CHECK_SECONDS * 1000}
+        settings = {
+            "shards": 1,
+            "mappedFileSizeCommitLog": 1 << 24,
+            "transactionTimeOut": self.TRANSACTION_SECONDS * 1000,
+            "transactionCheckInterval": self.CHECK_SECONDS * 1000,
+        }
         (work / "node.conf").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         self.start(*self.HOSTS)
 
