@@ -146,6 +146,11 @@ impl Clock {
         self.observe().0.log.eras.steady_of_date(date_ms, self.steady_ms())
     }
 
+    /// As [`Self::steady_of_date`], for a deletion: a date that the clock has shown twice means the first time.
+    pub fn earliest_of_date(&self, date_ms: i64) -> i64 {
+        self.observe().0.log.eras.earliest_of_date(date_ms)
+    }
+
     /// The steady time at which a file was modified, which was before the log grew beyond `phy`.
     pub fn steady_of_file(&self, modified_ms: i64, phy: PhyOffset) -> i64 {
         self.observe().0.own.steady_of(modified_ms, phy.0, || self.steady_ms())

@@ -44,7 +44,7 @@ pub(crate) async fn purge_topic(services: &Services, req: &Request<'_>) -> Resul
     }
     let mut cut = shard.marks.readable().0.min(h.log_offset.map_or(u64::MAX, |offset| offset as u64));
     // After the clock was set back, a date that looks like the future can be in the past.
-    let before_steady_ms = h.before_ms.map(|date_ms| shard.clock.steady_of_date(date_ms));
+    let before_steady_ms = h.before_ms.map(|date_ms| shard.clock.earliest_of_date(date_ms));
     if let Some(before_ms) = before_steady_ms.filter(|before_ms| *before_ms <= shard.steady_ms()) {
         cut = cut.min(search::cut_for_time(shard, topic.id, before_ms).await?);
     }

@@ -124,11 +124,16 @@ impl Eras {
         if self.steps.last().is_none_or(|era| (era.noticed_ms..=now_ms + AHEAD_MS).contains(&by_present_ms)) {
             return by_present_ms;
         }
+        self.earliest_of_date(date_ms)
+    }
+
+    /// The earliest steady time that a date can mean: by the present clock, or when an earlier one showed it.
+    pub(crate) fn earliest_of_date(&self, date_ms: i64) -> i64 {
         let shown = self.all().filter_map(|(era, end_ms)| {
             let steady_ms = date_ms.saturating_sub(era.skew_ms);
             (era.after_ms..=end_ms?).contains(&steady_ms).then_some(steady_ms)
         });
-        shown.fold(by_present_ms, i64::min)
+        shown.fold(date_ms.saturating_sub(self.skew_ms()), i64::min)
     }
 
     /// The lowest reading since the steady time `from_ms`.
@@ -178,6 +183,16 @@ mod tests {
         assert_eq!(corrected(HOUR).steady_of(9 * HOUR, 150, || 20 * HOUR), 9 * HOUR);
         assert_eq!(corrected(100 * HOUR).steady_of(111 * HOUR, 250, || 20 * HOUR), 11 * HOUR);
         assert_eq!(corrected(-HOUR).steady_of(9 * HOUR + 5, 150, || 20 * HOUR), 10 * HOUR + 5, "shown twice");
+    }
+
+    #[test]
+    fn a_date_that_was_shown_twice_has_an_earlier_meaning() {
+        let (eras, date_ms) = (corrected(HOUR), 12 * HOUR + 5);
+        assert_eq!(
+            [eras.steady_of_date(date_ms, 20 * HOUR), eras.earliest_of_date(date_ms)],
+            [date_ms, date_ms - HOUR]
+        );
+        assert_eq!(eras.earliest_of_date(14 * HOUR), 14 * HOUR);
     }
 
     #[test]

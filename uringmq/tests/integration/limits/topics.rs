@@ -153,9 +153,13 @@ fn a_purge_by_time_keeps_later_messages_after_the_clock_was_set_back() {
     let old = put(&mut client, "T", 0, "old");
     clock.elapse(60).unwrap();
     put(&mut client, "T", 0, "new");
+    let before = (old.store_timestamp_ms + 30_000).to_string();
     clock.set(-3600).unwrap();
-    purge(&mut client, "T", &[("before", &(old.store_timestamp_ms + 30_000).to_string())]);
+    purge(&mut client, "T", &[("before", &before)]);
     assert_eq!(readable(&mut client, "T", 0), ["new"]);
+    clock.elapse(3700).unwrap();
+    purge(&mut client, "T", &[("before", &before)]);
+    assert_eq!(readable(&mut client, "T", 0), ["new"], "the clock has shown that time again");
 }
 
 #[test]
