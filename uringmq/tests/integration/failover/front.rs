@@ -147,7 +147,7 @@ fn a_broker_and_its_front_end_together() {
 }
 
 #[test]
-fn doctor_names_the_host_of_a_producer_whose_gateway_was_killed() {
+fn doctor_names_the_address_of_a_producer_whose_gateway_was_killed() {
     let mut group = Group::start("front-doctor", 1, &format!("{PORTS}{QUICK_CHECKS}"));
     create_transaction_topic(&mut group.client_of_master(), "t");
     let grpc = Grpc::connect(&group.brokers[0]);
@@ -158,6 +158,8 @@ fn doctor_names_the_host_of_a_producer_whose_gateway_was_killed() {
     grpc.send(&open);
     group.brokers[0].kill_and_start();
     let findings = || group.client_of_master().ok(request::GET_BROKER_RUNTIME_INFO, &[], b"").body;
-    let text = until("the finding", || String::from_utf8(findings()).ok().filter(|text| text.contains("shop-1")));
+    let text =
+        until("the finding", || String::from_utf8(findings()).ok().filter(|text| text.contains("gRPC producers")));
+    assert!(text.contains(r#"on the hosts \"127.0.0.1\""#) && !text.contains("shop-1"), "{text}");
     assert!(text.contains("Start or restart these producers") && !text.contains("Start a producer"), "{text}");
 }
