@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::attributes;
-use uringmq_broker_rules::metadata::generations::drops::end_of_dropped;
+use uringmq_broker_rules::metadata::generations::drops::end_of_prefix;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::keeping::first_young;
@@ -95,7 +95,7 @@ async fn message_from(owner: &Shard, queue: &Queue, mut offset: u64) -> Result<O
 
 /// The first of `offsets` that is not below `cut`. Reads records only for what has left the consume queue.
 async fn floor_within(owner: &Shard, queue: &Queue, offsets: Range<u64>, cut: u64) -> Result<u64, StoreError> {
-    end_of_dropped(offsets, async |offset| {
+    end_of_prefix(offsets, async |offset| {
         let found = match entry_at(queue, offset).await?.filter(|entry| !entry.is_hole()) {
             Some(entry) => Some((entry.end(), entry.phy.0)),
             None => message_from(owner, queue, offset).await?.map(|message| (message.end, message.phy)),
@@ -168,7 +168,7 @@ async fn own_cuts(owner: Rc<Shard>, topic: TopicId, before_ms: i64) -> Result<Ve
                 cut = cut.max(old.as_ref().map(|message| message.phy + 1));
                 Ok::<_, StoreError>(old.map(|message| message.end))
             };
-            end_of_dropped(offsets, is_old).await?;
+            end_of_prefix(offsets, is_old).await?;
             if cut.is_some() {
                 break;
             }
@@ -239,7 +239,7 @@ async fn cut_for_spans(
     }
     let last_cut =
         shard.topics.borrow().by_id(topic).map(|topic| shard.generations.borrow().dropped_before(&topic.name));
-    end_of_dropped(last_cut.unwrap_or(0)..shard.marks.readable().0, async |cut| {
+    end_of_prefix(last_cut.unwrap_or(0)..shard.marks.readable().0, async |cut| {
         let before: Arc<[Span]> = std::mem::take(&mut spans).into();
         spans = on_owners(shard, move |owner| try_cut(owner, before.clone(), cut)).await?;
         let is_too_low = exceed(&spans);

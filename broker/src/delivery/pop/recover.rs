@@ -5,12 +5,14 @@ use crate::delivery::pop::{Pop, log, revive};
 use crate::delivery::timer;
 use std::rc::Rc;
 use tracing::info;
+use uringmq_broker_rules::metadata::generations::drops::end_of_prefix;
 use uringmq_broker_rules::pop::record::is_own_tag;
 use uringmq_broker_rules::pop::resume::{Popped, add_popped, check_point_in};
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::queue_info::bounds;
 use uringmq_proto::names;
+use uringmq_proto::queue_entry::Entry as QueueEntry;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::QueueKey;
 use uringmq_store::StoreError;
@@ -76,23 +78,39 @@ async fn scan(
     let (min, mut to) = at.ok_or_else(stopping)?;
     while to > min {
         let from = to.saturating_sub(CHUNK).max(min);
-        for (index, entry) in log::entries(shard, key, from..to).await?.into_iter().rev().enumerate() {
-            // The timer topic also has the users' timers. One of them in each chunk is enough to tell the time.
-            if index > 0 && !is_own_tag(entry.tags_code) {
-                continue;
-            }
+        let mut entries = log::entries(shard, key, from..to).await?;
+        // The timer topic also has the users' timers. One of them in each chunk is enough to tell the time.
+        let last = entries.pop();
+        entries.retain(|entry| is_own_tag(entry.tags_code));
+        entries.extend(last);
+        let old = count_old(shard, &entries, since_ms).await?;
+        // In reverse order, the log reader would fetch a large piece anew for each record.
+        for entry in &entries[old..] {
             let Some(bytes) = shard.stored_record(entry.phy, entry.bytes).await? else { continue };
             let Ok(Found::Record(record)) = record::parse(&bytes, false) else { continue };
-            if shard.steady_of(record.store_timestamp_ms, entry.phy) < since_ms {
-                return Ok(());
-            }
             let Some(check_point) = check_point_in(&record) else { continue };
             let moved_ms = shard.generations.borrow().moved_before_ms(&check_point.topic, &check_point.group);
             if log::terms_of(shard, &record, &check_point).popped_ms >= since_ms.max(moved_ms) {
                 add_popped(popped, &check_point);
             }
         }
+        if old > 0 {
+            break;
+        }
         to = from;
     }
     Ok(())
+}
+
+/// How many of the first `entries` were stored before `since_ms`. The search begins at the end, so it reads little of
+/// the settled log. A record that cannot be read counts as recent.
+async fn count_old(shard: &Shard, entries: &[QueueEntry], since_ms: i64) -> Result<usize, StoreError> {
+    let recent = end_of_prefix(0..entries.len() as u64, async |newer| {
+        let entry = &entries[entries.len() - 1 - newer as usize];
+        let bytes = shard.stored_record(entry.phy, entry.bytes).await?.unwrap_or_default();
+        let is_old = matches!(record::parse(&bytes, false),
+            Ok(Found::Record(record)) if shard.steady_of(record.store_timestamp_ms, entry.phy) < since_ms);
+        Ok::<_, StoreError>((!is_old).then_some(newer + 1))
+    });
+    Ok(entries.len() - recent.await? as usize)
 }

@@ -110,6 +110,22 @@ fn offsets_of_a_broker_that_was_killed_during_their_save_outdate_the_state_log()
 }
 
 #[test]
+fn a_start_does_not_read_a_piece_of_the_log_for_each_recent_pop() {
+    const POPS: usize = 300;
+    const PIECE_BYTES: usize = 64 << 10;
+    let settings = format!("{SETTINGS}\nflushConsumerOffsetInterval=600000");
+    let (mut server, mut client) = Server::start("aged-recent-pops", &settings).with_topic("T", 1);
+    for _ in 0..POPS {
+        client.sent("T", 0, "", &[7; 4096]);
+        client.pop_all(&Pop::of("T", "g"), 1);
+    }
+    let mut client = server.kill_and_start();
+    let read: usize = client.statistic("storeBytesRead");
+    assert!(read < POPS * PIECE_BYTES / 2, "the start read {read} bytes");
+    assert_eq!(client.stored_offset("g", "T", 0), Some(POPS as i64));
+}
+
+#[test]
 fn old_offsets_do_not_make_a_start_read_the_timers() {
     let [with_small, with_large] = [1, ROUND_BYTES].map(|bytes| {
         let mut server = with_past(&format!("aged-old-offsets-{bytes}"), "", |client| send_timer(client, bytes));

@@ -152,12 +152,12 @@ pub fn retry_stamp(source: &Record<'_>) -> String {
     format!("{phy} {topic}")
 }
 
-/// Returns the end of the part of `range` that is to be dropped, which is a prefix. `goes` says whether the first item
-/// at or after a position is to be dropped, and if so, where that item ends.
+/// Returns the end of a prefix of `range`, such as the part that is to be dropped. `goes` says whether the first item at
+/// or after a position is in the prefix, and if so, where that item ends.
 ///
 /// The search advances from the start in growing steps, because a limit usually drops little or nothing, and a read far
 /// into a queue may have to come from the tier.
-pub async fn end_of_dropped<E>(
+pub async fn end_of_prefix<E>(
     mut range: Range<u64>,
     mut goes: impl AsyncFnMut(u64) -> Result<Option<u64>, E>,
 ) -> Result<u64, E> {

@@ -117,7 +117,7 @@ fn the_search_ends_behind_the_last_item_that_goes() {
             Ok::<_, ()>(found.map(|index| items[index].end))
         };
         let want = items[..going].last().map_or(10, |item| item.end);
-        assert_eq!(block_on(end_of_dropped(10..80, goes)), Ok(want), "{going}");
+        assert_eq!(block_on(end_of_prefix(10..80, goes)), Ok(want), "{going}");
     }
 }
 
@@ -129,7 +129,7 @@ fn the_search_reads_little_beyond_what_goes() {
             reads.push(at);
             Ok::<_, ()>((at < going).then_some(at + 1))
         };
-        assert_eq!(block_on(end_of_dropped(0..1 << 40, goes)), Ok(going));
+        assert_eq!(block_on(end_of_prefix(0..1 << 40, goes)), Ok(going));
         assert!(reads.len() <= reads_max && reads.iter().all(|at| *at <= 2 * going), "{going}: {reads:?}");
     }
 }
