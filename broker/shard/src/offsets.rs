@@ -195,6 +195,11 @@ impl Offsets {
         self.tables.borrow().progress.len()
     }
 
+    /// Commits `offset` if it is ahead of the group's. Returns whether it was committed.
+    pub fn advance(&self, key: QueueKey, group: &str, offset: i64) -> bool {
+        self.get(key, group).is_none_or(|committed| offset > committed) && self.commit(key, group, offset)
+    }
+
     /// Stores a client's offset commit, even if it moves backwards. Returns false and ignores the commit while a reset
     /// is pending. A negative or impossibly large offset changes nothing.
     pub fn commit(&self, key: QueueKey, group: &str, offset: i64) -> bool {

@@ -70,10 +70,8 @@ async fn pass_queue(pop: &'static Pop, key: QueueKey, group: Arc<str>) -> Result
 /// Ends the deliveries below `floor` of the group's ordered batch. Returns the group's offset if that has advanced: it
 /// also passes the following messages that are acknowledged already.
 pub(super) fn pass_ordered(pop: &Pop, key: QueueKey, group: &Arc<str>, floor: i64) -> Option<i64> {
-    let offsets = &pop.shard.offsets;
     let next = pop.orders.drop_before(key, group, floor)?;
-    (offsets.get(key, group).is_none_or(|committed| next > committed) && offsets.commit(key, group, next))
-        .then_some(next)
+    pop.shard.offsets.advance(key, group, next).then_some(next)
 }
 
 /// The offset of the first retry from `from` on that is not dropped, or that is beyond one step.

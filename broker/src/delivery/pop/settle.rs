@@ -211,9 +211,7 @@ fn ack_ordered(pop: &Pop, handle: &Handle, offset: i64) -> Result<(), BrokerErro
     }
     match pop.orders.ack(key, group, offset, *pop_ms) {
         Acked::Next { offset: next, .. } => {
-            if committed.is_none_or(|committed| next > committed) {
-                shard.offsets.commit(key, group, next);
-            }
+            shard.offsets.advance(key, group, next);
             // The queue may be unblocked now, or sooner than its waiting pops expect.
             notify_queue_changed(shard, key);
             pop.count_acked(1);
