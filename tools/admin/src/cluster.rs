@@ -73,7 +73,7 @@ use uringmq_security::{Transport, tls};
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 const NAMESRV_PORT: u16 = 9876;
-const MASTER_ID: i64 = 0;
+pub const MASTER_ID: i64 = 0;
 /// The maximum number of recorded warnings. Further ones are dropped until [`Cluster::take_problems`] is called.
 const PROBLEMS_MAX: usize = 100;
 
@@ -380,6 +380,11 @@ impl Cluster {
         }
         let why = if failures.is_empty() { "none is set".to_owned() } else { failures.join("; ") };
         Err(format!("no NameServer responds: {why}").into())
+    }
+
+    /// The broker groups that the first NameServer to respond lists. Unlike [`Cluster::brokers`], it warns of nothing.
+    pub fn listed_groups(&self) -> Outcome<ClusterInfo> {
+        parse(&self.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[])?)
     }
 
     /// Returns all registered replicas, sorted by broker name and id.

@@ -8,10 +8,9 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use uringmq_admin::cluster::replicas::{ReplicaRow, replica_rows};
-use uringmq_admin::cluster::{Cluster, Fields, number, parse};
+use uringmq_admin::cluster::{Cluster, Fields, MASTER_ID, number, parse};
 use uringmq_config::typed;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember};
-use uringmq_proto::body::route::ClusterInfo;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
@@ -274,10 +273,8 @@ fn elect(cluster: &Cluster, args: &ElectMasterArgs) -> Result<Election> {
 /// also if no NameServer responds, or knows the group.
 fn await_route(cluster: &Cluster, group: &str, master: &str) {
     let is_behind = || {
-        let info =
-            cluster.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[]).and_then(|info| parse::<ClusterInfo>(&info));
-        let replicas = info.ok().and_then(|mut info| info.broker_addr_table.remove(group));
-        replicas.is_some_and(|replicas| replicas.broker_addrs.0.get(&0).is_none_or(|listed| listed != master))
+        let replicas = cluster.listed_groups().ok().and_then(|mut info| info.broker_addr_table.remove(group));
+        replicas.is_some_and(|replicas| replicas.broker_addrs.0.get(&MASTER_ID).is_none_or(|listed| listed != master))
     };
     let begun = Instant::now();
     while is_behind() {

@@ -1,12 +1,11 @@
 //! Exports the result of `doctor` as a metric of each master. A scrape starts the checks and never waits for them.
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::{Cluster, MASTER_ID};
 use uringmq_monitor::Watch;
 use uringmq_monitor::metrics::names;
 use uringmq_monitor::watch::ServerStatus;
 
-const MASTER_ID: i64 = 0;
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(120);
 /// The pause after a run is this many times its duration, so that the checks of a large cluster stay cheap.

@@ -4,7 +4,6 @@
 use super::{Cluster, MASTER_ID, parse};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use uringmq_proto::body::route::ClusterInfo;
 use uringmq_proto::body::stats::HaConnectionInfo;
 use uringmq_proto::codes::request;
 use uringmq_proto::ha::SLAVE_IDS_FIELD;
@@ -45,7 +44,7 @@ impl Cluster {
     }
 
     fn registered_slaves(&self, master: &str) -> Option<BTreeMap<i64, String>> {
-        let info: ClusterInfo = parse(&self.ask_namesrv(request::GET_BROKER_CLUSTER_INFO, &[]).ok()?).ok()?;
+        let info = self.listed_groups().ok()?;
         let mut groups = info.broker_addr_table.values().map(|group| &group.broker_addrs);
         let replicas = groups.find(|replicas| replicas.values().any(|address| address == master))?;
         Some(replicas.iter().filter(|(id, _)| **id != MASTER_ID).map(|(id, address)| (*id, address.clone())).collect())
