@@ -14,6 +14,7 @@ pub mod lite;
 pub mod metadata;
 pub mod placement;
 pub mod pop;
+pub mod prefix;
 pub mod quiet;
 pub mod refusal;
 pub mod repair;

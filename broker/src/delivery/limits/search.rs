@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::attributes;
-use uringmq_broker_rules::metadata::generations::drops::end_of_prefix;
+use uringmq_broker_rules::prefix::end_of_prefix;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::keeping::first_young;

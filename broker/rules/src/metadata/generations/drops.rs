@@ -10,7 +10,6 @@
 use super::Generations;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
@@ -150,29 +149,6 @@ fn retried<'r>(record: &Record<'r>) -> Option<(&'r str, u64)> {
 pub fn retry_stamp(source: &Record<'_>) -> String {
     let (topic, phy) = retried(source).unwrap_or((source.topic, source.phy_offset as u64));
     format!("{phy} {topic}")
-}
-
-/// Returns the end of a prefix of `range`, such as the part that is to be dropped. `goes` says whether the first item at
-/// or after a position is in the prefix, and if so, where that item ends.
-///
-/// The search advances from the start in growing steps, because a limit usually drops little or nothing, and a read far
-/// into a queue may have to come from the tier.
-pub async fn end_of_prefix<E>(
-    mut range: Range<u64>,
-    mut goes: impl AsyncFnMut(u64) -> Result<Option<u64>, E>,
-) -> Result<u64, E> {
-    let mut step = 0u64;
-    while !range.is_empty() {
-        let at = range.start + step.min((range.end - range.start) / 2);
-        match goes(at).await? {
-            Some(end) => {
-                range.start = end.max(at + 1);
-                step = step.saturating_mul(2) | 1;
-            }
-            None => range.end = at,
-        }
-    }
-    Ok(range.start)
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 use super::super::Generation;
 use super::*;
 use crate::testing;
-use futures_lite::future::block_on;
 use uringmq_proto::record::{self, Found};
 
 /// The topic `T` has dropped what is below the log offset 1000: five messages of queue 0, and seven of queue 2.
@@ -105,31 +104,4 @@ fn patches_and_files_carry_floors_and_their_removal() {
     }
     let text = serde_json::to_string(&table()).unwrap();
     assert!(text.contains(r#""drops":{"T":{"cut":1000,"floors":[[0,5],[2,7]]}}"#), "{text}");
-}
-
-/// Items may be batches, and compaction leaves gaps between them.
-#[test]
-fn the_search_ends_behind_the_last_item_that_goes() {
-    let items = [10..11, 11..15, 15..16, 40..41, 41..42, 42..60, 70..71];
-    for going in 0..=items.len() {
-        let goes = async |at: u64| {
-            let found = items.iter().position(|item| item.end > at).filter(|index| *index < going);
-            Ok::<_, ()>(found.map(|index| items[index].end))
-        };
-        let want = items[..going].last().map_or(10, |item| item.end);
-        assert_eq!(block_on(end_of_prefix(10..80, goes)), Ok(want), "{going}");
-    }
-}
-
-#[test]
-fn the_search_reads_little_beyond_what_goes() {
-    for (going, reads_max) in [(0, 1), (3, 5), (1000, 21)] {
-        let mut reads = Vec::new();
-        let goes = async |at: u64| {
-            reads.push(at);
-            Ok::<_, ()>((at < going).then_some(at + 1))
-        };
-        assert_eq!(block_on(end_of_prefix(0..1 << 40, goes)), Ok(going));
-        assert!(reads.len() <= reads_max && reads.iter().all(|at| *at <= 2 * going), "{going}: {reads:?}");
-    }
 }
