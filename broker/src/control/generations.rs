@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tracing::warn;
+use uringmq_base::units::HOUR_MS;
 use uringmq_broker_rules::metadata::generations::expiry::{Horizon, Kind, Obsolete};
 use uringmq_broker_rules::metadata::generations::{Generation, Generations};
 use uringmq_broker_shard::Shard;
@@ -28,7 +29,7 @@ const FILE: &str = store_files::GENERATIONS.name();
 /// of deletions and offset resets) instead of the offsets. In a response, it holds that table's version.
 pub(crate) const FIELD: &str = "generations";
 /// How long a deletion or offset reset is normally remembered beyond the longest possible POP invisible time.
-const MARGIN_MS: i64 = 7 * 24 * 3_600_000;
+const MARGIN_MS: i64 = 7 * 24 * HOUR_MS;
 
 #[derive(Default)]
 pub(super) struct GenerationsFile {

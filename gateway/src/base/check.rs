@@ -1,11 +1,12 @@
 //! Validates the names, durations and filter expressions in requests.
 use super::fault::{Fault, Outcome, refuse};
 use crate::api::{Code, Duration, FilterExpression, FilterType, Resource};
+use uringmq_base::units::HOUR_MS;
 use uringmq_proto::body::heartbeat::{EXPRESSION_SQL92, SUB_ALL, SubscriptionData};
 use uringmq_proto::{message, names};
 
 pub(crate) const LITE_TOPIC_BYTES_MAX: usize = 64;
-pub(crate) const INVISIBLE_MS_MAX: i64 = 12 * 3_600_000;
+pub(crate) const INVISIBLE_MS_MAX: i64 = 12 * HOUR_MS;
 const EXPRESSION_BYTES_MAX: usize = 32 * 1024;
 
 /// Returns a resource's name, into which `namespace.rs` has put its namespace.

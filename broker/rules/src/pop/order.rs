@@ -20,13 +20,14 @@ use hashbrown::{HashMap, HashSet};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uringmq_base::units::HOUR_MS;
 use uringmq_proto::body::pop::{OrderInfo, OrderInfoTable};
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
 
 /// The state of an ordered pop is dropped this long after the pop. It is kept if messages were acknowledged out of
 /// order, because the group's offset does not record those acknowledgements.
-const KEPT_MS: i64 = 24 * 3_600_000;
+const KEPT_MS: i64 = 24 * HOUR_MS;
 
 /// What the last batch of a queue requires of the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Decides whether an open half message waits, is checked or is discarded.
 use super::half::{checks_of, real_queue};
 use crate::config::{BrokerConfig, UNLIMITED_CHECKS};
+use uringmq_base::units::HOUR_MS;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{PROPERTIES_BYTES_MAX, Record};
 
@@ -41,7 +42,7 @@ impl Policy {
     pub fn new(config: &BrokerConfig, with_downtime: impl FnOnce(i64) -> i64) -> Self {
         let reserved_hours = config.file_reserved.hours().max(RESERVED_HOURS_MIN);
         let has_limit = config.transaction_checks_max < UNLIMITED_CHECKS;
-        let reserved_ms = with_downtime(i64::from(reserved_hours) * 3_600_000);
+        let reserved_ms = with_downtime(i64::from(reserved_hours) * HOUR_MS);
         Policy {
             timeout_ms: config.transaction_timeout_ms as i64,
             interval_ms: config.transaction_check_ms,
@@ -148,7 +149,6 @@ mod tests {
 
     #[test]
     fn age_discards_a_half_message_only_with_a_check_limit_and_never_before_72_hours() {
-        const HOUR_MS: i64 = 3_600_000;
         for (transaction_checks_max, file_reserved_hours, want_ms) in
             [(15, 1, 73 * HOUR_MS), (15, 100, 101 * HOUR_MS), (UNLIMITED_CHECKS, 100, i64::MAX)]
         {

@@ -1,5 +1,6 @@
 //! What the store and the tier take from the broker's configuration.
 use std::time::Duration;
+use uringmq_base::units::HOUR_MS;
 use uringmq_broker_rules::config::tier::TierConfig;
 use uringmq_broker_rules::config::{BrokerConfig, CleanForcibly};
 use uringmq_config::tier_url::Location;
@@ -47,7 +48,7 @@ impl StoreSettings for BrokerConfig {
 
     fn retention_policy(&self) -> Policy {
         Policy {
-            reserved_ms: i64::from(self.file_reserved.hours()) * 3_600_000,
+            reserved_ms: i64::from(self.file_reserved.hours()) * HOUR_MS,
             hours: self.delete_when.0.clone(),
             max_used_percent: self.disk_max_used_percent,
             force_percent: self.disk_force_percent,

@@ -19,6 +19,7 @@ use report::{Report, own_member};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use uringmq_base::units::HOUR_MS;
 use uringmq_broker_rules::config::GROUP_KEYS;
 use uringmq_broker_rules::config::group::members::{self, Member};
 use uringmq_broker_rules::config::group::table::Values;
@@ -28,7 +29,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// How often to look for a new master or slave, which is polled at once.
 const TICK: Duration = Duration::from_millis(200);
 /// A master forgets a member that has been absent for this long, so that a retired one holds no edit back for ever.
-const ABSENCE_MS_MAX: i64 = 24 * 3_600_000;
+const ABSENCE_MS_MAX: i64 = 24 * HOUR_MS;
 
 /// Puts the group's values in force, and starts polling. Call it after the replay of the state log, and before a master
 /// begins to write it.
