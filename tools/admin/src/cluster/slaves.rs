@@ -1,7 +1,7 @@
 //! Names a master's slaves. The master knows only the source address of each connection.
 //!
 //! The names only serve the display, so a request that fails leaves the source addresses in place.
-use super::{Cluster, MASTER_ID, parse};
+use super::{Cluster, MASTER_ID};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use uringmq_proto::body::stats::HaConnectionInfo;
