@@ -7,6 +7,7 @@ mod common;
 mod compaction;
 mod consumers;
 mod controllers;
+mod costs;
 mod dedup;
 mod defaults;
 mod differential;

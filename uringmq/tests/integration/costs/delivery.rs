@@ -1,0 +1,1 @@
+//! What deliveries, retries and checks cost.

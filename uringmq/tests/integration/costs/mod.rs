@@ -1,0 +1,4 @@
+//! No cost grows faster than its job. These tests count bytes, requests or memory, and never time.
+mod delivery;
+mod tables;
+mod tools;

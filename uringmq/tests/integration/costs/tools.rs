@@ -1,0 +1,1 @@
+//! What `uringmq admin`, `uringmq store` and the console cost.
