@@ -16,13 +16,15 @@
 //! [`Offsets::settle_own_commit`].
 mod group_numbers;
 pub mod logged;
+mod row_index;
 
 use group_numbers::{GroupNo, GroupNumbers};
-use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
+use hashbrown::{DefaultHashBuilder, HashMap};
 use indexmap::IndexMap;
+use row_index::{RowIndex, RowKey};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uringmq_base::wake::Event;
 use uringmq_broker_rules::metadata::snapshot::TopicTable;
@@ -67,6 +69,7 @@ struct Tables {
     numbers: GroupNumbers,
     /// The offsets of each queue and group. An `IndexMap`, so that metrics collection can yield and resume at an index.
     progress: IndexMap<(QueueKey, GroupNo), Progress, DefaultHashBuilder>,
+    index: RowIndex,
     /// The number of `progress` rows per topic, so that deleted topics can be detected without scanning all rows.
     row_counts: HashMap<TopicId, usize>,
     /// Stored offsets of unknown topics, which are saved again unchanged. Shard 0 only.
@@ -111,26 +114,37 @@ impl Tables {
             return &mut self.progress[index];
         }
         *self.row_counts.entry(key.topic).or_default() += 1;
-        self.progress.entry((key, self.numbers.add_row(group))).or_insert(NO_PROGRESS)
+        let row = (key, self.numbers.add_row(group));
+        self.index.add(row);
+        self.progress.entry(row).or_insert(NO_PROGRESS)
     }
 
-    /// Removes the rows that `gone` selects; true when there were any.
-    fn remove(&mut self, mut gone: impl FnMut(QueueKey, GroupNo, &Progress) -> bool) -> bool {
-        let before = self.progress.len();
-        let row_counts = &mut self.row_counts;
-        self.progress.retain(|(key, no), row| {
-            let keep = !gone(*key, *no, row);
-            if !keep && let Some(count) = row_counts.get_mut(&key.topic) {
-                *count -= 1;
-                self.unlogged.remove(&(*key, *no));
-                self.unlogged_removals.add(|| (*key, self.numbers.name(*no)));
-                self.numbers.remove_row(*no);
-            }
-            keep
-        });
-        row_counts.retain(|_, count| *count > 0);
-        self.own.iter_mut().for_each(|own| own.retain(|row, _| self.progress.contains_key(row)));
-        self.progress.len() < before
+    /// Removes existing rows, and tracks that for the state log. Returns whether there were any.
+    fn remove(&mut self, rows: &[RowKey]) -> bool {
+        for row @ (key, no) in rows {
+            self.unlogged_removals.add(|| (*key, self.numbers.name(*no)));
+            self.remove_untracked(*row);
+        }
+        !rows.is_empty()
+    }
+
+    fn remove_untracked(&mut self, row @ (key, no): RowKey) {
+        self.progress.swap_remove(&row).expect("the row exists");
+        self.index.remove(row);
+        self.numbers.remove_row(no);
+        self.row_counts.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
+        self.unlogged.remove(&row);
+        if let Some(own) = &mut self.own {
+            own.swap_remove(&row);
+        }
+    }
+
+    fn rows_of_group(&self, group: &str) -> impl Iterator<Item = RowKey> {
+        self.numbers.get(group).into_iter().flat_map(|no| self.index.of_group(no))
+    }
+
+    fn is_committed(&self, row: &RowKey) -> bool {
+        self.progress[row].committed >= 0
     }
 }
 
@@ -312,7 +326,7 @@ impl Offsets {
     }
 
     /// Returns the consumer offset row at `index` for metrics, and the queue offset of the message whose store time is
-    /// cached in its `oldest_ms`. Removing rows shifts the indexes of later rows.
+    /// cached in its `oldest_ms`. A removal moves the last row to the removed one's index.
     pub fn metrics_row(&self, index: usize) -> Option<(Offset, u64)> {
         let tables = self.tables.borrow();
         let ((key, no), row) = tables.progress.get_index(index)?;
@@ -475,12 +489,17 @@ impl Offsets {
         let unknown = tables.unknown.len();
         tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(topic, _)| topics.get(topic).is_none()));
         let mut changed = tables.unknown.len() < unknown;
-        if tables.row_counts.keys().any(|topic| topics.by_id(*topic).is_none()) {
-            changed |= tables.remove(|key, _, _| topics.by_id(key.topic).is_none());
-        }
+        let deleted = tables.row_counts.keys().filter(|topic| topics.by_id(**topic).is_none());
+        let rows = Vec::from_iter(deleted.flat_map(|topic| tables.index.of_topic(*topic)));
+        changed |= tables.remove(&rows);
         if changed {
             self.mark_changed();
         }
+    }
+
+    /// The unknown topics for which offsets were loaded.
+    pub fn unknown_topics(&self) -> BTreeSet<Arc<str>> {
+        self.tables.borrow().unknown.keys().filter_map(|name| Some(split_topic_group(name)?.0.into())).collect()
     }
 
     /// Removes the offsets that were loaded for `topic` while it was unknown.
@@ -497,7 +516,9 @@ impl Offsets {
 
     /// Removes all groups' offsets for a queue whose offsets restart at 0.
     pub fn remove_queue(&self, queue: QueueKey) {
-        if self.tables.borrow_mut().remove(|key, _, _| key == queue) {
+        let mut tables = self.tables.borrow_mut();
+        let rows = Vec::from_iter(tables.index.of_topic(queue.topic).filter(|(key, _)| *key == queue));
+        if tables.remove(&rows) {
             self.mark_changed();
         }
     }
@@ -508,9 +529,8 @@ impl Offsets {
         let unknown = tables.unknown.len();
         tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(_, of)| of != group));
         let mut changed = tables.unknown.len() < unknown;
-        if let Some(gone) = tables.numbers.get(group) {
-            changed |= tables.remove(|_, no, _| no == gone);
-        }
+        let rows = Vec::from_iter(tables.rows_of_group(group));
+        changed |= tables.remove(&rows);
         if changed {
             self.mark_changed();
         }
@@ -520,9 +540,9 @@ impl Offsets {
     /// them.
     pub(super) fn remove_uncommitted<'a>(&self, groups: impl Iterator<Item = &'a str>) {
         let mut tables = self.tables.borrow_mut();
-        let gone: HashSet<GroupNo> = groups.filter_map(|group| tables.numbers.get(group)).collect();
-        if !gone.is_empty() {
-            tables.remove(|_, no, row| row.committed == NONE && gone.contains(&no));
+        for group in groups {
+            let rows = Vec::from_iter(tables.rows_of_group(group).filter(|row| !tables.is_committed(row)));
+            tables.remove(&rows);
         }
     }
 
@@ -538,11 +558,8 @@ impl Offsets {
     /// Groups with a committed offset on any queue of the topic that this shard owns.
     pub fn groups_of(&self, topic: TopicId) -> Vec<Arc<str>> {
         let tables = self.tables.borrow();
-        if !tables.row_counts.contains_key(&topic) {
-            return Vec::new();
-        }
-        let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);
-        let mut groups: Vec<GroupNo> = rows.map(|((_, no), _)| *no).collect();
+        let rows = tables.index.of_topic(topic).filter(|row| tables.is_committed(row));
+        let mut groups: Vec<GroupNo> = rows.map(|(_, no)| no).collect();
         groups.sort_unstable();
         groups.dedup();
         groups.into_iter().map(|no| tables.numbers.name(no)).collect()
@@ -551,10 +568,8 @@ impl Offsets {
     /// Topics on which the group has a committed offset here.
     pub fn topics_of(&self, group: &str) -> Vec<TopicId> {
         let tables = self.tables.borrow();
-        let Some(no) = tables.numbers.get(group) else { return Vec::new() };
-        let rows = tables.progress.iter().filter(|((_, of), row)| *of == no && row.committed >= 0);
-        let mut topics: Vec<TopicId> = rows.map(|((key, _), _)| key.topic).collect();
-        topics.sort_unstable();
+        let rows = tables.rows_of_group(group).filter(|row| tables.is_committed(row));
+        let mut topics: Vec<TopicId> = rows.map(|(key, _)| key.topic).collect();
         topics.dedup();
         topics
     }
@@ -562,8 +577,8 @@ impl Offsets {
     /// All committed offsets on queues of `topic` here: (group, queue, offset).
     pub fn of_topic(&self, topic: TopicId) -> Vec<(Arc<str>, u32, i64)> {
         let tables = self.tables.borrow();
-        let rows = tables.progress.iter().filter(|((key, _), row)| key.topic == topic && row.committed >= 0);
-        rows.map(|((key, no), row)| (tables.numbers.name(*no), key.queue, row.committed)).collect()
+        let rows = tables.index.of_topic(topic).filter(|row| tables.is_committed(row));
+        rows.map(|row @ (key, no)| (tables.numbers.name(no), key.queue, tables.progress[&row].committed)).collect()
     }
 }
 

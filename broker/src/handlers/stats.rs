@@ -4,6 +4,7 @@ mod ages;
 mod backlog;
 mod backlog_details;
 mod by_topic;
+mod consume_stats;
 pub(crate) mod disk_outlook;
 mod expired;
 pub(crate) mod expiring;
@@ -32,17 +33,16 @@ use crate::delivery::dedup;
 use crate::handlers::Services;
 use crate::handlers::request::Request;
 use backlog::is_unsubscribed;
+use consume_stats::{GROUPS_PER_STEP, Reading};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 use traffic_history::{DAY, HOUR, MINUTE};
 use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::base::error::{BrokerError, stopping};
-use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
-use uringmq_broker_shard::queue_info::{self, groups_of_topic, tier_deadline, topics_of_group};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::queue_info::{Facts, Wanted, facts_of};
+use uringmq_broker_shard::queue_info::{groups_of_topic, tier_deadline, topics_of_group};
 use uringmq_broker_shard::traffic::Series;
 use uringmq_proto::body::MessageQueue;
 use uringmq_proto::body::heartbeat::SubscriptionData;
@@ -61,6 +61,7 @@ use uringmq_proto::headers::admin::{
 use uringmq_proto::headers::topic::TopicOnly;
 use uringmq_proto::names::split_topic_group;
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::yield_to_io;
 use uringmq_store::StoreError;
 
 /// Collects offsets and store times for queues `0..queues` of a topic from their owner shards, in queue order.
@@ -127,57 +128,6 @@ pub(crate) fn lag(facts: &Facts) -> OffsetWrapper {
     }
 }
 
-/// Returns a group's offsets for this shard's queues of a topic. A queue beyond `readQueueNums` is included while it
-/// has lag.
-async fn own_lags(
-    services: &Services,
-    group: Arc<str>,
-    topic: Arc<Topic>,
-    until: Instant,
-) -> Result<Vec<(u32, OffsetWrapper)>, StoreError> {
-    let shard = &services.shard;
-    shard.caught_up().await;
-    let mut rows = Vec::new();
-    for (index, key) in backlog::own_queues(shard, &topic).enumerate() {
-        yield_periodically(index, STATISTICS_ROWS).await;
-        let at = backlog::position(services, key, &group).await;
-        let wanted = Wanted { before: true, ..Wanted::default() };
-        let facts = queue_info::facts(shard, key, Some(&group), wanted, until).await?;
-        if i64::from(key.queue) < i64::from(topic.config.read_queue_nums) || at.consumed < facts.max {
-            let (committed, pulled) = (Some(at.consumed as i64), Some(at.delivered as i64));
-            // Pass `min: 0`, because `backlog::position` already accounts for expired messages.
-            rows.push((key.queue, lag(&Facts { committed, pulled, min: 0, ..facts })));
-        }
-    }
-    Ok(rows)
-}
-
-/// Adds a group's per-queue offsets and consumption rate on `topic` to `stats`. `until` is the request's
-/// [`tier_deadline`].
-async fn add_lag(
-    services: &Services,
-    group: &str,
-    topic: &Arc<Topic>,
-    until: Instant,
-    stats: &mut ConsumeStats,
-) -> Result<(), StoreError> {
-    let broker = services.shard.config().broker_name.clone();
-    for owner in 0..services.shard.shards {
-        let group = Arc::from(group);
-        let asked = topic.clone();
-        let rows = services
-            .shards
-            .run_on(owner, move |services| own_lags(services, group, asked, until))
-            .await
-            .ok_or_else(stopping)?;
-        for (queue, row) in rows? {
-            stats.offset_table.insert(message_queue(&broker, topic, queue), row);
-        }
-    }
-    stats.consume_tps += traffic_history::rate(services, Series::Get(topic.id, group.into())).await;
-    Ok(())
-}
-
 fn find_group(shard: &Shard, name: &str) -> Option<Arc<Group>> {
     shard.groups.borrow().get(name).cloned()
 }
@@ -209,12 +159,13 @@ pub(crate) async fn consume_stats(services: &Services, req: &Request<'_>) -> Res
         (None, None) => topics_of(shard, h.consumer_group).await,
     };
     let group = find_group(shard, h.consumer_group);
+    let name = Arc::<str>::from(h.consumer_group);
+    let wanted = topics.into_iter().filter(|topic| listed.is_some() || !is_unsubscribed(group.as_deref(), &topic.name));
+    let readings = wanted.map(|topic| Reading { group: name.clone(), topic }).collect();
     let mut stats = ConsumeStats::default();
-    let until = tier_deadline();
-    for topic in topics {
-        if listed.is_some() || !is_unsubscribed(group.as_deref(), &topic.name) {
-            add_lag(services, h.consumer_group, &topic, until, &mut stats).await?;
-        }
+    for of_topic in consume_stats::collect(services, readings, tier_deadline()).await? {
+        stats.offset_table.extend(of_topic.offset_table.0);
+        stats.consume_tps += of_topic.consume_tps;
     }
     Ok(Response::ok().body(fastjson::to_vec(&stats)))
 }
@@ -223,34 +174,28 @@ pub(crate) async fn consume_stats(services: &Services, req: &Request<'_>) -> Res
 pub(crate) async fn broker_consume_stats(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let shard = &services.shard;
     let h = GetBrokerConsumeStats::decode(req.cmd)?;
-    let groups = shard.groups.borrow().clone();
     let mut body = BrokerConsumeStats { broker_addr: broker_addr(shard), ..BrokerConsumeStats::default() };
-    let mut names: Vec<&Arc<str>> = groups.by_name.keys().collect();
+    let mut names = Vec::from_iter(shard.groups.borrow().by_name.keys().cloned());
     names.sort_unstable();
     let until = tier_deadline();
-    for name in names {
-        let group = groups.get(name).map(|group| &**group);
-        let topics = shard.topics.borrow().clone();
-        let mut per_topic = Vec::new();
-        let mut ids = BTreeSet::from_iter(topics_of_group(shard, name).await);
-        ids.extend(
-            shard.generations.borrow().formerly_consumed_by(name).filter_map(|topic| Some(topics.get(topic)?.id)),
-        );
-        for id in ids {
-            let Some(topic) = topics.by_id(id) else { continue };
-            if (h.is_order && !topic.config.order) || is_unsubscribed(group, &topic.name) {
-                continue;
-            }
-            let mut stats = ConsumeStats::default();
-            add_lag(services, name, topic, until, &mut stats).await?;
+    for step in names.chunks(GROUPS_PER_STEP) {
+        let mut readings = consume_stats::readings_of(shard, step.into()).await;
+        readings.retain(|reading| !h.is_order || reading.topic.config.order);
+        let collected = consume_stats::collect(services, readings[..].into(), until).await?;
+        let mut by_group = BTreeMap::<Arc<str>, Vec<ConsumeStats>>::new();
+        for (reading, stats) in readings.into_iter().zip(collected) {
             for row in stats.offset_table.values() {
                 body.total_diff = body.total_diff.saturating_add(row.broker_offset - row.consumer_offset);
                 body.total_inflight_diff =
                     body.total_inflight_diff.saturating_add(row.pull_offset - row.consumer_offset);
             }
-            per_topic.push(stats);
+            by_group.entry(reading.group).or_default().push(stats);
         }
-        body.consume_stats_list.push(BTreeMap::from([(name.to_string(), per_topic)]));
+        for name in step {
+            let per_topic = by_group.remove(name).unwrap_or_default();
+            body.consume_stats_list.push(BTreeMap::from([(name.to_string(), per_topic)]));
+        }
+        yield_to_io().await;
     }
     Ok(Response::ok().body(fastjson::to_vec(&body)))
 }

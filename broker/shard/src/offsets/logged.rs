@@ -66,9 +66,7 @@ impl Offsets {
             row.committed = offset;
             row.reset = if is_reset { offset } else { NONE };
         } else if let Some(no) = number {
-            tables.progress.swap_remove(&(key, no));
-            tables.numbers.remove_row(no);
-            tables.row_counts.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
+            tables.remove_untracked((key, no));
         }
         self.mark_changed();
     }
@@ -82,8 +80,8 @@ impl Offsets {
 
     pub fn remove_topics(&self, topics: &HashSet<TopicId>) {
         let mut tables = self.tables.borrow_mut();
-        let has_rows = topics.iter().any(|topic| tables.row_counts.contains_key(topic));
-        if has_rows && tables.remove(|key, _, _| topics.contains(&key.topic)) {
+        let rows = Vec::from_iter(topics.iter().flat_map(|topic| tables.index.of_topic(*topic)));
+        if tables.remove(&rows) {
             self.mark_changed();
         }
     }
