@@ -1,4 +1,6 @@
-//! The process's log on standard error: its format, its level, and the summaries of repeated warnings.
+//! The process's log on standard error: its format, its level, the length of its lines, and the summaries of repeated
+//! warnings.
+mod long_lines;
 mod repeats;
 
 use crate::config::{LogFormat, LogLevel, MonitorConfig};
@@ -35,8 +37,9 @@ pub fn start(config: &MonitorConfig) {
 
 fn start_with(config: &MonitorConfig, limiter: Option<repeats::RepeatLimiter>) {
     let (filter, handle) = reload::Layer::new(filter(&config.log_level));
-    let lines = fmt::layer().with_writer(stderr);
-    let lines = match config.log_format {
+    let format = config.log_format;
+    let lines = fmt::layer().with_writer(move || long_lines::Clipping { out: stderr(), format });
+    let lines = match format {
         LogFormat::Text => lines.with_ansi(stderr().is_terminal()).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
     };

@@ -1,6 +1,7 @@
 //! Rate-limits repeated warnings and errors. In each period, the first few lines with the same message are logged and
 //! the rest are only counted. The lines' other fields are not compared.
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "shards only try the lock")]
+use super::long_lines::clip;
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
 use std::sync::Mutex;
@@ -47,6 +48,7 @@ impl<S: Subscriber> Layer<S> for RepeatLimiter {
                 let _ = write!(message, "{value:?}");
             }
         });
+        let message = clip(&message).into_owned();
         // A shard must not block, so if the lock is contended, log the line without counting it.
         COUNTS.try_lock().map_or(true, |mut counts| counts.passes(message))
     }
