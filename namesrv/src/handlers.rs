@@ -1,5 +1,5 @@
 //! Request handlers. Each one takes a decoded header and returns the response.
-use crate::kv::ORDER_TOPIC_CONFIG;
+use crate::kv::{ENTRY_BYTES_MAX, ORDER_TOPIC_CONFIG};
 use crate::route_table::{HasAddresses, Registration, UnitTopics, keep_zone};
 use crate::{Answer, Namesrv, NamesrvError, Request};
 use tracing::{debug, info};
@@ -55,6 +55,11 @@ fn for_port<T: HasAddresses>(server: &Namesrv, req: &Request<'_>, mut body: T) -
 pub(crate) fn put_kv(server: &Namesrv, header: PutKvConfig<'_>, req: &Request<'_>) -> Handled {
     if header.namespace.is_empty() || header.key.is_empty() {
         return Err(NamesrvError::KvNull);
+    }
+    let bytes = header.namespace.len() + header.key.len() + header.value.len();
+    let grows = server.kv.borrow().get(header.namespace, header.key).is_none_or(|old| old.len() < header.value.len());
+    if bytes > ENTRY_BYTES_MAX && grows {
+        return Err(NamesrvError::KvTooLarge(bytes));
     }
     server.kv.borrow_mut().put(header.namespace, header.key, header.value);
     info!(namespace = header.namespace, key = header.key, "key-value entry set");

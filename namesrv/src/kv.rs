@@ -6,6 +6,8 @@ use uringmq_proto::fastjson;
 
 /// The namespace for ordered topics. It maps a topic to its queue counts per broker, such as `brokerA:4;brokerB:4`.
 pub(crate) const ORDER_TOPIC_CONFIG: &str = uringmq_proto::names::ORDER_NAMESPACE;
+/// The limit for the namespace, key and value of an entry together. A namespace is listed in one frame.
+pub(crate) const ENTRY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kv {

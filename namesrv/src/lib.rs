@@ -92,6 +92,8 @@ pub(crate) enum NamesrvError {
     Crc,
     #[error("namespace or key is null")]
     KvNull,
+    #[error("the key-value entry would take {0} bytes, limit {max}", max = kv::ENTRY_BYTES_MAX)]
+    KvTooLarge(usize),
     #[error("No config item, {0}")]
     NoKv(String),
     #[error("name server not ready")]
@@ -118,6 +120,7 @@ impl NamesrvError {
             | NamesrvError::Register(_)
             | NamesrvError::Crc
             | NamesrvError::KvNull
+            | NamesrvError::KvTooLarge(_)
             | NamesrvError::NotReady
             | NamesrvError::Disabled => response::SYSTEM_ERROR,
         };

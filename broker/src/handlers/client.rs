@@ -166,6 +166,9 @@ fn register_consumer(
 ) -> Result<(), BrokerError> {
     let control = services.control.local();
     let group = consumer.group_name.as_str();
+    for subscription in &consumer.subscription_data_set {
+        ranges::check_length("a subscription's topic", &subscription.topic)?;
+    }
     let Some(config) = control::try_ensure_group(control, group)? else { return Ok(()) };
     ensure_retry_topic(services, beat, consumer, config.retry_queue_nums, changes);
     let outcome = control.clients.register_consumer(beat, consumer)?;

@@ -66,8 +66,9 @@ async fn create_all(
 fn check_all(services: &Services, wanted: &[SubscriptionGroupConfig]) -> Result<(), BrokerError> {
     let groups = services.control.local().groups.borrow();
     for config in wanted {
-        groups.check(config.clone()).map_err(refused)?;
+        let checked = groups.check(config.clone()).map_err(refused)?;
         ranges::check_group(config)?;
+        ranges::check_group_size(&checked, groups.get(&config.group_name))?;
     }
     let new = wanted.iter().filter(|config| groups.get(&config.group_name).is_none()).count();
     Ok(ranges::check_group_count(&services.shard.config(), groups.count(), new)?)
@@ -119,6 +120,9 @@ pub(crate) async fn group_forbidden(services: &Services, req: &Request<'_>) -> R
         let is_light = shard.config().light_queues() && names::is_light_queue(h.topic);
         if shard.topic(h.topic).is_none() && !readable && !is_light {
             names::check_topic(h.topic).map_err(|e| refused(e.into()))?;
+        }
+        if !readable && control.groups.borrow().may_read(h.group, h.topic) {
+            ranges::check_forbidden_count(control.groups.borrow().forbidden_count(h.group))?;
         }
         let changed = control.groups.set_readable(h.group, h.topic, readable);
         if changed {

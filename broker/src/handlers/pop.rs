@@ -9,6 +9,7 @@ use crate::handlers::{create, pull};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use uringmq_broker_rules::metadata::ranges;
 use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
 use uringmq_broker_rules::pop::read::Mode;
 use uringmq_broker_shard::Shard;
@@ -94,15 +95,17 @@ fn filter_of(
     expression: Option<&str>,
     kind: Option<&str>,
 ) -> Result<(Arc<Subscription>, PropertyFilter), BrokerError> {
-    let refused = || BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, "parse the consumer's subscription failed");
+    const FAILED: &str = "parse the consumer's subscription failed";
+    let refused = |why: &str| BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, format!("{FAILED}: {why}"));
     let Some(text) = expression.filter(|text| !text.is_empty()) else {
         return Ok((Arc::new(Subscription::everything()), PropertyFilter::None));
     };
-    let parsed = pull::parse(text, kind.unwrap_or(EXPRESSION_TAG), 0).ok_or_else(refused)?;
+    let parsed = pull::parse(text, kind.unwrap_or(EXPRESSION_TAG), 0);
+    let parsed = parsed.ok_or_else(|| BrokerError::refused(code::SUBSCRIPTION_PARSE_FAILED, FAILED))?;
     let by_properties = match parsed.expression_type.as_str() {
-        EXPRESSION_SQL92 => PropertyFilter::Sql(shard.filters.get(text).map_err(|_| refused())?),
+        EXPRESSION_SQL92 => PropertyFilter::Sql(shard.filters.get(text).map_err(|why| refused(&why.to_string()))?),
         EXPRESSION_TAG => PropertyFilter::None,
-        _ => return Err(refused()),
+        _ => return Err(refused("expressionType is neither TAG nor SQL92")),
     };
     Ok((Arc::new(parsed), by_properties))
 }
@@ -137,6 +140,7 @@ fn try_pop(services: &'static Services, req: &Request<'_>, h: &PopMessage<'_>) -
     if !(0..=invisible_max).contains(&h.invisible_ms) {
         return invalid(format!("invisible time is {} ms, not 0 to {invisible_max}", h.invisible_ms));
     }
+    ranges::check_length("attemptId", h.attempt_id.unwrap_or_default())?;
     let named = PopTarget { what: WHAT, topic: h.topic, group: h.consumer_group, queue_id: h.queue_id };
     let (topic, group) = match find(services, req, &named)? {
         Found::Both(topic, group) => (topic, group),

@@ -274,7 +274,13 @@ fn subscription_from_heartbeats(
     if subscription.expression_type != EXPRESSION_TAG {
         const NONE: &str = "The broker's consumer filter data is not exist!Your expression may be wrong!";
         match &subscription.sql {
-            None => return Err(NoSubscription::Error(BrokerError::refused(code::FILTER_DATA_NOT_EXIST, NONE))),
+            None => {
+                let remark = match shard.filters.get(&subscription.expression) {
+                    Err(why) => format!("{NONE} ({why})"),
+                    Ok(_) => NONE.to_owned(),
+                };
+                return Err(NoSubscription::Error(BrokerError::refused(code::FILTER_DATA_NOT_EXIST, remark)));
+            }
             Some(sql) if sql.version < h.sub_version => {
                 let remark = "The broker's consumer filter data is not latest";
                 return Err(NoSubscription::Error(BrokerError::refused(code::FILTER_DATA_NOT_LATEST, remark)));

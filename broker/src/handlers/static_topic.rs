@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
 use uringmq_broker_rules::metadata::mappings::{Found, MappingError, Part, PhysicalQueue, Successor};
+use uringmq_broker_rules::metadata::ranges;
 use uringmq_broker_rules::metadata::topics::config_of_header;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
@@ -58,11 +59,8 @@ pub(crate) async fn create(services: &Services, req: &Request<'_>) -> Result<Res
     let control = services.control.local();
     if let Some(detail) = &detail {
         control.mappings.borrow().check(h.topic, detail, h.force).map_err(refused)?;
-        uringmq_broker_rules::metadata::ranges::check(
-            "totalQueues",
-            detail.total_queues,
-            0..=uringmq_broker_rules::config::QUEUES_MAX,
-        )?;
+        ranges::check("totalQueues", detail.total_queues, 0..=uringmq_broker_rules::config::QUEUES_MAX)?;
+        ranges::check_mapping_size(detail, control.mappings.borrow().get(h.topic))?;
     }
     let made = topic::create_all(services, req, vec![config]).await?;
     let Some(detail) = detail else { return Ok(made) };

@@ -77,6 +77,7 @@ fn check_all(services: &Services, req: &Request<'_>, wanted: &[TopicConfig]) -> 
         // A light queue has messages before it has settings.
         let unlisted = || shard.topics.borrow().stored(&config.topic_name).cloned();
         let existing = topics.get(&config.topic_name).cloned().or_else(unlisted);
+        ranges::check_topic_size(&checked, existing.as_ref().map(|topic| &topic.config))?;
         let tier_hours = if shard.tier().is_some() { shard.config().tier_hours } else { 0 };
         if let Some(now) = existing
             && (attributes::tightens_limit(&now.config, &checked)

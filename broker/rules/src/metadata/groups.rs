@@ -261,6 +261,10 @@ impl Groups {
         self.forbidden.get(group).and_then(|topics| topics.get(topic)).is_none_or(|bits| bits & FORBID_READ == 0)
     }
 
+    pub fn forbidden_count(&self, group: &str) -> usize {
+        self.forbidden.get(group).map_or(0, BTreeMap::len)
+    }
+
     /// Topics that the group may not read.
     pub fn unreadable(&self, group: &str) -> Vec<String> {
         let topics = self.forbidden.get(group).into_iter().flatten();

@@ -5,9 +5,10 @@ use crate::metadata::topics::{Topics, queues_of};
 use crate::refusal::Refusal;
 use std::ops::RangeInclusive;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
+use uringmq_proto::body::mapping::TopicQueueMappingDetail;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::response as code;
-use uringmq_proto::names;
+use uringmq_proto::{fastjson, names};
 
 /// The largest queue offset. The byte position of its 20-byte consume queue entry must fit in an `i64`.
 pub const OFFSET_MAX: i64 = i64::MAX / 20;
@@ -15,6 +16,12 @@ const ANY_INT: i64 = i32::MAX as i64;
 const LOCKS_MAX: u64 = 1_000_000;
 /// The length limit for names without a rule of their own, such as client ids.
 const NAME_BYTES_MAX: usize = 1024;
+/// The limit for the parts of a topic's or group's settings that have no fixed size, as JSON. Whole tables are listed
+/// in one frame, so a few large rows could hide all others.
+const SETTINGS_BYTES_MAX: usize = 64 << 10;
+/// The same for a static topic's mapping, which takes about 140 bytes for each part of each queue.
+const MAPPING_BYTES_MAX: usize = 1 << 20;
+const FORBIDDEN_TOPICS_MAX: u64 = 10_000;
 
 /// Refuses a number outside its range.
 pub fn check(field: &str, value: impl Into<i64>, range: RangeInclusive<i64>) -> Result<(), Refusal> {
@@ -46,7 +53,51 @@ pub fn check_new_topic(config: &BrokerConfig, name: &str) -> Result<(), Refusal>
 }
 
 pub fn check_length(field: &str, name: &str) -> Result<(), Refusal> {
+    // Each pop comes here, so the remark is built only for a refusal.
+    if name.len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
     check(&format!("the length of {field}"), name.len() as i64, 0..=NAME_BYTES_MAX as i64)
+}
+
+/// Refuses a row of more than `most` bytes. One that is `stored` beyond the limit may change, but not grow.
+fn check_size(what: &str, bytes: usize, stored: Option<usize>, most: usize) -> Result<(), Refusal> {
+    if bytes <= most.max(stored.unwrap_or(0)) {
+        return Ok(());
+    }
+    Err(Refusal::new(code::INVALID_PARAMETER, format!("{what} would take {bytes} bytes, limit {most}")))
+}
+
+/// `wanted` has the attributes as they would be stored.
+pub fn check_topic_size(wanted: &TopicConfig, stored: Option<&TopicConfig>) -> Result<(), Refusal> {
+    let bytes = |topic: &TopicConfig| fastjson::to_vec(&topic.attributes).len();
+    let what = format!("the attributes of topic[{}]", wanted.topic_name);
+    check_size(&what, bytes(wanted), stored.map(bytes), SETTINGS_BYTES_MAX)
+}
+
+/// `wanted` has the attributes as they would be stored.
+pub fn check_group_size(
+    wanted: &SubscriptionGroupConfig,
+    stored: Option<&SubscriptionGroupConfig>,
+) -> Result<(), Refusal> {
+    let bytes = |group: &SubscriptionGroupConfig| {
+        fastjson::to_vec(&(&group.attributes, &group.group_retry_policy, &group.subscription_data_set)).len()
+    };
+    let what = format!("the attributes, retry policy and subscriptions of group[{}]", wanted.group_name);
+    check_size(&what, bytes(wanted), stored.map(bytes), SETTINGS_BYTES_MAX)
+}
+
+pub fn check_mapping_size(
+    wanted: &TopicQueueMappingDetail,
+    stored: Option<&TopicQueueMappingDetail>,
+) -> Result<(), Refusal> {
+    let bytes = |mapping: &TopicQueueMappingDetail| fastjson::to_vec(mapping).len();
+    check_size("the mapping of a static topic", bytes(wanted), stored.map(bytes), MAPPING_BYTES_MAX)
+}
+
+/// Fails if a group that may not read `count` topics cannot be forbidden another.
+pub fn check_forbidden_count(count: usize) -> Result<(), Refusal> {
+    check_count("forbidden topics of a group", (count as u64 + 1, 1), (FORBIDDEN_TOPICS_MAX, ""))
 }
 
 /// Fails if adding `more` entries gives a `total` above `most`. Changes that add nothing pass, even if the table is

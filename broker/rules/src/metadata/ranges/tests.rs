@@ -121,3 +121,32 @@ fn a_number_of_a_group_is_refused_by_its_field() {
         assert_eq!(field, refused, "{fields}");
     }
 }
+
+#[test]
+fn a_row_beyond_its_size_limit_may_change_but_not_grow() {
+    // The sizes are in sixteenths of the limit.
+    for (wanted, stored, expected) in [
+        (15, None, PASSES),
+        (17, None, INVALID),
+        (17, Some(15), INVALID),
+        (18, Some(18), PASSES),
+        (17, Some(18), PASSES),
+        (19, Some(18), INVALID),
+    ] {
+        let attributes = |size: usize| [("key".to_owned(), "x".repeat(size << 12))].into();
+        let topic = |size| TopicConfig { attributes: attributes(size), ..TopicConfig::new("T", 1) };
+        let group = |size| SubscriptionGroupConfig { attributes: attributes(size), ..Default::default() };
+        let mapping = |size: usize| TopicQueueMappingDetail { scope: "x".repeat(size << 16), ..Default::default() };
+        let checked = [
+            check_topic_size(&topic(wanted), stored.map(topic).as_ref()),
+            check_group_size(&group(wanted), stored.map(group).as_ref()),
+            check_mapping_size(&mapping(wanted), stored.map(mapping).as_ref()),
+        ];
+        assert_eq!(checked.map(code_of), [expected; 3], "{wanted} after {stored:?}");
+    }
+}
+
+#[test]
+fn a_group_is_forbidden_at_most_10000_topics() {
+    assert_eq!([9_999, 10_000].map(|count| code_of(check_forbidden_count(count))), [PASSES, TOO_MANY]);
+}
