@@ -223,7 +223,7 @@ pub(crate) async fn follow_clock(control: &Control) {
     }
 }
 
-pub(super) async fn save(control: &Control) -> Result<(), StoreError> {
+pub(crate) async fn save(control: &Control) -> Result<(), StoreError> {
     let current = || Generations::clone(&control.shard.generations.borrow());
     control.generations_file.table.save(&control.remote, current).await
 }

@@ -8,7 +8,7 @@
 use crate::control::Control;
 use crate::control::listing::{self, Range};
 use crate::control::saver::{RETRY, Saver};
-use crate::control::table_file;
+use crate::control::{obsolete_offsets, table_file};
 use futures_lite::future::{self, or};
 use std::cell::Cell;
 use std::time::Instant;
@@ -40,6 +40,10 @@ trait Table: Journaled + Send + 'static {
     /// Takes the changes since the last call. `None` if they are too many for a patch.
     fn take_patch(control: &Control) -> Option<Patch<Self>>;
     async fn copy(control: &Control) -> Self;
+    /// Saves what must be durable before these rows are.
+    async fn prepare_save(&self, _: &Control) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 impl Table for TopicConfigSerializeWrapper {
@@ -54,6 +58,9 @@ impl Table for TopicConfigSerializeWrapper {
     }
     async fn copy(control: &Control) -> Self {
         listing::topics(control, Range::ALL).await
+    }
+    async fn prepare_save(&self, control: &Control) -> Result<(), StoreError> {
+        obsolete_offsets::save_if_reused(control, |name| self.topic_config_table.contains_key(name)).await
     }
 }
 
@@ -156,6 +163,7 @@ async fn save_whole<T: Table>(control: &Control, version: Option<DataVersion>) -
     let mut written = DataVersion::default();
     let text = async {
         let mut table = T::copy(control).await;
+        table.prepare_save(control).await?;
         written = version.unwrap_or(*table.version());
         *table.version() = written;
         Ok(run_off_shard(T::count(control), move || fastjson::to_vec_pretty(&table)).await)
@@ -232,6 +240,7 @@ impl<T: Table> JournalWriter<T> {
                 return Ok(());
             }
             if end.is_some() || T::count(control) > SMALL_ENTRIES {
+                patch.table.prepare_save(control).await?;
                 file.has_journal.set(true);
                 match self.journal.append(file.version.get(), patch).await {
                     Ok(()) => return Ok(()),

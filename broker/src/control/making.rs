@@ -8,7 +8,7 @@
 //! the queues are whole or recovery knows that they are deleted.
 use crate::control::confirm;
 use crate::control::log_queue::StateEvent;
-use crate::control::{Change, Control, deletions_file, generations, persist};
+use crate::control::{Change, Control, deletions_file, generations, obsolete_offsets};
 use hashbrown::{HashMap, HashSet};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -189,7 +189,7 @@ pub(crate) async fn purge(
     // A slave with a state log applies the deletion again after a kill.
     let is_replayed = shard.is_slave() && shard.has_state_log.get();
     if !is_replayed {
-        let saved = persist::save_offsets(control).await;
+        let saved = obsolete_offsets::save_deletion(control, gone).await;
         if let Err(error) = sync_log(shard).await.and(saved) {
             warn!(%error, "failed to save consumer offsets or to sync the log; a crash may undo part of a deletion");
         }

@@ -19,23 +19,24 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::debug;
 use uringmq_base::wake::Event;
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_rules::metadata::attributes;
 use uringmq_broker_rules::metadata::clients::Left;
+use uringmq_broker_rules::metadata::notices::Notices;
 use uringmq_broker_rules::metadata::roster::Roster;
 use uringmq_broker_shard::Io;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
-use uringmq_broker_shard::sharded::Remote;
 use uringmq_proto::body::heartbeat::MessageModel;
 use uringmq_proto::codes::request;
 use uringmq_proto::command::Value;
 use uringmq_proto::types::ConnId;
-use uringmq_runtime::{Timer, spawn_local};
+use uringmq_runtime::{Timer, spawn_local, timeout, yield_to_io};
 use uringmq_store::StoreError;
+use uringmq_store::io::turn::AsyncLock;
 
 /// How often grace periods are checked, and changes of membership saved.
 const TICK: Duration = Duration::from_secs(1);
@@ -61,7 +62,13 @@ pub(crate) struct Members {
     pub conflicts: conflicts::Conflicts,
     /// The groups for which a check for untaken offset resets is scheduled, by `handlers/untaken_resets.rs`.
     reset_checks: RefCell<HashSet<Arc<str>>>,
+    notices: RefCell<Notices>,
+    /// Set when a pause of `notices` begins, to wake [`notify_after_pauses`].
+    pause_began: Event,
     file: file::MembersFile,
+    /// The groups whose rows in `file` may be outdated. A row takes a visit to each member, so only a save builds it.
+    unsaved: RefCell<BTreeSet<Arc<str>>>,
+    saving: AsyncLock,
     /// Set by each [`review`], to wake [`end_graces_and_save`].
     changed: Event,
 }
@@ -71,8 +78,25 @@ impl Members {
         Ok(Members { file: file::MembersFile::load(io, config).await?, ..Members::default() })
     }
 
-    pub(super) async fn save(&self, control: &Remote<Control>) {
-        self.file.save(control).await;
+    pub(super) async fn save(&self, control: &Control) {
+        // The lock makes the save at a stop wait for the rows that a periodic save has taken.
+        let _turn = self.saving.take().await;
+        for (index, name) in self.unsaved.take().into_iter().enumerate() {
+            self.file.set(self.row_of(control, name));
+            yield_periodically(index, STATISTICS_ROWS).await;
+        }
+        self.file.save(&control.remote).await;
+    }
+
+    fn row_of(&self, control: &Control, group: Arc<str>) -> file::Row {
+        if control.groups.borrow().get(&group).is_none() {
+            // An empty row removes the group from the file.
+            return file::Row { group, ids: BTreeSet::new(), required: None };
+        }
+        let (graces, no_grace) = (self.graces.borrow(), Grace::default());
+        let grace = graces.get(&group).unwrap_or(&no_grace);
+        let ids = grace.ids_to_await(control.clients.borrow().group(&group));
+        file::Row { group, ids, required: grace.required() }
     }
 
     /// Removes a group's grace and its deadline. [`Members::put_grace`] returns both after a change.
@@ -116,6 +140,7 @@ pub(super) fn start(control: &'static Control) {
     }
     control.publish_groups(&names);
     spawn_local(end_graces_and_save(control)).detach();
+    spawn_local(notify_after_pauses(control)).detach();
     spawn_local(scan_periodically(control)).detach();
 }
 
@@ -123,12 +148,12 @@ pub(super) fn start(control: &'static Control) {
 pub(super) fn review(control: &Control, name: &Arc<str>) -> Option<Arc<Roster>> {
     let members = &control.members;
     let mut grace = members.take_grace(name);
+    members.unsaved.borrow_mut().insert(name.clone());
     members.changed.set();
     let strictness = control.groups.borrow().get(name).map(|config| attributes::strictness(name, &config.attributes));
     let Some(strictness) = strictness else {
-        // The group does not exist, so its grace is not put back, and an empty row removes it from the file.
+        // The group does not exist, so its grace is not put back.
         members.conflicts.set(name, Vec::new());
-        members.file.set(file::Row { group: name.clone(), ids: BTreeSet::new(), required: None });
         return None;
     };
     let clients = control.clients.borrow();
@@ -143,7 +168,6 @@ pub(super) fn review(control: &Control, name: &Arc<str>) -> Option<Arc<Roster>> 
     let disagrees = roster.as_ref().is_some_and(Roster::disagrees) && group.is_some_and(|group| group.disagrees());
     let found = group.map(|group| conflicts::find(name, group, disagrees, required.as_deref()));
     members.conflicts.set(name, found.unwrap_or_default());
-    members.file.set(file::Row { group: name.clone(), ids: grace.ids_to_await(group), required });
     members.put_grace(name, grace);
     roster.map(Arc::new)
 }
@@ -185,7 +209,7 @@ async fn end_graces_and_save(control: &Control) {
             control.publish_groups(&[name]);
             yield_periodically(index, STATISTICS_ROWS).await;
         }
-        members.save(&control.remote).await;
+        members.save(control).await;
     }
 }
 
@@ -214,8 +238,7 @@ pub(crate) fn members_left(control: &Control, left: &[Left], cause: Cause) {
     }
 }
 
-/// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to every member of a group, unless notifications are disabled or the group uses
-/// broadcasting.
+/// Notifies the members of a group, unless notifications are disabled. [`Notices`] decides when.
 pub(crate) fn notify_members(control: &Control, name: &str, cause: Cause) {
     if !control.shard.config.borrow().notify_consumer_ids_changed {
         return;
@@ -224,11 +247,38 @@ pub(crate) fn notify_members(control: &Control, name: &str, cause: Cause) {
     if cause == Cause::Request && !wanted {
         return;
     }
+    let is_due = control.members.notices.borrow_mut().record_change(name, Instant::now());
+    if is_due {
+        control.members.pause_began.set();
+        send_notices(control, name);
+    }
+}
+
+/// Sends the notices that [`notify_members`] has put off.
+async fn notify_after_pauses(control: &Control) {
+    let Members { notices, pause_began, .. } = &control.members;
+    while !control.shard.stopping.is_closed() {
+        let due = notices.borrow_mut().take_due(Instant::now());
+        let next_end = notices.borrow().next_end();
+        match (due, next_end) {
+            (Some(name), _) => {
+                send_notices(control, &name);
+                yield_to_io().await;
+            }
+            (None, Some(end)) => _ = timeout(end.saturating_duration_since(Instant::now()), pause_began.wait()).await,
+            (None, None) => pause_began.wait().await,
+        }
+    }
+}
+
+/// Sends `NOTIFY_CONSUMER_IDS_CHANGED` to the members that divide the queues. Those of a broadcasting group, and gRPC
+/// clients, read all queues.
+fn send_notices(control: &Control, name: &str) {
     let clients = control.clients.borrow();
     let Some(group) = clients.group(name).filter(|group| group.model != MessageModel::Broadcasting) else { return };
-    for member in group.members() {
+    for member in group.subscribers().filter(|member| !member.subscriptions.are_from_gateway()) {
         let ext = vec![("consumerGroup", Value::from(name.to_owned()))];
-        control.shard.push_oneway(member.conn, request::NOTIFY_CONSUMER_IDS_CHANGED, ext, Vec::new());
+        control.shard.push_oneway(member.client.conn, request::NOTIFY_CONSUMER_IDS_CHANGED, ext, Vec::new());
     }
 }
 

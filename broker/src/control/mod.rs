@@ -12,6 +12,7 @@ pub(crate) mod listing;
 pub(crate) mod log_queue;
 pub(crate) mod making;
 pub(crate) mod members;
+mod obsolete_offsets;
 pub(crate) mod offsets_file;
 pub(crate) mod peers;
 mod pending_resets;
@@ -100,6 +101,7 @@ pub(crate) struct Control {
     generations_file: generations::GenerationsFile,
     pending_resets_file: pending_resets::PendingResetsFile,
     offsets_file: OffsetsFile,
+    obsolete_offsets: obsolete_offsets::ObsoleteOffsets,
     /// Set to save the consumer offsets before the next `flushConsumerOffsetInterval` has elapsed.
     offsets_due: Event,
     stopping: Cell<bool>,
@@ -163,6 +165,7 @@ impl Control {
             generations_file: Default::default(),
             pending_resets_file: Default::default(),
             offsets_file: Default::default(),
+            obsolete_offsets: Default::default(),
             offsets_due: Default::default(),
             stopping: Cell::new(false),
         })
@@ -414,7 +417,7 @@ pub(crate) fn stop_registering(control: &Control) -> Vec<std::os::fd::OwnedFd> {
 /// Saves the metadata tables and the consumer offsets at shutdown. The delay service saves its offsets separately.
 pub(crate) async fn save_all(control: &Control) -> Result<(), BrokerError> {
     control.stopping.set(true);
-    control.members.save(&control.remote).await;
+    control.members.save(control).await;
     let topics = control.topics.file.want_whole();
     let groups = control.groups.file.want_whole();
     let modes = control.modes.file.want();

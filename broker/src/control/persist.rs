@@ -8,7 +8,8 @@ use crate::control::offsets_file::{AtStart, OffsetsFile};
 use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
 use crate::control::table_file::path;
 use crate::control::{
-    Control, deletions_file, generations, is_stopping, pending_resets, resets, slave_commits, table_file,
+    Control, deletions_file, generations, is_stopping, obsolete_offsets, pending_resets, resets, slave_commits,
+    table_file,
 };
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -100,6 +101,7 @@ pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
     }
     info!(entries = count, version = file.version().counter, "consumer offsets loaded");
     generations::load(control).await?;
+    obsolete_offsets::drop_loaded(control);
     deletions_file::load(control).await?;
     pending_resets::load(control).await?;
     resets::load(control).await?;
@@ -147,6 +149,7 @@ pub(crate) async fn save_offsets(control: &Control) -> Result<(), StoreError> {
     let shard = &control.shard;
     let file = &control.offsets_file;
     let name = offsets_file(&shard.config());
+    let last_deletion = control.obsolete_offsets.last_number();
     let dirty = shard.run_on_all(|s| async move { s.offsets.dirty() }).await;
     if dirty.len() < shard.shards as usize || dirty.contains(&true) {
         file.table.mark_changed();
@@ -162,6 +165,7 @@ pub(crate) async fn save_offsets(control: &Control) -> Result<(), StoreError> {
         let (entries, commits) = counts;
         info!(entries, version = file.version().counter, commits, "consumer offsets saved");
     }
+    control.obsolete_offsets.forget_up_to(last_deletion);
     Ok(())
 }
 

@@ -87,12 +87,20 @@ pub(super) async fn delete_topic(services: &Services, name: &str) -> Result<Vec<
     }
     // Finish the in-memory cleanup even if a save fails.
     let mut done = control.forget(|topic, _| topic == name).await;
+    let changes_other_offsets = !shared_retries.is_empty();
     for (retry, group) in shared_retries {
         done = done.and(skip(services, group, None, vec![retry], END).await);
     }
     pop::forget(services.pop, &Ended::Topics).await?;
-    persist::save_offsets(control).await?;
+    save_deletion(services, changes_other_offsets).await?;
     done.and(removed)
+}
+
+/// Saves the generations. The offsets of deleted topics need no save (`control/obsolete_offsets.rs`), so the table of
+/// offsets is rewritten only if the deletion `changes_other_offsets`.
+async fn save_deletion(services: &Services, changes_other_offsets: bool) -> Result<(), StoreError> {
+    let control = services.control.local();
+    if changes_other_offsets { persist::save_offsets(control).await } else { generations::save(control).await }
 }
 
 /// Deletes a group with its retries; its dead letters stay. Returns whether it existed.
@@ -119,6 +127,7 @@ pub(super) async fn delete_group(services: &Services, name: &str, with_offsets: 
     let retries = control.topics.borrow().retry_topics_of(name);
     let (shared, own): (Vec<_>, Vec<_>) = retries.into_iter().partition(|retry| is_shared(shard, &retry.name, name));
     let own: Vec<_> = own.iter().map(|retry| retry.name.clone()).collect();
+    let changes_other_offsets = with_offsets || !shared.is_empty();
     // All three steps run even if a save fails in one. The first error is returned at the end.
     let steps = [
         control.forget(|_, group| group == name).await,
@@ -126,7 +135,7 @@ pub(super) async fn delete_group(services: &Services, name: &str, with_offsets: 
         skip(services, &group, None, shared, END).await,
     ];
     pop::forget(services.pop, &Ended::Group(group)).await?;
-    persist::save_offsets(control).await?;
+    save_deletion(services, changes_other_offsets).await?;
     match ticket {
         Some(ticket) => control.groups_saved(ticket).await?,
         None => control.changes_saved().await?,

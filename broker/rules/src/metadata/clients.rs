@@ -1,6 +1,7 @@
 //! Tracks connected producers and consumers by group and connection. The control role owns this state and passes in the
 //! steady time. This module sends nothing; it reports which groups changed.
 mod group;
+mod kinds;
 
 pub use group::ConsumerGroup;
 pub use group::Member;

@@ -9,6 +9,7 @@ pub mod groups;
 pub mod locks;
 pub mod mappings;
 pub mod modes;
+pub mod notices;
 pub mod ranges;
 pub mod roster;
 pub mod senders;

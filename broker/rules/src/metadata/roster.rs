@@ -8,7 +8,7 @@
 //! A member's *terms* are its filter on each topic, and whether it broadcasts. A member is *known* once it has named a
 //! topic. Retry topics are never compared, because only some clients name them.
 use crate::metadata::attributes::STRICT;
-use crate::metadata::clients::ConsumerGroup;
+use crate::metadata::clients::{ConsumerGroup, Member};
 use crate::metadata::snapshot::Subscription;
 use crate::metadata::subscriptions::{Subscribed, Subscriptions, Terms, normal_form};
 use hashbrown::{HashMap, HashSet};
@@ -34,7 +34,8 @@ impl Roster {
     /// Returns `None` if the shards need no roster, because the group's merged subscriptions hold for every member.
     /// `group` is `None` while no member is connected, and `required` holds the terms of a strict group.
     pub fn of(group: Option<&ConsumerGroup>, required: Option<Arc<Terms>>) -> Option<Self> {
-        let known = || group.into_iter().flat_map(ConsumerGroup::subscribers).filter(|it| it.subscriptions.are_known());
+        let is_known = |member: &&Member| member.subscriptions.are_known();
+        let known = || group.into_iter().flat_map(ConsumerGroup::one_of_each_kind).filter(is_known);
         // There are no rivals in a strict group, which refuses them, nor among members that all broadcast, since each
         // of those has its own offsets. Both kinds of group still need a roster.
         let mut rivals = Vec::new();
@@ -50,7 +51,8 @@ impl Roster {
         if required.is_none() && known().next().is_none() {
             return None;
         }
-        let members = known().map(|member| (member.client.conn, member.subscriptions.clone())).collect();
+        let all = group.into_iter().flat_map(ConsumerGroup::subscribers).filter(is_known);
+        let members = all.map(|member| (member.client.conn, member.subscriptions.clone())).collect();
         let is_uniform = known().zip(known().skip(1)).all(|(a, b)| a.subscriptions.terms == b.subscriptions.terms);
         Some(Roster { members, is_uniform, required, rivals })
     }

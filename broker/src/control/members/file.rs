@@ -1,7 +1,7 @@
 //! Persists, in `config/consumerMembers.json`, the members that the next start awaits. Consumers send their heartbeats
 //! to slaves too, so each replica keeps its own file, which also serves it after a failover.
 //!
-//! The file has a [`Row`] for each group. `members.rs` sets it after each change of the group, and saves periodically.
+//! The file has a [`Row`] for each group. `members.rs` periodically sets those of the changed groups, and saves.
 //! To *await* a member is to keep its share of the queues for a grace period, in which it can reconnect.
 use crate::control::Control;
 use crate::control::table_file::{self, TableFile};

@@ -117,9 +117,12 @@ impl Grace {
         if strictness != Strictness::Never {
             let renewed = previous.and_then(|required| required.renewed(group, now_ms, grace_ms));
             let is_due = strictness == Strictness::Always || group.is_some_and(ConsumerGroup::disagrees);
-            // Terms whose holder is away outlast the conflict, so that a refused member cannot take over meanwhile.
-            let holds = |required: &Required| is_due || matches!(required.basis, Basis::Until(_));
-            self.required = renewed.or_else(|| Required::of_first_member(group)).filter(holds);
+            self.required = if is_due {
+                renewed.or_else(|| Required::of_first_member(group))
+            } else {
+                // Terms whose holder is away outlast the conflict, so that a refused member cannot take over meanwhile.
+                renewed.filter(|required| matches!(required.basis, Basis::Until(_)))
+            };
         }
         has_freed_queues || self.required() != terms_before
     }

@@ -1,1 +1,4 @@
 //! What the tables of groups, members, offsets and users cost, and their limits.
+mod deletions;
+mod limits;
+mod members;

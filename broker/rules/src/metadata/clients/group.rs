@@ -5,10 +5,11 @@
 //!
 //! Each subscription has a *version*, a reading of its client's clock, and a *form*, the text of its filter in a
 //! spelling that can be compared. A member's *terms* are the forms on all its topics, and whether it broadcasts.
+use super::kinds::Kinds;
 use super::{Beat, Client, HeartbeatOutcome, NoMemory};
 use crate::metadata::snapshot::OnlineGroup;
 use crate::metadata::subscriptions::{Subscribed, Subscriptions};
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_base::memory::Account;
@@ -47,6 +48,7 @@ impl Member {
 #[derive(Debug)]
 pub struct ConsumerGroup {
     members: BTreeMap<ConnId, Member>,
+    kinds: Kinds,
     /// How many members have ever joined, which numbers their seniority.
     joins: u64,
     pub consume_type: ConsumeType,
@@ -67,6 +69,7 @@ impl ConsumerGroup {
     pub(super) fn empty() -> Self {
         ConsumerGroup {
             members: BTreeMap::new(),
+            kinds: Kinds::default(),
             joins: 0,
             consume_type: ConsumeType::default(),
             model: MessageModel::default(),
@@ -87,10 +90,15 @@ impl ConsumerGroup {
         self.members.values()
     }
 
+    /// One member for all whose subscriptions differ at most in their versions, in the order of the members.
+    pub fn one_of_each_kind(&self) -> impl Iterator<Item = &Member> {
+        self.kinds.firsts().into_iter().map(|conn| &self.members[&conn])
+    }
+
     /// Whether members differ so that messages would be skipped or left waiting. Those that all broadcast never do.
     /// gRPC clients divide no queues, and some name their topics one by one, so only their filters must match.
     pub fn disagrees(&self) -> bool {
-        let known = || self.subscribers().map(|member| &member.subscriptions).filter(|own| own.are_known());
+        let known = || self.one_of_each_kind().map(|member| &member.subscriptions).filter(|own| own.are_known());
         if known().all(|own| own.is_broadcasting) || known().zip(known().skip(1)).all(|(a, b)| a.terms == b.terms) {
             return false;
         }
@@ -161,6 +169,8 @@ impl ConsumerGroup {
         if let Some(changed) = changed {
             outcome.notify |= changed.terms != member.subscriptions.terms;
             outcome.visible = true;
+            self.kinds.remove(beat.conn, &member.subscriptions);
+            self.kinds.add(beat.conn, &changed);
             member.subscriptions = Arc::new(changed);
         }
         outcome.send_all = member.record_fingerprint(beat);
@@ -176,6 +186,7 @@ impl ConsumerGroup {
     fn join(&mut self, client: Client, subscriptions: Arc<Subscriptions>) {
         self.remove(client.conn);
         self.joins += 1;
+        self.kinds.add(client.conn, &subscriptions);
         let member = Member {
             client,
             subscriptions,
@@ -188,6 +199,7 @@ impl ConsumerGroup {
 
     pub(super) fn remove(&mut self, conn: ConnId) -> Option<Member> {
         let member = self.members.remove(&conn)?;
+        self.kinds.remove(conn, &member.subscriptions);
         let id = &member.client.client_id;
         if self.last_conns.get(id) == Some(&conn) {
             self.last_conns.remove(id);
@@ -202,15 +214,12 @@ impl ConsumerGroup {
     /// Derives the group's model and subscriptions, after a member has left or the one on `changed` has changed.
     ///
     /// Most members of a large group have the same filters, and differ only in their versions. The previous result has
-    /// the newest of those versions, so it is enough to read the changed member and one member of each other kind. If
+    /// the newest of those versions, so it is enough to read the changed member and one member of each kind. If
     /// that gives a topic another filter than before, the previous version does not apply, and all members are read.
     fn merge(&mut self, changed: Option<ConnId>) {
-        let changed_first = changed.and_then(|conn| self.members.get(&conn)).into_iter().chain(self.members.values());
-        let all = changed_first.map(|member| &*member.subscriptions);
-        // The terms leave out retry topics, so the number of topics tells apart the members that name those.
-        let mut seen = HashSet::new();
-        let one_of_each_kind = all.filter(|&own| seen.insert((&*own.terms.text, own.topics.len())));
-        let mut merged = self.newest_of(one_of_each_kind);
+        let changed = changed.and_then(|conn| self.members.get(&conn));
+        let sample = changed.into_iter().chain(self.one_of_each_kind());
+        let mut merged = self.newest_of(sample.map(|member| &*member.subscriptions));
         let has_new_filter =
             merged.iter().any(|(topic, new)| self.compiled.get(topic).is_none_or(|old| old.form() != new.form()));
         if has_new_filter {
@@ -218,7 +227,7 @@ impl ConsumerGroup {
         }
         self.subscriptions = merged.iter().map(|(topic, newest)| (topic.clone(), newest.data())).collect();
         self.compiled = merged;
-        let all_broadcast = self.members.values().all(|member| member.subscriptions.is_broadcasting);
+        let all_broadcast = self.one_of_each_kind().all(|member| member.subscriptions.is_broadcasting);
         self.model = if all_broadcast { MessageModel::Broadcasting } else { MessageModel::Clustering };
     }
 

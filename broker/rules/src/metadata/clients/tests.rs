@@ -329,3 +329,20 @@ fn one_client_id_is_reported_when_two_connections_take_turns() {
         assert_eq!(clients.group("g").unwrap().namesakes().count(), 0, "one connection is left");
     }
 }
+
+#[test]
+fn members_that_are_alike_count_once_in_what_a_join_reads() {
+    let mut clients = with_members(&["grpc A:x"; 1000]);
+    let kinds = |clients: &Clients| {
+        Vec::from_iter(clients.group("g").unwrap().one_of_each_kind().map(|member| member.client.conn.serial))
+    };
+    assert_eq!(kinds(&clients), [0]);
+    for (serial, text) in [(2, "A:x"), (4, "grpc A:y"), (6, "broadcast A:x"), (8, "A:x, %RETRY%g:*"), (10, "A:x")] {
+        register(&mut clients, &beat(&format!("client{serial}"), serial), &member(text), 0);
+    }
+    assert_eq!(kinds(&clients), [0, 2, 4, 6, 8]);
+    for serial in [0, 2, 4, 6, 8] {
+        clients.close(conn(serial));
+    }
+    assert_eq!(kinds(&clients), [10, 12]);
+}
