@@ -15,6 +15,7 @@ pub mod metadata;
 pub mod placement;
 pub mod pop;
 pub mod prefix;
+pub mod property_lookup;
 pub mod quiet;
 pub mod refusal;
 pub mod repair;

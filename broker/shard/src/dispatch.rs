@@ -25,7 +25,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{debug, error, info, warn};
 use uringmq_base::wake::{Event, Progress};
-use uringmq_proto::message::{self, sys_flag};
+use uringmq_broker_rules::property_lookup::PropertyLookup;
+use uringmq_proto::message::sys_flag;
 use uringmq_proto::names;
 use uringmq_proto::queue_entry::{BATCH_COUNT_MAX, Entry as QueueEntry, QueueType};
 use uringmq_proto::record::{self, Found};
@@ -369,7 +370,10 @@ impl Shard {
         }
         let filters = self.group_filters.borrow();
         let wanted = self.config.borrow().filter_bit_maps && filters.by_topic.contains_key(&queue.topic.name);
-        let map_of = |properties: &str| filters.map_of(&queue.topic.name, |name| message::property(properties, name));
+        let map_of = |properties: &str| {
+            let lookup = PropertyLookup::new(properties);
+            filters.map_of(&queue.topic.name, |name| lookup.get(name))
+        };
         let map = match (wanted, properties) {
             (false, _) => Box::default(),
             (true, Some(properties)) => map_of(properties),

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use tracing::error;
 use uringmq_broker_rules::metadata::filters::UNBORN_MS;
 use uringmq_broker_rules::metadata::snapshot::GroupFilter;
+use uringmq_broker_rules::property_lookup::PropertyLookup;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names::{LMQ_PREFIX, RETRY_PREFIX, is_retry_topic_of};
 use uringmq_proto::queue_entry::Entry;
@@ -40,7 +41,8 @@ impl PropertyFilter {
     /// Whether a stored record matches. One that cannot be read matches nothing.
     pub(super) fn matches(&self, stored: &[u8]) -> bool {
         let Ok(Found::Record(record)) = record::parse(stored, false) else { return false };
-        let property = |name: &str| message::property(record.properties, name);
+        let lookup = PropertyLookup::new(record.properties);
+        let property = |name: &str| lookup.get(name);
         match self {
             PropertyFilter::None => true,
             PropertyFilter::Sql(expression) => expression.matches(property),

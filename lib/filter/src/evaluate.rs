@@ -1,8 +1,9 @@
 //! Evaluates an expression for one message. A value that cannot be compared aborts the evaluation, but only if it is
 //! reached: AND and OR short-circuit.
-use crate::number;
-use crate::parse::{Node, Order, Search};
+use crate::parse::{NameId, Node, Order, Search};
 use crate::value::{Value, compare_numbers};
+use crate::{Expression, number};
+use std::cell::OnceCell;
 use std::cmp::Ordering;
 
 /// Why an expression could not be evaluated for a message.
@@ -14,12 +15,32 @@ pub enum EvaluateError {
     NoCommonType,
 }
 
-/// Looks up a message property by name.
-pub(crate) type Lookup<'v> = &'v dyn Fn(&str) -> Option<&'v str>;
+/// The properties of one message. Each is looked up when a term first needs it, and at most once.
+pub(crate) struct Properties<'v> {
+    expression: &'v Expression,
+    look_up: &'v dyn Fn(&str) -> Option<&'v str>,
+    /// The values of the properties that the expression names more than once. Without any, this allocates nothing.
+    slots: Vec<OnceCell<Option<&'v str>>>,
+}
+
+impl<'v> Properties<'v> {
+    pub(crate) fn new(expression: &'v Expression, look_up: &'v dyn Fn(&str) -> Option<&'v str>) -> Self {
+        Properties { expression, look_up, slots: vec![OnceCell::new(); expression.slots] }
+    }
+
+    fn get(&self, id: NameId) -> Option<&'v str> {
+        let name = &self.expression.names[id.0];
+        let look_up = || (self.look_up)(&name.text);
+        match name.slot {
+            Some(slot) => *self.slots[slot].get_or_init(look_up),
+            None => look_up(),
+        }
+    }
+}
 
 /// Evaluates `node` as a condition; `None` is SQL's unknown. A string, and therefore a bare property, is never TRUE.
-pub(crate) fn truth<'v>(node: &'v Node, property: Lookup<'v>) -> Result<Option<bool>, EvaluateError> {
-    Ok(match value(node, property)? {
+pub(crate) fn truth<'v>(node: &'v Node, properties: &Properties<'v>) -> Result<Option<bool>, EvaluateError> {
+    Ok(match value(node, properties)? {
         Value::Null => None,
         Value::Bool(b) => Some(b),
         Value::Int(_) | Value::Long(_) | Value::Double(_) | Value::Text(_) => Some(false),
@@ -30,24 +51,24 @@ fn of_truth<'v>(truth: Option<bool>) -> Value<'v> {
     truth.map_or(Value::Null, Value::Bool)
 }
 
-fn value<'v>(node: &'v Node, property: Lookup<'v>) -> Result<Value<'v>, EvaluateError> {
+fn value<'v>(node: &'v Node, properties: &Properties<'v>) -> Result<Value<'v>, EvaluateError> {
     let truth = match node {
         Node::Constant(constant) => return Ok(constant.value()),
-        Node::Property(name) => return Ok(property(name).map_or(Value::Null, Value::Text)),
-        Node::Negate(part) => return Ok(negated(value(part, property)?)),
-        Node::Not(part) => truth(part, property)?.map(|b| !b),
-        Node::And(parts) => all(parts, false, property)?,
-        Node::Or(parts) => all(parts, true, property)?,
+        Node::Property(name) => return Ok(properties.get(*name).map_or(Value::Null, Value::Text)),
+        Node::Negate(part) => return Ok(negated(value(part, properties)?)),
+        Node::Not(part) => truth(part, properties)?.map(|b| !b),
+        Node::And(parts) => all(parts, false, properties)?,
+        Node::Or(parts) => all(parts, true, properties)?,
         Node::Equal { left, right, negated } => {
-            equal(value(left, property)?, value(right, property)?)?.map(|same| same != *negated)
+            equal(value(left, properties)?, value(right, properties)?)?.map(|same| same != *negated)
         }
-        Node::Compare { left, order, right } => ordered(value(left, property)?, *order, value(right, property)?)?,
-        Node::Between { subject, low, high, negated } => between(subject, (low, high), *negated, property)?,
-        Node::IsNull { subject, negated } => Some(matches!(value(subject, property)?, Value::Null) != *negated),
+        Node::Compare { left, order, right } => ordered(value(left, properties)?, *order, value(right, properties)?)?,
+        Node::Between { subject, low, high, negated } => between(subject, (low, high), *negated, properties)?,
+        Node::IsNull { subject, negated } => Some(matches!(value(subject, properties)?, Value::Null) != *negated),
         Node::In { property: name, values, negated } => {
-            property(name).map(|text| values.iter().any(|value| **value == *text) != *negated)
+            properties.get(*name).map(|text| values.iter().any(|value| **value == *text) != *negated)
         }
-        Node::Search { subject, how, text, negated } => Some(match value(subject, property)? {
+        Node::Search { subject, how, text, negated } => Some(match value(subject, properties)? {
             // If the subject is not a string or the pattern is empty, both the plain and the NOT form are FALSE.
             Value::Text(subject) if !text.is_empty() => matches_search(subject, *how, text) != *negated,
             _ => false,
@@ -67,10 +88,10 @@ fn negated(value: Value<'_>) -> Value<'_> {
 
 /// Evaluates OR if `decisive` is true, and AND if it is false. Returns `decisive` as soon as an operand has that value.
 /// Otherwise the result is unknown if any operand is unknown, and `!decisive` if none is.
-fn all<'v>(parts: &'v [Node], decisive: bool, property: Lookup<'v>) -> Result<Option<bool>, EvaluateError> {
+fn all<'v>(parts: &'v [Node], decisive: bool, properties: &Properties<'v>) -> Result<Option<bool>, EvaluateError> {
     let mut outcome = Some(!decisive);
     for part in parts {
-        match truth(part, property)? {
+        match truth(part, properties)? {
             Some(b) if b == decisive => return Ok(Some(decisive)),
             Some(_) => {}
             None => outcome = None,
@@ -91,16 +112,16 @@ fn between<'v>(
     subject: &'v Node,
     (low, high): (&'v Node, &'v Node),
     negated: bool,
-    property: Lookup<'v>,
+    properties: &Properties<'v>,
 ) -> Result<Option<bool>, EvaluateError> {
     let (at_low, at_high) =
         if negated { (Order::Less, Order::Greater) } else { (Order::GreaterEqual, Order::LessEqual) };
-    let subject = value(subject, property)?;
-    let first = ordered(subject, at_low, value(low, property)?)?;
+    let subject = value(subject, properties)?;
+    let first = ordered(subject, at_low, value(low, properties)?)?;
     if first == Some(negated) {
         return Ok(first);
     }
-    let second = ordered(subject, at_high, value(high, property)?)?;
+    let second = ordered(subject, at_high, value(high, properties)?)?;
     Ok(match (first, second) {
         (_, Some(b)) if b == negated => Some(b),
         (Some(_), Some(b)) => Some(b),
@@ -147,4 +168,28 @@ fn as_number<'v>(value: Value<'v>, other: Value<'_>) -> Result<Value<'v>, Evalua
         Value::Null | Value::Bool(_) => None,
     }
     .ok_or(EvaluateError::NoNumber)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+
+    #[test]
+    fn a_property_is_looked_up_once_and_only_if_it_is_reached() {
+        let terms = |term: fn(usize) -> String| Vec::from_iter((0..400).map(term)).join(" OR ");
+        for (text, names) in [
+            (terms(|n| format!("a = 'v{n}'")), vec!["a"]),
+            (terms(|n| format!("a = {n}")), vec!["a"]),
+            (terms(|n| format!("{} < {n}", ["a", "absent"][n % 2])), vec!["a", "absent"]),
+            ("a > 1 OR absent = 1 OR absent = 2".to_owned(), vec!["a"]),
+        ] {
+            let asked = RefCell::new(Vec::new());
+            Expression::parse(&text).unwrap().matches(|name| {
+                asked.borrow_mut().push(name.to_owned());
+                (name == "a").then_some("1000")
+            });
+            assert_eq!(asked.into_inner(), names, "{text}");
+        }
+    }
 }

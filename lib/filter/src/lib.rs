@@ -31,12 +31,16 @@ pub(crate) use parse::ParseError;
 pub use parse::TEXT_BYTES_MAX;
 pub use token::normalize;
 
-use parse::Node;
+use parse::{Name, Node};
 
 /// A compiled SQL92 expression.
 #[derive(Debug)]
 pub struct Expression {
     root: Node,
+    /// The properties that it names. Nodes refer to them by index.
+    names: Vec<Name>,
+    /// The number of properties that it names more than once.
+    slots: usize,
 }
 
 impl Expression {
@@ -46,10 +50,11 @@ impl Expression {
     /// Fails if the text has a syntax error, is neither a condition nor a bare property, compares incompatible types,
     /// or exceeds the length or depth limit.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        parse::parse(text).map(|root| Expression { root })
+        parse::parse(text)
     }
 
-    /// Whether the expression evaluates to TRUE for a message. `property` looks up the message's properties by name.
+    /// Whether the expression evaluates to TRUE for a message. `property` looks up the message's properties by name,
+    /// and is called at most once for each.
     pub fn matches<'m>(&self, property: impl Fn(&str) -> Option<&'m str>) -> bool {
         matches!(self.evaluate(property), Ok(Some(true)))
     }
@@ -60,6 +65,6 @@ impl Expression {
     /// Fails if a property cannot be parsed as the numeric type that it is compared with, or if two operands have
     /// incompatible types. Apache treats such a message as not matching.
     pub fn evaluate<'m>(&self, property: impl Fn(&str) -> Option<&'m str>) -> Result<Option<bool>, EvaluateError> {
-        evaluate::truth(&self.root, &|name| property(name))
+        evaluate::truth(&self.root, &evaluate::Properties::new(self, &|name| property(name)))
     }
 }

@@ -17,6 +17,10 @@ fn digit(c: char) -> Option<i64> {
 
 /// Parses like `Long.parseLong`: an optional sign, then decimal digits of any script.
 pub(crate) fn long(text: &str) -> Option<i64> {
+    // ASCII digits need no search in `ZEROS`.
+    if let Ok(number) = text.parse() {
+        return Some(number);
+    }
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),

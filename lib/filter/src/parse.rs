@@ -8,8 +8,10 @@
 //! | | `=` `<>` `IS [NOT] NULL` |
 //! | | `>` `>=` `<` `<=` `[NOT] BETWEEN` `[NOT] IN` `[NOT] CONTAINS` `[NOT] STARTSWITH` `[NOT] ENDSWITH` |
 //! | highest | `+` `-` `NOT` |
+use crate::Expression;
 use crate::token::Token;
 use crate::value::{Value, compare_numbers};
+use hashbrown::HashMap;
 use logos::{Lexer, Logos};
 use std::cmp::Ordering;
 
@@ -85,14 +87,26 @@ pub(crate) enum Search {
     EndsWith,
 }
 
+/// A property that an expression names.
+#[derive(Debug)]
+pub(crate) struct Name {
+    pub text: Box<str>,
+    /// Where an evaluation keeps the property's value. A property that is named only once has no slot.
+    pub slot: Option<usize>,
+}
+
+/// An index into an expression's [`Name`]s.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NameId(pub usize);
+
 /// A node of the syntax tree.
 #[derive(Debug)]
 pub(crate) enum Node {
     Constant(Constant),
-    Property(Box<str>),
+    Property(NameId),
     Negate(Box<Node>),
     Not(Box<Node>),
-    /// A conjunction of two or more operands.
+    /// A conjunction of one or more operands.
     And(Vec<Node>),
     Or(Vec<Node>),
     Equal {
@@ -116,7 +130,7 @@ pub(crate) enum Node {
         negated: bool,
     },
     In {
-        property: Box<str>,
+        property: NameId,
         values: Vec<Box<str>>,
         negated: bool,
     },
@@ -137,15 +151,44 @@ impl Node {
             _ => true,
         }
     }
+
+    /// Rewrites `a = 'x'` as `a IN ('x')`, and `a <> 'x'` as `a NOT IN ('x')`. Any other node stays as it is.
+    fn into_list(self) -> Node {
+        if let Node::Equal { left, right, negated } = &self
+            && let (Node::Property(property), Node::Constant(Constant::Text(text))) = (&**left, &**right)
+        {
+            return Node::In { property: *property, values: vec![text.clone()], negated: *negated };
+        }
+        self
+    }
 }
 
-pub(crate) fn parse(text: &str) -> Result<Node, ParseError> {
+/// Joins neighbouring operands that compare one property with strings into one list: `IN` among the operands of OR,
+/// and, if `joins_negated`, `NOT IN` among those of AND. Neither form can fail, so the result is the same.
+fn join_lists(parts: Vec<Node>, joins_negated: bool) -> Vec<Node> {
+    let mut joined = Vec::new();
+    for part in parts {
+        match (joined.last_mut(), part.into_list()) {
+            (Some(Node::In { property, values, negated }), Node::In { property: next, values: more, negated: not })
+                if *property == next && *negated == joins_negated && not == joins_negated =>
+            {
+                values.extend(more);
+            }
+            (_, part) => joined.push(part),
+        }
+    }
+    joined
+}
+
+pub(crate) fn parse(text: &str) -> Result<Expression, ParseError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(ParseError::TooLong { bytes: text.len() });
     }
-    let mut parser = Parser { lexer: Token::lexer(text), ahead: None, depth: 0 };
+    let mut parser =
+        Parser { lexer: Token::lexer(text), ahead: None, depth: 0, names: Vec::new(), ids: HashMap::new(), slots: 0 };
     let root = parser.or()?;
-    parser.condition(root)
+    let root = parser.condition(root)?;
+    Ok(Expression { root, names: parser.names, slots: parser.slots })
 }
 
 struct Parser<'t> {
@@ -153,6 +196,9 @@ struct Parser<'t> {
     /// The lookahead token, once it has been peeked. The inner `None` is the end of the input.
     ahead: Option<Option<Token<'t>>>,
     depth: usize,
+    names: Vec<Name>,
+    ids: HashMap<&'t str, NameId>,
+    slots: usize,
 }
 
 type Parsed = Result<Node, ParseError>;
@@ -203,6 +249,20 @@ impl<'t> Parser<'t> {
         ParseError::Type { at: self.lexer.span().start, what }
     }
 
+    /// Records a mention of a property. The second one gives it a slot.
+    fn mention(&mut self, name: &'t str) -> NameId {
+        let id = *self.ids.entry(name).or_insert(NameId(self.names.len()));
+        match self.names.get_mut(id.0) {
+            None => self.names.push(Name { text: name.into(), slot: None }),
+            Some(Name { slot: Some(_), .. }) => {}
+            Some(known) => {
+                known.slot = Some(self.slots);
+                self.slots += 1;
+            }
+        }
+        id
+    }
+
     /// Runs `parse` one level deeper.
     fn deeper(&mut self, parse: impl FnOnce(&mut Self) -> Parsed) -> Parsed {
         self.depth += 1;
@@ -248,7 +308,7 @@ impl<'t> Parser<'t> {
             let part = part(self)?;
             parts.push(self.condition(part)?);
         }
-        Ok(make(parts))
+        Ok(make(join_lists(parts, by == Token::And)))
     }
 
     /// Parses a chain of left-associative operators by calling `extend` until no operator follows. Each iteration nests
@@ -418,7 +478,7 @@ impl<'t> Parser<'t> {
                 self.expect_token(Token::Close, ")")?;
                 return Ok(node);
             }
-            Some(Token::Name(name)) => return Ok(Node::Property(name.into())),
+            Some(Token::Name(name)) => return Ok(Node::Property(self.mention(name))),
             Some(Token::Null) => Constant::Null,
             Some(Token::True) => Constant::Bool(true),
             Some(Token::False) => Constant::Bool(false),
@@ -478,8 +538,24 @@ mod tests {
         ] {
             assert!(matches!(error(&deep), ParseError::TooDeep { .. }), "{deep}");
         }
-        let chain = vec!["a = 'x'"; 700].join(" OR ");
-        assert!(matches!(parse(&chain), Ok(Node::Or(parts)) if parts.len() == 700));
+        let chain = vec!["a = 1"; 700].join(" OR ");
+        assert!(matches!(parse(&chain).unwrap().root, Node::Or(parts) if parts.len() == 700));
+    }
+
+    #[test]
+    fn neighbouring_strings_of_one_property_become_one_list() {
+        for (text, operands) in [
+            (vec!["a = 'x'"; 400].join(" OR ").as_str(), 1),
+            ("a = 'x' OR a IN ('y', 'z') OR b = 'x'", 2),
+            ("a <> 'x' AND a NOT IN ('y') AND a <> 'z'", 1),
+            ("a = 'x' OR b > 1 OR a = 'y'", 3),
+            ("a = 'x' AND a = 'y'", 2),
+            ("a <> 'x' OR a <> 'y'", 2),
+            ("a = 'x' OR a <> 'y' OR a = 'z'", 3),
+        ] {
+            let (Node::Or(parts) | Node::And(parts)) = parse(text).unwrap().root else { panic!("{text}") };
+            assert_eq!(parts.len(), operands, "{text}");
+        }
     }
 
     #[test]
