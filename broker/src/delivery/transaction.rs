@@ -46,10 +46,12 @@ pub(crate) use totals::{discarded, log_totals};
 use crate::access::Access;
 use crate::control::Control;
 use crate::delivery::append::{self, Copies};
+use crate::delivery::carry::wait_until;
 use crate::delivery::delivered::Delivered;
 use crate::delivery::escape::{self, Escape};
 use crate::delivery::system_queue;
 use std::cell::{Ref, RefCell, RefMut};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::info;
@@ -153,6 +155,22 @@ fn queue_of(shard: &Shard, topic: &str) -> Result<Queue, StoreError> {
 
 fn policy_of(shard: &Shard) -> Policy {
     Policy::new(&shard.config.borrow(), |ms| shard.clock.with_downtime(ms))
+}
+
+/// Moves the scan past these queue offsets. It must not pass a claimed entry, whose commit or rollback can still fail,
+/// so it waits for each. Returns false if such a wait times out, or is ended by shutdown.
+async fn advance_scan(transactions: &Transactions, offsets: Range<u64>) -> bool {
+    for offset in offsets {
+        let is_unclaimed = || transactions.ledger().halves().state(offset) != State::Claimed;
+        if !is_unclaimed() && !wait_until(&transactions.shard, is_unclaimed).await {
+            return false;
+        }
+        let has_advanced = transactions.ledger_mut().try_advance_scan(offset);
+        if !has_advanced {
+            return false;
+        }
+    }
+    true
 }
 
 /// On a master, rebuilds the transaction state from the half and op queues, and starts the task that writes op

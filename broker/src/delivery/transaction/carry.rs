@@ -5,11 +5,10 @@
 //! Runs on shard 0, and advances the same scan of the half queue as the checks do, under their `scan_lock`. An entry is
 //! *claimed* while its commit or rollback is in progress, and *settled* once it has ended or has a newer copy.
 use super::requeue::requeue;
-use super::{Transactions, flush_ops, queue_of};
-use crate::delivery::carry::{Expiring, Mode, Tally, batch_len, wait_until};
+use super::{Transactions, advance_scan, flush_ops, queue_of};
+use crate::delivery::carry::{Expiring, Mode, Tally, batch_len};
 use crate::delivery::system_queue;
 use futures_util::future::join_all;
-use std::ops::Range;
 use std::time::Duration;
 use uringmq_broker_rules::transaction::half::{Requeue, half_in};
 use uringmq_broker_rules::transaction::halves::State;
@@ -99,22 +98,6 @@ async fn copy_batch(
         }
     }
     Ok(())
-}
-
-/// Moves the scan past these queue offsets. It must not pass a claimed entry, whose commit or rollback can still fail,
-/// so it waits for each. Returns false if such a wait times out, or shutdown begins.
-async fn advance_scan(transactions: &Transactions, offsets: Range<u64>) -> bool {
-    for offset in offsets {
-        let is_unclaimed = || transactions.ledger().halves().state(offset) != State::Claimed;
-        if !wait_until(&transactions.shard, is_unclaimed).await {
-            return false;
-        }
-        let has_advanced = transactions.ledger_mut().try_advance_scan(offset);
-        if !has_advanced {
-            return false;
-        }
-    }
-    true
 }
 
 /// The newest copy of the half message with this queue offset, if its record at the log offset `phy` has expired. Both

@@ -1,10 +1,12 @@
 //! The check scan. Each pass walks the half queue, asks the policy what is due for each open half message, and does it.
-//! Runs on a master's shard 0.
+//! It takes the queue in batches, whose copies share their writes. Runs on a master's shard 0.
 use super::producers::{lacks_producer, record_missed_check, send_check};
 use super::requeue::{discard, requeue};
-use super::{Queue, Transactions, age_ms, policy_of, queue_of};
+use super::{Queue, Transactions, advance_scan, age_ms, policy_of, queue_of};
 use crate::delivery::append;
+use crate::delivery::carry::batch_len;
 use crate::delivery::system_queue::{self, Step};
+use futures_util::future::join_all;
 use std::time::Duration;
 use tracing::warn;
 use uringmq_broker_rules::transaction::half::{Requeue, half_in};
@@ -64,8 +66,8 @@ async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
         return Ok(());
     }
     loop {
-        let mut offset = transactions.ledger().halves().next();
-        let entries = match system_queue::step(shard, key, offset).await? {
+        let offset = transactions.ledger().halves().next();
+        let mut entries = match system_queue::step(shard, key, offset).await? {
             Step::Entries(entries) if !entries.is_empty() => entries,
             // Retention has deleted the entries before `first`.
             Step::Outside(first) if first > offset => {
@@ -82,20 +84,23 @@ async fn pass(transactions: &Transactions) -> Result<(), StoreError> {
             }
             _ => return Ok(()),
         };
-        for entry in &entries {
-            if offset >= end || shard.stopping.is_closed() {
+        entries.truncate(end.saturating_sub(offset) as usize);
+        let mut start = offset;
+        let mut rest = entries.as_slice();
+        while !rest.is_empty() {
+            let (batch, later) = rest.split_at(batch_len(rest.iter().map(|entry| entry.bytes)));
+            if shard.stopping.is_closed() {
                 return Ok(());
             }
-            let may_advance = visit(transactions, offset, entry).await?;
-            if !may_advance {
+            let has_passed_batch = pass_batch(transactions, start, batch).await?;
+            if !has_passed_batch {
                 return Ok(());
             }
-            // The scan stays here if a commit or rollback has started during the visit.
-            let has_advanced = transactions.ledger_mut().try_advance_scan(offset);
-            if !has_advanced {
-                return Ok(());
-            }
-            offset += 1;
+            start += batch.len() as u64;
+            rest = later;
+        }
+        if start >= end {
+            return Ok(());
         }
     }
 }
@@ -155,56 +160,92 @@ fn decide_and_record(transactions: &Transactions, half: &Record<'_>, policy: &Po
     action
 }
 
-/// Skips, checks, requeues or discards one half message. Returns whether the pass may move past it.
-async fn visit(transactions: &Transactions, offset: u64, entry: &Entry) -> Result<bool, StoreError> {
+/// What a pass does with an entry of the half queue that it may move past.
+enum Work<'a> {
+    Skip,
+    Requeue(Record<'a>),
+    Check(Record<'a>),
+    Discard(Record<'a>, &'static str),
+}
+
+/// Does what is due for `entries`, which begin at the queue offset `start`, and advances the scan. Returns whether the
+/// scan has passed them all.
+async fn pass_batch(transactions: &Transactions, start: u64, entries: &[Entry]) -> Result<bool, StoreError> {
     let shard = &transactions.shard;
-    let state = || transactions.ledger().halves().state(offset);
+    let mut records = Vec::with_capacity(entries.len());
+    for (offset, entry) in (start..).zip(entries) {
+        // A claimed entry is read too, because it is open again if its commit or rollback fails.
+        let is_needed = !entry.is_hole() && transactions.ledger().halves().state(offset) != State::Settled;
+        records.push(if is_needed { shard.stored_record(entry.phy, entry.bytes).await? } else { None });
+    }
+    let policy = policy_of(shard);
+    let planned = (start..).zip(entries).zip(&records).map_while(|((offset, entry), bytes)| {
+        plan(transactions, offset, entry, bytes.as_deref().and_then(half_in), &policy)
+    });
+    let works = Vec::from_iter(planned);
+    let outcomes = join_all(works.iter().map(|work| perform(transactions, work))).await;
+    // The scan stops at the first failure. A later half message whose copy was stored is settled, and is not repeated.
+    let done = outcomes.iter().take_while(|outcome| outcome.is_ok()).count();
+    let has_advanced = advance_scan(transactions, start..start + done as u64).await;
+    outcomes.into_iter().collect::<Result<(), _>>()?;
+    Ok(has_advanced && done == entries.len())
+}
+
+/// Decides on one entry, whose record is `half`. Returns `None` if the pass must stop before it.
+fn plan<'a>(
+    transactions: &Transactions,
+    offset: u64,
+    entry: &Entry,
+    half: Option<Record<'a>>,
+    policy: &Policy,
+) -> Option<Work<'a>> {
+    let shard = &transactions.shard;
     if entry.is_hole() {
-        return Ok(true);
+        return Some(Work::Skip);
     }
-    match state() {
-        State::Settled => return Ok(true),
-        State::Claimed => return Ok(false),
-        State::Open if transactions.was_forwarded(offset) => return Ok(true),
+    let state = transactions.ledger().halves().state(offset);
+    match state {
+        State::Settled => return Some(Work::Skip),
+        State::Claimed => return None,
+        State::Open if transactions.was_forwarded(offset) => return Some(Work::Skip),
         State::Open => {}
     }
-    let bytes = shard.stored_record(entry.phy, entry.bytes).await?;
-    let Some(half) = bytes.as_deref().and_then(half_in) else {
+    let Some(half) = half else {
         warn!(offset, phy = %entry.phy, "half message is missing or corrupt; skipping it");
-        return Ok(true);
+        return Some(Work::Skip);
     };
-    // A commit or rollback may have started or completed while the record was read.
-    match state() {
-        State::Settled => return Ok(true),
-        State::Claimed => return Ok(false),
-        State::Open => {}
-    }
     // A held message can be an orphan too, so this test comes first. It is neither checked nor discarded.
     if append::is_held(shard, &half) {
-        requeue(transactions, &half, Requeue::WithoutCheck).await?;
-        return Ok(true);
+        return Some(Work::Requeue(half));
     }
     if append::is_orphan(shard, &half) {
-        return Ok(true);
+        return Some(Work::Skip);
     }
-    match decide_and_record(transactions, &half, &policy_of(shard)) {
-        CheckAction::Wait => return Ok(false),
+    match decide_and_record(transactions, &half, policy) {
+        CheckAction::Wait => None,
         CheckAction::Check if lacks_producer(transactions, &half) => {
             record_missed_check(transactions, &half);
-            requeue(transactions, &half, Requeue::WithoutCheck).await?;
+            Some(Work::Requeue(half))
         }
-        CheckAction::Check => {
+        CheckAction::Check => Some(Work::Check(half)),
+        CheckAction::Immune | CheckAction::Rest => Some(Work::Requeue(half)),
+        CheckAction::Discard(why) => Some(Work::Discard(half, why)),
+    }
+}
+
+async fn perform(transactions: &Transactions, work: &Work<'_>) -> Result<(), StoreError> {
+    match work {
+        Work::Skip => Ok(()),
+        Work::Requeue(half) => requeue(transactions, half, Requeue::WithoutCheck).await.map(drop),
+        Work::Check(half) => {
             // The request names the copy, so that is stored first. The transaction can end meanwhile.
-            if let Some(copy) = requeue(transactions, &half, Requeue::ForCheck).await?
+            if let Some(copy) = requeue(transactions, half, Requeue::ForCheck).await?
                 && transactions.ledger().halves().state(copy.receipt.queue_offset.0) == State::Open
             {
-                send_check(transactions, &half, &copy.properties, &copy.receipt);
+                send_check(transactions, half, &copy.properties, &copy.receipt);
             }
+            Ok(())
         }
-        CheckAction::Immune | CheckAction::Rest => {
-            requeue(transactions, &half, Requeue::WithoutCheck).await?;
-        }
-        CheckAction::Discard(why) => discard(transactions, &half, why).await?,
+        Work::Discard(half, why) => discard(transactions, half, why).await,
     }
-    Ok(true)
 }
