@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::error;
 use uringmq_proto::types::PhyOffset;
-use uringmq_runtime::sleep;
+use uringmq_runtime::{sleep, until_tick};
 use uringmq_store::derived::{self};
 
 pub const TICK_MS: u64 = 50;
@@ -102,7 +102,9 @@ async fn await_tick(shard: &Shard) {
             return;
         }
     }
-    sleep(Duration::from_millis(TICK_MS)).await;
+    let period = Duration::from_millis(TICK_MS);
+    // A shard that is behind gets a whole period to catch up.
+    sleep(if shard.dispatch.at() >= shard.marks.readable() && has_slaves { until_tick(period) } else { period }).await;
 }
 
 /// Returns how many of this shard's queues may have open files at once: its share of the process's descriptor budget.

@@ -13,7 +13,7 @@ use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_shard::base::off_shard::run_off_shard_with;
 use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_remoting::local::LocalConnector;
-use uringmq_runtime::{sleep, spawn_local};
+use uringmq_runtime::{sleep, spawn_local, until_tick};
 use uringmq_security::Transport;
 use uringmq_security::acl::AclStore;
 
@@ -89,7 +89,7 @@ fn follow_config(services: &'static Services, host: &Host) {
     spawn_local(async move {
         while let Some(config) = config.upgrade() {
             config.store(registration::config_in_use(services.control.local()));
-            sleep(CONFIG_PERIOD).await;
+            sleep(until_tick(CONFIG_PERIOD)).await;
         }
     })
     .detach();
@@ -111,7 +111,7 @@ fn follow_group(services: &'static Services, host: &Host) {
                 is_cut_off: connected.elapsed() > CUT_OFF_AFTER,
                 silent_replicas: replicas.reach.silent(),
             }));
-            sleep(GROUP_PERIOD).await;
+            sleep(until_tick(GROUP_PERIOD)).await;
         }
     })
     .detach();

@@ -21,7 +21,7 @@ use uringmq_broker_shard::stages::Stage;
 use uringmq_broker_shard::upkeep::TICK_MS;
 use uringmq_broker_shard::writer::{dedup, next_offsets};
 use uringmq_proto::types::{PhyOffset, QueueKey, TopicId};
-use uringmq_runtime::{sleep, spawn_local};
+use uringmq_runtime::{sleep, spawn_local, until_tick};
 
 /// Handles one message from the shard's inbox.
 pub(crate) fn handle(services: &'static Services, msg: Msg) {
@@ -53,7 +53,7 @@ pub(crate) fn handle(services: &'static Services, msg: Msg) {
 pub(crate) async fn watch_flushes(shard: Rc<Shard>) {
     let overdue = uringmq_broker_rules::quiet::SharedLogLimiter::default();
     while !shard.gate.is_closed() {
-        sleep(Duration::from_millis(TICK_MS * 2)).await;
+        sleep(until_tick(Duration::from_millis(TICK_MS * 2))).await;
         let config = shard.config();
         // Add the slave timeout, so that a durable message that only waits for slaves gets `FLUSH_SLAVE_TIMEOUT`
         // instead of `FLUSH_DISK_TIMEOUT`.

@@ -10,6 +10,7 @@ use tracing::warn;
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_rules::findings::Level;
 use uringmq_broker_shard::Shard;
+use uringmq_runtime::until_tick;
 use uringmq_tier::Tier;
 
 const FINDING: &str = "tierLocation";
@@ -82,7 +83,7 @@ pub(super) async fn watch(tiering: &Tiering) {
             Some((level, text)) => shard.findings.set(FINDING, level, text),
             None => shard.findings.clear(FINDING),
         }
-        shard.sleep(PERIOD).await;
+        shard.sleep(until_tick(PERIOD)).await;
     }
 }
 

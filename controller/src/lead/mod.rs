@@ -25,6 +25,13 @@ use tracing::{info, warn};
 const TICK: Duration = Duration::from_millis(100);
 /// How often the peers are asked while nothing is amiss. Otherwise they are asked at each tick.
 const CALM_REFRESH_MS: i64 = 500;
+/// How long a connection for those requests is used. With TLS, a new one costs each side milliseconds of CPU time.
+const CALM_CONNECTION_AGE: Duration = Duration::from_secs(10);
+/// The same while the lead may soon change.
+const CONTESTED_CONNECTION_AGE: Duration = Duration::from_secs(1);
+/// A leader that is silent for this long has missed a heartbeat. A new connection then succeeds or times out before
+/// [`LEASE_MS`] ends.
+const OVERDUE_MS: i64 = 700;
 /// How long openraft refuses votes after it has heard its leader.
 const LEASE_MS: i64 = ELECTION_MS_MAX as i64;
 /// How long a campaign has to succeed.
@@ -133,6 +140,10 @@ impl Controller {
                 times.refreshed_ms = now_ms;
                 self.refresh_reports();
             }
+            let is_leader_overdue = !role.is_leader() && now_ms - times.contact_ms >= OVERDUE_MS;
+            let is_contested = is_leader_overdue || self.survey().is_contested();
+            let age_max = if is_contested { CONTESTED_CONNECTION_AGE } else { CALM_CONNECTION_AGE };
+            self.lead.reports.reconnect(&self.config(), age_max);
             sleep(TICK).await;
         }
     }

@@ -12,15 +12,13 @@ use std::time::{Duration, Instant};
 pub(crate) const OUTLOOK_REQUEST: &[u8] = b"\"outlook\"";
 /// A peer that takes longer could not vote in time either.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
-/// A connection is replaced after this long. It can outlive a firewall's rule or a certificate that refuses new ones,
-/// and a controller that can open none could neither win nor lead for long.
-const CONNECTION_AGE_MAX: Duration = Duration::from_secs(1);
 
 struct Peer {
     address: String,
     client: PeerClient,
     connected: Instant,
     is_asked: bool,
+    is_reconnecting: bool,
     /// `None` while it does not respond.
     outlook: Option<Outlook>,
 }
@@ -43,31 +41,64 @@ impl Reports {
         let mut peers = self.peers();
         peers.retain(|number, peer| members.address(*number) == Some(&peer.address));
         for (number, address) in members.iter().filter(|(number, _)| *number != config.number()) {
-            let new_client =
-                || PeerClient::new(number, address.to_owned(), config.group.clone(), config.transport.clone());
             let peer = peers.entry(number).or_insert_with(|| Peer {
                 address: address.to_owned(),
-                client: new_client(),
+                client: new_client(config, number, address),
                 connected: Instant::now(),
                 is_asked: false,
+                is_reconnecting: false,
                 outlook: None,
             });
             if !peer.is_asked {
-                if peer.connected.elapsed() >= CONNECTION_AGE_MAX {
-                    (peer.client, peer.connected) = (new_client(), Instant::now());
-                }
                 peer.is_asked = true;
                 tokio::spawn(self.clone().ask(number, peer.client.clone()));
             }
         }
     }
 
-    async fn ask(self, number: u64, client: PeerClient) {
-        let response = tokio::time::timeout(RESPONSE_MAX, client.call_pooled(STATUS, OUTLOOK_REQUEST.to_vec())).await;
-        let body = response.ok().and_then(Result::ok);
-        if let Some(peer) = self.peers().get_mut(&number) {
-            peer.is_asked = false;
-            peer.outlook = body.and_then(|body| serde_json::from_slice(&body).ok());
+    /// Replaces the connections that are older than `age_max`. One can outlive a firewall's rule or a certificate that
+    /// refuses new ones, and a controller that can open none could neither win nor lead for long. The old connection
+    /// serves until the attempt has ended, so no report waits for a handshake. Does not wait.
+    pub(crate) fn reconnect(&self, config: &ControllerConfig, age_max: Duration) {
+        for (number, peer) in self.peers().iter_mut() {
+            // Each request to a peer without an outlook opens a connection anyway.
+            if peer.outlook.is_some() && !peer.is_reconnecting && peer.connected.elapsed() >= age_max {
+                peer.is_reconnecting = true;
+                peer.connected = Instant::now();
+                tokio::spawn(self.clone().replace(*number, new_client(config, *number, &peer.address)));
+            }
         }
     }
+
+    async fn ask(self, number: u64, client: PeerClient) {
+        let outlook = fetch(client).await;
+        if let Some(peer) = self.peers().get_mut(&number) {
+            peer.is_asked = false;
+            peer.outlook = outlook;
+        }
+    }
+
+    /// If the `new` client fails, it is left without a connection, and later requests fail in the same way.
+    async fn replace(self, number: u64, new: PeerClient) {
+        let responds = fetch(new.clone()).await.is_some();
+        let mut peers = self.peers();
+        let Some(peer) = peers.get_mut(&number) else { return };
+        if peer.address != new.address() {
+            return;
+        }
+        peer.is_reconnecting = false;
+        peer.client = new;
+        if !responds {
+            peer.outlook = None;
+        }
+    }
+}
+
+fn new_client(config: &ControllerConfig, number: u64, address: &str) -> PeerClient {
+    PeerClient::new(number, address.to_owned(), config.group.clone(), config.transport.clone())
+}
+
+async fn fetch(client: PeerClient) -> Option<Outlook> {
+    let response = tokio::time::timeout(RESPONSE_MAX, client.call_pooled(STATUS, OUTLOOK_REQUEST.to_vec())).await;
+    serde_json::from_slice(&response.ok()?.ok()?).ok()
 }

@@ -50,6 +50,11 @@ impl Survey {
         self.rival(|_, peer| peer.brokers > self.own.brokers)
     }
 
+    /// Whether the lead may soon change: a controller has no leader, or they hear different numbers of brokers.
+    pub fn is_contested(&self) -> bool {
+        !self.own.has_leader || self.peers.values().any(|peer| !peer.has_leader || peer.brokers != self.own.brokers)
+    }
+
     fn rival(&self, is_better: impl Fn(u64, &Outlook) -> bool) -> Option<u64> {
         let rival = self.peers.iter().find(|(number, peer)| peer.reaches_majority && is_better(**number, peer));
         rival.map(|(number, _)| *number)
@@ -115,6 +120,15 @@ mod tests {
         let removed = |was_voter| Survey { voters: vec![[0].into()], was_voter, ..with(0, outlook(2, 4)) };
         assert!(removed(true).would_win());
         assert!(!removed(false).would_win());
+    }
+
+    #[test]
+    fn the_lead_is_contested_unless_all_have_a_leader_and_hear_as_many_brokers() {
+        let led = |brokers| Outlook { has_leader: true, ..outlook(brokers, 5) };
+        let is_contested = |own, peer| Survey { own, ..with(0, peer) }.is_contested();
+        assert!(!is_contested(led(2), led(2)));
+        assert!(is_contested(led(2), led(3)) && is_contested(led(3), led(2)));
+        assert!(is_contested(led(2), outlook(2, 5)) && is_contested(outlook(2, 5), led(2)));
     }
 
     #[test]

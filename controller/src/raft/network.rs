@@ -174,6 +174,10 @@ impl PeerClient {
         PeerClient { target, address, group, pool: Arc::default(), transport }
     }
 
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Sends one request on a new connection, and decodes the JSON response.
     pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(&mut self, code: i32, request: &Q) -> io::Result<A> {
         let mut client = self.connect().await?;

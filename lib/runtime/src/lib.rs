@@ -39,7 +39,7 @@ pub use probe::Unavailable;
 pub(crate) use probe::check_io_uring;
 pub use selection::{Selection, configure_tools};
 pub use task::{Background, JoinHandle, Task, spawn_local, spawn_unboxed};
-pub use timer::{Timer, sleep, timeout, yield_if_needed, yield_to_io};
+pub use timer::{Timer, sleep, timeout, until_tick, yield_if_needed, yield_to_io};
 
 use std::cell::Cell;
 

@@ -7,8 +7,9 @@ use futures_lite::future::or;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A future that completes a fixed time after its creation. On epoll, the time is rounded up to whole milliseconds.
 pub struct Timer(Kind);
@@ -55,6 +56,18 @@ pub async fn sleep(duration: Duration) {
     Timer::new(duration).await;
 }
 
+/// The pause of a loop that looks for work every `period`: the time until the process's clock reaches a multiple of it.
+/// Such loops then share their wake-ups, which are most of an idle server's CPU time. The pause is at most `period`, but
+/// can be much shorter, so it does not suit a loop that measures time in rounds.
+pub fn until_tick(period: Duration) -> Duration {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    until_multiple(ORIGIN.elapsed(), period)
+}
+
+fn until_multiple(time: Duration, period: Duration) -> Duration {
+    period - Duration::from_nanos(time.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0) as u64)
+}
+
 /// Awaits `work` with a timeout. Drops it and returns `None` if `limit` elapses first.
 pub async fn timeout<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let elapsed = async {
@@ -88,4 +101,17 @@ pub async fn yield_to_io() {
     let Some(ring) = Ring::current() else { return poll_glommio().await };
     ring.wake_after_io(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
     until_woken().await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loops_wake_at_multiples_of_their_periods() {
+        for (time_ms, period_ms, pause_ms) in [(1930, 100, 70), (1930, 500, 70), (2000, 100, 100), (1930, 0, 0)] {
+            let [time, period, pause] = [time_ms, period_ms, pause_ms].map(Duration::from_millis);
+            assert_eq!(until_multiple(time, period), pause, "{time:?}, {period:?}");
+        }
+    }
 }

@@ -4,6 +4,7 @@
 //! stalls the thread. With no other event it never wakes. So the timer is set to a day, and this thread wakes a
 //! latency-sensitive task of each executor instead. That makes a busy executor poll for I/O, and wakes one that sleeps.
 #![expect(clippy::disallowed_types, reason = "an executor takes the lock only when it starts and when it ends")]
+use crate::until_tick;
 use glommio::channels::local_channel;
 use glommio::{Latency, Shares};
 use std::future::poll_fn;
@@ -43,7 +44,7 @@ pub(crate) fn start() -> io::Result<()> {
 #[expect(clippy::disallowed_methods, reason = "runs on a thread of its own")]
 fn wake_periodically() {
     loop {
-        thread::sleep(INTERVAL);
+        thread::sleep(until_tick(INTERVAL));
         watched().executors.iter().for_each(|(_, waker)| waker.wake_by_ref());
     }
 }

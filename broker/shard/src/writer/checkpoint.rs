@@ -12,7 +12,7 @@ use tracing::{debug, error, info};
 use uringmq_broker_rules::placement;
 use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
-use uringmq_runtime::sleep;
+use uringmq_runtime::{sleep, until_tick};
 use uringmq_store::StoreError;
 use uringmq_store::derived::{self, Synced};
 
@@ -54,7 +54,7 @@ pub async fn checkpoint_periodically(shard: Rc<Shard>) {
         inventory::save(&shard).await; // Recovery may have moved the checkpoint.
     }
     while !shard.gate.is_closed() {
-        sleep(Duration::from_millis(TICK_MS * 2)).await;
+        sleep(until_tick(Duration::from_millis(TICK_MS * 2))).await;
         clock_file::save(&shard).await;
         shard.take_quiet_hints();
         let at = shard.dispatch.at();

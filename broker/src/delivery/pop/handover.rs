@@ -19,6 +19,7 @@ use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_proto::body::pop::MessageRequestMode;
 use uringmq_proto::names;
 use uringmq_proto::types::QueueKey;
+use uringmq_runtime::until_tick;
 
 /// How often a shard reports a reader to shard 0 at most, and how often shard 0 moves retries.
 const ROUND: Duration = Duration::from_secs(1);
@@ -109,7 +110,7 @@ pub(crate) async fn run(pop: &Pop) {
             }
             yield_periodically(index, STATISTICS_ROWS).await;
         }
-        shard.sleep(ROUND).await;
+        shard.sleep(until_tick(ROUND)).await;
     }
 }
 

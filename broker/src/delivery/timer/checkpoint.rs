@@ -3,7 +3,7 @@
 use super::{CHECK_FILE, CurrentSlot, Timers, path, progress, queue_of, reported_counts, sleep, sweep};
 use crate::control::table_file::{self, TableFile};
 use crate::delivery::system_queue;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use tracing::warn;
 use uringmq_broker_rules::timer::carried;
 use uringmq_broker_rules::timer::stops::{self, Stop};
@@ -27,6 +27,8 @@ pub(super) struct Checkpoint {
     saved: Cell<TimerCheck>,
     saving: AsyncLock,
     metrics_file: TableFile,
+    /// What `metrics_file` holds, once this start has saved it.
+    saved_counts: RefCell<Option<TimerMetrics>>,
     carried_file: TableFile,
     stops_file: TableFile,
 }
@@ -95,7 +97,11 @@ pub(crate) async fn save(timers: &Timers, last: bool) -> Result<(), StoreError> 
         save_stops(timers, &check).await?;
     }
     if last || saves.are_counts_due(now_ms) {
-        save_counts(timers, &reported_counts(timers)).await?;
+        let counts = reported_counts(timers);
+        let has_changed = checkpoint.saved_counts.borrow().as_ref() != Some(&counts);
+        if last || has_changed {
+            save_counts(timers, &counts).await?;
+        }
         saves.counts_saved(now_ms);
     }
     Ok(())
@@ -133,7 +139,10 @@ pub(super) async fn load_counts(timers: &Timers) -> Result<(), StoreError> {
 pub(super) async fn save_counts(timers: &Timers, metrics: &TimerMetrics) -> Result<(), StoreError> {
     let file = &timers.checkpoint.metrics_file;
     file.mark_changed();
-    file.save(&timers.control, METRICS_FILE, async { Ok(fastjson::to_vec(metrics)) }).await.map(drop)
+    timers.checkpoint.saved_counts.take();
+    file.save(&timers.control, METRICS_FILE, async { Ok(fastjson::to_vec(metrics)) }).await?;
+    timers.checkpoint.saved_counts.replace(Some(metrics.clone()));
+    Ok(())
 }
 
 /// At startup, restores the offset up to which retention has replaced timers with copies, by rereading the newest copy.

@@ -5,7 +5,7 @@
 //! one that is *held*, because its topic's deletion can still be undone. A *recalled* timer, which its producer has
 //! cancelled, is dropped.
 use super::edits::{delivered_edits, held_edits, rolled_edits};
-use super::{CurrentSlot, RETRY_MS, Timers, dates, log_failure, log_skip, put, sleep, sleep_or, sweep};
+use super::{CurrentSlot, RETRY_MS, Timers, dates, idle_or, log_failure, log_skip, put, sleep, sleep_or, sweep};
 use crate::delivery::append::{self, CopyOf, NewCopy, NotStored, To};
 use crate::delivery::delivered::{self, Delivery};
 use uringmq_broker_rules::timer::cursor::Firing;
@@ -44,8 +44,10 @@ pub(crate) async fn run(timers: &Timers) {
         let to_ms = timers.deliverable_to(now_ms);
         let mut due = timers.near.borrow_mut().take_due(to_ms, BATCH, BATCH_BYTES);
         if due.is_empty() {
-            let wait_ms = next.map_or(CLOCK_CHECK_MS, |next| next.due_ms.saturating_sub(now_ms));
-            sleep_or(shard, wait_ms.clamp(1, CLOCK_CHECK_MS), &timers.due).await;
+            match next.map(|next| next.due_ms.saturating_sub(now_ms)) {
+                Some(wait_ms) => sleep_or(shard, wait_ms.clamp(1, CLOCK_CHECK_MS), &timers.due).await,
+                None => idle_or(shard, CLOCK_CHECK_MS, &timers.due).await,
+            }
             continue;
         }
         for (_, replaced) in due.extract_if(.., |(phy, _)| timers.is_replaced(*phy)) {

@@ -5,7 +5,7 @@
 //! in which it is stored in the timer topic again. After a failover or a restore, the queue still has timers that the
 //! previous master delivered; its progress and [`super::unsettled`] say which to skip.
 use super::{
-    CurrentSlot, RETRY_MS, Timers, checkpoint, log_failure, log_skip, queue_of, recount, sleep, sleep_or, sweep,
+    CurrentSlot, RETRY_MS, Timers, checkpoint, idle_or, log_failure, log_skip, queue_of, recount, sleep, sweep,
 };
 use crate::delivery::carry::batch_len;
 use crate::delivery::system_queue::{self, Step};
@@ -47,7 +47,7 @@ pub(crate) async fn run(timers: &'static Timers) {
         }
         match enqueue_next(timers).await {
             Ok(true) => {}
-            Ok(false) => sleep_or(shard, IDLE_MS, &timers.arrived).await,
+            Ok(false) => idle_or(shard, IDLE_MS, &timers.arrived).await,
             Err(_) if shard.stopping.is_closed() => return,
             Err(e) => {
                 log_failure(timers, &e, "failed to enqueue timer messages");

@@ -1,7 +1,7 @@
 //! Loads the slots that are nearly due into memory (`Timers::near`), as one task on shard 0. A slot's timers are a
 //! chain of *units* in the timer log, newest first. This reads the chain, and then the records, which determine the
 //! delivery order. A unit that `deletes` is a recall, which cancels a timer of its slot.
-use super::{RETRY_MS, Timers, log_failure, log_skip, sleep, sleep_or};
+use super::{RETRY_MS, Timers, idle_or, log_failure, log_skip, sleep};
 use futures_util::future::join_all;
 use tracing::error;
 use uringmq_broker_rules::timer::carried;
@@ -27,7 +27,7 @@ pub(crate) async fn run(timers: &Timers) {
         let due = if is_paused { None } else { next(timers) };
         match due {
             Some((slot_ms, slot)) => load(timers, slot_ms, slot).await,
-            None => sleep_or(&timers.shard, IDLE_MS, &timers.slot).await,
+            None => idle_or(&timers.shard, IDLE_MS, &timers.slot).await,
         }
     }
 }

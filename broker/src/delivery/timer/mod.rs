@@ -77,6 +77,7 @@ use uringmq_broker_shard::{Io, Shard};
 use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{names, store_files};
+use uringmq_runtime::until_tick;
 use uringmq_store::StoreError;
 use uringmq_store::timer::timer_check::TimerCheck;
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
@@ -320,6 +321,11 @@ fn files_of(config: &BrokerConfig) -> TimerFiles {
 /// Sleeps for `ms` (at least 1), or until shutdown begins.
 async fn sleep(shard: &Shard, ms: i64) {
     shard.sleep(Duration::from_millis(ms.max(1) as u64)).await;
+}
+
+/// Waits for `event`, or at most for `period_ms`.
+async fn idle_or(shard: &Shard, period_ms: i64, event: &Event) {
+    future::or(shard.sleep(until_tick(Duration::from_millis(period_ms as u64))), event.wait()).await;
 }
 
 async fn sleep_or(shard: &Shard, ms: i64, event: &Event) {

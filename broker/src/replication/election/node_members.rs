@@ -10,7 +10,7 @@ use uringmq_broker_shard::base::sealed_file;
 use uringmq_proto::body::links::{CONTROLLER_PORT, NAMESRV_PORT};
 use uringmq_proto::body::nodes::{NodeMembers, host_of};
 use uringmq_proto::store_files;
-use uringmq_runtime::{blocking, spawn_local};
+use uringmq_runtime::{blocking, spawn_local, until_tick};
 
 const PERIOD: Duration = Duration::from_millis(500);
 
@@ -37,7 +37,7 @@ pub(crate) fn start(election: &'static Election) {
             if let Some(members) = file.and_then(|file| file.group.members) {
                 apply(election, &members);
             }
-            shard.sleep(PERIOD).await;
+            shard.sleep(until_tick(PERIOD)).await;
         }
     };
     spawn_local(follow).detach();

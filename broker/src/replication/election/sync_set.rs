@@ -23,7 +23,7 @@ use uringmq_broker_rules::replication::resign::CutOff;
 use uringmq_broker_shard::base::poll;
 use uringmq_broker_shard::periodic::Task;
 use uringmq_proto::store_files;
-use uringmq_runtime::{sleep, spawn_local};
+use uringmq_runtime::{sleep, spawn_local, until_tick};
 
 /// The pause after the controller has not removed lagging members.
 const REMOVAL_RETRY: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ pub(crate) async fn refresh_periodically(election: &'static Election) {
             info!("this master's lease was renewed");
         }
         held_lease = holds_lease;
-        sleep(REFRESH_INTERVAL).await;
+        sleep(until_tick(REFRESH_INTERVAL)).await;
     }
 }
 
@@ -84,7 +84,7 @@ async fn save_replica_state(election: &Election) {
             return;
         }
         shard.report(Task::Save(store_files::REPLICA_STATE.name()), &saved);
-        shard.sleep(SAVE_INTERVAL).await;
+        shard.sleep(until_tick(SAVE_INTERVAL)).await;
     }
 }
 

@@ -40,7 +40,7 @@ use uringmq_proto::ha::{self, HEAD_BYTES};
 use uringmq_proto::ha_switch::{self, Handshake, Reply, SwitchError};
 use uringmq_proto::types::PhyOffset;
 use uringmq_remoting::stop::Gate;
-use uringmq_runtime::{sleep, timeout, yield_to_io};
+use uringmq_runtime::{sleep, timeout, until_tick, yield_to_io};
 use uringmq_store::StoreError;
 
 /// How often to check the log for new data when no notification arrives.
@@ -251,7 +251,8 @@ async fn send_log(log_copy: &LogCopy, slave: &ConnectedSlave) -> Result<(), Disc
             let more_confirmed = replication(log_copy).switch.is_some() && confirm_of(log_copy) > confirm_sent;
             let is_heartbeat_due = quiet >= heartbeat || (more_confirmed && quiet >= POLL_INTERVAL);
             if !is_heartbeat_due {
-                timeout(POLL_INTERVAL.min(heartbeat - quiet), slave.bell.wait()).await;
+                let pause = if quiet < POLL_INTERVAL { POLL_INTERVAL - quiet } else { until_tick(POLL_INTERVAL) };
+                timeout(pause.min(heartbeat - quiet), slave.bell.wait()).await;
                 continue;
             }
             heads(log_copy).push(&mut out, at, 0); // a heartbeat is a frame without a body

@@ -23,7 +23,7 @@ use uringmq_base::units::HOUR_MS;
 use uringmq_broker_rules::config::GROUP_KEYS;
 use uringmq_broker_rules::config::group::members::{self, Member};
 use uringmq_broker_rules::config::group::table::Values;
-use uringmq_runtime::spawn_local;
+use uringmq_runtime::{spawn_local, until_tick};
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// How often to look for a new master or slave, which is polled at once.
@@ -94,7 +94,7 @@ async fn poll(table_sync: &TableSync) {
         settle(table_sync).await;
         let ended = Instant::now();
         while ended.elapsed() < PERIOD && links() == polled && !shard.stopping.is_closed() {
-            shard.sleep(TICK).await;
+            shard.sleep(until_tick(TICK)).await;
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tracing::error;
 use uringmq_broker_rules::findings::Level;
 use uringmq_broker_shard::Shard;
-use uringmq_runtime::spawn_local;
+use uringmq_runtime::{spawn_local, until_tick};
 
 const POLL: Duration = Duration::from_millis(500);
 
@@ -35,6 +35,6 @@ pub(crate) async fn run(repair: &'static Repair) {
             Some(Level::Incomplete) => compacted_files::repair(repair, complete_at.elapsed()).await,
             _ => complete_at = Instant::now(),
         }
-        shard.sleep(POLL).await;
+        shard.sleep(until_tick(POLL)).await;
     }
 }

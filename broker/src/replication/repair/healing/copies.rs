@@ -12,6 +12,7 @@ use uringmq_broker_shard::Io;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::store_settings::StoreSettings;
+use uringmq_runtime::until_tick;
 use uringmq_store::commit_log::patch::Patcher;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,7 +77,7 @@ pub(crate) async fn announce_periodically(repair: &Repair) {
         let since = Instant::now();
         let is_same = || calls::followed_master(repair.control.local()).map(|master| master.broker) == master;
         while since.elapsed() < pause && is_same() && !shard.stopping.is_closed() {
-            shard.sleep(MASTER_POLL).await;
+            shard.sleep(until_tick(MASTER_POLL)).await;
         }
     }
 }

@@ -20,7 +20,7 @@ use uringmq_broker_rules::findings::Level;
 use uringmq_broker_rules::repair::extent::{MasterLog, Observed};
 use uringmq_broker_shard::base::store_settings::StoreSettings;
 use uringmq_broker_shard::periodic::Task;
-use uringmq_runtime::spawn_local;
+use uringmq_runtime::{spawn_local, until_tick};
 use uringmq_store::StoreError;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ async fn run(repair: &Repair) {
         }
         watch.state.set_fetching(false);
         let is_urgent = shard.findings.level(FINDING) == Some(Level::Incomplete) || watch.awaits_master();
-        shard.sleep(if is_urgent { SHORT_PERIOD } else { PERIOD }).await;
+        shard.sleep(if is_urgent { SHORT_PERIOD } else { until_tick(PERIOD) }).await;
     }
 }
 

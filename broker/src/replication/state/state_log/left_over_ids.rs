@@ -12,6 +12,7 @@ use std::time::Duration;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_proto::types::{QueueKey, TopicId};
+use uringmq_runtime::until_tick;
 
 const PAUSE: Duration = Duration::from_millis(500);
 /// The most ids that one round releases.
@@ -23,7 +24,7 @@ pub(crate) async fn release_periodically(state_log: &StateLog) {
         if !ids.is_empty() && release(state_log, ids).await.is_none() {
             return;
         }
-        state_log.shard.sleep(PAUSE).await;
+        state_log.shard.sleep(until_tick(PAUSE)).await;
     }
 }
 

@@ -18,7 +18,7 @@ use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_proto::names;
 use uringmq_proto::queue_entry::QueueType;
-use uringmq_runtime::{sleep, spawn_local, timeout};
+use uringmq_runtime::{sleep, spawn_local, timeout, until_tick};
 use uringmq_store::StoreError;
 
 /// How long offset commits are coalesced when no response waits for them.
@@ -107,7 +107,7 @@ async fn run(state_log: &StateLog) {
             error!(%error, times, "failed to write the state log; retrying");
         }
         queue.end_round(ticket, written.is_err());
-        timeout(TICK, queue.woken()).await;
+        timeout(until_tick(TICK), queue.woken()).await;
     }
 }
 
