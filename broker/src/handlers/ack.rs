@@ -5,9 +5,9 @@
 //! This file parses that into a [`Receipt`], adds the topic and group to make a `Handle`, and passes it to the
 //! queue's owner, where `delivery/pop/settle.rs` decides.
 //!
-//! UringMQ's gateway adds three header fields. With `strict=true`, a receipt handle that has expired by the broker's
+//! UringMQ's gateway adds four header fields. With `strict=true`, a receipt handle that has expired by the broker's
 //! clock is rejected. `renews` marks a change as a renewal; see [`Change`]. `spare=true` releases the message of a
-//! consumer that died; see [`Charge`].
+//! consumer that died; see [`Charge`]. `refuses` marks a change that reports a failure; see [`Refuses`].
 use crate::delivery::lite;
 use crate::delivery::pop::settle;
 use crate::handlers::Services;
@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::snapshot::Topic;
-use uringmq_broker_rules::pop::handle::{Change, Changed, Charge, Handle, offsets_of};
+use uringmq_broker_rules::pop::handle::{Change, Changed, Charge, Handle, Refuses, offsets_of};
 use uringmq_broker_rules::pop::lease::Grant;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::{BrokerError, stopping};
@@ -292,7 +292,12 @@ async fn change(services: &Services, req: &Request<'_>, h: &ChangeInvisibleTime<
         (false, Some("true")) => Charge::SparedOnce,
         (false, _) => Charge::Counted,
     };
-    let change = Change { offset, invisible_ms: h.invisible_ms, charge, renews_ms };
+    let refuses = match req.cmd.ext.get("refuses") {
+        Some("true") => Refuses::Yes,
+        Some("ifSooner") => Refuses::IfSooner,
+        _ => Refuses::No,
+    };
+    let change = Change { offset, invisible_ms: h.invisible_ms, charge, refuses, renews_ms };
     let changed = services.shards.run_on(services.shard.owner(named.place.key()), move |services| async move {
         let allows_end = false;
         settle::change(services.pop, &named.check(services, allows_end)?, change).await

@@ -4,7 +4,7 @@
 //! order repeats the message itself, and asks for a dead letter after the attempts that its settings allow. A simple
 //! consumer's application chooses its own pauses, so only the limit of attempts applies to it (`screening.rs`).
 use crate::api::{ClientType, ForwardMessageToDeadLetterQueueRequest, RetryPolicy};
-use crate::clients::client::handle::Pushed;
+use crate::clients::client::handle::{Pushed, Reason};
 use crate::clients::quirks::Quirks;
 use crate::cluster::group::Group;
 
@@ -26,16 +26,17 @@ pub(super) fn needs_single_messages(quirks: &Quirks, kind: ClientType, group: &G
     }
 }
 
-/// The invisible time of a message for which a push consumer has asked for `asked_ms`, or for no valid time.
-pub(super) fn pause_ms(quirks: &Quirks, group: &Group, pushed: Pushed, asked_ms: Option<i64>) -> i64 {
+/// The invisible time of a message for which a push consumer has asked for `asked_ms`, or for no valid time, and the
+/// reason for that change.
+pub(super) fn pause(quirks: &Quirks, group: &Group, pushed: Pushed, asked_ms: Option<i64>) -> (i64, Reason) {
     let pause_ms = group.pauses.after_ms(pushed.attempt);
     if quirks.exposes_invisible_time
         && let Some(asked_ms) = asked_ms.filter(|asked_ms| *asked_ms != pause_ms)
     {
-        return asked_ms;
+        return (asked_ms, Reason::Application);
     }
     // No retry follows the last attempt. The next pop makes the message a dead letter.
-    if pushed.attempt >= group.attempts_max { 0 } else { pause_ms }
+    (if pushed.attempt >= group.attempts_max { 0 } else { pause_ms }, Reason::Failure)
 }
 
 /// A consumer's request for a dead letter.
@@ -128,8 +129,9 @@ mod tests {
             ("GO", 2, 3, 90_000, 90_000),
         ] {
             let pushed = Pushed { attempt, is_followed: false };
-            let found_ms = pause_ms(quirks(language), &group(retries, false), pushed, Some(asked_ms));
+            let (found_ms, reason) = pause(quirks(language), &group(retries, false), pushed, Some(asked_ms));
             assert_eq!(found_ms, expected_ms, "{language}, attempt {attempt}");
+            assert_eq!(reason == Reason::Application, found_ms == asked_ms, "{language}, attempt {attempt}");
         }
     }
 

@@ -8,7 +8,7 @@ use crate::api::{
 use crate::base::check;
 use crate::base::fault::{Outcome, refuse, status_of};
 use crate::clients::client::Client;
-use crate::clients::client::handle::{Handle, Subject};
+use crate::clients::client::handle::{Handle, Reason, Subject};
 use crate::clients::quirks::Quirks;
 use crate::cluster::group::Group;
 use crate::cluster::traces::record::Ending;
@@ -69,15 +69,16 @@ async fn change(call: &Call, request: &ChangeInvisibleDurationRequest) -> Outcom
     let asked_ms = check::invisible_ms(&request.invisible_duration, 0);
     // A suspension is no failure, and its time is the application's.
     let failed = if request.suspend() { None } else { handle.pushed() };
-    let invisible_ms = match failed {
+    let (invisible_ms, reason) = match failed {
         Some(pushed) => {
             let (_, group) = Box::pin(group_of(call, &handle)).await?;
-            retries::pause_ms(Quirks::of(client.language), &group, pushed, asked_ms.ok())
+            retries::pause(Quirks::of(client.language), &group, pushed, asked_ms.ok())
         }
-        None => asked_ms?,
+        None if request.suspend() => (asked_ms?, Reason::Suspension),
+        None => (asked_ms?, Reason::Application),
     };
     let claim = client.renewals.claim(handle).await;
-    let outcome = claim.handle().change(&client, invisible_ms, request.suspend()).await;
+    let outcome = claim.handle().change(&client, invisible_ms, reason).await;
     if failed.is_some() && outcome.is_ok() {
         trace::settled(&client, &claim.handle().subject, &request.receipt_handle, &request.message_id, Ending::Failure);
     }
@@ -121,8 +122,7 @@ async fn pause_instead(call: &Call, handle: &Handle, given_up: &GivenUp) -> Outc
 
 /// A message whose handle has expired comes again anyway, and a refusal would make the client repeat its call for ever.
 async fn retry(client: &Client, handle: &Handle, pause_ms: i64) -> Outcome<()> {
-    let suspend = false;
-    match handle.change(client, pause_ms, suspend).await {
+    match handle.change(client, pause_ms, Reason::Failure).await {
         Err(fault) if fault.code != Code::InvalidReceiptHandle => Err(fault),
         _ => Ok(()),
     }

@@ -37,12 +37,23 @@ pub enum Charge {
     SparedOnce,
 }
 
+/// Whether a change of the invisible time reports that the attempt has failed.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Refuses {
+    /// It does not, or that is unknown. Apache's proxy also changes the time of a dead consumer's messages.
+    No,
+    Yes,
+    /// The application has chosen the time. One that asks for more may still be working on the message.
+    IfSooner,
+}
+
 /// A new invisible time for one message.
 #[derive(Clone, Copy)]
 pub struct Change {
     pub offset: i64,
     pub invisible_ms: i64,
     pub charge: Charge,
+    pub refuses: Refuses,
     /// Set when the gRPC gateway extends the invisible time automatically for a consumer. Holds the pop time in the
     /// consumer's receipt handle. Such a renewal never overrides a change made by the consumer.
     pub renews_ms: Option<i64>,
@@ -174,7 +185,12 @@ pub fn changed_lease(old: &Lease, change: Change, issuer: Issuer) -> Lease {
     // precede it.
     let grant = Arc::new(grant.popped_at(steady_ms.max(void_before_ms)));
     let holder_ms = if renews_ms.is_some() { old.holder_ms } else { pop_ms };
-    Lease { first_ms: old.first_ms, holder_ms, ..Lease::new(&grant, offset) }
+    let is_refused = match change.refuses {
+        Refuses::No => false,
+        Refuses::Yes => true,
+        Refuses::IfSooner => grant.visible_ms() < old.grant.visible_ms(),
+    };
+    Lease { first_ms: old.first_ms, holder_ms, is_refused, ..Lease::new(&grant, offset) }
 }
 
 /// Decodes the bit set of a batch acknowledgement's entry into queue offsets.

@@ -131,11 +131,21 @@ pub struct Lease {
     pub grant: Arc<Grant>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub carried: Option<Carried>,
+    /// Whether the consumer has reported that this attempt failed. It is not stored; see `last_attempt.rs`.
+    #[serde(skip)]
+    pub is_refused: bool,
 }
 
 impl Lease {
     pub fn new(grant: &Arc<Grant>, offset: i64) -> Self {
-        Lease { offset, first_ms: grant.pop_ms, holder_ms: grant.pop_ms, grant: grant.clone(), carried: None }
+        Lease {
+            offset,
+            first_ms: grant.pop_ms,
+            holder_ms: grant.pop_ms,
+            grant: grant.clone(),
+            carried: None,
+            is_refused: false,
+        }
     }
 
     /// The property in which a record states this lease.

@@ -7,12 +7,14 @@
 //!   for the limit on their number.
 //! - An acknowledgement, or a new invisible time: [`handle`].
 //! - The revive topic: [`record`] is its format, [`revive`] matches its records, and [`retried`] describes a retry.
+//!   [`last_attempt`] says which retries may share a response.
 //! - A start: [`resume`].
 pub mod attempt_id;
 pub mod chain;
 pub mod cursor;
 pub mod handle;
 pub mod in_flight;
+pub mod last_attempt;
 pub mod lease;
 pub mod order;
 pub mod queues;

@@ -1,15 +1,18 @@
 //! The part of a pop that runs on the connection's shard: chooses which queues to read, and in what order.
 //!
 //! A [`Job`] is one request. Each [`Pass`] over its queues has two steps:
-//! 1. [`Job::take`] visits the queues' owners, which hide the messages from other pops and begin to record that. The
-//!    result is a [`Claim`].
+//! 1. [`Job::take`] [`visits`] the queues' owners, which hide the messages from other pops and begin to record that.
+//!    The result is a [`Claim`].
 //! 2. [`Job::answer`] waits until the claim is stored and replicated, and has [`response`] read the records.
 //!
 //! A [`Permit`] is the number of messages that the group's rate limit (`consume.rate`) lets the pass take. `park.rs`
 //! repeats passes for a long poll.
 pub(crate) mod response;
+mod visits;
 
-use crate::delivery::pop::take::{self, Attempt, Claim, Confirmed, Part, Progress, Taken, Target};
+pub(super) use visits::by_owner;
+
+use crate::delivery::pop::take::{Attempt, Claim, Confirmed, Part, Taken, Target};
 use crate::delivery::pop::{Pop, handover, pause, release};
 use futures_util::future::join_all;
 use std::cell::RefCell;
@@ -21,10 +24,9 @@ use uringmq_broker_rules::pop::attempt_id;
 use uringmq_broker_rules::pop::order::NextBatch;
 use uringmq_broker_rules::pop::queues::{self, QueueOrder, Visit};
 use uringmq_broker_rules::pop::read::Mode;
-use uringmq_broker_rules::pop::remaining::RemainingKey;
 use uringmq_broker_rules::pop::rotation::{Choice, Reader, Turn};
 use uringmq_broker_shard::Shard;
-use uringmq_broker_shard::base::error::{BrokerError, stopping};
+use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::clients::Origin;
 use uringmq_broker_shard::consume_rate::Permit;
 use uringmq_broker_shard::memory::TASK_BYTES;
@@ -277,7 +279,7 @@ impl Job {
         } else {
             by_owner(shard, targets)
         };
-        let (mut claim, progress) = take_all(pop, &attempt, visits, wanted).await;
+        let (mut claim, progress) = visits::take_all(pop, &attempt, visits, wanted).await;
         let taken = &mut claim.taken;
         let is_full = wanted > 0 && progress.wanted == 0;
         let is_filled_by_retries = is_full && taken.parts.iter().all(|part| part.source != Source::Topic);
@@ -353,55 +355,6 @@ impl Job {
         });
         join_all(releases).await;
     }
-}
-
-/// Takes up to `want` messages from the target queues, visiting their owning shards one after another. No visit waits
-/// for the disk to store its checkpoints.
-async fn take_all(pop: &Pop, attempt: &Arc<Attempt>, visits: Vec<Visit<Target>>, want: usize) -> (Claim, Progress) {
-    let mut progress = Progress::wanting(want);
-    let mut all = Claim::default();
-    pop.remaining.expire(pop.shard.steady_ms());
-    for Visit { owner, targets } in visits {
-        let cache_key = remaining_key(&pop.shard, attempt, &targets);
-        // A full response needs only the number of remaining messages, so a recent one saves the visit.
-        if progress.wanted == 0
-            && let Some(rest) = cache_key.as_ref().and_then(|key| pop.remaining.get(key))
-        {
-            all.taken.rest += rest;
-            continue;
-        }
-        let attempt = attempt.clone();
-        let visited = pop.shards.run_on(owner, move |pop| take::take(pop, attempt, targets, progress)).await;
-        let Some((claim, further)) = visited else {
-            all.taken.failed = Some(stopping().into());
-            break;
-        };
-        progress = further;
-        let rest = claim.taken.rest;
-        all.extend(claim);
-        if all.taken.failed.is_some() {
-            break;
-        }
-        if let Some(key) = cache_key {
-            pop.remaining.set(key, rest);
-        }
-    }
-    (all, progress)
-}
-
-/// Returns `None` if the result of a visit is never cached: for a peek, and for this shard's own queues.
-fn remaining_key(shard: &Shard, attempt: &Attempt, targets: &[Target]) -> Option<RemainingKey> {
-    let lowest = targets.iter().map(Target::key).min()?;
-    if attempt.mode == Mode::Peek || shard.owner(lowest) == shard.id {
-        return None;
-    }
-    let moved_ms = shard.generations.borrow().moved_before_ms(&targets[0].topic.name, &attempt.group.name);
-    Some(RemainingKey { lowest, count: targets.len(), group: attempt.group.name.clone(), moved_ms })
-}
-
-/// Groups the targets by owning shard and by source (the topic or a retry topic), in order of first appearance.
-pub(super) fn by_owner(shard: &Shard, targets: Vec<Target>) -> Vec<Visit<Target>> {
-    queues::fewest_visits(targets, |target| shard.owner(target.key()), |one, other| one.source == other.source)
 }
 
 /// Adds zeroed pop header fields, and `restNum`, to a response that leases no messages, such as a peek or an error.

@@ -85,6 +85,7 @@ use tracing::info;
 use uringmq_broker_rules::pop::chain::Chain;
 use uringmq_broker_rules::pop::cursor::{Cursors, GroupOffsets};
 use uringmq_broker_rules::pop::in_flight::InFlight;
+use uringmq_broker_rules::pop::last_attempt::Refused;
 use uringmq_broker_rules::pop::lease::{Lease, Leases, Pages};
 use uringmq_broker_rules::pop::order::Orders;
 use uringmq_broker_rules::pop::remaining::RemainingCache;
@@ -125,6 +126,7 @@ pub(crate) struct Pop {
     leases: Leases,
     lease_file: lease_file::LeaseFile,
     readers: handover::Readers,
+    refused: Refused,
     remaining: RemainingCache,
     /// While retention waits to delete a segment, the commit log offset at which that segment ends; otherwise 0. The
     /// revive queue readers store earlier checkpoints again if these still have unacknowledged messages.
@@ -171,6 +173,7 @@ impl Pop {
             leases: Default::default(),
             lease_file: Default::default(),
             readers: Default::default(),
+            refused: Default::default(),
             remaining: Default::default(),
             carry_before: Default::default(),
             rotations: Default::default(),

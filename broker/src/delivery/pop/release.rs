@@ -5,7 +5,7 @@ use crate::delivery::pop::{Pop, notify_queue_changed, settle};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use tracing::debug;
-use uringmq_broker_rules::pop::handle::{Change, Charge, Handle};
+use uringmq_broker_rules::pop::handle::{Change, Charge, Handle, Refuses};
 use uringmq_broker_rules::pop::read::Mode;
 use uringmq_proto::types::QueueKey;
 
@@ -40,7 +40,8 @@ pub(crate) async fn ordered(pop: &Pop, attempt: &Attempt, key: QueueKey) {
 }
 
 async fn release_lease(pop: &Pop, handle: &Handle, offset: i64) {
-    let change = Change { offset, invisible_ms: PAUSE_MS, charge: Charge::Waived, renews_ms: None };
+    let change =
+        Change { offset, invisible_ms: PAUSE_MS, charge: Charge::Waived, refuses: Refuses::No, renews_ms: None };
     if let Err(e) = settle::change(pop, handle, change).await {
         debug!(error = %e, offset, "failed to release an unsent message; it returns after its invisible time");
     }

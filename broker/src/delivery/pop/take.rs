@@ -11,9 +11,11 @@ use crate::delivery::pop::busy::Busy;
 use crate::delivery::pop::{Pop, dropped, position, retry};
 use claim::Popped;
 pub(crate) use claim::{Claim, Confirmed, confirm_locks};
+use hashbrown::HashSet;
 use start::pop_offset;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::snapshot::{Group, Subscription, Topic};
+use uringmq_broker_rules::pop::last_attempt::{self, Retry};
 use uringmq_broker_rules::pop::lease::Grant;
 use uringmq_broker_rules::pop::order::{Delivery, NextBatch, Redeliveries};
 use uringmq_broker_rules::pop::read::{Advance, Mode, Read};
@@ -99,11 +101,11 @@ impl Progress {
         Progress { wanted, bytes: 0, is_scanning: false }
     }
 
-    /// Counts `part`. If it ends with a suspect, a message that may be what makes its consumers fail, the response is
-    /// complete. Two suspects in one response would fail together every time, and both become dead letters.
-    fn add(&mut self, part: &Part, has_suspect: bool) {
+    /// Counts `part`. One that has a last attempt or a failed ordered message `is_final`, and completes the response.
+    /// Another such message might fail along with it every time, and both would become dead letters.
+    fn add(&mut self, part: &Part, is_final: bool) {
         self.bytes += bytes_of(&part.positions);
-        self.wanted = if has_suspect { 0 } else { self.wanted.saturating_sub(part.messages as usize) };
+        self.wanted = if is_final { 0 } else { self.wanted.saturating_sub(part.messages as usize) };
     }
 }
 
@@ -173,21 +175,31 @@ impl Taken {
     }
 }
 
+/// The result of one visit to an owner.
+pub(crate) struct Visited {
+    pub claim: Claim,
+    pub progress: Progress,
+    /// Those of the pop's later queues that need no visit.
+    pub idle: HashSet<QueueKey>,
+}
+
 /// Takes messages from the target queues, in the given order, for a response that has got as far as `progress`. Skips a
-/// queue whose messages would exceed the frame size. Call on their owner.
+/// queue whose messages would exceed the frame size. If that leaves room, also finds the idle ones among the queues
+/// that the pop would read `later`. Call on the owner of both.
 pub(crate) async fn take(
     pop: &'static Pop,
     attempt: Arc<Attempt>,
     targets: Vec<Target>,
+    later: Vec<Target>,
     mut progress: Progress,
-) -> (Claim, Progress) {
+) -> Visited {
     let shard = &pop.shard;
     shard.caught_up().await;
     let lacks_offset = |target: &Target| {
         let is_plain = target.source == Source::Topic && !target.topic.name.starts_with(names::LMQ_PREFIX);
         is_plain && shard.offsets.get(target.key(), &attempt.group.name).is_none()
     };
-    let sets_initial_offset = attempt.mode != Mode::Peek && targets.iter().any(lacks_offset);
+    let mut sets_initial_offset = attempt.mode != Mode::Peek && targets.iter().any(lacks_offset);
     let mut claim = Claim::default();
     for target in targets {
         shard.assert_owns(target.key());
@@ -211,10 +223,37 @@ pub(crate) async fn take(
     if !claim.check_points.is_empty() {
         shard.push_appends();
     }
+    let mut idle = HashSet::new();
+    if progress.wanted > 0 && claim.taken.failed.is_none() {
+        sets_initial_offset |= attempt.mode != Mode::Peek && later.iter().any(lacks_offset);
+        idle = pass_idle(pop, &attempt, &later).await;
+    }
     if sets_initial_offset {
         persist::save_start(&pop.control).await;
     }
-    (claim, progress)
+    Visited { claim, progress, idle }
+}
+
+/// Returns the queues at whose end the group is, and records the pop on them as [`take_one`] would.
+async fn pass_idle(pop: &Pop, attempt: &Attempt, targets: &[Target]) -> HashSet<QueueKey> {
+    let shard = &pop.shard;
+    let group = &attempt.group.name;
+    let mut idle = HashSet::with_capacity(targets.len());
+    for target in targets {
+        let key = target.key();
+        shard.assert_owns(key);
+        // The queue's own visit reports a failure.
+        let Ok(offset) = pop_offset(pop, attempt, target).await else { continue };
+        let end = shard.queues.get(key).map_or(0, |queue| queue.cq.max().0 as i64);
+        if offset != end || shard.offsets.reset_waits(key, group) {
+            continue;
+        }
+        if attempt.mode != Mode::Peek {
+            shard.offsets.record_pull(key, group, None, (attempt.popped_ms, attempt.origin.conn.serial));
+        }
+        idle.insert(key);
+    }
+    idle
 }
 
 fn pull_of(shard: &Shard, attempt: &Attempt, target: &Target, offset: i64, want: usize) -> PullAsk {
@@ -350,7 +389,7 @@ async fn read_and_record(
         let pull = pull_of(shard, attempt, target, offset, want);
         let mut scan = shard.look(&pull).await?;
         shard.prefetch_after(&pull, &scan.positions, scan.next);
-        let has_last_attempt = screen_retries(shard, attempt, target, offset, &mut scan).await?;
+        let has_last_attempt = screen_retries(pop, attempt, target, offset, &mut scan, *progress).await?;
         // The position moves back if an earlier checkpoint fails during the read. Going on would skip its messages.
         let has_moved = attempt.mode == Mode::Pop && position(pop, key, group) != position_before;
         if has_moved || is_outdated(shard, attempt, target) {
@@ -365,8 +404,8 @@ async fn read_and_record(
             }
             let part = record_taken(pop, attempt, target, start, scan, claim)?;
             let is_redelivery = part.redeliveries.as_ref().is_some_and(|before| before.least > 0);
-            let has_suspect = has_last_attempt || (is_redelivery && next_batch == NextBatch::Single);
-            progress.add(&part, has_suspect);
+            let is_final = has_last_attempt || (is_redelivery && next_batch == NextBatch::Single);
+            progress.add(&part, is_final);
             claim.taken.parts.push(part);
         }
         progress.is_scanning |= read.skips() && next > start && remaining(shard, key, next) > 0;
@@ -406,21 +445,24 @@ fn is_outdated(shard: &Shard, attempt: &Attempt, target: &Target) -> bool {
 }
 
 /// Checks the messages that `scan` found in a retry topic. Removes those of other groups, which may share the topic
-/// because V1 names are ambiguous. An unordered pop's scan ends after the first message that is on its last attempt;
-/// returns whether there is one.
+/// because V1 names are ambiguous. An unordered pop's scan ends where [`last_attempt`] says; returns whether it has a
+/// message on its last attempt.
 async fn screen_retries(
-    shard: &Shard,
+    pop: &Pop,
     attempt: &Attempt,
     target: &Target,
     start: i64,
     scan: &mut ScanResult,
+    progress: Progress,
 ) -> Result<bool, StoreError> {
+    let shard = &pop.shard;
     if target.source == Source::Topic || scan.status != PullStatus::Found {
         return Ok(false);
     }
     let records = shard.stored_records(extents_of(&scan.positions).into_iter()).await;
-    let mut has_last_attempt = false;
+    let mut retries = Vec::with_capacity(records.len());
     for (position, stored) in std::mem::take(&mut scan.positions).into_iter().zip(records) {
+        let mut kind = Retry::Other;
         if let Some(bytes) = stored?
             && let Ok(Found::Record(record)) = record::parse(&bytes, false)
         {
@@ -428,21 +470,25 @@ async fn screen_retries(
                 continue;
             }
             if attempt.mode == Mode::Pop && record.reconsume_times == attempt.group.config.retry_max_times {
-                has_last_attempt = true;
-                let (_, _, nth) = position;
-                scan.next = start + i64::from(nth) + 1;
+                let (phy, ..) = position;
+                kind = if pop.refused.contains(phy) { Retry::LastAfterRefusal } else { Retry::Last };
             }
         }
         scan.positions.push(position);
-        if has_last_attempt {
-            break;
-        }
+        retries.push(kind);
+    }
+    let is_response_empty = progress.bytes == 0;
+    let end = last_attempt::response_end(&retries, is_response_empty);
+    if let Some(count) = end {
+        scan.positions.truncate(count);
+        let (_, _, nth) = scan.positions[count - 1];
+        scan.next = start + i64::from(nth) + 1;
     }
     scan.messages = scan.positions.len() as u64;
     if scan.positions.is_empty() {
         scan.status = PullStatus::NoMatchedMessage;
     }
-    Ok(has_last_attempt)
+    Ok(end.is_some())
 }
 
 /// Records the found messages as delivered, in a checkpoint or in the ordered pop state, and notes in `claim` what must

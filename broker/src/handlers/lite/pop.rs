@@ -299,7 +299,9 @@ async fn take_one(
     target: Target,
     progress: Progress,
 ) -> Result<(PoppedMessages, Progress), BrokerError> {
-    let (claim, progress) = take::take(services.pop, attempt.clone(), vec![target.clone()], progress).await;
+    let later = Vec::new();
+    let take::Visited { claim, progress, .. } =
+        take::take(services.pop, attempt.clone(), vec![target.clone()], later, progress).await;
     let taken = claim.taken;
     let mut popped = PoppedMessages::default();
     for part in &taken.parts {

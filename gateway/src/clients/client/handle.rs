@@ -1,8 +1,8 @@
 //! Receipt handles, and the requests that acknowledge, renew or dead-letter a message.
 //!
 //! A popped message is invisible to its group for a time. Its handle *expires* when that time ends, and a change of the
-//! time gives a new handle. The fields `strict`, `spare`, `renews` and `failures` are UringMQ's additions to Apache's
-//! requests (`broker/src/handlers/ack.rs` and `send_back.rs`).
+//! time gives a new handle. The fields `strict`, `spare`, `renews`, `refuses` and `failures` are UringMQ's additions to
+//! Apache's requests (`broker/src/handlers/ack.rs` and `send_back.rs`).
 use super::Client;
 use super::acks::{self, SETTLE_MAX};
 use super::expiry::{self, Acknowledged};
@@ -75,6 +75,27 @@ pub(crate) enum Attempt {
     /// Uncounted only once for each message, so that one which kills its consumers still becomes a dead letter.
     /// A broker that does not know this distinction, such as Apache's, counts it.
     Spared,
+}
+
+/// Why a consumer changes a message's invisible time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// A push consumer reports a failure.
+    Failure,
+    /// The application has chosen the time, either after a failure or to go on working.
+    Application,
+    /// The next delivery is not to count as another attempt.
+    Suspension,
+}
+
+/// Who changes an invisible time.
+#[derive(Clone, Copy)]
+enum Changer {
+    Consumer(Reason),
+    /// The consumer still holds the handle with this pop time.
+    Gateway {
+        first_pop_ms: i64,
+    },
 }
 
 pub(crate) fn text_of(receipt: &Receipt<'_>, log_offset: i64) -> String {
@@ -162,28 +183,21 @@ impl Handle {
         self.ask(client, receipt.broker_name, request::ACK_MESSAGE, &ext).await
     }
 
-    /// Changes the invisible time and returns the replacement handle. With `suspend`, the next delivery does not count
-    /// as another attempt.
-    pub(crate) async fn change(&self, client: &Client, invisible_ms: i64, suspend: bool) -> Outcome<Handle> {
-        let attempt = if suspend { Attempt::Uncounted } else { Attempt::Counted };
-        self.replace(client, invisible_ms, attempt, None).await
+    /// Changes the invisible time and returns the replacement handle.
+    pub(crate) async fn change(&self, client: &Client, invisible_ms: i64, reason: Reason) -> Outcome<Handle> {
+        let attempt = if reason == Reason::Suspension { Attempt::Uncounted } else { Attempt::Counted };
+        self.replace(client, invisible_ms, attempt, Changer::Consumer(reason)).await
     }
 
     /// Changes the invisible time on the gateway's own initiative. The broker rejects this if the client has already
     /// acknowledged or changed the message through any gateway.
     pub(crate) async fn renew(&self, client: &Client, invisible: Duration, attempt: Attempt) -> Outcome<Handle> {
         let first_pop_ms = self.first_pop_ms.unwrap_or(self.receipt()?.pop_ms);
-        self.replace(client, invisible.as_millis() as i64, attempt, Some(first_pop_ms)).await
+        self.replace(client, invisible.as_millis() as i64, attempt, Changer::Gateway { first_pop_ms }).await
     }
 
-    /// Sends `CHANGE_MESSAGE_INVISIBLETIME`, and builds the new handle. `first_pop_ms` marks the change as a renewal.
-    async fn replace(
-        &self,
-        client: &Client,
-        invisible_ms: i64,
-        attempt: Attempt,
-        first_pop_ms: Option<i64>,
-    ) -> Outcome<Handle> {
+    /// Sends `CHANGE_MESSAGE_INVISIBLETIME`, and builds the new handle.
+    async fn replace(&self, client: &Client, invisible_ms: i64, attempt: Attempt, changer: Changer) -> Outcome<Handle> {
         let (receipt, topic) = self.receipt_and_topic()?;
         let header = ChangeInvisibleTime {
             consumer_group: &self.subject.group,
@@ -198,6 +212,13 @@ impl Handle {
         let mut ext = header.ext();
         ext.push(expiry::strict());
         ext.extend((attempt == Attempt::Spared).then(|| ("spare", true.into())));
+        let (refuses, first_pop_ms) = match changer {
+            Changer::Consumer(Reason::Failure) => (Some("true"), None),
+            Changer::Consumer(Reason::Application) => (Some("ifSooner"), None),
+            Changer::Consumer(Reason::Suspension) => (None, None),
+            Changer::Gateway { first_pop_ms } => (None, Some(first_pop_ms)),
+        };
+        ext.extend(refuses.map(|when| ("refuses", when.into())));
         ext.extend(first_pop_ms.map(|ms| ("renews", ms.into())));
         let changed = self.ask(client, receipt.broker_name, request::CHANGE_MESSAGE_INVISIBLETIME, &ext).await?;
         let new = Receipt {

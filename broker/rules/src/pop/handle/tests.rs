@@ -10,7 +10,8 @@ fn handle(topic: &str, revive_queue: i32) -> Handle {
 }
 
 /// The consumer hides the message at offset 0 for 50 ms.
-const BY_CONSUMER: Change = Change { offset: 0, invisible_ms: 50, charge: Charge::Counted, renews_ms: None };
+const BY_CONSUMER: Change =
+    Change { offset: 0, invisible_ms: 50, charge: Charge::Counted, refuses: Refuses::No, renews_ms: None };
 const BY_GATEWAY: Change = Change { renews_ms: Some(100), ..BY_CONSUMER };
 
 fn issuer(now_ms: i64) -> Issuer {
@@ -29,6 +30,17 @@ fn leases_after(handle: &Handle, change: Option<Change>) -> Leases {
         leases.put(handle.key, changed_lease(&old, change, issuer(105)));
     }
     leases
+}
+
+#[test]
+fn an_application_refuses_a_message_only_by_shortening_its_time() {
+    let old = Lease::new(&handle("T", 0).grant, 0);
+    for (refuses, invisible_ms, is_refused) in
+        [(Refuses::No, 0, false), (Refuses::Yes, 50, true), (Refuses::IfSooner, 4, true), (Refuses::IfSooner, 5, false)]
+    {
+        let change = Change { refuses, invisible_ms, ..BY_CONSUMER };
+        assert_eq!(changed_lease(&old, change, issuer(105)).is_refused, is_refused, "{invisible_ms}");
+    }
 }
 
 #[test]

@@ -20,7 +20,7 @@ use uringmq_broker_shard::base::error::{BrokerError, stopping, tier_failed};
 use uringmq_broker_shard::measures::Event;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found, Record};
-use uringmq_proto::types::QueueKey;
+use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_runtime::timeout;
 use uringmq_store::StoreError;
 use uringmq_tier::TierError;
@@ -75,14 +75,20 @@ impl Revival {
         }
         self.retain_unsettled(pop, &group, &mut messages);
         let mut retries = Vec::with_capacity(messages.len());
-        for (_, bytes) in &messages {
+        let last_count = shard.groups.borrow().get(&group).map(|group| group.config.retry_max_times);
+        // For each retry, whether it is a last attempt that follows a refusal.
+        let mut refusals = Vec::with_capacity(messages.len());
+        for (offset, bytes) in &messages {
             let (Some((topic, queue)), Ok(Found::Record(record))) = (&self.retry, record::parse(bytes, false)) else {
                 continue;
             };
             let source = Record { reconsume_times: retry_count(&record, open), born_host: shard.store_host, ..record };
             let edits = retry_edits(&record, open);
             let copy = NewCopy::new(pop.copies, CopyOf::Queued(source), To::Queue(topic.clone(), *queue), edits);
-            retries.extend(append::unless_obsolete(copy)?);
+            let Some(copy) = append::unless_obsolete(copy)? else { continue };
+            retries.push(copy);
+            let is_last = last_count == Some(source.reconsume_times);
+            refusals.push(is_last && lease(*offset).is_some_and(|lease| lease.is_refused));
         }
         let mut gathered =
             retries.into_iter().map(|copy| copy.durable(true).gather()).collect::<Result<Vec<_>, _>>()?;
@@ -93,8 +99,11 @@ impl Revival {
         gathered.push(PendingCopy::Here(ack));
         shard.push_appends();
         let stored = async {
-            for one in gathered {
-                one.stored().await?;
+            for (index, one) in gathered.into_iter().enumerate() {
+                let receipt = one.stored().await?;
+                if refusals.get(index) == Some(&true) {
+                    self.record_refusal(pop, receipt.phy);
+                }
             }
             Ok::<(), StoreError>(())
         };
@@ -111,6 +120,13 @@ impl Revival {
             }
         }
         Ok(())
+    }
+
+    /// Lets the owner of the retry queue know that the retry at `phy` may share a response with others of its kind.
+    fn record_refusal(&self, pop: &Pop, phy: PhyOffset) {
+        let Some((topic, queue)) = &self.retry else { return };
+        let owner = pop.shard.owner(QueueKey { topic: topic.id, queue: *queue });
+        pop.shards.tell(owner, move |pop: &'static Pop| pop.refused.add(phy));
     }
 
     /// Returns the queue offset and the record of each unacknowledged message that still exists.
