@@ -26,6 +26,7 @@ use uringmq_proto::codes::response as code;
 use uringmq_proto::command::{FLAG_RESPONSE, Head, Response, Value};
 use uringmq_proto::frame::RECORDS_BYTES_MAX;
 use uringmq_proto::queue_entry::Entry;
+use uringmq_proto::record::RECORD_BYTES_MIN;
 use uringmq_proto::types::{PhyOffset, QueueKey, QueueOffset};
 use uringmq_remoting::connection::Reserved;
 use uringmq_runtime::{Semaphore, spawn_local, spawn_unboxed};
@@ -212,9 +213,11 @@ impl Shard {
         Some(ScanResult::nothing(status, next))
     }
 
-    fn entries_to_scan(ask: &PullAsk, from: i64, max: i64) -> usize {
+    fn entries_to_scan(&self, ask: &PullAsk, from: i64, max: i64) -> usize {
         let is_unfiltered = ask.filter.all && ask.by_properties.is_none();
-        let requested = ask.max_count as usize;
+        let config = self.config.borrow();
+        let bytes_max = config.pull_bytes_max_hot.max(config.pull_bytes_max_cold).min(RECORDS_BYTES_MAX);
+        let requested = (ask.max_count as usize).min(bytes_max / RECORD_BYTES_MIN);
         let most = if is_unfiltered { requested.max(1) } else { FILTERED_ENTRIES.max(requested) };
         most.min((max - from).max(0) as usize)
     }
@@ -245,7 +248,7 @@ impl Shard {
             return None;
         }
         let mut entries = Vec::new();
-        if !queue.cq.read_hot(QueueOffset(from as u64), Self::entries_to_scan(ask, from, max), &mut entries) {
+        if !queue.cq.read_hot(QueueOffset(from as u64), self.entries_to_scan(ask, from, max), &mut entries) {
             return None;
         }
         let excluded = self.excluded_hot(ask, &queue, &entries)?;
@@ -272,7 +275,7 @@ impl Shard {
             }
             let Some(queue) = queue else { return Ok(ScanResult::nothing(PullStatus::NoMessageInQueue, 0)) };
             let mut entries = Vec::new();
-            self.entries(&queue, ask.offset as u64, Self::entries_to_scan(ask, ask.offset, max), &mut entries).await?;
+            self.entries(&queue, ask.offset as u64, self.entries_to_scan(ask, ask.offset, max), &mut entries).await?;
             if queue.kept().is_some() || !entries.is_empty() {
                 let next = entries.first().map_or(max, |first| first.base as i64);
                 entries.retain(|entry| entry.base < ask.offset as u64 + span);
@@ -323,8 +326,6 @@ impl Shard {
         let (mut bytes, mut messages) = (0usize, 0usize);
         let mut next = from;
         let mut last = None;
-        // Only the size limits a tool's response, which saves an export or a redrive most of its round trips.
-        let is_tool = &*ask.group.name == uringmq_proto::names::TOOLS_CONSUMER;
         let acked = self.events().acked_ahead(ask.key, &ask.group.name);
         for (index, e) in entries.iter().enumerate() {
             // A batch record is never split. The first record is returned however many messages it holds.
@@ -335,8 +336,7 @@ impl Shard {
             let is_deliverable = e.phy >= log_min && !e.is_hole() && !acked.contains(&(e.base as i64));
             if is_deliverable && matches(index, e)? {
                 let caps = Caps::of(&config, e.phy >= hot_from);
-                let exceeds_caps =
-                    (count > caps.count && !is_tool) || bytes + e.bytes as usize > caps.bytes.min(RECORDS_BYTES_MAX);
+                let exceeds_caps = count > caps.count || bytes + e.bytes as usize > caps.bytes.min(RECORDS_BYTES_MAX);
                 if exceeds_caps && !positions.is_empty() {
                     break;
                 }

@@ -434,11 +434,11 @@ listed_config! {
     /// returned.
     "maxTransferBytesOnMessageInMemory" => pull_bytes_max_hot: usize = 256 << 10, AtOnce;
     /// The maximum number of recent messages in a pull response.
-    "maxTransferCountOnMessageInMemory" => pull_count_max_hot: u32 = 32, AtOnce;
+    "maxTransferCountOnMessageInMemory" => pull_count_max_hot: u32 = i32::MAX as u32, AtOnce;
     /// The maximum number of bytes of older messages in a pull response; used up to 15 MiB.
-    "maxTransferBytesOnMessageInDisk" => pull_bytes_max_cold: usize = 64 << 10, AtOnce;
+    "maxTransferBytesOnMessageInDisk" => pull_bytes_max_cold: usize = 256 << 10, AtOnce;
     /// The maximum number of older messages in a pull response.
-    "maxTransferCountOnMessageInDisk" => pull_count_max_cold: u32 = 8, AtOnce;
+    "maxTransferCountOnMessageInDisk" => pull_count_max_cold: u32 = i32::MAX as u32, AtOnce;
     /// Ignored: the `maxTransfer` keys limit every pull.
     "pullBatchMaxMessageCount" => pull_batch_max: u32 = 160, Inert;
     /// Messages within this percentage of the machine's memory from the log's end are recent. Readers of older ones are

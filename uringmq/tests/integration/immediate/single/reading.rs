@@ -1,5 +1,6 @@
 //! Tests runtime changes of the keys for pulls and message queries.
 use super::{HOUR_MS, Key, TOPIC, fill, start};
+use crate::common::Server;
 use std::time::{Duration, Instant};
 use uringmq_kit::{Client, Pull, eventually, props};
 use uringmq_proto::codes::{request, response};
@@ -64,6 +65,18 @@ fn lite_pull(key: &Key) {
     assert_eq!(client.call(request::LITE_PULL_MESSAGE, &pull, b"").code, response::SUCCESS);
     key.set(&mut client, "false");
     assert_eq!(client.call(request::LITE_PULL_MESSAGE, &pull, b"").code, response::NO_PERMISSION);
+}
+
+#[test]
+fn by_default_only_its_bytes_limit_a_pull() {
+    for (name, settings) in [("pull-size-hot", ""), ("pull-size-cold", COLD)] {
+        let (_server, mut client) = Server::start(name, settings).with_topic(TOPIC, 1);
+        fill(&mut client, TOPIC, "", &"x".repeat(1000), 300);
+        let mut pull = |count| client.pull(&Pull { count, ..Pull::at(TOPIC, 0, 0).now() }).messages;
+        assert_eq!(pull(100).len(), 100);
+        let all_that_fit = pull(i32::MAX);
+        assert_eq!(all_that_fit.len(), (256 << 10) / all_that_fit[0].record_bytes as usize);
+    }
 }
 
 /// A pull returns all of five 10 kB messages under the default limits, and two under `limit`.
