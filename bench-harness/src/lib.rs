@@ -43,6 +43,8 @@ mod ramp;
 
 mod limits;
 
+mod costs;
+
 use crate::chaos::kill;
 use crate::load::{e2e, mixed, null, pop, pull, send};
 use crate::support::error::BenchError;
@@ -135,6 +137,8 @@ enum What {
     Compare(Box<compare::CompareArgs>),
     /// Memory and CPU time of a broker under stalled clients, large tables and overload
     Limits(limits::LimitsArgs),
+    /// CPU time of each feature through each interface, at two sizes, as a ratio to a plain send or pull
+    Costs(costs::CostsArgs),
 }
 
 /// The target broker and topic, and the number of connections.
@@ -226,6 +230,7 @@ pub fn main(args: BenchArgs) -> i32 {
         What::Sweep(args) => sweep::main(args),
         What::Compare(args) => compare::main(*args),
         What::Limits(args) => limits::main(args),
+        What::Costs(args) => costs::main(args),
     };
     match outcome {
         Ok(()) => 0,

@@ -106,7 +106,7 @@ impl Session {
         check(method, self.client.call::<StatusResponse>(method, request).await.map_err(failed(method))?.status)
     }
 
-    pub(super) async fn send(&self, body: &bytes::Bytes) -> Result<(), BenchError> {
+    pub(crate) async fn send(&self, body: &bytes::Bytes) -> Result<(), BenchError> {
         let system = SystemProperties {
             message_id: format!("01{:032X}", fastrand::u128(..)),
             body_encoding: Encoding::Identity.into(),

@@ -84,6 +84,34 @@ pub(crate) async fn drain(broker: SocketAddr, pops: Pops) -> Result<(Tally, Dura
     Ok((Tally { pauses, ..run.tally.take() }, over))
 }
 
+fn header_of<'a>(group: &'a str, topic: &'a str, max_msgs: i32) -> PopMessage<'a> {
+    PopMessage {
+        consumer_group: group,
+        topic,
+        queue_id: -1,
+        max_msg_nums: max_msgs,
+        invisible_ms: INVISIBLE_MS,
+        poll_ms: 0,
+        born_ms: now_ms(),
+        init_mode: 0,
+        exp_type: Some("TAG"),
+        exp: Some("*"),
+        order: false,
+        attempt_id: None,
+    }
+}
+
+/// Pops a topic without messages `count` times.
+pub(crate) async fn empty(caller: &Caller, topic: &str, count: u32) -> Result<(), BenchError> {
+    for _ in 0..count {
+        let answer = caller.ask(request::POP_MESSAGE, &header_of(GROUP, topic, 32).ext(), b"").await?;
+        if answer.code != response::POLLING_TIMEOUT {
+            return Err(BenchError::refused(WHAT, &answer));
+        }
+    }
+    Ok(())
+}
+
 impl Run {
     async fn consume(&self, caller: &Caller) -> Result<(), BenchError> {
         while self.started.elapsed() < self.pops.time_max && self.pop(caller).await? {}
@@ -92,20 +120,7 @@ impl Run {
 
     /// Pops and acknowledges one batch. Returns whether more messages may remain.
     async fn pop(&self, caller: &Caller) -> Result<bool, BenchError> {
-        let header = PopMessage {
-            consumer_group: &self.group,
-            topic: &self.pops.topic,
-            queue_id: -1,
-            max_msg_nums: self.pops.max_msgs,
-            invisible_ms: INVISIBLE_MS,
-            poll_ms: 0,
-            born_ms: now_ms(),
-            init_mode: 0,
-            exp_type: Some("TAG"),
-            exp: Some("*"),
-            order: false,
-            attempt_id: None,
-        };
+        let header = header_of(&self.group, &self.pops.topic, self.pops.max_msgs);
         let begun = Instant::now();
         let answer = caller.ask(request::POP_MESSAGE, &header.ext(), b"").await?;
         match answer.code {

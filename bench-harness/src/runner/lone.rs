@@ -1,11 +1,11 @@
-//! Starts a lone UringMQ server on free ports of loopback, with a new store, for `bench sweep` and `bench limits`.
+//! Starts a lone UringMQ server on free ports of loopback, with a new store, for `bench sweep`, `limits` and `costs`.
 use crate::support::error::BenchError;
 use crate::support::ports::free_port;
 use crate::support::process::{Server, shown, unknown_key_warning};
 use crate::support::scratch::Scratch;
 use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const START_MAX: Duration = Duration::from_secs(120);
@@ -28,6 +28,7 @@ pub(crate) struct Lone {
     /// It listens only if [`Parts`] says so, as does `gateway`.
     pub namesrv: SocketAddr,
     pub gateway: SocketAddr,
+    pub store: PathBuf,
     /// The server's warnings about keys that it does not know.
     pub unknown_keys: Vec<String>,
     command: String,
@@ -45,11 +46,12 @@ impl Lone {
         let (broker, namesrv, gateway) = (address()?, address()?, address()?);
         let home = Scratch::within(dir)?;
         let file = home.path().join("broker.conf");
+        let store = home.path().join("store");
         let mut lines = vec![
             "bindAddress=127.0.0.1".to_owned(),
             "brokerIP1=127.0.0.1".to_owned(),
             format!("listenPort={}", broker.port()),
-            format!("storePathRootDir={}", home.path().join("store").display()),
+            format!("storePathRootDir={}", store.display()),
         ];
         if parts != Parts::Broker {
             let grpc_port = if parts == Parts::WithGateway { i32::from(gateway.port()) } else { -1 };
@@ -67,7 +69,7 @@ impl Lone {
         let server = Server::start(&command)?;
         let log = server.lines_until("uringmq ready", START_MAX)?;
         let unknown_keys = log.iter().filter_map(|line| unknown_key_warning(line)).collect();
-        Ok(Lone { server, broker, namesrv, gateway, unknown_keys, command, _dirs: dirs })
+        Ok(Lone { server, broker, namesrv, gateway, store, unknown_keys, command, _dirs: dirs })
     }
 
     pub(crate) fn kill_and_restart(&mut self) -> Result<(), BenchError> {
