@@ -7,10 +7,14 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::io;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
+
+/// The largest file that is read. It has room for an ACL file with the most users that a broker takes.
+const FILE_BYTES_MAX: u64 = 16 << 20;
 
 type Contents = BTreeMap<OsString, Vec<u8>>;
 
@@ -33,7 +37,26 @@ fn locked(contents: &Mutex<Contents>) -> MutexGuard<'_, Contents> {
 
 /// Reads a file. Inside [`load`] and [`reload`], all reads of one path return the same content.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    recall(path.as_os_str(), || std::fs::read(path))
+    recall(path.as_os_str(), || read_current(path))
+}
+
+/// Reads a file as it is now, without remembering it. A file that is too large is refused unread, and a pipe or a
+/// device as soon as it has given too much.
+pub fn read_current(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    check_size(file.metadata()?.len())?;
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    check_size(bytes.len() as u64)?;
+    Ok(bytes)
+}
+
+pub(crate) fn check_size(bytes: u64) -> io::Result<()> {
+    if bytes > FILE_BYTES_MAX {
+        let why = format!("it is larger than the limit of {} MiB", FILE_BYTES_MAX >> 20);
+        return Err(io::Error::new(ErrorKind::FileTooLarge, why));
+    }
+    Ok(())
 }
 
 /// Returns the files that `find` locates, which are remembered like content. So a file that appears or vanishes cannot

@@ -67,9 +67,12 @@ pub fn save(path: &Path, mode: u32, edit: impl FnOnce(&[u8]) -> io::Result<Vec<u
     if metadata.permissions().readonly() || !metadata.is_file() {
         return Err(io::Error::new(ErrorKind::PermissionDenied, "it is read-only or not a regular file"));
     }
+    kept_files::check_size(metadata.len())?;
     let mut old = Vec::new();
     file.read_to_end(&mut old)?;
     let new = edit(&old)?;
+    // The next start must be able to read what is saved.
+    kept_files::check_size(new.len() as u64)?;
     if !old.is_empty() {
         // The backup is best effort: the file may be writable although its directory is not.
         let _ = back_up(path, &old, metadata.permissions().mode());
@@ -133,6 +136,19 @@ mod tests {
                 let bytes = [&utf16("\u{feff}# comment", unit), appended.as_bytes()].concat();
                 assert_eq!(decode(&bytes).unwrap_err().to_string(), NOT_ALL_UTF16, "{appended:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_file_above_the_limit_is_neither_read_nor_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("large");
+        fs::write(&path, TEXT).unwrap();
+        assert_eq!(save(&path, 0o600, |_| Ok(vec![b'#'; 17 << 20])).unwrap_err().kind(), ErrorKind::FileTooLarge);
+        assert_eq!(read(&path).unwrap(), TEXT);
+        File::create(&path).unwrap().set_len(100 << 20).unwrap();
+        for path in [&path, Path::new("/dev/zero")] {
+            assert_eq!(read(path).unwrap_err().kind(), ErrorKind::FileTooLarge);
         }
     }
 

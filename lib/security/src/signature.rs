@@ -2,6 +2,7 @@
 mod order;
 
 use crate::files::Lookalike;
+use crate::yaml_depth::{self, TooDeep};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
@@ -32,6 +33,8 @@ pub enum CredentialsError {
     NotUtf8 { path: PathBuf },
     #[error("{path}: {source}")]
     Lookalike { path: PathBuf, source: Lookalike },
+    #[error("{path}: {source}")]
+    TooDeep { path: PathBuf, source: TooDeep },
 }
 
 /// A user's name and secret.
@@ -52,6 +55,7 @@ impl Credentials {
     #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
     pub fn from_file(path: &Path) -> Result<Self, CredentialsError> {
         let text = text_file::read(path).map_err(|source| CredentialsError::Read { path: path.to_owned(), source })?;
+        yaml_depth::check(&text).map_err(|source| CredentialsError::TooDeep { path: path.to_owned(), source })?;
         let malformed = || match Lookalike::find(&text) {
             Some(source) => CredentialsError::Lookalike { path: path.to_owned(), source },
             None if text.contains(char::REPLACEMENT_CHARACTER) => CredentialsError::NotUtf8 { path: path.to_owned() },

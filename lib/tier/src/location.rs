@@ -68,7 +68,8 @@ pub(crate) fn connect(location: &Location, access: &Access) -> Result<Client> {
 /// The certificates in the file that `AWS_CA_BUNDLE` names.
 fn extra_authorities() -> std::result::Result<Vec<Certificate>, String> {
     let Some(path) = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty()) else { return Ok(Vec::new()) };
-    let pem = std::fs::read(&path).map_err(|error| format!("cannot read AWS_CA_BUNDLE {}: {error}", path.display()))?;
+    let pem = uringmq_base::kept_files::read_current(path.as_ref())
+        .map_err(|error| format!("cannot read AWS_CA_BUNDLE {}: {error}", path.display()))?;
     let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|all| !all.is_empty());
     certificates.ok_or_else(|| format!("AWS_CA_BUNDLE {} has no certificate in PEM form", path.display()))
 }

@@ -3,6 +3,7 @@
 //! A JSON or YAML parser's error may contain a password, so no variant keeps such an error as its source.
 use super::echo;
 use crate::files::Lookalike;
+use crate::yaml_depth::TooDeep;
 use std::io;
 use std::path::PathBuf;
 use thiserror::Error;
@@ -151,4 +152,6 @@ pub enum YamlError {
     Syntax,
     #[error(transparent)]
     Lookalike(Lookalike),
+    #[error(transparent)]
+    TooDeep(TooDeep),
 }

@@ -7,6 +7,7 @@ use super::policy::{Actions, Entry, Kind, Policy, Resource};
 use super::table::{Table, USERS_MAX, User};
 use crate::files::Lookalike;
 use crate::signature::Credentials;
+use crate::yaml_depth;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -202,6 +203,9 @@ pub(super) struct Files(pub(super) Vec<(PathBuf, Document)>);
 impl Files {
     pub(super) fn parse(texts: &Texts) -> Result<Self, AclError> {
         let parse = |(path, text): &(PathBuf, String)| {
+            let too_deep =
+                |why| AclError::Yaml { path: path.clone(), line_and_column: None, source: YamlError::TooDeep(why) };
+            yaml_depth::check(text).map_err(too_deep)?;
             let parsed = serde_norway::from_str::<Option<Document>>(text);
             let has_invalid_bytes = text.contains(char::REPLACEMENT_CHARACTER);
             // Do not pass on the parser's message, which may contain a secret.
