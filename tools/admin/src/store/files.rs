@@ -4,6 +4,7 @@ use super::ToolError;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use uringmq_proto::body;
@@ -249,18 +250,20 @@ pub(crate) fn read_at(file: &mut File, at: u64, out: &mut [u8]) -> std::io::Resu
     Ok(done)
 }
 
-/// Returns the first position at or after `at` that is not in a hole of a sparse file, or `None` if no data follows.
-/// Returns `at` if the filesystem does not support `SEEK_DATA`.
-pub(crate) fn data_from(file: &File, at: u64) -> std::io::Result<Option<u64>> {
-    // SAFETY: plain system call on a descriptor that is open while `file` lives.
-    let found = unsafe { libc::lseek(file.as_raw_fd(), at as libc::off_t, libc::SEEK_DATA) };
-    if found >= 0 {
-        return Ok(Some(found as u64));
-    }
-    let error = std::io::Error::last_os_error();
-    match error.raw_os_error() {
-        Some(libc::ENXIO) => Ok(None),
-        Some(libc::EINVAL | libc::EOPNOTSUPP) => Ok(Some(at)),
-        _ => Err(error),
+/// Returns the first range at or after `at` that is not in a hole of a sparse file, or `None` if no data follows.
+/// Returns all from `at` on if the filesystem does not support `SEEK_DATA`.
+pub(crate) fn data_from(file: &File, at: u64) -> std::io::Result<Option<Range<u64>>> {
+    let seek = |from: u64, whence| {
+        // SAFETY: plain system call on a descriptor that is open while `file` lives.
+        let found = unsafe { libc::lseek(file.as_raw_fd(), from as libc::off_t, whence) };
+        u64::try_from(found).map_err(|_| std::io::Error::last_os_error())
+    };
+    match seek(at, libc::SEEK_DATA) {
+        Ok(start) => Ok(Some(start..seek(start, libc::SEEK_HOLE)?)),
+        Err(error) => match error.raw_os_error() {
+            Some(libc::ENXIO) => Ok(None),
+            Some(libc::EINVAL | libc::EOPNOTSUPP) => Ok(Some(at..u64::MAX)),
+            _ => Err(error),
+        },
     }
 }

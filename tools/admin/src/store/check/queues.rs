@@ -108,6 +108,14 @@ impl Queue {
         Ok(self.window.get(from..from + size as usize).map(<[u8]>::to_vec))
     }
 
+    /// Returns how many entries from slot `at` on are surely empty. The read buffer must contain that slot.
+    fn empty_from(&self, at: u64) -> u64 {
+        const ZEROS: [u8; 256] = [0; 256];
+        let rest = &self.window[((at - self.window_from) * self.entry_bytes()) as usize..];
+        let zeros = rest.chunks(ZEROS.len()).take_while(|chunk| **chunk == ZEROS[..chunk.len()]);
+        zeros.map(|chunk| chunk.len() as u64).sum::<u64>() / self.entry_bytes()
+    }
+
     /// Returns the slot that holds, or would hold, the entry for a queue offset.
     fn slot_of(&mut self, offset: u64) -> Result<u64, ToolError> {
         if self.form == QueueType::Plain {
@@ -409,12 +417,19 @@ impl Queue {
                 }
                 let (path, file) = self.files.open(part)?;
                 let data = data_from(&file, at * size - part.start).map_err(ToolError::io("seek", &path))?;
-                let data_at = data.map_or(to, |data| (part.start + data) / size).max(at);
+                let Some(data) = data else { break };
+                let data_at = ((part.start + data.start) / size).max(at);
+                let data_to = (part.start + data.end.min(part.bytes)).div_ceil(size).max(data_at + 1);
                 let upto = has.as_ref().map_or(to, |has| if at < has.start { has.start.min(to) } else { to });
                 at = data_at.min(upto);
-                let window_to = (at + WIDE_WINDOW).min(upto);
+                let window_to = (at + WIDE_WINDOW).min(upto).min(data_to);
                 while at < window_to {
-                    let Some(bytes) = self.entry(at, WIDE_WINDOW)? else { break };
+                    let Some(bytes) = self.entry(at, window_to - at)? else { break };
+                    let empty = self.empty_from(at);
+                    if empty > 0 {
+                        at = (at + empty).min(window_to);
+                        continue;
+                    }
                     match self.form.decode(at, &bytes) {
                         None if bytes.iter().all(|b| *b == 0) => {}
                         None => self.stray(at, "invalid entry".to_owned(), u64::MAX, settled_below, report),
