@@ -6,12 +6,14 @@ use crate::control::persist;
 use crate::handlers::Services;
 use crate::handlers::request::{Answer, Request};
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use uringmq_broker_rules::metadata::topics::page_range;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::off_shard::{INLINE_ENTRIES_MAX, run_off_shard};
 use uringmq_broker_shard::base::responses;
-use uringmq_proto::body::large::{self, AFTER, COMPRESSED};
+use uringmq_proto::body::group::SubscriptionGroupWrapper;
+use uringmq_proto::body::large::{self, AFTER, COMPRESSED, ONLY};
 use uringmq_proto::codes::response as code;
 use uringmq_proto::command::Response;
 use uringmq_proto::fastjson;
@@ -108,6 +110,9 @@ pub(crate) fn all_topic_configs(services: &'static Services, req: &Request<'_>) 
 
 /// Handles `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.
 pub(crate) fn all_group_configs(services: &'static Services, req: &Request<'_>) -> Result<Answer, BrokerError> {
+    if let Some(name) = req.cmd.ext.get(ONLY) {
+        return Ok(Response::ok().body(fastjson::to_vec(&table_of_group(services, name))).into());
+    }
     let h = GetAllSubscriptionGroup::decode(req.cmd)?;
     let total = services.control.local().groups.borrow().listed_count();
     answer(
@@ -127,6 +132,16 @@ pub(crate) fn all_group_configs(services: &'static Services, req: &Request<'_>) 
             run_off_shard(entries, encode).await
         },
     )
+}
+
+/// A table with only the group `name`. It is empty if the whole table would not list that group.
+fn table_of_group(services: &Services, name: &str) -> SubscriptionGroupWrapper {
+    let groups = services.control.local().groups.borrow();
+    let name = Arc::<str>::from(name);
+    let mut table = groups.wrapper(groups.get(&name).map(|config| (&name, config)).into_iter());
+    table.forbidden_table.retain(|group, _| **group == *name);
+    table.subscription_group_table.values_mut().for_each(|config| config.created_ms = None);
+    table
 }
 
 /// Handles `GET_ALL_CONSUMER_OFFSET`. An oversized response omits `groupTopicMap`, which can be derived from the

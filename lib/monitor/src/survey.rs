@@ -155,6 +155,10 @@ impl Survey {
             }
         }
         report.subscriptions.extend(summed.into_values());
+        if let Scope::Topic(_) = scope {
+            let readers: HashSet<&str> = report.subscriptions.iter().map(|row| &*row.group).collect();
+            report.groups.retain(|group| readers.contains(&*group.name));
+        }
         let is_wanted = |topic: &Topic| match scope {
             Scope::Group(_) => report.subscriptions.iter().any(|row| row.topic == topic.name),
             _ => scope.has_topic(&topic.name),

@@ -12,6 +12,9 @@ pub const COMPRESSED: &str = "compressed";
 /// A request header field for paging: the page starts after this name, so changes to earlier entries do not shift it.
 /// The response has the field too, to confirm that it was honoured.
 pub const AFTER: &str = "afterName";
+/// A header field of `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`: only the group with this name is wanted. A broker that does not
+/// know the field lists all groups.
+pub const ONLY: &str = "onlyName";
 /// The maximum size of a table after decompression.
 const TABLE_BYTES_MAX: usize = 512 << 20;
 

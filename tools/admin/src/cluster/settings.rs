@@ -9,6 +9,7 @@ use uringmq_config::properties;
 use uringmq_config::settings::reader::UNKNOWN;
 use uringmq_config::typed;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
+use uringmq_proto::body::large::ONLY;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::topic::CreateTopic;
@@ -103,10 +104,10 @@ impl Cluster {
         none_if_code(response::TOPIC_NOT_EXIST, self.get(address, request::GET_TOPIC_CONFIG, &[("topic", name.into())]))
     }
 
-    /// Returns a group's settings as the broker sent them. Fetches the whole group table, because a request for a
-    /// single group would auto-create that group.
+    /// Returns a group's settings as the broker sent them. It asks for the group table, because the request for a
+    /// single group would auto-create that group. A UringMQ broker leaves the other groups out.
     pub fn group_config(&self, address: &str, name: &str) -> Outcome<Option<Value>> {
-        let mut table: Value = self.get(address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])?;
+        let mut table: Value = self.get(address, request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[(ONLY, name.into())])?;
         Ok(table.get_mut("subscriptionGroupTable").and_then(|table| table.get_mut(name)).map(Value::take))
     }
 
