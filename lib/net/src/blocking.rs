@@ -85,6 +85,27 @@ impl Client {
         Ok(())
     }
 
+    /// Sends a request without waiting, and returns the opaque that its response will have. The requests that were sent
+    /// this way stay pending together, until a call abandons them.
+    pub fn send(&mut self, request: Request<'_>) -> Result<i32, CallError> {
+        let (frame, opaque) = self.exchange.add(request);
+        self.stream.write_all(&frame)?;
+        Ok(opaque)
+    }
+
+    /// Returns the next response to a request of [`Client::send`], or `None` if none is complete within `timeout`. The
+    /// connection stays usable then, and keeps `timeout` as its response timeout.
+    pub fn receive(&mut self, timeout: Duration) -> Result<Option<OwnedCommand>, CallError> {
+        if let Some(response) = self.exchange.next_response()? {
+            return Ok(Some(response));
+        }
+        self.set_response_timeout(timeout);
+        match self.read_response() {
+            Err(CallError::Socket(error)) if error.kind() == ErrorKind::TimedOut => Ok(None),
+            response => response.map(Some),
+        }
+    }
+
     fn read_response(&mut self) -> Result<OwnedCommand, CallError> {
         let sent = Instant::now();
         let mut buffer = [0; Exchange::READ_BYTES];

@@ -22,14 +22,19 @@ pub(crate) mod findings;
 pub mod health;
 mod history;
 pub mod holdings;
+pub mod inflation;
 mod key_moves;
 mod key_queues;
 mod locating;
+mod long_polls;
 pub mod losses;
 pub mod messages;
 mod missing;
 mod outbox;
+pub mod producing;
+mod pulls;
 pub mod ranges;
+mod read_ahead;
 pub mod reader;
 pub mod redrive;
 pub mod replicas;
@@ -51,6 +56,7 @@ pub mod waiting;
 
 pub use history::past::PastCharts;
 
+use inflation::BodyLimit;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap};
@@ -189,6 +195,8 @@ pub struct Cluster {
     pub fallback_socket: Option<SocketAddr>,
     /// What the charts have shown. The clients of one console share it.
     pub past_charts: Arc<PastCharts>,
+    /// The size to which the bodies of messages are decompressed.
+    pub body_limit: Arc<BodyLimit>,
     /// Whether a broker group was left out, because it is missing, has no master or does not respond.
     pub is_partial: Cell<bool>,
     connect_max: Duration,
@@ -214,6 +222,7 @@ impl Cluster {
             fallback: None,
             fallback_socket: None,
             past_charts: Arc::default(),
+            body_limit: Arc::default(),
             is_partial: Cell::new(false),
             connect_max: CONNECT_MAX,
             clients: RefCell::default(),
@@ -254,6 +263,9 @@ impl Cluster {
     }
 
     pub fn take_problems(&self) -> Vec<String> {
+        if let Err(failure) = self.body_limit.check() {
+            self.warn(failure.text);
+        }
         self.problems.take()
     }
 

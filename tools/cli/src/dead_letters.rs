@@ -110,6 +110,7 @@ impl Command {
         };
         let filter = selection.filter()?.resumed_at(cursor);
         let mut scan = cluster.scan_dead_letters(&selection.group, &filter, order, cursor)?;
+        scan.use_tags(&filter);
         let marks = Marks::of(cluster, &selection.group, &scan)?;
         let is_wanted = |letter: &Message| filter.matches(letter) && !(pending && marks.has(letter) == Some(true));
         match action {

@@ -73,6 +73,8 @@ pub enum Error {
     Request(Failure),
     #[error("{} (messages sent before this one: {sent})", .cause.text)]
     PartlySent { cause: Failure, sent: u64 },
+    #[error("{} (messages sent before this one: {sent}; the next {others} were in the same request)", .cause.text)]
+    BatchNotSent { cause: Failure, sent: u64, others: usize },
     #[error("{reason}")]
     NoBrokerResponds { reason: String },
 

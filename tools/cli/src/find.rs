@@ -13,10 +13,14 @@ use uringmq_admin::cluster::filter::{self, Filter};
 use uringmq_admin::cluster::messages::Message;
 use uringmq_admin::cluster::scan::{Budget, Order, Scan};
 use uringmq_admin::time;
+use uringmq_proto::message::prop;
 
-const POLL: Duration = Duration::from_millis(200);
+/// How long `--follow` waits for messages, before it checks its connections.
+const WAIT: Duration = Duration::from_secs(1);
 const INDENTS_MAX: usize = 40;
 const PREVIEW_CHARS: usize = 48;
+/// Enough for one character in any character set, with an escape sequence before it.
+const CHAR_BYTES_MAX: usize = 8;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -152,13 +156,19 @@ struct Row<'a> {
     store_time: i64,
     first_topic: Option<&'a str>,
     redriven: Option<bool>,
-    tags: Option<String>,
-    keys: Option<String>,
+    tags: Option<&'a str>,
+    keys: Option<&'a str>,
     body: String,
 }
 
 fn text_of(message: &Message, filter: &Filter) -> String {
     filter.charset.unwrap_or(UTF_8).decode_without_bom_handling(&message.body()).0.into_owned()
+}
+
+/// The first characters of a body. The rest is not decoded.
+fn preview(body: &[u8], charset: &'static Encoding) -> String {
+    let start = &body[..body.len().min(PREVIEW_CHARS * CHAR_BYTES_MAX)];
+    charset.decode_without_bom_handling(start).0.chars().take(PREVIEW_CHARS).collect()
 }
 
 /// Indents `text` if it is JSON. It works on the characters, because parsing and printing the value again would round
@@ -257,20 +267,14 @@ impl PageArgs {
     fn show(&self, out: &Output<'_>, messages: &[Message], filter: &Filter, is_redriven: IsRedriven<'_>) -> Result<()> {
         self.warn_of_unused_view(out);
         if self.view == View::Table && !out.is_json {
-            return out.print(&Vec::from_iter(messages.iter().map(|message| {
-                let view = message.view(0);
-                let body = text_of(message, filter).chars().take(PREVIEW_CHARS).collect();
-                let first_topic = message.first_topic();
-                let redriven = is_redriven(message);
-                Row {
-                    id: view.id,
-                    store_time: view.store_time,
-                    first_topic,
-                    redriven,
-                    tags: view.tags,
-                    keys: view.keys,
-                    body,
-                }
+            return out.print(&Vec::from_iter(messages.iter().map(|message| Row {
+                id: message.id(),
+                store_time: message.stored_ms,
+                first_topic: message.first_topic(),
+                redriven: is_redriven(message),
+                tags: message.property(prop::TAGS),
+                keys: message.property(prop::KEYS),
+                body: preview(&message.body(), filter.charset.unwrap_or(UTF_8)),
             })));
         }
         messages.iter().try_for_each(|message| {
@@ -333,6 +337,7 @@ fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
     };
     let filter = filter.resumed_at(args.page.cursor.as_deref());
     let mut scan = Scan::open(cluster, &args.topic, &filter, order, args.page.cursor.as_deref())?;
+    scan.use_tags(&filter);
     if !args.no_index {
         scan.use_index(&filter)?;
     }
@@ -342,16 +347,13 @@ fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
     out.print_warnings();
     let mut left = args.page.limit.get_or(usize::MAX)?;
     while left > 0 {
+        scan.wait(WAIT);
         let budget = Budget { matches: left.min(100), scanned: 1000, deadline: None };
-        let before = scan.scanned;
         let found = scan.page(&budget, &|message| filter.matches(message))?;
         if !found.is_empty() {
             args.page.show(out, &found, &filter, &|_| None)?;
         }
         left -= found.len();
-        if scan.scanned == before {
-            std::thread::sleep(POLL);
-        }
     }
     Ok(())
 }
@@ -359,6 +361,14 @@ fn find(cluster: &Cluster, args: &FindArgs, out: &Output<'_>) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_preview_has_whole_characters_of_any_width() {
+        for (character, charset) in [("a", UTF_8), ("\u{1f600}", UTF_8), ("\u{1f600}", encoding_rs::GB18030)] {
+            let text = character.repeat(1000);
+            assert_eq!(preview(&charset.encode(&text).0, charset), character.repeat(PREVIEW_CHARS));
+        }
+    }
 
     #[test]
     fn only_a_key_with_a_space_gets_a_hint() {

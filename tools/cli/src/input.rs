@@ -1,9 +1,26 @@
 //! Splits the input of `produce` and `import` into lines.
 use crate::error::{Error, Result};
 use encoding_rs::{Encoding, UTF_8};
-use std::io::{BufRead, BufReader, Read, stdin};
+use std::cell::RefCell;
+use std::io::{self, BufRead, BufReader, Read, stdin};
 use uringmq_base::text_file::{self, BYTE_ORDER_MARK, NOT_ALL_UTF16, NOT_TEXT};
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
+
+/// The most that `produce` reads at once.
+const BURST_BYTES: usize = 256 << 10;
+
+/// Calls `before` ahead of each read, and fails with its error.
+pub(crate) struct BeforeRead<R, F> {
+    pub input: R,
+    pub before: F,
+}
+
+impl<R: Read, F: FnMut() -> io::Result<()>> Read for BeforeRead<R, F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        (self.before)()?;
+        self.input.read(buffer)
+    }
+}
 
 /// Reads all of standard input as one body. The input may be binary, so it is never decoded.
 pub(crate) fn whole() -> Result<Vec<u8>> {
@@ -19,13 +36,27 @@ pub(crate) fn whole() -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Calls `each` with every non-empty line as soon as the line is complete. UTF-16 with a byte order mark is converted
-/// to UTF-8; other input is passed unchanged.
-pub(crate) fn each_line(each: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
-    each_numbered_line(stdin().lock(), &mut |_, line| each(line))
+/// Calls `each` with the lines of standard input that have arrived together, before it waits for more. The lines before
+/// an invalid one are passed on too.
+pub(crate) fn each_burst(mut each: impl FnMut(&[Vec<u8>]) -> Result<()>) -> Result<()> {
+    let burst = RefCell::new(Vec::new());
+    let mut passed_on = Ok(());
+    let before = || {
+        passed_on = each(&burst.take());
+        if passed_on.is_ok() { Ok(()) } else { Err(io::ErrorKind::Other.into()) }
+    };
+    let input = BufReader::with_capacity(BURST_BYTES, BeforeRead { input: stdin(), before });
+    let read = each_numbered_line(input, &mut |_, line| {
+        burst.borrow_mut().push(line.to_vec());
+        Ok(())
+    });
+    passed_on?;
+    each(&burst.take())?;
+    read
 }
 
-/// As [`each_line`], for any input. Lines are numbered from 1, including the empty ones.
+/// Calls `each` with every non-empty line as soon as the line is complete. Lines are numbered from 1, including the
+/// empty ones. UTF-16 with a byte order mark is converted to UTF-8; other input is passed unchanged.
 pub(crate) fn each_numbered_line(
     mut input: impl BufRead,
     each: &mut dyn FnMut(u64, &[u8]) -> Result<()>,

@@ -8,6 +8,7 @@ use crate::{groups, input};
 use clap::{Args, Subcommand};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use uringmq_admin::cluster::producing::{FailedRequest, Producer};
 use uringmq_admin::cluster::reader::{Reader, Start};
 use uringmq_admin::cluster::sending::{SendResult, Sender, encode_properties};
 use uringmq_admin::cluster::{Cluster, none_if_code, rows};
@@ -91,26 +92,32 @@ impl ProduceArgs {
 
 fn produce(cluster: &Cluster, args: &ProduceArgs, out: &Output<'_>) -> Result<()> {
     let properties = args.encoded_properties()?;
-    let mut sender = Sender::new(cluster, &args.topic, None, args.queue.get()?)?;
-    let mut count = 0;
-    let mut send = |body: &[u8]| {
-        let confirmed = sender.send(&properties, body).and_then(|result| result.confirmed().map(|()| result));
-        let result = confirmed.map_err(|cause| match count {
-            0 => Error::Request(cause),
-            sent => Error::PartlySent { cause, sent },
-        })?;
-        count += 1;
-        output::ignore_closed(print_send_result(&result, out))
-    };
+    let mut producer = Producer::new(Sender::new(cluster, &args.topic, None, args.queue.get()?)?, properties);
     match args.body.as_slice() {
-        [] if args.whole => send(&input::whole()?)?,
-        [] => input::each_line(&mut send)?,
+        [] if args.whole => send_all(&mut producer, &[input::whole()?], out)?,
+        [] => input::each_burst(|lines| send_all(&mut producer, lines, out))?,
         _ if args.whole => return Err(Error::Usage("--whole reads standard input, and takes no arguments")),
-        bodies => bodies.iter().try_for_each(|body| send(body.as_bytes()))?,
+        bodies => send_all(&mut producer, bodies, out)?,
     }
     // If the send auto-created the topic, wait for its route, so that the user's next command finds the topic.
-    for _ in (0..30).take_while(|_| sender.creates && count > 0 && cluster.route(&args.topic).is_err()) {
+    let has_created = producer.sender.creates && producer.sent > 0;
+    for _ in (0..30).take_while(|_| has_created && cluster.route(&args.topic).is_err()) {
         sleep(POLL);
+    }
+    Ok(())
+}
+
+fn send_all(producer: &mut Producer<'_>, mut bodies: &[impl AsRef<[u8]>], out: &Output<'_>) -> Result<()> {
+    while !bodies.is_empty() {
+        let sent = producer.sent;
+        let results =
+            producer.send_first(bodies).map_err(|FailedRequest { cause, messages }| match (sent, messages) {
+                (0, 1) => Error::Request(cause),
+                (_, 1) => Error::PartlySent { cause, sent },
+                _ => Error::BatchNotSent { cause, sent, others: messages - 1 },
+            })?;
+        bodies = &bodies[results.len()..];
+        results.iter().try_for_each(|result| output::ignore_closed(print_send_result(result, out)))?;
     }
     Ok(())
 }
@@ -210,7 +217,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
         match step() {
             Ok(Some(message)) if out.is_json => out.print(&message.view(usize::MAX)).map(|()| left -= 1)?,
             Ok(Some(message)) => output::write_body(&message.body(), b"\n").map(|()| left -= 1)?,
-            Ok(None) if args.follow => sleep(POLL),
+            Ok(None) if args.follow => reader.wait(REFRESH.saturating_sub(refreshed.elapsed())),
             Ok(None) => break,
             // Retry, because the cause may be a restart or a failover.
             Err(failure) if args.follow && failure.code.is_none_or(|code| code == response::SYSTEM_BUSY) => {

@@ -2,6 +2,7 @@
 use crate::error::{Error, Result};
 use crate::find::FilterArgs;
 use crate::flags::{OptionalFlag, Parsed, Parser, within};
+use crate::input::BeforeRead;
 use crate::interrupt::Interrupt;
 use crate::output::{self, Output};
 use crate::{input, progress};
@@ -75,7 +76,8 @@ impl Command {
             Self::Export(args) => {
                 let filter = args.filter.get()?;
                 let scheduled = args.waiting.then(|| cluster.scheduled(&args.topic)).transpose()?;
-                let scan = Scan::open(cluster, &args.topic, &filter, Order::OldestFirst, None)?;
+                let mut scan = Scan::open(cluster, &args.topic, &filter, Order::OldestFirst, None)?;
+                scan.use_tags(&filter);
                 if scheduled.is_none() {
                     cluster.warn_of_unexported(&args.topic);
                 }
@@ -146,19 +148,6 @@ fn line_numbers(text: &str) -> Option<Ranges> {
         lines.add(first, last.checked_add(1)?);
     }
     Some(lines)
-}
-
-/// Calls `before` ahead of each read, and fails with its error.
-struct BeforeRead<R, F> {
-    input: R,
-    before: F,
-}
-
-impl<R: Read, F: FnMut() -> io::Result<()>> Read for BeforeRead<R, F> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        (self.before)()?;
-        self.input.read(buffer)
-    }
 }
 
 impl ImportArgs {

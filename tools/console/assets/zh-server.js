@@ -103,6 +103,8 @@ export const REMARKS = {
   "whether the members have taken the reset is unknown: {}": "无法确定重置是否已在各成员生效：{}",
   ready: "就绪",
   "the cursor names broker {}, which does not have topic {} now": "游标指向 Broker {}，但它现在没有主题 {}",
+  "a body expands to more than {} MiB, so it was not decompressed": "有消息体解压后超过 {} MiB，因此未解压",
+  "{}; uringmq admin find reads larger ones": "{}；更大的消息体可用 uringmq admin find 读取",
   "{} did not return offsets {} to {} of queue {}; they are left out": "{0} 未返回队列 {3} 的位点 {1} 到 {2}，已略过",
   "the cursor is invalid; give the one that the last page returned": "游标无效；请使用上一页返回的游标",
   "property '{}': a name or a value cannot be empty, or hold the bytes 1 and 2":

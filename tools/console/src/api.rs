@@ -15,6 +15,7 @@ use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_admin::calls::{Access, Call};
 use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::inflation::BodyLimit;
 use uringmq_config::settings::security::shown;
 use uringmq_monitor::watch::ServerStatus;
 use uringmq_proto::codes::response::NO_PERMISSION;
@@ -24,6 +25,9 @@ use uringmq_security::signature::Credentials;
 const FORM_BYTES_MAX: usize = 8 * 1024;
 /// The maximum size of a POST body from a logged-in user. It is large because an import uploads whole messages.
 const UPLOAD_BYTES_MAX: usize = 16 << 20;
+/// The size to which a call decompresses a message body: twice the default `maxMessageSize`. Calls run in the broker's
+/// process, and a download holds its body about four times.
+const INFLATED_BYTES_MAX: usize = 8 << 20;
 /// The fields that are left out of the log, because they hold messages.
 const CONTENTS: [&str; 3] = ["body", "lines", "properties"];
 const LOGGED_CHARS_MAX: usize = 300;
@@ -145,6 +149,7 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
     cluster.fallback = Some(broker.own.clone());
     cluster.fallback_socket = port.settings.monitor.watch.socket.get().copied();
     cluster.past_charts = port.charts.clone();
+    cluster.body_limit = Arc::new(BodyLimit::new(INFLATED_BYTES_MAX));
     if needs_address {
         let refuse =
             |why: &str| Err((StatusCode::FORBIDDEN, format!("This user's rights depend on the address, {why}.")));

@@ -42,9 +42,15 @@ impl Exchange {
     /// Returns the frame to send. An earlier call that is still pending is abandoned.
     pub(crate) fn start(&mut self, request: Request<'_>) -> Vec<u8> {
         self.calls.retain(|()| false);
+        self.add(request).0
+    }
+
+    /// Returns the frame to send and its opaque. Earlier calls stay pending.
+    pub(crate) fn add(&mut self, request: Request<'_>) -> (Vec<u8>, i32) {
+        let opaque = self.calls.start(());
         let mut frame = Vec::new();
-        request.write(&mut frame, self.calls.start(()));
-        frame
+        request.write(&mut frame, opaque);
+        (frame, opaque)
     }
 
     /// As [`Exchange::start`], for several requests. Also returns their opaques.

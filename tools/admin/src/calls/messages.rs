@@ -68,6 +68,7 @@ fn page<'a>(
         }
         None => (Marks::default(), Scan::open(cluster, form.need("topic")?, &filter, order, cursor)?),
     };
+    scan.use_tags(&filter);
     let budget = Budget { matches, scanned: SCANNED_MAX, deadline: Some(Instant::now() + SCAN_TIME) };
     let found =
         scan.page(&budget, &|message| filter.matches(message) && !(is_pending && marks.has(message) == Some(true)))?;
@@ -110,7 +111,10 @@ fn find_message(cluster: &Cluster, form: &Form<'_>) -> Outcome<Message> {
 }
 
 pub(super) fn body(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    Ok(BASE64_STANDARD.encode(find_message(cluster, form)?.body()).into())
+    let message = find_message(cluster, form)?;
+    let body = message.body();
+    cluster.body_limit.check()?;
+    Ok(BASE64_STANDARD.encode(body).into())
 }
 
 pub(super) fn trace(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {

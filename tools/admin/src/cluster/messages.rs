@@ -2,6 +2,7 @@
 //!
 //! A message has two ids. The *producer's id* (`UNIQ_KEY`) is kept by every retry and copy, and the broker's key index
 //! finds it. The *offset id* names one record, by its broker's address and its position in the commit log.
+use super::inflation::BodyLimit;
 use super::{Broker, Cluster, Outcome, none_if_code};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,16 +11,13 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use uringmq_proto::body::on_call::{QUERY_IS_PARTIAL, QUERY_LIMIT};
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::compressed;
 use uringmq_proto::headers::admin::{QueryMessage, ViewMessage};
 use uringmq_proto::message::{self, prop, sys_flag};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
-
-/// The maximum size of a body after decompression.
-const INFLATED_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Clone)]
 pub struct Message {
@@ -40,6 +38,7 @@ pub struct Message {
     pub(super) properties: String,
     /// The body as stored, which may be compressed.
     pub(super) stored_body: Vec<u8>,
+    pub(super) body_limit: Arc<BodyLimit>,
 }
 
 /// A message as it is shown to operators.
@@ -96,7 +95,7 @@ pub(crate) const ALWAYS: Span = (0, i64::MAX);
 
 impl Message {
     /// Decodes the records in a response body. A batch that is stored as one record is split into its messages.
-    pub(super) fn all(broker: &str, mut bytes: &[u8]) -> Outcome<Vec<Message>> {
+    pub(super) fn all(broker: &str, mut bytes: &[u8], body_limit: &Arc<BodyLimit>) -> Outcome<Vec<Message>> {
         let mut all = Vec::new();
         while !bytes.is_empty() {
             let Ok(Found::Record(record)) = record::parse(bytes, false) else {
@@ -119,6 +118,7 @@ impl Message {
                 reconsume_times: record.reconsume_times,
                 properties: record.properties.to_owned(),
                 stored_body: record.body.to_vec(),
+                body_limit: body_limit.clone(),
             };
             match whole.items() {
                 Some(items) => all.extend(items),
@@ -148,7 +148,7 @@ impl Message {
         message::batch_items(&body).zip(self.offset..).map(item).collect()
     }
 
-    pub(crate) fn property(&self, name: &str) -> Option<&str> {
+    pub fn property(&self, name: &str) -> Option<&str> {
         message::property(&self.properties, name)
     }
 
@@ -168,13 +168,13 @@ impl Message {
         self.property(prop::UNIQ_KEY).map_or_else(|| self.offset_id(), str::to_owned)
     }
 
-    /// Returns the decompressed body, or the stored bytes if decompression fails.
+    /// Returns the decompressed body, or the stored bytes if it is damaged or exceeds the client's [`BodyLimit`].
     pub fn body(&self) -> Cow<'_, [u8]> {
         let stored = self.stored_body.as_slice();
         if self.sys_flag & sys_flag::COMPRESSED == 0 {
             return Cow::Borrowed(stored);
         }
-        compressed::inflate(self.sys_flag, stored, INFLATED_BYTES_MAX).map_or(Cow::Borrowed(stored), Cow::Owned)
+        self.body_limit.inflate(self.sys_flag, stored).map_or(Cow::Borrowed(stored), Cow::Owned)
     }
 
     /// Returns the message as JSON, with the body truncated to `body_bytes_max`. The body is in the field `body` if it
@@ -264,7 +264,7 @@ impl Cluster {
             if answer.code == response::QUERY_NOT_FOUND {
                 continue;
             }
-            let messages = Message::all(&broker.name, &answer.body)?;
+            let messages = Message::all(&broker.name, &answer.body, &self.body_limit)?;
             let limit = super::number(&answer, QUERY_LIMIT).unwrap_or(most.min(QUERY_LIMIT_DEFAULT).into());
             if index != Index::Id && messages.len() as i64 >= limit {
                 self.warn(format!(
@@ -327,7 +327,7 @@ impl Cluster {
             response::SYSTEM_ERROR,
             self.ok(&broker.address, request::VIEW_MESSAGE_BY_ID, &header.ext(), b""),
         )?;
-        let found = answer.and_then(|answer| Message::all(&broker.name, &answer.body).ok());
+        let found = answer.and_then(|answer| Message::all(&broker.name, &answer.body, &self.body_limit).ok());
         Ok(found.filter(|found| found.first().is_some_and(|message| message.offset_id().eq_ignore_ascii_case(id))))
     }
 }

@@ -24,8 +24,8 @@ use uringmq_proto::sharding;
 
 /// Callers flush once they have gathered bodies of this size.
 pub(super) const WINDOW_BYTES: usize = 2 << 20;
-const BATCH_MAX: usize = 1000;
-const BATCH_BYTES_MAX: usize = 256 << 10;
+pub(super) const BATCH_MAX: usize = 1000;
+pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Enough for what `push_copy` adds to a body and its properties.
 const ITEM_HEAD_BYTES_MAX: usize = 40;
 const IN_FLIGHT_MAX: usize = 64;

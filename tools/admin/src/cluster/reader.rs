@@ -1,18 +1,17 @@
 //! Reads the queues of a topic as one sequence, merged by store time.
 //!
 //! A [`Reader`] reads like a consumer: forward, with a tag filter, and if wanted with a group's offsets. `scan.rs`
-//! reads fixed ranges instead. Both use the pull request at the end of this file.
-use super::filter::has_tag;
+//! reads fixed ranges instead.
+use super::long_polls::{LongPolls, Polled};
 use super::messages::Message;
+use super::pulls::{Pull, Pulled};
+use super::read_ahead::{self, ReadAhead};
 use super::{Bound, Broker, Cluster, Outcome, none_if_code, number};
 use std::collections::VecDeque;
-use uringmq_proto::body::bulk::ANY_QUEUE;
+use std::time::Duration;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::offset::{QueryConsumerOffset, UpdateConsumerOffset};
-use uringmq_proto::headers::pull::{PullMessage, pull_flag};
 use uringmq_proto::names::TOOLS_CONSUMER;
-
-pub(super) const PULLED_MAX: i32 = 32;
 
 /// The position at which reading a queue starts.
 #[derive(Clone, Copy)]
@@ -31,6 +30,7 @@ struct Cursor {
     next: i64,
     /// The messages that were pulled, but not returned yet.
     pulled: VecDeque<Message>,
+    ahead: ReadAhead,
     /// Whether the queue had nothing more. It is not pulled again until all others are drained too.
     is_drained: bool,
     /// The offset that this reader has last committed.
@@ -46,6 +46,25 @@ impl Cursor {
     fn unread(&self) -> i64 {
         self.pulled.front().map_or(self.next, |unread| unread.offset)
     }
+
+    fn next_pull<'a>(&'a self, topic: &'a str, group: &'a str, tags: &'a str) -> Pull<'a> {
+        let Cursor { broker, queue, next, ahead, .. } = self;
+        Pull { broker, topic, queue: *queue, offset: *next, most: ahead.count, group, tags, any_queue: false }
+    }
+
+    /// Takes the result of [`Cursor::next_pull`]. Returns whether the offset changed, or will once the group's rate
+    /// limit allows.
+    fn advance(&mut self, pulled: Pulled, share: usize) -> bool {
+        self.ahead.adapt(pulled.messages.len(), read_ahead::bytes_of(&pulled.messages), share);
+        self.pulled.extend(pulled.messages);
+        self.is_drained = pulled.is_at_end;
+        let has_moved = self.next != pulled.next;
+        if pulled.is_moved {
+            self.first += pulled.next - self.next;
+        }
+        self.next = pulled.next;
+        has_moved || pulled.is_held_back
+    }
 }
 
 pub struct Reader<'a> {
@@ -59,6 +78,7 @@ pub struct Reader<'a> {
     /// The tag filter expression, such as `A || B` or `*`.
     pub tags: &'a str,
     cursors: Vec<Cursor>,
+    long_polls: LongPolls,
 }
 
 impl<'a> Reader<'a> {
@@ -71,6 +91,7 @@ impl<'a> Reader<'a> {
             has_resumed: false,
             tags: "*",
             cursors: Vec::new(),
+            long_polls: LongPolls::default(),
         }
     }
 
@@ -105,6 +126,7 @@ impl<'a> Reader<'a> {
             queue,
             next: next.max(0),
             pulled: VecDeque::new(),
+            ahead: ReadAhead::FIRST,
             is_drained: false,
             committed: None,
             first: next.max(0),
@@ -114,19 +136,21 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the oldest unread message, or `None` once every queue has been read to its end. The call after that
-    /// polls all queues again.
+    /// polls all queues again, unless [`Reader::wait`] comes first.
     pub fn read(&mut self) -> Outcome<Option<Message>> {
-        for index in 0..self.cursors.len() {
+        let share = read_ahead::share(self.cursors.len());
+        for cursor in &mut self.cursors {
             // A pull that only confirms an offset reset makes no progress, so treat a queue as drained only after two
             // pulls without progress.
             let mut stalls = 0;
-            while self.cursors[index].pulled.is_empty() && !self.cursors[index].is_drained {
-                let has_progressed = self.pull(index)?;
+            while cursor.pulled.is_empty() && !cursor.is_drained {
+                let pulled = self.cluster.pull(&cursor.next_pull(self.topic, self.group, self.tags))?;
+                let has_progressed = cursor.advance(pulled, share);
                 if !has_progressed {
                     stalls += 1;
                 }
                 if stalls == 2 {
-                    self.cursors[index].is_drained = true;
+                    cursor.is_drained = true;
                 }
             }
         }
@@ -142,22 +166,19 @@ impl<'a> Reader<'a> {
         Ok(message)
     }
 
-    /// Pulls the next batch for the cursor at `index`. Returns whether the cursor's offset changed, or will
-    /// once the group's rate limit allows.
-    fn pull(&mut self, index: usize) -> Outcome<bool> {
-        let cursor = &mut self.cursors[index];
-        let queue = (self.topic, cursor.queue);
-        let any_queue = false;
-        let pulled =
-            self.cluster.pull(&cursor.broker, queue, (cursor.next, PULLED_MAX), (self.group, self.tags), any_queue)?;
-        cursor.pulled.extend(pulled.messages);
-        cursor.is_drained = pulled.is_at_end;
-        let has_moved = cursor.next != pulled.next;
-        if pulled.is_moved {
-            cursor.first += pulled.next - cursor.next;
+    /// Waits about `timeout` at most for new messages. Call it after each `None` of [`Reader::read`], which then leaves
+    /// the queues alone that are still waited for.
+    pub fn wait(&mut self, timeout: Duration) {
+        let share = read_ahead::share(self.cursors.len());
+        let pulls = Vec::from_iter(self.cursors.iter().map(|one| one.next_pull(self.topic, self.group, self.tags)));
+        let polled = self.long_polls.wait(self.cluster, &pulls, timeout);
+        for (cursor, polled) in self.cursors.iter_mut().zip(polled) {
+            match polled {
+                Polled::Held => cursor.is_drained = true,
+                Polled::Answered(pulled) => _ = cursor.advance(pulled, share),
+                Polled::Failed => cursor.is_drained = false,
+            }
         }
-        cursor.next = pulled.next;
-        Ok(has_moved || pulled.is_held_back)
     }
 
     /// The number of offsets that this reader has passed without returning a message.
@@ -178,16 +199,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-pub(super) struct Pulled {
-    pub messages: Vec<Message>,
-    pub next: i64,
-    pub is_at_end: bool,
-    /// The queue has messages, but the group's rate limit let none pass in time.
-    is_held_back: bool,
-    /// The offset had expired or was reset, and `next` is another.
-    is_moved: bool,
-}
-
 impl Cluster {
     /// Returns `None` if the group has no offset in the queue.
     pub fn committed(&self, broker: &Broker, group: &str, (topic, queue_id): (&str, i32)) -> Outcome<Option<i64>> {
@@ -199,61 +210,5 @@ impl Cluster {
     pub fn commit(&self, broker: &Broker, group: &str, (topic, queue_id): (&str, i32), offset: i64) -> Outcome<()> {
         let header = UpdateConsumerOffset { consumer_group: group, topic, queue_id, commit_offset: offset };
         self.ok(&broker.address, request::UPDATE_CONSUMER_OFFSET, &header.ext(), b"").map(drop)
-    }
-
-    /// Pulls up to `most` messages for a scan, even from a queue beyond `readQueueNums`.
-    pub(super) fn pull_any(&self, broker: &Broker, queue: (&str, i32), offset: i64, most: i32) -> Outcome<Pulled> {
-        let any_queue = true;
-        self.pull(broker, queue, (offset, most), (TOOLS_CONSUMER, "*"), any_queue)
-    }
-
-    /// Pulls one batch from `offset` on, without waiting and without a commit. With `any_queue`, a UringMQ broker
-    /// also serves a queue beyond `readQueueNums`.
-    fn pull(
-        &self,
-        broker: &Broker,
-        (topic, queue): (&str, i32),
-        (offset, most): (i64, i32),
-        (group, tags): (&str, &str),
-        any_queue: bool,
-    ) -> Outcome<Pulled> {
-        let header = PullMessage {
-            consumer_group: group,
-            topic,
-            queue_id: queue,
-            queue_offset: offset,
-            max_msg_nums: most,
-            sys_flag: pull_flag::SUBSCRIPTION,
-            commit_offset: 0,
-            suspend_timeout_ms: 0,
-            subscription: Some(tags),
-            sub_version: 0,
-            expression_type: Some("TAG"),
-            max_msg_bytes: Some(i32::MAX),
-            request_source: None,
-            proxy_forward_client_id: None,
-            lite_topic: None,
-        };
-        let mut ext = header.ext();
-        ext.extend(any_queue.then(|| (ANY_QUEUE, true.into())));
-        let answer = self.call(&broker.address, request::PULL_MESSAGE, &ext, b"")?;
-        if ![response::SUCCESS, response::PULL_NOT_FOUND, response::PULL_RETRY_IMMEDIATELY, response::PULL_OFFSET_MOVED]
-            .contains(&answer.code)
-        {
-            return Err(self.refusal(&broker.address, &answer));
-        }
-        // Filter again here: the broker compares only tag hashes, and returns a stored batch whole, including messages
-        // before the requested offset. A light queue returns records of another topic, whose offsets are not its own.
-        let is_wanted =
-            |message: &Message| has_tag(message, tags) && (message.topic != topic || message.offset >= offset);
-        // Only a static topic sends `offsetDelta`. It turns the offsets in the records into those that readers use.
-        let delta = number(&answer, "offsetDelta").unwrap_or(0);
-        let messages = Message::all(&broker.name, &answer.body)?.into_iter();
-        let messages = messages.map(|message| Message { offset: message.offset + delta, ..message }).filter(is_wanted);
-        let next = number(&answer, "nextBeginOffset")?;
-        let is_at_end = answer.code == response::PULL_NOT_FOUND;
-        let is_moved = answer.code == response::PULL_OFFSET_MOVED;
-        let is_held_back = next == offset && answer.remark.as_deref() == Some("NO_MATCHED_MESSAGE");
-        Ok(Pulled { messages: messages.collect(), next, is_at_end, is_held_back, is_moved })
     }
 }

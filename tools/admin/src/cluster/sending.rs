@@ -1,4 +1,5 @@
-//! Sends new messages and copies of stored ones, one in each request; `outbox.rs` sends many copies at once.
+//! Sends new messages and copies of stored ones, one in each request. `producing.rs` sends many new messages at
+//! once, and `outbox.rs` many copies.
 //!
 //! A *copy* keeps the id, the body, the born time and the application's properties of its original, but none of the
 //! properties that brokers and deliveries have added.
@@ -150,9 +151,14 @@ impl<'a> Sender<'a> {
     }
 
     pub fn send(&mut self, properties: &str, body: &[u8]) -> Outcome<SendResult> {
+        let properties = self.with_new_id(properties);
+        self.send_with(request::SEND_MESSAGE_V2, Envelope::born_at(now_ms()), &properties, body)
+    }
+
+    pub(super) fn with_new_id(&mut self, properties: &str) -> String {
         let mut properties = properties.to_owned();
         message::push_property(&mut properties, prop::UNIQ_KEY, &self.ids.next(now_ms()));
-        self.send_with(request::SEND_MESSAGE_V2, Envelope::born_at(now_ms()), &properties, body)
+        properties
     }
 
     pub(crate) fn send_copy(&self, message: &Message) -> Outcome<SendResult> {
@@ -212,7 +218,13 @@ impl<'a> Sender<'a> {
         self.send_with(request::SEND_BATCH_MESSAGE, Envelope::born_at(*born_ms), "", &batch)
     }
 
-    fn send_with(&self, code: i32, envelope: Envelope, properties: &str, body: &[u8]) -> Outcome<SendResult> {
+    pub(super) fn send_with(
+        &self,
+        code: i32,
+        envelope: Envelope,
+        properties: &str,
+        body: &[u8],
+    ) -> Outcome<SendResult> {
         if properties.len() > uringmq_proto::record::PROPERTIES_BYTES_MAX {
             return Err(format!(
                 "the properties have {} bytes, limit {}",

@@ -1,5 +1,6 @@
 //! A topic's size and producers. The producers come from a sample, and so does the size if the broker reports none.
-use super::reader::PULLED_MAX;
+use super::pulls::Pull;
+use super::read_ahead::{QUEUE_BYTES_MAX, bytes_of};
 use super::{Broker, Cluster, Outcome};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -14,6 +15,8 @@ use uringmq_proto::headers::topic::QueryConsumeQueue;
 const QUEUES_MAX: usize = 16;
 /// The number of consume queue entries that are sampled in each queue.
 const ENTRIES_MAX: i64 = 256;
+/// The number of messages whose senders are sampled in each queue, unless they are large.
+const MESSAGES_MAX: usize = 32;
 /// The producer group that every Java client registers for its own use.
 const INNER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 
@@ -114,9 +117,12 @@ impl Cluster {
         let stats: TopicStatsTable = self.get(&broker.address, request::GET_TOPIC_STATS_INFO, &ext)?;
         let mut sent = Vec::new();
         for (queue, offsets) in filled_queues(&stats).into_iter().take(QUEUES_MAX) {
-            let mut next = offsets.start.max(offsets.end - i64::from(PULLED_MAX));
+            let pull = |from: i64| self.pull(&Pull::of_tool(broker, (topic, queue), from, offsets.end - from));
+            let newest_bytes = bytes_of(&pull(offsets.end - 1)?.messages);
+            let count = (QUEUE_BYTES_MAX / newest_bytes.max(1)).clamp(1, MESSAGES_MAX);
+            let mut next = offsets.start.max(offsets.end - count as i64);
             while next < offsets.end {
-                let pulled = self.pull_any(broker, (topic, queue), next, PULLED_MAX)?;
+                let pulled = pull(next)?;
                 sent.extend(pulled.messages.iter().map(|message| (message.born_host, message.stored_ms)));
                 next = if pulled.next > next { pulled.next } else { offsets.end };
             }

@@ -93,6 +93,7 @@ pub fn parse_line(text: &[u8], topic: Option<&str>, ignores_unknown: bool) -> Re
         reconsume_times: 0,
         properties,
         stored_body,
+        body_limit: Default::default(),
     };
     match whole.sys_flag & sys_flag::NEED_UNWRAP {
         0 => Ok(vec![whole]),
