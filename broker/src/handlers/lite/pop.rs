@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uringmq_broker_rules::lite::registry::Members;
+use uringmq_broker_rules::metadata::ranges;
 use uringmq_broker_rules::metadata::snapshot::Subscription;
 use uringmq_broker_rules::pop::read::Mode;
 use uringmq_broker_shard::Shard;
@@ -213,6 +214,7 @@ fn check(services: &Services, origin: Origin, h: &PopLiteMessage<'_>) -> Result<
     if h.invisible_ms < 0 {
         return Err(invalid(format!("invisibleTime is {} ms, not 0 or more", h.invisible_ms)));
     }
+    ranges::check_length("attemptId", h.attempt_id.unwrap_or_default())?;
     let forbidden = |remark: String| Err(BrokerError::refused(code::NO_PERMISSION, remark));
     if find_parent(shard, h.topic)?.config.perm & perm::READ == 0 {
         return forbidden(format!("topic[{}] may not be read", h.topic));
