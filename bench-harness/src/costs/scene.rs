@@ -153,7 +153,9 @@ impl Scene {
 
 async fn send(caller: &Caller, topic: &str, given: Fields, n: u32) -> Result<(), BenchError> {
     let mut properties = String::new();
-    given.iter().for_each(|(name, value)| push_property(&mut properties, name, &numbered(value, n)));
+    for (name, value) in given {
+        push_property(&mut properties, name, &numbered(value, n));
+    }
     let message =
         Outgoing { topic, half: false, queue: n % QUEUES, properties: &properties, body: &BODY, batch: false };
     let answer = caller.send(&message).await?;

@@ -293,7 +293,9 @@ impl<'a> Scan<'a> {
             // The filter only saves time, so a broker that does not show the topic's settings is read whole too.
             let config = self.cluster.topic_config(&sources[0].broker.address, &self.topic);
             if config.is_ok_and(|config| config.is_some_and(is_plain)) {
-                sources.iter_mut().for_each(|source| source.tags = Some(tags.clone()));
+                for source in sources {
+                    source.tags = Some(tags.clone());
+                }
             }
         }
     }
