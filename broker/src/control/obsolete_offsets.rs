@@ -8,7 +8,6 @@ use crate::control::{Control, generations, persist};
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
-use uringmq_broker_rules::metadata::generations::Generation;
 use uringmq_proto::names;
 use uringmq_store::StoreError;
 
@@ -23,7 +22,7 @@ pub(super) struct ObsoleteOffsets {
 }
 
 impl ObsoleteOffsets {
-    fn add(&self, topic: Arc<str>) {
+    pub(super) fn add(&self, topic: Arc<str>) {
         self.last_number.update(|number| number + 1);
         self.topics.borrow_mut().insert(topic, self.last_number.get());
     }
@@ -60,19 +59,6 @@ pub(super) async fn save_deletion(control: &Control, topics: &[Arc<str>]) -> Res
 pub(super) async fn save_if_reused(control: &Control, exists: impl Fn(&str) -> bool) -> Result<(), StoreError> {
     let is_reused = control.obsolete_offsets.topics.borrow().keys().any(|name| exists(name));
     if is_reused { persist::save_offsets(control).await } else { Ok(()) }
-}
-
-/// Drops the obsolete rows that a kill has left. Call after the offsets and the generations are loaded.
-pub(super) fn drop_loaded(control: &Control) {
-    let shard = &control.shard;
-    for name in shard.offsets.unknown_topics() {
-        let was_deleted = shard.generations.borrow().topic(&name) != Generation::default();
-        // A topic that has queues may only have lost its row in `topics.json`.
-        if was_deleted && shard.topics.borrow().stored(&name).is_none() {
-            shard.offsets.drop_unknown(&name);
-            control.obsolete_offsets.add(name);
-        }
-    }
 }
 
 #[cfg(test)]

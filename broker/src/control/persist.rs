@@ -8,8 +8,7 @@ use crate::control::offsets_file::{AtStart, OffsetsFile};
 use crate::control::stamps::{LIGHT_OFFSETS, OFFSETS};
 use crate::control::table_file::path;
 use crate::control::{
-    Control, deletions_file, generations, is_stopping, obsolete_offsets, pending_resets, resets, slave_commits,
-    table_file,
+    Control, deletions_file, generations, is_stopping, pending_resets, resets, slave_commits, table_file,
 };
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::info;
 use uringmq_broker_rules::config::BrokerConfig;
+use uringmq_broker_rules::metadata::generations::Generation;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::stopping;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
@@ -101,11 +101,24 @@ pub(crate) async fn load_offsets(control: &Control) -> Result<(), StoreError> {
     }
     info!(entries = count, version = file.version().counter, "consumer offsets loaded");
     generations::load(control).await?;
-    obsolete_offsets::drop_loaded(control);
+    drop_obsolete_rows(control);
     deletions_file::load(control).await?;
     pending_resets::load(control).await?;
     resets::load(control).await?;
     slave_commits::load(control).await
+}
+
+/// Drops the rows of deleted topics that a kill has left. Call after the offsets and the generations are loaded.
+fn drop_obsolete_rows(control: &Control) {
+    let shard = &control.shard;
+    for name in shard.offsets.unknown_topics() {
+        let was_deleted = shard.generations.borrow().topic(&name) != Generation::default();
+        // A topic that has queues may only have lost its row in `topics.json`.
+        if was_deleted && shard.topics.borrow().stored(&name).is_none() {
+            shard.offsets.drop_unknown(&name);
+            control.obsolete_offsets.add(name);
+        }
+    }
 }
 
 /// Reads both offset files, because light queues may have been enabled or disabled since the last save.
