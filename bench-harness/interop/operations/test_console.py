@@ -81,9 +81,9 @@ def test_metrics_mqadmin_admin_and_the_console_agree_with_a_known_load(page):
     begun = time.monotonic()
     produce("Known", 640, "-q", 0)
     produce("Known", 260, "-q", 1)
-    # Pulls take 32 messages, and the reader has one pull of the second queue in hand.
+    # A first pull of a queue takes one message, and the reader has that of the second queue in hand.
     assert len(text("consume", "-t", "Known", "-g", "auditors", "-c", 640).splitlines()) == 640
-    counts = {"in": 900, "out": 672, "lag": 260}
+    counts = {"in": 900, "out": 641, "lag": 260}
 
     def is_rate_of(count, rate):
         """A rate covers at least 10 s, and starts up to 10 s before the first message. After 50 s the load leaves the window."""
