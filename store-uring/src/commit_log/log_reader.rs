@@ -404,7 +404,7 @@ impl<I: Io> LogReader<I> {
 
     /// Queues the blocks after `key` for read-ahead if access looks sequential.
     fn queue_read_ahead(&self, slots: &HashMap<u64, Slot<I>>, key: u64, limit: u64) {
-        if !self.is_slave(slots, key) {
+        if !self.follows_cached_block(slots, key) {
             return;
         }
         let blocks = (self.cache_bytes_max / BLOCK_BYTES as usize / 4).clamp(1, AHEAD_BLOCKS);
@@ -426,7 +426,7 @@ impl<I: Io> LogReader<I> {
     }
 
     /// Whether the block before the one at offset `key` is cached up to its end, which suggests a sequential reader.
-    fn is_slave(&self, slots: &HashMap<u64, Slot<I>>, key: u64) -> bool {
+    fn follows_cached_block(&self, slots: &HashMap<u64, Slot<I>>, key: u64) -> bool {
         key > 0 && slots.get(&self.key(key - 1)).and_then(Slot::to) == Some(key)
     }
 
@@ -481,7 +481,7 @@ impl<I: Io> LogReader<I> {
     /// is already loading.
     fn plan(&self, key: u64, at: u64, want: u64, limit: u64) -> Plan {
         let mut slots = self.slots.borrow_mut();
-        let follows = self.is_slave(&slots, key);
+        let follows = self.follows_cached_block(&slots, key);
         let slot = slots.entry(key).or_insert(Slot { used: 0, touched: false, pieces: Vec::new(), loading: None });
         if let Some(loading) = &slot.loading {
             return Plan::Wait(loading.clone());
