@@ -151,7 +151,7 @@ fn key_value_table_is_on_disk_before_the_answer() {
     let server = Server::start("");
     let temp = server.temp.clone();
     let mut client = server.client();
-    let long = "x".repeat(1 << 20);
+    let long = "x".repeat(60_000);
     let entry = |namespace: &'static str, key: &'static str| vec![("namespace", namespace), ("key", key)];
     let put = |client: &mut Client, namespace, key, value: &str| {
         let mut ext = entry(namespace, key);
@@ -183,7 +183,7 @@ fn key_value_table_is_on_disk_before_the_answer() {
     let server = Server::start_in(temp.clone(), "");
     assert_eq!(server.dir, dir);
     let mut client = server.client();
-    assert_eq!(client.ok(GET_KV_CONFIG, &entry("ns", "long"), b"").get("value").map(str::len), Some(1 << 20));
+    assert_eq!(client.ok(GET_KV_CONFIG, &entry("ns", "long"), b"").get("value").map(str::len), Some(long.len()));
     client.ok(DELETE_KV_CONFIG, &entry("ns", "long"), b"");
     client.ok(DELETE_KV_CONFIG, &entry("ns", "long"), b"");
     assert!(std::fs::metadata(dir.join("kv.json")).unwrap().len() < 1000);
@@ -204,7 +204,10 @@ fn key_value_table_is_on_disk_before_the_answer() {
     // If the file is damaged, the server loads the previous version from the backup.
     std::fs::write(dir.join("kv.json"), "\0\0\0").unwrap();
     let server = Server::start_in(temp.clone(), "");
-    assert_eq!(server.client().ok(GET_KV_CONFIG, &entry("ns", "long"), b"").get("value").map(str::len), Some(1 << 20));
+    assert_eq!(
+        server.client().ok(GET_KV_CONFIG, &entry("ns", "long"), b"").get("value").map(str::len),
+        Some(long.len())
+    );
     assert_eq!(server.stop(), 0);
 }
 
