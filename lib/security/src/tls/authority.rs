@@ -6,7 +6,7 @@ use super::x509::Certificate;
 use crate::hosts::Hosts;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    SerialNumber,
+    PKCS_ECDSA_P256_SHA256, SerialNumber,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -37,7 +37,7 @@ impl Authority {
         let mut params = parameters(&name, &[], end)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate = params.self_signed(&key)?.der().clone();
         Ok(Authority { issuer: Issuer::new(params, key), certificate, end })
     }
@@ -73,7 +73,7 @@ impl Authority {
         let end = now() + DAY * u32::from(days.min(NODE_DAYS_MAX - 1));
         let mut params = parameters("UringMQ node", hosts, end.min(self.end))?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let pair = self.sign(params, &key.map_or_else(KeyPair::generate, KeyPair::from_pem)?)?;
+        let pair = self.sign(params, &key.map_or_else(new_key, KeyPair::from_pem)?)?;
         self.check_signed(&pair.certificate)?;
         Ok(pair)
     }
@@ -82,7 +82,7 @@ impl Authority {
     pub fn sign_client(&self) -> Result<Pair, TlsError> {
         let mut params = parameters("UringMQ client", &[], self.end)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        self.sign(params, &KeyPair::generate()?)
+        self.sign(params, &new_key()?)
     }
 
     fn sign(&self, mut params: CertificateParams, key: &KeyPair) -> Result<Pair, TlsError> {
@@ -115,6 +115,11 @@ impl Coverage {
         let fields = Certificate::parse(&CertificateDer::from_pem_slice(certificate.as_bytes()).ok()?)?;
         Some(Coverage { hosts: fields.hosts(), end: fields.not_after().to_string() })
     }
+}
+
+/// A key on P-256. With rcgen's default, P-384, each signature of a handshake takes ring over ten times as long.
+pub(super) fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 fn now() -> Duration {
@@ -153,6 +158,16 @@ mod tests {
             let authority = Authority::generate(authority_days).unwrap();
             assert_eq!(days_valid(&authority.sign_node(&[], None, asked).unwrap()), valid);
         }
+    }
+
+    #[test]
+    fn handshakes_use_the_fast_curves() {
+        let authority = Authority::generate(9).unwrap();
+        for pair in [authority.to_pair(), authority.sign_node(&[], None, 9).unwrap(), authority.sign_client().unwrap()]
+        {
+            assert_eq!(KeyPair::from_pem(&pair.key).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
+        }
+        assert_eq!(cryptography().kx_groups[0].name(), rustls::NamedGroup::X25519);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 pub use super::authority::{Authority, Coverage, NODE_DAYS_MAX, Pair};
 
-use super::authority::random;
+use super::authority::{new_key, random};
 use super::error::TlsError;
 use super::provider::cryptography;
 use base64::Engine;
@@ -11,9 +11,10 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
 
 pub(super) fn self_signed() -> Result<CertifiedKey, TlsError> {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-    let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-    CertifiedKey::from_der(vec![made.cert.der().clone()], key, &cryptography())
+    let key = new_key()?;
+    let certificate = rcgen::CertificateParams::new(["localhost".to_owned()])?.self_signed(&key)?;
+    let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    CertifiedKey::from_der(vec![certificate.der().clone()], key, &cryptography())
         .map_err(|source| TlsError::UnusableIdentity { prefix: "tls.server", source })
 }
 

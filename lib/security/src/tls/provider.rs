@@ -1,6 +1,7 @@
 //! The cryptography behind rustls: ring, and RustCrypto for ECDSA on the curve P-521, which ring lacks.
 use p521::ecdsa::signature::hazmat::{PrehashSigner, PrehashVerifier};
 use p521::ecdsa::{Signature, VerifyingKey};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, alg_id,
@@ -27,6 +28,8 @@ static P521_VERIFIERS: [&dyn SignatureVerificationAlgorithm; 3] = [
 pub(super) fn cryptography() -> CryptoProvider {
     static ALGORITHMS: OnceLock<WebPkiSupportedAlgorithms> = OnceLock::new();
     let mut provider = rustls::crypto::ring::default_provider();
+    // The client's order decides. rustls would put P-384 first, for which ring takes milliseconds on each side.
+    provider.kx_groups = vec![X25519, SECP256R1, SECP384R1];
     let ring = provider.signature_verification_algorithms;
     provider.signature_verification_algorithms = *ALGORITHMS.get_or_init(|| WebPkiSupportedAlgorithms {
         all: Vec::from_iter(ring.all.iter().copied().chain(P521_VERIFIERS)).leak(),
