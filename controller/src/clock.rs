@@ -2,17 +2,22 @@
 //! which the controller could not have heard it.
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
+use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 /// The most that the time between two readings counts for.
 const GAP_MAX: Duration = Duration::from_millis(400);
 const READ_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The last reading, and when it was taken.
-pub(crate) struct Clock(Mutex<(Duration, Instant)>);
+pub(crate) struct Clock {
+    started: Instant,
+    /// The last reading, and when it was taken.
+    last: Mutex<(Duration, Instant)>,
+}
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        Clock(Mutex::new((Duration::ZERO, Instant::now())))
+        let started = Instant::now();
+        Clock { started, last: Mutex::new((Duration::ZERO, started)) }
     }
 
     pub(crate) fn now_ms(&self) -> i64 {
@@ -20,16 +25,25 @@ impl Clock {
     }
 
     fn read_at(&self, now: Instant) -> i64 {
-        let (running, read) = &mut *self.0.lock().expect("a panic ends the process");
+        let (running, read) = &mut *self.last.lock().expect("a panic ends the process");
         *running += now.saturating_duration_since(*read).min(GAP_MAX);
         *read = now.max(*read);
         running.as_millis() as i64
     }
 
+    /// Ticks at multiples of `period` after the start. The loops that use this share their wake-ups, which are
+    /// most of an idle controller's CPU time.
+    pub(crate) fn ticks(&self, period: Duration) -> Interval {
+        let mut ticks = interval_at((self.started + period).into(), period);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        ticks
+    }
+
     /// Reads the clock often enough that an idle time does not pass for a pause.
     pub(crate) async fn keep_running(&self) {
+        let mut ticks = self.ticks(READ_INTERVAL);
         loop {
-            tokio::time::sleep(READ_INTERVAL).await;
+            ticks.tick().await;
             self.now_ms();
         }
     }
@@ -41,8 +55,8 @@ mod tests {
 
     #[test]
     fn a_pause_counts_for_little() {
-        let begun = Instant::now();
-        let clock = Clock(Mutex::new((Duration::ZERO, begun)));
+        let clock = Clock::start();
+        let begun = clock.started;
         let readings = [100, 300, 60_300, 60_299, 60_400].map(|ms| clock.read_at(begun + Duration::from_millis(ms)));
         assert_eq!(readings, [100, 300, 700, 700, 800]);
     }

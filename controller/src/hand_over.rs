@@ -102,8 +102,9 @@ impl Controller {
 
     /// Replaces winners that do not take over, and masters that ask for relief or that replicas cannot reach.
     pub(crate) async fn review_masters(self: Arc<Self>) {
+        let mut ticks = self.clock.ticks(REVIEW_INTERVAL);
         loop {
-            sleep(REVIEW_INTERVAL).await;
+            ticks.tick().await;
             if self.leads_since_ms.load(Ordering::Acquire) == NOT_LEADING {
                 continue;
             }

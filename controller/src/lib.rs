@@ -344,7 +344,7 @@ async fn serve(
     Ok(failed)
 }
 
-/// Runs a controller on its own threads until `stop` resolves, and returns the process exit code. Calls `ready` with
+/// Runs a controller on the calling thread until `stop` resolves, and returns the process exit code. Calls `ready` with
 /// the listening address once it accepts requests.
 ///
 /// The arguments are boxed, because a generic function would compile the controller and openraft in the caller's crate.
@@ -353,9 +353,9 @@ pub fn run(
     stop: Pin<Box<dyn Future<Output = ()>>>,
     ready: Box<dyn FnOnce(SocketAddr)>,
 ) -> i32 {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .thread_name("controller")
+    // Each Raft message passes through several tasks. With workers, most of those steps would wake another thread.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .thread_name("controller-io")
         .enable_io()
         .enable_time()
         .build()

@@ -324,8 +324,9 @@ async fn retry<T, F: Future<Output = Result<T, String>>>(until: Instant, attempt
 /// Runs forever, and on the leader completes any membership change that was interrupted. Until a change is complete,
 /// every decision needs a majority of both the old and the new voters.
 pub(crate) async fn finish_changes(server: Arc<Controller>) {
+    let mut ticks = server.clock.ticks(POLL_INTERVAL);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        ticks.tick().await;
         if server.node.leader() == Some(server.node.number)
             && server.node.members().is_joint
             && let Ok(_guard) = server.changing.try_lock()

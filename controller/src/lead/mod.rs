@@ -25,7 +25,7 @@ use tracing::{info, warn};
 const TICK: Duration = Duration::from_millis(100);
 /// How often the peers are asked while nothing is amiss. Otherwise they are asked at each tick.
 const CALM_REFRESH_MS: i64 = 500;
-/// How long a connection for those requests is used. With TLS, a new one costs each side milliseconds of CPU time.
+/// How long a connection for those requests is used. With TLS, each new one costs a handshake.
 const CALM_CONNECTION_AGE: Duration = Duration::from_secs(10);
 /// The same while the lead may soon change.
 const CONTESTED_CONNECTION_AGE: Duration = Duration::from_secs(1);
@@ -124,6 +124,7 @@ impl Controller {
     pub(crate) async fn mind_the_lead(self: Arc<Self>) {
         let mut times = Times::default();
         let raft = &self.node.raft;
+        let mut ticks = self.clock.ticks(TICK);
         while let Ok((vote, contact, role)) =
             raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified(), state.server_state)).await
         {
@@ -144,7 +145,7 @@ impl Controller {
             let is_contested = is_leader_overdue || self.survey().is_contested();
             let age_max = if is_contested { CONTESTED_CONNECTION_AGE } else { CALM_CONNECTION_AGE };
             self.lead.reports.reconnect(&self.config(), age_max);
-            sleep(TICK).await;
+            ticks.tick().await;
         }
     }
 

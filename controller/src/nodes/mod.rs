@@ -214,8 +214,9 @@ fn next_number(server: &Controller) -> u64 {
 /// Runs forever on the controller of a node. It records the times of elections, also on a follower, which may lead
 /// next. On the leader it also cleans up after removed nodes.
 pub(crate) async fn watch_groups(server: Arc<Controller>) {
+    let mut ticks = server.clock.ticks(WATCH_PERIOD);
     loop {
-        tokio::time::sleep(WATCH_PERIOD).await;
+        ticks.tick().await;
         for name in server.group_names() {
             let Some(group) = server.group(&name) else { continue };
             server.election_times.observe(&name, &group);

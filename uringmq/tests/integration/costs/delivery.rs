@@ -93,12 +93,17 @@ fn messages_whose_time_was_extended_make_their_last_attempts_alone() {
 
 /// How often the shards have gone to sleep. A visit to another shard takes up to two sleeps.
 fn shard_sleeps(server: &Process) -> u64 {
+    thread_sleeps(server, "shard-")
+}
+
+/// How often the threads whose names start with `prefix` have gone to sleep.
+fn thread_sleeps(server: &Process, prefix: &str) -> u64 {
     let threads = std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
     let statuses = threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("status")).ok());
     let sleeps = |status: String| -> Option<u64> {
         status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse().ok())
     };
-    statuses.filter(|status| status.starts_with("Name:\tshard-")).filter_map(sleeps).sum()
+    statuses.filter(|status| status.starts_with(&format!("Name:\t{prefix}"))).filter_map(sleeps).sum()
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! What servers cost while nobody uses them. A slow machine only lowers these rates.
-use super::shard_sleeps;
+use super::{shard_sleeps, thread_sleeps};
 use crate::common::{Pair, Server, controllers, start_slave, test_dir};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -33,6 +33,22 @@ fn calm_controllers_keep_their_connections() {
         let opened = clients_of(&ports).difference(&before).count();
         println!("{opened} connections in {WINDOW:?}");
         opened == 0
+    });
+}
+
+#[test]
+fn the_periodic_tasks_of_a_controller_share_their_wake_ups() {
+    let nodes = controllers::start_all(&test_dir("costs-idle-wake-ups"), 3, "");
+    controllers::await_leader(&Vec::from_iter(nodes.iter().map(|node| node.addr)));
+    let sleeps = || nodes.iter().map(|node| thread_sleeps(node, "")).sum::<u64>();
+    wait_for("few wake-ups", || {
+        let (before, begun) = (sleeps(), Instant::now());
+        std::thread::sleep(WINDOW);
+        // A thread that ends takes its count with it.
+        let Some(count) = sleeps().checked_sub(before) else { return false };
+        let each_second = count as f64 / begun.elapsed().as_secs_f64();
+        println!("{each_second:.0} wake-ups a second in three controllers");
+        each_second < 200.0
     });
 }
 
