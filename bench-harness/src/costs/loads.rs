@@ -1,7 +1,7 @@
 //! The loads of `bench costs`. They run in this order on one server, so later ones read what earlier ones have stored.
 //!
 //! In a text, `{n}` stands for the number of the message or request, `{broker}` for the broker's address, `{store}` for
-//! its store, and `{dir}` for a directory that has the file `lines`.
+//! its store, and `{dir}` for a directory of the run. A command's standard input has a line for each message.
 use Action::*;
 use Unit::*;
 use uringmq_proto::codes::request;
@@ -105,6 +105,7 @@ pub(super) const LOADS: &[Load] = &[
     read("pull one tag", Message, Pull("TAG", "tag7", 1)),
     read("pull by SQL92", Message, Pull("SQL92", "n = '{n}'", 1)),
     read("pull by 400 OR terms", Message, Pull("SQL92", "n = '{n}'", 400)),
+    read("pull by 400 OR numbers", Message, Pull("SQL92", "n = {n}", 400)),
     read("pop and acknowledge", Message, Pop),
     read("empty pop, 100 queues", Call, EmptyPop("Wide")),
     read("empty pop, 100 priorities", Call, EmptyPop("Priority")),
@@ -134,7 +135,7 @@ pub(super) const LOADS: &[Load] = &[
     write("admin resetOffsetByTime", Call, Admin("resetOffsetByTime -g Group{n} -t Plain -s now")),
     write("admin deleteTopic", Call, Admin("deleteTopic -t Topic{n}")),
     write("admin deleteSubGroup", Call, Admin("deleteSubGroup -g Group{n}")),
-    write("admin produce", Message, Admin("produce -t Copy < {dir}/lines")),
+    write("admin produce", Message, Admin("produce -t Copy")),
     read("admin consume", Message, Admin("consume -t Plain")),
     read("admin find --tag", Message, Admin("find -t Plain --tag tag7")),
     read("admin queryMsgByKey", Call, Admin("queryMsgByKey -t Plain -k key{n}")),

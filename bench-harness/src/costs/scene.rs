@@ -15,9 +15,13 @@ use crate::support::usage::cpu_time;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
+use std::ffi::OsString;
+use std::fs::File;
 use std::net::SocketAddr;
-use std::process::Command;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use uringmq_bench_report::numbers::median_of;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Value;
 use uringmq_proto::headers::pull::PullMessage;
@@ -27,14 +31,17 @@ const BODY: [u8; 1024] = [b'x'; 1024];
 const QUEUES: u32 = 8;
 const IN_FLIGHT: u32 = 64;
 const PER_PULL: u32 = 32;
-/// How often a load whose unit is a call is repeated: a request, or a command or a page.
+/// A load whose unit is a call is so short that one periodic task of the server can cost more. So it runs several
+/// times, and its median counts. Each round is one command, one page, or `REQUESTS` requests.
+const ROUNDS: u32 = 5;
 const REQUESTS: u32 = 200;
-const COMMANDS: u32 = 5;
+/// The file that each command has as its standard input, with one line for each message.
+const LINES: &str = "lines";
 const LOAD_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Scene {
     lone: Lone,
-    program: String,
+    program: PathBuf,
     http_port: u16,
     files: Scratch,
     messages: u32,
@@ -51,15 +58,15 @@ async fn for_all(count: u32, each: impl AsyncFn(u32) -> Result<(), BenchError>) 
 
 impl Scene {
     pub(super) fn start(args: &CostsArgs, messages: u32) -> Result<Self, BenchError> {
-        let program = shown(&args.binary.clone().map_or_else(this_binary, Ok)?);
+        let program = args.binary.clone().map_or_else(this_binary, Ok)?;
         let http_port = free_port().map_err(BenchError::io("looking for a free port"))?;
         let files = Scratch::within(&args.dir)?;
-        let lines = files.path().join("lines");
+        let lines = files.path().join(LINES);
         std::fs::write(&lines, [&BODY[..], b"\n"].concat().repeat(messages as usize))
             .map_err(BenchError::io(format!("writing {}", lines.display())))?;
         let own = ["metricsExporterType=PROM", "enablePropertyFilter=true", "warmAheadBytes=0"].map(str::to_owned);
         let conf = [&own[..], &[format!("metricsPromExporterPort={http_port}")], &args.set].concat();
-        let lone = Lone::start(&program, Parts::WithGateway, &args.dir, &conf)?;
+        let lone = Lone::start(&shown(&program), Parts::WithGateway, &args.dir, &conf)?;
         let scene = Scene { lone, program, http_port, files, messages };
         SET_UP.iter().try_for_each(|command| scene.admin(command, 0))?;
         // The group must have its offsets before the first send.
@@ -77,12 +84,17 @@ impl Scene {
             (Unit::Message, _) => self.messages,
             (Unit::Entry, _) => self.messages / 20,
             (Unit::Member, _) => self.messages / 100,
-            (Unit::Call, Action::Admin(_) | Action::Get(_)) => COMMANDS,
+            (Unit::Call, Action::Admin(_) | Action::Get(_)) => 1,
             (Unit::Call, _) => REQUESTS,
         };
-        let before_us = self.cpu_us()?;
-        self.apply(load, units).map_err(|error| BenchError::Process(format!("{}: {error}", load.name)))?;
-        Ok((self.cpu_us()? - before_us) / f64::from(units))
+        let rounds = if load.unit == Unit::Call { ROUNDS } else { 1 };
+        let mut costs_us = Vec::new();
+        for round in 0..rounds {
+            let before_us = self.cpu_us()?;
+            self.apply(load, units, round).map_err(|error| BenchError::Process(format!("{}: {error}", load.name)))?;
+            costs_us.push((self.cpu_us()? - before_us) / f64::from(units));
+        }
+        Ok(median_of(&costs_us).expect("a load has a round"))
     }
 
     fn cpu_us(&self) -> Result<f64, BenchError> {
@@ -92,9 +104,8 @@ impl Scene {
         Ok(running.as_secs_f64() * 1e6 + (ended.user_time() + ended.system_time()).num_microseconds() as f64)
     }
 
-    fn apply(&self, load: &Load, units: u32) -> Result<(), BenchError> {
+    fn apply(&self, load: &Load, units: u32, round: u32) -> Result<(), BenchError> {
         let Lone { broker, gateway, .. } = self.lone;
-        let mut runs = 0..if load.unit == Unit::Call { units } else { 1 };
         match load.action {
             Action::Send(topic, properties) => query(broker, async move |caller| {
                 for_all(units, async |n| send(caller, topic, properties, n).await).await
@@ -124,8 +135,8 @@ impl Scene {
             Action::GrpcJoin => grpc::block_on(async {
                 loads::end(loads::connect(gateway, "Grpc", units, Role::Consumer).await?).await
             }),
-            Action::Admin(command) => runs.try_for_each(|n| self.admin(command, n)),
-            Action::Get(path) => runs.try_for_each(|_| self.get(path)),
+            Action::Admin(command) => self.admin(command, round),
+            Action::Get(path) => self.get(path),
             Action::Store(command) => self.run(&format!("store {command}")),
         }
     }
@@ -134,12 +145,23 @@ impl Scene {
         self.run(&format!("admin -n {} --timeout 600 {}", self.lone.namesrv, numbered(command, n)))
     }
 
-    fn run(&self, arguments: &str) -> Result<(), BenchError> {
-        let arguments = arguments
-            .replace("{broker}", &self.lone.broker.to_string())
-            .replace("{store}", &shown(&self.lone.store))
-            .replace("{dir}", &shown(self.files.path()));
-        output(Command::new("sh").args(["-c", &format!("exec {} {arguments} >/dev/null", self.program)])).map(drop)
+    /// The line is split into words before the paths are filled in, so a path may have any character.
+    fn run(&self, line: &str) -> Result<(), BenchError> {
+        let lines = self.files.path().join(LINES);
+        let input = File::open(&lines).map_err(BenchError::io(format!("reading {}", lines.display())))?;
+        let arguments = line.split_whitespace().map(|word| self.argument(word));
+        output(Command::new(&self.program).args(arguments).stdin(input).stdout(Stdio::null())).map(drop)
+    }
+
+    fn argument(&self, word: &str) -> OsString {
+        if let Some(file) = word.strip_prefix("{dir}/") {
+            return self.files.path().join(file).into();
+        }
+        match word {
+            "{broker}" => self.lone.broker.to_string().into(),
+            "{store}" => self.lone.store.clone().into(),
+            _ => word.into(),
+        }
     }
 
     fn get(&self, path: &str) -> Result<(), BenchError> {
