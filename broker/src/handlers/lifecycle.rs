@@ -98,6 +98,9 @@ pub(super) async fn delete_topic(services: &Services, name: &str) -> Result<Vec<
 
 /// Saves the generations. The offsets of deleted topics need no save (`control/obsolete_offsets.rs`), so the table of
 /// offsets is rewritten only if the deletion `changes_other_offsets`.
+///
+/// `making::purge` has saved the generations before it removed the queues, but it only logs a failure, and does not run
+/// for a group without retry topics. This save fails the request, and writes nothing if that one has saved everything.
 async fn save_deletion(services: &Services, changes_other_offsets: bool) -> Result<(), StoreError> {
     let control = services.control.local();
     if changes_other_offsets { persist::save_offsets(control).await } else { generations::save(control).await }

@@ -56,12 +56,14 @@ impl WaitingQueue {
         }
     }
 
-    /// Returns the key of this system queue, and the first offset at which a message may still be waiting.
-    fn start(self, services: &Services) -> Option<(QueueKey, u64)> {
+    /// Returns the key of this system queue, and the first offset at which a message of `real_topic` may still be waiting.
+    fn start(self, services: &Services, real_topic: &str) -> Option<(QueueKey, u64)> {
         let (topic, queue, first) = match self {
             WaitingQueue::Halves => (names::TRANS_HALF_TOPIC, 0, transaction::first_unchecked(services.transactions)),
             WaitingQueue::Discarded => (names::TRANS_CHECK_MAX_TIME_TOPIC, 0, 0),
-            WaitingQueue::Timers => (names::WHEEL_TIMER_TOPIC, 0, timer::pending::first_offset(services.timers)?),
+            WaitingQueue::Timers => {
+                (names::WHEEL_TIMER_TOPIC, 0, timer::pending::first_offset(services.timers, real_topic)?)
+            }
             WaitingQueue::DelayLevel(level) => {
                 (names::SCHEDULE_TOPIC, level - 1, services.delay.offset(level as usize))
             }
@@ -136,7 +138,7 @@ pub(crate) async fn waiting_messages(services: &Services, req: &Request<'_>) -> 
             page.next = Some(format!("{number}:{offset}"));
             break;
         }
-        let (from, entries) = next_entries(services, source, offset).await?;
+        let (from, entries) = next_entries(services, source, h.topic, offset).await?;
         if entries.is_empty() {
             number += 1;
             offset = 0;
@@ -170,9 +172,10 @@ fn parse_cursor(text: &str) -> Result<(u32, u64), HeaderError> {
 async fn next_entries(
     services: &Services,
     source: WaitingQueue,
+    real_topic: &str,
     offset: u64,
 ) -> Result<(u64, Vec<Entry>), BrokerError> {
-    let Some((key, first)) = source.start(services) else { return Ok((0, Vec::new())) };
+    let Some((key, first)) = source.start(services, real_topic) else { return Ok((0, Vec::new())) };
     let mut from = offset.max(first);
     let mut step = system_queue::step(&services.shard, key, from).await?;
     // If `from` has expired, go on at the start of the queue, which may move again meanwhile.

@@ -23,6 +23,7 @@ pub mod recalls;
 pub mod request;
 pub mod resume;
 pub mod saves;
+pub mod seen_topics;
 pub mod skew;
 pub mod slots;
 pub mod stops;

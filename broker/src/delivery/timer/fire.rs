@@ -5,9 +5,10 @@
 //! one that is *held*, because its topic's deletion can still be undone. A *recalled* timer, which its producer has
 //! cancelled, is dropped.
 use super::edits::{delivered_edits, held_edits, rolled_edits};
-use super::{CurrentSlot, RETRY_MS, Timers, dates, idle_or, log_failure, log_skip, put, sleep, sleep_or, sweep};
+use super::{CurrentSlot, RETRY_MS, Timers, dates, log_failure, log_skip, put, sleep, sleep_or, sweep};
 use crate::delivery::append::{self, CopyOf, NewCopy, NotStored, To};
 use crate::delivery::delivered::{self, Delivery};
+use std::time::Duration;
 use uringmq_broker_rules::timer::cursor::Firing;
 use uringmq_broker_rules::timer::near::Waiting;
 use uringmq_broker_rules::timer::times::{Times, times_of};
@@ -18,7 +19,7 @@ use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;
 use uringmq_proto::record::{self, Found};
 use uringmq_proto::types::PhyOffset;
-use uringmq_runtime::yield_to_io;
+use uringmq_runtime::{until_tick, yield_to_io};
 use uringmq_store::StoreError;
 
 /// The limits of one delivery batch. The first message is always included, whatever its size.
@@ -44,10 +45,11 @@ pub(crate) async fn run(timers: &Timers) {
         let to_ms = timers.deliverable_to(now_ms);
         let mut due = timers.near.borrow_mut().take_due(to_ms, BATCH, BATCH_BYTES);
         if due.is_empty() {
-            match next.map(|next| next.due_ms.saturating_sub(now_ms)) {
-                Some(wait_ms) => sleep_or(shard, wait_ms.clamp(1, CLOCK_CHECK_MS), &timers.due).await,
-                None => idle_or(shard, CLOCK_CHECK_MS, &timers.due).await,
-            }
+            let pause = match next.map(|next| next.due_ms.saturating_sub(now_ms)) {
+                Some(wait_ms) => Duration::from_millis(wait_ms.clamp(1, CLOCK_CHECK_MS) as u64),
+                None => until_tick(Duration::from_millis(CLOCK_CHECK_MS as u64)),
+            };
+            sleep_or(shard, pause, &timers.due).await;
             continue;
         }
         for (_, replaced) in due.extract_if(.., |(phy, _)| timers.is_replaced(*phy)) {

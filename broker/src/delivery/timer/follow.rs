@@ -5,11 +5,12 @@
 //! in which it is stored in the timer topic again. After a failover or a restore, the queue still has timers that the
 //! previous master delivered; its progress and [`super::unsettled`] say which to skip.
 use super::{
-    CurrentSlot, RETRY_MS, Timers, checkpoint, idle_or, log_failure, log_skip, queue_of, recount, sleep, sweep,
+    CurrentSlot, RETRY_MS, Timers, checkpoint, log_failure, log_skip, queue_of, recount, sleep, sleep_or, sweep,
 };
 use crate::delivery::carry::batch_len;
 use crate::delivery::system_queue::{self, Step};
 use std::collections::HashMap;
+use std::time::Duration;
 use tracing::warn;
 use uringmq_broker_rules::timer::carried;
 use uringmq_broker_rules::timer::near::{LEAD_MS, LEAD_MS_MAX, Waiting};
@@ -21,6 +22,7 @@ use uringmq_broker_shard::measures::{Event, Measure};
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::queue_entry::Entry;
 use uringmq_proto::record::{self, Found, Record};
+use uringmq_runtime::until_tick;
 use uringmq_store::StoreError;
 use uringmq_store::timer::floor_ms;
 use uringmq_store::timer::timer_log::{DELETE, PLAIN, ROLL, Unit};
@@ -47,7 +49,7 @@ pub(crate) async fn run(timers: &'static Timers) {
         }
         match enqueue_next(timers).await {
             Ok(true) => {}
-            Ok(false) => idle_or(shard, IDLE_MS, &timers.arrived).await,
+            Ok(false) => sleep_or(shard, until_tick(Duration::from_millis(IDLE_MS as u64)), &timers.arrived).await,
             Err(_) if shard.stopping.is_closed() => return,
             Err(e) => {
                 log_failure(timers, &e, "failed to enqueue timer messages");
@@ -277,6 +279,7 @@ fn add_to_wheel(timers: &Timers, pending: PendingUnit) {
     let is_new_slot = wheel.get(pending.slot_ms).is_none();
     wheel.add(pending.slot_ms, pending.at, if unit.deletes() { -1 } else { 1 });
     timers.unsettled.add(unit.phy, unit.bytes, pending.slot_ms, timers.cursor.read_ms());
+    timers.seen_topics.add(unit.topic_hash);
     timers.totals.count(totals::Step::Enqueued);
     shard.count_timer(Event::TimerEnqueued, Some(&pending.topic));
     if !unit.deletes() {

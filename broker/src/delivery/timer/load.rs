@@ -1,14 +1,16 @@
 //! Loads the slots that are nearly due into memory (`Timers::near`), as one task on shard 0. A slot's timers are a
 //! chain of *units* in the timer log, newest first. This reads the chain, and then the records, which determine the
 //! delivery order. A unit that `deletes` is a recall, which cancels a timer of its slot.
-use super::{RETRY_MS, Timers, idle_or, log_failure, log_skip, sleep};
+use super::{RETRY_MS, Timers, log_failure, log_skip, sleep, sleep_or};
 use futures_util::future::join_all;
+use std::time::Duration;
 use tracing::error;
 use uringmq_broker_rules::timer::carried;
 use uringmq_broker_rules::timer::near::{LEAD_MS, LEAD_MS_MAX, NEAR_MAX, Waiting};
 use uringmq_broker_rules::timer::times::times_of;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::record::{self, Found};
+use uringmq_runtime::until_tick;
 use uringmq_store::timer::timer_log::{Unit, Window};
 use uringmq_store::timer::timer_wheel::Slot;
 
@@ -27,7 +29,7 @@ pub(crate) async fn run(timers: &Timers) {
         let due = if is_paused { None } else { next(timers) };
         match due {
             Some((slot_ms, slot)) => load(timers, slot_ms, slot).await,
-            None => idle_or(&timers.shard, IDLE_MS, &timers.slot).await,
+            None => sleep_or(&timers.shard, until_tick(Duration::from_millis(IDLE_MS as u64)), &timers.slot).await,
         }
     }
 }

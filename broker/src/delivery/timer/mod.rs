@@ -66,6 +66,7 @@ use uringmq_broker_rules::timer::progress::{Sampler, TimerProgress};
 use uringmq_broker_rules::timer::recalls::Recalls;
 use uringmq_broker_rules::timer::resume::Resumed;
 use uringmq_broker_rules::timer::saves::Saves;
+use uringmq_broker_rules::timer::seen_topics::SeenTopics;
 use uringmq_broker_rules::timer::skew::shift_ms;
 use uringmq_broker_rules::timer::stops::Stops;
 use uringmq_broker_rules::timer::totals::{Rates, Step, Totals};
@@ -77,7 +78,6 @@ use uringmq_broker_shard::{Io, Shard};
 use uringmq_proto::body::timer::TimerMetrics;
 use uringmq_proto::types::{PhyOffset, QueueKey};
 use uringmq_proto::{names, store_files};
-use uringmq_runtime::until_tick;
 use uringmq_store::StoreError;
 use uringmq_store::timer::timer_check::TimerCheck;
 use uringmq_store::timer::{TimerFiles, TimerStore, floor_ms};
@@ -104,6 +104,7 @@ pub(crate) struct Timers {
     cursor: Cursor,
     near: RefCell<Near>,
     counts: Counts,
+    seen_topics: SeenTopics,
     carried: Carried,
     recalls: Recalls,
     resumed: Resumed,
@@ -144,6 +145,7 @@ impl Timers {
             cursor: Default::default(),
             near: Default::default(),
             counts: Default::default(),
+            seen_topics: Default::default(),
             carried: Default::default(),
             recalls: Default::default(),
             resumed: Default::default(),
@@ -323,13 +325,9 @@ async fn sleep(shard: &Shard, ms: i64) {
     shard.sleep(Duration::from_millis(ms.max(1) as u64)).await;
 }
 
-/// Waits for `event`, or at most for `period_ms`.
-async fn idle_or(shard: &Shard, period_ms: i64, event: &Event) {
-    future::or(shard.sleep(until_tick(Duration::from_millis(period_ms as u64))), event.wait()).await;
-}
-
-async fn sleep_or(shard: &Shard, ms: i64, event: &Event) {
-    future::or(sleep(shard, ms), event.wait()).await;
+/// Waits for `event`, but at most for `longest`, or until shutdown begins.
+async fn sleep_or(shard: &Shard, longest: Duration, event: &Event) {
+    future::or(shard.sleep(longest), event.wait()).await;
 }
 
 fn log_failure(timers: &Timers, e: &StoreError, what: &'static str) {

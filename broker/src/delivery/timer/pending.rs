@@ -7,9 +7,12 @@ use uringmq_broker_rules::timer::times::times_of;
 use uringmq_proto::record::Record;
 use uringmq_proto::types::PhyOffset;
 
-/// The timer queue offset before which no timer awaits delivery. `None` if the timer service is not running.
-pub(crate) fn first_offset(timers: &Timers) -> Option<u64> {
-    timers.sampler.current().map(|progress| progress.first_waiting)
+/// The timer queue offset before which no timer of `topic` awaits delivery. If it has none on the wheel, only those
+/// remain that are not enqueued yet. `None` if the timer service is not running.
+pub(crate) fn first_offset(timers: &Timers, topic: &str) -> Option<u64> {
+    let first = timers.sampler.current()?.first_waiting;
+    let may_be_on_wheel = timers.seen_topics.may_have_timers(topic) || timers.is_damaged();
+    Some(if may_be_on_wheel { first } else { first.max(timers.cursor.enqueued_to()) })
 }
 
 /// Returns two times of a timer that waits: the one in its *recall handle*, with which a producer or an operator

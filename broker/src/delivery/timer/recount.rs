@@ -49,6 +49,7 @@ async fn recount(timers: &Timers, mut chains: BinaryHeap<u64>, end: u64) -> Resu
         if timers.shard.stopping.is_closed() {
             return Ok(()); // keep the saved counts, plus the changes since startup
         }
+        timers.seen_topics.add(unit.topic_hash);
         if unit.slot_ms() < store.read_ms {
             continue; // its slot was finished before this start
         }
@@ -63,6 +64,7 @@ async fn recount(timers: &Timers, mut chains: BinaryHeap<u64>, end: u64) -> Resu
         chains.extend(unit.prev.filter(|prev| *prev < position));
     }
     timers.unsettled.complete();
+    timers.seen_topics.complete();
     correct_slots(timers, by_slot, end).await;
     let by_topic = name_topics(timers, by_hash).await;
     timers.counts.finish(&by_topic, timers.shard.now_ms());

@@ -3,13 +3,14 @@ mod meter;
 mod reading;
 mod sending;
 
+use crate::common::timers::await_pending_timers;
 use crate::common::tool::{Run, admin_command};
 use crate::common::{Server, binary};
 use meter::Meter;
 use serde_json::json;
 use std::fs::{self, File};
 use std::process::Command;
-use uringmq_kit::Client;
+use uringmq_kit::{Client, eventually, props};
 use uringmq_proto::codes::request;
 
 /// A server with the topic `T`, which has a route.
@@ -40,6 +41,29 @@ fn commands_about_one_group_or_topic_do_not_fetch_the_other_groups() {
     assert_eq!(meter.command("lag -t T --json").run().json()[0]["group"], "g");
     meter.command("getConsumerConfig -g absent").run().fails_with("absent");
     assert!(!client.text(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[]).contains("absent"));
+}
+
+#[test]
+fn a_deletion_does_not_search_the_timers_of_other_topics() {
+    /// More than one request searches.
+    const TIMERS: i64 = 4200;
+    let (mut server, mut client) = start("timers", "flushDiskType=ASYNC_FLUSH", 1);
+    client.create_topic("Plain", 1);
+    client.create_group("g");
+    client.send_many("T", 0, &props(&[("TIMER_DELAY_SEC", "7200")]), TIMERS as usize);
+    await_pending_timers(&mut client, "T", TIMERS);
+    server.restart();
+    server.namesrv_client().await_route("T");
+    let meter = Meter::before(&server);
+    let searches = |line| {
+        meter.command(line).run().succeeds();
+        meter.take().with_code(request::GET_WAITING_MESSAGES).count()
+    };
+    // A start first recounts the timers.
+    assert!(eventually(|| searches("waiting list -t Plain") == 1));
+    assert_eq!(["deleteTopic -t Plain", "deleteSubGroup -g g"].map(searches), [1, 1]);
+    let said = meter.command("deleteTopic -t T").run().said();
+    assert!(said.contains(&format!("waiting: {TIMERS}")), "{said}");
 }
 
 #[test]
