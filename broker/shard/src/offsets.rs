@@ -70,8 +70,6 @@ struct Tables {
     /// The offsets of each queue and group. An `IndexMap`, so that metrics collection can yield and resume at an index.
     progress: IndexMap<(QueueKey, GroupNo), Progress, DefaultHashBuilder>,
     index: RowIndex,
-    /// The number of `progress` rows per topic, so that deleted topics can be detected without scanning all rows.
-    row_counts: HashMap<TopicId, usize>,
     /// Stored offsets of unknown topics, which are saved again unchanged. Shard 0 only.
     unknown: BTreeMap<String, BTreeMap<u32, i64>>,
     /// On a slave: the queues and groups whose offsets clients committed here, and that may not have reached the master
@@ -113,7 +111,6 @@ impl Tables {
         if let Some(index) = self.numbers.get(group).and_then(|no| self.progress.get_index_of(&(key, no))) {
             return &mut self.progress[index];
         }
-        *self.row_counts.entry(key.topic).or_default() += 1;
         let row = (key, self.numbers.add_row(group));
         self.index.add(row);
         self.progress.entry(row).or_insert(NO_PROGRESS)
@@ -128,11 +125,10 @@ impl Tables {
         !rows.is_empty()
     }
 
-    fn remove_untracked(&mut self, row @ (key, no): RowKey) {
+    fn remove_untracked(&mut self, row @ (_, no): RowKey) {
         self.progress.swap_remove(&row).expect("the row exists");
         self.index.remove(row);
         self.numbers.remove_row(no);
-        self.row_counts.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
         self.unlogged.remove(&row);
         if let Some(own) = &mut self.own {
             own.swap_remove(&row);
@@ -341,6 +337,27 @@ impl Offsets {
         Some((offset, row.oldest.0))
     }
 
+    /// Yields each [`Offsets::metrics_row`] of a topic. It holds no borrow, so the caller may wait between two rows.
+    pub fn metrics_rows_of_topic(&self, topic: TopicId) -> impl Iterator<Item = (Offset, u64)> {
+        let first = self.tables.borrow().index.of_topic(topic).next();
+        self.metrics_rows_from(first, RowIndex::next_of_topic)
+    }
+
+    /// The same for a group.
+    pub fn metrics_rows_of_group(&self, group: &str) -> impl Iterator<Item = (Offset, u64)> {
+        let first = self.tables.borrow().rows_of_group(group).next();
+        self.metrics_rows_from(first, RowIndex::next_of_group)
+    }
+
+    fn metrics_rows_from(
+        &self,
+        first: Option<RowKey>,
+        next: fn(&RowIndex, RowKey) -> Option<RowKey>,
+    ) -> impl Iterator<Item = (Offset, u64)> {
+        let rows = std::iter::successors(first, move |row| next(&self.tables.borrow().index, *row));
+        rows.filter_map(|row| self.metrics_row(self.tables.borrow().progress.get_index_of(&row)?))
+    }
+
     pub fn cache_store_time(&self, key: QueueKey, group: &str, offset: u64, stored_ms: i64) {
         if let Some(row) = self.tables.borrow_mut().find_mut(key, group) {
             row.oldest = (offset, stored_ms);
@@ -410,7 +427,7 @@ impl Offsets {
         Rows {
             resets,
             rows,
-            topics: tables.row_counts.keys().filter_map(|id| Some((*id, topics.by_id(*id)?.name.clone()))).collect(),
+            topics: tables.index.topics().filter_map(|id| Some((id, topics.by_id(id)?.name.clone()))).collect(),
             groups: tables.numbers.names().clone(),
             unknown: tables.unknown.clone(),
         }
@@ -489,8 +506,8 @@ impl Offsets {
         let unknown = tables.unknown.len();
         tables.unknown.retain(|name, _| split_topic_group(name).is_none_or(|(topic, _)| topics.get(topic).is_none()));
         let mut changed = tables.unknown.len() < unknown;
-        let deleted = tables.row_counts.keys().filter(|topic| topics.by_id(**topic).is_none());
-        let rows = Vec::from_iter(deleted.flat_map(|topic| tables.index.of_topic(*topic)));
+        let deleted = tables.index.topics().filter(|topic| topics.by_id(*topic).is_none());
+        let rows = Vec::from_iter(deleted.flat_map(|topic| tables.index.of_topic(topic)));
         changed |= tables.remove(&rows);
         if changed {
             self.mark_changed();
@@ -626,6 +643,19 @@ mod tests {
         offsets.remove_group("gone");
         assert_eq!((offsets.group_count(), taken_before.count()), (0, 0));
         assert_eq!(Vec::from_iter(offsets.take_unlogged()), [(key(0, 0), Arc::from("gone"))]);
+    }
+
+    #[test]
+    fn a_report_on_one_topic_or_group_visits_only_its_rows_while_they_change() {
+        let offsets = Offsets::default();
+        for number in 0..300 {
+            offsets.commit(key(number / 3, 0), &format!("g{}", number % 100), 1);
+        }
+        assert_eq!(offsets.metrics_rows_of_group("g7").count(), 3);
+        let mut rows = offsets.metrics_rows_of_topic(TopicId(1)).map(|(row, _)| row.group);
+        assert_eq!(rows.next(), Some("g3".into()));
+        offsets.remove_group("g4");
+        assert_eq!(Vec::from_iter(rows), [Arc::<str>::from("g5")]);
     }
 
     #[test]

@@ -18,6 +18,7 @@ pub(crate) mod old_dead_letters;
 pub(crate) mod position;
 pub(crate) mod report;
 mod samples;
+mod selection;
 mod survey;
 mod topic_usage;
 pub(crate) mod traffic_history;

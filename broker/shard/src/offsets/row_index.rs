@@ -1,6 +1,8 @@
 //! Finds the rows of one topic or one group in a shard's table of offsets, without a visit to the others.
 use super::group_numbers::GroupNo;
+use hashbrown::HashMap;
 use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
 use uringmq_proto::types::{QueueKey, TopicId};
 
 /// What identifies a row.
@@ -11,17 +13,21 @@ pub(super) type RowKey = (QueueKey, GroupNo);
 pub(super) struct RowIndex {
     by_topic: BTreeSet<(TopicId, u32, GroupNo)>,
     by_group: BTreeSet<(GroupNo, TopicId, u32)>,
+    /// The number of rows of each topic. Finding the topics in `by_topic` would take a search for each.
+    row_counts: HashMap<TopicId, usize>,
 }
 
 impl RowIndex {
     pub(super) fn add(&mut self, (key, group): RowKey) {
         self.by_topic.insert((key.topic, key.queue, group));
         self.by_group.insert((group, key.topic, key.queue));
+        *self.row_counts.entry(key.topic).or_default() += 1;
     }
 
     pub(super) fn remove(&mut self, (key, group): RowKey) {
         self.by_topic.remove(&(key.topic, key.queue, group));
         self.by_group.remove(&(group, key.topic, key.queue));
+        self.row_counts.entry(key.topic).and_replace_entry_with(|_, count| (count > 1).then(|| count - 1));
     }
 
     pub(super) fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = RowKey> {
@@ -33,6 +39,25 @@ impl RowIndex {
     pub(super) fn of_group(&self, group: GroupNo) -> impl Iterator<Item = RowKey> {
         let rows = self.by_group.range((group, TopicId(0), 0)..=(group, TopicId(u32::MAX), u32::MAX));
         rows.map(|&(group, topic, queue)| (QueueKey { topic, queue }, group))
+    }
+
+    /// The row that follows this one in [`RowIndex::of_topic`]. The given row need not exist any more.
+    pub(super) fn next_of_topic(&self, (key, group): RowKey) -> Option<RowKey> {
+        let mut later = self.by_topic.range((Excluded((key.topic, key.queue, group)), Unbounded));
+        let &(topic, queue, group) = later.next()?;
+        (topic == key.topic).then_some((QueueKey { topic, queue }, group))
+    }
+
+    /// The same for [`RowIndex::of_group`].
+    pub(super) fn next_of_group(&self, (key, group): RowKey) -> Option<RowKey> {
+        let mut later = self.by_group.range((Excluded((group, key.topic, key.queue)), Unbounded));
+        let &(next_group, topic, queue) = later.next()?;
+        (next_group == group).then_some((QueueKey { topic, queue }, group))
+    }
+
+    /// The topics that have rows.
+    pub(super) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.row_counts.keys().copied()
     }
 }
 
@@ -50,7 +75,10 @@ mod tests {
         index.add(row(u32::MAX, u32::MAX, 7));
         assert_eq!(Vec::from_iter(index.of_topic(TopicId(3))), [row(3, 0, 6), row(3, 0, 7)]);
         assert_eq!(Vec::from_iter(index.of_group(7)), [row(3, 0, 7), row(u32::MAX, u32::MAX, 7)]);
+        assert_eq!(index.topics().count(), 501);
         index.remove(row(3, 0, 7));
+        assert_eq!(index.next_of_group(row(3, 0, 7)), Some(row(u32::MAX, u32::MAX, 7)));
+        assert_eq!(index.next_of_topic(row(3, 0, 6)), None);
         assert_eq!((index.of_topic(TopicId(3)).count(), index.of_group(7).count()), (1, 1));
     }
 }

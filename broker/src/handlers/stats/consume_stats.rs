@@ -1,7 +1,6 @@
 //! Collects the rows of `GET_CONSUME_STATS` and `GET_BROKER_CONSUME_STATS`. A visit to another shard costs more than
 //! the rows of a group, so each visit serves many groups and topics.
 use super::backlog::{self, is_unsubscribed};
-use super::traffic_history::MINUTE;
 use super::{find_group, lag, message_queue};
 use crate::handlers::Services;
 use std::collections::BTreeSet;
@@ -105,8 +104,7 @@ async fn rates(services: &Services, readings: Arc<[Reading]>) -> Vec<f64> {
     let mut rates = Vec::new();
     for (index, Reading { group, topic }) in readings.iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
-        let minute = services.admin.history.within(&Series::Get(topic.id, group.clone()), MINUTE);
-        rates.push(minute.map_or(0.0, |(count, seconds)| count.messages as f64 / seconds));
+        rates.push(services.admin.history.traffic(&Series::Get(topic.id, group.clone())).rate);
     }
     rates
 }

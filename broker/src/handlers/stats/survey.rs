@@ -8,12 +8,13 @@ use super::ages::Ages;
 use super::backlog;
 use super::backlog_details::Details;
 use super::lite_lags::{self, LiteLags};
+use super::selection::Selection;
 use super::topic_usage::Meter;
 use crate::handlers::Services;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::clients;
 use uringmq_broker_rules::metadata::snapshot::{Group, Topic};
-use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
+use uringmq_broker_shard::base::pace::{OFFSET_ROWS, STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::traffic::Series;
 use uringmq_monitor::metrics::Metrics;
 use uringmq_monitor::report::{self, Lock, Member, Scope, Usage};
@@ -35,7 +36,8 @@ pub(super) async fn take(services: &Services, scope: &Scope, mut scrape: Option<
     }
     let config = shard.config();
     let normal = Arc::<str>::from("normal");
-    for (index, topic) in shard.each_topic().enumerate() {
+    let selection = Arc::new(Selection::of(services, scope).await);
+    for (index, topic) in selection.topics(shard).enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
         if !backlog::is_reported(shard, &topic, scope) {
             continue;
@@ -58,19 +60,15 @@ pub(super) async fn take(services: &Services, scope: &Scope, mut scrape: Option<
         }
         survey.topics.push((topic.id, row));
     }
-    for index in 0.. {
-        yield_periodically(index, STATISTICS_ROWS).await;
-        let Some(counted) = history.traffic_at(index) else { break };
-        survey.counts.push(counted);
-    }
-    let groups = shard.groups.borrow().clone();
-    for (index, group) in groups.by_name.values().enumerate() {
-        yield_periodically(index, STATISTICS_ROWS).await;
-        if scope.has_group(&group.name) {
-            add_group(services, group, &mut survey);
+    for (index, series) in history.each_series().enumerate() {
+        yield_periodically(index, OFFSET_ROWS).await;
+        if selection.has_series(&series) {
+            yield_periodically(survey.counts.len(), STATISTICS_ROWS).await;
+            let traffic = history.traffic(&series);
+            survey.counts.push((series, traffic));
         }
     }
-    let asked = scope.clone();
+    let asked = selection.clone();
     let mut lites = LiteLags::default();
     let is_scrape = scrape.is_some();
     let of_shards = services.shards.run_on_all(move |services| shard_rows(services, asked.clone(), is_scrape)).await;
@@ -88,6 +86,10 @@ pub(super) async fn take(services: &Services, scope: &Scope, mut scrape: Option<
         }
     }
     survey.report.subscriptions.extend(lites.into_rows());
+    for (index, group) in selection.groups(shard, &survey).await.into_iter().enumerate() {
+        yield_periodically(index, STATISTICS_ROWS).await;
+        add_group(services, &group, &mut survey);
+    }
     if let Scope::Group(group) = scope {
         let rows = survey.shards.iter().flat_map(|shard_rows| &shard_rows.bounds);
         for (index, (key, ..)) in rows.enumerate() {
@@ -145,16 +147,17 @@ fn lock_on(services: &Services, group: &str, key: QueueKey) -> Option<(QueueKey,
 
 /// Copies the bounds and the usage of this shard's queues, and the groups' offsets in them. The offsets in lite topics are only added
 /// up, in the [`LiteLags`].
-async fn shard_rows(services: &Services, scope: Scope, is_scrape: bool) -> (ShardRows, LiteLags, Details) {
+async fn shard_rows(services: &Services, selection: Arc<Selection>, is_scrape: bool) -> (ShardRows, LiteLags, Details) {
     let shard = &services.shard;
+    let scope = &selection.scope;
     shard.caught_up().await;
     let mut shard_rows = ShardRows::default();
     let mut steps = 0;
     let mut lites = LiteLags::default();
     let mut meter = Meter::new(services);
-    for (index, topic) in shard.each_topic().enumerate() {
+    for (index, topic) in selection.topics(shard).enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        if !backlog::is_reported(shard, &topic, &scope) {
+        if !backlog::is_reported(shard, &topic, scope) {
             continue;
         }
         let mut usage = Some(Usage::default());
@@ -163,24 +166,23 @@ async fn shard_rows(services: &Services, scope: Scope, is_scrape: bool) -> (Shar
             steps += 1;
             let Some(queue) = shard.queues.get(key) else { continue };
             shard_rows.bounds.push((key, queue.min(), queue.cq.max().0));
-            if has_usage(&scope) {
+            if has_usage(scope) {
                 usage = Usage::sum(usage, meter.usage(&queue).await);
             }
         }
         if usage != Some(Usage::default()) {
             shard_rows.usage.push((topic.id, usage));
         }
-        shard_rows.offsets.extend(backlog::implied_offsets(shard, &topic, &scope, &mut steps).await);
+        shard_rows.offsets.extend(backlog::implied_offsets(shard, &topic, scope, &mut steps).await);
     }
     meter.finish();
     let implied_rows = shard_rows.offsets.len();
     let mut ages = Ages::new(services);
     let mut details = Details::default();
-    for index in 0.. {
+    for (index, (mut row, cached_offset)) in selection.offsets(shard).enumerate() {
         yield_periodically(index, STATISTICS_ROWS).await;
-        let Some((mut row, cached_offset)) = shard.offsets.metrics_row(index) else { break };
-        let has_topic = |topic: &Arc<Topic>| backlog::is_surveyed(&scope, &topic.name);
-        let lite_parent = lite_lags::parent_of(shard, &row, &scope);
+        let has_topic = |topic: &Arc<Topic>| backlog::is_surveyed(scope, &topic.name);
+        let lite_parent = lite_lags::parent_of(shard, &row, scope);
         let is_wanted = lite_parent.is_some() || shard.topics.borrow().by_id(row.key.topic).is_some_and(has_topic);
         if is_wanted && scope.has_group(&row.group) {
             // The stored offsets overlook pops and expired messages, so the report gets the computed position.

@@ -169,9 +169,9 @@ impl TrafficHistory {
         self.series.borrow().get(series).map(|past| past.traffic(self.as_of.get())).unwrap_or_default()
     }
 
-    /// Returns the series at `index`, so that a caller can iterate and yield without holding a borrow.
-    pub(crate) fn traffic_at(&self, index: usize) -> Option<(Series, Traffic)> {
-        self.series.borrow().get_index(index).map(|(series, past)| (series.clone(), past.traffic(self.as_of.get())))
+    /// Yields all series. It holds no borrow, so the caller may wait between two of them.
+    pub(crate) fn each_series(&self) -> impl Iterator<Item = Series> {
+        (0..).map_while(|index| self.series.borrow().get_index(index).map(|(series, _)| series.clone()))
     }
 
     /// Returns `(bucket start in ms, messages per second)` points for the last minute, hour and day.
@@ -311,8 +311,8 @@ pub(crate) async fn totals(services: &Services) -> Totals {
 
 /// Returns messages per second over the minute before the last collection. Callable on any shard.
 pub(crate) async fn rate(services: &Services, series: Series) -> f64 {
-    let minute = services.shards.run_on(0, |services| async move { services.admin.history.within(&series, MINUTE) });
-    minute.await.flatten().map_or(0.0, |(count, seconds)| count.messages as f64 / seconds)
+    let rate = services.shards.run_on(0, |services| async move { services.admin.history.traffic(&series).rate });
+    rate.await.unwrap_or_default()
 }
 
 #[cfg(test)]
