@@ -15,13 +15,12 @@
 pub mod drops;
 pub mod expiry;
 mod heirs;
-pub mod name_map;
 mod patch;
 pub mod remains;
 
+use crate::metadata::shared_map::NameMap;
 use drops::Dropped;
 use heirs::Heirs;
-use name_map::NameMap;
 use remains::Past;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -9,9 +9,10 @@
 //! topic. Retry topics are never compared, because only some clients name them.
 use crate::metadata::attributes::STRICT;
 use crate::metadata::clients::{ConsumerGroup, Member};
+use crate::metadata::shared_map::SharedMap;
 use crate::metadata::snapshot::Subscription;
 use crate::metadata::subscriptions::{Subscribed, Subscriptions, Terms, normal_form};
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashSet;
 use std::sync::Arc;
 use uringmq_proto::names::RETRY_PREFIX;
 use uringmq_proto::types::ConnId;
@@ -21,7 +22,7 @@ const RIVALS_MAX: usize = 16;
 
 pub struct Roster {
     /// The members that have named their topics.
-    pub members: HashMap<ConnId, Arc<Subscriptions>>,
+    pub members: SharedMap<ConnId, Arc<Subscriptions>>,
     /// Whether all of them, admitted or not, have the same terms.
     pub is_uniform: bool,
     /// The terms that a strict group requires.
@@ -51,8 +52,7 @@ impl Roster {
         if required.is_none() && known().next().is_none() {
             return None;
         }
-        let all = group.into_iter().flat_map(ConsumerGroup::subscribers).filter(is_known);
-        let members = all.map(|member| (member.client.conn, member.subscriptions.clone())).collect();
+        let members = group.map(ConsumerGroup::known_subscriptions).unwrap_or_default();
         let is_uniform = known().zip(known().skip(1)).all(|(a, b)| a.subscriptions.terms == b.subscriptions.terms);
         Some(Roster { members, is_uniform, required, rivals })
     }

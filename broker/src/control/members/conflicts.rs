@@ -52,9 +52,12 @@ pub(super) fn find(name: &Arc<str>, group: &ConsumerGroup, disagrees: bool, requ
 }
 
 fn refused(group: &ConsumerGroup, required: &Terms) -> Option<String> {
-    let refused = group.subscribers().filter(|member| required.refuses(&member.subscriptions));
-    let who = conflicts::subscribers(refused.map(described));
-    (!who.is_empty()).then(|| format!("The group subscribes to {}, and refuses other members: {who}.", required.text))
+    let is_refused = |member: &Member| required.refuses(&member.subscriptions);
+    if !group.one_of_each_kind().any(is_refused) {
+        return None;
+    }
+    let who = conflicts::subscribers(group.subscribers().filter(|member| is_refused(member)).map(described));
+    Some(format!("The group subscribes to {}, and refuses other members: {who}.", required.text))
 }
 
 fn shared_ids(group: &ConsumerGroup) -> Option<String> {

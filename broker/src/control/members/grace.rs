@@ -60,7 +60,8 @@ impl Required {
 
     /// Returns the requirement for the group's present members, or `None` if it has lapsed.
     fn renewed(self, group: Option<&ConsumerGroup>, now_ms: i64, grace_ms: i64) -> Option<Self> {
-        if let Some(holder) = members_of(group).find(|member| member.subscriptions.terms == self.terms) {
+        let mut kinds = group.into_iter().flat_map(ConsumerGroup::one_of_each_kind);
+        if let Some(holder) = kinds.find(|member| member.subscriptions.terms == self.terms) {
             return Some(Required::of(holder));
         }
         let until_ms = match self.basis {

@@ -7,6 +7,7 @@
 //! spelling that can be compared. A member's *terms* are the forms on all its topics, and whether it broadcasts.
 use super::kinds::Kinds;
 use super::{Beat, Client, HeartbeatOutcome, NoMemory};
+use crate::metadata::shared_map::SharedMap;
 use crate::metadata::snapshot::OnlineGroup;
 use crate::metadata::subscriptions::{Subscribed, Subscriptions};
 use hashbrown::HashMap;
@@ -49,6 +50,8 @@ impl Member {
 pub struct ConsumerGroup {
     members: BTreeMap<ConnId, Member>,
     kinds: Kinds,
+    /// The subscriptions of the members that have named a topic, in a form that a roster can share.
+    known: SharedMap<ConnId, Arc<Subscriptions>>,
     /// How many members have ever joined, which numbers their seniority.
     joins: u64,
     pub consume_type: ConsumeType,
@@ -70,6 +73,7 @@ impl ConsumerGroup {
         ConsumerGroup {
             members: BTreeMap::new(),
             kinds: Kinds::default(),
+            known: SharedMap::default(),
             joins: 0,
             consume_type: ConsumeType::default(),
             model: MessageModel::default(),
@@ -93,6 +97,11 @@ impl ConsumerGroup {
     /// One member for all whose subscriptions differ at most in their versions, in the order of the members.
     pub fn one_of_each_kind(&self) -> impl Iterator<Item = &Member> {
         self.kinds.firsts().into_iter().map(|conn| &self.members[&conn])
+    }
+
+    /// The subscriptions of the members that have named a topic. The copy is free.
+    pub fn known_subscriptions(&self) -> SharedMap<ConnId, Arc<Subscriptions>> {
+        self.known.clone()
     }
 
     /// Whether members differ so that messages would be skipped or left waiting. Those that all broadcast never do.
@@ -172,6 +181,7 @@ impl ConsumerGroup {
             self.kinds.remove(beat.conn, &member.subscriptions);
             self.kinds.add(beat.conn, &changed);
             member.subscriptions = Arc::new(changed);
+            self.known.set(&beat.conn, member.subscriptions.are_known().then(|| member.subscriptions.clone()));
         }
         outcome.send_all = member.record_fingerprint(beat);
         outcome.visible |= self.consume_type != data.consume_type;
@@ -200,6 +210,7 @@ impl ConsumerGroup {
     pub(super) fn remove(&mut self, conn: ConnId) -> Option<Member> {
         let member = self.members.remove(&conn)?;
         self.kinds.remove(conn, &member.subscriptions);
+        self.known.set(&conn, None);
         let id = &member.client.client_id;
         if self.last_conns.get(id) == Some(&conn) {
             self.last_conns.remove(id);

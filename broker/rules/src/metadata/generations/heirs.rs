@@ -1,6 +1,6 @@
 //! The *heirs* of each deleted topic: the groups that consumed it. They consume a recreated topic from the beginning.
 //! This is one field of the table of generations, whose methods call them former consumers.
-use super::name_map::NameMap;
+use crate::metadata::shared_map::NameMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -12,7 +12,7 @@
 //! Every part also has the table's `version`, which is the steady time of its last change, and `forgotten`, the latest
 //! deletion that it has dropped early (`expiry.rs`). `changed` collects the edited names for the next save.
 use super::Generations;
-use super::name_map::NameMap;
+use crate::metadata::shared_map::NameMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use uringmq_proto::types::PhyOffset;

@@ -96,3 +96,23 @@ fn a_strict_group_checks_the_filter_of_a_request_even_without_members() {
         assert_eq!(roster.filter_refusal("g", topic, &filter(topic, tags)).is_some(), is_refused, "{topic}: {tags}");
     }
 }
+
+#[test]
+fn a_roster_copies_nothing_for_each_member() {
+    let clients = with_members(&["A:x"; 100]);
+    let group = clients.group("g").unwrap();
+    let references = || group.subscribers().map(|member| Arc::strong_count(&member.subscriptions)).sum::<usize>();
+    let before = references();
+    let roster = Roster::of(Some(group), Some(group.member(conn(0)).unwrap().subscriptions.terms.clone())).unwrap();
+    assert_eq!((roster.members.len(), references()), (100, before));
+}
+
+#[test]
+fn a_member_that_has_left_is_only_in_earlier_rosters() {
+    let mut clients = with_members(&["broadcast A:x", "broadcast A:y", ""]);
+    let earlier = Roster::of(clients.group("g"), None).unwrap();
+    clients.close(conn(0));
+    let later = Roster::of(clients.group("g"), None).unwrap();
+    assert_eq!(Vec::from_iter(earlier.members.keys().copied()), [conn(0), conn(1)]);
+    assert_eq!(Vec::from_iter(later.members.keys().copied()), [conn(1)]);
+}

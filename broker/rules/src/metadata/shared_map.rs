@@ -1,57 +1,60 @@
 //! A sorted map whose clones share their entries. A clone is free, and a change copies about `log n` nodes, so a large
 //! table can be published to the shards after every change.
 //!
-//! It is a treap: a search tree by name, and a heap by a random priority, which keeps it shallow.
+//! It is a treap: a search tree by key, and a heap by a random priority, which keeps it shallow.
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 
-type Tree<T> = Option<Arc<Node<T>>>;
+pub type NameMap<T> = SharedMap<Arc<str>, T>;
+
+type Tree<K, T> = Option<Arc<Node<K, T>>>;
 
 #[derive(Clone, Debug)]
-struct Node<T> {
-    name: Arc<str>,
+struct Node<K, T> {
+    key: K,
     value: T,
     priority: u64,
-    before: Tree<T>,
-    after: Tree<T>,
+    before: Tree<K, T>,
+    after: Tree<K, T>,
 }
 
 #[derive(Clone, Debug)]
-pub struct NameMap<T> {
-    root: Tree<T>,
+pub struct SharedMap<K, T> {
+    root: Tree<K, T>,
     len: usize,
 }
 
-impl<T> Default for NameMap<T> {
+impl<K, T> Default for SharedMap<K, T> {
     fn default() -> Self {
-        NameMap { root: None, len: 0 }
+        SharedMap { root: None, len: 0 }
     }
 }
 
-/// Returns the entries before `name` and those after it.
-fn split<T: Clone>(tree: Tree<T>, name: &str) -> (Tree<T>, Tree<T>) {
+/// Returns the entries before `key` and those after it.
+fn split<K: Ord + Clone, T: Clone>(tree: Tree<K, T>, key: &K) -> (Tree<K, T>, Tree<K, T>) {
     let Some(mut shared) = tree else { return (None, None) };
     let node = Arc::make_mut(&mut shared);
-    match name.cmp(&node.name) {
+    match key.cmp(&node.key) {
         Ordering::Equal => (node.before.take(), node.after.take()),
         Ordering::Less => {
-            let (before, after) = split(node.before.take(), name);
+            let (before, after) = split(node.before.take(), key);
             node.before = after;
             (before, Some(shared))
         }
         Ordering::Greater => {
-            let (before, after) = split(node.after.take(), name);
+            let (before, after) = split(node.after.take(), key);
             node.after = before;
             (Some(shared), after)
         }
     }
 }
 
-/// Every name in `before` must be less than every name in `after`.
-fn join<T: Clone>(before: Tree<T>, after: Tree<T>) -> Tree<T> {
+/// Every key in `before` must be less than every key in `after`.
+fn join<K: Clone, T: Clone>(before: Tree<K, T>, after: Tree<K, T>) -> Tree<K, T> {
     match (before, after) {
         (None, only) | (only, None) => only,
         (Some(mut before), Some(after)) if before.priority > after.priority => {
@@ -67,7 +70,7 @@ fn join<T: Clone>(before: Tree<T>, after: Tree<T>) -> Tree<T> {
     }
 }
 
-impl<T> NameMap<T> {
+impl<K, T> SharedMap<K, T> {
     pub fn len(&self) -> usize {
         self.len
     }
@@ -76,10 +79,13 @@ impl<T> NameMap<T> {
         self.len == 0
     }
 
-    pub fn get(&self, name: &str) -> Option<&T> {
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&T>
+    where
+        K: Borrow<Q>,
+    {
         let mut node = self.root.as_ref()?;
         loop {
-            node = match name.cmp(&node.name) {
+            node = match key.cmp(node.key.borrow()) {
                 Ordering::Equal => return Some(&node.value),
                 Ordering::Less => node.before.as_ref()?,
                 Ordering::Greater => node.after.as_ref()?,
@@ -87,12 +93,15 @@ impl<T> NameMap<T> {
         }
     }
 
-    pub fn contains_key(&self, name: &str) -> bool {
-        self.get(name).is_some()
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.get(key).is_some()
     }
 
-    /// The entries in the order of their names.
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &T)> {
+    /// The entries in the order of their keys.
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &T)> {
         let mut ancestors = Vec::new();
         let mut next = self.root.as_deref();
         std::iter::from_fn(move || {
@@ -102,27 +111,26 @@ impl<T> NameMap<T> {
             }
             let node = ancestors.pop()?;
             next = node.after.as_deref();
-            Some((&node.name, &node.value))
+            Some((&node.key, &node.value))
         })
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.iter().map(|(name, _)| name)
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
     }
 }
 
-impl<T: Clone> NameMap<T> {
+impl<K: Ord + Hash + Clone, T: Clone> SharedMap<K, T> {
     /// Inserts or replaces an entry. `None` removes it.
-    pub fn set(&mut self, name: &Arc<str>, value: Option<T>) {
-        let existed = self.contains_key(name);
+    pub fn set(&mut self, key: &K, value: Option<T>) {
+        let existed = self.contains_key(key);
         if !existed && value.is_none() {
             return;
         }
         self.len = self.len + usize::from(value.is_some()) - usize::from(existed);
-        let priority = RandomState::new().hash_one(name);
-        let entry =
-            value.map(|value| Arc::new(Node { name: name.clone(), value, priority, before: None, after: None }));
-        let (before, after) = split(self.root.take(), name);
+        let priority = RandomState::new().hash_one(key);
+        let entry = value.map(|value| Arc::new(Node { key: key.clone(), value, priority, before: None, after: None }));
+        let (before, after) = split(self.root.take(), key);
         self.root = join(join(before, entry), after);
     }
 }
