@@ -68,6 +68,10 @@ fn value<'v>(node: &'v Node, properties: &Properties<'v>) -> Result<Value<'v>, E
         Node::In { property: name, values, negated } => {
             properties.get(*name).map(|text| values.iter().any(|value| **value == *text) != *negated)
         }
+        Node::InNumbers { property: name, values, negated } => match properties.get(*name) {
+            Some(text) => Some(is_among(text, values)? != *negated),
+            None => None,
+        },
         Node::Search { subject, how, text, negated } => Some(match value(subject, properties)? {
             // If the subject is not a string or the pattern is empty, both the plain and the NOT form are FALSE.
             Value::Text(subject) if !text.is_empty() => matches_search(subject, *how, text) != *negated,
@@ -98,6 +102,12 @@ fn all<'v>(parts: &'v [Node], decisive: bool, properties: &Properties<'v>) -> Re
         }
     }
     Ok(outcome)
+}
+
+/// Parses `text` once, as the type that all `numbers` have.
+fn is_among(text: &str, numbers: &[Value<'_>]) -> Result<bool, EvaluateError> {
+    let own = as_number(Value::Text(text), numbers[0])?;
+    Ok(numbers.iter().any(|number| compare_numbers(own, *number) == Some(Ordering::Equal)))
 }
 
 fn matches_search(subject: &str, how: Search, text: &str) -> bool {
@@ -190,6 +200,27 @@ mod tests {
                 (name == "a").then_some("1000")
             });
             assert_eq!(asked.into_inner(), names, "{text}");
+        }
+    }
+
+    #[test]
+    fn neighbouring_numbers_of_one_type_are_one_operand() {
+        let text = Vec::from_iter((0..400).map(|n| format!("a = {n}"))).join(" OR ") + " OR a = 0.5 OR a = 1.5";
+        assert!(matches!(Expression::parse(&text).unwrap().root, Node::Or(parts) if parts.len() == 2));
+    }
+
+    #[test]
+    fn a_list_of_numbers_has_the_result_of_its_terms() {
+        for (operator, by) in [("=", " OR "), ("<>", " OR "), ("=", " AND "), ("<>", " AND ")] {
+            for numbers in [["1", "2", "3"], ["1", "2.5", "3.0"], ["2.5", "1", "2"], ["1", "5000000000", "2"]] {
+                let joined = numbers.map(|n| format!("a {operator} {n}")).join(by);
+                // Two NOTs change no result, but keep a term out of a list.
+                let apart = numbers.map(|n| format!("NOT (NOT (a {operator} {n}))")).join(by);
+                for value in [None, Some("1"), Some("3"), Some("4"), Some("2.5"), Some("5000000000"), Some("x")] {
+                    let result = |text: &str| Expression::parse(text).unwrap().evaluate(|_| value);
+                    assert_eq!(result(&joined), result(&apart), "{joined} for {value:?}");
+                }
+            }
         }
     }
 }

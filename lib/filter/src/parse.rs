@@ -14,6 +14,7 @@ use crate::value::{Value, compare_numbers};
 use hashbrown::HashMap;
 use logos::{Lexer, Logos};
 use std::cmp::Ordering;
+use std::mem::discriminant;
 
 /// The maximum length of an expression, in bytes.
 pub const TEXT_BYTES_MAX: usize = 8192;
@@ -134,6 +135,12 @@ pub(crate) enum Node {
         values: Vec<Box<str>>,
         negated: bool,
     },
+    /// Like `In`, for one or more numbers of the same type. It has no syntax: [`join_lists`] builds it.
+    InNumbers {
+        property: NameId,
+        values: Vec<Value<'static>>,
+        negated: bool,
+    },
     Search {
         subject: Box<Node>,
         how: Search,
@@ -152,25 +159,42 @@ impl Node {
         }
     }
 
-    /// Rewrites `a = 'x'` as `a IN ('x')`, and `a <> 'x'` as `a NOT IN ('x')`. Any other node stays as it is.
+    /// Rewrites `a = 'x'` as `a IN ('x')`, and `a <> 'x'` as `a NOT IN ('x')`, and likewise for a number. Any other node
+    /// stays as it is.
     fn into_list(self) -> Node {
-        if let Node::Equal { left, right, negated } = &self
-            && let (Node::Property(property), Node::Constant(Constant::Text(text))) = (&**left, &**right)
-        {
-            return Node::In { property: *property, values: vec![text.clone()], negated: *negated };
-        }
-        self
+        let Node::Equal { left, right, negated } = &self else { return self };
+        let (Node::Property(property), Node::Constant(constant)) = (&**left, &**right) else { return self };
+        let (property, negated) = (*property, *negated);
+        let number = match constant {
+            Constant::Text(text) => return Node::In { property, values: vec![text.clone()], negated },
+            Constant::Int(n) => Value::Int(*n),
+            Constant::Long(n) => Value::Long(*n),
+            Constant::Double(n) => Value::Double(*n),
+            Constant::Null | Constant::Bool(_) => return self,
+        };
+        Node::InNumbers { property, values: vec![number], negated }
     }
 }
 
-/// Joins neighbouring operands that compare one property with strings into one list: `IN` among the operands of OR,
-/// and, if `joins_negated`, `NOT IN` among those of AND. Neither form can fail, so the result is the same.
+/// Joins neighbouring operands that compare one property with constants of one type into one list: `IN` among the
+/// operands of OR, and, if `joins_negated`, `NOT IN` among those of AND. The result is the same: a comparison with a
+/// string cannot fail, and if one with a number fails, so does the first of its list.
 fn join_lists(parts: Vec<Node>, joins_negated: bool) -> Vec<Node> {
     let mut joined = Vec::new();
     for part in parts {
         match (joined.last_mut(), part.into_list()) {
             (Some(Node::In { property, values, negated }), Node::In { property: next, values: more, negated: not })
                 if *property == next && *negated == joins_negated && not == joins_negated =>
+            {
+                values.extend(more);
+            }
+            (
+                Some(Node::InNumbers { property, values, negated }),
+                Node::InNumbers { property: next, values: more, negated: not },
+            ) if *property == next
+                && *negated == joins_negated
+                && not == joins_negated
+                && discriminant(&values[0]) == discriminant(&more[0]) =>
             {
                 values.extend(more);
             }
