@@ -1,4 +1,5 @@
 //! The order in which a broker's components close.
+use crate::access::upkeep::with_keeper;
 use crate::control;
 use crate::delivery::{delay, pop, timer, transaction};
 use crate::handlers::Services;
@@ -16,6 +17,7 @@ use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::base::stop_signal;
 use uringmq_broker_shard::writer::checkpoint::write_checkpoint;
 use uringmq_proto::types::PhyOffset;
+use uringmq_security::acl::AclStore;
 use uringmq_store::StoreError;
 use uringmq_store::state::checkpoint;
 use uringmq_store::state::queue_ends;
@@ -126,6 +128,9 @@ async fn save_state(services: &'static Services) -> bool {
     }
     if let Err(e) = pop::lease_file::save(services.pop).await {
         warn!(error = %e, "failed to save the table of popped messages; the next start will rebuild it");
+    }
+    if let Err(e) = with_keeper(services.access, AclStore::merge_files).await {
+        warn!(error = %e, "failed to rewrite the files of users; they keep their appended changes");
     }
     let tables = async {
         control::save_all(services.control.local()).await?;

@@ -1,7 +1,8 @@
 //! Writes files that hold secrets, and reports errors in such files without quoting their contents.
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 use std::{fs, io};
 use uringmq_base::atomic_file::AtomicFile;
 
@@ -32,13 +33,43 @@ pub(crate) fn write_reserved(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
+/// Appends to an existing file durably. Blocking.
+#[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
+pub(crate) fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = fs::File::options().append(true).open(path)?;
+    let end = file.metadata()?.len();
+    let written = file.write_all(bytes).and_then(|()| file.sync_data());
+    if written.is_err() {
+        // A full disk may have taken some of the bytes.
+        file.set_len(end)?;
+    }
+    written
+}
+
+/// Differs after a file is replaced or written to. The time alone may be too coarse for that.
+#[derive(PartialEq)]
+pub(crate) struct Stamp {
+    inode: u64,
+    bytes: u64,
+    modified: SystemTime,
+}
+
+impl Stamp {
+    #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
+    pub(crate) fn of(path: &Path) -> Option<Self> {
+        let metadata = fs::metadata(path).ok()?;
+        Some(Stamp { inode: metadata.ino(), bytes: metadata.len(), modified: metadata.modified().ok()? })
+    }
+}
+
 /// Reserves disk space for rewriting `path`, in a sibling `.reserve` file that is at least as large.
 #[expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 pub(crate) fn reserve_for(path: &Path) -> io::Result<()> {
     const BLOCK_BYTES: u64 = 4096;
-    let ((mut file, _), bytes) = (open_reserve(path)?, fs::metadata(path)?.len());
-    if file.metadata()?.len() < bytes {
-        file.write_all(&vec![0; bytes.next_multiple_of(BLOCK_BYTES) as usize])?;
+    let ((file, _), bytes) = (open_reserve(path)?, fs::metadata(path)?.len());
+    let reserved = file.metadata()?.len();
+    if reserved < bytes {
+        file.write_all_at(&vec![0; (bytes.next_multiple_of(BLOCK_BYTES) - reserved) as usize], reserved)?;
     }
     Ok(())
 }

@@ -4,11 +4,10 @@
 use super::stored::UserFiles;
 use super::table::Table;
 use arc_swap::ArcSwapOption;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
-use std::{fs, io, thread};
+use std::time::Duration;
+use std::{io, thread};
 
 const WATCH_PERIOD: Duration = Duration::from_millis(200);
 
@@ -19,12 +18,12 @@ pub(crate) type FollowedUsers = Arc<ArcSwapOption<Table>>;
 pub(crate) fn follow(root: &Path) -> io::Result<FollowedUsers> {
     let is_shared = true; // A node's broker has replicas.
     let files = UserFiles::in_store(root, is_shared);
-    let mut seen = stamps(&files);
+    let mut seen = files.stamps();
     let users = Arc::new(ArcSwapOption::from_pointee(files.read_newest()));
     let weak = Arc::downgrade(&users);
     let watch = move || {
         while let Some(users) = weak.upgrade() {
-            let now = stamps(&files);
+            let now = files.stamps();
             // A read that has failed is repeated, because it may have failed for lack of a descriptor.
             if now != seen
                 && let Some(table) = files.read_newest()
@@ -38,13 +37,4 @@ pub(crate) fn follow(root: &Path) -> io::Result<FollowedUsers> {
     };
     thread::Builder::new().name("users".to_owned()).spawn(watch)?;
     Ok(users)
-}
-
-/// Each save replaces a file, so it changes the inode or the time.
-fn stamps(files: &UserFiles) -> Vec<Option<(u64, SystemTime)>> {
-    let stamp = |path| {
-        let metadata = fs::metadata(path).ok()?;
-        Some((metadata.ino(), metadata.modified().ok()?))
-    };
-    files.all().map(stamp).collect()
 }

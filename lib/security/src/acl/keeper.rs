@@ -15,7 +15,7 @@ use super::error::AclError;
 use super::first_user::{self, IfDeleted};
 use super::ineffective;
 use super::plain::{AclPaths, Files, Texts};
-use super::stored::{Loaded, StoredUsers, UserFiles};
+use super::stored::{Loaded, Saved, StoredUsers, UserFiles};
 use super::table::{Table, User};
 use super::wire::UserInfo;
 use crate::config::{AclConfig, SecurityConfig, is_set};
@@ -76,6 +76,8 @@ struct State {
     /// The table's version. It is seeded from the clock, so that versions do not repeat after a restart.
     version: u128,
     revision: u64,
+    /// `None` until a change has rewritten the files, and after a failed save.
+    saved: Option<Saved>,
     seen: LastRead,
 }
 
@@ -111,7 +113,7 @@ impl AclStore {
             if security.authentication { config.white_lists().unwrap_or_default() } else { Default::default() };
         let acl_store = AclStore {
             table: ArcSwap::default(),
-            state: Mutex::new(State { version, revision: 0, seen: LastRead::Texts(Texts::new()) }),
+            state: Mutex::new(State { version, revision: 0, saved: None, seen: LastRead::Texts(Texts::new()) }),
             files,
             found: ArcSwap::from_pointee(StoredUsers::Intact),
             is_blank: AtomicBool::new(false),
@@ -289,11 +291,24 @@ impl AclStore {
             return Ok(());
         }
         state.revision = (state.revision + 1).max(changed_ms);
-        self.files.save(&table, state.revision)?;
+        state.saved = Some(match state.saved.take() {
+            Some(saved) => self.files.save_change(&saved, &self.table(), &table, state.revision)?,
+            None => self.files.save(&table, state.revision)?,
+        });
         self.publish(table);
         state.version += 1;
         if was_lost {
             self.found.store(Arc::new(StoredUsers::Restored));
+        }
+        Ok(())
+    }
+
+    /// Rewrites the files if changes were appended to them. A stop calls this to leave one JSON object, which an operator
+    /// can edit and an earlier release can read.
+    pub fn merge_files(&self) -> Result<(), AclError> {
+        let mut state = self.state();
+        if state.saved.take().is_some_and(|saved| saved.has_appended_parts()) {
+            self.files.save(&self.table(), state.revision)?;
         }
         Ok(())
     }

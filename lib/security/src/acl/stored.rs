@@ -3,16 +3,24 @@
 //!
 //! The *main* copy is in the store's `config` directory, and the *second* in its root. On a broker without replicas, an
 //! operator may edit or replace the main copy. With replicas the table is *shared*, and such a file counts as damaged.
+//!
+//! A file is a sequence of *parts*, each a JSON object with its own checksum. The first is a whole table. A change of a
+//! large table is appended as a further part, on a line of its own, which replaces the users that it names. So one file
+//! always has all users, which a journal beside it could not offer to a backup. A change that would leave an obsolete
+//! password behind rewrites the file.
+//!
+//! The main copy is synced before the second is touched, so a crash tears at most one, which then counts as damaged.
 #![expect(clippy::disallowed_methods, reason = "callers run it outside the shards")]
 use super::error::AclError;
-use super::table::Table;
+use super::table::{Table, User};
 use super::wire::{AclInfo, UserInfo};
-use crate::files::{reserve_for, write_private, write_reserved};
+use crate::files::{Stamp, append, reserve_for, write_private, write_reserved};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 use tracing::warn;
 use uringmq_base::store_reads;
@@ -23,6 +31,8 @@ const FILE_NAME: &str = "accessControl.json";
 const FORMAT: u32 = 1;
 /// Limits the stored table so that the user list and the policy list each fit in one response frame.
 const FILE_BYTES_MAX: usize = 15 << 20;
+/// A table of up to this size is rewritten at each change, because an append writes a whole block too.
+const SMALL_BYTES: usize = 8 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -34,6 +44,21 @@ struct Stored {
     acls: Vec<AclInfo>,
     #[serde(default, rename = "firstUsers", skip_serializing_if = "Vec::is_empty")]
     first_users: Vec<String>,
+}
+
+fn sealed_part(users: &[&User], first_users: &[String], revision: u64) -> Vec<u8> {
+    let acls = users.iter().filter_map(|user| user.acl("")).collect();
+    let users = users.iter().map(|user| user.info(true)).collect();
+    let first_users = first_users.to_vec();
+    let stored = Stored { checksum: None, revision: Some(revision), format: FORMAT, users, acls, first_users };
+    Envelope::FirstField.seal(&stored).expect("texts and lists")
+}
+
+/// The users that are new or changed. `None` if a user or a password is gone, which only a rewrite can erase.
+fn appendable_users<'a>(before: &Table, table: &'a Table) -> Option<Vec<&'a User>> {
+    let stays = |old: &Arc<User>| table.user(old.name()).is_some_and(|new| new.credentials == old.credentials);
+    let changed = table.users.values().filter(|user| before.user(user.name()) != Some(*user));
+    before.users.values().all(stays).then(|| changed.map(|user| &**user).collect())
 }
 
 /// What a start has found in the files of users and policies.
@@ -61,6 +86,7 @@ struct Version {
     table: Table,
     revision: u64,
     checksum: Checksum,
+    has_appended_parts: bool,
     modified: Option<SystemTime>,
 }
 
@@ -71,29 +97,82 @@ fn read(file: &Path) -> Result<Option<Version>, AclError> {
         read => read.map_err(|source| AclError::Read { path: path(), source })?,
     };
     let damaged = |line, column| AclError::Damaged { path: path(), line, column };
-    let stored: Stored = serde_json::from_slice(&bytes).map_err(|error| damaged(error.line(), error.column()))?;
+    let mut parts = serde_json::Deserializer::from_slice(&bytes).into_iter::<Stored>();
+    let mut so_far: Option<Version> = None;
+    let mut start = 0;
+    while let Some(stored) = parts.next() {
+        let stored = stored.map_err(|error| damaged(error.line(), error.column()))?;
+        let part = read_part(file, stored, bytes[start..parts.byte_offset()].trim_ascii_start())?;
+        start = parts.byte_offset();
+        match &mut so_far {
+            Some(version) => version.extend(part),
+            None => so_far = Some(part),
+        }
+    }
+    let version = so_far.ok_or_else(|| damaged(1, 0))?;
+    let revision = if version.checksum == Checksum::Intact { version.revision } else { 0 };
+    let modified = fs::metadata(file).and_then(|meta| meta.modified()).ok();
+    Ok(Some(Version { revision, modified, ..version }))
+}
+
+/// `stored` is the parsed form of `text`.
+fn read_part(file: &Path, stored: Stored, text: &[u8]) -> Result<Version, AclError> {
+    let path = || file.to_owned();
     let checksum = match (stored.checksum, stored.revision) {
         (None, None) => Checksum::Absent,
-        _ if Envelope::FirstField.is_intact(&bytes) => Checksum::Intact,
+        _ if Envelope::FirstField.is_intact(text) => Checksum::Intact,
         _ => Checksum::Broken,
     };
     if stored.format != FORMAT {
-        let unknown = AclError::UnknownFormat { path: path(), found: stored.format, supported: FORMAT };
         // With a wrong checksum, the number itself may be the damage.
-        return Err(if checksum == Checksum::Broken { damaged(1, 1) } else { unknown });
+        return Err(match checksum {
+            Checksum::Broken => AclError::Damaged { path: path(), line: 1, column: 1 },
+            _ => AclError::UnknownFormat { path: path(), found: stored.format, supported: FORMAT },
+        });
     }
     let table = Table::from_infos(&stored.users, &stored.acls);
     let mut table = table.map_err(|source| AclError::InvalidRule { path: path(), source })?;
     table.first_users = stored.first_users;
-    let revision = if checksum == Checksum::Intact { stored.revision.unwrap_or(0) } else { 0 };
-    Ok(Some(Version { table, revision, checksum, modified: fs::metadata(file).and_then(|meta| meta.modified()).ok() }))
+    Ok(Version { table, revision: stored.revision.unwrap_or(0), checksum, has_appended_parts: false, modified: None })
+}
+
+impl Version {
+    fn extend(&mut self, part: Version) {
+        self.table.users.extend(part.table.users);
+        self.table.first_users = part.table.first_users;
+        self.revision = part.revision;
+        self.has_appended_parts = true;
+        if self.checksum != Checksum::Intact || part.checksum != Checksum::Intact {
+            self.checksum = Checksum::Broken;
+        }
+    }
+}
+
+/// Both copies as this process has last written them.
+pub(super) struct Saved {
+    /// The size of the first part, and of all others together.
+    whole_bytes: usize,
+    appended_bytes: usize,
+    stamps: [Option<Stamp>; 2],
+}
+
+impl Saved {
+    pub(super) fn has_appended_parts(&self) -> bool {
+        self.appended_bytes > 0
+    }
+
+    /// A file grows to at most twice its first part. The rewrites then cost about as much as the appends.
+    fn has_room_for(&self, bytes: usize) -> bool {
+        let appended_bytes = self.appended_bytes + bytes;
+        appended_bytes <= self.whole_bytes && self.whole_bytes + appended_bytes <= FILE_BYTES_MAX
+    }
 }
 
 pub(super) struct Loaded {
     pub table: Table,
     pub revision: u64,
     pub found: StoredUsers,
-    /// Whether a copy differs from `table` or lacks its checksum.
+    /// Whether a copy differs from `table`, lacks its checksum, or has appended parts.
     pub needs_save: bool,
 }
 
@@ -114,12 +193,18 @@ impl UserFiles {
         [&self.main, &self.second].into_iter()
     }
 
+    pub(crate) fn stamps(&self) -> [Option<Stamp>; 2] {
+        [&self.main, &self.second].map(|path| Stamp::of(path))
+    }
+
     /// Chooses between the copies. `can_fetch` says whether this broker can ask another for its table.
     pub(crate) fn load(&self, can_fetch: bool) -> Result<Loaded, AclError> {
         let second = read(&self.second).ok().flatten().filter(|it| it.checksum == Checksum::Intact);
         let second_revision = second.as_ref().map(|second| second.revision);
         let using = |version: Version, found| Loaded {
-            needs_save: found != StoredUsers::Intact || second_revision != Some(version.revision),
+            needs_save: found != StoredUsers::Intact
+                || version.has_appended_parts
+                || second_revision != Some(version.revision),
             revision: version.revision.max(second_revision.unwrap_or(0)),
             table: version.table,
             found,
@@ -168,24 +253,51 @@ impl UserFiles {
         }
     }
 
-    pub(crate) fn save(&self, table: &Table, revision: u64) -> Result<(), AclError> {
-        let users = table.sorted();
-        let acls = users.iter().filter_map(|user| user.acl("")).collect();
-        let users = users.iter().map(|user| user.info(true)).collect();
-        let first_users = table.first_users.clone();
-        let stored = Stored { checksum: None, revision: Some(revision), format: FORMAT, users, acls, first_users };
-        let bytes = Envelope::FirstField.seal(&stored).expect("texts and lists");
+    /// Saves `table`, by an append if possible. `saved` describes the files, which hold `before`.
+    pub(super) fn save_change(
+        &self,
+        saved: &Saved,
+        before: &Table,
+        table: &Table,
+        revision: u64,
+    ) -> Result<Saved, AclError> {
+        // A rewrite also repairs a copy that is missing, or that someone else has changed.
+        let are_ours = saved.stamps.iter().all(Option::is_some) && saved.stamps == self.stamps();
+        if are_ours
+            && saved.whole_bytes > SMALL_BYTES
+            && let Some(users) = appendable_users(before, table)
+        {
+            let line = [b"\n", &sealed_part(&users, &table.first_users, revision)[..]].concat();
+            if saved.has_room_for(line.len()) {
+                match self.all().try_for_each(|path| append(path, &line)) {
+                    Ok(()) => {
+                        self.reserve_space();
+                        let appended_bytes = saved.appended_bytes + line.len();
+                        return Ok(Saved { whole_bytes: saved.whole_bytes, appended_bytes, stamps: self.stamps() });
+                    }
+                    Err(error) => warn!(%error, "failed to append to a file of users; rewriting both"),
+                }
+            }
+        }
+        self.save(table, revision)
+    }
+
+    /// Rewrites both copies.
+    pub(super) fn save(&self, table: &Table, revision: u64) -> Result<Saved, AclError> {
+        let bytes = sealed_part(&table.sorted(), &table.first_users, revision);
         if bytes.len() > FILE_BYTES_MAX {
             return Err(AclError::TooLarge { bytes: bytes.len(), limit: FILE_BYTES_MAX });
         }
         write_reserved(&self.main, &bytes).map_err(|source| AclError::Save { path: self.main.clone(), source })?;
-        if let Err(error) = write_reserved(&self.second, &bytes) {
+        let second = write_reserved(&self.second, &bytes);
+        if let Err(error) = &second {
             // An outdated copy could bring a deleted user back.
             let is_removed = fs::remove_file(&self.second).is_ok();
             warn!(%error, is_removed, "failed to save the second copy of the users");
         }
         self.reserve_space();
-        Ok(())
+        let stamps = if second.is_ok() { self.stamps() } else { [None, None] };
+        Ok(Saved { whole_bytes: bytes.len(), appended_bytes: 0, stamps })
     }
 
     pub(crate) fn reserve_space(&self) {
@@ -199,7 +311,6 @@ impl UserFiles {
 mod tests {
     use super::*;
     use crate::acl::AclStore;
-    use crate::acl::table::User;
     use crate::config::{AclConfig, SecurityConfig};
     use crate::signature::Credentials;
 
@@ -239,6 +350,102 @@ mod tests {
             fs::write(&files.main, damaged).unwrap();
             let loaded = files.load(true).unwrap();
             assert!(loaded.table == table && loaded.found == StoredUsers::Restored, "byte {at}");
+        }
+    }
+
+    /// Files with a table that is just large enough for appends.
+    struct Large {
+        files: UserFiles,
+        table: Table,
+        revision: u64,
+        saved: Saved,
+        _dir: tempfile::TempDir,
+    }
+
+    fn user(name: &str, password: &str) -> User {
+        User::new(Credentials::new(name, password), false)
+    }
+
+    impl Large {
+        fn new(is_shared: bool) -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let files = UserFiles::in_store(dir.path(), is_shared);
+            let mut table = Table::default();
+            (0..30).for_each(|n| table.put(user(&format!("u{n}"), &"p".repeat(250))));
+            let saved = files.save(&table, 1).unwrap();
+            Large { files, table, revision: 1, saved, _dir: dir }
+        }
+
+        /// Returns the text of the main copy.
+        fn change(&mut self, edit: impl FnOnce(&mut Table)) -> String {
+            let before = self.table.clone();
+            edit(&mut self.table);
+            self.revision += 1;
+            self.saved = self.files.save_change(&self.saved, &before, &self.table, self.revision).unwrap();
+            let [main, second] = [&self.files.main, &self.files.second].map(|path| fs::read_to_string(path).unwrap());
+            assert_eq!(main, second);
+            let loaded = self.files.load(true).unwrap();
+            assert!(loaded.table == self.table && loaded.found == StoredUsers::Intact);
+            assert_eq!(loaded.revision, self.revision);
+            main
+        }
+    }
+
+    #[test]
+    fn a_change_is_appended_unless_it_would_leave_an_obsolete_password() {
+        let mut large = Large::new(true);
+        assert_eq!(large.change(|table| table.put(user("new", "first"))).lines().count(), 2);
+        let disabled = User { is_enabled: false, ..user("new", "first") };
+        assert_eq!(large.change(|table| table.put(disabled)).lines().count(), 3);
+        assert!(!large.change(|table| table.put(user("new", "second"))).contains("first"));
+        assert!(!large.change(|table| drop(table.users.remove("new"))).contains("second"));
+    }
+
+    #[test]
+    fn appends_do_not_outgrow_the_table() {
+        let mut large = Large::new(true);
+        for n in 0..25 {
+            let toggled = User { is_enabled: n % 2 == 1, ..user("u0", &"p".repeat(250)) };
+            assert!(large.change(|table| table.put(toggled)).len() <= 2 * large.saved.whole_bytes);
+        }
+    }
+
+    #[test]
+    fn a_copy_that_someone_else_has_changed_is_rewritten() {
+        let mut large = Large::new(true);
+        fs::write(&large.files.main, "{}").unwrap();
+        assert_eq!(large.change(|table| table.put(user("a", "p"))).lines().count(), 1);
+        fs::remove_file(&large.files.second).unwrap();
+        assert_eq!(large.change(|table| table.put(user("b", "p"))).lines().count(), 1);
+    }
+
+    #[test]
+    fn a_crash_within_an_append_leaves_the_table_before_or_after_it() {
+        for is_shared in [true, false] {
+            let mut large = Large::new(is_shared);
+            let before = large.table.clone();
+            let text = large.change(|table| table.put(user("new", "p")));
+            let (start, end) = (large.saved.whole_bytes, text.len());
+            for torn in (start..end).step_by(7).chain([start + 1, end - 1]) {
+                for (main_end, second_end, table) in [(torn, start, &before), (end, torn, &large.table)] {
+                    fs::write(&large.files.main, &text[..main_end]).unwrap();
+                    fs::write(&large.files.second, &text[..second_end]).unwrap();
+                    assert!(large.files.load(true).unwrap().table == *table, "{main_end} {second_end}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn no_flipped_bit_in_an_appended_part_changes_the_users_of_a_group() {
+        let mut large = Large::new(true);
+        let text = large.change(|table| table.put(user("new", "p"))).into_bytes();
+        for at in large.saved.whole_bytes..text.len() {
+            let mut damaged = text.clone();
+            damaged[at] ^= 1;
+            fs::write(&large.files.main, damaged).unwrap();
+            let loaded = large.files.load(true).unwrap();
+            assert!(loaded.table == large.table && loaded.found == StoredUsers::Restored, "byte {at}");
         }
     }
 }

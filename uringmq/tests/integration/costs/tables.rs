@@ -2,3 +2,4 @@
 mod deletions;
 mod limits;
 mod members;
+mod users;

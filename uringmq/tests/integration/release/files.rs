@@ -92,8 +92,13 @@ fn seal_again(root: &Path) -> Vec<Format> {
     for file in sealed_files() {
         for text in file.copies(root).iter().filter_map(|path| fs::read_to_string(path).ok()) {
             if text.ends_with('\n') || text.contains(r#""crc":"#) || text.contains(r#""checksum":"#) {
-                let value: Value = file.decode(text.as_bytes()).expect(&text);
-                assert_eq!(String::from_utf8(file.encode(&value).unwrap()).unwrap(), text);
+                // Each line of the users' file has its own envelope.
+                let is_users = file.name() == store_files::USERS.name();
+                let parts = if is_users { text.split('\n').collect() } else { vec![text.as_str()] };
+                for part in parts {
+                    let value: Value = file.decode(part.as_bytes()).expect(part);
+                    assert_eq!(String::from_utf8(file.encode(&value).unwrap()).unwrap(), part);
+                }
                 formats.push(file.format);
             }
         }

@@ -22,6 +22,7 @@ mod replicated;
 mod stepped;
 mod store;
 mod tiered;
+mod users;
 
 use crate::common::files::{read_json, tar};
 use crate::common::tool::Run;

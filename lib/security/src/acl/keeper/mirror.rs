@@ -90,7 +90,7 @@ impl AclStore {
     pub fn mirror(first: Snapshot) -> Self {
         let mirror = AclStore {
             table: ArcSwap::default(),
-            state: Mutex::new(State { version: 0, revision: 0, seen: LastRead::Texts(Texts::new()) }),
+            state: Mutex::new(State { version: 0, revision: 0, saved: None, seen: LastRead::Texts(Texts::new()) }),
             files: UserFiles::in_store(Path::new("/dev/null"), false),
             found: ArcSwap::from_pointee(StoredUsers::Intact),
             is_blank: AtomicBool::new(false),
