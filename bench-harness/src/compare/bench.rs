@@ -8,7 +8,7 @@ use super::{CompareArgs, verify};
 use crate::load::Pace;
 use crate::runner::calm::{self, WriteRateLimiter};
 use crate::runner::job::{Conditions, Generator, Job, Target};
-use crate::runner::load::{Backlog, Load, Servers};
+use crate::runner::load::{Backlog, Load};
 use crate::runner::measure::{generate, measure, prepare, queue_ends};
 use crate::runner::metric::Metric;
 use crate::runner::rounds::Noise;
@@ -107,7 +107,7 @@ impl<'a, 't> Bench<'a, 't> {
 
     pub(super) fn job(&self, load: Load) -> Job {
         let stays_up = self.args.loads.schedule != Schedule::OneSideAtATime;
-        let warmup_secs = if stays_up || load.servers == Servers::WithBacklogs { SHORT_LEAD_SECS } else { LEAD_SECS };
+        let warmup_secs = if stays_up || load.servers.have_backlogs() { SHORT_LEAD_SECS } else { LEAD_SECS };
         // The null server can be drained without a backlog.
         let backlog = match load.backlog {
             Some(Backlog { share, .. }) if self.side.fills() => messages_in(self.args.backlog_gb * share),
@@ -154,7 +154,7 @@ impl<'a, 't> Bench<'a, 't> {
         if job.backlog > 0 {
             self.await_idle();
         }
-        let needs_rehearsals = self.side.is_jvm() && self.args.warm_up > 0 && job.load.servers == Servers::WithBacklogs;
+        let needs_rehearsals = self.side.is_jvm() && self.args.warm_up > 0 && job.load.servers.have_backlogs();
         if needs_rehearsals {
             return (0..JVM_REHEARSALS).try_for_each(|_| run(target, job).map(drop));
         }

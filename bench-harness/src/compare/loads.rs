@@ -47,7 +47,7 @@ pub(super) fn chosen(text: &str) -> Result<Chosen, String> {
     let is_in_all = |load: &Load| load.protocol == Protocol::Remoting && !DUPLICATES.contains(&load.name);
     let names = match text {
         "short" => SHORT.to_vec(),
-        "manual" => [MANUAL, &names_of(|load| load.servers == Servers::WithBacklogs)].concat(),
+        "manual" => [MANUAL, &names_of(|load| load.servers.have_backlogs())].concat(),
         "protocols" => {
             let mut names = PROTOCOLS.map(|load| load.name).to_vec();
             names.dedup();

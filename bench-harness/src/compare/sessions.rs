@@ -25,8 +25,14 @@ use std::time::Duration;
 /// Duration of the `first` load, which runs right after startup without a warm-up.
 const FIRST_LENGTH: Duration = Duration::from_secs(8);
 const IDLE_CONNECTIONS: usize = 5000;
-const KINDS: [Servers; 5] =
-    [Servers::Plain, Servers::Syncing, Servers::Spinning, Servers::WithManyTopics, Servers::WithBacklogs];
+const KINDS: [Servers; 6] = [
+    Servers::Plain,
+    Servers::Syncing,
+    Servers::Spinning,
+    Servers::WithManyTopics,
+    Servers::WithColdBacklogs,
+    Servers::WithBacklogs,
+];
 
 struct Session {
     servers: Servers,

@@ -120,7 +120,8 @@ impl Side {
     pub(super) fn can_run(&self, load: &Load) -> bool {
         let needs_full_broker = load.protocol == Protocol::Grpc
             || load.kind == MessageKind::Transactional
-            || matches!(load.servers, Servers::WithManyTopics | Servers::WithBacklogs);
+            || load.servers == Servers::WithManyTopics
+            || load.servers.have_backlogs();
         if needs_full_broker && !self.fills() {
             return false;
         }

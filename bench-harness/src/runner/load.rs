@@ -88,6 +88,8 @@ pub(crate) enum Servers {
     Spinning,
     WithManyTopics,
     WithBacklogs,
+    /// Like `WithBacklogs`, but UringMQ keeps none of them in memory, from where they could not be evicted.
+    WithColdBacklogs,
 }
 
 impl Servers {
@@ -96,8 +98,13 @@ impl Servers {
         match self {
             Servers::Syncing => Some("flushDiskType=SYNC_FLUSH"),
             Servers::Spinning => Some("spinBeforeParkUs=100"),
+            Servers::WithColdBacklogs => Some("memoryLimitBytes=1073741824"),
             Servers::Plain | Servers::WithManyTopics | Servers::WithBacklogs => None,
         }
+    }
+
+    pub(crate) fn have_backlogs(self) -> bool {
+        matches!(self, Servers::WithBacklogs | Servers::WithColdBacklogs)
     }
 }
 

@@ -20,7 +20,8 @@ pub(super) fn can_run(load: &Load) -> bool {
     load.protocol == Protocol::Remoting
         && matches!(load.action, Action::Send | Action::Pull)
         && matches!(load.kind, Kind::Plain | Kind::Delayed(_))
-        && !matches!(load.servers, Servers::WithManyTopics | Servers::WithBacklogs)
+        && load.servers != Servers::WithManyTopics
+        && !load.servers.have_backlogs()
 }
 
 pub(super) fn run(binary: &Path, broker: SocketAddr, job: &Job) -> Result<Sample, BenchError> {

@@ -35,6 +35,7 @@ const TOPICS: Load = Load { queues: 4, servers: Servers::WithManyTopics, ..SEND 
 const TOPICS_OPEN: Load = Load { pace: Open(10_000.0), warmup_secs_min: 20.0, ..TOPICS };
 const LAGGING: Load = Load { action: Action::Pull, backlog: Some(INTERLEAVED), servers: Servers::WithBacklogs, ..SEND };
 const LONE: Load = Load { conns: 1, queues: 1, ..LAGGING };
+const EVICTED: Load = Load { cache: Cache::Evicted, servers: Servers::WithColdBacklogs, ..LAGGING };
 
 pub(crate) const BATCHES: Backlog =
     Backlog { topic: "backlog", topics: 1, queues: QUEUES, batch: 32, inflight: 4, share: 1.0 };
@@ -93,19 +94,19 @@ pub(crate) const LOADS: &[Load] = &[
     Load { name: "topics-5000-closed", title: "5,000 topics of 4 queues, closed loop 8 x 32", topics: 5000,
         goals: &[(MsgPerS, Own(0.7, ONE_TOPIC_CLOSED, ">= 70 % of one topic's"))], ..TOPICS },
 
-    Load { name: "drain-evicted", title: "drain, evicted", backlog: Some(BATCHES), cache: Cache::Evicted,
-        goals: &[(MsgPerS, Nothing), (BytesRead, AtMost(1.2))], ..LAGGING },
+    Load { name: "drain-evicted", title: "drain, evicted", backlog: Some(BATCHES),
+        goals: &[(MsgPerS, Nothing), (BytesRead, AtMost(1.2))], ..EVICTED },
     Load { name: "lone", title: "1 queue of 64, cached", cache: Cache::Filled,
         goals: &[(MsgPerS, Times(1.2))], ..LONE },
     Load { name: "sparse", title: "8 queues of 64, cached", cache: Cache::Filled,
         goals: &[(MsgPerS, Times(2.0))], ..LAGGING },
-    Load { name: "lone-evicted", title: "1 queue of 64, evicted", cache: Cache::Evicted,
-        goals: &[(MsgPerS, Nothing), (BytesRead, AtMost(8.0))], ..LONE },
-    Load { name: "sparse-evicted", title: "8 queues of 64, evicted", cache: Cache::Evicted,
-        goals: &[(MsgPerS, Nothing), (BytesRead, AtMost(3.0))], ..LAGGING },
+    Load { name: "lone-evicted", title: "1 queue of 64, evicted", conns: 1, queues: 1,
+        goals: &[(MsgPerS, Nothing), (BytesRead, AtMost(8.0))], ..EVICTED },
+    Load { name: "sparse-evicted", title: "8 queues of 64, evicted",
+        goals: &[(MsgPerS, Nothing), (BytesRead, AtMost(3.0))], ..EVICTED },
     Load { name: "beside-lag", title: "10 k msg/s beside 8 lagging queues", action: Action::SendBesideLag,
-        pace: Open(10_000.0), cache: Cache::Evicted,
-        goals: &[(P50, Nothing), (P99, Own(2.0, OPEN_10K, "<= 2x alone"))], ..LAGGING },
+        pace: Open(10_000.0),
+        goals: &[(P50, Nothing), (P99, Own(2.0, OPEN_10K, "<= 2x alone"))], ..EVICTED },
     Load { name: "fanout", title: "2 k msg/s to 10 groups, end to end", action: Action::Receipt { groups: 10 },
         pace: Open(2000.0), servers: Servers::WithBacklogs, ..RECEIPT },
     Load { name: "mixed", title: "mixed, end to end", action: Action::Mixed, pace: Open(5000.0), conns: 4,

@@ -32,6 +32,7 @@ pub mod records;
 pub mod rosters;
 pub mod sharded;
 pub mod slow;
+pub mod spare_memory;
 pub mod sparse_reads;
 pub mod stages;
 pub mod tables;

@@ -9,6 +9,7 @@ use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use uringmq_base::memory::{Account, Charge, Pool};
 use uringmq_broker_rules::config::memory::MemoryPlan;
@@ -37,13 +38,14 @@ pub struct Pools {
     pub work: Arc<Pool>,
     pub held: Arc<Pool>,
     subscriptions: Arc<Pool>,
+    spare: Arc<AtomicUsize>,
 }
 
 impl Pools {
     pub fn new(plan: MemoryPlan) -> Self {
         let [requests, responses, sends, work, held, subscriptions] =
             [plan.requests, plan.responses, plan.sends, plan.work, plan.held, plan.subscriptions].map(Pool::new);
-        Pools { plan, requests, responses, sends, work, held, subscriptions }
+        Pools { plan, requests, responses, sends, work, held, subscriptions, spare: Arc::default() }
     }
 
     pub fn conns(&self) -> Conns {
@@ -52,7 +54,8 @@ impl Pools {
 }
 
 pub struct Memory {
-    pub limit_bytes: usize,
+    pub plan: MemoryPlan,
+    pub(super) spare: Arc<AtomicUsize>,
     pub work: Account,
     pub held: Account,
     pub subscriptions: Account,
@@ -72,7 +75,8 @@ pub fn busy(what: &str, account: &Account) -> BrokerError {
 impl Memory {
     pub fn new(pools: &Pools) -> Self {
         Memory {
-            limit_bytes: pools.plan.limit,
+            plan: pools.plan,
+            spare: pools.spare.clone(),
             work: Account::new(pools.work.clone()),
             held: Account::new(pools.held.clone()),
             subscriptions: Account::new(pools.subscriptions.clone()),
@@ -80,6 +84,11 @@ impl Memory {
             unflushed: Unflushed::new(pools.sends.clone()),
             cold_reads: Semaphore::new(COLD_READS_MAX as u64),
         }
+    }
+
+    /// What the tail cache may borrow from the host now, of `plan.backlog`.
+    pub(super) fn spare_bytes(&self) -> usize {
+        self.spare.load(Ordering::Relaxed)
     }
 
     /// Charges the memory pool for a request's task, which retains `bytes` of the request.

@@ -15,7 +15,6 @@ use crate::queues::Queue;
 use crate::records::Records;
 use crate::traffic::{Count, ReadFrom};
 use futures_lite::future::poll_once;
-use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::time::Instant;
@@ -451,20 +450,10 @@ impl Shard {
     }
 
     fn read_found(self: &Rc<Self>, found: PullFound, reserved: Reserved) {
-        let tail = self.tail.borrow();
-        let mut chunks: SmallVec<&[u8], 32> = SmallVec::new();
-        for (phy, bytes, _) in &found.positions {
-            match tail.get(*phy, *bytes) {
-                Some(chunk) => chunks.push(chunk),
-                None => break,
-            }
-        }
-        if chunks.len() == found.positions.len() {
+        if let Some(chunks) = self.tail.borrow().get_all(&found.positions) {
             self.count_read(ReadFrom::TailCache);
             return self.write_found(&found, &chunks);
         }
-        drop(chunks);
-        drop(tail);
         let mut records = Records::default();
         let cached = self.gather_cached(&found.positions, &mut records);
         if cached == found.positions.len() {

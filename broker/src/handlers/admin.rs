@@ -162,7 +162,8 @@ fn add_process(table: &mut Table, services: &Services) {
 
 /// Adds the memory limit and the usage of each memory pool other than the caches.
 fn add_memory(table: &mut Table, shard: &Shard) {
-    put(table, "memory.limitBytes", shard.memory.limit_bytes);
+    put(table, "memory.limitBytes", shard.memory.plan.limit);
+    put(table, "memory.backlogLimitBytes", shard.memory.plan.backlog);
     shard.memory_used().into_iter().for_each(|(pool, bytes)| put(table, &format!("memory.{pool}Bytes"), bytes));
 }
 

@@ -1,9 +1,11 @@
-//! Tests disk reads for lagging consumers: read amplification and damaged records.
+//! Tests reads for lagging consumers: a backlog in memory, read amplification and damaged records.
 use crate::common::Server;
 use crate::common::files::open;
+use crate::common::http::Http;
 use crate::common::tool::run;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::os::unix::fs::FileExt;
+use uringmq_broker_shard::base::machine::available_memory_bytes;
 use uringmq_kit::{Lack, Pop, Pull, skip};
 
 const SETTINGS: &str = "tailCacheBytes=1048576\nmessageIndexEnable=false\nenablePropertyFilter=true";
@@ -36,6 +38,24 @@ fn assert_reads_at_most(server: &Server, what: &str, limit: f64, consume: impl F
         skip(Lack::Machine, "the kernel counts no reads from this filesystem");
     }
     assert!(ratio <= limit, "{what}: {ratio}");
+}
+
+#[test]
+fn a_recent_backlog_comes_from_memory_unless_a_ceiling_is_set() {
+    let memory = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let kib = |name| memory.split_once(name).unwrap().1.split_whitespace().next().unwrap().parse::<u64>().unwrap();
+    if available_memory_bytes() < 4 << 30 || kib("MemAvailable:") < kib("MemTotal:") / 2 {
+        return skip(Lack::Machine, "the machine has no memory to spare");
+    }
+    for (settings, is_cached) in [("shards=2", true), ("shards=2\nmemoryLimitBytes=1073741824", false)] {
+        let server = Server::start(&format!("lagging-memory-{is_cached}"), settings);
+        assert_eq!(bench(&server, "send --size 65536 --count 1600").0, 1600);
+        assert_eq!(bench(&server, "pull --conns 8").0, 1600);
+        let metric = |name, labels| Http::of(&server).metric(name, labels).unwrap();
+        let reads = "uringmq_pull_reads_total";
+        assert_eq!(metric(reads, &[("source", "tail_cache")]) == metric(reads, &[]), is_cached, "{settings}");
+        assert_eq!(metric("uringmq_tail_cache_bytes", &[]) > f64::from(64 << 20), is_cached, "{settings}");
+    }
 }
 
 #[test]

@@ -5,6 +5,8 @@ use uringmq_config::settings::listed::Fault;
 pub(super) const CACHE_BYTES_DEFAULT: usize = 64 << 20;
 const LIMIT_BYTES_MIN: usize = 32 << 20;
 const LIMIT_BYTES_DEFAULT: usize = 1 << 30;
+/// A larger cache would make the first seconds of a heavy load slower for longer, since new memory costs page faults.
+const BACKLOG_BYTES_MAX: usize = 2 << 30;
 /// The target minimum for each shard's read cache. Sequential reads need a few cached blocks, however many shards
 /// divide the cache.
 const READ_SHARE_BYTES_MIN: usize = 4 << 20;
@@ -20,6 +22,8 @@ const LIMIT_BYTES_PER_SHARD: usize = 32 << 20;
 pub struct MemoryPlan {
     pub limit: usize,
     pub tail_cache: usize,
+    /// What the tail cache may take for a recent backlog while the host has it to spare. It comes on top of `limit`.
+    pub backlog: usize,
     pub shard_read_cache: usize,
     /// The budget for partly received request frames.
     pub requests: usize,
@@ -45,6 +49,17 @@ impl BrokerConfig {
             0 => half.clamp(LIMIT_BYTES_MIN, LIMIT_BYTES_DEFAULT).max(self.large_cache_bytes().saturating_mul(2)),
             given => given,
         }
+    }
+
+    /// An eighth of `available_bytes`, as long as the whole stays within half of them. An operator who has chosen the
+    /// ceiling or the size of the tail cache gets exactly that.
+    fn backlog_bytes(&self, available_bytes: u64) -> usize {
+        if self.memory_limit_bytes != 0 || self.tail_cache_bytes != CACHE_BYTES_DEFAULT {
+            return 0;
+        }
+        let available = usize::try_from(available_bytes).unwrap_or(usize::MAX);
+        let room = (available / 2).saturating_sub(self.memory_limit(available_bytes));
+        (available / 8).min(room).min(BACKLOG_BYTES_MAX)
     }
 
     /// Like [`BrokerConfig::shard_count`], but a number that the operator did not choose also fits the memory ceiling.
@@ -74,6 +89,7 @@ impl BrokerConfig {
         MemoryPlan {
             limit,
             tail_cache,
+            backlog: self.backlog_bytes(available_bytes),
             shard_read_cache,
             requests: 2 * twelfth,
             responses: 3 * twelfth,
@@ -131,6 +147,13 @@ mod tests {
     fn the_default_is_half_of_a_small_machine_and_grows_with_large_caches() {
         let limit = |tail, machine: u64| config(0, tail).memory_plan(machine << 20, 1).limit / MIB;
         assert_eq!([limit(64, 24_000), limit(64, 512), limit(64, 16), limit(4096, 24_000)], [1024, 256, 32, 8192]);
+    }
+
+    #[test]
+    fn only_the_defaults_on_a_large_machine_add_memory_for_a_backlog() {
+        let backlog = |limit, tail, machine: u64| config(limit, tail).memory_plan(machine << 20, 1).backlog / MIB;
+        assert_eq!([512, 2048, 2304, 8192, 64_000].map(|machine| backlog(0, 64, machine)), [0, 0, 128, 1024, 2048]);
+        assert_eq!([backlog(1024, 64, 64_000), backlog(0, 1, 64_000), backlog(0, 128, 64_000)], [0; 3]);
     }
 
     #[test]

@@ -80,7 +80,7 @@ pub(crate) async fn load(pop: &Pop) -> Result<(), StoreError> {
     let now_ms = shard.steady_ms().max(shard.steady_of(last_store_ms, last_phy));
     let complete_after_ms = if is_complete { stored.complete_after_ms } else { now_ms };
     let start = move |pop: &'static Pop| async move {
-        let limit = pop.shard.memory.limit_bytes / MEMORY_PARTS / LEASE_BYTES / usize::from(pop.shard.shards);
+        let limit = pop.shard.memory.plan.limit / MEMORY_PARTS / LEASE_BYTES / usize::from(pop.shard.shards);
         pop.leases.start(limit, complete_after_ms, now_ms);
     };
     pop.shards.run_on_all(start).await;

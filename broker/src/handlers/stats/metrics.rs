@@ -103,7 +103,8 @@ async fn add_broker_metrics(services: &Services, out: &mut Metrics) {
                 .map_or(0, |first_ms| (shard.steady_ms() - shard.steady_of(first_ms, marks.min())).max(0) as u64),
         ),
         (m::DISK_FULL, marks.disk_full.load(Ordering::Relaxed)),
-        (m::MEMORY_LIMIT, shard.memory.limit_bytes as u64),
+        (m::MEMORY_LIMIT, shard.memory.plan.limit as u64),
+        (m::TAIL_CACHE, shard.tail.borrow().bytes() as u64),
         (m::BUFFERED_WRITES, (!shard.config.borrow().io.buffered.is_empty()).into()),
     ] {
         out.set(metric, value as f64);

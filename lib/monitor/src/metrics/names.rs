@@ -90,6 +90,7 @@ metrics! {
     READS = Counter "uringmq_pull_reads_total" [source] "Pulls served from the tail cache, the block cache, the page cache or the disk";
     MEMORY = Gauge "uringmq_memory_used_bytes" [pool] "Memory that counts against uringmq_memory_limit_bytes, not including the caches";
     MEMORY_LIMIT = Gauge "uringmq_memory_limit_bytes" [] "The limit on uringmq_memory_used_bytes";
+    TAIL_CACHE = Gauge "uringmq_tail_cache_bytes" [] "Memory of the newest records, including a recent backlog";
     TABLE_ROWS = Gauge "uringmq_table_rows" [table] "Rows of the tables in memory: topics, series, consumer_offsets, offset_groups or next_offsets";
     MASTER = Gauge "uringmq_replication_master" [] "1 on a master, 0 on a slave";
     FOLLOWING = Gauge "uringmq_replication_following" [] "On a slave, 1 while its master feeds it";
