@@ -48,7 +48,7 @@ fn the_periodic_tasks_of_a_controller_share_their_wake_ups() {
         let Some(count) = sleeps().checked_sub(before) else { return false };
         let each_second = count as f64 / begun.elapsed().as_secs_f64();
         println!("{each_second:.0} wake-ups a second in three controllers");
-        each_second < 200.0
+        each_second < 150.0
     });
 }
 
