@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use uringmq_kit::{Clock, now_ms};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
-const NEWEST_FORMAT: u32 = 12;
+const NEWEST_FORMAT: u32 = 13;
 /// The fixture's file of client-side state: the time of writing, and the handles of open transactions and pops.
 const NOTES: &str = "notes.json";
 
