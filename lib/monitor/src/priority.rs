@@ -1,5 +1,5 @@
-//! Lowers the scheduling priority of the threads that build and send reports and metrics, because they share cores with
-//! the shards.
+//! Lowers the scheduling priority of background threads, such as those that build and send reports and metrics, because
+//! they share cores with the shards.
 
 /// This nice value gives about 1.5 % of a saturated core. `SCHED_IDLE` would give a fifth of that, so a busy broker's
 /// scrapes would time out.
@@ -11,11 +11,16 @@ const SLICE_NS: u64 = 100_000_000;
 /// Lowers the calling thread's priority below that of the shards. If a sandbox denies the system call, the priority
 /// stays unchanged.
 pub fn lower_thread_priority() {
+    lower_thread_priority_to(NICE);
+}
+
+/// The same with another nice value. A waking shard still preempts the thread.
+pub fn lower_thread_priority_to(nice: i32) {
     let attributes = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,
         sched_policy: libc::SCHED_BATCH as u32,
         sched_flags: 0,
-        sched_nice: NICE,
+        sched_nice: nice,
         sched_priority: 0,
         sched_runtime: SLICE_NS,
         sched_deadline: 0,

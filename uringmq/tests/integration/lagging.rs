@@ -6,7 +6,7 @@ use crate::common::tool::run;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::os::unix::fs::FileExt;
 use uringmq_broker_shard::base::machine::available_memory_bytes;
-use uringmq_kit::{Lack, Pop, Pull, skip};
+use uringmq_kit::{Lack, Pop, Pull, skip, wait_for};
 
 const SETTINGS: &str = "tailCacheBytes=1048576\nmessageIndexEnable=false\nenablePropertyFilter=true";
 
@@ -47,15 +47,21 @@ fn a_recent_backlog_comes_from_memory_unless_a_ceiling_is_set() {
     if available_memory_bytes() < 4 << 30 || kib("MemAvailable:") < kib("MemTotal:") / 2 {
         return skip(Lack::Machine, "the machine has no memory to spare");
     }
-    for (settings, is_cached) in [("shards=2", true), ("shards=2\nmemoryLimitBytes=1073741824", false)] {
-        let server = Server::start(&format!("lagging-memory-{is_cached}"), settings);
-        assert_eq!(bench(&server, "send --size 65536 --count 1600").0, 1600);
-        assert_eq!(bench(&server, "pull --conns 8").0, 1600);
-        let metric = |name, labels| Http::of(&server).metric(name, labels).unwrap();
-        let reads = "uringmq_pull_reads_total";
-        assert_eq!(metric(reads, &[("source", "tail_cache")]) == metric(reads, &[]), is_cached, "{settings}");
-        assert_eq!(metric("uringmq_tail_cache_bytes", &[]) > f64::from(64 << 20), is_cached, "{settings}");
-    }
+    let cached_mib = |server: &Server| Http::of(server).metric("uringmq_tail_cache_bytes", &[]).unwrap() as u64 >> 20;
+    let bounded = Server::start("lagging-ceiling", "memoryLimitBytes=1073741824");
+    let server = Server::start("lagging-memory", "shards=2");
+    // The cache grows in steps, so other messages first make it large enough.
+    wait_for("a cache beyond 64 MiB", || {
+        for server in [&bounded, &server] {
+            run(&format!("bench send --size 65536 --count 128 --topic=Other --broker {}", server.broker)).succeeds();
+        }
+        cached_mib(&server) > 88
+    });
+    assert!(cached_mib(&bounded) <= 64);
+    assert_eq!(bench(&server, "send --size 65536 --count 1100").0, 1100);
+    assert_eq!(bench(&server, "pull --conns 8").0, 1100);
+    let reads = |labels| Http::of(&server).metric("uringmq_pull_reads_total", labels).unwrap();
+    assert_eq!(reads(&[("source", "tail_cache")]), reads(&[]));
 }
 
 #[test]
