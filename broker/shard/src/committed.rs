@@ -14,6 +14,16 @@ pub struct Span {
     pub buffer: Arc<Vec<u8>>,
 }
 
+impl Span {
+    pub(crate) fn end(&self) -> PhyOffset {
+        self.phy + u64::from(self.bytes)
+    }
+
+    pub(crate) fn as_slice(&self) -> &[u8] {
+        &self.buffer[self.at as usize..][..self.bytes as usize]
+    }
+}
+
 /// One record of the batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {

@@ -179,9 +179,11 @@ impl Shard {
 
     fn cache(&self, spans: &[Span]) {
         let mut tail = self.tail.borrow_mut();
-        tail.set_spare(self.memory.spare_bytes());
         for span in spans {
             tail.push(span.clone(), |buffer| self.appends.recycle(buffer));
+            if crate::backlog::completes_block(span) {
+                self.memory.block_filled.set();
+            }
         }
     }
 

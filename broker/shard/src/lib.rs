@@ -4,6 +4,7 @@
 pub mod addresses;
 mod append_messages;
 pub mod appends;
+pub mod backlog;
 pub mod base;
 pub mod clients;
 pub mod clock_file;
@@ -32,7 +33,6 @@ pub mod records;
 pub mod rosters;
 pub mod sharded;
 pub mod slow;
-pub mod spare_memory;
 pub mod sparse_reads;
 pub mod stages;
 pub mod tables;

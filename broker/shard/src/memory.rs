@@ -9,9 +9,9 @@ use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use uringmq_base::memory::{Account, Charge, Pool};
+use uringmq_base::wake::Event;
 use uringmq_broker_rules::config::memory::MemoryPlan;
 use uringmq_proto::types::ConnId;
 use uringmq_remoting::connection::{Conns, Reserved};
@@ -38,14 +38,13 @@ pub struct Pools {
     pub work: Arc<Pool>,
     pub held: Arc<Pool>,
     subscriptions: Arc<Pool>,
-    spare: Arc<AtomicUsize>,
 }
 
 impl Pools {
     pub fn new(plan: MemoryPlan) -> Self {
         let [requests, responses, sends, work, held, subscriptions] =
             [plan.requests, plan.responses, plan.sends, plan.work, plan.held, plan.subscriptions].map(Pool::new);
-        Pools { plan, requests, responses, sends, work, held, subscriptions, spare: Arc::default() }
+        Pools { plan, requests, responses, sends, work, held, subscriptions }
     }
 
     pub fn conns(&self) -> Conns {
@@ -55,7 +54,8 @@ impl Pools {
 
 pub struct Memory {
     pub plan: MemoryPlan,
-    pub(super) spare: Arc<AtomicUsize>,
+    /// Wakes the task that keeps a recent backlog.
+    pub(super) block_filled: Event,
     pub work: Account,
     pub held: Account,
     pub subscriptions: Account,
@@ -76,7 +76,7 @@ impl Memory {
     pub fn new(pools: &Pools) -> Self {
         Memory {
             plan: pools.plan,
-            spare: pools.spare.clone(),
+            block_filled: Event::default(),
             work: Account::new(pools.work.clone()),
             held: Account::new(pools.held.clone()),
             subscriptions: Account::new(pools.subscriptions.clone()),
@@ -84,11 +84,6 @@ impl Memory {
             unflushed: Unflushed::new(pools.sends.clone()),
             cold_reads: Semaphore::new(COLD_READS_MAX as u64),
         }
-    }
-
-    /// What the tail cache may borrow from the host now, of `plan.backlog`.
-    pub(super) fn spare_bytes(&self) -> usize {
-        self.spare.load(Ordering::Relaxed)
     }
 
     /// Charges the memory pool for a request's task, which retains `bytes` of the request.

@@ -213,12 +213,13 @@ impl Shard {
         limit: PhyOffset,
     ) -> Result<Vec<u8>, StoreError> {
         let copy = |tail: &TailCache| {
+            let first_bytes = record::stated_bytes(tail.rest(at)?).unwrap_or(0);
+            let wanted = bytes.max(first_bytes).min(limit.0.saturating_sub(at.0) as usize);
             let mut cached = Vec::new();
-            while cached.len() < bytes
-                && at + (cached.len() as u64) < limit
+            while cached.len() < wanted
                 && let Some(span) = tail.rest(at + cached.len() as u64)
             {
-                cached.extend_from_slice(span);
+                cached.extend_from_slice(&span[..span.len().min(wanted - cached.len())]);
             }
             (!cached.is_empty()).then_some(cached)
         };

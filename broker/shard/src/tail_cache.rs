@@ -1,35 +1,21 @@
 //! Keeps the newest part of the commit log in memory. All shards share the writer's own buffers, so the memory budget
 //! is spent once per process.
 //!
-//! The cache has a budget of its own, for consumers that keep up. Beyond that it keeps *recent* records, for consumers
-//! that fall behind, in the memory that the host has to spare (`spare_memory.rs`).
+//! Behind its own spans, the cache has the *older* ones of a recent backlog (`backlog.rs`). The two lists may overlap.
 //!
-//! Invariant: the spans ascend by log offset and never overlap, which the binary search in `rest` relies on. They may
+//! Invariant: the spans of each list ascend by log offset and never overlap, which the binary searches rely on. They may
 //! have gaps, for example after a missed batch, so an offset above `first` is not always cached.
 use crate::committed::Span;
 use smallvec::SmallVec;
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use uringmq_proto::types::PhyOffset;
-
-/// How long a record counts as recent. That covers a consumer's restart, and keeps a lightly loaded broker small.
-const RECENT_MS: i64 = 10 * 60_000;
-/// Spare memory holds no further spans once there are this many, because every shard has its own list of them.
-const SPANS_MAX: usize = 1 << 18;
-/// The memory of a shard's list of that many spans.
-pub(crate) const LIST_BYTES_MAX: usize = 2 * SPANS_MAX * size_of::<Span>();
 
 pub struct TailCache {
     spans: VecDeque<Span>,
     bytes: usize,
     bytes_max: usize,
-    spare_bytes: usize,
-    /// Where the cache ended at each call of `age` within [`RECENT_MS`], with the time of that call.
-    ends: VecDeque<(i64, PhyOffset)>,
-    recent_from: PhyOffset,
-    /// The index of the span that was found last. A pull's next record is often in it too.
-    last_found: Cell<usize>,
+    older: Arc<[Span]>,
 }
 
 /// Returns the span's part of its buffer's allocation, including unused capacity.
@@ -39,66 +25,29 @@ fn allocated_bytes(span: &Span) -> usize {
 
 impl TailCache {
     pub fn new(bytes_max: usize) -> Self {
-        TailCache {
-            spans: VecDeque::new(),
-            bytes: 0,
-            bytes_max,
-            spare_bytes: 0,
-            ends: VecDeque::new(),
-            recent_from: PhyOffset(0),
-            last_found: Cell::new(0),
-        }
+        TailCache { spans: VecDeque::new(), bytes: 0, bytes_max, older: Arc::default() }
     }
 
     /// The memory of the cached records.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.older.iter().map(allocated_bytes).sum::<usize>()
     }
 
-    /// Sets how much memory recent records may take beyond the cache's own budget.
-    pub(crate) fn set_spare(&mut self, bytes: usize) {
-        self.spare_bytes = bytes;
+    pub(crate) fn set_older(&mut self, older: Arc<[Span]>) {
+        self.older = older;
     }
 
-    /// Call this every few seconds, so that records stop being recent.
-    pub(crate) fn age(&mut self, now_ms: i64) {
-        self.ends.push_back((now_ms, self.end()));
-        while let Some((_, end)) = self.ends.pop_front_if(|(then_ms, _)| now_ms - *then_ms >= RECENT_MS) {
-            self.recent_from = end;
-        }
-    }
-
-    fn end(&self) -> PhyOffset {
-        self.spans.back().map_or(PhyOffset(0), |last| last.phy + u64::from(last.bytes))
-    }
-
-    /// Appends a span, and makes room for it with `evict`. Ignores a span that begins before the end of the newest one,
-    /// because the replication shard can get a batch twice: when it is written, and when it is readable.
-    pub fn push(&mut self, span: Span, freed: impl FnMut(Vec<u8>)) {
+    /// Appends a span, and evicts the oldest spans while over budget. Passes each evicted buffer with no other
+    /// reference to `freed`. Ignores a span that begins before the end of the newest one, because the replication
+    /// shard can get a batch twice: when it is written, and when it is readable.
+    pub fn push(&mut self, span: Span, mut freed: impl FnMut(Vec<u8>)) {
         if span.phy < self.end() {
             return;
         }
-        let bytes = allocated_bytes(&span);
-        self.bytes += bytes;
+        self.bytes += allocated_bytes(&span);
         self.spans.push_back(span);
-        self.evict(bytes, freed);
-    }
-
-    /// Whether the oldest span has to go. The newest one always stays.
-    pub(crate) fn has_excess(&self) -> bool {
-        if self.spans.len() < 2 || self.bytes <= self.bytes_max {
-            return false;
-        }
-        let is_recent = self.spans[0].phy >= self.recent_from;
-        !is_recent || self.bytes - self.bytes_max > self.spare_bytes || self.spans.len() > SPANS_MAX
-    }
-
-    /// Drops the oldest spans while there is an excess, but stops once it has dropped `enough_bytes`. Passes each
-    /// buffer with no other reference to `freed`.
-    pub(crate) fn evict(&mut self, enough_bytes: usize, mut freed: impl FnMut(Vec<u8>)) {
-        let left_bytes = self.bytes.saturating_sub(enough_bytes);
-        while self.bytes > left_bytes && self.has_excess() {
-            let old = self.spans.pop_front().expect("an excess needs two spans");
+        while self.bytes > self.bytes_max && self.spans.len() > 1 {
+            let old = self.spans.pop_front().expect("more than one");
             self.bytes -= allocated_bytes(&old);
             if let Ok(buffer) = Arc::try_unwrap(old.buffer) {
                 freed(buffer);
@@ -135,22 +84,30 @@ impl TailCache {
 
     /// Returns the cached bytes from log offset `phy` to the end of the span that contains it.
     pub fn rest(&self, phy: PhyOffset) -> Option<&[u8]> {
-        let rest_of = |index: usize| {
-            let span = self.spans.get(index)?;
-            let skipped = phy.0.checked_sub(span.phy.0).filter(|skipped| *skipped < u64::from(span.bytes))?;
-            Some(&span.buffer[span.at as usize + skipped as usize..(span.at + span.bytes) as usize])
+        let span = if phy < self.own_first() {
+            self.older.get(self.older.partition_point(|span| span.phy <= phy).checked_sub(1)?)?
+        } else {
+            self.spans.get(self.spans.partition_point(|span| span.phy <= phy).checked_sub(1)?)?
         };
-        if phy < self.first()? {
-            return None;
-        }
-        rest_of(self.last_found.get()).or_else(|| {
-            self.last_found.set(self.spans.partition_point(|span| span.phy <= phy) - 1);
-            rest_of(self.last_found.get())
-        })
+        span.as_slice().get((phy.0 - span.phy.0) as usize..).filter(|rest| !rest.is_empty())
     }
 
     pub fn first(&self) -> Option<PhyOffset> {
-        self.spans.front().map(|s| s.phy)
+        self.older.first().into_iter().chain(self.spans.front()).map(|span| span.phy).min()
+    }
+
+    /// Where the cache's own spans begin, or 0 without any.
+    pub(crate) fn own_first(&self) -> PhyOffset {
+        self.spans.front().map_or(PhyOffset(0), |span| span.phy)
+    }
+
+    pub(crate) fn end(&self) -> PhyOffset {
+        self.spans.back().map_or(PhyOffset(0), Span::end)
+    }
+
+    /// The cache's own spans that begin at or after `phy`.
+    pub(crate) fn spans_from(&self, phy: PhyOffset) -> impl Iterator<Item = &Span> {
+        self.spans.range(self.spans.partition_point(|span| span.phy < phy)..)
     }
 }
 
@@ -198,44 +155,14 @@ mod tests {
         assert_eq!(freed, 12);
     }
 
-    /// A cache with a budget of 8 bytes and `spare` more, after spans of 4 bytes up to the offset `end`.
-    fn filled(spare: usize, end: u64) -> TailCache {
-        let mut cache = TailCache::new(8);
-        cache.set_spare(spare);
-        (0..end).step_by(4).for_each(|at| cache.push(span(at, b"wxyz"), drop));
-        cache
-    }
-
     #[test]
-    fn spare_memory_is_used_and_given_back_in_steps() {
-        let mut cache = filled(20, 40);
-        assert_eq!((cache.first(), cache.has_excess()), (Some(PhyOffset(12)), false));
-        cache.set_spare(0);
-        cache.push(span(40, b"wxyz"), drop);
-        assert_eq!(cache.bytes(), 28, "a push makes room only for itself");
-        let steps = [(); 4].map(|()| {
-            cache.evict(8, drop);
-            (cache.bytes(), cache.has_excess())
-        });
-        assert_eq!(steps, [(20, true), (12, true), (8, false), (8, false)]);
-    }
-
-    #[test]
-    fn only_recent_records_stay_in_spare_memory() {
-        let mut cache = filled(100, 12);
-        cache.age(0);
-        (12..32).step_by(4).for_each(|at| cache.push(span(at, b"wxyz"), drop));
-        let firsts = [RECENT_MS - 1, RECENT_MS, 2 * RECENT_MS].map(|now_ms| {
-            cache.age(now_ms);
-            cache.evict(usize::MAX, drop);
-            cache.first().unwrap().0
-        });
-        assert_eq!(firsts, [0, 12, 24]);
-    }
-
-    #[test]
-    fn spare_memory_holds_a_bounded_number_of_spans() {
-        assert_eq!(filled(usize::MAX, 4 * (SPANS_MAX as u64 + 10)).first(), Some(PhyOffset(40)));
+    fn older_spans_serve_what_the_own_ones_have_lost() {
+        let mut cache = TailCache::new(4);
+        cache.set_older([span(2, b"cd"), span(4, b"efgh")].into());
+        cache.push(span(6, b"ghij"), drop);
+        assert_eq!((cache.first(), cache.bytes()), (Some(PhyOffset(2)), 10));
+        let found = [1, 2, 4, 6, 8].map(|at| cache.get(PhyOffset(at), 2).map(<[u8]>::to_vec).unwrap_or_default());
+        assert_eq!(found.join(&b' '), b" cd ef gh ij");
     }
 
     #[test]

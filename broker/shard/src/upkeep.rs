@@ -1,5 +1,5 @@
 //! A shard's periodic work: expires held pulls, dispatches from the log if it missed a batch announcement from the
-//! writer, flushes its consume queues, and releases memory.
+//! writer, and flushes its consume queues.
 
 use crate::ConsumeQueue;
 use crate::Shard;
@@ -23,8 +23,6 @@ const FLUSH_ENTRIES: u64 = 200;
 const FLUSH_ALL_PERIOD: Duration = Duration::from_secs(60);
 /// A queue that is idle for this long releases its file descriptors and memory.
 const IDLE_RELEASE: Duration = Duration::from_secs(10);
-/// The most that one tick drops from the tail cache. The allocator returns that memory to the kernel on the shard.
-const EVICTED_BYTES_MAX: usize = 4 << 20;
 
 /// Decides when a flush takes all queues, and not only those with [`FLUSH_ENTRIES`].
 struct FullFlushes {
@@ -80,20 +78,15 @@ pub async fn tick(shard: Rc<Shard>) {
             last_release = now;
             shard.queues.all().iter().for_each(|queue| queue.release_if_idle());
             reads = shard.reader.release_if_idle(reads);
-            shard.tail.borrow_mut().age(shard.steady_ms());
             shard.events().rested(shard.steady_ms());
         }
-        let mut tail = shard.tail.borrow_mut();
-        tail.set_spare(shard.memory.spare_bytes());
-        tail.evict(EVICTED_BYTES_MAX, drop);
     }
 }
 
 /// A busy shard ticks every [`TICK_MS`]; an idle one sleeps until a held pull is due.
 async fn await_tick(shard: &Shard) {
     let has_slaves = shard.id == shard.ha_shard && shard.marks.slaves.load(Ordering::Relaxed) > 0;
-    let is_shrinking = shard.tail.borrow().has_excess();
-    if !has_slaves && !is_shrinking && shard.dispatch.at() >= shard.marks.readable() {
+    if !has_slaves && shard.dispatch.at() >= shard.marks.readable() {
         let woken = async {
             shard.timer_wake.wait().await;
             true

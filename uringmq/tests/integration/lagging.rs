@@ -50,18 +50,20 @@ fn a_recent_backlog_comes_from_memory_unless_a_ceiling_is_set() {
     let cached_mib = |server: &Server| Http::of(server).metric("uringmq_tail_cache_bytes", &[]).unwrap() as u64 >> 20;
     let bounded = Server::start("lagging-ceiling", "memoryLimitBytes=1073741824");
     let server = Server::start("lagging-memory", "shards=2");
-    // The cache grows in steps, so other messages first make it large enough.
-    wait_for("a cache beyond 64 MiB", || {
+    // The copying thread has a low priority, so each round waits for it: only the newest 16 MiB may be uncopied.
+    for sent_mib in (10..=90).step_by(10) {
         for server in [&bounded, &server] {
-            run(&format!("bench send --size 65536 --count 128 --topic=Other --broker {}", server.broker)).succeeds();
+            assert_eq!(bench(server, "send --size 65536 --count 160").0, 160);
         }
-        cached_mib(&server) > 88
-    });
+        let tail_mib = cached_mib(&bounded);
+        wait_for("the copy", || cached_mib(&server) + 22 >= tail_mib + sent_mib);
+    }
     assert!(cached_mib(&bounded) <= 64);
-    assert_eq!(bench(&server, "send --size 65536 --count 1100").0, 1100);
-    assert_eq!(bench(&server, "pull --conns 8").0, 1100);
-    let reads = |labels| Http::of(&server).metric("uringmq_pull_reads_total", labels).unwrap();
-    assert_eq!(reads(&[("source", "tail_cache")]), reads(&[]));
+    for (server, is_cached) in [(&server, true), (&bounded, false)] {
+        assert_eq!(bench(server, "pull --conns 8").0, 1440);
+        let reads = |labels| Http::of(server).metric("uringmq_pull_reads_total", labels).unwrap();
+        assert_eq!(reads(&[("source", "tail_cache")]) == reads(&[]), is_cached);
+    }
 }
 
 #[test]

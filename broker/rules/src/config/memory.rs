@@ -5,7 +5,6 @@ use uringmq_config::settings::listed::Fault;
 pub(super) const CACHE_BYTES_DEFAULT: usize = 64 << 20;
 const LIMIT_BYTES_MIN: usize = 32 << 20;
 const LIMIT_BYTES_DEFAULT: usize = 1 << 30;
-/// A larger cache would make the first seconds of a heavy load slower for longer, since new memory costs page faults.
 const BACKLOG_BYTES_MAX: usize = 2 << 30;
 /// The target minimum for each shard's read cache. Sequential reads need a few cached blocks, however many shards
 /// divide the cache.

@@ -20,7 +20,7 @@ use crate::replication::repair::healing;
 use crate::replication::repair::whole_log;
 use crate::replication::state::state_log;
 use crate::replication::state::tables;
-use uringmq_broker_shard::spare_memory;
+use uringmq_broker_shard::backlog;
 use uringmq_runtime::spawn_local;
 use uringmq_store::StoreError;
 
@@ -115,7 +115,7 @@ impl Role {
         match self {
             Role::Master => {
                 spawn_local(pop::handover::run(services.pop)).detach();
-                spawn_local(spare_memory::watch(services.shard.clone())).detach();
+                spawn_local(backlog::keep(services.shard.clone())).detach();
                 let count = async move |rises| stats::count_dropped(services, rises).await;
                 spawn_local(services.limits.run(count)).detach();
                 spawn_local(stats::expiring::watch(services)).detach();
