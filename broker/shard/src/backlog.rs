@@ -12,6 +12,7 @@ use crate::committed::Span;
 use futures_lite::future;
 use procfs::{Current, Meminfo};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,61 +88,100 @@ fn next_block<'a>(spans: impl Iterator<Item = &'a Span>) -> Vec<Span> {
     taken
 }
 
+fn bytes_of(spans: &[Span]) -> usize {
+    spans.iter().map(|span| span.bytes as usize).sum()
+}
+
 /// Copies contiguous `spans` into one block, in the buffer of a `removed` one if possible, and frees the others.
 fn copy(spans: &[Span], removed: Vec<Span>) -> Option<Span> {
     let phy = spans.first()?.phy;
     let reused = removed.into_iter().find_map(|block| Arc::into_inner(block.buffer));
     let mut buffer = reused.unwrap_or_else(|| Vec::with_capacity(BLOCK_BYTES));
     buffer.clear();
-    buffer.reserve_exact(spans.iter().map(|span| span.bytes as usize).sum());
+    buffer.reserve_exact(bytes_of(spans));
     for span in spans {
         buffer.extend_from_slice(span.as_slice());
     }
     Some(Span { phy, at: 0, bytes: buffer.len() as u32, buffer: Arc::new(buffer) })
 }
 
+/// How far the copying is behind the end of the tail cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lag {
+    /// Less than a quarter of the cache. Nothing is copied yet, so a broker with little traffic copies nothing at all.
+    Small,
+    Due,
+    /// Half of the cache or more.
+    Large,
+    /// The cache has evicted records that were not copied.
+    Lost,
+}
+
+impl Lag {
+    fn of(copied_to: PhyOffset, cached: Range<PhyOffset>, cache_bytes: usize) -> Lag {
+        let uncopied = cached.end.0.saturating_sub(copied_to.max(cached.start).0) as usize;
+        if uncopied < cache_bytes / 4 {
+            Lag::Small
+        } else if copied_to < cached.start {
+            Lag::Lost
+        } else if uncopied < cache_bytes / 2 {
+            Lag::Due
+        } else {
+            Lag::Large
+        }
+    }
+
+    /// How many of the `kept` bytes may stay before a copy of `adding` more.
+    fn bytes_to_keep(self, kept: usize, adding: usize, limit: usize) -> usize {
+        match self {
+            Lag::Small | Lag::Due => limit.saturating_sub(adding),
+            Lag::Large => limit.min(kept).saturating_sub(adding),
+            Lag::Lost => 0,
+        }
+    }
+}
+
+/// Gives all shards the list of blocks. Afterwards no shard refers to a block that was removed.
+async fn publish(shard: &Rc<Shard>, blocks: &Blocks) {
+    let list = Arc::<[Span]>::from_iter(blocks.0.iter().map(|(block, _)| block.clone()));
+    let take_list = move |shard: Rc<Shard>| {
+        shard.tail.borrow_mut().set_older(list.clone());
+        future::ready(())
+    };
+    shard.run_on_all(take_list).await;
+}
+
 /// Runs until the broker stops.
 pub async fn keep(shard: Rc<Shard>) {
     let plan = shard.memory.plan;
+    if plan.backlog == 0 {
+        return;
+    }
     let mut blocks = Blocks::default();
     let mut limit = plan.backlog;
     let mut copied_to = PhyOffset(0);
-    while plan.backlog > 0 && !shard.gate.is_closed() {
-        // The newest quarter of the tail cache is not copied yet, so a broker with little traffic copies nothing.
-        let due_bytes = plan.tail_cache as u64 / 4;
-        let uncopied = |copied_to: PhyOffset| {
-            let tail = shard.tail.borrow();
-            tail.end().0.saturating_sub(copied_to.max(tail.own_first()).0)
-        };
-        if uncopied(copied_to) < due_bytes {
+    let lag_of = |copied_to| {
+        let tail = shard.tail.borrow();
+        Lag::of(copied_to, tail.own_first()..tail.end(), plan.tail_cache)
+    };
+    while !shard.gate.is_closed() {
+        if lag_of(copied_to) == Lag::Small {
             let filled = shard.memory.block_filled.wait();
             if blocks.0.is_empty() { filled.await } else { future::or(filled, sleep(PERIOD)).await }
         }
-        let uncopied = uncopied(copied_to);
-        if uncopied < due_bytes && blocks.0.is_empty() {
-            continue;
-        }
-        let has_lost_touch = copied_to < shard.tail.borrow().own_first();
-        let mut spans =
-            if uncopied < due_bytes { Vec::new() } else { next_block(shard.tail.borrow().spans_from(copied_to)) };
+        let lag = lag_of(copied_to);
+        let mut spans = match lag {
+            Lag::Small if blocks.0.is_empty() => continue,
+            Lag::Small => Vec::new(),
+            Lag::Due | Lag::Large | Lag::Lost => next_block(shard.tail.borrow().spans_from(copied_to)),
+        };
         copied_to = spans.last().map_or(copied_to, Span::end);
-        let adding = spans.iter().map(|span| span.bytes as usize).sum::<usize>().next_multiple_of(BLOCK_BYTES);
+        let adding = bytes_of(&spans).next_multiple_of(BLOCK_BYTES);
         if adding > limit {
             spans.clear();
         }
-        let is_behind = uncopied >= 2 * due_bytes;
-        let room = if is_behind { limit.min(blocks.bytes()) } else { limit };
-        let bytes_max = if has_lost_touch { 0 } else { room.saturating_sub(adding) };
-        let removed = blocks.shrink(bytes_max, shard.steady_ms());
-
-        // After this, no shard refers to the removed blocks.
-        let list = Arc::<[Span]>::from_iter(blocks.0.iter().map(|(block, _)| block.clone()));
-        let publish = move |shard: Rc<Shard>| {
-            shard.tail.borrow_mut().set_older(list.clone());
-            future::ready(())
-        };
-        shard.run_on_all(publish).await;
-
+        let removed = blocks.shrink(lag.bytes_to_keep(blocks.bytes(), adding, limit), shard.steady_ms());
+        publish(&shard, &blocks).await;
         let work = move || {
             lower_thread_priority_to(NICE);
             (copy(&spans, removed), Host::read())
@@ -165,6 +205,14 @@ mod tests {
         for (available, used, lent) in [(90, 0, 65), (60, 30, 65), (25, 30, 30), (10, 30, 15), (10, 5, 0)] {
             assert_eq!(Host { total: 100, available }.lends(used), lent, "{available} {used}");
         }
+    }
+
+    #[test]
+    fn the_backlog_grows_only_while_the_copying_keeps_up() {
+        let lags = [190, 184, 168, 139].map(|to| Lag::of(PhyOffset(to), PhyOffset(140)..PhyOffset(200), 64));
+        assert_eq!(lags, [Lag::Small, Lag::Due, Lag::Large, Lag::Lost]);
+        assert_eq!(lags.map(|lag| lag.bytes_to_keep(40, 4, 100)), [96, 96, 36, 0]);
+        assert_eq!(lags.map(|lag| lag.bytes_to_keep(40, 4, 20)), [16, 16, 16, 0]);
     }
 
     #[test]
