@@ -554,8 +554,8 @@ listed_config! {
     "syncFromLastFile" => sync_from_last_file: bool = false, Restart;
 
     ["Limits (UringMQ only)"]
-    /// The ceiling for caches, requests and responses; at least 32 MiB. 0: the smaller of 1 GiB and half of the
-    /// cgroup's or the machine's memory.
+    /// The ceiling for caches, requests and responses; at least 32 MiB. 0: 1 GiB, and up to 2 GiB more for
+    /// [a recent backlog](limits.md#a-recent-backlog); at most half of the cgroup's or the machine's memory.
     "memoryLimitBytes" => memory_limit_bytes: usize = 0, Restart;
     /// The maximum number of client connections of the process.
     "maxConnections" => connections_max: usize = CONNECTIONS_DEFAULT_MAX, Restart, 1..;
@@ -603,7 +603,7 @@ listed_config! {
     /// How long an idle executor spins before it sleeps. Lowers latency and costs CPU time. No effect on epoll.
     "spinBeforeParkUs" => spin_before_park_us: u64 = 0, Restart;
     /// The cache of the newest records, for the whole process. Up to the default, it is cut to an eighth of
-    /// `memoryLimitBytes`.
+    /// `memoryLimitBytes`. With the defaults of both keys, it also keeps [a recent backlog](limits.md#a-recent-backlog).
     "tailCacheBytes" => tail_cache_bytes: usize = CACHE_BYTES_DEFAULT, Restart;
     /// The block cache for older records, cut in the same way. The shards divide it, but each gets 4 MiB if
     /// `memoryLimitBytes` has the room.
