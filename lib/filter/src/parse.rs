@@ -562,7 +562,7 @@ mod tests {
         ] {
             assert!(matches!(error(&deep), ParseError::TooDeep { .. }), "{deep}");
         }
-        let chain = vec!["a = 1"; 700].join(" OR ");
+        let chain = vec!["a > 1"; 700].join(" OR ");
         assert!(matches!(parse(&chain).unwrap().root, Node::Or(parts) if parts.len() == 700));
     }
 

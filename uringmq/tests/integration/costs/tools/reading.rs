@@ -87,8 +87,18 @@ fn a_console_page_does_not_keep_a_large_message_of_every_queue() {
         send_keyed(&mut client, key * 5 % QUEUES, key, MIB);
     }
     let before_kib = server.memory_kib("VmHWM");
-    let page = Http::of(&server).result("/api/search?topic=T");
-    assert_eq!(keys_of(&page["messages"]), [127, 126, 125, 124]);
+    // A page ends at 4 MiB. On a busy machine its time limit ends it sooner, and the next page has the rest.
+    let mut keys = Vec::new();
+    let mut path = "/api/search?topic=T".to_owned();
+    wait_for("four messages", || {
+        let page = Http::of(&server).result(&path);
+        let found = keys_of(&page["messages"]);
+        assert!(found.len() <= 4, "{found:?}");
+        keys.extend(found);
+        path = format!("/api/search?topic=T&cursor={}", page["cursor"].as_str().unwrap());
+        keys.len() >= 4
+    });
+    assert_eq!(keys[..4], [127, 126, 125, 124]);
     let grown_mib = (server.memory_kib("VmHWM") - before_kib) >> 10;
     assert!(grown_mib < 100, "{grown_mib} MiB");
 }
