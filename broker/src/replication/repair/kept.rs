@@ -6,6 +6,7 @@ use crate::replication::peers::calls::{self, SyncError};
 use crate::replication::repair::{Repair, whole_log};
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use tracing::{debug, info};
@@ -145,15 +146,25 @@ pub(crate) async fn request_missing(repair: &Repair, following: &Following) -> R
     Ok(!have_all.contains(&false))
 }
 
+/// The first offsets from `from` on that are neither `kept` nor in the log, whose messages begin at `logged_from`. On a
+/// new slave that can rise after the first fetch was asked for, while the queue's end is being copied.
+fn lacking(from: u64, kept: Option<Range<u64>>, logged_from: u64) -> Option<Range<u64>> {
+    let offsets = match kept {
+        None => from..logged_from,
+        Some(kept) if from < kept.start => from..kept.start.min(logged_from),
+        Some(kept) => from.max(kept.end)..logged_from,
+    };
+    (!offsets.is_empty()).then_some(offsets)
+}
+
 async fn request_own(owner: Rc<Shard>, following: Following) -> Result<bool, StoreError> {
     let mut has_all = true;
     for (index, (key, row)) in following.0.iter().enumerate() {
         yield_periodically(index, OFFSET_ROWS).await;
         let Some(queue) = owner.queues.get(*key) else { continue };
         let from = row.claimed_from.max(queue.floor());
-        let own_from = queue.local_min();
-        if from < own_from {
-            info!(topic = %row.topic, queue = row.queue, from, to = own_from, "fetching messages that the master keeps");
+        if let Some(offsets) = lacking(from, queue.kept_offsets(), queue.cq.min().0) {
+            info!(topic = %row.topic, queue = row.queue, ?offsets, "fetching messages that the master keeps");
             let kept = owner.queues.kept_files(&queue);
             let covered_to = kept.end().max(queue.cq.min().0);
             kept.begin_at(from).await?;
@@ -165,4 +176,23 @@ async fn request_own(owner: Rc<Shard>, following: Following) -> Result<bool, Sto
         }
     }
     Ok(has_all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slave_lacks_what_is_before_its_kept_files_or_between_them_and_the_log() {
+        for (from, kept, logged_from, expected) in [
+            (0, None, 100, Some(0..100)),
+            (0, Some(40..100), 100, Some(0..40)),
+            (0, Some(0..99), 100, Some(99..100)),
+            (0, Some(0..100), 100, None),
+            (50, Some(0..120), 100, None),
+            (100, None, 100, None),
+        ] {
+            assert_eq!(lacking(from, kept.clone(), logged_from), expected, "{from} {kept:?} {logged_from}");
+        }
+    }
 }
