@@ -88,7 +88,7 @@ Examples:
   uringmq bench sweep --set shards=1,2 --set spinBeforeParkUs=0,50   throughput and latency of each combination
   uringmq bench sweep --nodes 3 --delay 2 --set shards=1,2   the same on three nodes
   uringmq bench sweep --set shards=1,2 --grpc --receipt --tls --p99 5ms --rate 500,2000   which settings meet a goal
-  uringmq bench limits --set memoryLimitBytes=268435456    stalled clients, 50,000 topics, overload; prints memory and growth
+  uringmq bench limits                                     stalled clients, 50,000 topics, overload; prints memory and growth
   uringmq bench compare --apache-cache jars                compares both brokers on this machine
   uringmq bench compare ... --loads manual --secs 2 --plot latency.svg   the manual's table and latency plot
   uringmq bench compare ... --loads all --html report.html every load, with plots";
