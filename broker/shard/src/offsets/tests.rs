@@ -1,4 +1,3 @@
-
 use super::*;
 use uringmq_broker_rules::metadata::snapshot::Topic;
 
