@@ -519,6 +519,11 @@ impl Offsets {
         self.tables.borrow().unknown.keys().filter_map(|name| Some(split_topic_group(name)?.0.into())).collect()
     }
 
+    /// Whether offsets of `group` were loaded for an unknown topic.
+    pub fn has_unknown_of(&self, group: &str) -> bool {
+        self.tables.borrow().unknown.keys().any(|name| split_topic_group(name).is_some_and(|(_, of)| of == group))
+    }
+
     /// Removes the offsets that were loaded for `topic` while it was unknown.
     pub fn drop_unknown(&self, topic: &str) {
         let unknown = &mut self.tables.borrow_mut().unknown;

@@ -23,6 +23,7 @@ use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_broker_shard::offsets::Rows;
 use uringmq_broker_shard::periodic::Task;
 use uringmq_broker_shard::sharded::Remote;
+use uringmq_broker_shard::writer::sync_log;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::body::topic::DataVersion;
 use uringmq_proto::{body, fastjson, names};
@@ -180,6 +181,28 @@ pub(crate) async fn save_offsets(control: &Control) -> Result<(), StoreError> {
     }
     control.obsolete_offsets.forget_up_to(last_deletion);
     Ok(())
+}
+
+/// Makes an operator's change of some offsets durable. The state log takes only the changed rows, so the file is
+/// rewritten only if a start could not replay them.
+pub(crate) async fn save_changed_offsets(control: &Control) -> Result<(), StoreError> {
+    if !log_offsets(control).await {
+        return save_offsets(control).await;
+    }
+    generations::save(control).await?;
+    resets::save(control).await
+}
+
+/// Syncs all changes so far to the state log, and returns whether a start will replay them.
+async fn log_offsets(control: &Control) -> bool {
+    let shard = &control.shard;
+    // After a failed save, the file may lack `STATE_LOG_MARK`.
+    let needs_file = shard.failures.has(Task::Save(offsets_file(&shard.config())));
+    if !shard.logs_state() || needs_file {
+        return false;
+    }
+    control.log_queue.flush().await;
+    control.log_queue.is_writable() && sync_log(&control.shard).await.is_ok()
 }
 
 /// Collects the offsets of all shards and encodes the file's contents. Sets `counts` to the numbers of entries and

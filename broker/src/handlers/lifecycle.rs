@@ -96,14 +96,14 @@ pub(super) async fn delete_topic(services: &Services, name: &str) -> Result<Vec<
     done.and(removed)
 }
 
-/// Saves the generations. The offsets of deleted topics need no save (`control/obsolete_offsets.rs`), so the table of
-/// offsets is rewritten only if the deletion `changes_other_offsets`.
+/// Saves the generations. The offsets of deleted topics need no save (`control/obsolete_offsets.rs`), so offsets are
+/// saved only if the deletion `changes_other_offsets`.
 ///
 /// `making::purge` has saved the generations before it removed the queues, but it only logs a failure, and does not run
 /// for a group without retry topics. This save fails the request, and writes nothing if that one has saved everything.
 async fn save_deletion(services: &Services, changes_other_offsets: bool) -> Result<(), StoreError> {
     let control = services.control.local();
-    if changes_other_offsets { persist::save_offsets(control).await } else { generations::save(control).await }
+    if changes_other_offsets { persist::save_changed_offsets(control).await } else { generations::save(control).await }
 }
 
 /// Deletes a group with its retries; its dead letters stay. Returns whether it existed.
@@ -124,6 +124,8 @@ pub(super) async fn delete_group(services: &Services, name: &str, with_offsets: 
     let ticket = existed.then(|| control.groups_changed(std::slice::from_ref(&group)));
     control.cold_thresholds.remove(name);
     lite::forget_group(services.lite, name).await;
+    // The offsets of unknown topics are not in the state log.
+    let has_unlogged_offsets = with_offsets && shard.offsets.has_unknown_of(name);
     if with_offsets {
         remove_offsets(services, name).await;
     }
@@ -138,6 +140,9 @@ pub(super) async fn delete_group(services: &Services, name: &str, with_offsets: 
         skip(services, &group, None, shared, END).await,
     ];
     pop::forget(services.pop, &Ended::Group(group)).await?;
+    if has_unlogged_offsets {
+        persist::save_offsets(control).await?;
+    }
     save_deletion(services, changes_other_offsets).await?;
     match ticket {
         Some(ticket) => control.groups_saved(ticket).await?,
@@ -302,5 +307,5 @@ pub(super) async fn settle_reset(
         }
     };
     generations::change(services.control.local(), record).await;
-    Ok(persist::save_offsets(services.control.local()).await?)
+    Ok(persist::save_changed_offsets(services.control.local()).await?)
 }

@@ -60,7 +60,7 @@ pub(crate) async fn purge_topic(services: &Services, req: &Request<'_>) -> Resul
     info!(topic = h.topic, messages, retries = retries.count, log_offset = cut, "topic purged");
     // The drop is saved even if the retries cannot be read.
     let passed = pop::dropped::pass_retries(services.pop, &topic).await;
-    persist::save_offsets(services.control.local()).await.map_err(|error| {
+    persist::save_changed_offsets(services.control.local()).await.map_err(|error| {
         let remark =
             format!("the messages are dropped, but a restart may bring them back until that is saved: {error}");
         BrokerError::refused(code::SYSTEM_ERROR, remark)

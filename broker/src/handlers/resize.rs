@@ -28,7 +28,7 @@ pub(super) async fn prepare(services: &Services, wanted: &[TopicConfig]) -> Resu
     }
     if has_new_offsets {
         control.log_queue.flush().await;
-        persist::save_offsets(control).await?;
+        persist::save_changed_offsets(control).await?;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use uringmq_broker_rules::findings::Level;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_remoting::connection::{Conn, Conns};
-use uringmq_security::acl::{AclError, AclStore, REVISION_FIELD, StoredUsers, VERSION_FIELD};
+use uringmq_security::acl::{AclError, AclStore, CHANGES_FIELD, REVISION_FIELD, StoredUsers, VERSION_FIELD};
 
 /// The most attempts to copy the users and policies, if they keep changing on the master during the copy.
 const TRIES: usize = 20;
@@ -114,13 +114,18 @@ pub(crate) fn warn_of_failure(error: &SyncError) {
 }
 
 /// Copies the users and policies unless the master's version is `known`. Returns the master's version, `None` if it
-/// reports none, or [`NO_VERSION`] if it changed during the copy.
+/// reports none, or [`NO_VERSION`] if a table changed during the copy.
 pub(crate) async fn copy(repair: &Repair, conn: &Conn, known: &str) -> Result<Option<String>, SyncError> {
     let code = request::AUTH_LIST_USER;
-    let users = call(conn, code, &[(VERSION_FIELD, known.into())]).await?;
+    let since = with_keeper(repair.access, AclStore::copied_version).await.unwrap_or_default();
+    let users = call(conn, code, &[(VERSION_FIELD, known.into()), (CHANGES_FIELD, since.into())]).await?;
     let version = users.get(VERSION_FIELD).map(str::to_owned);
     if version.as_deref() == Some(known) {
         return Ok(version);
+    }
+    if users.get(CHANGES_FIELD).is_some() {
+        let copied = with_keeper(repair.access, move |keeper| keeper.copy_changes(&users)).await;
+        return Ok(if copied.map_err(SyncError::body(code))? { version } else { Some(NO_VERSION.to_owned()) });
     }
     let acls = call(conn, request::AUTH_LIST_ACL, &[]).await?;
     if acls.get(VERSION_FIELD) != version.as_deref() {

@@ -101,7 +101,9 @@ pub enum AclError {
 
     #[error("{path}: {source}")]
     Read { path: PathBuf, source: io::Error },
-    #[error("{path}: it is damaged at line {line} column {column}")]
+    #[error(
+        "{path}: it is damaged at line {line} column {column}; restore a backup, or delete a last line that is cut off"
+    )]
     Damaged { path: PathBuf, line: usize, column: usize },
     #[error("{path}: it has format {found}, and this release reads format {supported}")]
     UnknownFormat { path: PathBuf, found: u32, supported: u32 },

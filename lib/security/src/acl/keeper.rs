@@ -7,6 +7,7 @@
 //!
 //! [`AclStore::table`] takes no lock. The methods that load or manage the table block, and must not run on a shard.
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "callers run it outside the shards")]
+pub(super) mod changes;
 pub(super) mod mirror;
 
 use super::admin::{self, RequestContext};
@@ -21,6 +22,7 @@ use super::wire::UserInfo;
 use crate::config::{AclConfig, SecurityConfig, is_set};
 use crate::signature::Credentials;
 use arc_swap::{ArcSwap, Guard};
+use changes::{CHANGES_FIELD, RecentChanges};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -79,6 +81,16 @@ struct State {
     /// `None` until a change has rewritten the files, and after a failed save.
     saved: Option<Saved>,
     seen: LastRead,
+    recent: RecentChanges,
+    /// See [`AclStore::copied_version`].
+    copied_version: Option<String>,
+}
+
+impl State {
+    fn new(version: u128) -> Self {
+        let seen = LastRead::Texts(Texts::new());
+        State { version, revision: 0, saved: None, seen, recent: RecentChanges::default(), copied_version: None }
+    }
 }
 
 /// The outcome of the last read of the files of ACL 1.0.
@@ -113,7 +125,7 @@ impl AclStore {
             if security.authentication { config.white_lists().unwrap_or_default() } else { Default::default() };
         let acl_store = AclStore {
             table: ArcSwap::default(),
-            state: Mutex::new(State { version, revision: 0, saved: None, seen: LastRead::Texts(Texts::new()) }),
+            state: Mutex::new(State::new(version)),
             files,
             found: ArcSwap::from_pointee(StoredUsers::Intact),
             is_blank: AtomicBool::new(false),
@@ -295,6 +307,8 @@ impl AclStore {
             Some(saved) => self.files.save_change(&saved, &self.table(), &table, state.revision)?,
             None => self.files.save(&table, state.revision)?,
         });
+        state.recent.record(state.version, &self.table(), &table);
+        state.copied_version = None;
         self.publish(table);
         state.version += 1;
         if was_lost {
@@ -334,7 +348,10 @@ impl AclStore {
             may_repeat,
             cluster,
         };
-        let outcome = admin::read(&self.table(), cmd, &context).transpose().unwrap_or_else(|| {
+        let since = cmd.get(CHANGES_FIELD).filter(|_| by_super && cmd.code == request::AUTH_LIST_USER);
+        let changes = since.and_then(|since| state.recent.response(&self.table(), since, state.version));
+        let read = changes.map(Ok).or_else(|| admin::read(&self.table(), cmd, &context).transpose());
+        let outcome = read.unwrap_or_else(|| {
             let mut table = Table::clone(&self.table());
             let response = admin::change(&mut table, cmd, &context)?;
             self.commit(&mut state, table).map_err(|why| Response::err(response::SYSTEM_ERROR, why.to_string()))?;
@@ -358,23 +375,17 @@ impl AclStore {
 
     /// Replaces the table with a master's, from its responses to `AUTH_LIST_USER` and `AUTH_LIST_ACL`.
     pub fn copy_responses(&self, users: &OwnedCommand, acls: &OwnedCommand) -> Result<(), AclError> {
-        self.replace(&users.body, &acls.body, users.get(FIRST_USERS_FIELD).unwrap_or_default())
-    }
-
-    fn replace(&self, users: &[u8], acls: &[u8], first_users: &str) -> Result<(), AclError> {
         fn list<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, AclError> {
             let parsed = if body.is_empty() { Ok(Vec::new()) } else { fastjson::from_slice(body) };
             parsed.map_err(|_| AclError::MasterListNotJson)
         }
-        let users: Vec<UserInfo> = list(users)?;
-        if users.is_empty() || users.iter().any(|user| user.password.is_none()) {
+        let infos: Vec<UserInfo> = list(&users.body)?;
+        if infos.is_empty() || infos.iter().any(|user| user.password.is_none()) {
             self.is_blank.store(false, Ordering::Release); // Its own users are all that it will have.
             return Err(AclError::MasterHidesPasswords);
         }
-        let mut table = Table::from_infos(&users, &list(acls)?).map_err(AclError::InvalidMasterRule)?;
-        table.first_users = first_users.split_whitespace().map(str::to_owned).collect();
-        self.add_inner(&mut table);
-        self.commit(&mut self.state(), table)?;
+        let table = Table::from_infos(&infos, &list(&acls.body)?).map_err(AclError::InvalidMasterRule)?;
+        self.commit_copy(&mut self.state(), table, users)?;
         self.is_blank.store(false, Ordering::Release);
         Ok(())
     }

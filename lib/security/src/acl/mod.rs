@@ -18,6 +18,7 @@ pub mod wire;
 pub use amend::{amended, fingerprint};
 pub use error::AclError;
 pub(crate) use error::AuthError;
+pub use keeper::changes::CHANGES_FIELD;
 pub use keeper::mirror::{Feed, Snapshot};
 pub use keeper::{AclStore, REVISION_FIELD, VERSION_FIELD};
 pub use policy::{Actions, Entry, Kind};

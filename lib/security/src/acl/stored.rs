@@ -321,7 +321,10 @@ mod tests {
         fs::create_dir(dir.path().join("config")).unwrap();
         let (security, acl) = (SecurityConfig::default(), AclConfig::default());
         for (text, message) in [
-            (r#"{"format":"topsecret"}"#, "it is damaged at line 1 column 21"),
+            (
+                r#"{"format":"topsecret"}"#,
+                "it is damaged at line 1 column 21; restore a backup, or delete a last line that is cut off",
+            ),
             (r#"{"format":2,"users":[],"acls":[]}"#, "it has format 2, and this release reads format 1"),
             (
                 r#"{"format":1,"users":[{"username":"u","password":"topsecret","userType":"x"}],"acls":[]}"#,

@@ -27,6 +27,9 @@ pub struct User {
     pub(super) login_id: Option<RandomId>,
 }
 
+/// With this, two tables compare the users that they share by address.
+impl Eq for User {}
+
 impl User {
     pub(super) fn new(credentials: Credentials, is_super: bool) -> Self {
         let (policies, white) = Default::default();

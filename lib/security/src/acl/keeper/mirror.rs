@@ -1,7 +1,6 @@
 //! Keeps a read-only copy of a broker's users in another process of that broker. The broker sends the [`Snapshot`]s of a
 //! [`Feed`], and the other process applies them to its *mirror*. Both are the same binary, so the format has no version.
-use super::{AclStore, LastRead, State};
-use crate::acl::plain::Texts;
+use super::{AclStore, State};
 use crate::acl::policy::Policy;
 use crate::acl::stored::{StoredUsers, UserFiles};
 use crate::acl::table::{Table, User};
@@ -90,7 +89,7 @@ impl AclStore {
     pub fn mirror(first: Snapshot) -> Self {
         let mirror = AclStore {
             table: ArcSwap::default(),
-            state: Mutex::new(State { version: 0, revision: 0, saved: None, seen: LastRead::Texts(Texts::new()) }),
+            state: Mutex::new(State::new(0)),
             files: UserFiles::in_store(Path::new("/dev/null"), false),
             found: ArcSwap::from_pointee(StoredUsers::Intact),
             is_blank: AtomicBool::new(false),

@@ -120,3 +120,27 @@ fn a_recreated_topic_inherits_no_offsets_after_a_kill() {
         assert_eq!(["Gone", "Kept"].map(|topic| client.committed("g", topic, 0)), [Some(0), Some(2)]);
     }
 }
+
+#[test]
+fn resets_purges_and_cleaned_offsets_leave_the_file_of_offsets_and_survive_a_kill() {
+    let (mut server, mut client) = start("costs-resets", true);
+    client.create_topic("Purged", 1);
+    client.create_group("gone");
+    for topic in ["Kept", "Purged"] {
+        client.send_many(topic, 0, "", 2);
+    }
+    for group in ["g", "gone"] {
+        assert_eq!(client.commit(group, "Kept", 0, 2).code, response::SUCCESS);
+    }
+    let mut client = server.restart();
+    let saved = saved_offsets(&server);
+    assert!(saved.contains("Kept@gone"), "{saved}");
+    client.reset_offsets("g", "Kept", 0);
+    client.ok(request::PURGE_TOPIC, &[("topic", "Purged")], b"");
+    client.ok(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "gone"), ("cleanOffset", "true")], b"");
+    assert_eq!(saved_offsets(&server), saved);
+
+    let mut client = server.kill_and_start();
+    assert_eq!(["g", "gone"].map(|group| client.stored_offset(group, "Kept", 0)), [Some(0), None]);
+    assert_eq!(client.bounds("Purged", 0), (2, 2));
+}
