@@ -71,7 +71,8 @@ SOURCES = {
     ],
 }
 # Only the command line reaches these.
-NOT_SHOWN = {f"tools/admin/src/cluster/holdings/{name}.rs" for name in ("compacted", "copy", "retire")}
+NOT_SHOWN = {f"tools/admin/src/cluster/holdings/{name}.rs" for name in ("compacted", "copy", "definitions", "retire", "sender")}
+NOT_SHOWN |= {str(path.relative_to(REPO)) for path in REPO.glob("tools/admin/src/cluster/holdings/definitions/*.rs")}
 SILENT_CALLS = {"debug!", "info!", "warn!", "error!", "expect", "panic!", "assert!", "unreachable!", "deprecated", "Check::ok", "contains", "starts_with"}
 RAISES_FINDING = re.compile(r"findings\s*\.set\(")
 STRING = r'"(?:\\.|[^"\\])*"'

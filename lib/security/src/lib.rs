@@ -12,7 +12,7 @@ mod proxy;
 pub mod signature;
 pub mod tls;
 pub mod transport;
-mod yaml_depth;
+pub mod yaml_depth;
 
 pub use config::{AclConfig, SecurityConfig};
 pub use files::write_private;

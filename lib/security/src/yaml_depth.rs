@@ -1,6 +1,6 @@
 //! Refuses deeply nested YAML before it is parsed, because the parser's time grows with the square of the depth.
 
-/// The ACL files and the credentials need four levels.
+/// The ACL files, the credentials and the files of definitions need fewer than ten levels.
 const DEPTH_MAX: usize = 100;
 
 #[derive(Debug, thiserror::Error)]
@@ -11,7 +11,7 @@ pub struct TooDeep {
 
 /// Counts the open brackets and braces, except those in comments, in quotes, and inside a word such as a password.
 /// Nesting by indentation costs the parser little, and is not counted.
-pub(crate) fn check(yaml: &str) -> Result<(), TooDeep> {
+pub fn check(yaml: &str) -> Result<(), TooDeep> {
     let mut depth = 0usize;
     for (text, line) in yaml.lines().zip(1..) {
         let mut previous = ' ';

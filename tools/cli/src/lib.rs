@@ -8,6 +8,7 @@ mod cluster_options;
 mod controllers;
 mod copy;
 mod dead_letters;
+mod definitions;
 mod doctor;
 mod drain;
 mod error;
@@ -115,6 +116,7 @@ macro_rules! families {
 
 families! {
     "Diagnosis and messages": Doctor(doctor), Streams(streams), Find(find), DeadLetters(dead_letters), Waiting(waiting), Transfer(transfer);
+    "Definitions in a file": Definitions(definitions);
     "Topics": Topics(topics);
     "Groups and offsets": Groups(groups), Offsets(offsets);
     "Messages, as in mqadmin": Messages(messages);
@@ -205,6 +207,7 @@ fn run(name: &str, family: &Family, options: &CommonOptions, check_file: CheckFi
         Family::Waiting(command) => command.run(cluster, out),
         Family::Transfer(command) => command.run(cluster, out),
         Family::Profiles(command) => command.run(&options.cluster.connection, out),
+        Family::Definitions(command) => command.run(cluster, out),
         Family::Topics(command) => command.run(cluster, out),
         Family::Groups(command) => command.run(cluster, out),
         Family::Offsets(command) => command.run(cluster, out),

@@ -94,7 +94,7 @@ fn replace_inner(cluster: &Cluster, dir: &Directory, old: Secrets) -> Result<(Ve
 }
 
 /// Whether `secure` or this command has chosen the name.
-fn is_made_for_nodes(name: &str) -> bool {
+pub(crate) fn is_made_for_nodes(name: &str) -> bool {
     let is_random = |id: &str| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     name.strip_prefix(NODE_USER).is_some_and(|rest| rest.is_empty() || rest.strip_prefix('-').is_some_and(is_random))
 }

@@ -8,6 +8,7 @@ mod ineffective;
 mod keeper;
 mod plain;
 mod policy;
+mod preview;
 pub(crate) mod servers;
 mod stored;
 mod surprises;
@@ -22,6 +23,7 @@ pub use keeper::changes::CHANGES_FIELD;
 pub use keeper::mirror::{Feed, Snapshot};
 pub use keeper::{AclStore, REVISION_FIELD, VERSION_FIELD};
 pub use policy::{Actions, Entry, Kind};
+pub use preview::Preview;
 pub use stored::StoredUsers;
 pub use table::{Caller, Table, User};
 

@@ -4,6 +4,7 @@ mod admin;
 mod bench_group;
 mod bench_presets;
 pub(crate) mod console;
+mod definitions;
 mod drain;
 mod lag;
 mod logs;

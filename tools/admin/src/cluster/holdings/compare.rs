@@ -3,6 +3,9 @@
 //! A row is one user, policy, consumer group, topic or setting of a group's [`Holdings`]. The comparison goes one way:
 //! it finds what a copy from `self` to `other` would have to send, and ignores the rows that only `other` has.
 //!
+//! Two groups may differ in a few fields, such as their numbers of queues. From *exact* holdings, which a file of
+//! definitions gives, no field may differ.
+//!
 //! A [`Key`] is a row's kind and name. The row itself is a JSON object, as in the request that creates it.
 use super::table::{Holdings, Key, Kind, RETENTION};
 use crate::cluster::attributes::{CLEANUP_POLICY, MESSAGE_TYPE};
@@ -17,7 +20,7 @@ use uringmq_proto::body::topic::QUEUE_TYPE;
 pub(super) const RESERVE_TIME: &str = "reserve.time";
 pub(super) const NO_RESERVE_TIME: &str = "-1";
 /// The values that apply to a topic without the attribute.
-const TOPIC_DEFAULTS: [(&str, &str); 4] =
+pub(super) const TOPIC_DEFAULTS: [(&str, &str); 4] =
     [(CLEANUP_POLICY, "DELETE"), (MESSAGE_TYPE, "NORMAL"), (QUEUE_TYPE, "SimpleCQ"), (RESERVE_TIME, NO_RESERVE_TIME)];
 const LISTED_MAX: usize = 10;
 
@@ -38,10 +41,11 @@ impl Holdings {
                 return Some(Difference { key, row, other: None, fields: BTreeSet::new() });
             };
             // A consumer group with only its default settings has nothing that should replace those of `other`.
-            if row == theirs || is_auto_created(key, row) || self.are_default_retentions(other, key) {
+            let is_default = || is_auto_created(key, row) || self.are_default_retentions(other, key);
+            if row == theirs || (!self.is_exact && is_default()) {
                 return None;
             }
-            let fields = differing_fields(key.kind, row, theirs);
+            let fields = differing_fields(key.kind, row, theirs, self.is_exact);
             (!fields.is_empty()).then_some(Difference { key, row, other: Some(theirs), fields })
         })
     }
@@ -81,7 +85,7 @@ fn is_auto_created(key: &Key, row: &Value) -> bool {
 }
 
 /// A row's fields and attributes, as text.
-fn fields_of(kind: Kind, row: &Value) -> BTreeMap<&str, String> {
+pub(super) fn fields_of(kind: Kind, row: &Value) -> BTreeMap<&str, String> {
     let mut fields = BTreeMap::new();
     if kind == Kind::Topic {
         fields.extend(TOPIC_DEFAULTS.map(|(name, value)| (name, value.to_owned())));
@@ -93,11 +97,12 @@ fn fields_of(kind: Kind, row: &Value) -> BTreeMap<&str, String> {
     fields
 }
 
-fn differing_fields<'a>(kind: Kind, row: &'a Value, other: &'a Value) -> BTreeSet<&'a str> {
+fn differing_fields<'a>(kind: Kind, row: &'a Value, other: &'a Value, is_exact: bool) -> BTreeSet<&'a str> {
     let [ours, theirs] = [row, other].map(|row| fields_of(kind, row));
     let matters = |name: &&str| match *name {
         // Only a super user sees passwords.
         "password" => ours.contains_key(name) && theirs.contains_key(name),
+        _ if is_exact => true,
         // Each group has its own number of queues, unless it has none or they are the levels of a priority topic.
         "readQueueNums" | "writeQueueNums" => {
             let must_match = other[name] == 0 || ours[MESSAGE_TYPE] == "PRIORITY";

@@ -4,18 +4,17 @@
 //! user, policy, consumer group or topic (`table.rs`). Rows are copied first, in the order of [`Kind`]; then the
 //! NameServers' lists of ordered topics are updated, and last the messages of compaction topics are sent.
 use super::compare::{Difference, summary};
+use super::sender::{Sender, attribute_text};
 use super::table::{Holdings, Kind};
 use super::{compacted, order};
 use crate::cluster::key_moves::CONSEQUENCE;
 use crate::cluster::settings::{Edit, is_on};
-use crate::cluster::{Bound, Broker, Cluster, Failure, Fields, MASTER_ID, Outcome};
+use crate::cluster::{Bound, Broker, Cluster, Failure, MASTER_ID, Outcome};
 use serde::Serialize;
-use serde_json::{Map, Value, json};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::offset::UpdateConsumerOffset;
 use uringmq_proto::names;
-use uringmq_security::acl::wire::COPY_FIELD;
 
 /// The flags of `copyMetadata`; `tools/cli/src/copy.rs` describes each.
 #[derive(Default)]
@@ -200,7 +199,7 @@ impl Copier<'_> {
         topics.retain(|topic| self.options.has_topic(topic));
         for topic in topics {
             if !self.options.dry_run {
-                self.send(request::DELETE_TOPIC_IN_BROKER, &[("topic", topic.as_str().into())], None)?;
+                self.sender().send(request::DELETE_TOPIC_IN_BROKER, &[("topic", topic.as_str().into())], None)?;
             }
             target.rows.retain(|key, _| key.topic() != Some(&topic));
             target.topics.remove(&topic);
@@ -209,53 +208,22 @@ impl Copier<'_> {
         Ok(())
     }
 
-    fn send(&self, code: i32, ext: &Fields<'_>, body: Option<&Value>) -> Outcome<()> {
-        let body = body.map(Value::to_string).unwrap_or_default();
-        self.cluster.ok(&self.target.address, code, ext, body.as_bytes()).map(drop)
-    }
-
     /// Sends one row to the target. `before` is what the target had before this copy.
     fn put(&self, difference: &Difference<'_>, before: &Holdings) -> Outcome<()> {
-        let Difference { key, row, other, .. } = *difference;
-        let (topic, group) = names::split_topic_group(&key.name).unwrap_or_default();
+        let key = difference.key;
         match key.kind {
-            Kind::User => {
-                let code = if other.is_some() { request::AUTH_UPDATE_USER } else { request::AUTH_CREATE_USER };
-                self.send(code, &[("username", key.name.as_str().into())], Some(row))
-            }
-            Kind::Policy => self.put_policy(difference),
-            Kind::Group => {
-                let mut config = row.clone();
-                config["attributes"] = Value::from_iter(attribute_changes(difference));
-                self.send(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], Some(&config))
-            }
-            Kind::Ban => {
-                let ext = [("group", group.into()), ("topic", topic.into()), ("readable", false.into())];
-                self.send(request::UPDATE_AND_GET_GROUP_FORBIDDEN, &ext, None)
-            }
             Kind::Topic => self.put_topic(difference, before.topics.get(&key.name)),
             Kind::Offsets => {
+                let (topic, group) = names::split_topic_group(&key.name).unwrap_or_default();
                 let config = before.topics.get(topic).unwrap_or(&self.source.topics[topic]);
                 (0..config.read_queue_nums).try_for_each(|queue| self.start_at_first(topic, group, queue))
             }
-            Kind::RequestMode => self.send(request::SET_MESSAGE_REQUEST_MODE, &[], Some(row)),
-            Kind::Setting => unreachable!("settings are not copied"),
+            _ => self.sender().put(difference),
         }
     }
 
-    /// Adds all entries in one request before it deletes the others, so the user never lacks a right that it keeps.
-    fn put_policy(&self, difference: &Difference<'_>) -> Outcome<()> {
-        let subject = format!("User:{}", difference.key.name);
-        let policies = Vec::from_iter(difference.row.as_object().into_iter().flat_map(Map::values));
-        let code = if difference.other.is_some() { request::AUTH_UPDATE_ACL } else { request::AUTH_CREATE_ACL };
-        let acl = json!({"subject": subject, "policies": policies});
-        self.send(code, &[("subject", subject.as_str().into()), (COPY_FIELD, true.into())], Some(&acl))?;
-        let surplus = difference.fields.iter().filter(|name| difference.row[name].is_null());
-        surplus.filter_map(|name| name.split_once(' ')).try_for_each(|(kind, resource)| {
-            let ext =
-                [("subject", subject.as_str().into()), ("policyType", kind.into()), ("resource", resource.into())];
-            self.send(request::AUTH_DELETE_ACL, &ext, None)
-        })
+    fn sender(&self) -> Sender<'_> {
+        Sender { cluster: self.cluster, address: &self.target.address }
     }
 
     fn put_topic(&self, difference: &Difference<'_>, old: Option<&TopicConfig>) -> Outcome<()> {
@@ -270,23 +238,19 @@ impl Copier<'_> {
                 wanted.write_queue_nums = old.write_queue_nums;
             }
         }
-        let as_text = |(name, value): (String, &str)| if value.is_empty() { name } else { format!("{name}={value}") };
-        let attributes = Vec::from_iter(attribute_changes(difference).into_iter().map(as_text)).join(",");
+        let attributes = attribute_text(difference);
         let apply = &|config: &mut TopicConfig| config.clone_from(&wanted);
         let edit = Edit { name, apply, attributes: Some(&*attributes).filter(|it| !it.is_empty()), merges: false };
         self.cluster.warn_if_edit_moves_keys(std::slice::from_ref(self.target), &edit);
         let (remark, _) = self.cluster.edit_topic(&self.target.address, &edit)?;
-        // Apache's broker leaves this default remark in a successful response.
-        if let Some(warning) = remark.filter(|remark| remark != "not set any response code") {
-            self.cluster.warn(warning);
-        }
+        self.sender().pass_on(remark);
         Ok(())
     }
 
     fn start_at_first(&self, topic: &str, consumer_group: &str, queue_id: i32) -> Outcome<()> {
         let first = self.cluster.queue_offset(self.target, (topic, queue_id), Bound::First)?;
         let header = UpdateConsumerOffset { consumer_group, topic, queue_id, commit_offset: first.max(0) };
-        self.send(request::UPDATE_CONSUMER_OFFSET, &header.ext(), None)
+        self.sender().send(request::UPDATE_CONSUMER_OFFSET, &header.ext(), None)
     }
 
     /// Adds the target to the lists of the chosen ordered topics, and removes a draining source.
@@ -336,17 +300,4 @@ impl Copier<'_> {
         }
         Ok(())
     }
-}
-
-/// The attributes to set, as `+NAME`, and those to remove, as `-NAME`.
-fn attribute_changes<'a>(difference: &Difference<'a>) -> Vec<(String, &'a str)> {
-    let wanted = &difference.row["attributes"];
-    let old = difference.other.map_or(&Value::Null, |other| &other["attributes"]);
-    let names = |attributes: &'a Value| attributes.as_object().into_iter().flat_map(Map::keys);
-    let all = names(wanted).chain(names(old).filter(|name| wanted[name].is_null()));
-    let change = |name: &String| match wanted[name].as_str() {
-        Some(value) => (format!("+{name}"), value),
-        None => (format!("-{name}"), ""),
-    };
-    all.filter(|name| difference.other.is_none() || difference.fields.contains(name.as_str())).map(change).collect()
 }

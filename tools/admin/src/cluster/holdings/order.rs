@@ -5,13 +5,25 @@ use uringmq_proto::body::stats::KvTable;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::names::ORDER_NAMESPACE;
 
-/// The number of queues by topic and broker name. Each NameServer keeps its own lists, so this joins them.
-pub(super) fn lists(cluster: &Cluster) -> Outcome<BTreeMap<String, BTreeMap<String, i32>>> {
+/// The number of queues by topic and broker name.
+pub(super) type Lists = BTreeMap<String, BTreeMap<String, i32>>;
+
+/// Each NameServer keeps its own lists, so this joins them.
+pub(super) fn lists(cluster: &Cluster) -> Outcome<Lists> {
+    let mut lists = Lists::new();
+    for (topic, list) in lists_of_each(cluster)?.into_iter().flatten() {
+        lists.entry(topic).or_default().extend(list);
+    }
+    Ok(lists)
+}
+
+/// The lists of each NameServer that responds.
+pub(super) fn lists_of_each(cluster: &Cluster) -> Outcome<Vec<Lists>> {
     let entry = |text: &str| {
         let (broker, queues) = text.split_once(':')?;
         Some((broker.to_owned(), queues.parse().ok()?))
     };
-    let mut lists = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let mut all = Vec::new();
     for address in &cluster.namesrv {
         let ext = [("namespace", ORDER_NAMESPACE.into())];
         let listed = match cluster.get::<KvTable>(address, request::GET_KVLIST_BY_NAMESPACE, &ext) {
@@ -21,9 +33,8 @@ pub(super) fn lists(cluster: &Cluster) -> Outcome<BTreeMap<String, BTreeMap<Stri
             }
             listed => none_if_code(response::QUERY_NOT_FOUND, listed)?,
         };
-        for (topic, list) in listed.into_iter().flat_map(|listed| listed.table) {
-            lists.entry(topic).or_default().extend(list.split(';').filter_map(entry));
-        }
+        let texts = listed.into_iter().flat_map(|listed| listed.table);
+        all.push(texts.map(|(topic, list)| (topic, list.split(';').filter_map(entry).collect())).collect());
     }
-    Ok(lists)
+    Ok(all)
 }

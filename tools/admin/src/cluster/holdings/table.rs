@@ -11,7 +11,7 @@ use uringmq_config::settings::key::AUTO;
 use uringmq_monitor::report::is_system_topic;
 use uringmq_proto::body::group::SubscriptionGroupWrapper;
 use uringmq_proto::body::offset::ConsumerOffsetTable;
-use uringmq_proto::body::on_call::INNER_USER;
+use uringmq_proto::body::on_call::{INITIAL_USER, INNER_USER};
 use uringmq_proto::body::pop::MessageRequestModeTable;
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::{request, response};
@@ -109,6 +109,11 @@ pub struct Holdings {
     pub is_draining: bool,
     /// The user that the broker's file defines for the broker itself. No request can change it.
     pub(super) inner_user: Option<String>,
+    /// The first administrator, whom the broker's file defines too.
+    pub(super) initial_user: Option<String>,
+    /// Whether the rows say exactly what a group must have, as a file of definitions does. Those of another group only
+    /// say what it needs at least.
+    pub(super) is_exact: bool,
     /// Whether the broker has listed its users and policies. Otherwise the absence of such a row means nothing.
     pub(super) lists_users: bool,
     /// What could not be read, and why.
@@ -163,8 +168,23 @@ impl Holdings {
         !self.topics.is_empty() && !other.topics.is_empty() && !self.topics.keys().any(|name| other.has_topic(name))
     }
 
-    fn add(&mut self, kind: Kind, name: &str, row: Value) {
+    pub(super) fn add(&mut self, kind: Kind, name: &str, row: Value) {
         self.rows.insert(Key::new(kind, name), row);
+    }
+
+    pub(super) fn add_topic(&mut self, config: TopicConfig) {
+        self.add(Kind::Topic, &config.topic_name, json!(TopicConfig { has_dedup_keys: false, ..config.clone() }));
+        self.topics.insert(config.topic_name.clone(), config);
+    }
+
+    pub(super) fn row(&self, kind: Kind, name: &str) -> Option<&Value> {
+        self.rows.get(&Key::new(kind, name))
+    }
+
+    /// The rows of one kind, with their names.
+    pub(super) fn rows_of(&self, kind: Kind) -> impl Iterator<Item = (&str, &Value)> {
+        let rows = self.rows.range(Key::new(kind, "")..).take_while(move |(key, _)| key.kind == kind);
+        rows.map(|(key, row)| (key.name.as_str(), row))
     }
 
     fn read_topics(&mut self, cluster: &Cluster) -> Outcome<()> {
@@ -182,8 +202,7 @@ impl Holdings {
                     self.static_topics.insert(name, config);
                 }
             } else if !is_of_group && !is_system_topic(&name, &self.broker.cluster, &self.broker.name) {
-                self.add(Kind::Topic, &name, json!(TopicConfig { has_dedup_keys: false, ..config.clone() }));
-                self.topics.insert(name, config);
+                self.add_topic(TopicConfig { topic_name: name, ..config });
             }
         }
         Ok(())
@@ -213,6 +232,7 @@ impl Holdings {
         let users = cluster.ok(&self.broker.address, request::AUTH_LIST_USER, &[(INNER_USER, true.into())], b"")?;
         let acls = cluster.ok(&self.broker.address, request::AUTH_LIST_ACL, &[], b"")?;
         self.inner_user = users.get(INNER_USER).map(str::to_owned);
+        self.initial_user = users.get(INITIAL_USER).map(str::to_owned);
         for user in list_of::<UserInfo>(&users)? {
             if user.password.is_none() && self.authenticates() {
                 self.unread = Some("passwords (only a super user sees them)".to_owned());
@@ -240,7 +260,7 @@ fn list_of<T: serde::de::DeserializeOwned>(response: &OwnedCommand) -> Outcome<V
 }
 
 /// Makes a policy of each entry, named by its type and resource, so that the order of entries does not count.
-fn policy_row(acl: AclInfo) -> Value {
+pub(super) fn policy_row(acl: AclInfo) -> Value {
     let mut row = Map::new();
     for policy in acl.policies.unwrap_or_default() {
         let kind = policy.policy_type.unwrap_or_default();
@@ -249,7 +269,9 @@ fn policy_row(acl: AclInfo) -> Value {
             entry.source_ips.get_or_insert_default().sort();
             let name = format!("{kind} {}", entry.resource.as_deref().unwrap_or_default());
             let same_resource = row.entry(name).or_insert_with(|| json!({"policyType": kind, "entries": []}));
-            same_resource["entries"].as_array_mut().expect("created as a list").push(json!(entry));
+            let entries = same_resource["entries"].as_array_mut().expect("created as a list");
+            entries.push(json!(entry));
+            entries.sort_by_key(Value::to_string);
         }
     }
     row.into()
