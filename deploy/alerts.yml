@@ -1,5 +1,9 @@
 # Alert rules for Prometheus. Adjust the thresholds to your load, and add a rule on `up` for your scrape job.
 # Each runbook_url leads into the Debian package's manual. Replace the part before /docs with the web address of your clone.
+#
+# The counters of skipped, expired and dead messages appear with their first event, which `increase` misses. Their absence alone proves
+# nothing, because a failed scrape has no series at all. So three more lines ask whether the counter differs from its last known value,
+# whether a scrape that succeeded lacked it, and whether the broker has restarted. Gaps of up to an hour raise no alert.
 groups:
   - name: uringmq
     rules:
@@ -115,7 +119,11 @@ groups:
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqmembersdisagree
       # A group refuses such a member, unless it has subscription.strict=false.
       - alert: UringMQMessagesSkipped
-        expr: increase(uringmq_consumer_skipped_messages_total[10m]) > 0 or (uringmq_consumer_skipped_messages_total unless uringmq_consumer_skipped_messages_total offset 10m)
+        expr: |-
+          increase(uringmq_consumer_skipped_messages_total[10m]) > 0
+          or uringmq_consumer_skipped_messages_total > 0 unless uringmq_consumer_skipped_messages_total == last_over_time(uringmq_consumer_skipped_messages_total[1h] offset 10m)
+          or uringmq_consumer_skipped_messages_total > 0 and count_over_time(uringmq_consumer_skipped_messages_total[10m]) < on (job, instance) group_left count_over_time(uringmq_core_cpu_seconds_total{core="0"}[10m])
+          or uringmq_consumer_skipped_messages_total > 0 and on (job, instance) uringmq_core_cpu_seconds_total{core="0"} < last_over_time(uringmq_core_cpu_seconds_total{core="0"}[1h] offset 10m)
         labels: {severity: critical}
         annotations:
           summary: "A member of {{ $labels.consumer_group }} skipped messages of {{ $labels.topic }} that another member subscribes to."
@@ -135,7 +143,11 @@ groups:
           summary: "{{ $value }} messages of {{ $labels.topic }} on {{ $labels.node_id }} are about to expire before {{ $labels.consumer_group }} has consumed them."
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqunconsumedexpiring
       - alert: UringMQUnconsumedExpired
-        expr: increase(uringmq_consumer_expired_messages_total[10m]) > 0 or (uringmq_consumer_expired_messages_total unless uringmq_consumer_expired_messages_total offset 10m)
+        expr: |-
+          increase(uringmq_consumer_expired_messages_total[10m]) > 0
+          or uringmq_consumer_expired_messages_total > 0 unless uringmq_consumer_expired_messages_total == last_over_time(uringmq_consumer_expired_messages_total[1h] offset 10m)
+          or uringmq_consumer_expired_messages_total > 0 and count_over_time(uringmq_consumer_expired_messages_total[10m]) < on (job, instance) group_left count_over_time(uringmq_core_cpu_seconds_total{core="0"}[10m])
+          or uringmq_consumer_expired_messages_total > 0 and on (job, instance) uringmq_core_cpu_seconds_total{core="0"} < last_over_time(uringmq_core_cpu_seconds_total{core="0"}[1h] offset 10m)
         labels: {severity: critical}
         annotations:
           summary: "Retention on {{ $labels.node_id }} removed messages of {{ $labels.topic }} that {{ $labels.consumer_group }} had not consumed."
@@ -153,7 +165,13 @@ groups:
           summary: "A certificate in {{ $labels.tls_setting }} of {{ $labels.instance }} expires within 14 days."
           runbook_url: file:///usr/share/doc/uringmq/docs/operate/runbooks.md#uringmqcertificateexpiring
       - alert: UringMQDeadLetters
-        expr: sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[10m])) > 0 or sum by (cluster, consumer_group) (rocketmq_send_to_dlq_messages_total unless rocketmq_send_to_dlq_messages_total offset 10m) > 0
+        expr: |-
+          sum by (cluster, consumer_group) (
+            increase(rocketmq_send_to_dlq_messages_total[10m]) > 0
+            or rocketmq_send_to_dlq_messages_total > 0 unless rocketmq_send_to_dlq_messages_total == last_over_time(rocketmq_send_to_dlq_messages_total[1h] offset 10m)
+            or rocketmq_send_to_dlq_messages_total > 0 and count_over_time(rocketmq_send_to_dlq_messages_total[10m]) < on (job, instance) group_left count_over_time(uringmq_core_cpu_seconds_total{core="0"}[10m])
+            or rocketmq_send_to_dlq_messages_total > 0 and on (job, instance) uringmq_core_cpu_seconds_total{core="0"} < last_over_time(uringmq_core_cpu_seconds_total{core="0"}[1h] offset 10m)
+          )
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer_group }} has new dead letters."

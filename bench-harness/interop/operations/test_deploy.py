@@ -7,13 +7,14 @@ import shlex
 import subprocess
 from pathlib import Path
 
+import pytest
 import yaml
 from support import REPO, URINGMQ, create, fetch, produce, text
 
 DEPLOY = REPO / "deploy"
 # The table is generated from the list that the servers export.
 LABELS = {
-    name: {*labels.split(", "), "cluster", "node_type", "node_id", "instance", "le"}
+    name: {*labels.split(", "), "cluster", "node_type", "node_id", "job", "instance", "le"}
     for name, labels in re.findall(r"^\| `(\w+)` \| (?:Counter|Gauge|Histogram) \| (.*?) \|", (REPO / "docs/reference/monitoring.md").read_text(), re.MULTILINE)
 }
 
@@ -120,6 +121,46 @@ def test_a_filling_disk_names_its_largest_holder(tmp_path: Path) -> None:
         "alert_rule_test": [{"alertname": name, "eval_time": "19m", "exp_alerts": wanted} for name, wanted in alerts.items()],
     }
     (tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yml")], "tests": [test]}))
+    promtool("test", "rules", tmp_path / "test.yml")
+
+
+@pytest.mark.parametrize(
+    ("alert", "counter"),
+    [
+        ("UringMQMessagesSkipped", "uringmq_consumer_skipped_messages_total"),
+        ("UringMQUnconsumedExpired", "uringmq_consumer_expired_messages_total"),
+        ("UringMQDeadLetters", "rocketmq_send_to_dlq_messages_total"),
+    ],
+)
+def test_a_counter_alerts_for_new_events_and_not_for_failed_scrapes(tmp_path: Path, alert: str, counter: str) -> None:
+    """Each case has the counter and the CPU time for each minute, and the minutes in which the alert fires. `ax3` is four samples, `_x3` three gaps."""
+    steady = "100+1x70"
+    cases = {
+        "one failed scrape": ("5x29 stale 5x39", "100+1x29 stale 131+1x39", []),
+        "a long outage": ("5x29 stale _x19 5x20", "100+1x29 stale _x19 150+1x20", []),
+        "an event during an outage": ("5x29 stale _x19 6x20", "100+1x29 stale _x19 150+1x20", range(50, 60)),
+        "a further event": ("5x29 6x40", steady, range(30, 40)),
+        "the first event": ("_x30 1x40", steady, range(30, 40)),
+        "a series that begins at zero": ("_x30 0x40", steady, []),
+        "an event soon after the start": ("_x32 1x38", "_x30 1+1x40", range(32, 42)),
+        "an event before the first scrape": ("_x30 1x40", "_x30 1+1x40", range(30, 40)),
+        "the same count right after a restart": ("1x29 stale 1x39", "100+1x29 stale 1+1x39", range(31, 41)),
+        "the same count long after a restart": ("1x29 stale _x19 1x20", "100+1x29 stale 1+1x39", range(50, 60)),
+    }
+    target = 'cluster="c",node_id="n",job="j",instance="i"'
+    tests = []
+    for name, (counts, cpu, minutes) in cases.items():
+        series = {f'{counter}{{{target},topic="T",consumer_group="g"}}': counts, f'uringmq_core_cpu_seconds_total{{{target},core="0"}}': cpu}
+        # Prometheus 2 and 3 differ in whether a range includes its start, so the last minute of an alert is not checked.
+        unchecked = {minutes[-1], minutes[-1] + 1} if minutes else set()
+        firing = f'count(ALERTS{{alertname="{alert}",alertstate="firing"}})'
+        checks = [
+            {"expr": firing, "eval_time": f"{minute}m", "exp_samples": [{"labels": "{}", "value": 1}] if minute in minutes else []}
+            for minute in range(15, 70)
+            if minute not in unchecked
+        ]
+        tests.append({"name": name, "interval": "1m", "input_series": [{"series": key, "values": values} for key, values in series.items()], "promql_expr_test": checks})
+    (tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yml")], "tests": tests}))
     promtool("test", "rules", tmp_path / "test.yml")
 
 
