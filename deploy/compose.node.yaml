@@ -18,20 +18,15 @@ services:
       # These two lines allow io_uring, for full speed.
       # - seccomp=./seccomp.json
     # ulimits: {memlock: -1, nofile: 655350}
-    secrets: [security.conf, ca.pem, node.pem, node.key]
     volumes:
       - data:/var/lib/uringmq
+      # The whole directory, because the mount of a single file keeps showing the old one after it is replaced.
+      # Owners and modes stay, so the image's group, 10911, must be able to read the directory and the node's four files.
+      - {type: bind, source: /etc/uringmq/security, target: /run/secrets, read_only: true, bind: {create_host_path: false}}
     healthcheck:
       test: [CMD, curl, -sS, --fail-with-body, --noproxy, "*", "http://${ADDRESS}:5557/readyz"]
       interval: 5s
       start_period: 2m
-
-# Compose keeps the owner and mode of these files, so the image's group, 10911, must be able to read them.
-secrets:
-  security.conf: {file: /etc/uringmq/security/security.conf}
-  ca.pem: {file: /etc/uringmq/security/ca.pem}
-  node.pem: {file: /etc/uringmq/security/node.pem}
-  node.key: {file: /etc/uringmq/security/node.key}
 
 volumes:
   data:

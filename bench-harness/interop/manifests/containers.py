@@ -61,6 +61,13 @@ class Container:
         for file in files:
             shutil.copy(file, self.path(f"{directory}/{file.name}"))
 
+    def bind(self, source, target):
+        """As with a bind mount, a directory shows later changes of its entries, and a single file stays the same inode."""
+        if source.is_dir():
+            self.path(target).symlink_to(source)
+        else:
+            self.path(target).hardlink_to(source)
+
     def start(self, arguments, env):
         """The server is process 1 and has no io_uring."""
         confined = ["unshare", "--pid", "--mount-proc", "--kill-child", REPO / "scripts/without_io_uring.py"]

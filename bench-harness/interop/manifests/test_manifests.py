@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 import socket
+import ssl
 from pathlib import Path
 
 import kubernetes_validate
@@ -91,19 +92,39 @@ def test_compose_opens_its_ports_only_to_the_host_and_becomes_healthy(create):
             assert_listens(HOSTS[0], [port])
 
 
-def test_compose_nodes_form_a_secured_group(create, security):
+def served_certificate(host):
+    return ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate((host, 10911)))
+
+
+def test_compose_nodes_form_a_secured_group_and_see_a_replaced_certificate(create, security):
     nodes = []
     for host in HOSTS:
         project = compose("compose.node.yaml", PEERS=",".join(HOSTS), ADDRESS=host)
         [service] = project["services"].values()
         container = create(host)
-        container.mount_secrets([security / Path(project["secrets"][name]["file"]).name for name in service["secrets"]], "/run/secrets")
+        for volume in service["volumes"]:
+            if isinstance(volume, dict):
+                assert volume["read_only"]
+                container.bind(security / Path(volume["source"]).relative_to("/etc/uringmq/security"), volume["target"])
         assert not any(is_healthy(*node) for node in nodes)
         container.start(shlex.split(service["command"]), {})
         nodes.append((container, service))
     for container, service in nodes:
         container.until(is_healthy, container, service)
     assert_secured_group(container, security)
+
+    old_certificate, old_inode = served_certificate(container.host), (security / "node.pem").stat().st_ino
+    assert succeeds("uringmq", "admin", "renewCertificate", "--dir", security)
+    assert (security / "node.pem").stat().st_ino != old_inode
+    for container, _ in nodes:
+        container.until(lambda host: served_certificate(host) != old_certificate, container.host)
+
+
+@pytest.mark.parametrize("file", ["kubernetes.yaml", "kubernetes.node.yaml"])
+def test_pods_mount_whole_volumes_because_a_sub_path_is_never_updated(file):
+    for stateful_set in objects(file, "StatefulSet").values():
+        [container] = stateful_set["template"]["spec"]["containers"]
+        assert not [mount for mount in container["volumeMounts"] if {"subPath", "subPathExpr"} & set(mount)]
 
 
 def start_pod(container, pod, fields, security):
