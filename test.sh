@@ -278,10 +278,10 @@ debian_kernel() {
   scripts/debian-kernel/run
 }
 
-# The licences and sources of the dependencies, by deny.toml.
+# deny CHECK...: checks the dependencies by deny.toml. The check `advisories` fetches RustSec's database from GitHub.
 deny() {
   command -v cargo-deny >/dev/null || cargo install --locked --debug cargo-deny || return
-  cargo deny check licenses sources && echo "1 passed, 0 failed"
+  cargo deny check "$@" && echo "1 passed, 0 failed"
 }
 
 # Two runs: the choice of Java classes would be taken for one of Go tests.
@@ -407,7 +407,8 @@ run_stage() {
     s3) stage s3 bench-harness/interop/run-tiering requests ;;
     tiering) stage tiering bench-harness/interop/run-tiering faults ;;
     differential) stage differential bench-harness/interop/run-differential ;;
-    deny) stage deny deny ;;
+    deny) stage deny deny licenses sources ;;
+    advisories) stage advisories deny advisories ;;
     fuzz) stage fuzz fuzz "${FUZZ_SECONDS:-600}" ;;
     bulk) stage bulk ignored --nocapture a_hundred_thousand_ ;;
     churn) stage churn ignored --nocapture node::churn:: ;;
@@ -417,7 +418,7 @@ run_stage() {
     small-files) stage small-files ignored a_master_survives_every_fault_of_every_small_file ;;
     big) stage big interop --shards 2 --only big --big 1000000 ;;
     *)
-      echo "unknown stage '$1'; stages: $(printf '%s\n' release unit-cluster availability stored-once nodes node-changes node-changes-kills tiering debian-kernel experiments model-30 cluster-30 consume-rate differential grpc-apache fuzz cluster-upgrade "${DEFAULT[@]}" "${FIRST[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" "${HOSTS[@]}" | sort -u | xargs)"
+      echo "unknown stage '$1'; stages: $(printf '%s\n' release unit-cluster availability stored-once nodes node-changes node-changes-kills tiering debian-kernel experiments model-30 cluster-30 consume-rate differential grpc-apache fuzz advisories cluster-upgrade "${DEFAULT[@]}" "${FIRST[@]}" "${SHORT_RUST[@]}" "${SHORT_CLIENTS[@]}" "${RUST[@]}" "${FULL[@]}" "${EPOLL[@]}" "${SOAKS[@]}" "${CLUSTERS[@]}" "${HOSTS[@]}" | sort -u | xargs)"
       echo "0 passed, 1 failed"
       exit 2
       ;;

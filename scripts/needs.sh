@@ -9,7 +9,7 @@ needs_of() {
   local clients='python3 venv jdk mvn'
   case $1 in
     # The Rust tests are never skipped as a whole: without any Python for their runner, they fail.
-    tools | build | benches | release | campaign* | deny | unit* | bulk | churn | consume-rate | model* | million-timers | large-tables | small-files) ;;
+    tools | build | benches | release | campaign* | deny | advisories | unit* | bulk | churn | consume-rate | model* | million-timers | large-tables | small-files) ;;
     format) echo rustfmt ;;
     clippy) echo clippy ;;
     tree) echo python3 git checkout ;;
