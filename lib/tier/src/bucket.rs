@@ -1,6 +1,8 @@
 //! Reads and writes the objects of one broker group in the object store. Every request has a timeout, and is counted in
 //! the traffic statistics.
-use crate::error::{Malformed, Result, TierError, blocking};
+mod responses;
+
+use crate::error::{Result, TierError, blocking};
 use crate::host::Settings;
 use crate::location::connect;
 use crate::location::{Access, Client};
@@ -10,6 +12,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use responses::{classify, is_missing, is_unclear_conflict};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,24 +30,6 @@ const BYTES_PER_TIMEOUT: u64 = 256 << 10;
 /// A small object that every claimed tier has.
 pub(crate) const PROBE: &str = "probe";
 const DELETES_AT_ONCE: usize = 500;
-const ERROR_CHARS_MAX: usize = 400;
-/// The S3 error codes and texts that indicate a wrong setting, each with the message for the operator.
-const WRONG_SETTINGS: [(&str, &str); 8] = [
-    ("NoSuchBucket", "the bucket of tieredStoreUrl does not exist"),
-    ("InvalidAccessKeyId", "the server does not know objectStoreAccessKey"),
-    ("SignatureDoesNotMatch", "objectStoreSecretKey does not belong to objectStoreAccessKey"),
-    ("AuthorizationHeaderMalformed", "the region in tieredStoreUrl is not the bucket's"),
-    ("incorrectly configured region", "the region in tieredStoreUrl is not the bucket's"),
-    ("AccessDenied", "objectStoreAccessKey needs the rights to list, get, put and delete below tieredStoreUrl"),
-    ("ExpiredToken", "AWS_SESSION_TOKEN has expired"),
-    (
-        "invalid peer certificate",
-        "the certificate of objectStoreEndpoint is out of date, for another host, or from an unknown CA; AWS_CA_BUNDLE \
-         can name a PEM file with that CA",
-    ),
-];
-/// The texts with which S3 and a directory refuse a range that begins beyond an object's end.
-const RANGE_ERRORS: [&str; 2] = ["InvalidRange", "Wanted range starting at"];
 
 #[derive(Default)]
 struct Counters {
@@ -216,7 +201,16 @@ impl Bucket {
         let path = self.path(name);
         let bytes = payload.content_length() as u64;
         self.counters.puts.fetch_add(1, Relaxed);
-        self.request(name, bytes, self.store().await?.put_opts(&path, payload, mode.into())).await?;
+        let store = self.store().await?;
+        let put = async {
+            match store.put_opts(&path, payload, mode.into()).await {
+                Err(error) if is_unclear_conflict(&error) && store.head(&path).await.is_ok() => {
+                    Err(object_store::Error::AlreadyExists { path: path.to_string(), source: "a HEAD found it".into() })
+                }
+                outcome => outcome,
+            }
+        };
+        self.request(name, bytes, put).await?;
         self.counters.uploaded_bytes.fetch_add(bytes, Relaxed);
         Ok(())
     }
@@ -284,8 +278,8 @@ impl Bucket {
             let paths = Vec::from_iter(names.iter().map(|name| Ok(self.path(name))));
             let mut deleted = self.store().await?.delete_stream(stream::iter(paths).boxed());
             let mut next = async || match deleted.next().await {
-                Some(Ok(_) | Err(object_store::Error::NotFound { .. })) => Ok(true),
-                Some(Err(error)) => Err(error),
+                Some(Err(error)) if !is_missing(&error) => Err(error),
+                Some(_) => Ok(true),
                 None => Ok(false),
             };
             while self.request(&names[0], 0, next()).await? {}
@@ -304,33 +298,5 @@ impl Bucket {
             uploaded_bytes: c.uploaded_bytes.load(Relaxed),
             fetched_bytes: c.fetched_bytes.load(Relaxed),
         }
-    }
-}
-
-/// Converts an error of `object_store`. That crate reports most S3 errors only as text, so the text is searched for
-/// their codes.
-fn classify(name: &str, error: &object_store::Error) -> TierError {
-    use object_store::Error as E;
-    let mut text = error.to_string();
-    let cause = std::iter::successors(std::error::Error::source(error), |error| error.source()).last();
-    if let Some(cause) = cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
-        text = format!("{cause}: {text}");
-    }
-    if let Some((_, remedy)) = WRONG_SETTINGS.iter().find(|(code, _)| text.contains(code)) {
-        return TierError::Misconfigured((*remedy).into());
-    }
-    if RANGE_ERRORS.iter().any(|code| text.contains(code)) {
-        return Malformed("it is too short").of(name);
-    }
-    // Remove control characters and limit the length, because the text comes from a server and goes into log lines and
-    // response remarks.
-    let text: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(ERROR_CHARS_MAX).collect();
-    match error {
-        E::NotFound { .. } => TierError::Missing(name.into()),
-        E::AlreadyExists { .. } | E::Precondition { .. } => TierError::Conflict,
-        E::PermissionDenied { .. } | E::Unauthenticated { .. } => {
-            TierError::Misconfigured(format!("the server refuses objectStoreAccessKey: {text}").into())
-        }
-        _ => TierError::Unavailable(text.into()),
     }
 }
