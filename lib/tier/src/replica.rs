@@ -270,6 +270,10 @@ impl Replica {
         }
     }
 
+    pub(crate) fn has_problem(&self) -> bool {
+        self.problem.load().is_some()
+    }
+
     /// Returns the tier's status for a commit log of `log_min..log_end`. Takes no lock, so a shard may call it.
     pub(crate) fn status(&self, log_min: u64, log_end: u64, now_ms: i64) -> TierStatus {
         let state = self.state.load();

@@ -39,6 +39,8 @@ pub(crate) struct Log {
     pub surveys: u64,
     pub floors: Offsets,
     pub local_starts: Offsets,
+    /// What the tier has reported, by kind.
+    pub faults: HashMap<&'static str, String>,
 }
 
 /// An offset for some queues, by topic and queue id.
@@ -106,6 +108,13 @@ impl Host for Broker {
     fn queue_start(&self, queue: QueueId) -> BoxFuture<'_, Result<Option<u64>>> {
         let deleted = self.log().deletions.iter().rfind(|(name, _)| *name == queue.topic).map_or(0, |(_, at)| *at);
         std::future::ready(Ok(Some(deleted))).boxed()
+    }
+
+    fn report(&self, kind: &'static str, fault: Option<String>) {
+        match fault {
+            Some(text) => self.log().faults.insert(kind, text),
+            None => self.log().faults.remove(kind),
+        };
     }
 
     fn grace_hours(&self) -> BoxFuture<'_, Result<u32>> {

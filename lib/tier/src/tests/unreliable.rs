@@ -19,6 +19,7 @@ pub(crate) enum Fault {
     PutsHang,
     RefusesCommits,
     RefusesDeletes,
+    RefusesHeartbeats,
     RefusesPacks,
     /// A commit is stored, but its writer gets an error.
     LosesCommitResponses,
@@ -72,6 +73,7 @@ impl ObjectStore for Unreliable {
         Self::admit(if fault == Fault::PutsHang { Fault::Hangs } else { fault }).await?;
         match fault {
             Fault::RefusesCommits if is_commit => return Err(failure()),
+            Fault::RefusesHeartbeats if path.filename() == Some("alive") => return Err(failure()),
             Fault::RefusesPacks if path.as_ref().contains("/pack/") => return Err(failure()),
             Fault::IgnoresConditions => options.mode = PutMode::Overwrite,
             Fault::RepeatsCommits if is_commit => {
