@@ -39,6 +39,8 @@ use uringmq_runtime::{sleep, spawn_local};
 
 /// Timeout for the final shutdown by SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(60);
+/// The log directive with which the broker logs each save of its consumer offsets.
+const LOG_SAVES: &str = "uringmq_broker::control::persist=debug";
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct KillArgs {
@@ -99,7 +101,8 @@ struct LoadArgs {
     /// Maximum milliseconds of load before a kill
     #[arg(long, default_value_t = 1500, value_parser = Unit::MILLISECONDS.within(0..=u64::MAX))]
     max_ms: u64,
-    /// Text of the log line that shows the broker saved the consumer offsets
+    /// Text of the log line that shows the broker saved the consumer offsets. RUST_LOG is set to turn it on, so
+    /// leave the broker's logLevel empty
     #[arg(long, default_value = "consumer offsets saved")]
     saved: String,
     /// Random seed for kill times and damage; printed in the output so that a run can be repeated
@@ -238,12 +241,18 @@ impl Sends {
     }
 }
 
+fn start_broker(args: &LoadArgs) -> Result<Server, BenchError> {
+    let level = std::env::var("RUST_LOG").ok().filter(|level| !level.is_empty());
+    let level = format!("{},{LOG_SAVES}", level.as_deref().unwrap_or("info"));
+    Server::start_with(&args.start, &[("RUST_LOG", &level)])
+}
+
 /// Runs the rounds. Each kills the broker under load, damages its log if `log_dir` is given, restarts it and verifies
 /// its data.
 async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(), BenchError> {
     let broker = resolve(&args.broker)?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
-    let mut server = Server::start(&args.start)?;
+    let mut server = start_broker(&args)?;
     server.ready(&args.ready, Duration::from_secs(args.ready_secs)).await?;
     let mut starts = prepare(&args, broker).await?;
     let mut ends = starts.clone();
@@ -269,7 +278,7 @@ async fn run(args: LoadArgs, log_dir: Option<PathBuf>, json: bool) -> Result<(),
             Some(damage) => BenchError::Process(format!("kill {round} (seed {seed}), damage: {damage}: {error}")),
             None => error,
         };
-        server = Server::start(&args.start)?;
+        server = start_broker(&args)?;
         let recovery = server.ready(&args.ready, Duration::from_secs(args.ready_secs)).await.map_err(with_damage)?;
         recoveries.push(recovery.as_secs_f64() * 1e3);
         let offsets_wrong = verify_offsets(&args, broker, &mut ledger, &commits, &saves).await?;

@@ -43,8 +43,13 @@ impl Server {
     /// Starts `command` by `sh -c "exec ..."`, so that the pid is the server's own. Its output is read and its last
     /// lines are kept.
     pub fn start(command: &str) -> Result<Server, BenchError> {
+        Server::start_with(command, &[])
+    }
+
+    /// Like [`Server::start`], with further environment variables.
+    pub(crate) fn start_with(command: &str, variables: &[(&str, &str)]) -> Result<Server, BenchError> {
         let mut shell = Command::new("sh");
-        shell.arg("-c").arg(format!("exec {command}")).stderr(Stdio::piped());
+        shell.arg("-c").arg(format!("exec {command}")).envs(variables.iter().copied()).stderr(Stdio::piped());
         Server::spawn(&mut shell).map_err(BenchError::io(format!("starting '{command}'")))
     }
 

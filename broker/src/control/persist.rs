@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tracing::info;
+use tracing::{debug, info};
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_rules::metadata::generations::Generation;
 use uringmq_broker_shard::Shard;
@@ -177,7 +177,8 @@ pub(crate) async fn save_offsets(control: &Control) -> Result<(), StoreError> {
     };
     if file.table.save(&control.remote, name, text).await? {
         let (entries, commits) = counts;
-        info!(entries, version = file.version().counter, commits, "consumer offsets saved");
+        // `bench kill` turns this line on by its module, and reads it.
+        debug!(entries, version = file.version().counter, commits, "consumer offsets saved");
     }
     control.obsolete_offsets.forget_up_to(last_deletion);
     Ok(())

@@ -8,7 +8,7 @@ use crate::{Shard, clock_file};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tracing::{debug, error, info};
+use tracing::{debug, error};
 use uringmq_broker_rules::placement;
 use uringmq_proto::store_files;
 use uringmq_proto::types::PhyOffset;
@@ -162,5 +162,5 @@ async fn trim(shard: &Rc<Shard>, min: PhyOffset) {
             }
         })
         .await;
-    info!(%min, "queues and index trimmed");
+    debug!(%min, "queues and index trimmed");
 }

@@ -6,7 +6,7 @@ use crate::base::error::stopping;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use tracing::{error, info, warn};
+use tracing::{debug, error, info, warn};
 use uringmq_base::units::HOUR_MS;
 use uringmq_proto::queue_entry::QueueType;
 use uringmq_proto::types::{QueueKey, QueueOffset};
@@ -119,7 +119,7 @@ pub async fn compact(shard: Rc<Shard>) {
                 let hours = i64::from(shard.config().file_reserved.hours()) + TOMBSTONE_HOURS;
                 let tombstone_ms = shard.clock.with_downtime(hours * HOUR_MS);
                 match compacted.compact(shard.clock.cutoff_ms(tombstone_ms)).await {
-                    Ok(removed_bytes) => info!(%topic, queue = id, removed_bytes, "compacted a queue"),
+                    Ok(removed_bytes) => debug!(%topic, queue = id, removed_bytes, "compacted a queue"),
                     Err(_) if compacted.is_destroyed() => break,
                     Err(e) => {
                         error!(%topic, queue = id, error = %e, "failed to compact a queue; it keeps its older messages");

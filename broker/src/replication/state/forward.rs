@@ -13,7 +13,7 @@ use crate::replication::peers::calls::{self, SyncError};
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::sync::Arc;
-use tracing::{debug, info};
+use tracing::debug;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_broker_shard::base::pace::{OFFSET_ROWS, yield_periodically};
@@ -70,7 +70,7 @@ pub(super) async fn commit_at_master(
         }
     }
     if !taken.is_empty() {
-        info!(offsets = taken.len(), "forwarded consumer offsets to the master");
+        debug!(offsets = taken.len(), "forwarded consumer offsets to the master");
     }
     settle(shard, older).await;
     Ok(taken)

@@ -1,7 +1,7 @@
-//! Tests the JSON log format and the summarizing of repeated warnings.
+//! Tests the JSON log format, what is left out of the log, and the summarizing of repeated warnings.
 use crate::common::{Pair, Server};
 use serde_json::Value;
-use uringmq_kit::eventually;
+use uringmq_kit::{Pop, eventually, wait_for};
 use uringmq_proto::codes::response;
 
 #[test]
@@ -16,6 +16,27 @@ fn every_line_is_json_on_request() {
         })
     };
     assert!(has("WARN", "noSuchKey") && has("WARN", "SEND_MESSAGE") && has("INFO", "stopped clean"), "{lines:?}");
+}
+
+#[test]
+fn routine_work_adds_no_line() {
+    let (server, mut client) = Server::start("logs-routine", "flushConsumerOffsetInterval=10").with_topic("T", 1);
+    let mut send_and_consume = |count: i64| {
+        client.sent("T", 0, "", b"x");
+        let popped = client.pop_all(&Pop::of("T", "poppers"), 1);
+        client.acked("poppers", &popped[0]);
+        client.commit("pullers", "T", 0, count);
+        wait_for("a save of the offsets", || {
+            let saved = std::fs::read_to_string(server.table("consumerOffset.json")).unwrap_or_default();
+            saved.replace(char::is_whitespace, "").contains(&format!(r#""T@pullers":{{0:{count}}}"#))
+        });
+    };
+    send_and_consume(1);
+    let before = server.log().len();
+    (2..=4).for_each(send_and_consume);
+    // A busy host may cause a warning about a slow request.
+    let log = server.log();
+    assert!(!log[before..].contains("INFO"), "{}", &log[before..]);
 }
 
 #[test]
