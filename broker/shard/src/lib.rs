@@ -148,7 +148,8 @@ pub struct Shard {
     pub config: RefCell<Arc<BrokerConfig>>,
     /// The IP address and port in every record and message id. Others connect to `Shard::address`.
     pub store_host: SocketAddr,
-    /// The machine's memory. As in Apache's broker, a share of it decides which messages count as "in memory".
+    /// The machine's memory, or the cgroup's limit. As in Apache's broker, a share of it decides which messages count
+    /// as "in memory".
     pub memory_bytes: u64,
     pub memory: memory::Memory,
     pub mesh: Mesh,

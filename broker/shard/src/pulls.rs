@@ -372,7 +372,7 @@ impl Shard {
     }
 
     /// Whether the record at `phy` counts as "in memory". As in Apache's broker, its distance from the end of the log
-    /// must be within a share of the machine's memory.
+    /// must be within a share of `memory_bytes`.
     pub fn is_hot(&self, config: &uringmq_broker_rules::config::BrokerConfig, phy: PhyOffset) -> bool {
         phy >= self.hot_from(config)
     }

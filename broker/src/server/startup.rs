@@ -219,7 +219,7 @@ fn try_run(run: BrokerRun, restart_tx: RestartSockets) -> Result<HeartbeatSocket
     let parts = ShardContext {
         directory: wiring::Directory::new(shards as u16),
         store_host: config.store_host(bound.addr.port()),
-        memory_bytes: machine::memory_bytes(),
+        memory_bytes: machine::available_memory_bytes(),
         on_disk: Arc::new(OnDisk {
             to: AtomicU64::new(if config.uses_ring() { opened.end.0 } else { u64::MAX }),
             failed: false.into(),

@@ -36,8 +36,8 @@ pub fn process_cpu_time() -> std::time::Duration {
     std::time::Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Physical memory in bytes. The Apache broker uses a percentage of it to decide whether a message counts as in memory.
-pub fn memory_bytes() -> u64 {
+/// The host's physical memory, of which a container may get only a part.
+fn memory_bytes() -> u64 {
     // SAFETY: sysconf takes no pointers.
     let (pages, page) = unsafe { (libc::sysconf(libc::_SC_PHYS_PAGES), libc::sysconf(libc::_SC_PAGESIZE)) };
     u64::try_from(pages).unwrap_or(0) * u64::try_from(page).unwrap_or(0)

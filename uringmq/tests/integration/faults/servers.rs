@@ -8,7 +8,7 @@ use crate::common::isolated::{is_isolated, run};
 use crate::common::tool::Run;
 use crate::common::{Node, Server, needs, test_dir, uringmq};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream};
-use uringmq_kit::{Client, eventually, free_port};
+use uringmq_kit::{Client, Pull, eventually, free_port};
 
 const HTTP: &str = "metricsExporterType=PROM";
 
@@ -124,6 +124,25 @@ fn the_gateways_threads_follow_a_cpu_quota() {
     };
     // By default the gateway has one thread for every two CPUs of the quota.
     assert!(eventually(|| gateway_threads() == 3), "{}", gateway_threads());
+}
+
+#[test]
+fn a_reader_is_sent_to_a_slave_by_the_cgroups_memory_limit() {
+    // 256 MiB, in the files of both versions of control groups. 1 % of that is less than the log of this test.
+    let limit = "mount -t tmpfs none /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory; \
+        echo 268435456 | tee /sys/fs/cgroup/memory.max > /sys/fs/cgroup/memory/memory.limit_in_bytes";
+    let Some(container) = needs::mounts(limit) else { return };
+    let server =
+        Server::start_through(container, "servers-memory", "accessMessageInMemoryMaxRatio=1\nslaveReadEnable=true");
+    let mut client = server.client_with_topic("T", 1);
+    for _ in 0..4 {
+        client.sent("T", 0, "", &vec![7; 1 << 20]);
+    }
+    let suggested = [0, 3].map(|offset| {
+        let pull = client.ask_pull(&Pull::at("T", 0, offset));
+        client.answer_to(pull).get("suggestWhichBrokerId").map(str::to_owned)
+    });
+    assert_eq!(suggested, ["1", "0"].map(|id| Some(id.to_owned())));
 }
 
 #[test]
