@@ -5,6 +5,7 @@ mod audit;
 pub(crate) mod judge;
 mod queued;
 pub(crate) mod rules;
+pub(crate) mod traffic;
 pub(crate) mod upkeep;
 
 use hashbrown::HashMap;
@@ -37,6 +38,7 @@ pub(crate) struct Access {
     pub(crate) shard: Rc<Shard>,
     pub(crate) shards: Sharded<Access>,
     pub keeper: Arc<AclStore>,
+    pub traffic: traffic::UserTraffic,
     /// The connections that may get deferred deliveries, such as long-poll responses, with the users who requested
     /// them.
     delivery_conns: RefCell<HashMap<ConnId, ConnectionUsers>>,
@@ -110,6 +112,7 @@ impl Access {
             shard: shards.shard().clone(),
             shards,
             keeper,
+            traffic: traffic::UserTraffic::default(),
             delivery_conns: RefCell::default(),
             clients: RefCell::default(),
             claims: Cell::new(0),

@@ -31,7 +31,11 @@ pub(crate) async fn with_keeper<T: Send + 'static>(
     };
     let (outcome, has_changed) = run_off_shard(usize::MAX, work).await;
     if has_changed {
-        access.shards.run_on_all(|access| async move { access.close_unauthorized() }).await;
+        let apply = |access: &'static Access| async move {
+            access.close_unauthorized();
+            access.traffic.drop_deleted(&access.keeper.table());
+        };
+        access.shards.run_on_all(apply).await;
     }
     outcome
 }

@@ -100,10 +100,8 @@ fn try_send(services: &'static Services, req: &Request<'_>) -> Result<Answer, Br
         return Err(BrokerError::refused(code::SERVICE_NOT_AVAILABLE, "[REJECTREQUEST]this broker group is draining"));
     }
     // A send that comes back from the control shard was counted on its first pass.
-    let has_rate_limits = !config.topic_rates.is_empty() || !config.client_rates.is_empty();
-    if has_rate_limits && !req.retried {
-        let messages = if h.batch { message::batch_items(req.cmd.body).map_while(Result::ok).count() } else { 1 };
-        send_rate::admit(&config, h.topic, req.origin.peer.ip(), messages)?;
+    if !req.retried {
+        send_rate::admit(services.access, &config, req, &h)?;
     }
     // Borrow instead of cloning the `Arc`: its reference count is shared by all cores, and would cost more than the
     // remaining checks.

@@ -1,6 +1,10 @@
-//! Enforces `sendRateByTopic` and `sendRateByClient` with the generic cell rate algorithm (GCRA). Each limited topic or
-//! client has a theoretical arrival time, `paid_ns`, which every message advances. It may run one second ahead, which
-//! allows a burst. All shards share a fixed-size table of these times.
+//! Enforces `sendRateByTopic`, `sendRateByClient` and `sendRateByUser` with the generic cell rate algorithm (GCRA). Each
+//! limited topic, client or user has a theoretical arrival time, `paid_ns`, which every message advances. It may run one
+//! second ahead, which allows a burst. All shards share a fixed-size table of these times.
+use crate::access::Access;
+use crate::access::traffic::{Sent, user_of};
+use crate::handlers::request::Request;
+use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::LazyLock;
@@ -8,10 +12,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_shard::base::error::BrokerError;
+use uringmq_proto::headers::send::SendMessage;
+use uringmq_proto::message;
 
 const SLOTS: usize = 1 << 17;
-/// The number of adjacent hash table slots searched for a topic's or client's limiter. If none matches, the slot that
-/// is furthest from its rate limit is reused.
+/// The number of adjacent hash table slots searched for a subject's limiter. If none matches, the slot that is
+/// furthest from its rate limit is reused.
 const WAYS: usize = 8;
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -23,11 +29,54 @@ struct Slot {
 static TABLE: [Slot; SLOTS] = [const { Slot { name: AtomicU64::new(0), paid_ns: AtomicU64::new(0) } }; SLOTS];
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Returns the limiter state of a topic or client: the time, in ns, up to which its sends have used up the allowed
-/// rate. The rate is part of the hash key, so changing it resets the limiter.
-fn slot_of(name: impl Hash, rate: u32, now_ns: u64) -> &'static AtomicU64 {
+/// What a rate applies to.
+#[derive(Clone, Copy, Hash)]
+enum Subject<'a> {
+    Topic(&'a str),
+    Client(IpAddr),
+    User(&'a str),
+}
+
+impl Subject<'_> {
+    fn rate(self, config: &BrokerConfig) -> Option<u32> {
+        match self {
+            Subject::Topic(name) => config.topic_rates.of(name),
+            Subject::Client(address) => config.client_rates.of(&address),
+            Subject::User(name) => config.user_rates.of(name),
+        }
+    }
+
+    fn key(self) -> &'static str {
+        match self {
+            Subject::Topic(_) => "sendRateByTopic",
+            Subject::Client(_) => "sendRateByClient",
+            Subject::User(_) => "sendRateByUser",
+        }
+    }
+}
+
+impl fmt::Display for Subject<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Topic(name) => write!(f, "topic {name}"),
+            Subject::Client(address) => write!(f, "client {address}"),
+            Subject::User(name) => write!(f, "user {name}"),
+        }
+    }
+}
+
+/// The subjects of one send: its topic, its client, and its user if it has one.
+type Subjects<'a> = [Option<Subject<'a>>; 3];
+
+fn subjects<'a>(topic: &'a str, client: IpAddr, user: Option<&'a str>) -> Subjects<'a> {
+    [Some(Subject::Topic(topic)), Some(Subject::Client(client)), user.map(Subject::User)]
+}
+
+/// Returns a subject's limiter state: the time, in ns, up to which its sends have used up the allowed rate. The rate is
+/// part of the hash key, so changing it resets the limiter.
+fn slot_of(subject: Subject<'_>, rate: u32, now_ns: u64) -> &'static AtomicU64 {
     let mut hasher = DefaultHasher::new();
-    (name, rate).hash(&mut hasher);
+    (subject, rate).hash(&mut hasher);
     let name = hasher.finish();
     let ways = &TABLE[name as usize % (SLOTS - WAYS)..][..WAYS];
     let slot = ways.iter().find(|slot| slot.name.load(Relaxed) == name).unwrap_or_else(|| {
@@ -38,28 +87,54 @@ fn slot_of(name: impl Hash, rate: u32, now_ns: u64) -> &'static AtomicU64 {
     &slot.paid_ns
 }
 
-/// Counts `messages` that `client` sends to `topic`.
+/// Counts a send against its rates, and as its user's traffic.
 ///
 /// # Errors
-/// Fails, without counting the messages, if the topic or the client is over its rate limit.
-pub(super) fn admit(config: &BrokerConfig, topic: &str, client: IpAddr, messages: usize) -> Result<(), BrokerError> {
-    admit_at(config, topic, client, messages as u64, EPOCH.elapsed().as_nanos() as u64)
+/// Fails, without using up any rate, if the topic, the client or the user is over its limit.
+pub(super) fn admit(
+    access: &Access,
+    config: &BrokerConfig,
+    req: &Request<'_>,
+    header: &SendMessage<'_>,
+) -> Result<(), BrokerError> {
+    let client = req.origin.peer.ip();
+    let user = user_of(access, req.cmd, client);
+    let has_limits = !config.topic_rates.is_empty()
+        || !config.client_rates.is_empty()
+        || (user.is_some() && !config.user_rates.is_empty());
+    if !has_limits && user.is_none() {
+        return Ok(());
+    }
+    let body = req.cmd.body;
+    let messages = if header.batch { message::batch_items(body).map_while(Result::ok).count() as u64 } else { 1 };
+    let outcome = if has_limits {
+        admit_at(config, subjects(header.topic, client, user), messages, EPOCH.elapsed().as_nanos() as u64)
+    } else {
+        Ok(())
+    };
+    if let Some(user) = user {
+        let sent = match outcome {
+            Ok(()) => Sent { messages, body_bytes: body.len() as u64, limited_messages: 0 },
+            Err(_) => Sent { limited_messages: messages, ..Sent::default() },
+        };
+        access.traffic.count(user, sent);
+    }
+    outcome
 }
 
-fn admit_at(config: &BrokerConfig, topic: &str, client: IpAddr, messages: u64, now_ns: u64) -> Result<(), BrokerError> {
-    let of_topic = config.topic_rates.of(topic).map(|rate| (rate, slot_of(topic, rate, now_ns)));
-    let of_client = config.client_rates.of(&client).map(|rate| (rate, slot_of(client, rate, now_ns)));
-    let is_over = |(_, paid): &(u32, &AtomicU64)| paid.load(Relaxed) >= now_ns + SECOND_NS;
-    let refused = |who: String, rate: u32, key: &str| {
-        Err(BrokerError::Busy(format!("[RATE_LIMIT]{who} is over its {rate} messages a second ({key})").into()))
-    };
-    if let Some((rate, _)) = of_topic.filter(is_over) {
-        return refused(format!("topic {topic}"), rate, "sendRateByTopic");
+fn admit_at(config: &BrokerConfig, subjects: Subjects<'_>, messages: u64, now_ns: u64) -> Result<(), BrokerError> {
+    let limits = subjects.map(|subject| {
+        let subject = subject?;
+        let rate = subject.rate(config)?;
+        Some((subject, rate, slot_of(subject, rate, now_ns)))
+    });
+    for (subject, rate, paid) in limits.into_iter().flatten() {
+        if paid.load(Relaxed) >= now_ns + SECOND_NS {
+            let remark = format!("[RATE_LIMIT]{subject} is over its {rate} messages a second ({})", subject.key());
+            return Err(BrokerError::Busy(remark.into()));
+        }
     }
-    if let Some((rate, _)) = of_client.filter(is_over) {
-        return refused(format!("client {client}"), rate, "sendRateByClient");
-    }
-    for (rate, paid) in of_topic.into_iter().chain(of_client) {
+    for (_, rate, paid) in limits.into_iter().flatten() {
         paid.fetch_max(now_ns, Relaxed);
         paid.fetch_add((messages * SECOND_NS).div_ceil(rate.into()), Relaxed);
     }
@@ -77,8 +152,8 @@ mod tests {
         let mut config = BrokerConfig::default();
         (config.topic_rates, config.client_rates) = (Rates::read("*:10").unwrap(), Rates::read("10.0.0.1:15").unwrap());
         let admitted = |topic: &str, client: &str, messages, ms: u64| {
-            let admit = |_: &i32| admit_at(&config, topic, client.parse().unwrap(), messages, ms * 1_000_000).is_ok();
-            (0..100).filter(admit).count()
+            let send = subjects(topic, client.parse().unwrap(), None);
+            (0..100).filter(|_| admit_at(&config, send, messages, ms * 1_000_000).is_ok()).count()
         };
         assert_eq!(admitted("A", "10.0.0.1", 1, 0), 10);
         assert_eq!(admitted("B", "10.0.0.1", 1, 0), 5, "the rest of the client's rate");
@@ -86,5 +161,22 @@ mod tests {
         assert_eq!(admitted("A", "10.0.0.2", 1, 300), 3);
         assert_eq!(admitted("C", "10.0.0.2", 30, 300), 1, "a batch above the rate passes, and is paid off");
         assert_eq!([2300, 2400].map(|ms| admitted("C", "10.0.0.2", 1, ms)), [0, 1]);
+    }
+
+    #[test]
+    fn a_user_has_one_rate_for_all_topics_and_addresses() {
+        let mut config = BrokerConfig::default();
+        config.topic_rates = Rates::read("orders:8").unwrap();
+        config.user_rates = Rates::read("orders:8;*:20").unwrap();
+        let admitted = |topic: &str, client: &str, user: Option<&str>| {
+            let send = subjects(topic, client.parse().unwrap(), user);
+            (0..100).filter(|_| admit_at(&config, send, 1, 0).is_ok()).count()
+        };
+        assert_eq!(admitted("X", "10.0.1.1", Some("orders")), 8);
+        assert_eq!(admitted("Y", "10.0.1.2", Some("orders")), 0);
+        assert_eq!(admitted("orders", "10.0.1.1", Some("ann")), 8, "a topic shares nothing with a user of its name");
+        assert_eq!(admitted("X", "10.0.1.1", Some("ann")), 12, "the rest of the user's rate");
+        assert_eq!(admitted("X", "10.0.1.1", Some("bob")), 20);
+        assert_eq!(admitted("X", "10.0.1.1", None), 100);
     }
 }

@@ -4,7 +4,7 @@
 //! "UringMQ only".
 use super::group::GroupSettings;
 use super::memory::CACHE_BYTES_DEFAULT;
-use super::rates::Rates;
+use super::rates::{Rates, UserName};
 use super::values::{
     AsyncFlushAck, BrokerRole, CleanForcibly, CpuSet, DelayLevels, FileReservedTime, FlushDiskType, Hours,
     NamesrvAddrs, RequestMode, TopicNames,
@@ -441,8 +441,8 @@ listed_config! {
     "maxTransferCountOnMessageInDisk" => pull_count_max_cold: u32 = i32::MAX as u32, AtOnce;
     /// Ignored: the `maxTransfer` keys limit every pull.
     "pullBatchMaxMessageCount" => pull_batch_max: u32 = 160, Inert;
-    /// Messages within this percentage of the machine's memory from the log's end are recent. Readers of older ones are
-    /// sent to a slave.
+    /// Messages within this percentage of the machine's memory, or of the cgroup's limit, from the log's end are
+    /// recent. Readers of older ones are sent to a slave.
     "accessMessageInMemoryMaxRatio" => hot_percent: u8 = 40, AtOnce;
     /// The maximum number of results of a query by key.
     "maxMsgsNumBatch" => query_count_max: u32 = 64, AtOnce;
@@ -571,6 +571,8 @@ listed_config! {
     "sendRateByTopic" => topic_rates: Rates<String> = Rates::default(), AtOnce;
     /// Messages per second that a client's IP address may send, such as `10.0.0.7:100;*:20000`.
     "sendRateByClient" => client_rates: Rates<IpAddr> = Rates::default(), AtOnce;
+    /// Messages per second that a user may send, such as `orders:500;*:20000`. It needs authentication.
+    "sendRateByUser" => user_rates: Rates<UserName> = Rates::default(), AtOnce;
 
     ["Apache's system properties"]
     /// A queue lock expires this many ms after its last renewal. Clients renew every 20 s and trust a lock for 30 s, so

@@ -1,7 +1,7 @@
-//! The values of `sendRateByTopic` and `sendRateByClient`: `NAME:RATE`, separated by `;`.
+//! The values of `sendRateByTopic`, `sendRateByClient` and `sendRateByUser`: `NAME:RATE`, separated by `;`.
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::net::{AddrParseError, IpAddr};
 use uringmq_config::settings::ConfigValue;
 use uringmq_proto::names::{self, NameError};
@@ -17,9 +17,27 @@ enum RateError {
     Topic { name: String, source: NameError },
     #[error("has '{name}', not an IP address")]
     Address { name: String, source: AddrParseError },
+    #[error("has a rate without a user's name")]
+    NoUser,
 }
 
-/// Rate limits in messages per second, by topic name or client address.
+/// The name of a user, who need not exist yet.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UserName(String);
+
+impl Borrow<str> for UserName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Display for UserName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Rate limits in messages per second, by topic name, client address or user name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rates<K> {
     named: BTreeMap<K, u32>,
@@ -99,6 +117,19 @@ impl ConfigValue for Rates<IpAddr> {
     }
 }
 
+impl ConfigValue for Rates<UserName> {
+    fn read(text: &str) -> Result<Self, String> {
+        let user = |name: &str| if name.is_empty() { Err(RateError::NoUser) } else { Ok(UserName(name.to_owned())) };
+        Rates::parse(text, user).map_err(|error| error.to_string())
+    }
+    fn show(&self) -> String {
+        self.text()
+    }
+    fn values() -> String {
+        "`USER:RATE`, separated by `;`".to_owned()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,6 +142,15 @@ mod tests {
         assert_eq!(Rates::read(&clients.show()).as_ref(), Ok(&clients));
         let of = |ip: &str| clients.of(&ip.parse::<IpAddr>().unwrap());
         assert_eq!([of("::1"), of("10.0.0.7"), of("10.0.0.8")], [Some(3), Some(4), None]);
+    }
+
+    #[test]
+    fn a_users_name_may_be_any_text_but_not_empty() {
+        let users = Rates::<UserName>::read("ann@example.com:3; team a:orders : 4;订单:5").unwrap();
+        let rates = ["ann@example.com", "team a:orders", "订单", "bob"].map(|name| users.of(name));
+        assert_eq!(rates, [Some(3), Some(4), Some(5), None]);
+        assert_eq!(Rates::read(&users.show()), Ok(users));
+        assert_eq!(Rates::<UserName>::read(":3").unwrap_err(), "has a rate without a user's name");
     }
 
     #[test]

@@ -71,6 +71,7 @@ async fn answer_one(services: &Services, question: Question) {
         crate::tiering::status::add_metrics(shard, &mut server_status.metrics);
         members::add_metrics(services, &mut server_status.metrics).await;
         dedup::report::add_metrics(shard, &mut server_status.metrics).await;
+        crate::access::traffic::add_metrics(services.access, &mut server_status.metrics).await;
         add_table_rows(services, &mut server_status.metrics).await;
         add_histograms(services, &mut server_status.metrics).await;
         add_producers(services, &mut server_status.metrics).await;

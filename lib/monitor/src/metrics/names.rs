@@ -17,6 +17,9 @@ metrics! {
     BYTES_OUT = Counter "rocketmq_throughput_out_total" [topic consumer_group is_retry is_system] "Bytes given to pulls and pops";
     MESSAGE_SIZE = Histogram "rocketmq_message_size" [topic message_type is_system] "Stored bytes of each message sent";
     SEND_FAILURES = Counter "uringmq_send_failures_total" [] "Sends that were invalid or could not be stored";
+    USER_MESSAGES = Counter "uringmq_user_sent_messages_total" [username] "Messages that a user has sent, without those that a rate limit refused";
+    USER_BYTES = Counter "uringmq_user_sent_bytes_total" [username] "Bytes of those sends, without their headers";
+    USER_LIMITED = Counter "uringmq_user_rate_limited_messages_total" [username] "Messages of a user that a rate limit refused";
     DEDUP_DUPLICATES = Counter "uringmq_dedup_duplicates_total" [topic] "Resent messages that were not stored again";
     DEDUP_CONFLICTS = Counter "uringmq_dedup_conflicts_total" [topic] "Messages stored with a known DEDUP_KEY, because their body or tag differed";
     DEDUP_WINDOW = Gauge "uringmq_dedup_window_seconds" [topic] "The topic's dedup.window";

@@ -107,6 +107,22 @@ fn the_master_authorizes_the_original_client() {
 }
 
 #[test]
+fn a_user_has_one_rate_at_the_master_and_through_a_slave() {
+    let _root = as_acl_super_user();
+    let group = start("forward-user-rate", 2, &format!("{ACL}sendRateByUser=alice:1"));
+    let (master, slave) = (&group.brokers[0], &group.brokers[1]);
+    add_user(&mut master.client(), "alice", &[&format!("Topic:{TOPIC} Pub")]);
+    assert_eq!(login(slave.addr, "alice").send_batch(TOPIC, 0, &[(&b"x"[..], ""); 1000]).code, SUCCESS);
+    for broker in [master, slave] {
+        let refused = login(broker.addr, "alice").send(TOPIC, 0, "", b"x");
+        assert!(refused.code == SYSTEM_BUSY && refused.remark.contains("user alice is over"), "{refused:?}");
+    }
+    slave.client().sent(TOPIC, 0, "", b"another user");
+    let counted = |broker| Http::of(broker).metric("uringmq_user_sent_messages_total", &[("username", "alice")]);
+    assert_eq!([counted(master), counted(slave)], [Some(1000.0), None]);
+}
+
+#[test]
 fn a_request_takes_one_hop_at_most_and_fails_without_a_master() {
     let mut group = start("forward-limits", 2, "");
     let slave = &mut group.brokers[1].client();

@@ -109,6 +109,22 @@ fn a_policy_sees_the_clients_address_and_a_user_cannot_claim_it() {
 }
 
 #[test]
+fn a_users_rate_holds_at_the_gateways_broker_and_at_another() {
+    let _root = as_acl_super_user();
+    let (server, other) = gateway_and_master("grpc-user-rate", &format!("{ACL}sendRateByUser=alice:1\n"), "");
+    server.client().create_topic_with("own", "1", "+message.type=NORMAL");
+    let alice = Transport::for_client(Some(Credentials::new("alice", &format!("alice{SECRET}"))), false).unwrap();
+    for (broker, topic) in [(server.broker, "own"), (other.addr, "t")] {
+        add_user(&mut login(broker, "root"), "alice", &["Topic:* Pub"]);
+        let grpc = Grpc::through(port_of(&server), &alice);
+        grpc.await_route(topic, 1);
+        let send = || grpc.try_send(&message(topic, "x", |_| {})).unwrap().status.unwrap();
+        assert_eq!(send().code(), Code::Ok);
+        assert!(eventually(|| send().message.contains("user alice is over")), "{topic}");
+    }
+}
+
+#[test]
 fn a_gateway_outside_the_node_addresses_is_not_believed_and_says_so() {
     let (server, other) = gateway_and_master("grpc-address-unlisted", "", "nodeAddresses=127.0.0.9");
     let grpc = Grpc::through(from(LIMITED, port_of(&server)), &Transport::default());

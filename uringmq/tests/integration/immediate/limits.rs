@@ -2,6 +2,7 @@
 //! to a message.
 use super::Key;
 use crate::common::disk::Frozen;
+use crate::common::security::{ACL, as_acl_super_user};
 use crate::common::{Pair, Server};
 use serde_json::json;
 use uringmq_kit::{Client, Pop, Pull, eventually, free_port, send_ext, stays, until};
@@ -18,6 +19,7 @@ probes! { BROKER:
     queue_count => "maxQueues",
     topic_rate => "sendRateByTopic",
     client_rate => "sendRateByClient",
+    user_rate => "sendRateByUser",
     slow_requests => "slowRequestMillis",
     log_level => "logLevel",
     outside_address => "outsideAddress",
@@ -91,8 +93,8 @@ fn queue_count(key: &Key) {
 }
 
 /// At a limit of one message per second, a batch of 1,000 exhausts the quota on all shards for the rest of the test.
-fn is_limited(key: &Key, value: &str, other_topic_code: i32) {
-    let server = Server::start(&key.dir(), "shards=2");
+fn is_limited(key: &Key, settings: &str, value: &str, other_topic_code: i32) {
+    let server = Server::start(&key.dir(), &format!("shards=2\n{settings}"));
     let (mut client, mut other, batch) = (server.client(), server.client(), vec![(&b"x"[..], ""); 1000]);
     assert_eq!([(); 2].map(|()| client.send_batch("Limited", 0, &batch).code), [response::SUCCESS, response::SUCCESS]);
     key.set(&mut client, value);
@@ -105,11 +107,16 @@ fn is_limited(key: &Key, value: &str, other_topic_code: i32) {
 }
 
 fn topic_rate(key: &Key) {
-    is_limited(key, "Limited:1", 0);
+    is_limited(key, "", "Limited:1", 0);
 }
 
 fn client_rate(key: &Key) {
-    is_limited(key, "127.0.0.1:1", 2);
+    is_limited(key, "", "127.0.0.1:1", 2);
+}
+
+fn user_rate(key: &Key) {
+    let _root = as_acl_super_user();
+    is_limited(key, ACL, "root:1", response::SYSTEM_BUSY);
 }
 
 fn message_size(key: &Key) {

@@ -10,6 +10,7 @@ mod private_files;
 mod reach;
 mod slave_rights;
 mod tls;
+mod user_rates;
 mod users;
 
 use uringmq_kit::Client;
