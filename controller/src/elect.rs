@@ -93,7 +93,8 @@ pub fn keep_candidates(group: &Group, alive: &mut Vec<Alive>, is_unverified: imp
 /// member is verified, or at least as new. An unfit master stays, because it leaves by a handover.
 ///
 /// `is_unfit` tests for one defect that heartbeats report. The leader calls this first for brokers that lack data which
-/// a peer may have, and then for those that would serve badly, as with a full disk.
+/// a peer may have, then through [`pass_over_outsiders`], and then for those that would serve badly, as with a full
+/// disk.
 pub fn pass_over(
     group: &Group,
     alive: &mut Vec<Alive>,
@@ -105,6 +106,20 @@ pub fn pass_over(
     let can_replace = |fit: &Alive, unfit: &Alive| !is_unverified(fit.id) || fit.log_rank() >= unfit.log_rank();
     let is_replaced = |one: &Alive| is_unfit(one.id) && fit_members.iter().any(|fit| can_replace(fit, one));
     alive.retain(|one| group.master == Some(one.id) || !is_replaced(one));
+}
+
+/// Step 2 for the `outsiders`: the brokers of nodes that are being added, or have been removed. One that does not
+/// report `allAckInSyncStateSet` may have the only copy of an acknowledged message, so its log must then be no newer
+/// than that of the member that leads in its place.
+pub(crate) fn pass_over_outsiders(
+    group: &Group,
+    alive: &mut Vec<Alive>,
+    outsiders: &BTreeSet<i64>,
+    is_unverified: impl Fn(i64) -> bool,
+    awaits_all: impl Fn(i64) -> bool,
+) {
+    let may_be_ahead = alive.iter().any(|one| outsiders.contains(&one.id) && !awaits_all(one.id));
+    pass_over(group, alive, |id| may_be_ahead || is_unverified(id), |id| outsiders.contains(&id));
 }
 
 /// The SyncStateSet that the winner inherits, given the group `before` and `after` an election. The former members so
@@ -242,6 +257,21 @@ mod tests {
         assert_eq!(kept(None, &[(2, 3, 50, 0), (3, 3, 50, 0)], true), [3]);
         assert_eq!(kept(None, &[(2, 3, 50, 0), (4, 3, 50, 0)], false), [2, 4], "the other is not a member");
         assert_eq!(kept(Some(2), &longer, false), [2, 3], "a master leaves by a handover");
+    }
+
+    #[test]
+    fn an_outsider_wins_only_if_no_member_can_lead_without_a_loss() {
+        let winner = |logs: &[_], is_unverified: bool, awaits_all: bool| {
+            let mut alive = alive(logs);
+            pass_over_outsiders(&group(None), &mut alive, &[2].into(), |_| is_unverified, |_| awaits_all);
+            choose(&group(None), None, false, false, &alive)
+        };
+        let (longer, equal) = ([(2, 3, 99, 0), (3, 3, 50, 9)], [(2, 3, 50, 0), (3, 3, 50, 9)]);
+        assert_eq!(winner(&longer, false, true), Choice::New(3));
+        assert_eq!(winner(&longer, true, true), Choice::New(2), "the member's log may have lost its end");
+        assert_eq!(winner(&longer, false, false), Choice::New(2), "the end of its log may be acknowledged");
+        assert_eq!(winner(&equal, true, false), Choice::New(3));
+        assert_eq!(winner(&[(2, 3, 50, 0), (4, 3, 50, 0)], false, true), Choice::New(2), "the other is not in sync");
     }
 
     #[test]

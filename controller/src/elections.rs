@@ -8,7 +8,7 @@ use crate::lead::Hearing;
 use crate::live::{DEFAULT_TIMEOUT_MS, Live};
 use crate::node::{ElectionLock, NodeError};
 use crate::state::{ChangeRequest, Group, Outcome, State};
-use crate::{Controller, NOT_LEADING, notify};
+use crate::{Controller, NOT_LEADING, hosts, notify};
 use std::collections::HashSet;
 use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
@@ -196,6 +196,7 @@ impl Controller {
         alive: &mut Vec<Alive>,
         unverified: Unverified,
     ) -> bool {
+        let outsiders = hosts::outsiders(self, group);
         let live = self.live();
         let is_unverified = |id| live.is_unverified(&group.cluster, name, id);
         let may_be_withheld = |id| unverified == Unverified::Withheld && is_unverified(id);
@@ -203,6 +204,8 @@ impl Controller {
         let standing = |id| live.standing(&group.cluster, name, id);
         let is_incomplete = |id| standing(id).is_some_and(|it| it.is_incomplete);
         elect::pass_over(group, alive, is_unverified, is_incomplete);
+        let awaits_all = |id| standing(id).is_some_and(|it| it.awaits_all);
+        elect::pass_over_outsiders(group, alive, &outsiders, is_unverified, awaits_all);
         // Without `allAckInSyncStateSet`, an impaired member may have messages that the others lack.
         let is_impaired = |id| standing(id).is_some_and(|it| it.is_impaired && it.awaits_all);
         elect::pass_over(group, alive, is_unverified, is_impaired);

@@ -13,7 +13,7 @@ use crate::elect::{self, Alive};
 use crate::elections::Unverified;
 use crate::node::NodeError;
 use crate::state::{ChangeRequest, Group, Outcome};
-use crate::{Controller, NOT_LEADING, reach};
+use crate::{Controller, NOT_LEADING, hosts, reach};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -153,8 +153,9 @@ impl Controller {
         Ok(())
     }
 
+    /// The slaves for which a master that still serves is worth replacing.
     fn fit_slaves(&self, name: &str, group: &Group) -> BTreeSet<i64> {
-        let mut fit = self.verified_slaves(name, group);
+        let mut fit = &self.verified_slaves(name, group) - &hosts::outsiders(self, group);
         fit.retain(|id| self.standing(name, group, *id).is_some_and(|it| it.is_fit()));
         fit
     }

@@ -10,6 +10,7 @@ mod front;
 mod group;
 mod hand_over;
 mod handlers;
+mod hosts;
 mod identity;
 pub mod lead;
 mod live;
@@ -136,6 +137,7 @@ pub(crate) struct Controller {
     tenures: Mutex<Tenures>,
     failed_elections: Mutex<elections::FailedElections>,
     election_times: nodes::ElectionTimes,
+    leaving: nodes::Leaving,
     config: Mutex<Arc<ControllerConfig>>,
     pending: tokio::sync::Mutex<Pending>,
     /// Held during a change of the controller membership.
@@ -313,6 +315,7 @@ async fn serve(
         tenures: Mutex::default(),
         failed_elections: Mutex::default(),
         election_times: nodes::ElectionTimes::default(),
+        leaving: nodes::Leaving::default(),
         config: Mutex::new(Arc::new(config)),
         pending: tokio::sync::Mutex::default(),
         changing: tokio::sync::Mutex::default(),

@@ -3,25 +3,28 @@
 //!
 //! A request takes one step, which [`plan`] derives from the present state alone. The caller repeats the request until
 //! the change is done, so neither it nor the leader has to remember anything.
+mod leaving;
 mod plan;
 
 use crate::call::Call;
 use crate::elections::Trigger;
+use crate::hosts::{ids_at, members};
 use crate::members::{ask_status, own_status};
 use crate::node::NodeError;
 use crate::peers::Peers;
 use crate::state::{ChangeRequest, Group};
 use crate::{Controller, ControllerError, handlers};
+pub(crate) use leaving::Leaving;
 use openraft::{BasicNode, ChangeMembers};
 use plan::{ControllerState, Replica, Step, Survey};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tracing::{debug, info};
 use uringmq_proto::body::BodyError;
 use uringmq_proto::body::links::CONTROLLER_PORT;
-use uringmq_proto::body::nodes::{self, NodeChange, NodeChangeState, NodeMembers, Progress, endpoint, host_of};
+use uringmq_proto::body::nodes::{self, NodeChange, NodeChangeState, Progress, endpoint, host_of};
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Response;
 use uringmq_proto::headers::NoHeader;
@@ -46,29 +49,14 @@ impl ElectionTimes {
     }
 }
 
-/// The committed members.
-fn members(server: &Controller) -> NodeMembers {
-    let applied = server.node.applied();
-    let mut members = NodeMembers::default();
-    members.raft_group.clone_from(&server.node.group);
-    let voters = BTreeSet::from_iter(applied.membership().voter_ids());
-    for (number, node) in applied.membership().nodes() {
-        let list = if voters.contains(number) { &mut members.voters } else { &mut members.joining };
-        list.insert(host_of(&node.addr).to_owned(), *number);
-    }
-    let departed = applied.departed.values().map(|address| host_of(address));
-    members.former = departed.filter(|host| members.id_of(host).is_none()).map(str::to_owned).collect();
-    members.version = applied.membership().log_id().map_or(0, |id| id.index);
-    members
-}
-
 /// Handles `CONTROLLER_GET_REPLICA_INFO`, and adds the members of a group of nodes once they have changed.
 pub(crate) async fn replica_info(
     server: &Controller,
     header: GetReplicaInfo<'_>,
     call: &Call<'_>,
 ) -> Result<Response, ControllerError> {
-    let response = handlers::replica_info(server, header, call).await?;
+    let name = header.broker_name;
+    let mut response = handlers::replica_info(server, header, call).await?;
     // A leader that has removed itself says nothing. Its node would exit before the master can ask a new leader to
     // shrink the SyncStateSet.
     if !server.config().is_of_node || server.node.leader() != Some(server.node.number) {
@@ -77,6 +65,15 @@ pub(crate) async fn replica_info(
     let members = members(server);
     if members.version == 0 {
         return Ok(response); // they are still the founders
+    }
+    let group = server.group(name).unwrap_or_default();
+    let removed = ids_at(&group, |host| members.former.contains(host));
+    if !removed.is_empty() {
+        response = response.with(nodes::REMOVED_IDS, Vec::from_iter(removed.iter().map(i64::to_string)).join(","));
+    }
+    let awaited = &(&removed & &group.sync_state_set) & &server.alive_ids_of(name);
+    if server.leaving.holds_back(members.version, &awaited, server.now_ms()) {
+        return Ok(response);
     }
     Ok(response.with(nodes::FIELD, serde_json::to_string(&members).expect("serializable as JSON")))
 }
@@ -95,7 +92,8 @@ pub(crate) async fn change(server: &Controller, _: NoHeader, call: &Call<'_>) ->
     server.node.up_to_date().await?;
     server.node.leave_joint().await?;
     let group = server.group(&change.group).ok_or_else(|| ControllerError::NoGroup(change.group.clone()))?;
-    let step = match plan::next_step(&survey(server, &change, group).await, &change) {
+    let survey = survey(server, &change, group).await;
+    let step = match plan::next_step(&survey, &change) {
         Ok(step) => step,
         Err(refusal) => return refuse(refusal.to_string()),
     };
@@ -103,7 +101,7 @@ pub(crate) async fn change(server: &Controller, _: NoHeader, call: &Call<'_>) ->
     if let Progress::Stepped(what) = &progress {
         info!(by = %call.peer, "{what}");
     }
-    let state = NodeChangeState { progress, members: members(server) };
+    let state = NodeChangeState { progress, members: members(server), copying: survey.copying(&change) };
     Ok(Response::ok().body(serde_json::to_vec(&state).expect("serializable as JSON")))
 }
 
@@ -234,12 +232,8 @@ pub(crate) async fn watch_groups(server: Arc<Controller>) {
 async fn remove_former_ids(server: &Controller, name: &str, group: &Group) -> Result<(), NodeError> {
     let former = members(server).former;
     let alive = server.alive_ids_of(name);
-    let mut ids = BTreeSet::new();
-    for (id, broker) in &group.brokers {
-        if former.contains(host_of(&broker.address)) && !alive.contains(id) && !group.sync_state_set.contains(id) {
-            ids.insert(*id);
-        }
-    }
+    let mut ids = ids_at(group, |host| former.contains(host));
+    ids.retain(|id| !alive.contains(id) && !group.sync_state_set.contains(id));
     if !ids.is_empty() {
         info!(group = name, ?ids, "removing the broker ids of removed nodes");
         server.node.decide(ChangeRequest::Clean { group: name.to_owned(), ids, living: false, alive }).await?;

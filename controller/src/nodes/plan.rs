@@ -4,7 +4,11 @@
 //! 2. Nothing else happens until its controller is current and its replica is in sync.
 //! 3. A master that is to leave hands over to a node that stays, and clients get time to learn of that.
 //! 4. The voters are replaced, through a joint membership.
-//! 5. A removed node exits by itself, and then its broker id is removed.
+//! 5. The master takes each removed node out of the SyncStateSet (`leaving.rs`).
+//! 6. A removed node exits by itself, and then its broker id is removed.
+//!
+//! Several operators may ask at once. Only one addition is under way at a time, and a replacement adds and removes its
+//! hosts in the same step. So the members alone show whether another change has come first.
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 use uringmq_proto::body::nodes::{NODES_MIN, NodeChange, NodeMembers, Progress};
@@ -50,6 +54,20 @@ pub(super) struct Survey {
     pub master_seconds: u64,
 }
 
+impl Survey {
+    fn master(&self) -> Option<(&String, &Replica)> {
+        self.replicas.iter().find(|(_, replica)| replica.is_master && replica.is_alive())
+    }
+
+    /// The end of the log of each host that `change` adds, and that runs but has yet to reach the master's.
+    pub(super) fn copying(&self, change: &NodeChange) -> BTreeMap<String, i64> {
+        let master_end = self.master().and_then(|(_, master)| master.log_end);
+        let new = self.replicas.iter().filter(|(host, _)| change.add.contains(*host));
+        let behind = new.filter(|(_, replica)| !replica.is_in_sync && replica.log_end < master_end);
+        behind.filter_map(|(host, replica)| Some((host.clone(), replica.log_end?.max(0)))).collect()
+    }
+}
+
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
     Report(Progress),
@@ -76,6 +94,17 @@ pub(super) enum Refusal {
     TooFew(usize),
     #[error("a group has at most {CONTROLLERS_MAX} nodes, including those that are being added or replaced")]
     TooMany,
+    #[error(
+        "another change is adding {0}. Wait for its end, repeat it if its command has ended, or cancel it with \
+         removeNode {0}"
+    )]
+    OtherAddition(String),
+    #[error("another change has already removed {old}; the members are {members}. To add {new} too, use addNode")]
+    RemovedByOther { old: String, new: String, members: String },
+    #[error(
+        "{new} is a member already, so it replaces nothing; the members are {members}. To remove {old}, use removeNode"
+    )]
+    AddedByOther { old: String, new: String, members: String },
 }
 
 pub(super) fn next_step(survey: &Survey, change: &NodeChange) -> Result<Step, Refusal> {
@@ -110,11 +139,34 @@ impl Plan<'_> {
         if let Some(host) = change.remove.iter().find(is_unknown) {
             return Err(Refusal::Unknown { host: host.clone(), members: members.hosts().join(", ") });
         }
+        self.check_other_changes()?;
         if self.target.len() < NODES_MIN {
             return Err(Refusal::TooFew(self.target.len()));
         }
         if members.hosts().len() + self.strangers().len() > CONTROLLERS_MAX {
             return Err(Refusal::TooMany);
+        }
+        Ok(())
+    }
+
+    fn check_other_changes(&self) -> Result<(), Refusal> {
+        let (members, change) = (&self.survey.members, self.change);
+        let is_voter = |host: &&String| members.voters.contains_key(*host);
+        let voters = || Vec::from_iter(members.voters.keys().cloned()).join(", ");
+        if let Some(old) = change.remove.iter().find(|host| members.former.contains(*host))
+            && let Some(new) = change.add.iter().find(|host| !is_voter(host))
+        {
+            return Err(Refusal::RemovedByOther { old: old.clone(), new: new.clone(), members: voters() });
+        }
+        if let Some(old) = change.remove.iter().find(is_voter)
+            && let Some(new) = change.add.iter().find(is_voter)
+        {
+            return Err(Refusal::AddedByOther { old: old.clone(), new: new.clone(), members: voters() });
+        }
+        let is_of_other = |host: &&String| !change.add.contains(*host) && !change.remove.contains(*host);
+        let others = Vec::from_iter(members.joining.keys().filter(is_of_other).cloned());
+        if !others.is_empty() && !self.strangers().is_empty() {
+            return Err(Refusal::OtherAddition(others.join(",")));
         }
         Ok(())
     }
@@ -146,7 +198,7 @@ impl Plan<'_> {
         }
         self.check_leavers(&new)?;
         self.check_majority()?;
-        if !self.change.may_commit {
+        if !self.change.may_commit || self.change.checked_version.is_some_and(|version| version != members.version) {
             return Err(Progress::Ready);
         }
         if self.master().is_some_and(|(host, _)| self.change.remove.contains(host)) {
@@ -154,16 +206,16 @@ impl Plan<'_> {
         }
         self.check_routes()?;
         let with_id = |host: &str| Some((host.to_owned(), members.id_of(host)?));
-        let learners = self.leavers().filter(|host| members.joining.contains_key(*host));
-        let learners = BTreeMap::from_iter(learners.filter_map(|host| with_id(host)));
-        if !learners.is_empty() {
-            return Ok(Step::Dismiss(learners));
+        let voters = BTreeMap::from_iter(self.target.iter().copied().filter_map(with_id));
+        if voters != members.voters {
+            return Ok(Step::SetVoters(voters));
         }
-        Ok(Step::SetVoters(self.target.iter().copied().filter_map(with_id).collect()))
+        // Learners go last. A replacement that had only removed a host would look as if another change had done that.
+        Ok(Step::Dismiss(self.leavers().filter_map(|host| with_id(host)).collect()))
     }
 
     fn master(&self) -> Option<(&String, &Replica)> {
-        self.survey.replicas.iter().find(|(_, replica)| replica.is_master && replica.is_alive())
+        self.survey.master()
     }
 
     /// A node that is down may leave once the master no longer counts on it. One that runs may leave only if all of
@@ -239,8 +291,9 @@ impl Plan<'_> {
 
     fn hand_over(&self) -> Result<Step, Progress> {
         let staying = self.survey.replicas.iter().filter(|(host, _)| self.target.contains(host.as_str()));
-        let successor = staying.filter(|(_, it)| it.is_in_sync).min_by_key(|(_, it)| it.is_incomplete);
-        match successor {
+        let is_new = |host: &String| self.survey.members.joining.contains_key(host);
+        let in_sync = staying.filter(|(_, it)| it.is_in_sync);
+        match in_sync.min_by_key(|(host, it)| (it.is_incomplete, is_new(host))) {
             Some((host, replica)) => Ok(Step::HandOver { host: host.clone(), id: replica.id }),
             None => blocked("no node that stays can become the master".to_owned()),
         }

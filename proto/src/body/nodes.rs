@@ -6,6 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const NODES_MIN: usize = 3;
 /// A response field of `CONTROLLER_GET_REPLICA_INFO` with the [`NodeMembers`] as JSON, once they have changed.
 pub const FIELD: &str = "nodeMembers";
+/// Another field of that response: the broker ids of removed nodes, separated by commas. The master takes them out of
+/// the SyncStateSet.
+pub const REMOVED_IDS: &str = "removedBrokerIds";
 
 pub fn endpoint(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
@@ -52,6 +55,8 @@ pub struct NodeChange {
     pub remove: BTreeSet<String>,
     /// Without this, the leader lets the new nodes copy, but stops at [`Progress::Ready`].
     pub may_commit: bool,
+    /// The [`NodeMembers::version`] that the caller has checked. `may_commit` holds for no other.
+    pub checked_version: Option<u64>,
     /// A running node leaves only after the master has been the same for this long. Until their routes are refreshed,
     /// remoting clients send to a former master, which forwards.
     pub route_wait_seconds: u64,
@@ -76,4 +81,6 @@ pub enum Progress {
 pub struct NodeChangeState {
     pub members: NodeMembers,
     pub progress: Progress,
+    /// The end of the commit log of each new node that has less of it than the master.
+    pub copying: BTreeMap<String, i64>,
 }

@@ -1,15 +1,16 @@
 //! Subcommands for brokers and NameServers.
+use crate::configure::{self, Setting, UpdateBrokerConfigArgs};
 use crate::copy::{self, CopyArgs};
 use crate::drain::{self, DrainArgs};
 use crate::error::{Error, Result};
-use crate::flags::{OptionalFlag, Parsed, boolean, seconds};
+use crate::flags::{OptionalFlag, Parsed, seconds};
 use crate::output::Output;
 use crate::targets::{ByAddress, Changed, Targets, change_each, name_servers, query_each, replicas_of};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use uringmq_admin::cluster::rows::{self, BrokerRow};
-use uringmq_admin::cluster::{Broker, Cluster, agreement, number};
+use uringmq_admin::cluster::{Broker, Cluster, number};
 use uringmq_proto::body::stats::HaRuntimeInfo;
 use uringmq_proto::codes::request;
 
@@ -55,13 +56,11 @@ impl Command {
             Self::GetBrokerConfig(args) => {
                 out.finish(config(cluster, &args.targets.replicas(cluster)?, request::GET_BROKER_CONFIG, args.sources)?)
             }
-            Self::UpdateBrokerConfig(args) => out.finish(update_brokers(cluster, args)?),
+            Self::UpdateBrokerConfig(args) => out.finish(configure::brokers(cluster, args)?),
             Self::GetNamesrvConfig => {
                 out.finish(config(cluster, &name_servers(cluster), request::GET_NAMESRV_CONFIG, false)?)
             }
-            Self::UpdateNamesrvConfig(args) => {
-                out.finish(set(cluster, args, &name_servers(cluster), request::UPDATE_NAMESRV_CONFIG)?)
-            }
+            Self::UpdateNamesrvConfig(args) => out.finish(configure::name_servers(cluster, args)?),
             Self::WipeWritePerm(args) => {
                 out.finish(write_perm(cluster, args, out, request::WIPE_WRITE_PERM_OF_BROKER, "wipeTopicCount")?)
             }
@@ -181,65 +180,6 @@ fn config(
 ) -> Result<ByAddress<BTreeMap<String, String>>> {
     let fields = Vec::from_iter(with_sources.then(|| ("withSources", true.into())));
     query_each(servers, |address| cluster.server_config(address, code, &fields))
-}
-
-#[derive(Args)]
-#[group(skip)]
-pub(crate) struct Setting {
-    /// The key
-    #[arg(short = 'k', long)]
-    key: String,
-    /// The new value
-    #[arg(short = 'v', long)]
-    value: String,
-}
-
-#[derive(Args)]
-#[group(skip)]
-pub(crate) struct UpdateBrokerConfigArgs {
-    #[command(flatten)]
-    targets: Targets,
-    #[command(flatten)]
-    setting: Setting,
-    /// With -c, whether slaves are changed too [default: those of nodes, unless the key describes one host]
-    #[arg(id = "updateAllBroker", short = 'a', long, value_parser = boolean())]
-    update_all_broker: Option<Parsed<bool>>,
-}
-
-fn update_brokers(cluster: &Cluster, args: &UpdateBrokerConfigArgs) -> Result<Vec<Changed>> {
-    let is_for_group = args.targets.broker_addr.is_none() && !agreement::is_of_host(&args.setting.key);
-    let brokers = match args.update_all_broker.get()? {
-        Some(true) => args.targets.replicas(cluster)?,
-        None if is_for_group => masters_and_other_nodes(cluster, &args.targets)?,
-        Some(false) | None => args.targets.masters(cluster)?,
-    };
-    set(cluster, &args.setting, &brokers, request::UPDATE_BROKER_CONFIG)
-}
-
-/// Any node can become the master, so a change of the master alone would end with the next failover.
-fn masters_and_other_nodes(cluster: &Cluster, targets: &Targets) -> Result<Vec<Broker>> {
-    let mut brokers = targets.masters(cluster)?;
-    let slaves = Vec::from_iter(targets.replicas(cluster)?.into_iter().filter(|broker| !broker.is_master()));
-    for master in brokers.clone() {
-        let own = Vec::from_iter(slaves.iter().filter(|slave| slave.name == master.name).cloned());
-        match cluster.is_node(&master.address) {
-            Ok(true) => {
-                brokers.extend(own);
-                for missing in cluster.missing_brokers().iter().filter(|missing| missing.name == master.name) {
-                    cluster.warn(format!("{} is down; repeat this once it is back", missing.address));
-                }
-            }
-            Err(failure) if !own.is_empty() => {
-                cluster.warn(format!("the slaves of {} are left out; add -a true: {}", master.name, failure.text));
-            }
-            Ok(false) | Err(_) => {}
-        }
-    }
-    Ok(brokers)
-}
-
-fn set(cluster: &Cluster, setting: &Setting, servers: &[Broker], code: i32) -> Result<Vec<Changed>> {
-    change_each(servers, |address| cluster.set_config(address, code, &setting.key, &setting.value))
 }
 
 fn write_perm(

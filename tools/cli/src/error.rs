@@ -117,6 +117,10 @@ pub enum Error {
     LastReplicaInSync(String),
     #[error("{why}. {state}. The command can be repeated")]
     NodesUnchanged { why: String, state: String },
+    #[error("{key} is set on {applied}, but does not hold. {why}")]
+    SettingDoesNotHold { key: String, applied: String, why: String },
+    #[error("{0}. Nothing has changed; say with -a true or -a false whether the slaves get the value too")]
+    SlavesInDoubt(String),
     #[error("{0} dead letters could not be sent")]
     NotRedriven(u64),
     #[error("no broker of the group {0} is missing")]

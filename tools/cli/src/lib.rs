@@ -5,6 +5,7 @@
 //! A release build optimises this crate for size. Work that is done for each message belongs in `uringmq_admin`.
 mod brokers;
 mod cluster_options;
+mod configure;
 mod controllers;
 mod copy;
 mod dead_letters;

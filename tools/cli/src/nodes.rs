@@ -1,5 +1,6 @@
 //! `addNode`, `replaceNode` and `removeNode`. The leading controller takes one step for each request, and decides what
-//! is safe for the data. This command repeats the request, and checks what a controller cannot see: links and settings.
+//! is safe for the data. This command repeats the request, and checks what a controller cannot see: disks, links and
+//! settings.
 mod readiness;
 
 use crate::error::{Error, Result};
@@ -7,7 +8,7 @@ use crate::flags::{OptionalFlag, Parsed, seconds};
 use crate::output::Output;
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use uringmq_admin::cluster::{Cluster, Failure, Outcome, parse};
@@ -44,13 +45,13 @@ pub(crate) struct Common {
     /// The group [default: the only group]
     #[arg(id = "brokerName", short = 'b', long)]
     broker_name: Option<String>,
-    /// Give up after this many seconds without progress; the time of copying does not count [default: 30]
+    /// Give up after this many seconds without progress; copying is progress [default: 30]
     #[arg(long, value_parser = seconds(1..=86_400u64))]
     wait: Option<Parsed<u64>>,
     /// Keep a running node for this many seconds after an election, for clients with old routes [default: 35]
     #[arg(id = "routeWait", long, value_parser = seconds(0..=3_600u64))]
     route_wait: Option<Parsed<u64>>,
-    /// Go on although the nodes differ in their settings
+    /// Go on although the nodes differ in their settings, other than the size of a segment
     #[arg(id = "ignoreDifferences", long)]
     ignore_differences: bool,
 }
@@ -119,7 +120,7 @@ impl Command {
         change.add = add.iter().cloned().collect();
         change.remove = remove.iter().cloned().collect();
         change.route_wait_seconds = common.route_wait.get_or(ROUTE_WAIT_SECONDS)?;
-        let mut run = Run { cluster, change, common, hosts, members: None };
+        let mut run = Run { cluster, change, common, hosts, members: None, copying: BTreeMap::new() };
         run.until_done(out)?;
         let members = run.members.unwrap_or_default();
         let done = Instant::now();
@@ -155,6 +156,8 @@ struct Run<'a> {
     hosts: Vec<String>,
     /// As of the leader's last response.
     members: Option<NodeMembers>,
+    /// From the same response: how much of the log each new node has, until it has all.
+    copying: BTreeMap<String, i64>,
 }
 
 impl Run<'_> {
@@ -163,6 +166,7 @@ impl Run<'_> {
         let (mut progressed, mut noted) = (Instant::now(), Instant::now());
         let mut last_note = String::new();
         loop {
+            let copied = self.copying.clone();
             let why = match self.advance() {
                 Ok(Progress::Done) => return Ok(()),
                 Ok(Progress::Stepped(what)) => {
@@ -171,7 +175,12 @@ impl Run<'_> {
                     continue;
                 }
                 Ok(Progress::UnderWay(how_far)) => {
-                    progressed = Instant::now();
+                    if self.copying.is_empty() || self.copying != copied {
+                        progressed = Instant::now();
+                    } else if progressed.elapsed() >= patience {
+                        let why = format!("{how_far}, and copies no more; run doctor, and see that node's log");
+                        return Err(Error::NodesUnchanged { why, state: self.describe_members() });
+                    }
                     how_far
                 }
                 Ok(Progress::Blocked(why)) => why,
@@ -210,16 +219,20 @@ impl Run<'_> {
         }
         // Without `may_commit`, the leader lets new nodes copy, and stops at `Ready`.
         let mut change = self.change.clone();
-        let NodeChangeState { members, progress, .. } = self.ask(&change)?;
+        // Another operator may change the members at any time after this query.
+        change.checked_version = Some(members.version);
+        let NodeChangeState { members, progress, copying } = self.ask(&change)?;
+        self.copying = copying;
         if !matches!(progress, Progress::UnderWay(_) | Progress::Ready) {
             return Ok(progress);
+        }
+        if let Some(why) = readiness::of_disks(self.cluster, &members, &change, &progress)? {
+            return Ok(Progress::Blocked(why));
         }
         if let Some(why) = readiness::of_links(self.cluster, &members, &change) {
             return Ok(Progress::Blocked(why));
         }
-        if !self.common.ignore_differences
-            && let Some(why) = readiness::of_settings(self.cluster, &members, &change)?
-        {
+        if let Some(why) = readiness::of_settings(self.cluster, &members, &change, self.common.ignore_differences)? {
             return Ok(Progress::Blocked(why));
         }
         if progress != Progress::Ready {

@@ -121,6 +121,8 @@ export const CHECKS = {
   "has two controllers, and cannot fail over without both": "只有两个 Controller，任一宕机后都无法故障切换",
   "has an even number of controllers, so one of them adds no fault tolerance":
     "Controller 数量为偶数，其中一个不会提高容错能力",
+  "Such nodes stop copying at the end of a segment. Start each that differs from the master with an empty --dir and without that key.":
+    "这样的节点会在段末尾停止复制。请用空的 --dir 启动每个与主节点不同的节点，并且不要设置该配置项。",
   "Give a group three or five nodes; see uringmq admin addNode.":
     "请为每组部署三个或五个节点；参见 uringmq admin addNode。",
   "Run three or five controllers; see uringmq admin addController.":

@@ -16,6 +16,13 @@ pub(super) enum TierState {
     MayBeAhead(String),
 }
 
+impl TierState {
+    /// The state at a node's start; `None` without a tier.
+    pub(super) fn unread(config: &BrokerConfig) -> Option<TierState> {
+        (!config.tier.url.is_empty()).then_some(TierState::Unread)
+    }
+}
+
 /// Reads the tier's manifest. Blocks.
 pub(super) fn compare(config: &BrokerConfig) -> TierState {
     let checkpoint = fs::read(store_files::CHECKPOINT.path(&config.store_root)).unwrap_or_default();

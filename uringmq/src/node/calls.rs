@@ -86,16 +86,19 @@ pub(super) fn known_groups(transport: &Transport, host: &str) -> Option<Vec<Stri
     Some(missing.into_iter().map(|broker| broker.name).chain(registered.broker_addr_table.keys().cloned()).collect())
 }
 
+/// The running values of the broker at `address`, and where each comes from, as `KEY.source`.
+pub(super) fn broker_config(transport: &Transport, address: &str) -> Result<BTreeMap<String, String>, String> {
+    let fields = [("withSources", true.into())];
+    let body = Connection::open(transport, address)?.call(request::GET_BROKER_CONFIG, &fields, b"")?.body;
+    let pairs = properties::parse(&String::from_utf8_lossy(&body)).map_err(|error| error.to_string())?;
+    Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
+}
+
 /// Gives the broker at `target` the values that the one at `source` has for `keys`.
 pub(super) fn copy_settings(transport: &Transport, source: &str, target: &str, keys: &[&str]) -> Result<(), String> {
-    let read = |address: &str| -> Result<Vec<(String, String)>, String> {
-        let body = call(transport, address, request::GET_BROKER_CONFIG, b"")?;
-        let pairs = properties::parse(&String::from_utf8_lossy(&body)).map_err(|error| error.to_string())?;
-        Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
-    };
-    let present = read(target)?;
-    let mut changes = read(source)?;
-    changes.retain(|row| keys.contains(&row.0.as_str()) && !present.contains(row));
+    let present = broker_config(transport, target)?;
+    let mut changes = Vec::from_iter(broker_config(transport, source)?);
+    changes.retain(|(key, value)| keys.contains(&key.as_str()) && present.get(key) != Some(value));
     if !changes.is_empty() {
         call(transport, target, request::UPDATE_BROKER_CONFIG, properties::write(&mut changes).as_bytes())?;
     }

@@ -6,7 +6,7 @@
 use super::args::NodeArgs;
 use super::backup::TierState;
 use super::group::Group;
-use super::settings::NodeSettings;
+use super::settings::{NodeSettings, Shared};
 use super::waiting::{Step, fail};
 pub(super) use crate::servers::NODE_FILE as FILE;
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,9 @@ pub(super) struct Card {
     /// Set if this node has a tier. It is not saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier: Option<TierState>,
+    /// As of this node's start. They are not saved.
+    #[serde(default, skip_serializing_if = "Shared::is_empty")]
+    pub settings: Shared,
 }
 
 /// A running cluster misses a group on this node's host. A group that is founded here joins that cluster, as with
@@ -92,7 +95,8 @@ impl Card {
             invitation: None,
             has_just_started: false,
             running_group: Vec::new(),
-            tier: (!config.tier.url.is_empty()).then_some(TierState::Unread),
+            tier: TierState::unread(config),
+            settings: settings.shared(),
         };
         let Some(saved) = sealed_file::read::<Card>(&args.dir.join(FILE)) else {
             card.take_names_of_store(&config.store_root);
@@ -131,6 +135,11 @@ impl Card {
             return Ok(Card { peers: saved.peers, ..card });
         }
         card.with_group_of(saved)
+    }
+
+    /// The part that `node.json` has.
+    pub(crate) fn to_saved(&self) -> Card {
+        Card { tier: None, settings: Shared::default(), ..self.clone() }
     }
 
     /// Takes the group from this node's saved card, or from a peer's.

@@ -4,13 +4,14 @@
 //!
 //! Nodes know each other by the [`Card`]s that they exchange. The *founder* is the first peer that has data, or else
 //! the first peer. Each check here returns [`Setback::Wait`] if the next attempt may succeed, and `Fail` if it cannot.
-use super::args::{NAMESRV_PORT, endpoints};
+use super::args::{NAMESRV_PORT, NodeArgs, endpoints};
 use super::calls;
 use super::card::{Card, Store};
 use super::group::{FIRST_NAME, Group};
 use super::loss::{CONSENT_FILE, check_may_start_empty, live_master};
 use super::membership;
 use super::roster::Roster;
+use super::shared;
 use super::waiting::{Setback, Step, fail, until};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,11 +23,16 @@ use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::record::body_crc;
 use uringmq_security::Transport;
 
-pub(super) fn find_group(roster: &Roster, transport: &Arc<Transport>, stop: &StopHandle) -> Step<Group> {
+pub(super) fn find_group(
+    args: &NodeArgs,
+    roster: &Roster,
+    transport: &Arc<Transport>,
+    stop: &StopHandle,
+) -> Step<Group> {
     let own = roster.card();
     if own.group.is_none() {
         info!(peers = own.peers.join(","), "this node is new or has lost its files; contacting its peers");
-        roster.settle(until(stop, || roster.record_wait(meet(roster, transport)))?)?;
+        roster.settle(until(stop, || roster.record_wait(meet(args, roster, transport)))?)?;
     }
     Ok(roster.card().group.expect("a settled card has a group"))
 }
@@ -44,14 +50,16 @@ pub(super) fn check_first_master(roster: &Roster, transport: &Transport) -> Step
 }
 
 /// Returns this node's card with a group.
-fn meet(roster: &Roster, transport: &Arc<Transport>) -> Step<Card> {
+fn meet(args: &NodeArgs, roster: &Roster, transport: &Arc<Transport>) -> Step<Card> {
     let own = &roster.card();
     let hosts = Vec::from_iter(BTreeSet::from_iter(own.peers.iter().chain(&own.running_group).cloned()));
     let answers = cards_of(own, &hosts, transport);
     let members = answers.iter().flatten().filter(|card| card.group.is_some());
-    // Prefer a peer whose group lists this host.
-    if let Some(peer) = members.max_by_key(|card| card.peers.contains(&own.address)) {
-        return enter(roster, peer.clone(), transport);
+    // Prefer a peer whose group lists this host, and then one whose settings are those of the group's data.
+    let counts = |card: &Card| card.group.as_ref().is_some_and(|group| !group.is_adding(&card.address));
+    let rank = |card: &&Card| (card.peers.contains(&own.address), counts(card), card.store != Store::Empty);
+    if let Some(peer) = members.max_by_key(rank) {
+        return enter(args, roster, peer.clone(), transport);
     }
     if let Some(witness) = answers.iter().flatten().chain([own]).find(|card| !card.running_group.is_empty()) {
         roster.record_running_group(&witness.running_group);
@@ -103,11 +111,12 @@ fn split(answers: impl Iterator<Item = Result<Card, String>>) -> (Vec<Card>, Vec
 }
 
 /// Takes the group of `peer`, once this node is a member and may start.
-fn enter(roster: &Roster, peer: Card, transport: &Transport) -> Step<Card> {
+fn enter(args: &NodeArgs, roster: &Roster, peer: Card, transport: &Transport) -> Step<Card> {
     let own = &roster.card();
     let peer = check_same_security(own, peer).map_err(fail)?;
     let group = membership::current(transport, peer.group.clone().expect("the caller has checked"));
-    let entered = adopt(own, Card { group: Some(group.clone()), ..peer })?;
+    let entered = adopt(own, Card { group: Some(group.clone()), ..peer.clone() })?;
+    shared::check(args, own, &peer).inspect_err(|_| roster.record_running_group(&group.peers))?;
     if !group.peers.contains(&own.address) {
         return Err(await_addition(roster, &group));
     }
@@ -123,7 +132,7 @@ fn enter(roster: &Roster, peer: Card, transport: &Transport) -> Step<Card> {
             live_master(transport, &group)
         })?;
     }
-    Ok(entered)
+    shared::take(args, entered, &peer, &group, transport)
 }
 
 /// The setback of a node that `group` does not list.

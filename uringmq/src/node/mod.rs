@@ -5,7 +5,8 @@
 //!
 //! 1. [`run`] starts the NameServer, through which the nodes exchange *cards*: descriptions of themselves (`card.rs`).
 //!    The [`Roster`] keeps this node's card, and what it has learnt from the others.
-//! 2. The node finds or founds its group (`founding.rs`), and starts the controller.
+//! 2. The node finds or founds its group (`founding.rs`), takes its settings if it is empty (`shared.rs`), and starts
+//!    the controller.
 //! 3. [`Node::run_broker`] prepares a store that is no replica yet, and starts the broker (`broker.rs`).
 //! 4. [`Node::supervise`] waits until the broker is in sync, announces the node, and watches it until it stops.
 //!
@@ -25,6 +26,7 @@ mod loss;
 mod membership;
 mod roster;
 mod settings;
+mod shared;
 mod waiting;
 
 use crate::cli::NodeArgs;
@@ -132,13 +134,15 @@ fn run(args: &NodeArgs) -> Step<i32> {
     let servers_stop = StopHandle::new();
     let mut servers = vec![start_namesrv(namesrv, servers_stop.clone())?];
     watching::notify_ready();
-    let outcome = founding::find_group(&roster, &transport, &stop).and_then(|group| {
+    let outcome = founding::find_group(args, &roster, &transport, &stop).and_then(|group| {
         roster.check_membership()?;
         settings.set_cluster(&group.cluster);
         let mut controller = settings.controller(args, ip, Some(&group)).map_err(fail)?;
         let watch = monitor.watch.clone();
         controller.monitor = monitor;
         servers.push(controller_inside(controller, servers_stop.clone(), |_| {}));
+        // The file may have got the group's settings since.
+        let settings = NodeSettings::load(args, &Assignment::default()).map_err(fail)?;
         roster.keep_in_touch(transport.clone(), settings.broker.config.clone()).map_err(fail)?;
         membership::follow(roster.clone(), transport.clone()).map_err(fail)?;
         assignment.group = Some(group.clone());

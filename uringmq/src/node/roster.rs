@@ -276,7 +276,7 @@ impl Roster {
     /// Saves the first card with a group, before any peer can see it.
     pub(crate) fn settle(&self, own: Card) -> Step<()> {
         let own = Card { invitation: None, has_just_started: false, running_group: Vec::new(), ..own };
-        self.save(card::FILE, &Card { tier: None, ..own.clone() }).map_err(fail)?;
+        self.save(card::FILE, &own.to_saved()).map_err(fail)?;
         *self.state() = State::new(own);
         Ok(())
     }
@@ -406,7 +406,7 @@ impl Roster {
 
     fn save_card(&self) -> Result<(), String> {
         let _saving = self.saving.lock().expect("a panic ends the process");
-        let whole = Card { tier: None, ..self.state().card(FORGOTTEN_ROUNDS) };
+        let whole = self.state().card(FORGOTTEN_ROUNDS).to_saved();
         self.save(card::FILE, &whole)
     }
 

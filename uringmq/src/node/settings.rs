@@ -3,15 +3,16 @@ use super::args::{CONTROLLER_PORT, NAMESRV_PORT, NodeArgs, endpoint, endpoints};
 use super::group::{FIRST_NAME, Group};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
-use uringmq_broker_rules::config::{BrokerConfig, Machine};
+use uringmq_admin::cluster::agreement::{self, SEGMENT_SIZE};
+use uringmq_broker_rules::config::{BrokerConfig, Machine, TierConfig};
 use uringmq_config::properties;
 use uringmq_config::settings::listed::{Listed, Settings};
 use uringmq_config::settings::reader::{self, Loaded, Reader};
-use uringmq_config::settings::{ConfigError, ValueSource, file};
+use uringmq_config::settings::{ConfigError, ValueSource, file, security};
 use uringmq_controller::ControllerConfig;
 use uringmq_namesrv::NamesrvConfig;
 use uringmq_proto::store_files;
@@ -60,6 +61,10 @@ const PRIVATE: [(&str, &str); 11] = [
     ("metricsExporterType", "DISABLE"),
 ];
 
+/// These follow from the group's hosts and names.
+const DERIVED: [&str; 6] =
+    ["brokerClusterName", "brokerName", "controllerAddr", "enableControllerMode", "namesrvAddr", "totalReplicas"];
+
 const ROLE_IS_IGNORED: &str =
     "brokerRole has no effect on a node, because the group's controllers elect its master; remove the key";
 
@@ -81,6 +86,37 @@ pub(super) struct Given {
     role: bool,
     /// The keys that hold for a whole group, and that neither the operator nor [`DEFAULTS`] sets.
     pub unset_group_keys: Vec<&'static str>,
+    /// All of the broker's keys that the operator has set.
+    pub keys: BTreeSet<&'static str>,
+}
+
+/// The values that an empty node takes from the others, unless its operator has set them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Shared(BTreeMap<String, String>);
+
+impl Shared {
+    /// Selects from all `values` of a broker. The size of a segment counts even if it is not set. The group's own
+    /// settings travel in the state log, and those of security come with `--security`.
+    pub(crate) fn select(values: &BTreeMap<String, String>, is_set: impl Fn(&str) -> bool) -> Shared {
+        let is_shared = |name: &str| {
+            let Some(key) = BrokerConfig::key(name) else { return false };
+            // An access key is of no use without its secret.
+            let is_of_tier = TierConfig::key(name).is_some() && name != "objectStoreAccessKey";
+            let is_of_security = key.is_guarded && !is_of_tier;
+            key.keeps.is_none() && !is_of_security && !agreement::is_of_host(name) && !DERIVED.contains(&name)
+        };
+        let mut values = values.clone();
+        values.retain(|key, value| (key == SEGMENT_SIZE || is_set(key)) && is_shared(key) && value != security::HIDDEN);
+        Shared(values)
+    }
+
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.0.iter()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 pub(super) struct NodeSettings {
@@ -128,6 +164,7 @@ impl NodeSettings {
             let is_unset = |key: &&str| !reader.is_given(key) && DEFAULTS.iter().all(|row| row.0 != *key);
             given.set(Given {
                 unset_group_keys: group_keys.filter(is_unset).collect(),
+                keys: BrokerConfig::keys().iter().map(|key| key.name).filter(|key| reader.is_given(key)).collect(),
                 name: reader.is_given("brokerName"),
                 cluster: reader.is_given("brokerClusterName"),
                 bind_address: reader.is_given("bindAddress"),
@@ -142,6 +179,20 @@ impl NodeSettings {
         let mut local_broker = LocalBroker::default();
         local_broker.store_root.clone_from(&broker.config.store_root);
         Ok(NodeSettings { broker, given, local_broker, path, text })
+    }
+
+    /// The settings that this node would have if its file also had these keys and values.
+    pub(crate) fn with_rows(&self, args: &NodeArgs, rows: &[(String, String)]) -> Result<Self, ConfigError> {
+        let text = format!("{}\n{}", self.text, properties::write(&mut rows.to_vec()));
+        Self::from_text(args, &Assignment::default(), self.path.clone(), text)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) fn shared(&self) -> Shared {
+        Shared::select(&self.broker.config.values(1), |key| self.given.keys.contains(key))
     }
 
     /// Tells the NameServer and the controller which cluster the users' policies must name.
@@ -317,11 +368,12 @@ fn add_node(reader: &mut Reader<BrokerConfig>, args: &NodeArgs, assignment: &Ass
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     /// The warnings about `brokerRole` of a node whose file has `text`.
-    fn role_warnings(text: &str) -> Vec<String> {
+    /// The settings of a node with this file.
+    pub(in crate::node) fn of_text(text: &str) -> NodeSettings {
         let args = NodeArgs {
             peers: ["127.0.0.1", "127.0.0.2", "127.0.0.3"].map(str::to_owned).into(),
             address: "127.0.0.1".to_owned(),
@@ -334,7 +386,11 @@ mod tests {
             print: false,
         };
         let path = store_files::NODE_CONF.path(&args.dir);
-        let settings = NodeSettings::from_text(&args, &Assignment::default(), path, text.to_owned()).unwrap();
+        NodeSettings::from_text(&args, &Assignment::default(), path, text.to_owned()).unwrap()
+    }
+
+    fn role_warnings(text: &str) -> Vec<String> {
+        let settings = of_text(text);
         assert!(settings.broker.config.controller_mode);
         settings.warnings().into_iter().filter(|warning| warning.contains("brokerRole")).collect()
     }

@@ -6,7 +6,8 @@
 //! elected. New sends are refused meanwhile.
 //!
 //! A member *lags* if it is disconnected, or has not had the whole log for `haMaxTimeSlaveNotCatchup`. It is *slow* if
-//! it keeps acknowledgements waiting ([`super::delays`]).
+//! it keeps acknowledgements waiting ([`super::delays`]). It is *removed* if its node has left the group, and exits once
+//! it is no member.
 //!
 //! While a change is in progress, both the old and the new set apply: acknowledgements wait for the members of either,
 //! which are the *awaited* replicas. If the change gets no response, they keep doing so until a newer set shows the
@@ -76,6 +77,7 @@ pub struct SyncSet {
     joining: Joining,
     followers: Followers,
     delays: Delays,
+    removed: BTreeSet<i64>,
     /// The highest log offset that all members were seen to have.
     copied_to: u64,
 }
@@ -90,6 +92,7 @@ impl SyncSet {
             view: first,
             joining: Joining::default(),
             delays: Delays::default(),
+            removed: BTreeSet::new(),
             copied_to: 0,
         }
     }
@@ -179,6 +182,12 @@ impl SyncSet {
         self.delays.sample(sampled, acked, written, limits.delay_max);
     }
 
+    /// Takes the replicas that the controller calls removed. Returns whether one of them is a member.
+    pub fn note_removed(&mut self, ids: &BTreeSet<i64>) -> bool {
+        self.removed = ids.iter().copied().filter(|id| *id != self.own).collect();
+        !self.removed.is_disjoint(&self.view.set)
+    }
+
     pub fn is_slow(&self, id: i64) -> bool {
         self.delays.is_slow(id)
     }
@@ -199,7 +208,8 @@ impl SyncSet {
     }
 
     /// Returns the members to remove in a change that adds `added` members. Either all or none of the lagging ones are
-    /// removed, because the controller refuses a set with a dead member. Slow ones follow if enough remain.
+    /// removed, because the controller refuses a set with a dead member. Slow and removed ones follow if enough
+    /// remain.
     fn leaving_with(&self, added: usize, limits: Limits, now: Instant) -> BTreeSet<i64> {
         let late = self.laggards(limits, now);
         let members = &self.view.set;
@@ -211,7 +221,11 @@ impl SyncSet {
         let spare = remaining - least;
         let slow = BTreeSet::from_iter(members.difference(&late).copied().filter(|id| self.is_slow(*id)));
         // If one slow member must stay, removing another would cost a copy and speed up nothing.
-        if slow.len() <= spare { &late | &slow } else { late }
+        let mut leaving = if slow.len() <= spare { &late | &slow } else { late };
+        let spare = members.len() + added - leaving.len() - least;
+        let removed = &(members & &self.removed) - &leaving;
+        leaving.extend(removed.into_iter().take(spare));
+        leaving
     }
 
     /// On a master: the number of members, without the lagging ones that cannot be removed. Those that are about to be
@@ -223,8 +237,10 @@ impl SyncSet {
     }
 
     pub fn may_join(&self, candidate: Candidate, now: Instant) -> bool {
-        // A replica that was slow must first keep up for a while, unless sends are refused for want of it.
-        if self.delays.is_on_probation(candidate.id) && !candidate.is_needed {
+        // A replica that was slow must first keep up for a while, and a removed one stays out, unless sends are refused
+        // for want of it.
+        let is_unwanted = self.delays.is_on_probation(candidate.id) || self.removed.contains(&candidate.id);
+        if is_unwanted && !candidate.is_needed {
             return false;
         }
         candidate.follows && self.followers.is_near(candidate.id, now)

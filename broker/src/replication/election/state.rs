@@ -167,6 +167,13 @@ impl ControllerModeState {
         self.set.borrow_mut().note_gone(id, Instant::now());
     }
 
+    /// Has the replicas of removed nodes taken out of the SyncStateSet before the periodic check.
+    pub(super) fn note_removed(&self) {
+        if self.set.borrow_mut().note_removed(&self.replicas.removed.load()) {
+            self.departed.set();
+        }
+    }
+
     /// See [`SyncSet::note_qualified`].
     pub(super) fn note_qualified(&self, id: i64) -> bool {
         self.set.borrow_mut().note_qualified(id)

@@ -48,6 +48,7 @@ pub(crate) async fn refresh_periodically(election: &'static Election) {
         observe_log(election);
         switch.renew_lease(shard);
         switch.poll_membership(shard);
+        switch.note_removed();
         switch.replicas.replicas_min.store(shard.config.borrow().min_in_sync_replicas, Ordering::Relaxed);
         let holds_lease = shard.holds_lease();
         if held_lease && !holds_lease {

@@ -125,6 +125,48 @@ fn an_addition_can_be_cancelled_and_does_not_disturb_another() {
 }
 
 #[test]
+fn a_member_takes_over_before_a_new_node() {
+    assert_eq!(survey("axy", "d").next("d", "a"), Ok(Step::HandOver { host: "x".into(), id: 2 }));
+}
+
+#[test]
+fn the_second_of_two_replacements_is_refused_at_every_step_of_the_first() {
+    assert_eq!(survey("abc", "d").next("e", "c"), Err(Refusal::OtherAddition("d".into())));
+    let mut after = survey("abd", "");
+    after.members.former.insert("c".into());
+    let (members, text) = (|| "a, b, d".to_owned(), str::to_owned);
+    assert_eq!(
+        after.next("e", "c"),
+        Err(Refusal::RemovedByOther { old: text("c"), new: text("e"), members: members() })
+    );
+    assert_eq!(after.next("d", "b"), Err(Refusal::AddedByOther { old: text("b"), new: text("d"), members: members() }));
+    assert_eq!(after.next("d", "c"), Ok(Step::Report(Progress::Done)), "the first can be repeated");
+}
+
+#[test]
+fn a_host_that_is_being_added_can_be_replaced() {
+    assert_eq!(survey("abc", "d").next("e", "d"), Ok(Step::Enrol(vec!["e".into()])));
+    survey("abc", "de").assert_voters("e", "d", "abce");
+    assert_eq!(survey("abce", "d").next("e", "d"), Ok(Step::Dismiss([("d".into(), 4)].into())));
+}
+
+#[test]
+fn a_change_commits_only_for_the_members_that_were_checked() {
+    let mut five = survey("abcde", "");
+    five.members.version = 8;
+    let step = |version| next_step(&five, &NodeChange { checked_version: Some(version), ..change("", "e") });
+    assert_eq!(step(7), Ok(Step::Report(Progress::Ready)));
+    assert!(matches!(step(8), Ok(Step::SetVoters(_))));
+}
+
+#[test]
+fn only_a_new_node_that_lacks_some_of_the_log_is_copying() {
+    let with_log = |it: &mut Replica| it.log_end = Some(900);
+    let all = survey("abc", "defg").behind("b").behind("d").down("e").behind("f").with("f", with_log);
+    assert_eq!(all.copying(&change("defg", "")), [("d".to_owned(), 5)].into());
+}
+
+#[test]
 fn a_change_is_done_once_the_removed_broker_has_left() {
     let mut after = survey("abdc", "");
     after.members.voters.remove("c");

@@ -26,7 +26,7 @@ fn edited(old: &[u8], changes: &[(String, String)]) -> io::Result<Vec<u8>> {
 }
 
 /// Sets these keys in the file, in place, as [`text_file::save`] describes.
-pub(crate) fn save(path: &Path, changes: &[(String, String)]) -> io::Result<()> {
+pub fn save(path: &Path, changes: &[(String, String)]) -> io::Result<()> {
     text_file::save(path, 0o666, |old| edited(old, changes))
 }
 

@@ -162,6 +162,11 @@ impl Changes {
     }
 }
 
+/// Whether the remark of a successful update says that the server's next start undoes it.
+pub fn is_undone_by_restart(remark: &str) -> bool {
+    remark.contains("is lost at a restart") || (remark.contains("will override") && remark.contains("the next start"))
+}
+
 fn is_black_listed<C: Settings>(running: &C, key: &str) -> bool {
     C::NEVER_UPDATED.contains(&key) || running.black_list().split([';', ',']).any(|item| item.trim() == key)
 }

@@ -3,6 +3,9 @@ use super::Broker;
 use super::settings::Config;
 use std::collections::BTreeMap;
 
+/// Replicas that differ in this key copy each other's log only up to the end of the smaller segment.
+pub const SEGMENT_SIZE: &str = "mappedFileSizeCommitLog";
+
 /// If one of these keys differs, a failover changes what clients can do, or what the group keeps.
 const KEYS: &[&str] = &[
     "aclEnable",
@@ -23,7 +26,7 @@ const KEYS: &[&str] = &[
     "flushDiskType",
     "forceVerifyPropCRC",
     "lockInStrictMode",
-    "mappedFileSizeCommitLog",
+    SEGMENT_SIZE,
     "maxMessageSize",
     "messageIndexEnable",
     "minLiteTTl",
@@ -89,7 +92,15 @@ pub struct Configured<'a> {
 
 /// Describes the keys on which the replicas of a group differ.
 pub fn differences(replicas: &[Configured<'_>], are_nodes: bool) -> Vec<String> {
-    let should_agree = |key: &str| if are_nodes { !is_of_host(key) } else { KEYS.contains(&key) };
+    differences_in(replicas, |key| if are_nodes { !is_of_host(key) } else { KEYS.contains(&key) })
+}
+
+/// Describes how the replicas differ in [`SEGMENT_SIZE`], if they do.
+pub fn segment_sizes(replicas: &[Configured<'_>]) -> Option<String> {
+    differences_in(replicas, |key| key == SEGMENT_SIZE).pop()
+}
+
+fn differences_in(replicas: &[Configured<'_>], should_agree: impl Fn(&str) -> bool) -> Vec<String> {
     let mut holders: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for Configured { broker, config } in replicas {
         for (key, value) in config.iter().filter(|(key, _)| should_agree(key)) {

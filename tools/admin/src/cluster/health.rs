@@ -183,6 +183,11 @@ fn of_agreement(name: &str, replicas: &[Configured<'_>], are_nodes: bool) -> Opt
     if count < 2 {
         return None;
     }
+    if are_nodes && let Some(sizes) = agreement::segment_sizes(replicas) {
+        let remedy = "Such nodes stop copying at the end of a segment. Start each that differs from the master with an \
+                      empty --dir and without that key.";
+        return Some(Check::fail(name, sizes, remedy));
+    }
     let found = agreement::differences(replicas, are_nodes);
     if found.is_empty() {
         return Some(Check::ok(name, format!("{count} of its replicas agree on the keys that should be equal")));

@@ -6,9 +6,13 @@ use std::collections::BTreeSet;
 use uringmq_admin::cluster::agreement::{self, Configured};
 use uringmq_admin::cluster::contact::Server;
 use uringmq_admin::cluster::{Broker, Cluster, Failure, Outcome};
+use uringmq_monitor::findings;
 use uringmq_proto::body::links::{DNS_PORT, NAMESRV_PORT, NodeLinks};
-use uringmq_proto::body::nodes::{NODES_MIN, NodeChange, NodeMembers, endpoint, host_of};
+use uringmq_proto::body::nodes::{NODES_MIN, NodeChange, NodeMembers, Progress, endpoint, host_of};
 use uringmq_proto::codes::response;
+
+/// The row of the runtime info in which a broker reports that its disk is over its limit.
+const DISK_FULL: &str = "finding.diskFull";
 
 /// The voters after the change.
 fn target<'a>(members: &'a NodeMembers, change: &'a NodeChange) -> BTreeSet<&'a String> {
@@ -83,6 +87,27 @@ fn why_no_candidate(host: &str, report: Outcome<Option<NodeLinks>>, members: &No
     }
 }
 
+/// Checks that each new host has room for the log. If the master has none either, one that has copied all may join.
+pub(super) fn of_disks(
+    cluster: &Cluster,
+    members: &NodeMembers,
+    change: &NodeChange,
+    progress: &Progress,
+) -> Outcome<Option<String>> {
+    let complaint = |broker: &Broker| {
+        let info = cluster.runtime_info(&broker.address).ok()?;
+        findings::parse(DISK_FULL, info.get(DISK_FULL)?).map(|(_, text)| text.to_owned())
+    };
+    let is_new = |host: &str| change.add.contains(host) && members.joining.contains_key(host);
+    let brokers = brokers(cluster, members, change)?;
+    let mut new = brokers.iter().filter(|broker| is_new(host_of(&broker.address)));
+    let Some((full, text)) = new.find_map(|broker| Some((broker, complaint(broker)?))) else { return Ok(None) };
+    if *progress == Progress::Ready && brokers.iter().any(|it| it.is_master() && complaint(it).is_some()) {
+        return Ok(None);
+    }
+    Ok(Some(format!("{} has no room for the group's data: {text}", host_of(&full.address))))
+}
+
 /// Checks the links between each new host and the running hosts that stay.
 pub(super) fn of_links(cluster: &Cluster, members: &NodeMembers, change: &NodeChange) -> Option<String> {
     let is_new = |host: &String| change.add.contains(host) && !members.voters.contains_key(host);
@@ -114,8 +139,20 @@ pub(super) fn is_known_to_all(cluster: &Cluster, members: &NodeMembers) -> bool 
 }
 
 /// Checks that no setting is lost with a host, or missing on a new one.
-pub(super) fn of_settings(cluster: &Cluster, members: &NodeMembers, change: &NodeChange) -> Outcome<Option<String>> {
-    let is_concerned = |host: &str| members.voters.contains_key(host) || change.add.contains(host);
+pub(super) fn of_settings(
+    cluster: &Cluster,
+    members: &NodeMembers,
+    change: &NodeChange,
+    ignores_differences: bool,
+) -> Outcome<Option<String>> {
+    if ignores_differences && change.add.is_empty() {
+        return Ok(None);
+    }
+    let is_concerned = |host: &str| {
+        // Only the size of a segment is then compared, and a host that leaves may have the wrong one.
+        let is_left_out = ignores_differences && change.remove.contains(host);
+        (members.voters.contains_key(host) || change.add.contains(host)) && !is_left_out
+    };
     let mut brokers = brokers(cluster, members, change)?;
     brokers.retain(|broker| is_concerned(host_of(&broker.address)));
     if let Some(host) = change.add.iter().find(|host| brokers.iter().all(|it| host_of(&it.address) != *host)) {
@@ -127,8 +164,13 @@ pub(super) fn of_settings(cluster: &Cluster, members: &NodeMembers, change: &Nod
             Ok(config) => replicas.push(Configured { broker, config }),
             // The routes may still list a host that is lost.
             Err(_) if change.remove.contains(host_of(&broker.address)) => {}
+            Err(_) if ignores_differences && !change.add.contains(host_of(&broker.address)) => {}
             Err(failure) => return Err(failure),
         }
+    }
+    if ignores_differences {
+        let sizes = agreement::segment_sizes(&replicas);
+        return Ok(sizes.map(|sizes| format!("{sizes}, so these nodes cannot copy each other's commit log")));
     }
     let are_nodes = true;
     let found = agreement::differences(&replicas, are_nodes);

@@ -10,7 +10,9 @@ mod broken_ports;
 mod churn;
 mod links;
 mod members;
+mod safe_changes;
 mod secrets;
+mod shared_settings;
 
 use crate::common::findings::await_finding;
 use crate::common::http::Http;
@@ -83,7 +85,8 @@ impl Hosts {
 
     fn launch_with(&mut self, host: u8, flags: &str) {
         let dir = if flags.contains("--dir") { String::new() } else { format!("--dir {host}") };
-        let mut command = self.command(&format!("node {dir} -c small.conf {} {flags}", self.node_flags));
+        let file = if flags.contains("-c ") { "" } else { "-c small.conf" };
+        let mut command = self.command(&format!("node {dir} {file} {} {flags}", self.node_flags));
         self.running.insert(host, Running::spawn(&mut command, &self.dir.join(format!("{host}.log"))));
     }
 

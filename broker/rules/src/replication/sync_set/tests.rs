@@ -46,6 +46,27 @@ fn reports(offsets: &[(i64, u64)]) -> impl Fn(i64) -> Option<u64> {
 }
 
 #[test]
+fn the_replicas_of_removed_nodes_leave_while_the_minimum_remains() {
+    let mut set = master_of(&[1, 2, 3, 4, 5]);
+    assert!(!set.note_removed(&ids(&[1, 6])), "a master leaves by a handover");
+    assert!(set.note_removed(&ids(&[4, 5])));
+    let leaving = |set: &SyncSet, min| Vec::from_iter(set.leaving(limits(min), at(1)));
+    assert_eq!([3, 4, 5].map(|min| leaving(&set, min)), [vec![4, 5], vec![4], vec![]]);
+    set.note_gone(2, at(1));
+    assert_eq!([2, 3, 5].map(|min| leaving(&set, min)), [vec![2, 4, 5], vec![2, 4], vec![]]);
+}
+
+#[test]
+fn the_replica_of_a_removed_node_joins_only_if_sends_need_it() {
+    let mut set = master_of(&[1, 2]);
+    set.note_report(3, Some(at(0)), at(0));
+    let may_join = |set: &SyncSet, is_needed| set.may_join(Candidate { id: 3, follows: true, is_needed }, at(0));
+    assert!(may_join(&set, false));
+    set.note_removed(&ids(&[3]));
+    assert_eq!([may_join(&set, false), may_join(&set, true)], [false, true]);
+}
+
+#[test]
 fn members_leave_only_while_the_minimum_remains() {
     #[derive(Debug)]
     struct Case {

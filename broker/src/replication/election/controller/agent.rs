@@ -37,6 +37,7 @@ use uringmq_broker_rules::replication::view::{Master, Role, View};
 use uringmq_broker_shard::base::stop_signal::StopHandle;
 use uringmq_net::client::CallError;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, Elected, SyncStateSet};
+use uringmq_proto::body::nodes::REMOVED_IDS;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Value};
 use uringmq_proto::fastjson;
@@ -116,6 +117,7 @@ pub(crate) struct Agent {
     taking_over: Arc<AtomicBool>,
     /// While `taking_over`: the replicas that the controller does not hear.
     dead: Arc<ArcSwap<BTreeSet<i64>>>,
+    removed: Arc<ArcSwap<BTreeSet<i64>>>,
     id: Option<i64>,
     registered: bool,
     /// True until this broker has a role.
@@ -183,6 +185,7 @@ impl Agent {
             reach: agent.reach.clone(),
             taking_over: agent.taking_over.clone(),
             dead: agent.dead.clone(),
+            removed: agent.removed.clone(),
             controllers: agent.controllers.published.clone(),
             master: agent.master.clone(),
             resignations: agent.resignation.requester.clone(),
@@ -247,6 +250,7 @@ impl Agent {
             findings: Arc::default(),
             taking_over: Arc::default(),
             dead: Arc::default(),
+            removed: Arc::default(),
             id: None,
             registered: false,
             is_starting: false,
@@ -558,6 +562,8 @@ impl Agent {
             self.registered = false;
         }
         let answer = expect_ok(code, answer)?;
+        let removed = answer.get(REMOVED_IDS).unwrap_or_default().split(',').filter_map(|id| id.parse().ok());
+        self.removed.store(Arc::new(removed.collect()));
         let set = set_of(code, &answer)?;
         self.apply_view(&answer, code, set.sync_state_set, Some(set.sync_state_set_epoch))
     }

@@ -117,6 +117,8 @@ pub(crate) struct Replicas {
     pub(super) taking_over: Arc<AtomicBool>,
     /// While this master takes over: the replicas that the controller does not hear.
     pub(super) dead: Arc<ArcSwap<BTreeSet<i64>>>,
+    /// The replicas whose nodes have been removed from the group.
+    pub(super) removed: Arc<ArcSwap<BTreeSet<i64>>>,
     /// The addresses at which the agent looks for the controllers.
     pub(super) controllers: Arc<ArcSwap<Vec<HostPort>>>,
     /// The group's current master. The agent updates it until the shards have stopped.

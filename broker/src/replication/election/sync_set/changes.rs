@@ -34,7 +34,9 @@ pub(super) async fn propose_removal(election: &Election, late: BTreeSet<i64>) ->
             // `Ok` does not mean that the change was applied: the controller may have refused it, for example after an
             // election. So check the returned set.
             let is_removed = view.epoch == switch.replicas.view_at_start.epoch && view.set.is_disjoint(&late);
-            if is_removed {
+            if is_removed && late.is_subset(&switch.replicas.removed.load()) {
+                info!(ids = ?late, set = ?view.set, "took the replicas of removed nodes out of the SyncStateSet");
+            } else if is_removed {
                 info!(?late, set = ?view.set, "removed lagging replicas from the SyncStateSet");
             }
             switch.apply_view(election, view);

@@ -9,31 +9,31 @@ use uringmq_kit::{Client, until, wait_for};
 use uringmq_proto::codes::request::{GET_KV_CONFIG, PUT_KV_CONFIG};
 use uringmq_proto::codes::response;
 
-const FOUNDERS: &str = "--peers @1,@2,@3";
+pub(super) const FOUNDERS: &str = "--peers @1,@2,@3";
 
 impl Hosts {
     /// Starts hosts that are not members yet, or start again, with the `--peers` of the founders.
-    fn launch_candidates(&mut self, hosts: &[u8]) {
+    pub(super) fn launch_candidates(&mut self, hosts: &[u8]) {
         for host in hosts {
             self.launch_with(*host, &format!("--address @{host} {FOUNDERS}"));
         }
     }
 
     /// Runs the command once, through the NameServers of all running nodes.
-    fn change(&self, line: &str) -> std::process::Command {
+    pub(super) fn change(&self, line: &str) -> std::process::Command {
         let name_servers = Vec::from_iter(self.running.keys().map(|host| format!("@{host}"))).join(";");
         self.command(&format!("admin {line} --routeWait 0 -n {name_servers} {}", self.admin_flags))
     }
 
     #[track_caller]
-    fn await_exit_after_removal(&mut self, host: u8) {
+    pub(super) fn await_exit_after_removal(&mut self, host: u8) {
         let (status, log) = self.running.remove(&host).unwrap().wait();
         assert!(status.success() && log.contains(&self.expand(&format!("@{host} was removed from"))), "{log}");
     }
 
     /// Checks that the controllers, the routes and each broker have these hosts and no others.
     #[track_caller]
-    fn assert_members(&mut self, hosts: &[u8]) {
+    pub(super) fn assert_members(&mut self, hosts: &[u8]) {
         self.check();
         let at = |port| Vec::from_iter(hosts.iter().map(|host| self.expand(&format!("@{host}:{port}"))));
         let replicas = BTreeSet::from_iter(self.replicas().iter().map(|it| it["address"].as_str().unwrap().to_owned()));
