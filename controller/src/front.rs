@@ -1,5 +1,6 @@
 //! Receives the requests of all connections. It passes them to the controller once that has joined its Raft group (see
 //! [`crate::raft::rejoin`]). Until then it responds like a follower that knows no leader.
+use crate::audit::{OpenRecord, Trail};
 use crate::call::Call;
 use crate::config::ControllerConfig;
 use crate::node::NodeError;
@@ -22,11 +23,18 @@ pub(crate) struct Front {
     pub controller: OnceLock<Arc<Controller>>,
     connections: AtomicU64,
     refusals: Mutex<RefusalLog>,
+    trail: Trail,
 }
 
 impl Front {
     pub(crate) fn new(config: ControllerConfig) -> Self {
-        Front { config, controller: OnceLock::new(), connections: AtomicU64::new(0), refusals: Mutex::default() }
+        Front {
+            config,
+            controller: OnceLock::new(),
+            connections: AtomicU64::new(0),
+            refusals: Mutex::default(),
+            trail: Trail::default(),
+        }
     }
 
     pub(crate) fn next_connection(&self) -> u64 {
@@ -48,12 +56,20 @@ impl Front {
 
     pub(crate) async fn respond(&self, call: &Call<'_>) -> Response {
         let admitted = self.config.transport.check_node(call.peer.ip(), call.cmd);
+        let user = self.config.transport.verified_user(call.cmd, &admitted);
+        let record = match self.controller.get() {
+            Some(controller) => OpenRecord::of(controller, call, user).await,
+            None => None,
+        };
         let response = match admitted {
             Ok(()) => self.dispatch(call).await,
             Err(error) => Ok(Response::err(response::NO_PERMISSION, error.to_string())),
         };
         let response = response.unwrap_or_else(|error| error.response());
         self.warn(|log| log.line(call.peer, call.cmd.code, &response, Instant::now));
+        if let Some(record) = record {
+            record.close(&self.trail, &response).await;
+        }
         response
     }
 

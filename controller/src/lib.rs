@@ -1,6 +1,7 @@
 //! The controller, which elects the masters of broker groups. It behaves like Apache's controller and works with Apache
 //! brokers. The Raft library openraft orders and replicates the state among controllers. As part of the control plane,
 //! the controller runs on its own tokio runtime and shares nothing with the shards.
+mod audit;
 mod call;
 mod clock;
 mod config;

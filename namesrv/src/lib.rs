@@ -1,6 +1,7 @@
 //! The NameServer, which tracks brokers and serves topic routes. All its state is local to one executor. It runs in its
 //! own process or, in standalone mode, on the broker's shard 0.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
+mod audit;
 pub mod config;
 mod disk;
 mod handlers;
@@ -14,6 +15,7 @@ mod watch;
 
 pub use config::NamesrvConfig;
 
+use audit::OpenRecord;
 use disk::{DiskError, Saver};
 use known::KnownBrokers;
 use kv::Kv;
@@ -23,7 +25,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
@@ -132,6 +134,24 @@ impl NamesrvError {
 pub(crate) struct Request<'a> {
     pub conn: &'a Rc<Conn>,
     pub cmd: &'a Command<'a>,
+    /// The audit record, if the request is a change.
+    record: Cell<Option<OpenRecord>>,
+}
+
+impl Request<'_> {
+    /// Returns the function that sends the response, now or later.
+    fn responder(&self) -> impl FnOnce(&Response) + 'static {
+        let (conn, opaque, oneway) = (self.conn.clone(), self.cmd.opaque, self.cmd.is_oneway());
+        let record = self.record.take();
+        move |response| {
+            if let Some(record) = record {
+                record.close(response);
+            }
+            if !oneway {
+                conn.respond(opaque, response);
+            }
+        }
+    }
 }
 
 /// A handler's result: an immediate or a deferred response.
@@ -160,13 +180,15 @@ pub(crate) struct Namesrv {
     warm_up: warm_up::WarmUp,
     link_probes: Rc<links::LinkProbes>,
     requests: Cell<u64>,
+    trail: audit::Trail,
+    this: Weak<Namesrv>,
 }
 
 impl Namesrv {
     pub(crate) fn new(config: NamesrvConfig, kv: Kv, conns: Rc<Conns>) -> Rc<Self> {
         let transport = config.transport.clone();
         conns.secure(&transport);
-        Rc::new(Namesrv {
+        Rc::new_cyclic(|this| Namesrv {
             table: RefCell::new(RouteTable::new(config.rules())),
             kv: RefCell::new(kv),
             config: RefCell::new(config),
@@ -182,6 +204,8 @@ impl Namesrv {
             warm_up: Default::default(),
             link_probes: Rc::default(),
             requests: Cell::new(0),
+            trail: Default::default(),
+            this: this.clone(),
         })
     }
 
@@ -215,18 +239,14 @@ impl Namesrv {
 
     /// Saves `changes` to the configuration file, and responds to the request once the write has succeeded or failed.
     fn save_config(&self, changes: Changes, req: &Request<'_>) {
-        let conn = req.conn.clone();
-        let opaque = req.cmd.opaque;
-        let oneway = req.cmd.is_oneway();
+        let respond = req.responder();
         let path = self.config.borrow().store_path.clone();
         let file = self.config_file.clone();
         spawn_local(async move {
             let _writing = file.acquire_permit(1).await;
             let response = blocking::in_order(move || changes.save(Some(&path))).await;
             response.remark.iter().for_each(|remark| warn!("configuration update: {remark}"));
-            if !oneway {
-                conn.respond(opaque, &response);
-            }
+            respond(&response);
         })
         .detach();
     }
@@ -269,9 +289,7 @@ impl Namesrv {
 }
 
 fn respond_when_saved(req: &Request<'_>) -> impl FnOnce(&Result<(), String>) + 'static {
-    let conn = req.conn.clone();
-    let opaque = req.cmd.opaque;
-    let oneway = req.cmd.is_oneway();
+    let respond = req.responder();
     move |outcome| {
         let response = match outcome {
             Ok(()) => Response::ok(),
@@ -280,9 +298,7 @@ fn respond_when_saved(req: &Request<'_>) -> impl FnOnce(&Result<(), String>) + '
                 Response::err(response::SYSTEM_ERROR, format!("changed in memory, but not saved: {why}"))
             }
         };
-        if !oneway {
-            conn.respond(opaque, &response);
-        }
+        respond(&response);
     }
 }
 
@@ -297,19 +313,19 @@ impl Service for Namesrv {
             requests::Who::Users => self.transport.check_user(conn.peer().ip(), cmd),
             requests::Who::Nodes => self.transport.check_node(conn.peer().ip(), cmd),
         };
+        let record = OpenRecord::of(self, conn, cmd, self.transport.verified_user(cmd, &admitted));
+        let req = Request { conn, cmd, record: Cell::new(record) };
         let outcome = admitted
             .map_err(|why| Response::err(response::NO_PERMISSION, why.to_string()))
-            .and_then(|()| requests::dispatch(self, &Request { conn, cmd }).map_err(|error| error.response()));
+            .and_then(|()| requests::dispatch(self, &req).map_err(|error| error.response()));
         let answer = outcome.unwrap_or_else(|response| {
             if let Some(line) = self.refusals.borrow_mut().line(conn.peer(), cmd.code, &response, Instant::now) {
                 warn!("{line}");
             }
             Answer::Now(response)
         });
-        if let Answer::Now(response) = answer
-            && !cmd.is_oneway()
-        {
-            conn.respond(cmd.opaque, &response);
+        if let Answer::Now(response) = answer {
+            req.responder()(&response);
         }
     }
 

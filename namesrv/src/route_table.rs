@@ -11,6 +11,7 @@
 //! - A UringMQ broker's registrations also remove routes (`coverage.rs`).
 mod absent_queues;
 mod aliases;
+mod audit;
 mod coverage;
 mod lookup;
 mod missing;

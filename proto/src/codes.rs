@@ -214,6 +214,8 @@ pub mod request {
         PURGE_TOPIC = 31053, // UringMQ only
         LIST_KEPT = 31054, // UringMQ only
         CREATE_TOPIC_FOR_SEND = 31055, // UringMQ only
+        RELAY_AUDIT_RECORDS = 31060, // UringMQ only
+        ANNOUNCE_ACTION = 31061, // UringMQ only
         POP_MESSAGE = 200050,
         ACK_MESSAGE = 200051,
         PEEK_MESSAGE = 200052,

@@ -1,6 +1,7 @@
 //! Encoding and decoding of the RocketMQ remoting protocol and of stored records. This crate uses no async code,
 //! sockets, files or clocks.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
+pub mod audit;
 pub mod body;
 pub mod codes;
 pub mod command;

@@ -37,6 +37,8 @@ pub const DRAIN_TOPIC: &str = "rmq_sys_DRAIN";
 pub const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 /// UringMQ only: the topic that records which dead letters were sent again.
 pub const REDRIVEN_TOPIC: &str = "rmq_sys_REDRIVEN";
+/// UringMQ only: the topic of the [audit trail](crate::audit).
+pub const AUDIT_TOPIC: &str = "rmq_sys_AUDIT";
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 pub const REPLY_TOPIC_SUFFIX: &str = "_REPLY_TOPIC";
@@ -74,6 +76,7 @@ pub const SYSTEM_TOPICS: &[&str] = &[
 const SEND_FORBIDDEN: &[&str] = &[
     STATE_LOG_TOPIC,
     REDRIVEN_TOPIC,
+    AUDIT_TOPIC,
     SCHEDULE_TOPIC,
     TRANS_HALF_TOPIC,
     TRANS_OP_HALF_TOPIC,

@@ -144,9 +144,13 @@ impl Judge<'_> {
         if self.access.shard.topic(&name).is_some() { self.topic_of(Some(group), &name, Actions::SUB) } else { Ok(()) }
     }
 
-    /// As [`Judge::topic`], for a request that returns or copies the topic's messages.
+    /// As [`Judge::topic`], for a request that returns or copies the topic's messages. No pattern covers the audit trail.
     pub(crate) fn messages(&self, group: Option<&str>, topic: &str, actions: Actions) -> Verdict {
-        if is_internal_topic(topic) {
+        let names_it = |entry: &Entry| entry.name() == names::AUDIT_TOPIC;
+        if topic == names::AUDIT_TOPIC && self.user.decide(Kind::Topic, topic, actions, self.peer).is_some_and(names_it)
+        {
+            self.verdict(Kind::Topic, topic, actions)
+        } else if is_internal_topic(topic) {
             self.refuse(Kind::Topic, topic, "only a super user can read the broker's internal topics.")
         } else {
             self.topic_of(group, topic, actions)

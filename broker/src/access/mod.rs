@@ -1,7 +1,6 @@
 //! Authentication and authorization of requests. The users and the policy evaluator are in `uringmq-security`. This
 //! layer maps each request to the resources that it accesses, and closes the connections of a user who has lost a
 //! right.
-mod audit;
 pub(crate) mod judge;
 mod queued;
 pub(crate) mod rules;
@@ -19,6 +18,7 @@ use tracing::info;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_broker_shard::sharded::Sharded;
+use uringmq_proto::audit;
 use uringmq_proto::codes::response;
 use uringmq_proto::command::Command;
 use uringmq_proto::types::ConnId;
@@ -47,6 +47,8 @@ pub(crate) struct Access {
     claims: Cell<u64>,
     /// An async lock that serializes blocking calls to `keeper`, the user store. Used only on shard 0.
     lock: AsyncLock,
+    /// Bounds the records of rejected requests that this shard passes to the audit trail.
+    pub audit_limits: RefCell<audit::Limits>,
 }
 
 struct Client {
@@ -100,6 +102,13 @@ impl Sender {
         if is_checked { queued::is_in_its_queue(&access.shard, record).await } else { Ok(true) }
     }
 
+    /// The user whose signature was verified. An address on the white list of ACL 1.0 needs none.
+    pub(crate) fn user(&self, access: &Access) -> Option<&str> {
+        let keeper = &access.keeper;
+        let is_user = matches!(keeper.table().caller(self.name.as_deref(), self.peer), Caller::User(_));
+        self.name.as_deref().filter(|_| keeper.authenticates() && is_user)
+    }
+
     pub(crate) fn is_super(&self, access: &Access) -> bool {
         let keeper = &access.keeper;
         keeper.authenticates() && keeper.table().caller(self.name.as_deref(), self.peer).is_super()
@@ -117,6 +126,7 @@ impl Access {
             clients: RefCell::default(),
             claims: Cell::new(0),
             lock: AsyncLock::default(),
+            audit_limits: RefCell::default(),
         }
     }
 
@@ -191,6 +201,8 @@ impl Access {
 pub(crate) enum Rejection {
     /// The sender is a known user, and has not passed the request's rule.
     ByPolicy(BrokerError),
+    /// Policies are not enforced, and the request needs a super user.
+    NotSuper(BrokerError),
     /// Any other cause, such as a wrong signature.
     Other(BrokerError),
 }
@@ -224,10 +236,8 @@ fn admit_checked(access: &Access, conn: &Conn, cmd: &Command<'_>, rule: &Rule) -
             Caller::Anonymous | Caller::WhiteAddress => Rejection::Other(error),
         })?;
     } else if rule.concerns_users && !caller.is_super() {
-        return Err(refuse("Only a super user can manage users and policies.".to_owned()));
-    }
-    if rule.is_change {
-        audit::log_change(cmd, peer);
+        let refusal = access.refusal("Only a super user can manage users and policies.".to_owned());
+        return Err(Rejection::NotSuper(refusal));
     }
     if rule.has_deferred_deliveries {
         access.track_user(conn.id(), caller);

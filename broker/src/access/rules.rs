@@ -30,21 +30,15 @@ pub struct Rule {
     pub(super) has_deferred_deliveries: bool,
     /// Whether the request manages users or policies. Such a request needs a super user when policies are not enforced.
     pub(super) concerns_users: bool,
-    /// Whether the request is an administrator's change, which is logged with its user.
-    pub(super) is_change: bool,
 }
 
 const fn rule(needs: &'static str, check: fn(&Judge<'_>, &Command<'_>) -> Verdict) -> Rule {
-    Rule { needs, check, has_deferred_deliveries: false, concerns_users: false, is_change: false }
+    Rule { needs, check, has_deferred_deliveries: false, concerns_users: false }
 }
 
 impl Rule {
     const fn with_deferred_deliveries(self) -> Self {
         Rule { has_deferred_deliveries: true, ..self }
-    }
-
-    const fn change(self) -> Self {
-        Rule { is_change: true, ..self }
     }
 
     const fn of_users(self) -> Self {
@@ -131,8 +125,7 @@ pub(crate) const PUBLISH: Rule = rule("Pub on the topic", |j, cmd| topic(j, cmd,
 pub(crate) const END: Rule = rule("Pub on the half message's real topic", |_, _| Ok(()));
 pub(crate) const RESUME: Rule = rule("Update on the named topic and on the half message's real topic", |j, cmd| {
     j.topic(optional(cmd, "topic").unwrap_or(names::TRANS_CHECK_MAX_TIME_TOPIC), A::UPDATE)
-})
-.change();
+});
 
 // Rules for consumers' requests.
 pub(crate) const RECEIVE: Rule = rule("Sub on group and topic", consume).with_deferred_deliveries();
@@ -196,16 +189,14 @@ pub(crate) const ENTRIES: Rule = rule("Get on group and topic", |j, cmd| {
 // Rules for topic administration.
 pub(crate) const GET_TOPIC: Rule = rule("Get on the topic", |j, cmd| topic(j, cmd, A::GET));
 pub(crate) const GET_PARENT: Rule = rule("Get on the topic", |j, cmd| j.topic(field(cmd, "parentTopic")?, A::GET));
-pub(crate) const CREATE_TOPIC: Rule = rule("Create on the topic", |j, cmd| topic(j, cmd, A::CREATE)).change();
+pub(crate) const CREATE_TOPIC: Rule = rule("Create on the topic", |j, cmd| topic(j, cmd, A::CREATE));
 pub(crate) const CREATE_TOPICS: Rule = rule("Create on each topic", |j, cmd| {
     body::<CreateTopicList>(cmd)?.topic_config_list.iter().try_for_each(|topic| j.topic(&topic.topic_name, A::CREATE))
-})
-.change();
-pub(crate) const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE)).change();
+});
+pub(crate) const DELETE_TOPIC: Rule = rule("Delete on the topic", |j, cmd| topic(j, cmd, A::DELETE));
 pub(crate) const DELETE_TOPICS: Rule = rule("Delete on each topic", |j, cmd| {
     body::<TopicList>(cmd)?.topic_list.iter().try_for_each(|topic| j.topic(topic, A::DELETE))
-})
-.change();
+});
 
 // Rules for consumer group administration.
 pub(crate) const GET_GROUP: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::GET));
@@ -222,47 +213,39 @@ pub(crate) const GET_PROGRESS: Rule = rule("Get on the group and each topic that
     topics.try_for_each(|topic| j.both(group, topic, A::GET))
 });
 pub(crate) const COMPARE: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "compareGroup", A::GET));
-pub(crate) const UPDATE_GROUP: Rule =
-    rule("Update on the group", |j, cmd| j.group(field(cmd, "group")?, A::UPDATE)).change();
-pub(crate) const UPDATE_BOTH: Rule =
-    rule("Update on group and topic", |j, cmd| both(j, cmd, "group", A::UPDATE)).change();
+pub(crate) const UPDATE_GROUP: Rule = rule("Update on the group", |j, cmd| j.group(field(cmd, "group")?, A::UPDATE));
+pub(crate) const UPDATE_BOTH: Rule = rule("Update on group and topic", |j, cmd| both(j, cmd, "group", A::UPDATE));
 pub(crate) const SET_MODE: Rule = rule("Update on group and topic", |j, cmd| {
     let mode: SetMessageRequestMode = body(cmd)?;
     j.both(&mode.consumer_group, &mode.topic, A::UPDATE)
-})
-.change();
+});
 pub(crate) const CLONE: Rule =
     rule("Get on the source group; Update on the other, and on the topic if one is named", |j, cmd| {
         j.group(field(cmd, "srcGroup")?, A::GET | A::UPDATE)?;
         j.group(field(cmd, "destGroup")?, A::UPDATE)?;
         optional(cmd, "topic").map_or(Ok(()), |topic| j.topic(topic, A::UPDATE))
-    })
-    .change();
+    });
 pub(crate) const CREATE_GROUP: Rule =
-    rule("Create on the group", |j, cmd| j.group(&body::<SubscriptionGroupConfig>(cmd)?.group_name, A::CREATE))
-        .change();
+    rule("Create on the group", |j, cmd| j.group(&body::<SubscriptionGroupConfig>(cmd)?.group_name, A::CREATE));
 pub(crate) const CREATE_GROUPS: Rule = rule("Create on each group", |j, cmd| {
     let groups = body::<SubscriptionGroupList>(cmd)?.group_config_list;
     groups.iter().try_for_each(|group| j.group(&group.group_name, A::CREATE))
-})
-.change();
+});
 pub(crate) const DELETE_GROUP: Rule =
-    rule("Delete on the group", |j, cmd| j.group(field(cmd, "groupName")?, A::DELETE)).change();
+    rule("Delete on the group", |j, cmd| j.group(field(cmd, "groupName")?, A::DELETE));
 pub(crate) const DELETE_GROUPS: Rule = rule("Delete on each group", |j, cmd| {
     body::<DeleteGroupList>(cmd)?.group_name_list.iter().try_for_each(|group| j.group(group, A::DELETE))
-})
-.change();
+});
 pub(crate) const GET_REDRIVEN: Rule =
     rule("Sub or Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::SUB | A::GET));
-pub(crate) const MARK_REDRIVEN: Rule =
-    rule("Sub on the group", |j, cmd| j.group(field(cmd, "group")?, A::SUB)).change();
+pub(crate) const MARK_REDRIVEN: Rule = rule("Sub on the group", |j, cmd| j.group(field(cmd, "group")?, A::SUB));
 
 // Rules for broker and cluster administration.
 pub(crate) const INSPECT: Rule = rule("Get or List on the cluster", |j, _| j.inspection());
 pub(crate) const REPORT: Rule = rule("Get or List on the cluster, or Sub or Get on each topic and group shown", report);
 pub(crate) const STATISTICS: Rule =
     rule("Get or List on the cluster, or Sub or Get on the key's topic and group", statistics);
-pub(crate) const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE)).change();
+pub(crate) const OPERATE: Rule = rule("Update on the cluster", |j, _| j.cluster(A::UPDATE));
 /// Changing an address needs a super user, because the new peer receives the node's signed requests and can replay
 /// them.
 pub(crate) const CONFIGURE: Rule = rule("Update on the cluster; a super user to change an address", |j, cmd| {
@@ -272,10 +255,11 @@ pub(crate) const CONFIGURE: Rule = rule("Update on the cluster; a super user to 
         key.ends_with("Addr") || key.ends_with("Address") || key.starts_with("brokerIP") || key == "listenPort"
     };
     if pairs.iter().any(|pair| is_address(&pair.key)) { j.super_user() } else { Ok(()) }
-})
-.change();
+});
 pub(crate) const NODE: Rule = rule("A super user", |j, _| j.super_user());
 pub(crate) const READ_USERS: Rule = INSPECT.of_users();
 pub(crate) const CHANGE_USERS: Rule = OPERATE.of_users();
 pub(crate) const SUPER: Rule = NODE.of_users();
-pub(crate) const CHANGE_ACCOUNTS: Rule = SUPER.change();
+pub(crate) const ANNOUNCE: Rule = rule("Pub, Sub or Get on the topic, if one is named", |j, cmd| {
+    optional(cmd, "topic").map_or(Ok(()), |topic| j.topic(topic, A::PUB | A::SUB | A::GET))
+});

@@ -27,6 +27,8 @@ pub(crate) mod slave_commits;
 pub(crate) mod stamps;
 pub(crate) mod table_file;
 pub(crate) mod tables;
+pub(crate) mod trail;
+pub(crate) mod trail_topic;
 
 use crate::access::Access;
 use crate::access::judge;
@@ -96,6 +98,7 @@ pub(crate) struct Control {
     pub(crate) resets: resets::Resets,
     pub(crate) log_queue: log_queue::LogQueue,
     pub(crate) files: stamps::Files,
+    trail: trail::Trail,
     commits_file: slave_commits::CommitsFile,
     deletions_file: deletions_file::DeletionsFile,
     generations_file: generations::GenerationsFile,
@@ -160,6 +163,7 @@ impl Control {
             resets: Default::default(),
             log_queue: Default::default(),
             files,
+            trail: Default::default(),
             commits_file: Default::default(),
             deletions_file: Default::default(),
             generations_file: Default::default(),

@@ -2,6 +2,7 @@
 pub(crate) mod ack;
 pub(crate) mod admin;
 mod arrival;
+pub(crate) mod audit;
 pub(crate) mod balance;
 pub(crate) mod client;
 pub(crate) mod cold;

@@ -80,4 +80,6 @@ pub struct Row {
     pub handler: Handler,
     /// Whether the request is also served on the fast (VIP) port.
     pub fast: bool,
+    /// Whether the request can leave a record in the audit trail. Its home is then shard 0.
+    pub is_recorded: bool,
 }

@@ -87,6 +87,12 @@ fn check_all(services: &Services, req: &Request<'_>, wanted: &[TopicConfig]) -> 
         }
         let is_static = req.cmd.code == request::UPDATE_AND_CREATE_STATIC_TOPIC
             || control.mappings.borrow().get(&config.topic_name).is_some();
+        if config.topic_name == names::AUDIT_TOPIC {
+            req.sender().check(services.access, |judge| judge.super_user())?;
+            if is_static {
+                return Err(refused(TopicError::System(config.topic_name.clone())));
+            }
+        }
         attributes::check_aliases(&checked, is_static, can_forward).map_err(|error| refused(error.into()))?;
         if topics.get(&config.topic_name).is_none() {
             ranges::check_new_topic(&shard.config(), &config.topic_name)?;

@@ -5,13 +5,11 @@ use crate::access::upkeep::with_keeper;
 use crate::handlers::Services;
 use crate::handlers::replicated;
 use crate::handlers::request::Request;
-use tracing::info;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::body::on_call::{INITIAL_USER, INNER_USER};
-use uringmq_proto::codes::{request, response};
+use uringmq_proto::codes::response;
 use uringmq_proto::command::{OwnedCommand, Response};
-use uringmq_security::signature::ACCESS_KEY;
 
 /// Handles `AUTH_GET_USER`, `AUTH_LIST_USER`, `AUTH_GET_ACL` and `AUTH_LIST_ACL`.
 pub(crate) async fn read(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
@@ -53,7 +51,6 @@ pub(crate) async fn change(services: &Services, req: &Request<'_>) -> Result<Res
         return Ok(response);
     }
     let response = execute_locally(services, req).await;
-    log_change(req, &response);
     if response.code == response::SUCCESS {
         services.control.local().log_queue.request_users_notice();
     }
@@ -63,9 +60,7 @@ pub(crate) async fn change(services: &Services, req: &Request<'_>) -> Result<Res
 /// Handles `UPDATE_AND_CREATE_ACL_CONFIG`, `DELETE_ACL_CONFIG` and `UPDATE_GLOBAL_WHITE_ADDRS_CONFIG`.
 pub(crate) async fn change_accounts(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let cmd = OwnedCommand::from(req.cmd);
-    let response = with_keeper(services.access, move |keeper| keeper.manage_plain(&cmd)).await;
-    log_change(req, &response);
-    Ok(response)
+    Ok(with_keeper(services.access, move |keeper| keeper.manage_plain(&cmd)).await)
 }
 
 /// Handles `GET_BROKER_CLUSTER_ACL_INFO`.
@@ -77,13 +72,4 @@ pub(crate) async fn account_versions(services: &Services, req: &Request<'_>) -> 
         .with("brokerName", config.broker_name.clone())
         .with("brokerAddr", services.shard.address())
         .with("clusterName", config.cluster_name.clone()))
-}
-
-fn log_change(req: &Request<'_>, response: &Response) {
-    if response.code == response::SUCCESS {
-        let field = |name| req.cmd.ext.get(name);
-        let by = field(ACCESS_KEY);
-        let of = field("username").or(field("subject")).or(field("accessKey"));
-        info!(request = request::name(req.cmd.code), ?of, ?by, peer = %req.origin.peer, "access control changed");
-    }
 }

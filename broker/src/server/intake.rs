@@ -10,7 +10,7 @@ use crate::delivery::transaction;
 use crate::handlers::Services;
 use crate::handlers::forwarding;
 use crate::handlers::request::{Answer, Handler, Home, Lane, Request, Row};
-use crate::handlers::{create, static_topic};
+use crate::handlers::{audit, create, static_topic};
 use crate::replication::election::controller::Replicas;
 use crate::server::requests;
 use std::rc::Rc;
@@ -126,10 +126,8 @@ fn take_request(services: &'static Services, conn: &Conn, req: &Request<'_>, try
         conn.note_refused(req.frame.len());
         return finish(shard, req, Err(refusal));
     }
-    match access::admit(services.access, conn, req.cmd, rule) {
-        Ok(()) => {}
-        Err(access::Rejection::ByPolicy(refusal)) => return deny(shard, req, &refusal),
-        Err(access::Rejection::Other(refusal)) => return finish(shard, req, Err(refusal)),
+    if let Err(rejection) = access::admit(services.access, conn, req.cmd, rule) {
+        return reject(services, row, req, rejection);
     }
     if try_divert(row) {
         return;
@@ -144,6 +142,19 @@ fn take_request(services: &'static Services, conn: &Conn, req: &Request<'_>, try
         return route_after_control(services, row, req);
     }
     route(services, row, req);
+}
+
+#[cold]
+fn reject(services: &Services, row: &Row, req: &Request<'_>, rejection: access::Rejection) {
+    if row.is_recorded {
+        audit::record_rejection(services, req, &rejection);
+    }
+    match rejection {
+        access::Rejection::ByPolicy(refusal) => deny(&services.shard, req, &refusal),
+        access::Rejection::NotSuper(refusal) | access::Rejection::Other(refusal) => {
+            finish(&services.shard, req, Err(refusal));
+        }
+    }
 }
 
 /// Whether the request's handler reads consume queues or the key index on the shard where it runs. Pulls and pops do
@@ -280,29 +291,25 @@ fn run_handler(services: &'static Services, row: &Row, req: &Request<'_>) {
     if row.lane != Lane::Write {
         shard.take_quiet_hints();
     }
-    match row.handler {
-        Handler::Sync(handler) => {
-            let outcome = handler(services, req);
-            finish(shard, req, outcome);
+    let origin = req.origin;
+    let task = match row.handler {
+        handler if row.is_recorded => audit::run_recorded(services, handler, Rc::new(req.frame.to_vec()), origin),
+        Handler::Sync(handler) => return finish(shard, req, handler(services, req)),
+        Handler::Task(handler) => handler(services, Rc::new(req.frame.to_vec()), origin),
+    };
+    let code = row.code;
+    let charge = shard.memory.task(req.frame.len());
+    spawn_unboxed(async move {
+        let since = Instant::now();
+        let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
+        drop(charge);
+        // A lite pop long-polls inside its handler, so its duration is not a processing latency.
+        if code != code::POP_LITE_MESSAGE {
+            record_latency(shard, origin, code, response.code, since.elapsed());
         }
-        Handler::Task(handler) => {
-            let origin = req.origin;
-            let code = row.code;
-            let charge = shard.memory.task(req.frame.len());
-            let task = handler(services, Rc::new(req.frame.to_vec()), origin);
-            spawn_unboxed(async move {
-                let since = Instant::now();
-                let response = task.await.unwrap_or_else(|e| responses::of_error(&e));
-                drop(charge);
-                // A lite pop long-polls inside its handler, so its duration is not a processing latency.
-                if code != code::POP_LITE_MESSAGE {
-                    record_latency(shard, origin, code, response.code, since.elapsed());
-                }
-                shard.respond_or_refuse(origin, code, response);
-            })
-            .detach();
-        }
-    }
+        shard.respond_or_refuse(origin, code, response);
+    })
+    .detach();
 }
 
 fn record_latency(shard: &Shard, origin: Origin, code: i32, response: i32, took: Duration) {

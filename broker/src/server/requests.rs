@@ -26,6 +26,7 @@ macro_rules! requests {
             lane: Lane::$lane,
             handler: requests!(@ $form $handler),
             fast: requests!(@fast $($main_only)?),
+            is_recorded: uringmq_proto::audit::is_recorded(codes::$code),
         }),*];
 
         /// The access rule of each of [`ROWS`].
@@ -139,7 +140,7 @@ requests! {
     CLEAN_UNUSED_TOPIC       => Control, Light, task, OPERATE, h::admin::clean_unused_topics;
     DELETE_EXPIRED_COMMITLOG => Control, Light, task, OPERATE, h::admin::delete_expired_log;
     GET_BROKER_HA_STATUS     => Control, Light, task, INSPECT, h::admin::ha_status;
-    RESET_MASTER_FLUSH_OFFSET => Local,  Light, sync, OPERATE, h::admin::reset_master_flush_offset;
+    RESET_MASTER_FLUSH_OFFSET => Control, Light, sync, OPERATE, h::admin::reset_master_flush_offset;
     GET_BROKER_EPOCH_CACHE   => Control, Light, task, INSPECT, h::replicas::epochs;
     NOTIFY_BROKER_ROLE_CHANGED => Local, Light, sync, NODE, h::replicas::role_changed;
     NOTIFY_MIN_BROKER_ID_CHANGE => Control, Light, sync, NODE, h::replicas::smallest_id_changed;
@@ -191,10 +192,13 @@ requests! {
     AUTH_DELETE_ACL          => Control, Light, task, CHANGE_USERS, h::users::change;
     AUTH_GET_ACL             => Control, Light, task, READ_USERS, h::users::read;
     AUTH_LIST_ACL            => Control, Light, task, READ_USERS, h::users::read;
-    UPDATE_AND_CREATE_ACL_CONFIG => Control, Light, task, CHANGE_ACCOUNTS, h::users::change_accounts;
-    DELETE_ACL_CONFIG        => Control, Light, task, CHANGE_ACCOUNTS, h::users::change_accounts;
+    UPDATE_AND_CREATE_ACL_CONFIG => Control, Light, task, SUPER, h::users::change_accounts;
+    DELETE_ACL_CONFIG        => Control, Light, task, SUPER, h::users::change_accounts;
     GET_BROKER_CLUSTER_ACL_INFO => Control, Light, task, READ_USERS, h::users::account_versions;
-    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => Control, Light, task, CHANGE_ACCOUNTS, h::users::change_accounts;
+    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => Control, Light, task, SUPER, h::users::change_accounts;
+
+    ANNOUNCE_ACTION          => Control, Light, sync, ANNOUNCE, h::audit::announce;
+    RELAY_AUDIT_RECORDS      => Control, Light, task, SUPER, h::audit::take_relayed;
 }
 
 pub(crate) fn row(code: i32) -> Option<&'static Row> {

@@ -1,6 +1,7 @@
 //! Configuration handling shared by the broker, the NameServer and the controller. This file defines [`Settings`],
 //! typed values, the source of a value, and the error that reports both.
 //! Apache's servers ignore a value that they cannot parse; UringMQ reports an error.
+pub mod audited;
 mod doubt;
 pub mod environment;
 pub mod file;

@@ -1,5 +1,6 @@
 //! The calls of the console's JSON API. They do what the subcommands of `uringmq admin` do, in steps short enough for
 //! one HTTP request. Members whose names end in `Time` are ms since the epoch.
+mod audit;
 mod changes;
 mod deletions;
 mod form;
@@ -51,6 +52,7 @@ const CALLS: &[Call] = &[
     Call("tier", Access::View, servers::tier),
     Call("broker-settings", Access::Inspect, servers::settings),
     Call("users", Access::Inspect, users::list),
+    Call("audit", Access::Inspect, audit::search),
     Call("producers", Access::Read, topic_facts::producers),
     Call("messages", Access::Read, messages::look_up),
     Call("search", Access::Read, messages::search),
@@ -91,7 +93,9 @@ impl Call {
     }
 
     pub fn run(&self, cluster: &Cluster, fields: &HashMap<String, String>) -> Outcome<Value> {
-        (self.2)(cluster, &Form(fields))
+        let outcome = (self.2)(cluster, &Form(fields));
+        audit::announce(cluster, self.0, &Form(fields), &outcome);
+        outcome
     }
 }
 

@@ -11,6 +11,7 @@
 pub mod agreement;
 mod apache;
 pub(crate) mod attributes;
+pub mod audit;
 pub mod changes;
 pub mod contact;
 pub mod dead_letters;
@@ -187,6 +188,8 @@ pub struct Cluster {
     acts_for: Option<SocketAddr>,
     /// Whether a broker that refuses `acts_for` must get no request.
     needs_address: bool,
+    /// What this client says about itself in the audit trail.
+    pub via: RefCell<Option<String>>,
     /// How long to wait for each response.
     pub timeout: Cell<Duration>,
     /// The broker to list in place of the whole cluster while no NameServer responds.
@@ -218,6 +221,7 @@ impl Cluster {
             credentials,
             acts_for: None,
             needs_address: false,
+            via: RefCell::default(),
             timeout,
             fallback: None,
             fallback_socket: None,
@@ -335,7 +339,7 @@ impl Cluster {
         if let Some(why) = self.silent.borrow().get(address) {
             return Err(why.clone().into());
         }
-        let request = Request { code, ext, body, signer: self.credentials.as_ref() };
+        let request = Request { code, ext: &self.with_via(code, ext), body, signer: self.credentials.as_ref() };
         self.exchange(address, |client| client.call(request)).map_err(|error| no_response(address, &error))
     }
 

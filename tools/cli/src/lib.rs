@@ -3,6 +3,7 @@
 //! `--json` is given.
 //!
 //! A release build optimises this crate for size. Work that is done for each message belongs in `uringmq_admin`.
+mod audit;
 mod brokers;
 mod cluster_options;
 mod configure;
@@ -124,7 +125,7 @@ families! {
     "Brokers and NameServers": Brokers(brokers), Tier(tier);
     "Nodes": Nodes(nodes);
     "Controllers": Controllers(controllers);
-    "Users and policies": Users(users);
+    "Users and policies": Users(users), Audit(audit);
     "Setup": Profiles(profiles), Secrets(secrets) + secure::AdminArgs::augment_args;
 }
 
@@ -199,6 +200,7 @@ fn run(name: &str, family: &Family, options: &CommonOptions, check_file: CheckFi
         Family::Profiles(_) => Cluster::new("", Default::default(), None),
         _ => options.client()?,
     };
+    cluster.via.replace(Some(audit::via(name)));
     let out = &Output { cluster, is_json: options.json, warned: Default::default() };
     let result = match family {
         Family::Streams(command) => command.run(cluster, out),
@@ -218,6 +220,7 @@ fn run(name: &str, family: &Family, options: &CommonOptions, check_file: CheckFi
         Family::Controllers(command) => command.run(cluster, out),
         Family::Nodes(command) => command.run(cluster, out),
         Family::Users(command) => command.run(cluster, out),
+        Family::Audit(command) => command.run(cluster, out),
         Family::Secrets(command) => command.run(cluster, out),
     };
     out.print_warnings();

@@ -12,6 +12,7 @@ use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use uringmq_admin::cluster::audit::Action;
 use uringmq_admin::cluster::messages::Message;
 use uringmq_admin::cluster::ranges::Ranges;
 use uringmq_admin::cluster::scan::{Order, Scan};
@@ -107,6 +108,9 @@ pub(crate) fn export(
     is_wanted: &dyn Fn(&Message) -> bool,
     path: Option<&Path>,
 ) -> Result<()> {
+    let details = path.map(|path| format!("to {}", path.display()));
+    let topic = Some(&*scan.topic).filter(|topic| !topic.is_empty());
+    out.cluster.announce(&Action { kind: "export", topic, details: details.as_deref(), ..Action::default() })?;
     let mut each_line = |write: &mut dyn FnMut(&[u8]) -> Result<()>, shows_progress: bool| {
         let bar = shows_progress.then(|| progress::bar("exporting", scan.left()));
         let mut count = 0u64;

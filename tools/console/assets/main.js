@@ -1,5 +1,6 @@
 // Routing and refreshing.
 import { api, clearProblems, showProblems } from "./api.js";
+import { audit } from "./audit.js";
 import { broker } from "./broker.js";
 import { latency, overview } from "./cluster.js";
 import { controllers } from "./controllers.js";
@@ -31,6 +32,7 @@ const PAGES = new Map(
     controllers,
     tier,
     users,
+    audit,
   }),
 );
 const TABS = {
@@ -44,9 +46,10 @@ const TABS = {
   controllers: t("Controllers"),
   tier: t("Tier"),
   users: t("Users"),
+  audit: t("Audit"),
 };
 /** The tabs that are hidden from a user without rights on the cluster. */
-const CLUSTER_WIDE = new Set(["latency", "users", "controllers", "tier"]);
+const CLUSTER_WIDE = new Set(["latency", "users", "controllers", "tier", "audit"]);
 const REFRESH_MS = 2000;
 
 /** @type {Page | null} */

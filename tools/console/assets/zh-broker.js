@@ -308,7 +308,8 @@ export const FINDINGS = {
     "authenticationEnabled 需要初始用户：请设置 initAuthenticationUser",
   "these settings would bring back secrets that were replaced; use the current security directory, or make a new one. To return to the old innerClientAuthenticationCredentials, start once without initAuthenticationUser":
     "这些配置会恢复已被替换的密钥；请使用当前的安全目录，或新建一个。如需恢复旧的 innerClientAuthenticationCredentials，请在不设置 initAuthenticationUser 的情况下启动一次",
-  "{}: it is damaged at line {} column {}": "{}：第 {} 行第 {} 列已损坏",
+  "{}: it is damaged at line {} column {}; restore a backup, or delete a last line that is cut off":
+    "{}：第 {} 行第 {} 列已损坏；请恢复备份，或删除被截断的最后一行",
   "{}: it has format {}, and this release reads format {}": "{}：其格式为 {}，而此版本读取的是格式 {}",
   "users and policies would take {} bytes, limit {}": "用户和策略将占用 {} 字节，上限为 {}",
   "cannot save {}: {}": "无法保存 {}：{}",

@@ -204,6 +204,12 @@ export const REMARKS = {
   "which a reverse proxy hides": "而反向代理隐藏了该地址",
   "and this broker has no innerClientAuthenticationCredentials to pass it on":
     "而此 Broker 未配置 innerClientAuthenticationCredentials，无法传递该地址",
+  "done, refused or failed": "done、refused 或 failed",
+  "there is no audit trail: nothing was changed yet, or the brokers keep none":
+    "没有审计记录：尚未有任何变更，或 Broker 不保存审计记录",
+  "this is not in the audit trail: {}": "此操作未写入审计记录：{}",
+  "no login": "未登录",
+  "console, {} at {}": "控制台，{}，来自 {}",
   "changed from the console": "已通过控制台修改",
   "change from the console failed": "通过控制台修改失败",
   "Use the name and password of a user of the cluster.": "请使用集群用户的用户名和密码。",

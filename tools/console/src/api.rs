@@ -15,6 +15,7 @@ use std::time::Instant;
 use tracing::{info, warn};
 use uringmq_admin::calls::{Access, Call};
 use uringmq_admin::cluster::Cluster;
+use uringmq_admin::cluster::audit::Action;
 use uringmq_admin::cluster::inflation::BodyLimit;
 use uringmq_config::settings::security::shown;
 use uringmq_monitor::watch::ServerStatus;
@@ -141,7 +142,6 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
         Access::Inspect => (!is_local).then_some("Viewing users or settings from another host needs a login."),
         _ => Some("A change needs a login."),
     };
-    why.map_or(Ok(()), |why| Err((StatusCode::UNAUTHORIZED, why.to_owned())))?;
     let signer = if broker.users.authenticates() { user.clone() } else { None };
     let can_act = server_status.transport.credentials().is_some();
     let needs_address = signer.as_ref().is_some_and(|user| depends_on_address(&broker.users, user));
@@ -150,6 +150,21 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
     cluster.fallback_socket = port.settings.monitor.watch.socket.get().copied();
     cluster.past_charts = port.charts.clone();
     cluster.body_limit = Arc::new(BodyLimit::new(INFLATED_BYTES_MAX));
+    let login = user.as_ref().map_or("no login", Credentials::name);
+    cluster.via.replace(Some(format!("console, {login} at {}", peer.ip)));
+    if let Some(why) = why {
+        if is_post {
+            cluster.offer_address(peer.ip);
+            // A broker with users refuses this, and records that.
+            let _ = cluster.announce(&Action {
+                kind: "change",
+                details: Some(name),
+                refusal: Some(why),
+                ..Action::default()
+            });
+        }
+        return Err((StatusCode::UNAUTHORIZED, why.to_owned()));
+    }
     if needs_address {
         let refuse =
             |why: &str| Err((StatusCode::FORBIDDEN, format!("This user's rights depend on the address, {why}.")));
@@ -158,8 +173,8 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
             (_, false) => return refuse("and this broker has no innerClientAuthenticationCredentials to pass it on"),
             _ => cluster.act_for(peer.ip),
         }
-    } else if call.access() == Access::Change {
-        // For the brokers' rate limits and logs, and the born host of a message.
+    } else if is_post || name == "export" {
+        // For the brokers' rate limits and audit trail, and the born host of a message.
         cluster.offer_address(peer.ip);
     }
     let result = call.run(&cluster, form);

@@ -30,7 +30,7 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
     "main" "api" "login" "i18n" "zh" "zh-broker" "zh-checks" "zh-server"
     "parts" "format" "table" "chart" "dialogs" "cluster"
     "topics" "groups" "editors" "messages" "message" "results" "dead-letters" "waiting" "transfer"
-    "panel" "users" "deletion" "topic-facts" "broker" "controllers" "tier" "attributes" "rights"
+    "panel" "users" "deletion" "topic-facts" "broker" "controllers" "tier" "attributes" "rights" "audit"
 };
 
 pub(crate) fn reply(status: StatusCode, kind: &'static str, body: Bytes) -> Reply {

@@ -250,7 +250,15 @@ impl Topics {
 
     fn is_guarded(&self, name: &str, policy: Policy) -> bool {
         (policy.guard_system_topics && self.is_system(name))
-            || [names::STATE_LOG_TOPIC, names::DRAIN_TOPIC, names::REDRIVEN_TOPIC].contains(&name)
+            || [names::STATE_LOG_TOPIC, names::DRAIN_TOPIC, names::REDRIVEN_TOPIC, names::AUDIT_TOPIC].contains(&name)
+    }
+
+    /// The one change that the audit topic allows is another `reserve.time`.
+    fn sets_only_audit_retention(&self, wanted: &TopicConfig) -> bool {
+        let Some(topic) = self.listed.get(names::AUDIT_TOPIC) else { return false };
+        let sets_retention = |key: &String| key.strip_prefix('+') == Some(attributes::RESERVE_TIME);
+        wanted.attributes.keys().all(sets_retention)
+            && topic.config == TopicConfig { attributes: topic.config.attributes.clone(), ..wanted.clone() }
     }
 
     /// Returns the sorted names for `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`.
@@ -313,7 +321,7 @@ impl Topics {
         if !(self.light && names::is_light_queue(name)) {
             names::check_topic(name)?;
         }
-        if self.is_guarded(name, policy) {
+        if self.is_guarded(name, policy) && !self.sets_only_audit_retention(&wanted) {
             return Err(TopicError::System(name.clone()));
         }
         for (what, value) in [("readQueueNums", wanted.read_queue_nums), ("writeQueueNums", wanted.write_queue_nums)] {

@@ -39,7 +39,7 @@ pub(super) async fn register_pending(
     let limits = Limits { idle_ms: config.idle_seconds * 1000, ..Limits::default() };
     let connect_timeout = Duration::from_millis(config.connect_timeout_ms);
     registration.conns.secure(&shard.config.borrow().transport);
-    let conn = server.connect(&registration.conns, &limits, connect_timeout).await?;
+    let conn = server.connect(Some(control.remote.local()), &registration.conns, &limits, connect_timeout).await?;
     let timeout = Duration::from_millis(config.register_timeout_ms);
     let registered_address = server.address();
     let has_moved = !registered_address.is_empty() && registered_address != address;

@@ -1,6 +1,7 @@
 //! The broker's state for one NameServer: the connection, the changes not yet registered, and whether it responds. Each
 //! NameServer has its own task, so an unreachable NameServer does not delay the others.
 use crate::control::registration::resolve::{SILENCE_MAX, close_if_moved, look_up};
+use crate::control::{Control, trail_topic};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeSet;
 use std::io;
@@ -10,9 +11,12 @@ use std::time::{Duration, Instant};
 use uringmq_base::wake::Event;
 use uringmq_base::wake::Progress;
 use uringmq_broker_rules::config::HostPort;
+use uringmq_broker_shard::base::responses;
+use uringmq_proto::codes::request;
 use uringmq_proto::command::Command;
 use uringmq_remoting::connection::{CallError, Conn, Conns};
 use uringmq_remoting::{Limits, Service, client};
+use uringmq_runtime::spawn_local;
 use uringmq_runtime::{sleep, timeout};
 
 /// The backoff after the first failure. It doubles up to `PAUSE_LAST`.
@@ -207,6 +211,7 @@ impl Server {
     /// turn.
     pub(crate) async fn connect(
         self: &Rc<Self>,
+        control: Option<&'static Control>,
         conns: &Rc<Conns>,
         limits: &Limits,
         timeout: Duration,
@@ -215,7 +220,7 @@ impl Server {
             return Ok(conn);
         }
         let addrs = look_up(&self.at).await.map_err(|why| LinkError::Resolve(self.at.clone(), why))?;
-        let watch = Rc::new(Watch { server: Rc::downgrade(self) });
+        let watch = Rc::new(Watch { server: Rc::downgrade(self), control });
         let conn = addrs.try_each(|addr| client::connect(addr, conns, watch.clone(), limits.clone(), timeout)).await?;
         conn.end_after_silence(SILENCE_MAX);
         *self.conn.borrow_mut() = Some(conn.clone());
@@ -234,14 +239,27 @@ fn pause_after(failures: u32) -> Duration {
 }
 
 /// Schedules a full registration when the connection closes, because the NameServer then drops the broker's routes.
+/// With `control`, it also takes the NameServer's audit records.
 struct Watch {
     server: Weak<Server>,
+    control: Option<&'static Control>,
 }
 
 impl Service for Watch {
     fn on_request(&self, conn: &Rc<Conn>, cmd: &Command<'_>, frame: &[u8]) {
-        client::NoService.on_request(conn, cmd, frame);
+        let Some(control) = self.control.filter(|_| cmd.code == request::RELAY_AUDIT_RECORDS) else {
+            return client::NoService.on_request(conn, cmd, frame);
+        };
+        let (conn, opaque, body) = (conn.clone(), cmd.opaque, cmd.body.to_vec());
+        let charge = control.shard.memory.task(body.len());
+        spawn_local(async move {
+            let taken = trail_topic::take_relayed(control, &body, &format!("the NameServer at {}", conn.peer())).await;
+            conn.respond(opaque, &taken.unwrap_or_else(|error| responses::of_error(&error)));
+            drop(charge);
+        })
+        .detach();
     }
+
     fn on_close(&self, conn: &Rc<Conn>) {
         let Some(server) = self.server.upgrade() else { return };
         let current = server.conn.borrow().as_ref().is_some_and(|open| open.id() == conn.id());

@@ -59,7 +59,7 @@ pub(crate) async fn find(control: &'static Control, limit: Duration) -> Option<B
 /// Gets the replicas from one NameServer. Uses `GET_BROKER_CLUSTER_INFO`, because 4.x NameServers lack
 /// `GET_BROKER_MEMBER_GROUP`.
 async fn ask(conns: &Rc<Conns>, at: &HostPort, broker: &str, limit: Duration) -> Result<Vec<(i64, String)>, LinkError> {
-    let conn = Server::new(at.clone()).connect(conns, &Limits::default(), limit).await?;
+    let conn = Server::new(at.clone()).connect(None, conns, &Limits::default(), limit).await?;
     let answer = conn.call(request::GET_BROKER_CLUSTER_INFO, &[], &[], limit).await?;
     let answer = super::requests::expect_ok(answer)?;
     let cluster: ClusterInfo = fastjson::from_slice(&answer.body)?;

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use std::collections::HashSet;
 use tracing::warn;
 use uringmq_config::typed;
+use uringmq_proto::audit::WITHOUT_PASSWORDS_FIELD;
 use uringmq_proto::body::parse_request;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::{OwnedCommand, Response};
@@ -63,7 +64,8 @@ pub(super) fn read(
         }
         request::AUTH_LIST_USER => {
             let users = table.sorted().into_iter().filter(|user| user.name().contains(filter("filter")));
-            json(Some(Vec::from_iter(users.map(|user| user.info(context.sees_passwords)))))
+            let with_passwords = context.sees_passwords && cmd.get(WITHOUT_PASSWORDS_FIELD).is_none();
+            json(Some(Vec::from_iter(users.map(|user| user.info(with_passwords)))))
         }
         request::AUTH_GET_ACL => json(subject(table, named(cmd, "subject", None)?)?.acl("")),
         request::AUTH_LIST_ACL if cmd.get(INEFFECTIVE_FIELD).is_some() => {

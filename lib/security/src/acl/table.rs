@@ -3,9 +3,11 @@ use super::echo;
 use super::error::{AuthError, RuleError};
 use super::policy::{Actions, Entry, Kind, Policy};
 use super::white::WhiteList;
-use super::wire::{AclInfo, PolicyInfo, UserInfo};
+use super::wire::{AclInfo, EntryInfo, PolicyInfo, UserInfo};
 use crate::signature::{ACCESS_KEY, Credentials};
 use hashbrown::HashMap;
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use uringmq_proto::body::identity::RandomId;
@@ -126,6 +128,20 @@ impl User {
         let policies = Vec::from_iter(self.policies.iter().zip(POLICY_TYPES).filter_map(policy));
         (!policies.is_empty())
             .then(|| AclInfo { subject: Some(format!("User:{}", self.name())), policies: Some(policies) })
+    }
+
+    /// The user for the audit trail: without its password, and with its policy entries by type and resource.
+    pub fn describe(&self) -> serde_json::Value {
+        let mut policies = BTreeMap::<String, Vec<_>>::new();
+        for (policy, kind) in self.policies.iter().zip(POLICY_TYPES) {
+            for entry in policy.entries() {
+                let EntryInfo { actions, decision, source_ips, .. } = entry.info();
+                let rights = json!({"actions": actions, "decision": decision, "sourceIps": source_ips});
+                policies.entry(format!("{kind} {}", entry.resource)).or_default().push(rights);
+            }
+        }
+        let UserInfo { user_type, user_status, .. } = self.info(false);
+        json!({"userType": user_type, "userStatus": user_status, "policies": policies})
     }
 
     /// Adds the entries of `acl`, replacing existing entries for the same resources.

@@ -37,6 +37,7 @@ impl Cluster {
     /// brokers have authorized the user's change.
     pub(super) fn update_name_servers(&self, code: i32, ext: &Fields<'_>) -> Outcome<()> {
         let signer = self.transport.credentials().or(self.credentials.as_ref());
+        let ext = &self.with_via(code, ext);
         let update =
             |address: &String| match self.exchange(address, |it| it.call(Request { code, ext, body: b"", signer })) {
                 Ok(answer) if answer.code == response::SUCCESS => Ok(()),

@@ -193,7 +193,7 @@ struct Scope<'a> {
 
 pub struct Scan<'a> {
     cluster: &'a Cluster,
-    topic: String,
+    pub topic: String,
     order: Order,
     sources: Vec<Source>,
     /// The bytes of the messages in all [`Source::pulled`].

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use uringmq_config::typed;
 use uringmq_monitor::report::Scope;
+use uringmq_proto::audit::WITHOUT_PASSWORDS_FIELD;
 use uringmq_proto::body::on_call::{INITIAL_USER, INNER_USER};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::Value;
@@ -157,6 +158,7 @@ impl Cluster {
     pub fn signing_as(&self, user: Credentials) -> Cluster {
         let other = Cluster::new(&self.namesrv.join(";"), self.transport.clone(), Some(user));
         other.timeout.set(self.timeout.get());
+        other.via.replace(self.via.borrow().clone());
         other
     }
 
@@ -212,7 +214,7 @@ impl Cluster {
 
     /// The name that a broker's file gives for [`INNER_USER`] or [`INITIAL_USER`].
     fn configured_user(&self, address: &str, field: &str, name: &str) -> Option<String> {
-        let fields = [(INNER_USER, true.into()), ("filter", name.into())];
+        let fields = [(INNER_USER, true.into()), ("filter", name.into()), (WITHOUT_PASSWORDS_FIELD, true.into())];
         self.ok(address, request::AUTH_LIST_USER, &fields, b"").ok()?.get(field).map(str::to_owned)
     }
 
@@ -251,8 +253,9 @@ impl Cluster {
 
     /// Lists the users whose names contain `filter`, without their passwords.
     pub fn list_users(&self, address: &str, filter: Option<&str>) -> Outcome<Vec<User>> {
-        let mut users: Vec<User> =
-            self.query_users(address, request::AUTH_LIST_USER, &[("filter", filter)])?.unwrap_or_default();
+        let fields = [("filter", filter), (WITHOUT_PASSWORDS_FIELD, Some("true"))];
+        let mut users: Vec<User> = self.query_users(address, request::AUTH_LIST_USER, &fields)?.unwrap_or_default();
+        // Apache's broker does not know that field.
         for user in &mut users {
             user.shift_remove("password");
         }

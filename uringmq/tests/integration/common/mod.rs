@@ -4,6 +4,7 @@
 //! There are three set-ups: a [`Server`] is a lone broker and its NameServer in one process; a [`Pair`] is a master and
 //! a slave with fixed roles; and a [`group::Group`] is brokers whose master a controller elects. Tests talk to them
 //! through the blocking client of `uringmq_kit`, and do not depend on the server's internals.
+pub(crate) mod audit;
 pub(crate) mod clock;
 pub(crate) mod compaction;
 pub(crate) mod controllers;

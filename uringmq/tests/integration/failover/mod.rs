@@ -11,6 +11,7 @@
 //! - With [`ALL_ACK`], a send waits for the whole SyncStateSet. With [`NEVER_SHRINKS`], a dead member stays in it, so
 //!   sends end with an error: they are stored, but not *confirmed*.
 mod aliases;
+mod audit;
 mod epochs;
 mod front;
 mod healing;

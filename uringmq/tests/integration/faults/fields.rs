@@ -381,6 +381,8 @@ pub(crate) const BROKER: &[Request] = &[
     ),
     head(DRAIN_BROKER, &[may("draining", Bool, "false")]),
     head(GET_TIER_STATUS, &[]),
+    head(ANNOUNCE_ACTION, &[must("action", Text, "export"), OPTIONAL_TOPIC]),
+    Request { takes: BodyFormat::Bytes, ..with_body(RELAY_AUDIT_RECORDS, "[]") },
     head(MANAGE_TIER, &[must("action", Text, "verify")]),
     head(UNDELETE_TOPIC, &[TOPIC, may("deletion", Long, "0")]),
     head(PURGE_TIER, &[OPTIONAL_TOPIC, may("confirmed", Bool, "false")]),

@@ -8,7 +8,7 @@ use crate::faults::fields::{BROKER, NAMESRV, Request};
 use uringmq_kit::{Client, Message};
 use uringmq_namesrv::requests::{Who, who};
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::names::STATE_LOG_TOPIC;
+use uringmq_proto::names::{AUDIT_TOPIC, STATE_LOG_TOPIC};
 
 /// Request bodies that name a topic, a group or a change, for the codes whose default body in `BROKER` names none.
 const BODIES: &[(i32, &str)] = &[
@@ -33,7 +33,7 @@ const BODIES: &[(i32, &str)] = &[
 ];
 
 /// Creates topic `P` with a half message and a normal message. Returns the commit log offset of the half message.
-fn prepare(client: &mut Client) -> String {
+pub(super) fn prepare(client: &mut Client) -> String {
     client.create_topic("P", 4);
     let half = send_half(client, "P", 0, "g", "k", &[]);
     let sent = client.sent("P", 0, "", b"something");
@@ -42,7 +42,7 @@ fn prepare(client: &mut Client) -> String {
 }
 
 /// Sends a valid request. If it names a message by its commit log offset, that is `half_at`.
-fn ask(client: &mut Client, request: &Request, half_at: &str) -> uringmq_proto::command::OwnedCommand {
+pub(super) fn ask(client: &mut Client, request: &Request, half_at: &str) -> uringmq_proto::command::OwnedCommand {
     let body = BODIES.iter().find(|row| row.0 == request.code).map_or(request.body, |row| row.1);
     let ext = request.good().into_iter().map(|(name, value)| match (request.code, name) {
         // Name a client that is not connected, so that requests which the broker relays to a client return at once.
@@ -53,7 +53,7 @@ fn ask(client: &mut Client, request: &Request, half_at: &str) -> uringmq_proto::
     client.call(request.code, &Vec::from_iter(ext), body.as_bytes())
 }
 
-/// The topic of each record in the commit log, except for the state log, which the broker may append to at any time.
+/// The topic of each record in the commit log, except for those that the broker writes for itself.
 fn logged_topics(root: &mut Client) -> Vec<String> {
     // Only a replica gets the records of deleted topics.
     root.ok(request::GET_GROUP_IDENTITY, &[], b"");
@@ -66,14 +66,18 @@ fn logged_topics(root: &mut Client) -> Vec<String> {
         at += record.record_bytes;
         topics.push(record.topic);
     }
-    topics.retain(|topic| topic != STATE_LOG_TOPIC);
+    topics.retain(|topic| topic != STATE_LOG_TOPIC && topic != AUDIT_TOPIC);
     topics
 }
 
 /// A snapshot of the broker's state: its messages, topics, groups, consumer offsets, request modes, configuration,
 /// users and policies.
 fn state(root: &mut Client) -> Vec<String> {
-    let tables = [
+    logged_topics(root).into_iter().chain(tables(root)).collect()
+}
+
+pub(super) fn tables(root: &mut Client) -> [String; 7] {
+    [
         request::GET_ALL_TOPIC_CONFIG,
         request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
         request::GET_ALL_CONSUMER_OFFSET,
@@ -82,8 +86,7 @@ fn state(root: &mut Client) -> Vec<String> {
         request::AUTH_LIST_USER,
         request::AUTH_LIST_ACL,
     ]
-    .map(|code| root.text(code, &[]));
-    logged_topics(root).into_iter().chain(tables).collect()
+    .map(|code| root.text(code, &[]))
 }
 
 #[test]
@@ -141,6 +144,7 @@ fn every_broker_request_is_served_only_to_authorized_users() {
             request::GET_GROUP_IDENTITY,
             request::READ_COMPACTED,
             request::LIST_KEPT,
+            request::RELAY_AUDIT_RECORDS,
         ]
         .contains(&request.code);
         let answer = ask(if needs_super { &mut root } else { &mut entitled }, request, &half_at);

@@ -1,5 +1,6 @@
 //! Authentication, authorization and TLS, on every port.
 mod accounts;
+mod audit;
 mod certificates;
 mod every_code;
 mod files;

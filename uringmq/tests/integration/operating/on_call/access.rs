@@ -46,7 +46,7 @@ fn the_brokers_refuse_what_a_console_user_may_not_do_and_log_who_changed_what() 
         |words: [&str; 3]| server.log().lines().filter(|line| words.iter().all(|word| line.contains(word))).count();
     assert_eq!(count(["changed from the console", "\"writer\"", "send"]), 1);
     assert_eq!(count(["change from the console failed", "\"viewer\"", "save-topic"]), 1);
-    assert_eq!(count(["change requested", "\"root\"", "billing"]), 1);
+    assert_eq!(count(["UPDATE_AND_CREATE_SUBSCRIPTIONGROUP", "\"root\"", "billing"]), 1);
     assert!(!server.log().contains("confidential"), "the log has a message's body");
     assert!(!server.log().contains("from-a-file"), "the log has a password");
 }
