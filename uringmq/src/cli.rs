@@ -41,6 +41,16 @@ impl Cli {
     }
 }
 
+/// The exit status for a line that cannot be parsed. The servers exit like Apache's, and for `bench` the tools' status
+/// means that a run was cut short.
+pub(crate) fn status_of_misuse(words: &[OsString]) -> i32 {
+    let first = words.get(1).and_then(|word| word.to_str());
+    match first {
+        Some("standalone" | "node" | "namesrv" | "controller" | "broker" | "bench") => uringmq_cli::FAILED,
+        _ => uringmq_cli::MISUSED,
+    }
+}
+
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Run a NameServer and a broker in one process; without a configuration file, data is stored in ./uringmq-data

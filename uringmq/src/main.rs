@@ -29,9 +29,11 @@ use uringmq_monitor::logs;
 fn main() {
     program::restore_process_name();
     uringmq_monitor::build::set_version(cli::VERSION);
-    let cli = Cli::parse_as_meant(uringmq_cli::arguments()).unwrap_or_else(|error| {
-        // `--help` and `--version` exit with status 0. A bad option exits with status 1, like Apache's commands.
-        let status = i32::from(error.use_stderr());
+    reference::complete_if_asked();
+    let words = uringmq_cli::arguments();
+    let cli = Cli::parse_as_meant(words.clone()).unwrap_or_else(|error| {
+        // `--help` and `--version` exit with status 0.
+        let status = if error.use_stderr() { cli::status_of_misuse(&words) } else { 0 };
         let _ = error.print(); // If the output is closed, there is nowhere to report the error.
         std::process::exit(status);
     });

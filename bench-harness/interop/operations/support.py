@@ -47,9 +47,9 @@ def admin(*words):
     return result
 
 
-def refusal(*words):
+def refusal(*words, status=1):
     done = run(*words)
-    assert done.returncode == 1, done.stdout
+    assert done.returncode == status, done
     return done.stderr.decode()
 
 

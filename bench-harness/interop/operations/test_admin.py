@@ -148,9 +148,9 @@ def test_servers_are_shown_and_configured():
 
 
 def test_bad_input_names_the_flag():
-    assert "--readQueueNums is 'many'" in refusal("updateTopic", *CLUSTER, "-t", "Bad", "-r", "many")
-    assert "-b HOST:PORT or -c CLUSTER" in refusal("updateTopic", *CLUSTER, "-b", BROKER, "-t", "Bad")
+    assert "--readQueueNums is 'many'" in refusal("updateTopic", *CLUSTER, "-t", "Bad", "-r", "many", status=2)
+    assert "-b HOST:PORT or -c CLUSTER" in refusal("updateTopic", *CLUSTER, "-b", BROKER, "-t", "Bad", status=2)
     assert "cluster Other has no master" in refusal("updateTopic", "-c", "Other", "-t", "Bad")
-    assert "--timestamp is 'noon'" in refusal("resetOffsetByTime", "-g", "g", "-t", "Bad", "-s", "noon")
-    assert "NAME=VALUE" in refusal("produce", "-t", "Bad", "-p", "colour", "x")
+    assert "--timestamp is 'noon'" in refusal("resetOffsetByTime", "-g", "g", "-t", "Bad", "-s", "noon", status=2)
+    assert "NAME=VALUE" in refusal("produce", "-t", "Bad", "-p", "colour", "x", status=2)
     assert "Bad" not in admin("topicList")

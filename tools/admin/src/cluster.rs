@@ -14,6 +14,7 @@ pub(crate) mod attributes;
 pub mod audit;
 pub mod changes;
 pub mod contact;
+mod copies;
 pub mod dead_letters;
 pub mod deletion;
 mod export;
@@ -206,6 +207,8 @@ pub struct Cluster {
     clients: RefCell<HashMap<String, Client>>,
     /// The servers that [`Cluster::contact`] has not reached, each with the reason.
     silent: RefCell<HashMap<String, String>>,
+    /// The servers that the last attempt has not reached.
+    unreached: RefCell<BTreeSet<String>>,
     problems: RefCell<Vec<String>>,
 }
 
@@ -231,6 +234,7 @@ impl Cluster {
             connect_max: CONNECT_MAX,
             clients: RefCell::default(),
             silent: RefCell::default(),
+            unreached: RefCell::default(),
             problems: RefCell::default(),
         }
     }
@@ -302,8 +306,28 @@ impl Cluster {
         Ok(client)
     }
 
-    /// Runs `calls` on the connection to `address`. The connection is reused only if all responses have arrived.
+    /// Whether the text of an error names a server that this client has failed to reach.
+    pub fn blames_unreached(&self, error: &str) -> bool {
+        self.unreached.borrow().iter().any(|address| error.contains(address))
+    }
+
+    /// Runs `calls` on the connection to `address`, and records whether that server was reached.
     fn exchange<T>(&self, address: &str, calls: impl FnOnce(&mut Client) -> Result<T, CallError>) -> io::Result<T> {
+        let outcome = self.on_connection(address, calls);
+        match &outcome {
+            // A server whose certificate is refused has been reached, and a retry would not help.
+            Err(error) if !tls::is_untrusted(error) => self.unreached.borrow_mut().insert(address.to_owned()),
+            _ => self.unreached.borrow_mut().remove(address),
+        };
+        outcome
+    }
+
+    /// The connection is reused only if all responses have arrived.
+    fn on_connection<T>(
+        &self,
+        address: &str,
+        calls: impl FnOnce(&mut Client) -> Result<T, CallError>,
+    ) -> io::Result<T> {
         let kept = self.clients.borrow_mut().remove(address).take_if(Client::is_reusable);
         let has_responded = kept.is_some();
         let mut client = kept.map_or_else(|| self.connect(address), Ok)?;

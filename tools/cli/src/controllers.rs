@@ -1,16 +1,17 @@
 //! Subcommands that manage the controller group's membership and the broker replicas registered with it.
+mod discovery;
+
 use crate::error::{Error, InvalidValue, Result};
 use crate::flags::{OptionalFlag, Parsed, seconds, within};
 use crate::output::Output;
-use crate::targets::replicas_of;
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use uringmq_admin::cluster::replicas::{ReplicaRow, replica_rows};
 use uringmq_admin::cluster::{Cluster, Fields, MASTER_ID, number, parse};
 use uringmq_config::typed;
-use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember};
+use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember, ReplicasInfo};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
@@ -28,9 +29,9 @@ const CHANGE_MAX: Duration = Duration::from_secs(30);
 #[command(rename_all = "camelCase")]
 pub(crate) enum Command {
     /// Show the controllers and their leader
-    GetControllerMetaData(Controller),
+    GetControllerMetaData(ControllerArg),
     /// Show which controllers are voters, are reachable and have the Raft log
-    GetControllerMembers(Controller),
+    GetControllerMembers(ControllerArg),
     /// Add a controller to the group
     AddController(AddControllerArgs),
     /// Add one controller and remove another in one step
@@ -48,8 +49,8 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
-            Self::GetControllerMetaData(args) => out.finish(args.metadata(cluster)?),
-            Self::GetControllerMembers(args) => out.finish(members(cluster, args)?),
+            Self::GetControllerMetaData(args) => out.finish(args.of_group(cluster, None)?.metadata(cluster)?),
+            Self::GetControllerMembers(args) => out.finish(members(cluster, &args.of_group(cluster, None)?)?),
             Self::AddController(args) => out.finish(change(cluster, &args.controller, Some(&args.new), None)?),
             Self::ReplaceController(args) => {
                 out.finish(change(cluster, &args.old.controller, Some(&args.new), Some(&args.old.id))?)
@@ -64,10 +65,35 @@ impl Command {
 
 #[derive(Args)]
 #[group(skip)]
-pub(crate) struct Controller {
-    /// A controller, as HOST:PORT
+pub(crate) struct ControllerArg {
+    /// A controller, as HOST[:PORT] [default: one that the brokers use]
     #[arg(id = "controllerAddress", short = 'a', long)]
-    controller_address: String,
+    controller_address: Option<String>,
+}
+
+impl ControllerArg {
+    /// A controller of this broker group, or else of all groups.
+    fn of_group(&self, cluster: &Cluster, group: Option<&str>) -> Result<Controller> {
+        let address = match &self.controller_address {
+            Some(typed) => discovery::with_port(typed),
+            None => discovery::controller_of(cluster, group)?,
+        };
+        Ok(Controller { address })
+    }
+
+    /// The replicas of these broker groups, each from its own controllers.
+    fn replicas(&self, cluster: &Cluster, groups: BTreeSet<String>) -> Result<BTreeMap<String, ReplicasInfo>> {
+        let mut all = BTreeMap::new();
+        for name in groups {
+            let controller = self.of_group(cluster, Some(&name))?;
+            all.extend(controller.replicas(cluster, &[name].into())?.replicas_info_table);
+        }
+        Ok(all)
+    }
+}
+
+struct Controller {
+    address: String,
 }
 
 #[derive(Serialize)]
@@ -81,7 +107,7 @@ struct Metadata {
 
 impl Controller {
     fn metadata(&self, cluster: &Cluster) -> Result<Metadata> {
-        let response = cluster.ok(&self.controller_address, request::CONTROLLER_GET_METADATA_INFO, &[], b"")?;
+        let response = cluster.ok(&self.address, request::CONTROLLER_GET_METADATA_INFO, &[], b"")?;
         let field = |name| response.get(name).map(str::to_owned);
         Ok(Metadata {
             group: field("group"),
@@ -105,7 +131,7 @@ impl Controller {
         let deadline = Instant::now() + timeout;
         loop {
             let error = match self.metadata(cluster)?.leader_address.as_deref() {
-                None => Error::NoLeader(self.controller_address.clone()),
+                None => Error::NoLeader(self.address.clone()),
                 // Probe the leader first, because a follower may still report a leader that has just died.
                 Some(leader) => match cluster.ok(leader, request::CONTROLLER_GET_METADATA_INFO, &[], b"") {
                     Err(failure) => failure.into(),
@@ -152,7 +178,7 @@ pub(crate) struct NewController {
 #[group(skip)]
 pub(crate) struct AddControllerArgs {
     #[command(flatten)]
-    controller: Controller,
+    controller: ControllerArg,
     #[command(flatten)]
     new: NewController,
 }
@@ -170,7 +196,7 @@ pub(crate) struct ReplaceControllerArgs {
 #[group(skip)]
 pub(crate) struct RemoveControllerArgs {
     #[command(flatten)]
-    controller: Controller,
+    controller: ControllerArg,
     /// The controller to remove, such as n0
     #[arg(short = 'i', long)]
     id: String,
@@ -184,7 +210,7 @@ struct MemberChange<'a> {
 
 fn change<'a>(
     cluster: &Cluster,
-    controller: &Controller,
+    controller: &ControllerArg,
     new: Option<&'a NewController>,
     remove: Option<&'a str>,
 ) -> Result<MemberChange<'a>> {
@@ -194,6 +220,7 @@ fn change<'a>(
     };
     let header = ChangeControllerMembers { add, remove, wait_seconds, force };
     let extra = Duration::from_secs(wait_seconds as u64) + CHANGE_MAX;
+    let controller = controller.of_group(cluster, None)?;
     controller.call_leader(cluster, request::CONTROLLER_CHANGE_MEMBERS, &header.ext(), b"", extra)?;
     Ok(MemberChange { added: add, removed: remove })
 }
@@ -202,8 +229,11 @@ fn change<'a>(
 #[group(skip)]
 pub(crate) struct GetSyncStateSetArgs {
     #[command(flatten)]
-    controller: Controller,
-    /// The brokers of this cluster
+    controller: ControllerArg,
+    /// Only the group that has a replica on this host
+    #[arg(id = "HOST")]
+    host: Option<String>,
+    /// Only the brokers of this cluster
     #[arg(id = "clusterName", short = 'c', long)]
     cluster_name: Option<String>,
     /// Only this broker name
@@ -215,29 +245,70 @@ pub(crate) struct GetSyncStateSetArgs {
 }
 
 fn sync_state(cluster: &Cluster, args: &GetSyncStateSetArgs) -> Result<Vec<ReplicaRow>> {
-    let names: BTreeSet<String> = match (&args.broker_name, &args.cluster_name) {
-        (Some(name), _) => [name.clone()].into(),
-        (None, Some(name)) => replicas_of(cluster, name)?.into_iter().map(|broker| broker.name).collect(),
-        (None, None) => return Err(Error::Usage("give either -b NAME or -c CLUSTER")),
+    let names = match &args.broker_name {
+        Some(name) => [name.clone()].into(),
+        None => discovery::groups(cluster, args.cluster_name.as_deref(), args.host.as_deref())?,
     };
-    let known = args.controller.replicas(cluster, &names)?;
-    Ok(replica_rows(&known.replicas_info_table))
+    let mut groups = args.controller.replicas(cluster, names)?;
+    if let Some(host) = &args.host {
+        let found = discovery::replicas_on(host, &groups)?;
+        groups.retain(|name, _| found.iter().any(|(group, _)| group == name));
+    }
+    Ok(replica_rows(&groups))
 }
 
 #[derive(Args)]
 #[group(skip)]
 pub(crate) struct ElectMasterArgs {
+    /// The host of the new master, or its HOST:PORT
+    #[arg(id = "HOST", required_unless_present = "brokerId", conflicts_with = "brokerId")]
+    host: Option<String>,
     #[command(flatten)]
-    controller: Controller,
-    /// The replica's broker id, as assigned by the controller
+    controller: ControllerArg,
+    /// Instead of HOST, the replica's broker id, as assigned by the controller
     #[arg(id = "brokerId", short = 'b', long, value_parser = within(0..=i64::MAX))]
-    broker_id: Parsed<i64>,
-    /// The broker's name; also -bn
+    broker_id: Option<Parsed<i64>>,
+    /// The broker's name; also -bn [default: the group on HOST, or the only group]
     #[arg(id = "brokerName", long)]
-    broker_name: String,
-    /// The broker's cluster [default: the only cluster]
+    broker_name: Option<String>,
+    /// The broker's cluster [default: that of its group]
     #[arg(id = "clusterName", short = 'c', long)]
     cluster_name: Option<String>,
+}
+
+impl ElectMasterArgs {
+    /// The broker name and the broker id of the replica to elect.
+    fn replica(&self, cluster: &Cluster) -> Result<(String, i64)> {
+        let id = self.broker_id.get()?;
+        let mut names = match &self.broker_name {
+            Some(name) => [name.clone()].into(),
+            None => discovery::groups(cluster, self.cluster_name.as_deref(), self.host.as_deref())?,
+        };
+        let Some(host) = &self.host else {
+            let only = names.pop_first().filter(|_| names.is_empty());
+            return only.zip(id).ok_or(Error::Usage("there are several broker groups; give --brokerName, or a host"));
+        };
+        let mut found = discovery::replicas_on(host, &self.controller.replicas(cluster, names)?)?;
+        // A broker that has lost its store is also listed under its former id.
+        if found.iter().any(|(_, replica)| replica.alive) {
+            found.retain(|(_, replica)| replica.alive);
+        }
+        if let [(name, replica)] = &found[..] {
+            return Ok((name.clone(), replica.broker_id));
+        }
+        let addresses = Vec::from_iter(found.into_iter().map(|(_, replica)| replica.broker_address)).join(", ");
+        Err(Error::SeveralReplicasOn { host: host.clone(), addresses })
+    }
+
+    fn cluster_of(&self, cluster: &Cluster, group: &str) -> Result<String> {
+        if let Some(name) = &self.cluster_name {
+            return Ok(name.clone());
+        }
+        match cluster.known_brokers()?.into_iter().find(|broker| broker.name == group) {
+            Some(broker) => Ok(broker.cluster),
+            None => Ok(cluster.only_cluster()?),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -249,21 +320,23 @@ struct Election {
 }
 
 fn elect(cluster: &Cluster, args: &ElectMasterArgs) -> Result<Election> {
+    let (group, broker_id) = args.replica(cluster)?;
+    let controller = args.controller.of_group(cluster, Some(&group))?;
     let header = ElectMaster {
-        cluster_name: &super::targets::cluster_or_only(cluster, &args.cluster_name)?,
-        broker_name: &args.broker_name,
-        broker_id: args.broker_id.get()?,
+        cluster_name: &args.cluster_of(cluster, &group)?,
+        broker_name: &group,
+        broker_id,
         designate_elect: true,
         invoke_ms: Some(uringmq_admin::time::now_ms()),
     };
     let response =
-        args.controller.call_leader(cluster, request::CONTROLLER_ELECT_MASTER, &header.ext(), b"", Duration::ZERO)?;
+        controller.call_leader(cluster, request::CONTROLLER_ELECT_MASTER, &header.ext(), b"", Duration::ZERO)?;
     let master = response.get("masterAddress");
     if let Some(master) = master {
-        await_route(cluster, &args.broker_name, master);
+        await_route(cluster, &group, master);
     }
     Ok(Election {
-        broker: args.broker_name.clone(),
+        broker: group,
         master: master.map(str::to_owned),
         master_epoch: number(&response, "masterEpoch").ok(),
     })
@@ -289,7 +362,7 @@ fn await_route(cluster: &Cluster, group: &str, master: &str) {
 #[group(skip)]
 pub(crate) struct CleanBrokerMetadataArgs {
     #[command(flatten)]
-    controller: Controller,
+    controller: ControllerArg,
     /// The replicas' broker ids, separated by ; [default: all]
     #[arg(id = "brokerControllerIdsToClean", short = 'b', long)]
     broker_controller_ids_to_clean: Option<String>,
@@ -320,17 +393,18 @@ fn clean<'a>(cluster: &Cluster, args: &'a CleanBrokerMetadataArgs) -> Result<Cle
         clean_living_broker: args.clean_living_broker,
         invoke_ms: Some(uringmq_admin::time::now_ms()),
     };
+    let controller = args.controller.of_group(cluster, Some(&args.broker_name))?;
     if let Some(ids) = ids {
-        check_removal(cluster, args, ids)?;
+        check_removal(cluster, &controller, args, ids)?;
     }
-    args.controller.call_leader(cluster, request::CLEAN_BROKER_DATA, &header.ext(), b"", Duration::ZERO)?;
+    controller.call_leader(cluster, request::CLEAN_BROKER_DATA, &header.ext(), b"", Duration::ZERO)?;
     Ok(Cleaned { broker: &args.broker_name, removed: ids.unwrap_or("all") })
 }
 
 /// Warns of unknown ids. Without `-l`, refuses a removal that would leave only replicas that are out of sync.
-fn check_removal(cluster: &Cluster, args: &CleanBrokerMetadataArgs, ids: &str) -> Result<()> {
+fn check_removal(cluster: &Cluster, controller: &Controller, args: &CleanBrokerMetadataArgs, ids: &str) -> Result<()> {
     let name = &args.broker_name;
-    let mut known = args.controller.replicas(cluster, &[name.clone()].into())?.replicas_info_table;
+    let mut known = controller.replicas(cluster, &[name.clone()].into())?.replicas_info_table;
     let group = known.remove(name).ok_or_else(|| Error::UnknownToControllers(name.clone()))?;
     // An empty list is invalid, because the controller would remove the whole group.
     let parsed: Option<BTreeSet<i64>> = typed::items(ids).map(|id| id.parse().ok()).collect();

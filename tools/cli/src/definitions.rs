@@ -1,11 +1,11 @@
 //! `dump` and `apply`: a cluster's topics, groups, users, policies and group settings as one YAML file.
 use crate::error::Result;
 use crate::output::{Output, write};
-use crate::secrets::is_made_for_nodes;
 use crate::targets::cluster_or_only;
 use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
 use uringmq_admin::cluster::holdings::definitions::{Definitions, Options, Plan, Sites, dump};
+use uringmq_admin::cluster::users::is_made_for_nodes;
 use uringmq_admin::cluster::{Cluster, Failure};
 
 #[derive(Subcommand)]

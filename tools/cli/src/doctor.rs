@@ -41,6 +41,17 @@ fn to_text(check: &Check) -> String {
     format!("{state:5} {}: {}\n{advice}", visible(&check.subject), visible(&check.finding))
 }
 
+/// Lists the checks with the worst last, where a terminal shows them, and then counts them.
+fn report(checks: &[Check]) -> String {
+    let of = |states: &[State]| Vec::from_iter(checks.iter().filter(|check| states.contains(&check.state)));
+    let (passed, notes) = (of(&[State::Ok]), of(&[State::Note]));
+    let (warnings, failures) = (of(&[State::Warn, State::Unchecked]), of(&[State::Fail]));
+    let lines = String::from_iter([&passed, &notes, &warnings, &failures].into_iter().flatten().map(|it| to_text(it)));
+    let [passed, notes, warnings, failures] = [passed, notes, warnings, failures].map(|checks| checks.len());
+    let notes = if notes > 0 { format!(", {notes} noted") } else { String::new() };
+    format!("{lines}\n{} checks: {passed} passed{notes}, {warnings} warned, {failures} failed\n", checks.len())
+}
+
 impl Command {
     pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>, check_file: CheckFile) -> Result<()> {
         let Self::Doctor(args) = self;
@@ -56,11 +67,24 @@ impl Command {
         if out.is_json {
             out.finish(&checks)?;
         } else {
-            output::ignore_closed(output::write(String::from_iter(checks.iter().map(to_text)).as_bytes()))?;
+            output::ignore_closed(output::write(report(&checks).as_bytes()))?;
         }
         match checks.iter().filter(|check| check.state == State::Fail).count() {
             0 => Ok(()),
             failed => Err(Error::ChecksFailed { failed, total: checks.len() }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_come_last_and_then_a_summary() {
+        let checks =
+            [Check::fail("a", "1".into(), "Fix it."), Check::warn("b", "2".into(), ""), Check::ok("c", "3".into())];
+        let expected = "ok    c: 3\nwarn  b: 2\nfail  a: 1\n      Fix it.\n\n3 checks: 1 passed, 1 warned, 1 failed\n";
+        assert_eq!(report(&checks), expected);
     }
 }

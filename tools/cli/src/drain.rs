@@ -42,7 +42,7 @@ pub(crate) struct DrainArgs {
     /// Give up the topics, compacted state, consumer groups, users and settings that the other groups lack
     #[arg(id = "ignoreDifferences", long)]
     ignore_differences: bool,
-    /// Give up the history that it keeps for topics with reserve.time
+    /// Give up the history that it keeps for a reserve.time, or for a long retention
     #[arg(id = "ignoreHistory", long)]
     ignore_history: bool,
 }
@@ -79,7 +79,7 @@ pub(crate) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Resu
     while args.wait && !status.safe_to_stop {
         out.finish(&status)?;
         if !status.draining {
-            return Err(Error::Usage("the group accepts sends, so --wait would never end"));
+            return Err(Error::Refused("the group accepts sends, so --wait would never end"));
         }
         std::thread::sleep(WAIT_PERIOD);
         status = self::status(cluster, args, None)?;

@@ -3,12 +3,19 @@ use crate::secure::SecureError;
 use std::io;
 use std::path::PathBuf;
 use thiserror::Error;
-use uringmq_admin::cluster::Failure;
+use uringmq_admin::cluster::{Cluster, Failure};
 use uringmq_proto::frame::LARGE_FRAME_BYTES_MAX;
 use uringmq_security::signature::CredentialsError;
 use uringmq_security::tls::TlsError;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The exit status after a refusal or a failed check.
+pub const FAILED: i32 = 1;
+/// The exit status for a command line that cannot work, whatever the state of the cluster.
+pub const MISUSED: i32 = 2;
+/// The exit status if a server that the subcommand needs has not responded.
+const UNREACHABLE: i32 = 3;
 
 /// A flag's value has the wrong form or is out of range.
 #[derive(Clone, Debug, Error)]
@@ -27,6 +34,9 @@ pub enum Error {
     /// The flags cannot be used in this combination.
     #[error("{0}")]
     Usage(&'static str),
+    /// The flags that select messages are invalid.
+    #[error("{}", .0.text)]
+    InvalidFilter(Failure),
     #[error("--groupRetryPolicy: {0}")]
     InvalidRetryPolicy(serde_json::Error),
     #[error("--msgTraceEnable true is not supported: only Apache's clients write traces")]
@@ -79,12 +89,20 @@ pub enum Error {
     NoBrokerResponds { reason: String },
 
     // Errors caused by the state of the cluster
+    #[error("{0}")]
+    Refused(&'static str),
     #[error("cluster {0} has no master; see clusterList")]
     NoMaster(String),
     #[error("broker group {0} has no master; see clusterList")]
     GroupWithoutMaster(String),
     #[error("the controllers have no leader, or {0} is not a member")]
     NoLeader(String),
+    #[error("no broker names a controller, and no NameServer is that of a node; give a controller with -a")]
+    NoController,
+    #[error("the controllers know no replica on {0}; see getSyncStateSet")]
+    NoReplicaOn(String),
+    #[error("{host} has several replicas, so give one as HOST:PORT: {addresses}")]
+    SeveralReplicasOn { host: String, addresses: String },
     #[error("broker {0} does not exist; see clusterList")]
     UnknownBroker(String),
     #[error("the controllers do not know broker {0}")]
@@ -131,12 +149,39 @@ pub enum Error {
     NoRemoval(String),
     #[error("nothing was dropped, because that was not confirmed; --yes confirms it")]
     PurgeNotConfirmed,
+    #[error("nothing was deleted, because that was not confirmed")]
+    DeletionNotConfirmed,
     #[error("the purge of {0} is not finished, and its master keeps trying: {1}")]
     PurgeUnfinished(String, String),
     #[error("the tier has objects that are missing or damaged, or could not be checked")]
     TierDamaged,
     #[error("{failed} of {total} checks failed")]
     ChecksFailed { failed: usize, total: usize },
+}
+
+impl Error {
+    /// The exit status, if the subcommand has failed before it had a client.
+    pub(crate) fn status(&self) -> i32 {
+        match self {
+            Error::InvalidValue(_)
+            | Error::Usage(_)
+            | Error::InvalidFilter(_)
+            | Error::InvalidRetryPolicy(_)
+            | Error::UnsupportedTrace
+            | Error::NoTerminal(_)
+            | Error::UnknownProfile(_) => MISUSED,
+            _ => FAILED,
+        }
+    }
+
+    /// The exit status of a subcommand that has used this client.
+    pub(crate) fn status_with(&self, cluster: &Cluster) -> i32 {
+        let is_refusal = matches!(self, Error::Request(Failure { code: Some(_), .. }));
+        match self.status() {
+            FAILED if !is_refusal && cluster.blames_unreached(&self.to_string()) => UNREACHABLE,
+            status => status,
+        }
+    }
 }
 
 impl From<Failure> for Error {

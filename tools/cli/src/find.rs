@@ -38,7 +38,9 @@ impl Command {
             Self::MessageState(args) => {
                 let message = find_message(cluster, &args.topic, &args.msg_id)?;
                 if message.real_topic().is_some() {
-                    return Err(Error::Usage("the message is not in its topic, so no group has it; see waiting list"));
+                    return Err(Error::Refused(
+                        "the message is not in its topic, so no group has it; see waiting list",
+                    ));
                 }
                 out.finish(cluster.states_of(&message)?)
             }
@@ -79,7 +81,7 @@ pub(crate) struct FilterArgs {
     /// One of these tags, as A,B or 'A || B'
     #[arg(long, value_parser = tags())]
     tag: Option<Parsed<String>>,
-    /// This key or message id
+    /// One of these keys or message ids, as A,B
     #[arg(short = 'k', long)]
     key: Option<String>,
     /// The character set of the bodies, such as GBK [default: UTF-8]
@@ -87,32 +89,21 @@ pub(crate) struct FilterArgs {
     charset: Option<Parsed<&'static Encoding>>,
 }
 
-/// Explains why a key with a space matches no key. It is not refused, because `-k` also matches a message's id.
-pub(crate) fn hint_for_key(key: &str) -> Option<String> {
-    if !key.contains(' ') {
-        return None;
-    }
-    Some(format!("spaces separate a message's keys, so none can be '{}'; give -k one key", visible(key)))
-}
-
 impl FilterArgs {
     pub(crate) fn get(&self) -> Result<Filter> {
         let (from_ms, to_ms) = (self.from.get()?, self.to.get()?);
-        filter::check_range(from_ms, to_ms)?;
+        filter::check_range(from_ms, to_ms).map_err(Error::InvalidFilter)?;
         if from_ms.is_some() && from_ms == to_ms {
             eprintln!("warning: --from and --to are the same instant; a date without a time means 00:00");
-        }
-        if let Some(hint) = self.key.as_deref().and_then(hint_for_key) {
-            eprintln!("warning: {hint}");
         }
         Ok(Filter {
             from_ms,
             to_ms,
             body: self.body.clone(),
             charset: self.charset.get()?,
-            sql: self.sql.as_deref().map(filter::sql).transpose()?,
+            sql: self.sql.as_deref().map(filter::sql).transpose().map_err(Error::InvalidFilter)?,
             tags: self.tag.get()?,
-            key: self.key.clone(),
+            keys: self.key.as_deref().map(filter::owned_keys),
             first_topic: None,
         })
     }
@@ -368,12 +359,5 @@ mod tests {
             let text = character.repeat(1000);
             assert_eq!(preview(&charset.encode(&text).0, charset), character.repeat(PREVIEW_CHARS));
         }
-    }
-
-    #[test]
-    fn only_a_key_with_a_space_gets_a_hint() {
-        assert!(hint_for_key("a b").unwrap().contains("none can be 'a b'"));
-        assert!(hint_for_key("a ").is_some());
-        assert_eq!(hint_for_key("a,b"), None);
     }
 }

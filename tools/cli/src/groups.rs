@@ -1,4 +1,5 @@
 //! Subcommands for groups, their progress and their clients.
+use crate::confirmation::Confirmation;
 use crate::error::{Error, Result};
 use crate::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
 use crate::output::{Output, warn_unless};
@@ -50,7 +51,7 @@ impl Command {
     pub(crate) fn run(&self, cluster: &Cluster, out: &Output<'_>) -> Result<()> {
         match self {
             Self::UpdateSubGroup(args) => out.finish(update(cluster, args)?),
-            Self::DeleteSubGroup(args) => out.finish(delete(cluster, args, out)?),
+            Self::DeleteSubGroup(args) => delete(cluster, args, out),
             Self::AllowReading(args) => out.finish(allow_reading(cluster, args)?),
             Self::GetConsumerConfig(args) => out.finish(config(cluster, &args.group_name)?),
             Self::ConsumerProgress(args) => match &args.group_name {
@@ -189,9 +190,11 @@ pub(crate) struct DeleteSubGroupArgs {
     /// Whether to delete the group's offsets too [default: false]
     #[arg(id = "removeOffset", short = 'r', long, value_parser = boolean())]
     remove_offset: Option<Parsed<bool>>,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
-fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
+fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs, out: &Output<'_>) -> Result<()> {
     check_single(&args.group_name)?;
     let group = args.group_name.as_str();
     let masters = args.targets.masters(cluster)?;
@@ -208,15 +211,17 @@ fn delete(cluster: &Cluster, args: &DeleteSubGroupArgs, out: &Output<'_>) -> Res
     } else {
         "keeping its offsets, but its backlog is no longer kept and can expire"
     };
-    out.note(&format!("deleting group {group} {scope}, {offsets}; {}", cluster.group_loss(&masters, group)));
-    let done = cluster.delete_group(&masters, group, with_offsets)?;
-    if args.targets.broker_addr.is_none() {
-        for topic in topics_of_group(group) {
-            cluster.delete_topic(&masters, &topic)?;
-            cluster.delete_routes(&masters[0].cluster, &topic)?;
+    let what = format!("group {group} {scope}, {offsets}; {}", cluster.group_loss(&masters, group));
+    args.confirmation.run(&what, out, || {
+        let done = cluster.delete_group(&masters, group, with_offsets)?;
+        if args.targets.broker_addr.is_none() {
+            for topic in topics_of_group(group) {
+                cluster.delete_topic(&masters, &topic)?;
+                cluster.delete_routes(&masters[0].cluster, &topic)?;
+            }
         }
-    }
-    Ok(done)
+        Ok(done)
+    })
 }
 
 #[derive(Args)]

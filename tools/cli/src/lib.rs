@@ -6,7 +6,9 @@
 mod audit;
 mod brokers;
 mod cluster_options;
+mod completion;
 mod configure;
+mod confirmation;
 mod controllers;
 mod copy;
 mod dead_letters;
@@ -20,6 +22,7 @@ mod groups;
 mod help;
 mod input;
 mod interrupt;
+mod keyboard;
 mod messages;
 mod nodes;
 mod offsets;
@@ -29,6 +32,7 @@ mod passwords;
 mod profiles;
 mod progress;
 mod purge;
+mod remarks;
 mod render;
 mod retry_policy;
 mod secrets;
@@ -43,13 +47,14 @@ mod users;
 mod waiting;
 
 pub use cluster_options::{ClusterOptions, Server};
+pub use completion::with_completers;
 use doctor::CheckFile;
 pub use nodes::node_host;
 pub use options::{Connection, NAMESRV_DEFAULT};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
-pub use error::Error;
 use error::Result;
+pub use error::{Error, FAILED, MISUSED};
 use flags::{OptionalFlag, Parsed, seconds};
 use output::Output;
 use std::ffi::OsString;
@@ -177,29 +182,32 @@ pub fn main(AdminLine(line): AdminLine, check_file: CheckFile) -> i32 {
     if !Family::has_subcommand(name) {
         return secure::main(typed(&line));
     }
-    match run(name, &typed(&line), &typed(&line), check_file) {
-        Ok(()) => 0,
-        Err(error) => {
-            let text = error.to_string();
-            eprintln!("uringmq admin {name}: {}", render::visible(&text));
-            if text.starts_with("no NameServer responds") && text.contains(NAMESRV_DEFAULT) {
-                eprintln!("Start a server on this machine with `uringmq standalone`, or name a NameServer with -n.");
-            }
-            1
-        }
+    let (family, options): (Family, CommonOptions) = (typed(&line), typed(&line));
+    // Saving a profile needs no password, and deleting one must work even if its files are gone.
+    let client = match family {
+        Family::Profiles(_) => Ok(Cluster::new("", Default::default(), None)),
+        _ => options.client(),
+    };
+    let (status, error) = match client {
+        Err(error) => (error.status(), error),
+        Ok(cluster) => match run(name, &family, &options, &cluster, check_file) {
+            Ok(()) => return 0,
+            Err(error) => (error.status_with(&cluster), error),
+        },
+    };
+    let text = remarks::in_plain_words(&error.to_string());
+    eprintln!("uringmq admin {name}: {}", render::visible(&text));
+    if text.starts_with("no NameServer responds") && text.contains(NAMESRV_DEFAULT) {
+        eprintln!("Start a server on this machine with `uringmq standalone`, or name a NameServer with -n.");
     }
+    status
 }
 
 fn typed<T: FromArgMatches>(line: &ArgMatches) -> T {
     T::from_arg_matches(line).expect("clap has checked the command line")
 }
 
-fn run(name: &str, family: &Family, options: &CommonOptions, check_file: CheckFile) -> Result<()> {
-    // Saving a profile needs no password, and deleting one must work even if its files are gone.
-    let cluster = &match family {
-        Family::Profiles(_) => Cluster::new("", Default::default(), None),
-        _ => options.client()?,
-    };
+fn run(name: &str, family: &Family, options: &CommonOptions, cluster: &Cluster, check_file: CheckFile) -> Result<()> {
     cluster.via.replace(Some(audit::via(name)));
     let out = &Output { cluster, is_json: options.json, warned: Default::default() };
     let result = match family {

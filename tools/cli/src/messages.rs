@@ -1,6 +1,5 @@
 //! mqadmin's subcommands for messages.
 use crate::error::{Error, Result};
-use crate::find::hint_for_key;
 use crate::flags::{OptionalFlag, Parsed, Parser, boolean, charset, list, tags, time_ms, within};
 use crate::groups;
 use crate::output::{self, Output};
@@ -8,11 +7,11 @@ use crate::targets::brokers_with;
 use clap::{Args, Subcommand};
 use encoding_rs::Encoding;
 use serde::Serialize;
-use uringmq_admin::cluster::messages::{COPIES_MAX, Index, Message, MessageView, Span};
+use uringmq_admin::cluster::messages::{Index, Message, MessageView, Span, sort_without_repeats};
 use uringmq_admin::cluster::reader::{Reader, Start};
 use uringmq_admin::cluster::sending::{SendResult, Sender, encode_properties};
 use uringmq_admin::cluster::traces::TraceEvent;
-use uringmq_admin::cluster::{Broker, Cluster};
+use uringmq_admin::cluster::{Broker, Cluster, filter};
 use uringmq_admin::time;
 use uringmq_proto::codes::request;
 use uringmq_proto::message::prop;
@@ -188,7 +187,7 @@ pub(crate) struct QueryMsgByUniqueKeyArgs {
 fn by_unique_key(cluster: &Cluster, args: &QueryMsgByUniqueKeyArgs) -> Result<Vec<QueryResult>> {
     let holders = cluster.holders(&args.topic, args.cluster.as_deref())?;
     let span = span(&args.start_time, &args.end_time)?;
-    let mut found = cluster.find_by_key(&holders, &args.topic, (Index::Id, &args.msg_id), span, COPIES_MAX)?;
+    let mut found = cluster.find_copies(&holders, &args.topic, &args.msg_id, span)?;
     if found.is_empty() {
         return Err(Error::NoMessageWithId { topic: args.topic.clone(), id: args.msg_id.clone() });
     }
@@ -207,7 +206,7 @@ pub(crate) struct QueryMsgByKeyArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
-    /// The key
+    /// The key, or several, as A,B
     #[arg(id = "msgKey", short = 'k', long)]
     msg_key: String,
     #[arg(id = "beginTimestamp", short = 'b', long, value_parser = time_ms(), help = time::FORMS)]
@@ -245,15 +244,15 @@ struct KeyMatch {
 
 fn by_key(cluster: &Cluster, args: &QueryMsgByKeyArgs) -> Result<Vec<KeyMatch>> {
     let index = args.key_type.get_or(Index::Keys)?;
-    if index == Index::Keys
-        && let Some(hint) = hint_for_key(&args.msg_key)
-    {
-        cluster.warn(hint);
-    }
     let span = span(&args.begin_timestamp, &args.end_timestamp)?;
     let most = args.max_num.get_or(64)?;
     let holders = cluster.holders(&args.topic, args.cluster.as_deref())?;
-    let found = cluster.find_by_key(&holders, &args.topic, (index, &args.msg_key), span, most)?;
+    let keys = if index == Index::Keys { filter::keys(&args.msg_key) } else { vec![&*args.msg_key] };
+    let mut found = Vec::new();
+    for key in keys {
+        found.extend(cluster.find_by_key(&holders, &args.topic, (index, key), span, most)?);
+    }
+    sort_without_repeats(&mut found);
     let row = |message: Message| KeyMatch {
         id: message.id(),
         broker: message.broker,
@@ -461,6 +460,14 @@ fn send(cluster: &Cluster, args: &SendMessageArgs) -> Result<SendResult> {
     let properties = encode_properties(&[(prop::KEYS, args.key.as_deref()), (prop::TAGS, args.tags.as_deref())])?;
     let mut sender = Sender::new(cluster, &args.topic, args.broker.as_deref(), args.qid.get()?)?;
     let result = sender.send(&properties, args.body.as_bytes())?;
+    warn_if_created(&sender, cluster);
     result.confirmed()?;
     Ok(result)
+}
+
+/// Call after the first message is stored. The topic's name may be mistyped.
+pub(crate) fn warn_if_created(sender: &Sender<'_>, cluster: &Cluster) {
+    if sender.creates {
+        cluster.warn(format!("topic {} did not exist, and was created with default settings", sender.topic));
+    }
 }

@@ -88,6 +88,10 @@ impl Connection {
         }
     }
 
+    pub(crate) fn asks_for_password(&self) -> bool {
+        self.user.is_some() && self.user_password_file.is_none()
+    }
+
     fn uses_tls(&self) -> bool {
         self.tls || self.tls_insecure || self.tls_ca.is_some() || self.tls_hosts.is_some() || self.tls_cert.is_some()
     }

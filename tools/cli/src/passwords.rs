@@ -22,5 +22,5 @@ pub(crate) fn ask(prompt: &str, flag: &'static str) -> Result<String> {
 /// Asks twice for a new password.
 pub(crate) fn ask_new(flag: &'static str) -> Result<String> {
     let password = ask("New password: ", flag)?;
-    if ask("Again: ", flag)? == password { Ok(password) } else { Err(Error::Usage("the passwords differ")) }
+    if ask("Again: ", flag)? == password { Ok(password) } else { Err(Error::Refused("the passwords differ")) }
 }

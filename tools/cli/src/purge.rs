@@ -1,17 +1,19 @@
 //! `purgeTopic`. It first asks every master what it would drop, and then drops exactly that. `updateTopic` asks for
 //! the same confirmation of a limit or a shorter retention.
+use crate::confirmation::is_confirmed;
 use crate::error::{Error, Result};
 use crate::flags::{OptionalFlag, Parsed, Parser, check_single, parse_bound};
 use crate::output::Output;
 use crate::targets::{brokers_with, cluster_or_only};
 use clap::Args;
 use serde::Serialize;
-use std::io::{IsTerminal, stdin};
 use uringmq_admin::cluster::deletion::TIER_TIMEOUT;
 use uringmq_admin::cluster::{Broker, Cluster, Outcome, number};
 use uringmq_admin::time;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::topic::PurgeTopic;
+
+const QUESTION: &str = "This cannot be undone. Drop them?";
 
 #[derive(Args)]
 #[group(skip)]
@@ -88,7 +90,7 @@ pub(crate) fn run(cluster: &Cluster, args: &PurgeTopicArgs, out: &Output<'_>) ->
     if args.dry_run {
         return out.finish(planned);
     }
-    if !args.yes && !is_confirmed()? {
+    if !args.yes && !is_confirmed(QUESTION)? {
         return Err(Error::PurgeNotConfirmed);
     }
 
@@ -115,16 +117,5 @@ pub(crate) fn confirm_limits(
         return Ok(());
     }
     out.note(&format!("{attributes} would drop up to {messages} messages of topic {topic} at once"));
-    if is_confirmed()? { Ok(()) } else { Err(Error::PurgeNotConfirmed) }
-}
-
-/// Asks at the terminal. Without one, nobody has confirmed.
-fn is_confirmed() -> Result<bool> {
-    if !stdin().is_terminal() {
-        return Ok(false);
-    }
-    eprint!("This cannot be undone. Drop them? [y/N] ");
-    let mut line = String::new();
-    stdin().read_line(&mut line).map_err(Error::Input)?;
-    Ok(["y", "yes"].iter().any(|word| line.trim().eq_ignore_ascii_case(word)))
+    if is_confirmed(QUESTION)? { Ok(()) } else { Err(Error::PurgeNotConfirmed) }
 }

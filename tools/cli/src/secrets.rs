@@ -2,7 +2,6 @@
 //! the nodes' user of those files, which stays valid, so it can be repeated after an interruption.
 use crate::error::{Error, Result};
 use crate::output::Output;
-use crate::secure::NODE_USER;
 use crate::secure::directory::Directory;
 use crate::secure::secrets::Secrets;
 use crate::targets::Changed;
@@ -10,7 +9,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use uringmq_admin::cluster::Cluster;
-use uringmq_admin::cluster::users::{Change, UserBody};
+use uringmq_admin::cluster::users::{Change, NODE_USER, UserBody};
 use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::codes::request;
 use uringmq_security::signature::Credentials;
@@ -48,23 +47,25 @@ impl Command {
         let dir = Directory::open(&args.dir)?;
         let secrets = Secrets::read(&dir)?;
         let as_node = cluster.signing_as(secrets.inner.clone());
-        for broker in as_node.brokers()? {
-            if !as_node.is_node(&broker.address)? {
-                return Err(Error::NotANode(broker.address));
-            }
-        }
-        let outcome = match args.user {
+        let outcome = check_all_are_nodes(&as_node).and_then(|()| match args.user {
             Holder::Administrator => replace_administrator(&as_node, &dir, secrets),
             Holder::Nodes => replace_inner(&as_node, &dir, secrets),
-        };
-        for problem in as_node.take_problems() {
-            cluster.warn(problem);
-        }
+        });
+        cluster.take_over(as_node);
         let (changed, next_step) = outcome?;
         out.finish(changed)?;
         out.note(&next_step);
         Ok(())
     }
+}
+
+fn check_all_are_nodes(cluster: &Cluster) -> Result<()> {
+    for broker in cluster.brokers()? {
+        if !cluster.is_node(&broker.address)? {
+            return Err(Error::NotANode(broker.address));
+        }
+    }
+    Ok(())
 }
 
 fn replace_administrator(cluster: &Cluster, dir: &Directory, old: Secrets) -> Result<(Vec<Changed>, String)> {
@@ -82,7 +83,10 @@ fn replace_inner(cluster: &Cluster, dir: &Directory, old: Secrets) -> Result<(Ve
     let changed = put_in_all_groups(cluster, request::AUTH_CREATE_USER, &inner)?;
     // If this command was interrupted or its last step was left out, more than one former user exists.
     let mut former = BTreeSet::from([old.inner.name().to_owned()]);
-    former.extend(user_names(cluster)?.into_iter().filter(|name| is_made_for_nodes(name) && name != inner.name()));
+    for master in cluster.masters_of(None)? {
+        former.extend(cluster.users_of_nodes(&master.address)?);
+    }
+    former.remove(inner.name());
     let deletions = Vec::from_iter(former.iter().map(|name| format!("uringmq admin deleteUser -u {name}")));
     let next_step = format!(
         "copy security.conf to every host, and restart the nodes in turn. The old password stays valid until you then \
@@ -93,25 +97,10 @@ fn replace_inner(cluster: &Cluster, dir: &Directory, old: Secrets) -> Result<(Ve
     Ok((changed, next_step))
 }
 
-/// Whether `secure` or this command has chosen the name.
-pub(crate) fn is_made_for_nodes(name: &str) -> bool {
-    let is_random = |id: &str| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    name.strip_prefix(NODE_USER).is_some_and(|rest| rest.is_empty() || rest.strip_prefix('-').is_some_and(is_random))
-}
-
-fn user_names(cluster: &Cluster) -> Result<Vec<String>> {
-    let mut names = Vec::new();
-    for master in cluster.masters_of(None)? {
-        let users = cluster.list_users(&master.address, Some(NODE_USER))?;
-        names.extend(users.iter().filter_map(|user| user.get("username")?.as_str()).map(str::to_owned));
-    }
-    Ok(names)
-}
-
 fn put_in_all_groups(cluster: &Cluster, code: i32, user: &Credentials) -> Result<Vec<Changed>> {
     let masters = cluster.masters_of(None)?;
     if masters.is_empty() || cluster.is_partial.get() {
-        return Err(Error::Usage("each broker group needs a master; nothing has changed"));
+        return Err(Error::Refused("each broker group needs a master; nothing has changed"));
     }
     let body =
         UserBody { username: user.name(), password: Some(user.secret()), user_type: Some("Super"), user_status: None };

@@ -10,6 +10,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use uringmq_admin::cluster::users::NODE_USER;
 use uringmq_config::properties;
 use uringmq_config::settings::ConfigValue;
 use uringmq_config::typed::Unit;
@@ -21,7 +22,6 @@ use uringmq_security::tls::certificates::{generate_cluster, generate_secret};
 use uringmq_security::write_private;
 
 const ADMINISTRATOR: &str = "admin";
-pub(crate) const NODE_USER: &str = "cluster-node";
 
 const CA: &str = "ca.pem";
 const CA_KEY: &str = "ca.key";

@@ -4,7 +4,7 @@ use crate::flags::{OptionalFlag, Parsed, Parser, parse_bound, seconds, tags, wit
 use crate::output::{self, Output};
 use crate::render::visible;
 use crate::top::{self, TopArgs};
-use crate::{groups, input};
+use crate::{groups, input, messages};
 use clap::{Args, Subcommand};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ pub(crate) enum Command {
     Consume(ConsumeArgs),
     /// Show the lag of all groups, or why one is behind
     Lag(LagArgs),
-    /// Show the brokers, the busiest topics and the largest lags, live
+    /// Show the brokers, the busiest topics and the largest lags, live; q ends it
     Top(TopArgs),
 }
 
@@ -116,6 +116,10 @@ fn send_all(producer: &mut Producer<'_>, mut bodies: &[impl AsRef<[u8]>], out: &
                 (_, 1) => Error::PartlySent { cause, sent },
                 _ => Error::BatchNotSent { cause, sent, others: messages - 1 },
             })?;
+        if sent == 0 {
+            messages::warn_if_created(&producer.sender, out.cluster);
+            out.print_warnings();
+        }
         bodies = &bodies[results.len()..];
         results.iter().try_for_each(|result| output::ignore_closed(print_send_result(result, out)))?;
     }

@@ -1,9 +1,13 @@
 //! `top`: a screen of brokers, topics and lags that is refreshed at an interval.
 use crate::error::Result;
 use crate::flags::{OptionalFlag, Parsed, seconds, within};
+use crate::keyboard::Keyboard;
 use crate::output::{self, Output};
+use crate::render;
 use clap::Args;
+use console::{Term, measure_text_width, truncate_str};
 use serde::Serialize;
+use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io::{IsTerminal, stdout};
 use std::time::{Duration, Instant};
@@ -13,6 +17,21 @@ use uringmq_admin::time;
 use uringmq_monitor::report::{Node, Report, Scope};
 
 const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
+/// The columns that a narrow terminal goes without, in this order.
+const OPTIONAL_COLUMNS: [&str; 11] = [
+    "inTotal",
+    "outTotal",
+    "diskOldestTime",
+    "queues",
+    "failedTotal",
+    "slaves",
+    "tierMessages",
+    "inFlight",
+    "slaveLagBytes",
+    "role",
+    "members",
+];
+const TABLES: [&str; 3] = ["brokers", "topics", "lags"];
 
 #[derive(Args)]
 #[group(skip)]
@@ -32,9 +51,15 @@ pub(crate) fn run(cluster: &Cluster, args: &TopArgs, out: &Output<'_>) -> Result
     let pause = Duration::from_secs(args.interval.get_or(2)?);
     let rows_max = args.rows.get_or(10)? as usize;
     let mut rates = Rates::default();
-    for index in 0..args.count.get_or(i64::MAX)? {
-        if index > 0 {
-            std::thread::sleep(pause);
+    let count = args.count.get_or(i64::MAX)?;
+    let is_screen = stdout().is_terminal() && !out.is_json;
+    let keyboard = if is_screen { Keyboard::open() } else { None };
+    for index in 0..count {
+        match &keyboard {
+            _ if index == 0 => {}
+            Some(keyboard) if keyboard.quits_within(pause) => break,
+            Some(_) => {}
+            None => std::thread::sleep(pause),
         }
         let reports = match cluster.reports(&Scope::All) {
             Err(failure) if index > 0 => {
@@ -44,13 +69,40 @@ pub(crate) fn run(cluster: &Cluster, args: &TopArgs, out: &Output<'_>) -> Result
             reports => reports?,
         };
         let screen = screen(&reports, &mut rates, Instant::now(), rows_max);
-        if stdout().is_terminal() && !out.is_json {
-            output::write(CLEAR_SCREEN)?;
+        if is_screen {
+            let (height, width) = Term::stdout().size();
+            let text = fitted(json!(screen), width.into(), height.into());
+            output::write(&[CLEAR_SCREEN, text.as_bytes()].concat())?;
+        } else {
+            out.print(&screen)?;
         }
-        out.print(&screen)?;
         out.print_warnings();
     }
     Ok(())
+}
+
+/// Renders a screen for a terminal of this size. Tables lose columns, and then their last rows, until they fit.
+fn fitted(mut screen: Value, width: usize, height: usize) -> String {
+    for name in TABLES {
+        for column in OPTIONAL_COLUMNS {
+            let text = render::text(&json!({name: screen[name]}));
+            if text.lines().all(|line| measure_text_width(line) <= width) {
+                break;
+            }
+            for row in screen[name].as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+                row.shift_remove(column);
+            }
+        }
+    }
+    // The cursor needs the last line.
+    let excess = (render::text(&screen).lines().count() + 1).saturating_sub(height);
+    for _ in 0..excess {
+        let tables = screen.as_object_mut().into_iter().flatten().filter_map(|(_, rows)| rows.as_array_mut());
+        if let Some(longest) = tables.filter(|rows| rows.len() > 1).max_by_key(|rows| rows.len()) {
+            longest.pop();
+        }
+    }
+    render::text(&screen).lines().map(|line| format!("{}\n", truncate_str(line, width, "…"))).collect()
 }
 
 /// Identifies a message counter across screen refreshes.

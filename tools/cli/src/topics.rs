@@ -1,4 +1,5 @@
 //! Subcommands for topics.
+use crate::confirmation::Confirmation;
 use crate::error::Result;
 use crate::flags::{OptionalFlag, Parsed, Parser, boolean, check_single, within};
 use crate::output::{Output, warn_unless};
@@ -11,13 +12,15 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 use uringmq_admin::cluster::rows::{merged_subscriptions, merged_topics};
 use uringmq_admin::cluster::settings::{Edit, QueueCounts, set};
-use uringmq_admin::cluster::{Cluster, parse};
+use uringmq_admin::cluster::{Broker, Cluster, parse};
 use uringmq_admin::time;
 use uringmq_monitor::report::{Scope, is_system_topic, show_bytes};
 use uringmq_proto::body::stats::{TopicList, TopicStatsTable, WITH_USAGE};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::names;
+
+const RECENT_MS: i64 = 60_000;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -61,7 +64,7 @@ impl Command {
             Self::TopicClusterList(args) => out.finish(clusters(cluster, args)?),
             Self::UpdateTopic(args) => out.finish(update(cluster, args, out)?),
             Self::UpdateTopicPerm(args) => out.finish(update_perm(cluster, args, out)?),
-            Self::DeleteTopic(args) => out.finish(delete(cluster, args, out)?),
+            Self::DeleteTopic(args) => delete(cluster, args, out),
             Self::PurgeTopic(args) => crate::purge::run(cluster, args, out),
             Self::StatsAll(args) => out.finish(stats(cluster, args)?),
         }
@@ -89,6 +92,11 @@ impl TopicListArgs {
             !(self.no_system && (is_of_group || is_of_broker))
         })
     }
+}
+
+/// The topics that `topicList --no-system` lists.
+pub(crate) fn own(cluster: &Cluster) -> Result<BTreeSet<String>> {
+    list(cluster, &TopicListArgs { cluster_model: false, no_system: true })
 }
 
 fn list(cluster: &Cluster, args: &TopicListArgs) -> Result<BTreeSet<String>> {
@@ -402,18 +410,34 @@ pub(crate) struct DeleteTopicArgs {
     /// From this cluster [default: the only cluster]
     #[arg(id = "clusterName", short = 'c', long)]
     cluster_name: Option<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
-fn delete(cluster: &Cluster, args: &DeleteTopicArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
+fn delete(cluster: &Cluster, args: &DeleteTopicArgs, out: &Output<'_>) -> Result<()> {
     check_single(&args.topic)?;
     let cluster_name = &cluster_or_only(cluster, &args.cluster_name)?;
     let masters = masters_of(cluster, cluster_name)?;
     warn_unless(cluster, brokers_with(cluster, &args.topic, Some(cluster_name)));
     let loss = cluster.topic_loss(&masters, &args.topic);
-    out.note(&format!("deleting topic {} from cluster {cluster_name}; {loss}", args.topic));
-    let done = cluster.delete_topic(&masters, &args.topic)?;
-    cluster.delete_routes(cluster_name, &args.topic)?;
-    Ok(done)
+    if args.confirmation.is_preview() && has_recent_sends(cluster, &masters, &args.topic) {
+        cluster.warn(format!("topic {} had sends in the last minute; a producer may create it again", args.topic));
+    }
+    args.confirmation.run(&format!("topic {} from cluster {cluster_name}; {loss}", args.topic), out, || {
+        let done = cluster.delete_topic(&masters, &args.topic)?;
+        cluster.delete_routes(cluster_name, &args.topic)?;
+        Ok(done)
+    })
+}
+
+fn has_recent_sends(cluster: &Cluster, masters: &[Broker], topic: &str) -> bool {
+    let ext = [("topic", topic.into())];
+    let ask =
+        |master: &Broker| cluster.get::<TopicStatsTable>(&master.address, request::GET_TOPIC_STATS_INFO, &ext).ok();
+    let is_recent = |stats: TopicStatsTable| {
+        stats.offset_table.values().any(|queue| time::now_ms() - queue.last_update_timestamp < RECENT_MS)
+    };
+    masters.iter().filter_map(ask).any(is_recent)
 }
 
 #[derive(Args)]

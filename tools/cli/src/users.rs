@@ -1,4 +1,5 @@
 //! Subcommands for the users and policies of ACL 2.0.
+use crate::confirmation::Confirmation;
 use crate::error::{Error, Result};
 use crate::output::{Output, warn_unless};
 use crate::passwords;
@@ -16,7 +17,7 @@ pub(crate) enum Command {
     /// Change a user
     UpdateUser(UpdateUserArgs),
     /// Delete a user
-    DeleteUser(UserArgs),
+    DeleteUser(DeleteUserArgs),
     /// Show a user, with its password
     GetUser(UserArgs),
     /// List the users
@@ -38,12 +39,12 @@ impl Command {
         match self {
             Self::CreateUser(args) => out.finish(args.put(cluster, request::AUTH_CREATE_USER, true, None)?),
             Self::UpdateUser(args) => out.finish(update_user(cluster, args)?),
-            Self::DeleteUser(args) => out.finish(delete_user(cluster, args)?),
+            Self::DeleteUser(args) => delete_user(cluster, args, out),
             Self::GetUser(args) => out.finish([get_user(cluster, args)?]),
             Self::ListUser(args) => out.finish(list_users(cluster, args)?),
             Self::CreateAcl(args) => out.finish(put_acl(cluster, args, request::AUTH_CREATE_ACL)?),
             Self::UpdateAcl(args) => out.finish(put_acl(cluster, args, request::AUTH_UPDATE_ACL)?),
-            Self::DeleteAcl(args) => out.finish(delete_acl(cluster, args)?),
+            Self::DeleteAcl(args) => delete_acl(cluster, args, out),
             Self::GetAcl(args) => out.finish(get_acl(cluster, args)?),
             Self::ListAcl(args) => out.finish(list_acls(cluster, args)?),
         }
@@ -122,9 +123,20 @@ pub(crate) struct UserArgs {
     username: String,
 }
 
-fn delete_user(cluster: &Cluster, args: &UserArgs) -> Result<Vec<Changed>> {
-    warn_unless(cluster, get_user(cluster, args));
-    change(cluster, &args.targets, &Change::delete_user(&args.username))
+#[derive(Args)]
+#[group(skip)]
+pub(crate) struct DeleteUserArgs {
+    #[command(flatten)]
+    user: UserArgs,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+fn delete_user(cluster: &Cluster, args: &DeleteUserArgs, out: &Output<'_>) -> Result<()> {
+    let UserArgs { targets, username } = &args.user;
+    warn_unless(cluster, get_user(cluster, &args.user));
+    let what = format!("user {username}, with its policy");
+    args.confirmation.run(&what, out, || change(cluster, targets, &Change::delete_user(username)))
 }
 
 fn get_user(cluster: &Cluster, args: &UserArgs) -> Result<User> {
@@ -190,11 +202,18 @@ pub(crate) struct DeleteAclArgs {
     /// Only these resources, separated by commas
     #[arg(short = 'r', long)]
     resources: Option<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
-fn delete_acl(cluster: &Cluster, args: &DeleteAclArgs) -> Result<Vec<Changed>> {
+fn delete_acl(cluster: &Cluster, args: &DeleteAclArgs, out: &Output<'_>) -> Result<()> {
     let PolicyArgs { targets, subject } = &args.policy;
-    change(cluster, targets, &Change::delete_entries(subject, None, args.resources.as_deref())?)
+    let deletion = Change::delete_entries(subject, None, args.resources.as_deref())?;
+    let what = match &args.resources {
+        Some(resources) => format!("the entries of {subject} for {resources}"),
+        None => format!("the whole policy of {subject}"),
+    };
+    args.confirmation.run(&what, out, || change(cluster, targets, &deletion))
 }
 
 #[derive(Args)]

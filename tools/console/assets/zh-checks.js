@@ -212,6 +212,23 @@ export const CHECKS = {
   "port {}": "端口 {}",
   "its peers are configured with other ports": "其他节点配置了不同的端口",
   "node {}": "节点 {}",
+  "the users of its nodes": "节点使用的用户",
+  "the nodes' old password is still valid: it signs as {}, and also accepts {}":
+    "节点的旧密码仍然有效：它以 {} 的身份签名，同时也接受 {}",
+  "Copy the newest security.conf to every host, and restart the nodes in turn. Then delete each user that they no longer sign as, with uringmq admin deleteUser.":
+    "请把最新的 security.conf 复制到每台主机，并依次重启节点。然后用 uringmq admin deleteUser 删除节点不再使用的用户。",
+  "has topics that a send seems to have created, and that another group lacks: {}":
+    "有些主题似乎是发送消息时自动创建的，而其他组没有：{}",
+  "Put each on all groups with uringmq admin copyMetadata -t TOPIC. To keep one here, give it another number of queues.":
+    "请用 uringmq admin copyMetadata -t TOPIC 把它们复制到所有组。如果要让主题只留在此组，请修改它的队列数。",
+  "Start those nodes. If they are lost for good, start empty ones under the same names, each with a file acceptLoss in its --dir. For other names, stop the remaining nodes, delete their node.json, start all with the new --peers, and run uringmq admin electMaster HOST for a host that has the data. What only the lost hosts had is then gone.":
+    "请启动这些节点。如果它们已永久丢失，请用相同的名称启动空节点，并在各自的 --dir 中创建文件 acceptLoss。如果要使用其他名称，请停止剩余节点，删除它们的 node.json，用新的 --peers 启动所有节点，再对有数据的主机运行 uringmq admin electMaster HOST。只存在于丢失主机上的数据将无法恢复。",
+  "{} of {} are down, so the others have no majority, and take no sends":
+    "{1} 个节点中有 {0} 个已停止，其余节点不足半数，无法写入消息",
+  "nodes {}": "节点 {}",
+  "has no master, because its controllers wait for the former replicas {}": "没有主节点，因为控制器在等待原来的副本 {}",
+  "If those are lost for good, run uringmq admin electMaster HOST for the host that has the newest data. What only they had is then gone.":
+    "如果它们已永久丢失，请对数据最新的主机运行 uringmq admin electMaster HOST。只存在于这些副本上的数据将无法恢复。",
   "runs, but waits: {}": "正在运行，但仍在等待：{}",
   "Add space, remove other files, or free what holds the most: see diskBytes in uringmq admin top. By default, sends are refused from 90 %.":
     "请扩容、删除其他文件，或释放占用最多的主题：见 uringmq admin top 的 diskBytes。默认在 90 % 时拒绝发送。",

@@ -15,6 +15,9 @@ export const REMARKS = {
   "{} (see --credentials)": "{}（参见 --credentials）",
   "{} is not a NameServer": "{} 不是 NameServer",
   "no NameServer responds: {}": "没有 NameServer 响应：{}",
+  "older copies may be left out: {}": "可能遗漏了更早的副本：{}",
+  "{} older messages were not searched for copies; uringmq admin find -k reads all":
+    "还有 {} 条更早的消息未查找副本；uringmq admin find -k 会读取全部消息",
   "{}; only this broker is shown": "{}；仅显示此 Broker",
   "the result is partial: broker {} has no master": "结果不完整：Broker {} 没有主节点",
   "there are several clusters, so name one: {}": "存在多个集群，请指定一个：{}",

@@ -73,7 +73,7 @@ impl Form<'_> {
             charset: self.parsed("charset", filter::CHARSETS, filter::charset)?,
             sql: self.get("sql").map(filter::sql).transpose()?,
             tags: self.get("tag").map(filter::tags).transpose()?,
-            key: text("key"),
+            keys: self.get("key").map(filter::owned_keys),
             first_topic: text("firstTopic"),
         };
         let filter = filter.resumed_at(self.get("cursor"));

@@ -64,12 +64,14 @@ impl Cluster {
         twin
     }
 
-    fn take_over(&self, twin: Cluster) {
+    /// Takes over the connections and the warnings of another client of this cluster.
+    pub fn take_over(&self, twin: Cluster) {
         for problem in twin.take_problems() {
             self.warn(problem);
         }
         self.clients.borrow_mut().extend(twin.clients.into_inner());
         self.silent.borrow_mut().extend(twin.silent.into_inner());
+        self.unreached.borrow_mut().extend(twin.unreached.into_inner());
     }
 
     fn contact_one(&mut self, server: Server<'_>) -> Outcome<Option<NodeLinks>> {

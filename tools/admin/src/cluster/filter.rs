@@ -19,8 +19,8 @@ pub struct Filter {
     pub sql: Option<Expression>,
     /// A tag expression, such as `A || B`.
     pub tags: Option<String>,
-    /// One of the message's keys, or its message id.
-    pub key: Option<String>,
+    /// One of these is a key of the message, or its message id.
+    pub keys: Option<Vec<String>>,
     /// The original topic of a dead letter.
     pub first_topic: Option<String>,
 }
@@ -59,6 +59,22 @@ pub fn tags(text: &str) -> Outcome<String> {
     Ok(if all.contains(&"*") { "*".to_owned() } else { all.join("||") })
 }
 
+/// Splits typed keys at commas and spaces. A key may itself contain a comma, and an id a space, so such a text also
+/// counts as a whole.
+pub fn keys(text: &str) -> Vec<&str> {
+    let mut all = vec![text];
+    for key in text.split_whitespace().chain(typed::items(text).flat_map(str::split_whitespace)) {
+        if !all.contains(&key) {
+            all.push(key);
+        }
+    }
+    all
+}
+
+pub fn owned_keys(text: &str) -> Vec<String> {
+    keys(text).into_iter().map(str::to_owned).collect()
+}
+
 pub(super) fn has_tag(message: &Message, tags: &str) -> bool {
     tags.split("||").map(str::trim).any(|tag| tag == "*" || Some(tag) == message.property(prop::TAGS))
 }
@@ -92,7 +108,7 @@ impl Filter {
         };
         (self.from_ms.unwrap_or(i64::MIN)..=self.to_ms.unwrap_or(i64::MAX)).contains(&message.stored_ms)
             && self.tags.as_deref().is_none_or(|tags| has_tag(message, tags))
-            && self.key.as_deref().is_none_or(|key| message.has_key(key))
+            && self.keys.as_ref().is_none_or(|keys| keys.iter().any(|key| message.has_key(key)))
             && self.first_topic.as_deref().is_none_or(|topic| message.first_topic() == Some(topic))
             && self.sql.as_ref().is_none_or(|sql| sql.matches(|name| message.property(name)))
             && self.body.as_deref().is_none_or(contains)
@@ -102,6 +118,13 @@ impl Filter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_of_keys_means_each_and_the_whole() {
+        assert_eq!(keys("a"), ["a"]);
+        assert_eq!(keys("a,b"), ["a,b", "a", "b"]);
+        assert_eq!(keys("a,b c"), ["a,b c", "a,b", "c", "a", "b"]);
+    }
 
     #[test]
     fn every_way_to_list_tags_means_any_of_them() {

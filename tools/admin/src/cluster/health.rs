@@ -8,6 +8,7 @@ mod check;
 mod groups;
 mod links;
 mod nodes;
+mod recovery;
 mod remedies;
 mod servers;
 
@@ -83,6 +84,7 @@ pub fn check(cluster: &Cluster) -> Vec<Check> {
     }
     checks.extend(seen.iter().filter_map(|one| of_outside_address(one, &seen)));
     checks.extend(groups::check(cluster, &leaders));
+    checks.extend(nodes.ways_back(cluster, &brokers));
     cluster.forget_silent();
     let mut checks = nodes.amend(checks);
     if checks.iter().any(|check| check.remedy == Some(KEEP_APART)) {
@@ -160,6 +162,7 @@ fn inspect(cluster: &Cluster, broker: &Broker, subject: &str, checks: &mut Vec<C
             checks.push(access::of_broker(subject, &config));
             if broker.is_master() {
                 checks.extend(access::of_policies(cluster, &broker.address, subject, &config));
+                checks.extend(access::of_former_users(cluster, &broker.address, subject, &config));
             }
             Ok(config)
         }

@@ -1,9 +1,8 @@
 //! Warns of changes that move the keys of ordered messages to other queues. A key's new messages can then overtake its
 //! earlier ones. A lookup that fails gives no warning, since the change itself needs other rights or reports the fault.
-use super::attributes::message_type;
+use super::attributes::{self, message_type};
 use super::settings::{Edit, new_topic};
 use super::{Broker, Cluster};
-use uringmq_config::typed;
 use uringmq_proto::body::topic::{TopicConfig, TopicConfigSerializeWrapper};
 use uringmq_proto::codes::request;
 use uringmq_proto::names::perm;
@@ -42,8 +41,8 @@ impl Cluster {
             return is_keyed(&old) && writable_queues(&old) != writable_queues(&new);
         }
         // The topic is new on this broker. That moves keys only if other brokers have it already.
-        let added =
-            typed::items(edit.attributes.unwrap_or_default()).filter_map(|one| one.strip_prefix('+')?.split_once('='));
+        let changes = Vec::from_iter(attributes::changes(edit.attributes.unwrap_or_default()));
+        let added = changes.iter().filter_map(|one| one.strip_prefix('+')?.split_once('='));
         new.attributes.extend(added.map(|(key, value)| (key.to_owned(), value.to_owned())));
         let exists = || self.ask_namesrv(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", edit.name.into())]).is_ok();
         is_keyed(&new) && writable_queues(&new) > 0 && exists()

@@ -87,7 +87,7 @@ pub enum Index {
 const QUERY_LIMIT_DEFAULT: i32 = 64;
 
 /// The most messages with one id that a lookup asks a broker for. Retries and resends keep the id.
-pub const COPIES_MAX: i32 = 32;
+pub(super) const COPIES_MAX: i32 = 32;
 
 /// An inclusive range of store times, in ms since the epoch.
 pub type Span = (i64, i64);
@@ -218,6 +218,20 @@ impl Message {
     }
 }
 
+/// Sorts the results of several searches, oldest first, and drops the messages that more than one has found.
+pub fn sort_without_repeats(found: &mut Vec<Message>) {
+    let place = |it: &Message| (it.stored_ms, it.broker.clone(), it.position, it.offset);
+    found.sort_by_key(place);
+    found.dedup_by_key(|message| place(message));
+}
+
+/// The response of the brokers' key indexes.
+pub(super) struct Matches {
+    pub oldest_first: Vec<Message>,
+    /// Whether a broker has returned as many as it ever does.
+    pub may_be_cut: bool,
+}
+
 impl Cluster {
     /// Queries each broker's key index for its newest `most` matches. The result is sorted oldest first.
     /// `brokers` has the form of `Cluster::holders`, but the numbers of queues are not used.
@@ -229,6 +243,17 @@ impl Cluster {
         span: Span,
         most: i32,
     ) -> Outcome<Vec<Message>> {
+        Ok(self.query_index(brokers, topic, (index, key), span, most)?.oldest_first)
+    }
+
+    pub(super) fn query_index(
+        &self,
+        brokers: &[(Broker, i32)],
+        topic: &str,
+        (index, key): (Index, &str),
+        span: Span,
+        most: i32,
+    ) -> Outcome<Matches> {
         let header = QueryMessage {
             topic,
             key,
@@ -251,6 +276,7 @@ impl Cluster {
         };
         let mut found = Vec::new();
         let mut unsearched = Vec::new();
+        let mut may_be_cut = false;
         for (broker, _) in brokers {
             let mut ext = super::no_aliases(header.ext());
             ext.push((QUERY_LIMIT, true.into()));
@@ -266,7 +292,9 @@ impl Cluster {
             }
             let messages = Message::all(&broker.name, &answer.body, &self.body_limit)?;
             let limit = super::number(&answer, QUERY_LIMIT).unwrap_or(most.min(QUERY_LIMIT_DEFAULT).into());
-            if index != Index::Id && messages.len() as i64 >= limit {
+            let is_at_limit = messages.len() as i64 >= limit;
+            may_be_cut |= is_at_limit;
+            if index != Index::Id && is_at_limit {
                 self.warn(format!(
                     "broker {} returned only its newest {limit} matches, and may have more; uringmq admin find reads all",
                     broker.name
@@ -283,7 +311,7 @@ impl Cluster {
             }
         }
         found.sort_by_key(|message| (message.stored_ms, message.position));
-        Ok(found)
+        Ok(Matches { oldest_first: found, may_be_cut })
     }
 
     /// Returns up to `most` messages of one broker with this producer's id, whatever their age, oldest first.

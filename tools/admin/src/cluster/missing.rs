@@ -35,6 +35,15 @@ impl Cluster {
         all
     }
 
+    /// The registered brokers and the missing ones. Unlike [`Cluster::brokers`], it warns of nothing.
+    pub fn known_brokers(&self) -> Outcome<Vec<Broker>> {
+        let mut all = Vec::from_iter(self.listed_groups()?.broker_addr_table.values().flat_map(Broker::all_of));
+        for MissingBroker { cluster, name, id, address, .. } in self.missing_brokers() {
+            all.push(Broker { cluster, name, id, address });
+        }
+        Ok(all)
+    }
+
     /// Records a warning that the result is partial, for each broker group whose replicas are all missing. With
     /// `cluster` or `topic`, only the groups of that cluster or topic count.
     pub fn warn_of_missing(&self, cluster: Option<&str>, topic: Option<&str>) {

@@ -303,12 +303,13 @@ impl<'a> Scan<'a> {
     /// Makes the scan skip the messages that, by their broker's key index, lack the filter's key. It still reads all
     /// that the index does not cover. The scan's range is fixed before this, so the index has seen all of that range.
     pub fn use_index(&mut self, filter: &Filter) -> Outcome<()> {
-        let Some(key) = filter.key.as_deref().filter(|key| !key.is_empty() && self.order != Order::Live) else {
+        let keys = Vec::from_iter(filter.keys.iter().flatten().map(String::as_str));
+        if keys.is_empty() || keys.contains(&"") || self.order == Order::Live {
             return Ok(());
-        };
+        }
         for sources in self.sources.chunk_by_mut(|a, b| a.broker.name == b.broker.name) {
             let with_coverage = true;
-            let located = match self.cluster.locate(&sources[0].broker, &self.topic, &[key], with_coverage) {
+            let located = match self.cluster.locate(&sources[0].broker, &self.topic, &keys, with_coverage) {
                 // The index only saves time, so the queues of a broker that refuses the request are read whole.
                 Err(failure) if failure.code.is_some() => continue,
                 located => located?.unwrap_or_default(),

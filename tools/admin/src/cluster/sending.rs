@@ -19,7 +19,7 @@ use uringmq_proto::names::{self, perm};
 
 const GROUP: &str = "uringmq-admin";
 /// The number of queues of a topic that a send auto-creates. Apache's client uses the same default.
-const NEW_QUEUES: i32 = 4;
+pub(super) const NEW_QUEUES: i32 = 4;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -79,7 +79,7 @@ impl SendResult {
 /// Sends to one queue, so that its messages stay in order.
 pub struct Sender<'a> {
     cluster: &'a Cluster,
-    pub(super) topic: String,
+    pub topic: String,
     pub(super) broker: Broker,
     pub(super) queue: i32,
     /// Whether the topic had no route, so that the first send will auto-create it.

@@ -1,5 +1,6 @@
 //! Changes the settings of topics and groups. The protocol always replaces all of them, so a change of one setting
 //! reads the others first.
+use super::attributes::changes as attribute_changes;
 use super::deletion::TIER_TIMEOUT;
 use super::{Broker, Cluster, Failure, Fields, Outcome, none_if_code, number};
 use serde::Serialize;
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use uringmq_config::properties;
 use uringmq_config::settings::reader::UNKNOWN;
-use uringmq_config::typed;
+use uringmq_config::typed::{InputError, Unit};
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::large::ONLY;
 use uringmq_proto::body::topic::TopicConfig;
@@ -16,6 +17,17 @@ use uringmq_proto::headers::topic::CreateTopic;
 use uringmq_proto::{fastjson, names};
 
 const QUEUES_DEFAULT: i32 = 8;
+/// The keys for retention and limits, whose values people type with a unit.
+const UNITS: [(&str, Unit); 8] = [
+    ("commitLogBytesMax", Unit::BYTES),
+    ("diskFullWarningHours", Unit::HOURS),
+    ("fileReservedTime", Unit::HOURS),
+    ("maxMessageSize", Unit::BYTES),
+    ("tieredStoreFileReservedTime", Unit::HOURS),
+    ("tieredStoreGraceHours", Unit::HOURS),
+    ("timerMaxDelaySec", Unit::SECONDS),
+    ("unconsumedExpiryWarningHours", Unit::HOURS),
+];
 
 /// A server's running configuration.
 pub(crate) type Config = BTreeMap<String, String>;
@@ -87,7 +99,7 @@ impl Cluster {
 
     /// Sets one key of a broker or a NameServer, and returns its remark. An unknown key is an error.
     pub fn set_config(&self, address: &str, code: i32, key: &str, value: &str) -> Outcome<Option<String>> {
-        let body = properties::write(&mut vec![(key.to_owned(), value.to_owned())]);
+        let body = properties::write(&mut vec![(key.to_owned(), plain_value(key, value)?)]);
         match self.ok(address, code, &[], body.as_bytes())?.remark {
             Some(remark) if remark.contains(UNKNOWN) => Err(format!("{address}: {remark}").into()),
             remark => Ok(remark),
@@ -231,10 +243,14 @@ pub(super) fn unread(failure: Failure) -> Failure {
     }
 }
 
-/// Splits typed changes of attributes. `a=b` can only mean `+a=b`, which is the form that brokers need.
-fn attribute_changes(text: &str) -> impl Iterator<Item = String> {
-    let lacks_sign = |change: &str| change.contains('=') && !change.starts_with(['+', '-']);
-    typed::items(text).map(move |change| if lacks_sign(change) { format!("+{change}") } else { change.to_owned() })
+/// Converts a duration or a size such as `7d` to the plain number that servers take. Other text is theirs to judge.
+fn plain_value(key: &str, value: &str) -> Outcome<String> {
+    let Some((_, unit)) = UNITS.iter().find(|(known, _)| *known == key) else { return Ok(value.to_owned()) };
+    match unit.whole(value, &(i64::MIN..=i64::MAX)) {
+        Ok(number) => Ok(number.to_string()),
+        Err(InputError::Malformed { .. }) => Ok(value.to_owned()),
+        Err(why) => Err(format!("{key} is '{value}'; {why}").into()),
+    }
 }
 
 /// Applies `edit` to the current settings if it merges, and otherwise to the defaults in `fresh`. Also returns a

@@ -18,6 +18,15 @@ use uringmq_security::acl::wire::{AclInfo, BASED_ON_FIELD, EntryInfo};
 use uringmq_security::acl::{amended, fingerprint};
 use uringmq_security::signature::Credentials;
 
+/// The name that `uringmq admin secure` gives the inner user.
+pub const NODE_USER: &str = "cluster-node";
+
+/// Whether `secure` or `replacePassword nodes` has chosen the name.
+pub fn is_made_for_nodes(name: &str) -> bool {
+    let is_random = |id: &str| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    name.strip_prefix(NODE_USER).is_some_and(|rest| rest.is_empty() || rest.strip_prefix('-').is_some_and(is_random))
+}
+
 /// An amendment of policies starts again each time that another change has come between its read and its write.
 const AMEND_TRIES_MAX: usize = 20;
 
@@ -213,7 +222,7 @@ impl Cluster {
     }
 
     /// The name that a broker's file gives for [`INNER_USER`] or [`INITIAL_USER`].
-    fn configured_user(&self, address: &str, field: &str, name: &str) -> Option<String> {
+    pub(super) fn configured_user(&self, address: &str, field: &str, name: &str) -> Option<String> {
         let fields = [(INNER_USER, true.into()), ("filter", name.into()), (WITHOUT_PASSWORDS_FIELD, true.into())];
         self.ok(address, request::AUTH_LIST_USER, &fields, b"").ok()?.get(field).map(str::to_owned)
     }
@@ -260,6 +269,13 @@ impl Cluster {
             user.shift_remove("password");
         }
         Ok(users)
+    }
+
+    /// The users of a broker that `secure` and `replacePassword nodes` have created.
+    pub fn users_of_nodes(&self, address: &str) -> Outcome<Vec<String>> {
+        let users = self.list_users(address, Some(NODE_USER))?;
+        let names = users.iter().filter_map(|user| user.get("username")?.as_str());
+        Ok(names.filter(|name| is_made_for_nodes(name)).map(str::to_owned).collect())
     }
 
     /// Lists the policy entries whose subject and resource contain the given texts.

@@ -1,4 +1,5 @@
 //! Command-line options that select records.
+use crate::cluster::filter::keys;
 use crate::time;
 use clap::Args;
 use uringmq_proto::message::{prop, properties};
@@ -15,7 +16,7 @@ pub(crate) struct Filter {
     /// Only records at or after this queue offset
     #[arg(long, value_name = "N")]
     pub(crate) from_queue_offset: Option<u64>,
-    /// Only records with this key: one of the message's KEYS, or its UNIQ_KEY
+    /// Only records with one of these keys, as A,B: one of the message's KEYS, or its UNIQ_KEY
     #[arg(long)]
     pub(crate) key: Option<String>,
     /// Only records stored at or after this time, such as 90m, '2026-01-31 08:00:00' or ms since 1970
@@ -38,7 +39,7 @@ impl Filter {
             && self.from_queue_offset.is_none_or(|from| record.queue_offset >= 0 && record.queue_offset as u64 >= from)
             && self.from.is_none_or(|from| record.store_timestamp_ms >= from)
             && self.to.is_none_or(|to| record.store_timestamp_ms < to)
-            && self.key.as_deref().is_none_or(|key| has_key(record, key))
+            && self.key.as_deref().is_none_or(|text| keys(text).iter().any(|key| has_key(record, key)))
     }
 }
 
@@ -95,7 +96,7 @@ mod tests {
             (Filter { key: some("two"), ..none.clone() }, true),
             (Filter { key: some("three"), ..none.clone() }, true),
             (Filter { key: some("four"), ..none.clone() }, false),
-            (Filter { key: some("one two"), ..none }, false),
+            (Filter { key: some("four,two"), ..none }, true),
         ] {
             assert_eq!(filter.takes(&record), taken, "{filter:?}");
         }

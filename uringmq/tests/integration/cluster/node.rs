@@ -9,6 +9,7 @@
 mod broken_ports;
 mod churn;
 mod links;
+mod lost_hosts;
 mod members;
 mod safe_changes;
 mod secrets;
@@ -511,7 +512,7 @@ fn a_joined_group_has_the_users_and_outlives_the_first() {
     hosts.admin_flags = "--tls-ca security/ca.pem --tls-hosts @1 --credentials security/tools.yml";
     hosts.start(&FIRST);
     // An attempt that times out may have created the user, so a repeat cannot be expected to succeed.
-    hosts.await_failure("createUser -u orders -p a-long-password -t Normal", "The user is existed");
+    hosts.await_failure("createUser -u orders -p a-long-password -t Normal", "this user exists already");
     hosts.admin("createAcl -s User:orders -r Topic:Orders -a Pub -d Allow");
     hosts.admin("updateSubGroup -g billing");
     hosts.admin("updateBrokerConfig -c DefaultCluster -k fileReservedTime -v 999");

@@ -33,6 +33,7 @@ mod server;
 pub(crate) mod settings;
 pub(crate) mod state;
 pub(crate) mod static_topic;
+pub(crate) mod terminal;
 pub(crate) mod tiering;
 pub(crate) mod timers;
 pub(crate) mod tool;

@@ -1,24 +1,17 @@
 //! The commands around limits and purges: `purgeTopic`, `topicStatus`, and the tools for a stopped store.
 use super::topics::{by_key, purge, put};
-use crate::common::Server;
 use crate::common::keeping::{SETTINGS, expire};
 use crate::common::tool::{Ran, Run, admin, admin_command, command, run_admin};
+use crate::common::{Server, terminal};
 use serde_json::Value;
-use std::fs::{self, File};
+use std::fs;
 use std::io::Write;
-use std::os::fd::FromRawFd;
 use std::process::Command;
-use std::ptr::{null, null_mut};
 use uringmq_kit::eventually;
 
 /// Runs the command with a terminal as its input, at which `typed` was entered.
 fn run_at_terminal(mut command: Command, typed: &str) -> Ran {
-    let (mut keyboard, mut terminal) = (0, 0);
-    // SAFETY: Both pointers outlive the call, and each file becomes the only owner of its new descriptor.
-    let (mut keyboard, terminal) = unsafe {
-        assert_eq!(libc::openpty(&mut keyboard, &mut terminal, null_mut(), null(), null()), 0);
-        (File::from_raw_fd(keyboard), File::from_raw_fd(terminal))
-    };
+    let (mut keyboard, terminal) = terminal::open(80, 24);
     keyboard.write_all(typed.as_bytes()).unwrap();
     command.stdin(terminal).run()
 }

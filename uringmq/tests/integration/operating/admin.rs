@@ -36,6 +36,20 @@ fn replicas_are_shown_and_a_master_is_elected() {
 }
 
 #[test]
+fn an_election_needs_only_the_address_of_the_replica() {
+    let group = Group::synced("admin-by-host", 2, "");
+    let (namesrv, slave) = (group.servers[NAME_SERVER].addr, group.brokers[1 - group.master().0].addr);
+    assert!(eventually(|| admin(namesrv, "clusterList")[1]["state"] == "ready"));
+    for line in ["getSyncStateSet", "getSyncStateSet localhost"] {
+        assert_eq!(admin(namesrv, line).as_array().unwrap().len(), 2, "{line}");
+    }
+    assert_eq!(admin(namesrv, "getControllerMetaData")["leaderAddress"], group.servers[CONTROLLER].addr.to_string());
+    run_admin(namesrv, "electMaster 127.0.0.1").fails_with("has several replicas, so give one as HOST:PORT");
+    run_admin(namesrv, "electMaster 127.0.0.9").fails_with("no replica on 127.0.0.9");
+    assert_eq!(admin(namesrv, &format!("electMaster {slave}"))["master"], slave.to_string());
+}
+
+#[test]
 fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
     let (dir, [namesrv, broker, console]) = (test_dir("admin-standalone"), [(); 3].map(|()| free_port().to_string()));
     std::fs::write(dir.join("my.conf"), "bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nstorePathRootDir=store\nmappedFileSizeCommitLog=1048576\nlistenport=1\n").unwrap();
@@ -95,7 +109,7 @@ fn a_mistyped_name_is_never_a_silent_success() {
         ("cloneGroupOffset -s nope -d other -t T", 1, "group nope has no offsets on topic T"),
         ("updateBrokerConfig -c DefaultCluster -k nokey -v 1", 1, "nokey is not a known key"),
         ("updateNamesrvConfig -k nokey -v 1", 1, "nokey is not a known key"),
-        ("updateTopicPerm -c DefaultCluster -t T -p 9", 1, "expected a number from 0 to 7"),
+        ("updateTopicPerm -c DefaultCluster -t T -p 9", 2, "expected a number from 0 to 7"),
         ("produce -t T --whole", 1, "standard input is empty"),
         ("deleteTopic -c DefaultCluster -t Nope", 0, "warning: topic Nope does not exist"),
         ("deleteSubGroup -c DefaultCluster -g nope", 0, "warning: group nope does not exist"),
@@ -152,8 +166,7 @@ fn standalone_keeps_the_updates_of_its_name_server() {
 }
 
 #[test]
-fn completions_and_manual_pages_name_the_subcommands() {
-    assert!(tool::run("completions bash").stdout.contains("consumerProgress"));
+fn manual_pages_name_the_subcommands() {
     assert!(tool::run("man").stdout.contains(".TH uringmq 1"));
     let dir = test_dir("admin-man");
     tool::command("man --dir").arg(&dir).run().succeeds();

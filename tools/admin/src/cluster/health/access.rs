@@ -2,7 +2,9 @@
 use super::check::{Area, Check};
 use crate::cluster::Cluster;
 use crate::cluster::settings::{Config, is_on};
+use crate::cluster::users::NODE_USER;
 use uringmq_config::settings::ConfigValue;
+use uringmq_proto::body::on_call::INNER_USER;
 use uringmq_proto::codes::request;
 use uringmq_security::acl::wire::INEFFECTIVE_FIELD;
 use uringmq_security::binding::{BindAddress, is_for_others};
@@ -35,6 +37,27 @@ pub(super) fn of_policies(cluster: &Cluster, address: &str, subject: &str, confi
         Ok(_) => unchecked("it does not look for entries that can never match"),
         Err(failure) => unchecked(&failure.text),
     }
+}
+
+/// `replacePassword nodes` gives the nodes a new user, and leaves the deletion of the former one to the operator.
+pub(super) fn of_former_users(cluster: &Cluster, address: &str, subject: &str, config: &Config) -> Option<Check> {
+    if !is_on(config, "authenticationEnabled") {
+        return None;
+    }
+    // Apache's broker does not name its user, and has no such command.
+    let own = cluster.configured_user(address, INNER_USER, NODE_USER)?;
+    let mut others = match cluster.users_of_nodes(address) {
+        Ok(users) => users,
+        Err(failure) => return Some(Check::unchecked(subject, "the users of its nodes", &failure.text)),
+    };
+    others.retain(|name| *name != own);
+    if others.is_empty() {
+        return None;
+    }
+    let text =
+        format!("the nodes' old password is still valid: it signs as {own}, and also accepts {}", others.join(", "));
+    let remedy = "Copy the newest security.conf to every host, and restart the nodes in turn. Then delete each user that they no longer sign as, with uringmq admin deleteUser.";
+    Some(Check::warn(subject, text, remedy))
 }
 
 /// Checks a NameServer or a controller.

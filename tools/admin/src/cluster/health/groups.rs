@@ -40,9 +40,10 @@ pub(super) fn check(cluster: &Cluster, leaders: &[&Broker]) -> Vec<Check> {
         }
     }
     checks.extend(of_closed(cluster, leaders, &groups));
-    // These raise no alert, because such a topic is right for gRPC producers.
+    // These raise no alert, because such topics can be intended.
+    let lone = groups.iter().filter_map(|group| of_lone_topics(group, &groups));
     let spread = groups.iter().filter_map(|group| of_dedup(group, &groups));
-    checks.into_iter().map(|check| check.about(Area::Groups)).chain(spread).collect()
+    checks.into_iter().map(|check| check.about(Area::Groups)).chain(spread).chain(lone).collect()
 }
 
 /// A cluster's only group may be read-only on purpose, as during a migration, so this only warns.
@@ -86,6 +87,20 @@ fn of_closed(cluster: &Cluster, leaders: &[&Broker], groups: &[Holdings]) -> Vec
         }
     }
     checks
+}
+
+/// A send creates a topic on one broker. Producers then follow its route, so the other groups never get it.
+fn of_lone_topics(group: &Holdings, all: &[Holdings]) -> Option<Check> {
+    let is_peer = |it: &&Holdings| it.broker.cluster == group.broker.cluster && !it.is_draining;
+    let lacks = |topic: &str| all.iter().filter(is_peer).any(|other| !other.has_topic(topic));
+    let topics = Vec::from_iter(group.auto_created_topics().filter(|topic| lacks(topic)));
+    if topics.is_empty() || group.is_draining {
+        return None;
+    }
+    let text =
+        format!("has topics that a send seems to have created, and that another group lacks: {}", summary(&topics));
+    let remedy = "Put each on all groups with uringmq admin copyMetadata -t TOPIC. To keep one here, give it another number of queues.";
+    Some(Check::warn(&group.broker.name, text, remedy))
 }
 
 fn of_dedup(group: &Holdings, all: &[Holdings]) -> Option<Check> {

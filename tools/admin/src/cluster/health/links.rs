@@ -44,6 +44,8 @@ type Node<'a> = (&'a str, &'a Report);
 
 pub(super) struct Verdict {
     pub checks: Vec<Check>,
+    /// The hosts that nothing reaches.
+    pub down: Vec<String>,
     /// The hosts that run, but that their peers may take for down. In a split group each side may take the other for
     /// down, so these are all running nodes. `doctor` does not blame them for what other servers say about them.
     pub misjudged: Vec<String>,
@@ -104,6 +106,7 @@ pub(super) fn judge(nodes: &[Node<'_>]) -> Verdict {
     let misjudged = (0..nodes.len()).filter(|node| is_split && !down.contains(node));
     Verdict {
         checks: checks.into_iter().map(|check| check.about(Area::Replicas)).collect(),
+        down: down.iter().map(|node| nodes[*node].0.to_owned()).collect(),
         misjudged: misjudged.map(|node| nodes[node].0.to_owned()).collect(),
         // A refused connection fails at once, but any other fault may take a timeout.
         hinders_probes: is_split || needed.iter().any(|link| !link.fault.is_refused),

@@ -5,7 +5,7 @@
 //! It passes all its other checks through [`Nodes::amend`]. Those that a link can distort carry a `Hearsay`.
 use super::check::{Area, Check, State};
 use super::links::{self, Report, Verdict};
-use super::remedies;
+use super::{recovery, remedies};
 use crate::cluster::contact::Server;
 use crate::cluster::{Broker, Cluster, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,6 +99,20 @@ impl Nodes {
     pub(crate) fn would_hinder_probe(&self, address: &str) -> bool {
         let mut own = self.groups.iter().filter(|hosts| hosts.iter().any(|host| host == host_of(address)));
         own.any(|hosts| self.judge(hosts).hinders_probes)
+    }
+
+    /// Says how each group that has lost most of its hosts comes back. `brokers` are those that are registered.
+    pub(crate) fn ways_back(&self, cluster: &Cluster, brokers: &[Broker]) -> Vec<Check> {
+        let mut checks = Vec::new();
+        for hosts in &self.groups {
+            let is_own_master = |it: &Broker| it.is_master() && hosts.iter().any(|host| host == host_of(&it.address));
+            let verdict = self.judge(hosts);
+            checks.extend(recovery::of_majority(hosts, &verdict.down));
+            if verdict.down.is_empty() && !verdict.hinders_probes && !brokers.iter().any(is_own_master) {
+                checks.extend(recovery::of_awaited_replicas(cluster, hosts));
+            }
+        }
+        checks
     }
 
     /// Returns the checks of the links, followed by those of `others` that no broken link has distorted.

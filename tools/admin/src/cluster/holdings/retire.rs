@@ -3,13 +3,17 @@
 //! `drain` shows each such loss as an [`Obstacle`]. The group's [`Holdings`] are compared with those of each *heir*:
 //! another group of its cluster that takes sends now. Every heir needs the users and consumer groups.
 use super::compare::{Difference, NO_RESERVE_TIME, RESERVE_TIME, summary};
-use super::table::{Holdings, Kind};
+use super::table::{Holdings, Kind, RETENTION};
 use super::{compacted, order};
+use crate::cluster::settings::Config;
 use crate::cluster::{Broker, Cluster, Outcome};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use uringmq_config::settings::key::AUTO_HOURS;
+use uringmq_monitor::report::is_system_topic;
 use uringmq_proto::body::topic::TopicConfigSerializeWrapper;
 use uringmq_proto::codes::request;
+use uringmq_proto::names;
 
 /// A reason why a broker group cannot be stopped yet.
 #[derive(Serialize)]
@@ -31,19 +35,40 @@ pub fn obstacles(cluster: &Cluster, master: &Broker) -> Vec<Obstacle> {
     })
 }
 
-/// Only a running group replays what it keeps, so retiring it ends the history of topics that asked for one.
+fn has_tier(config: &Config) -> bool {
+    config.get("tieredStoreUrl").is_some_and(|url| !url.is_empty())
+}
+
+/// Whether an operator has made the group keep all topics for replays: for longer than by default, or in the tier for
+/// longer than on disk.
+fn keeps_all_long(config: &Config) -> bool {
+    let hours = |key: &str| config.get(key).and_then(|text| text.parse::<u32>().ok());
+    let on_disk = hours(RETENTION).unwrap_or(AUTO_HOURS);
+    let in_tier = hours("tieredStoreFileReservedTime").filter(|_| has_tier(config)).unwrap_or(0);
+    on_disk > AUTO_HOURS || in_tier > on_disk
+}
+
+/// Only a running group replays what it keeps, so retiring it ends the history of topics that have one.
 pub fn of_history(cluster: &Cluster, master: &Broker) -> Outcome<Option<Obstacle>> {
     let table: TopicConfigSerializeWrapper = cluster.get(&master.address, request::GET_ALL_TOPIC_CONFIG, &[])?;
+    let config = cluster.broker_config(&master.address)?;
     let mut topics = Vec::new();
-    for (name, config) in table.topic_config_table {
-        if config.attributes.get(RESERVE_TIME).is_some_and(|time| time != NO_RESERVE_TIME && time != "0") {
+    for (name, topic) in table.topic_config_table {
+        let is_of_group = name.starts_with(names::RETRY_PREFIX) || name.starts_with(names::DLQ_PREFIX);
+        let has_history = match topic.attributes.get(RESERVE_TIME).map(String::as_str) {
+            None | Some(NO_RESERVE_TIME) => {
+                keeps_all_long(&config) && !is_of_group && !is_system_topic(&name, &master.cluster, &master.name)
+            }
+            Some(hours) => hours != "0",
+        };
+        if has_history {
             topics.push(name);
         }
     }
     if topics.is_empty() {
         return Ok(None);
     }
-    if cluster.broker_config(&master.address)?.get("tieredStoreUrl").is_none_or(String::is_empty) {
+    if !has_tier(&config) {
         return Ok(Some(Obstacle::new(
             format!("its disk keeps the history of {}, which no other group can replay", summary(&topics)),
             "keep the group until that has expired, or copy it with uringmq admin export -t TOPIC; then add \
@@ -139,4 +164,24 @@ fn of_differences<'a>(
     }
     let cause = |differences: &[Difference<'_>]| format!("on {}, {}", heir.broker.name, summary(differences));
     by_remedy.iter().map(|(remedy, differences)| Obstacle::new(cause(differences), remedy)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_retention_beyond_the_default_or_the_disk_is_a_history() {
+        for (on_disk, url, in_tier, is_long) in [
+            ("auto", "s3://b", "72", false),
+            ("auto", "s3://b", "8760", true),
+            ("auto", "", "8760", false),
+            ("1", "s3://b", "72", true),
+            ("720", "", "72", true),
+        ] {
+            let rows = [(RETENTION, on_disk), ("tieredStoreUrl", url), ("tieredStoreFileReservedTime", in_tier)];
+            let config = Config::from(rows.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            assert_eq!(keeps_all_long(&config), is_long, "{config:?}");
+        }
+    }
 }

@@ -3,10 +3,13 @@
 //! Of a group's [`Holdings`], this uses `broker`, the replica that was read; `config`, its running configuration;
 //! `topics`, the settings of its topics; and `is_draining`, whether `drain` has stopped its sends.
 use super::table::Holdings;
+use crate::cluster::attributes::MESSAGE_TYPE;
+use crate::cluster::sending::NEW_QUEUES;
 use crate::cluster::settings::is_on;
 use crate::cluster::{Cluster, Outcome};
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::route::TopicRouteData;
+use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::codes::request;
 use uringmq_proto::names::{SELF_TEST_TOPIC, perm};
 
@@ -31,6 +34,17 @@ pub(crate) fn is_closed(cluster: &Cluster, name: &str) -> Outcome<bool> {
 }
 
 impl Holdings {
+    /// The topics with the settings that a send gives a new one. No broker records how a topic was created.
+    pub(crate) fn auto_created_topics(&self) -> impl Iterator<Item = &String> {
+        let creates = is_on(&self.config, "autoCreateTopicEnable");
+        let has_defaults = |config: &TopicConfig| {
+            [config.read_queue_nums, config.write_queue_nums] == [NEW_QUEUES; 2]
+                && !config.order
+                && config.attributes.keys().all(|key| key == MESSAGE_TYPE)
+        };
+        self.topics.iter().filter(move |(_, config)| creates && has_defaults(config)).map(|(name, _)| name)
+    }
+
     /// Whether an operator has stopped the group's sends.
     pub(crate) fn is_closed(&self, cluster: &Cluster) -> Outcome<bool> {
         let is_read_only = self.number("brokerPermission").is_some_and(|bits| bits & perm::WRITE == 0);

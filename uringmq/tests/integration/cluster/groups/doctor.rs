@@ -132,6 +132,17 @@ fn differences_fail_only_if_they_harm_clients() {
 }
 
 #[test]
+fn a_topic_that_a_send_has_created_on_one_group_is_named() {
+    let groups = TwoGroups::start("doctor-lone-topic", "");
+    groups.on_old("updateTopic -t Intended");
+    groups.admin.ok("sendMessage -t Accidental -p hello -b old");
+    let finding = groups.admin.await_check("warn", "old: has topics that a send seems to have created");
+    assert!(finding.ends_with("lacks: Accidental"), "{finding}");
+    groups.admin.ok("copyMetadata --from old --to new -t Accidental");
+    assert!(groups.admin.checks("warn").iter().all(|line| !line.contains("Accidental")));
+}
+
+#[test]
 fn commands_fail_while_a_group_is_unseen() {
     let mut groups = TwoGroups::start("groups-unseen", "");
     let admin = &groups.admin;

@@ -77,8 +77,8 @@ fn all_servers_of_a_node_share_its_users_and_their_rights() {
     let mut hosts = Hosts::secured("node-users", "--hosts @1,@2,@3");
     hosts.start(&FIRST);
     hosts.send();
-    hosts.await_failure("createUser -u second -p a-long-password -t Super", "The user is existed");
-    hosts.await_failure("createUser -u viewer -p a-long-password -t Normal", "The user is existed");
+    hosts.await_failure("createUser -u second -p a-long-password -t Super", "this user exists already");
+    hosts.await_failure("createUser -u viewer -p a-long-password -t Normal", "this user exists already");
     hosts.write_user("second.yml", "second", "a-long-password");
     hosts.write_user("viewer.yml", "viewer", "a-long-password");
     hosts.await_access("second.yml", true);
@@ -118,7 +118,9 @@ fn both_passwords_are_replaced_without_a_stop() {
     hosts.await_access("security/tools.yml", false);
     hosts.await_access("made/tools.yml", true);
 
+    assert!(!hosts.admin("doctor").contains("old password"));
     hosts.admin("replacePassword nodes --dir made");
+    assert!(hosts.admin("doctor").contains("old password is still valid: it signs as cluster-node, and also"));
     let repeated = hosts.command(&format!("admin replacePassword nodes --dir made -n @1 {ADMINISTRATOR}")).run();
     assert!(
         repeated.said().contains("deleteUser -u cluster-node; uringmq admin deleteUser -u cluster-node-"),
@@ -195,7 +197,7 @@ fn an_open_group_is_secured_by_two_rolling_restarts() {
     hosts.await_failure("listUser", "Only a super user");
     hosts.admin_flags = ADMINISTRATOR;
     hosts.await_all_say("still admits anyone");
-    hosts.await_failure("createUser -u orders -p a-long-password -t Normal", "The user is existed");
+    hosts.await_failure("createUser -u orders -p a-long-password -t Normal", "this user exists already");
     hosts.admin("createAcl -s User:orders -r Topic:Orders -a Pub -d Allow");
     hosts.write_user("orders.yml", "orders", "a-long-password");
 

@@ -40,7 +40,7 @@ fn the_brokers_refuse_what_a_console_user_may_not_do_and_log_who_changed_what() 
     as_super_user("createUser -u colleague --password-file new");
     as_super_user("updateSubGroup -g billing");
     assert!(log_in(&http, "colleague", "from-a-file").is_ok(), "the line end is no part of the password");
-    assert_has(&refusal(&server, "lag --user root"), "--user-password-file");
+    assert_has(&misuse(&server, "lag --user root"), "--user-password-file");
 
     let count =
         |words: [&str; 3]| server.log().lines().filter(|line| words.iter().all(|word| line.contains(word))).count();

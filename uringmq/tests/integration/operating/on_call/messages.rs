@@ -33,10 +33,9 @@ fn pages_cover_a_topic_in_both_directions_and_a_search_is_bounded() {
     assert_eq!(pages(&server, &["--sql", "n > 100 AND n < 103"]).concat(), ["body 102.", "body 101."]);
     assert_eq!(pages(&server, &["--to", "1h"]), [[""; 0]]);
     assert!(run(&server, "find -t Many").stderr.contains("330 are left; continue with --cursor broker-a@"));
-    for (flag, named) in
-        [("--sql n>", "SQL92"), ("--cursor x", "cursor is invalid"), ("--charset latin9000", "--charset")]
-    {
-        assert!(refusal(&server, &format!("find -t Many {flag}")).contains(named), "{flag}");
+    assert_has(&refusal(&server, "find -t Many --cursor x"), "cursor is invalid");
+    for (flag, named) in [("--sql n>", "SQL92"), ("--charset latin9000", "--charset")] {
+        assert!(misuse(&server, &format!("find -t Many {flag}")).contains(named), "{flag}");
     }
 }
 

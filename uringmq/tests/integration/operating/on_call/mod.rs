@@ -8,6 +8,7 @@
 mod access;
 mod bulk;
 mod changes;
+mod command_line;
 mod dead_letters;
 mod diagnosis;
 mod first_minutes;
@@ -59,6 +60,14 @@ fn run(server: &Server, line: &str) -> Ran {
 fn refusal(server: &Server, line: &str) -> String {
     let ran = run(server, line);
     assert_eq!(ran.code, Some(1), "{ran:?}");
+    ran.stderr
+}
+
+/// Returns the standard error of a command whose flags cannot work, so that it fails with exit status 2.
+#[track_caller]
+fn misuse(server: &Server, line: &str) -> String {
+    let ran = run(server, line);
+    assert_eq!(ran.code, Some(2), "{ran:?}");
     ran.stderr
 }
 

@@ -24,7 +24,7 @@ fn a_list_of_tags_selects_each_and_the_passed_messages_are_counted() {
     assert_eq!(run(&server, "printMsg -t T -s paid,shipped --json").succeeds().lines().count(), 2);
     let (_, found) = Http::of(&server).get("/api/search?topic=T&tag=paid,shipped");
     assert_eq!(found.matches("\"offsetId\"").count(), 2, "{found}");
-    assert_has(&refusal(&server, "consume -t T -g h --tag ||"), "the list of tags is empty");
+    assert_has(&misuse(&server, "consume -t T -g h --tag ||"), "the list of tags is empty");
     assert_eq!(client.stored_offset("h", "T", 0), None);
 }
 
@@ -131,7 +131,7 @@ fn flags_that_exclude_each_other_are_refused_or_named() {
     let (server, mut client) = start("exclusive-flags", "");
     let id = admin(server.namesrv, "produce -t T only")["id"].as_str().unwrap().to_owned();
     assert!(eventually(|| run(&server, &format!("queryMsgById -t T -i {id}")).is_success()));
-    assert_has(&refusal(&server, &format!("queryMsgById -t T -i {id} -s true -g g -d c")), "give only one");
+    assert_has(&misuse(&server, &format!("queryMsgById -t T -i {id} -s true -g g -d c")), "give only one");
     assert_has(&refusal(&server, &format!("queryMsgById -t T -i {id},typo -s true")), "typo");
     assert_eq!(client.bounds("T", 0), (0, 1), "nothing is resent unless all ids are found");
     assert_has(&refusal(&server, "consumerProgress -c Nowhere"), "Nowhere");

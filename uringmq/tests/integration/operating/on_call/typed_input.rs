@@ -37,12 +37,13 @@ fn a_reset_refuses_an_ambiguous_time_and_says_what_it_understood() {
         ("179882000000", "number of digits"),
         ("202613311916", "expected now"),
         ("26-01-31", "expected now"),
-        (&format!("0 -b {} -q 0 -o 99 --dry-run", server.broker), "from 0 to 10"),
     ] {
-        assert_has(&refusal(&server, &reset(flags)), why);
+        assert_has(&misuse(&server, &reset(flags)), why);
     }
+    let beyond_the_end = format!("0 -b {} -q 0 -o 99 --dry-run", server.broker);
+    assert_has(&refusal(&server, &reset(&beyond_the_end)), "from 0 to 10");
     assert_has(&refusal(&server, "resetOffsetByTime -g nope -t T -s 1h --dry-run"), "group nope does not exist");
-    assert_has(&refusal(&server, "export -t T --from 1h --to 2h"), "from is later than to");
+    assert_has(&misuse(&server, "export -t T --from 1h --to 2h"), "from is later than to");
     assert_has(&notes(&server, "export -t T --from 2026-01-01 --to 2026-01-01"), "the same instant");
     assert_has(&notes(&server, "export -t T --from 1000"), "1000 has no unit, and means 1970-01-01 08:00:01");
     assert_eq!(Http::of(&server).get("/api/search?topic=T&from=1000").0, 200);
@@ -115,7 +116,7 @@ fn a_deletion_counts_what_it_loses() {
     client.create_group("h");
     client.commit("h", "T", 0, 9);
     for line in ["deleteTopic -t T,U", "deleteSubGroup -g g;h"] {
-        assert_has(&refusal(&server, line), "one name, not a list");
+        assert_has(&misuse(&server, line), "one name, not a list");
     }
     assert_has(&notes(&server, "deleteSubGroup -g g -r true"), "unconsumed messages: 11, retries: 2, dead letters: 3");
     client.sent("T", 0, &props(&[("DELAY", "18")]), b"later");
@@ -177,7 +178,7 @@ fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic()
         ("app", "Group:g Pub Deny", "are Sub, Create"),
         ("app", "Topic:C Pub Deny 0.0.0.0", "no client has the address"),
         ("app", "Topic:C Pub Deny ::ffff:10.0.0.0/104", "no client has the address"),
-        ("app;User:root", "Topic:C Pub Deny", "is not exist"),
+        ("app;User:root", "Topic:C Pub Deny", "does not exist"),
     ] {
         for code in [request::AUTH_CREATE_ACL, request::AUTH_UPDATE_ACL] {
             assert_remark(&root.call(code, &[], &acl(user, &[entry])), response::NO_PERMISSION, why);

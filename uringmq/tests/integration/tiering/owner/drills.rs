@@ -215,4 +215,8 @@ fn a_drain_names_the_history_that_only_its_tier_has() {
     let said = drain("");
     assert!(said.contains("keeps the history of Audit") && said.contains("export -t TOPIC"), "{said}");
     assert!(!drain(" --ignoreHistory").contains("history"));
+    client.create_topic("Orders", 1);
+    assert!(drain("").contains("keeps the history of Audit, which"));
+    client.update_config("tieredStoreFileReservedTime=8760");
+    assert!(drain("").contains("keeps the history of Audit; Orders, which"), "{}", drain(""));
 }

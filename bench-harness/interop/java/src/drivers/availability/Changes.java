@@ -288,7 +288,7 @@ final class Changes {
         for (Server node : cluster.nodes()) {
             for (String read : List.of("getBrokerConfig -b " + node + ":10911", "getNamesrvConfig", "getControllerMetaData -a " + node + ":9877")) {
                 Admin.Output output = holder.at(node + ":9876").attempt(read);
-                report.check(output.status() == 1 && output.toString().contains(reason), step + ": the old secret fails for " + read + " on " + node);
+                report.check(output.status() != 0 && output.toString().contains(reason), step + ": the old secret fails for " + read + " on " + node);
             }
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! An entry is checked with the broker's own rules, which also give the stored form of a value such as `7d`.
 use super::yaml::{self, END, Given, List, Named, Variants};
+use crate::cluster::attributes::spelled;
 use crate::cluster::Outcome;
 use crate::cluster::settings::{new_topic, set};
 use serde::de::{Error, MapAccess, Visitor};
@@ -161,7 +162,8 @@ pub(super) struct Topic {
 
 /// The attributes as the changes of a request that creates a topic or a group.
 fn signed(attributes: &Named<Given<String>>) -> Attributes {
-    attributes.0.iter().map(|(key, Given(value))| (format!("+{key}"), value.clone().unwrap_or_default())).collect()
+    let change = |key: &str, value: Option<&str>| (format!("+{key}"), spelled(key, value.unwrap_or_default()));
+    attributes.0.iter().map(|(key, Given(value))| change(key, value.as_deref())).collect()
 }
 
 impl Topic {
