@@ -92,8 +92,7 @@ pub(crate) async fn change(server: &Controller, _: NoHeader, call: &Call<'_>) ->
     server.node.up_to_date().await?;
     server.node.leave_joint().await?;
     let group = server.group(&change.group).ok_or_else(|| ControllerError::NoGroup(change.group.clone()))?;
-    let survey = survey(server, &change, group).await;
-    let step = match plan::next_step(&survey, &change) {
+    let step = match plan::next_step(&survey(server, &change, group).await, &change) {
         Ok(step) => step,
         Err(refusal) => return refuse(refusal.to_string()),
     };
@@ -101,7 +100,7 @@ pub(crate) async fn change(server: &Controller, _: NoHeader, call: &Call<'_>) ->
     if let Progress::Stepped(what) = &progress {
         info!(by = %call.peer, "{what}");
     }
-    let state = NodeChangeState { progress, members: members(server), copying: survey.copying(&change) };
+    let state = NodeChangeState { progress, members: members(server), ..NodeChangeState::default() };
     Ok(Response::ok().body(serde_json::to_vec(&state).expect("serializable as JSON")))
 }
 

@@ -54,20 +54,6 @@ pub(super) struct Survey {
     pub master_seconds: u64,
 }
 
-impl Survey {
-    fn master(&self) -> Option<(&String, &Replica)> {
-        self.replicas.iter().find(|(_, replica)| replica.is_master && replica.is_alive())
-    }
-
-    /// The end of the log of each host that `change` adds, and that runs but has yet to reach the master's.
-    pub(super) fn copying(&self, change: &NodeChange) -> BTreeMap<String, i64> {
-        let master_end = self.master().and_then(|(_, master)| master.log_end);
-        let new = self.replicas.iter().filter(|(host, _)| change.add.contains(*host));
-        let behind = new.filter(|(_, replica)| !replica.is_in_sync && replica.log_end < master_end);
-        behind.filter_map(|(host, replica)| Some((host.clone(), replica.log_end?.max(0)))).collect()
-    }
-}
-
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
     Report(Progress),
@@ -215,7 +201,7 @@ impl Plan<'_> {
     }
 
     fn master(&self) -> Option<(&String, &Replica)> {
-        self.survey.master()
+        self.survey.replicas.iter().find(|(_, replica)| replica.is_master && replica.is_alive())
     }
 
     /// A node that is down may leave once the master no longer counts on it. One that runs may leave only if all of
@@ -272,7 +258,11 @@ impl Plan<'_> {
         };
         if !replica.is_in_sync {
             let [own, all] = [replica, master].map(|it| it.log_end.unwrap_or(0).max(0));
-            return Err(Progress::UnderWay(format!("{host} has the commit log up to offset {own} of {all}")));
+            return Err(Progress::UnderWay(match own {
+                // Heartbeats report no offset until the replica also has the data from before the log.
+                0 => format!("{host} is copying the group's data"),
+                _ => format!("{host} has the commit log up to offset {own} of {all}"),
+            }));
         }
         if replica.is_incomplete && !master.is_incomplete {
             return Err(Progress::UnderWay(format!("{host} still lacks data that the master has")));

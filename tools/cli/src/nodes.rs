@@ -1,14 +1,16 @@
 //! `addNode`, `replaceNode` and `removeNode`. The leading controller takes one step for each request, and decides what
 //! is safe for the data. This command repeats the request, and checks what a controller cannot see: disks, links and
 //! settings.
+mod copies;
 mod readiness;
 
 use crate::error::{Error, Result};
 use crate::flags::{OptionalFlag, Parsed, seconds};
 use crate::output::Output;
 use clap::{Args, Subcommand};
+use copies::Copies;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use uringmq_admin::cluster::{Cluster, Failure, Outcome, parse};
@@ -120,7 +122,7 @@ impl Command {
         change.add = add.iter().cloned().collect();
         change.remove = remove.iter().cloned().collect();
         change.route_wait_seconds = common.route_wait.get_or(ROUTE_WAIT_SECONDS)?;
-        let mut run = Run { cluster, change, common, hosts, members: None, copying: BTreeMap::new() };
+        let mut run = Run { cluster, change, common, hosts, members: None, copies: Copies::default() };
         run.until_done(out)?;
         let members = run.members.unwrap_or_default();
         let done = Instant::now();
@@ -156,8 +158,8 @@ struct Run<'a> {
     hosts: Vec<String>,
     /// As of the leader's last response.
     members: Option<NodeMembers>,
-    /// From the same response: how much of the log each new node has, until it has all.
-    copying: BTreeMap<String, i64>,
+    /// As of the last attempt.
+    copies: Copies,
 }
 
 impl Run<'_> {
@@ -166,7 +168,6 @@ impl Run<'_> {
         let (mut progressed, mut noted) = (Instant::now(), Instant::now());
         let mut last_note = String::new();
         loop {
-            let copied = self.copying.clone();
             let why = match self.advance() {
                 Ok(Progress::Done) => return Ok(()),
                 Ok(Progress::Stepped(what)) => {
@@ -175,12 +176,7 @@ impl Run<'_> {
                     continue;
                 }
                 Ok(Progress::UnderWay(how_far)) => {
-                    if self.copying.is_empty() || self.copying != copied {
-                        progressed = Instant::now();
-                    } else if progressed.elapsed() >= patience {
-                        let why = format!("{how_far}, and copies no more; run doctor, and see that node's log");
-                        return Err(Error::NodesUnchanged { why, state: self.describe_members() });
-                    }
+                    progressed = Instant::now();
                     how_far
                 }
                 Ok(Progress::Blocked(why)) => why,
@@ -221,13 +217,9 @@ impl Run<'_> {
         let mut change = self.change.clone();
         // Another operator may change the members at any time after this query.
         change.checked_version = Some(members.version);
-        let NodeChangeState { members, progress, copying } = self.ask(&change)?;
-        self.copying = copying;
+        let NodeChangeState { members, progress, .. } = self.ask(&change)?;
         if !matches!(progress, Progress::UnderWay(_) | Progress::Ready) {
             return Ok(progress);
-        }
-        if let Some(why) = readiness::of_disks(self.cluster, &members, &change, &progress)? {
-            return Ok(Progress::Blocked(why));
         }
         if let Some(why) = readiness::of_links(self.cluster, &members, &change) {
             return Ok(Progress::Blocked(why));
@@ -235,11 +227,33 @@ impl Run<'_> {
         if let Some(why) = readiness::of_settings(self.cluster, &members, &change, self.common.ignore_differences)? {
             return Ok(Progress::Blocked(why));
         }
+        let progress = self.check_copies(&members, progress)?;
         if progress != Progress::Ready {
             return Ok(progress);
         }
         change.may_commit = true;
         Ok(self.ask(&change)?.progress)
+    }
+
+    /// Corrects the leader's `progress` by what the new nodes report.
+    fn check_copies(&mut self, members: &NodeMembers, progress: Progress) -> Outcome<Progress> {
+        let is_new = |host: &str| self.change.add.contains(host) && members.joining.contains_key(host);
+        if !self.change.add.iter().any(|host| is_new(host)) {
+            return Ok(progress);
+        }
+        let brokers = readiness::brokers(self.cluster, members, &self.change)?;
+        let before = std::mem::replace(&mut self.copies, Copies::fetch(self.cluster, &brokers, is_new));
+        let is_in_sync = progress == Progress::Ready;
+        if let Some(why) = self.copies.lack_of_room(is_in_sync) {
+            return Ok(Progress::Blocked(why));
+        }
+        Ok(match self.copies.how_far() {
+            Some(how_far) if !is_in_sync && self.copies.are_stuck(&before) => {
+                Progress::Blocked(format!("{how_far}, and copies no more; run doctor, and see that node's log"))
+            }
+            Some(how_far) if !is_in_sync => Progress::UnderWay(how_far),
+            _ => progress,
+        })
     }
 
     fn ask(&mut self, change: &NodeChange) -> Outcome<NodeChangeState> {

@@ -86,6 +86,13 @@ pub(super) fn known_groups(transport: &Transport, host: &str) -> Option<Vec<Stri
     Some(missing.into_iter().map(|broker| broker.name).chain(registered.broker_addr_table.keys().cloned()).collect())
 }
 
+/// The addresses that the NameServer of `host` has for the brokers of `group`, with the master's first.
+pub(super) fn registered_brokers(transport: &Transport, host: &str, group: &str) -> Option<Vec<String>> {
+    let body = call(transport, &endpoint(host, NAMESRV_PORT), request::GET_BROKER_CLUSTER_INFO, b"").ok()?;
+    let registered: ClusterInfo = fastjson::from_slice(&body).ok()?;
+    Some(registered.broker_addr_table.get(group)?.broker_addrs.values().cloned().collect())
+}
+
 /// The running values of the broker at `address`, and where each comes from, as `KEY.source`.
 pub(super) fn broker_config(transport: &Transport, address: &str) -> Result<BTreeMap<String, String>, String> {
     let fields = [("withSources", true.into())];

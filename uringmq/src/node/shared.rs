@@ -1,10 +1,10 @@
 //! Gives an empty node the settings that the nodes of its group share, since its `node.conf` may be lost with its disk.
 //! `founding.rs` calls this before the node starts a controller or a broker.
 //!
-//! The values come from the running master, or else from the [`Card`] of a peer, which has them as of that node's start.
-//! They are written into this node's file, where they stay like any other line. A key that the operator has set here
-//! is kept, because a change may be rolling through the group. But a node with another size of segments cannot copy the
-//! log, so it waits.
+//! The values come from a running broker, if possible the master. Otherwise they come from the [`Card`] of a peer,
+//! which has them as of that node's start. They are written into this node's file, where they stay like any other line.
+//! A key that the operator has set here is kept, because a change may be rolling through the group. But a node with
+//! another size of segments cannot copy the log, so it waits.
 use super::args::NodeArgs;
 use super::backup::TierState;
 use super::calls;
@@ -16,6 +16,7 @@ use tracing::info;
 use uringmq_admin::cluster::agreement::SEGMENT_SIZE;
 use uringmq_config::settings::file;
 use uringmq_config::settings::listed::Settings;
+use uringmq_proto::body::nodes::host_of;
 use uringmq_security::Transport;
 
 /// Succeeds unless the empty node `own` is set to another size of segments than `peer` has.
@@ -32,7 +33,8 @@ pub(super) fn take(args: &NodeArgs, own: Card, peer: &Card, group: &Group, trans
         return Ok(own);
     }
     let mut settings = load(args)?;
-    let rows = lacking(&settings, &of_master(transport, group).unwrap_or_else(|| peer.settings.clone()))?;
+    let running = of_running_broker(transport, group, &peer.address);
+    let rows = lacking(&settings, running.as_ref().unwrap_or(&peer.settings))?;
     if !rows.is_empty() {
         let lines = Vec::from_iter(rows.iter().map(|(key, value)| format!("{key}={value}"))).join(", ");
         let path = settings.path().to_owned();
@@ -51,10 +53,12 @@ fn load(args: &NodeArgs) -> Step<NodeSettings> {
     NodeSettings::load(args, &Assignment::default()).map_err(|error| Setback::Wait(error.to_string()))
 }
 
-/// The running values include the changes since the master's start.
-fn of_master(transport: &Transport, group: &Group) -> Option<Shared> {
-    let master = calls::replicas(transport, group).ok()?.master_address?;
-    let config = calls::broker_config(transport, &master).ok()?;
+/// The running values include the changes since a node's start. The NameServer of `peer` finds them even while the
+/// controllers have no leader, as just after the loss of a host.
+fn of_running_broker(transport: &Transport, group: &Group, peer: &str) -> Option<Shared> {
+    let mut brokers = calls::registered_brokers(transport, peer, &group.name)?;
+    brokers.retain(|address| !group.is_adding(host_of(address)));
+    let config = brokers.iter().find_map(|address| calls::broker_config(transport, address).ok())?;
     // A default may follow from the host or the release, so it is not copied.
     let is_set = |key: &str| config.get(&format!("{key}.source")).is_some_and(|it| !it.ends_with("the default"));
     Some(Shared::select(&config, is_set))

@@ -160,13 +160,6 @@ fn a_change_commits_only_for_the_members_that_were_checked() {
 }
 
 #[test]
-fn only_a_new_node_that_lacks_some_of_the_log_is_copying() {
-    let with_log = |it: &mut Replica| it.log_end = Some(900);
-    let all = survey("abc", "defg").behind("b").behind("d").down("e").behind("f").with("f", with_log);
-    assert_eq!(all.copying(&change("defg", "")), [("d".to_owned(), 5)].into());
-}
-
-#[test]
 fn a_change_is_done_once_the_removed_broker_has_left() {
     let mut after = survey("abdc", "");
     after.members.voters.remove("c");

@@ -6,13 +6,9 @@ use std::collections::BTreeSet;
 use uringmq_admin::cluster::agreement::{self, Configured};
 use uringmq_admin::cluster::contact::Server;
 use uringmq_admin::cluster::{Broker, Cluster, Failure, Outcome};
-use uringmq_monitor::findings;
 use uringmq_proto::body::links::{DNS_PORT, NAMESRV_PORT, NodeLinks};
-use uringmq_proto::body::nodes::{NODES_MIN, NodeChange, NodeMembers, Progress, endpoint, host_of};
+use uringmq_proto::body::nodes::{NODES_MIN, NodeChange, NodeMembers, endpoint, host_of};
 use uringmq_proto::codes::response;
-
-/// The row of the runtime info in which a broker reports that its disk is over its limit.
-const DISK_FULL: &str = "finding.diskFull";
 
 /// The voters after the change.
 fn target<'a>(members: &'a NodeMembers, change: &'a NodeChange) -> BTreeSet<&'a String> {
@@ -27,7 +23,7 @@ fn reports(cluster: &Cluster, hosts: &[&String]) -> Vec<Outcome<Option<NodeLinks
 }
 
 /// The group's brokers, according to the NameServer of a member. Those of `-n` may all be removed by this change.
-fn brokers(cluster: &Cluster, members: &NodeMembers, change: &NodeChange) -> Outcome<Vec<Broker>> {
+pub(super) fn brokers(cluster: &Cluster, members: &NodeMembers, change: &NodeChange) -> Outcome<Vec<Broker>> {
     let mut hosts = Vec::from_iter(members.voters.keys());
     hosts.sort_by_key(|host| change.remove.contains(*host));
     let mut last = Failure::from("the group has no members");
@@ -85,27 +81,6 @@ fn why_no_candidate(host: &str, report: Outcome<Option<NodeLinks>>, members: &No
             report.peers.join(",")
         )),
     }
-}
-
-/// Checks that each new host has room for the log. If the master has none either, one that has copied all may join.
-pub(super) fn of_disks(
-    cluster: &Cluster,
-    members: &NodeMembers,
-    change: &NodeChange,
-    progress: &Progress,
-) -> Outcome<Option<String>> {
-    let complaint = |broker: &Broker| {
-        let info = cluster.runtime_info(&broker.address).ok()?;
-        findings::parse(DISK_FULL, info.get(DISK_FULL)?).map(|(_, text)| text.to_owned())
-    };
-    let is_new = |host: &str| change.add.contains(host) && members.joining.contains_key(host);
-    let brokers = brokers(cluster, members, change)?;
-    let mut new = brokers.iter().filter(|broker| is_new(host_of(&broker.address)));
-    let Some((full, text)) = new.find_map(|broker| Some((broker, complaint(broker)?))) else { return Ok(None) };
-    if *progress == Progress::Ready && brokers.iter().any(|it| it.is_master() && complaint(it).is_some()) {
-        return Ok(None);
-    }
-    Ok(Some(format!("{} has no room for the group's data: {text}", host_of(&full.address))))
 }
 
 /// Checks the links between each new host and the running hosts that stay.
