@@ -25,10 +25,9 @@ fn routine_work_adds_no_line() {
         client.sent("T", 0, "", b"x");
         let popped = client.pop_all(&Pop::of("T", "poppers"), 1);
         client.acked("poppers", &popped[0]);
-        client.commit("pullers", "T", 0, count);
         wait_for("a save of the offsets", || {
             let saved = std::fs::read_to_string(server.table("consumerOffset.json")).unwrap_or_default();
-            saved.replace(char::is_whitespace, "").contains(&format!(r#""T@pullers":{{0:{count}}}"#))
+            saved.replace(char::is_whitespace, "").contains(&format!(r#""T@poppers":{{0:{count}}}"#))
         });
     };
     send_and_consume(1);
