@@ -302,7 +302,7 @@ CLUSTER_MODULES=(cluster controllers failover one_fault replication several)
 SLOW_TESTS=(
   parsers::files differential::responses_match_apaches_with_four_shards differential::ours_answers_as_apaches
   carrying::eight_thousand_timers reading::a_consumer_misses_and_repeats_nothing cost::changing_one_of_50_000_topics
-  members::a_lost_host_is_replaced secrets::all_servers_of_a_node secrets::certificates_are_renewed
+  definitions::a_second_run_finishes members::a_lost_host_is_replaced secrets::all_servers_of_a_node secrets::certificates_are_renewed
   two_brokers_lose_nothing three_brokers_of_which_one_may_join three_brokers_in_sync_lose_nothing former_members_stay_eligible
 )
 # These take still more CPU time, and run only in the long tier.

@@ -127,8 +127,9 @@ fn names_in(section: &Value) -> Vec<&str> {
 #[test]
 fn a_file_is_established_and_a_second_run_changes_nothing() {
     let (server, operator) = secured("apply-once");
+    let before = operator.dump();
     operator.apply(SHOP, "--dry-run --exit-code").fails_with("the cluster differs from the file");
-    assert_eq!(operator.definitions(), json!({"topics": {}, "groups": {}, "users": {}}));
+    assert_eq!(operator.dump(), before);
     assert!(operator.apply(SHOP, "--yes").succeeds().contains("topic Orders"));
 
     let mut root = login(server.broker, "root");
@@ -156,7 +157,10 @@ fn a_dump_applied_to_another_cluster_gives_an_equal_dump() {
     let definitions = source.definitions();
     assert_eq!(names_in(&definitions["topics"]), ["007", "Ledger", "Orders"]);
     assert_eq!(names_in(&definitions["users"]), ["ops", "shop"]);
-    assert_eq!(definitions["settings"], json!({"messageDelayLevel": "1s 2s 1m", "tieredStoreGraceHours": 48}));
+    // The first key is in the file of every test's server.
+    let settings =
+        json!({"cleanFileForciblyEnable": false, "messageDelayLevel": "1s 2s 1m", "tieredStoreGraceHours": 48});
+    assert_eq!(definitions["settings"], settings);
     let billing = json!({
         "retryMaxTimes": 5, "consumeMessageOrderly": false, "retryDelays": "10s, 1m", "attributes": {"consume.rate": 100},
         "forbiddenTopics": ["Ledger"], "popTopics": {"Orders": {"popShareQueueNum": 2}},
@@ -267,13 +271,17 @@ fn prune_spares_other_sections_the_caller_and_the_servers_users() {
 
 #[test]
 fn a_user_who_may_not_list_users_manages_the_rest() {
-    let (server, _) = secured("apply-limited");
-    add_user(&mut login(server.broker, "root"), "team", &["Cluster:* Get,List", "Topic:* All", "Group:* All"]);
+    // Without authorization, only a super user lists users.
+    let server = Server::start("apply-limited", &format!("shards=1\n{ACL}authorizationEnabled=false"));
+    add_user(&mut login(server.broker, "root"), "team", &[]);
     let team = Operator::new(server.namesrv, &server.dir, "team");
+    wait_for("the registration", || team.command("dump").run().is_success());
     team.apply("topics: {T: }\ngroups: {g: }", "").succeeds();
-    assert!(!team.dump().contains(SECRET));
+    let dump = team.command("dump").run();
+    assert!(dump.stderr.contains("the dump has no section users") && !dump.stdout.contains("users"), "{dump:?}");
     assert_eq!(team.definitions()["topics"], json!({"T": {"queues": 8}}));
-    assert!(!team.apply("users: {u: {passwordEnv: PASSWORD_OPS}}", "").is_success());
+    team.assert_in_place(dump.stdout);
+    team.apply("users: {}\n...", "--prune").fails_with("the file has users, but this was not read");
 }
 
 #[test]

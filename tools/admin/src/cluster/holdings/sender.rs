@@ -3,6 +3,7 @@ use super::compare::Difference;
 use super::table::Kind;
 use crate::cluster::{Cluster, Fields, Outcome};
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 use uringmq_proto::codes::request;
 use uringmq_proto::names;
 use uringmq_security::acl::wire::COPY_FIELD;
@@ -57,7 +58,13 @@ impl Sender<'_> {
     /// Adds all entries in one request before it deletes the others, so the user never lacks a right that it keeps.
     fn put_policy(&self, difference: &Difference<'_>) -> Outcome<()> {
         let subject = format!("User:{}", difference.key.name);
-        let policies = Vec::from_iter(difference.row.as_object().into_iter().flat_map(Map::values));
+        // Apache's broker stores several policies of one type, but looks only at the first.
+        let mut entries = BTreeMap::<_, Vec<&Value>>::new();
+        for policy in difference.row.as_object().into_iter().flat_map(Map::values) {
+            let of_type = entries.entry(policy["policyType"].as_str()).or_default();
+            of_type.extend(policy["entries"].as_array().into_iter().flatten());
+        }
+        let policies = Vec::from_iter(entries.iter().map(|(kind, all)| json!({"policyType": kind, "entries": all})));
         let code = if difference.other.is_some() { request::AUTH_UPDATE_ACL } else { request::AUTH_CREATE_ACL };
         let acl = json!({"subject": subject, "policies": policies});
         self.send(code, &[("subject", subject.as_str().into()), (COPY_FIELD, true.into())], Some(&acl))?;

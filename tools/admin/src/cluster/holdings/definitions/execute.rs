@@ -136,10 +136,15 @@ impl Plan<'_> {
     /// Deletes topics or groups in batches, or one by one on a broker that lacks those requests.
     fn delete_list(&self, target: &Target<'_>, kind: Kind, all: &[String]) -> Outcome<()> {
         let (sender, broker) = (self.sender(target), std::slice::from_ref(&target.site.holdings.broker));
+        // Apache's broker creates a deleted group again at once, unless its offsets go too.
+        let with_offsets = target.site.is_apache;
         for batch in all.chunks(DELETE_BATCH) {
             let (code, body) = match kind {
                 Kind::Topic => (request::DELETE_TOPIC_IN_BROKER_LIST, json!({"topicList": batch})),
-                _ => (request::DELETE_SUBSCRIPTION_GROUP_LIST, json!({"groupNameList": batch, "cleanOffset": false})),
+                _ => (
+                    request::DELETE_SUBSCRIPTION_GROUP_LIST,
+                    json!({"groupNameList": batch, "cleanOffset": with_offsets}),
+                ),
             };
             let timeout = TIER_TIMEOUT.max(self.cluster.timeout.get());
             let sent = self.cluster.with_timeout(sender.address, timeout, || sender.send(code, &[], Some(&body)));
@@ -148,7 +153,6 @@ impl Plan<'_> {
                 continue;
             }
             for name in batch {
-                let with_offsets = false;
                 let deleted = match kind {
                     Kind::Topic => self.cluster.delete_topic(broker, name),
                     _ => self.cluster.delete_group(broker, name, with_offsets),

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fmt};
 use uringmq_base::text_file;
 use uringmq_broker_rules::config::{BrokerConfig, GROUP_KEYS};
-use uringmq_broker_rules::metadata::attributes::{self, Attributes};
+use uringmq_broker_rules::metadata::attributes::{self, AttributeError, Attributes};
 use uringmq_broker_rules::metadata::ranges;
 use uringmq_config::settings::update::{Pending, Update};
 use uringmq_config::typed::Unit;
@@ -160,10 +160,17 @@ pub(super) struct Topic {
     attributes: Named<Given<String>>,
 }
 
-/// The attributes as the changes of a request that creates a topic or a group.
-fn signed(attributes: &Named<Given<String>>) -> Attributes {
-    let change = |key: &str, value: Option<&str>| (format!("+{key}"), spelled(key, value.unwrap_or_default()));
-    attributes.0.iter().map(|(key, Given(value))| change(key, value.as_deref())).collect()
+/// Returns the attributes as `rule`, the broker's for a topic or a group, would store them.
+fn stored(
+    given: &Named<Given<String>>,
+    rule: fn(Option<&Attributes>, &Attributes) -> Result<Attributes, AttributeError>,
+) -> Result<Attributes, String> {
+    let mut all = Attributes::new();
+    for (key, Given(value)) in &given.0 {
+        let change = Attributes::from([(format!("+{key}"), spelled(key, value.as_deref().unwrap_or_default()))]);
+        all.extend(rule(None, &change).map_err(|error| format!("attribute {key}: {error}"))?);
+    }
+    Ok(all)
 }
 
 impl Topic {
@@ -175,8 +182,7 @@ impl Topic {
         set(&mut config.perm, self.perm.0);
         set(&mut config.order, self.order.0);
         set(&mut config.topic_sys_flag, self.topic_sys_flag.0);
-        config.attributes =
-            attributes::apply_to_topic(None, &signed(&self.attributes)).map_err(|error| error.to_string())?;
+        config.attributes = stored(&self.attributes, attributes::apply_to_topic)?;
         ranges::check_topic(&config).and_then(|()| ranges::check_topic_size(&config, None)).map_err(|it| it.remark)?;
         Ok(config)
     }
@@ -240,8 +246,7 @@ impl Group {
         set(&mut config.notify_consumer_ids_changed_enable, self.notify_consumer_ids_changed_enable.0);
         set(&mut config.group_sys_flag, self.group_sys_flag.0);
         config.group_retry_policy = self.retry_policy()?;
-        config.attributes =
-            attributes::apply_to_group(None, &signed(&self.attributes)).map_err(|error| error.to_string())?;
+        config.attributes = stored(&self.attributes, attributes::apply_to_group)?;
         ranges::check_group(&config).and_then(|()| ranges::check_group_size(&config, None)).map_err(|it| it.remark)?;
         Ok(config)
     }

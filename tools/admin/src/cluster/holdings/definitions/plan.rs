@@ -126,6 +126,11 @@ impl<'a> Plan<'a> {
             if difference.needs_recreation() {
                 faults.push(format!("{key}: cleanup.policy and queue.type cannot change on {name}; delete it first"));
             }
+            let has_several = |policy: &Value| policy["entries"].as_array().is_some_and(|entries| entries.len() > 1);
+            let mut policies = difference.row.as_object().into_iter().flat_map(Map::values);
+            if key.kind == Kind::Policy && target.site.is_apache && policies.any(has_several) {
+                faults.push(format!("{key}: Apache's broker {name} keeps only one entry for each resource"));
+            }
             if key.kind == Kind::User && difference.other.is_some() && Some(key.name.as_str()) == caller {
                 faults.push(format!("{key} runs this command, and so cannot change its own type or status"));
             }
@@ -256,6 +261,7 @@ impl<'a> Plan<'a> {
             for key in &target.surplus {
                 let risks: &[&str] = match key.kind {
                     Kind::Topic => &["deletes its messages"],
+                    Kind::Group if target.site.is_apache => &["deletes its offsets, retries and dead letters"],
                     Kind::Group => &["deletes its retries and dead letters"],
                     Kind::RequestMode => &["changes the order of delivery"],
                     _ => &[],
