@@ -100,7 +100,7 @@ pub(crate) async fn change(server: &Controller, _: NoHeader, call: &Call<'_>) ->
     if let Progress::Stepped(what) = &progress {
         info!(by = %call.peer, "{what}");
     }
-    let state = NodeChangeState { progress, members: members(server), ..NodeChangeState::default() };
+    let state = NodeChangeState { progress, members: members(server) };
     Ok(Response::ok().body(serde_json::to_vec(&state).expect("serializable as JSON")))
 }
 

@@ -81,6 +81,4 @@ pub enum Progress {
 pub struct NodeChangeState {
     pub members: NodeMembers,
     pub progress: Progress,
-    /// The end of the commit log of each new node that has less of it than the master.
-    pub copying: BTreeMap<String, i64>,
 }

@@ -217,7 +217,7 @@ impl Run<'_> {
         let mut change = self.change.clone();
         // Another operator may change the members at any time after this query.
         change.checked_version = Some(members.version);
-        let NodeChangeState { members, progress, .. } = self.ask(&change)?;
+        let NodeChangeState { members, progress } = self.ask(&change)?;
         if !matches!(progress, Progress::UnderWay(_) | Progress::Ready) {
             return Ok(progress);
         }
