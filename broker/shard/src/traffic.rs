@@ -11,7 +11,7 @@ use std::time::Duration;
 use uringmq_monitor::metrics::Buckets;
 pub use uringmq_monitor::survey::Series;
 use uringmq_proto::codes::{request_name, response, response_name};
-use uringmq_proto::names::TOOLS_CONSUMER;
+use uringmq_proto::names::{TOOLS_CONSUMER, lite_parts};
 use uringmq_proto::types::TopicId;
 
 /// The highest latency that a histogram distinguishes: one hour.
@@ -234,8 +234,15 @@ impl Shard {
         if let Some(group) = consumer.filter(|group| group.as_ref() != TOOLS_CONSUMER) {
             let counted = &mut *self.traffic.borrow_mut();
             counted.delivered += count;
-            counted.add(Series::Get(topic, group.clone()), count);
+            counted.add(Series::Get(self.lite_parent(topic).unwrap_or(topic), group.clone()), count);
         }
+    }
+
+    /// Lite topics have no series of their own, because there may be millions. They count as their parent.
+    fn lite_parent(&self, topic: TopicId) -> Option<TopicId> {
+        let topics = self.topics.borrow();
+        let (parent, _) = lite_parts(&topics.by_id(topic)?.name)?;
+        Some(topics.get(parent)?.id)
     }
 
     pub(crate) fn count_empty_pull(&self) {

@@ -225,6 +225,9 @@ fn a_lite_group_lags_by_its_own_lite_topics() {
     assert_lag_in(&server, "topics", [4, 2]);
     client.subscribe("g", "T");
     assert_lag_in(&server, "topics", [4, 2]);
+    let delivered =
+        client.json(request::VIEW_BROKER_STATS_DATA, &[("statsName", "GROUP_GET_NUMS"), ("statsKey", "T@g")]);
+    assert_eq!(delivered["statsDay"]["sum"], 2);
 }
 
 #[test]
