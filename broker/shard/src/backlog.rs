@@ -184,7 +184,13 @@ pub async fn keep(shard: Rc<Shard>) {
         publish(&shard, &blocks).await;
         let work = move || {
             lower_thread_priority_to(NICE);
-            (copy(&spans, removed), Host::read())
+            let frees_blocks = removed.len() > usize::from(!spans.is_empty());
+            let block = copy(&spans, removed);
+            if frees_blocks {
+                // Otherwise the allocator of an idle broker keeps their pages for most of a minute.
+                mimalloc::collect(true);
+            }
+            (block, Host::read())
         };
         let (block, host) = on_own_thread(work).await.unwrap_or_default();
         blocks.0.extend(block.map(|block| (block, shard.steady_ms())));
