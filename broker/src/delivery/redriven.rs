@@ -5,6 +5,8 @@
 //! lists.
 use crate::delivery::pop::source;
 use crate::delivery::system_queue;
+use hashbrown::HashMap;
+use std::cell::RefCell;
 use std::sync::Arc;
 use uringmq_broker_rules::metadata::generations::remains::Undeleted;
 use uringmq_broker_shard::Shard;
@@ -15,6 +17,9 @@ use uringmq_proto::record::{self, Found};
 use uringmq_store::StoreError;
 
 const MARKS_PER_PAGE: usize = 256;
+/// The most queues of dead letters that have a [`Summary`], and the most ranges in one.
+const SUMMARIES_MAX: usize = 256;
+const SUMMARY_RANGES_MAX: usize = 1024;
 
 pub(crate) fn tag(group: &str, queue: u32) -> String {
     format!("{group}@{queue}")
@@ -53,6 +58,74 @@ impl Letters {
     pub(crate) fn are_meant_by(&self, mark: &Mark) -> bool {
         mark.phy > self.first_phy && self.undeleted.as_ref().is_none_or(|topic| topic.existed_at(mark.phy))
     }
+
+    fn are_same(&self, other: &Letters) -> bool {
+        self.first_phy == other.first_phy
+            && self.undeleted.as_ref().map(Arc::as_ptr) == other.undeleted.as_ref().map(Arc::as_ptr)
+    }
+}
+
+/// What the marks below `read_to` say about `letters`.
+#[derive(Clone)]
+struct Summary {
+    letters: Letters,
+    read_to: u64,
+    ranges: Vec<(u64, u64)>,
+}
+
+/// Spares a repeated query, such as the console's, the marks that an earlier one has read. Used on the owner of the
+/// marks.
+#[derive(Default)]
+pub(crate) struct Summaries(RefCell<HashMap<String, Summary>>);
+
+impl Summaries {
+    /// The redriven ranges of `letters` in one page of marks. From offset 0, the page follows their summary.
+    pub(crate) async fn page(
+        &self,
+        owner: &Shard,
+        marks: &Queue,
+        from: u64,
+        tag: &str,
+        letters: Letters,
+    ) -> Result<Redriven, StoreError> {
+        let known = self.0.borrow().get(tag).filter(|summary| summary.letters.are_same(&letters)).cloned();
+        let mut summary = known.unwrap_or(Summary { letters, read_to: 0, ranges: Vec::new() });
+        let start = if from == 0 { summary.read_to } else { from };
+        let end = marks.cq.max().0;
+        let (found, next) = read_page(owner, marks, start, Some(tag)).await?;
+        let meant = found.into_iter().filter(|mark| summary.letters.are_meant_by(mark));
+        let mut ranges = Vec::from_iter(meant.flat_map(|mark| mark.ranges));
+        if start == summary.read_to {
+            ranges = joined([summary.ranges, ranges].concat());
+            (summary.read_to, summary.ranges) = (next.unwrap_or(end), ranges.clone());
+            // A slave's log can be truncated.
+            if ranges.len() <= SUMMARY_RANGES_MAX && !owner.is_slave() {
+                self.keep(tag, summary);
+            }
+        }
+        Ok(Redriven { ranges, next })
+    }
+
+    fn keep(&self, tag: &str, summary: Summary) {
+        let mut all = self.0.borrow_mut();
+        if all.len() >= SUMMARIES_MAX && !all.contains_key(tag) {
+            all.clear();
+        }
+        all.insert(tag.to_owned(), summary);
+    }
+}
+
+/// Sorts half-open ranges, and joins those that touch or overlap.
+fn joined(mut ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+    ranges.sort_unstable();
+    ranges.dedup_by(|(start, end), earlier| {
+        let touches = *start <= earlier.1;
+        if touches {
+            earlier.1 = earlier.1.max(*end);
+        }
+        touches
+    });
+    ranges
 }
 
 /// Reads a page of marks from the offset `from` on, with `only` those of one tag. Also returns where the next page
@@ -90,6 +163,11 @@ pub(crate) async fn read_page(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ranges_that_touch_are_joined() {
+        assert_eq!(joined(vec![(7, 9), (0, 3), (3, 5), (1, 2), (10, 11)]), [(0, 5), (7, 9), (10, 11)]);
+    }
 
     #[test]
     fn format_1_is_read() {

@@ -93,8 +93,8 @@ pub(crate) async fn list(services: &Services, req: &Request<'_>) -> Result<Respo
             .await
             .ok_or_else(stopping)??
     {
-        let read = move |owner: Rc<Shard>| read_marks(owner, marks, from, tag, letters);
-        page = shard.run_on(shard.owner(marks), read).await.ok_or_else(stopping)??;
+        let read = move |owner| read_marks(owner, marks, from, tag, letters);
+        page = services.shards.run_on(shard.owner(marks), read).await.ok_or_else(stopping)??;
     }
     Ok(Response::ok().body(serde_json::to_vec(&page).expect("serializable")))
 }
@@ -105,15 +105,14 @@ async fn all_letters(owner: Rc<Shard>, key: QueueKey) -> Result<Option<Letters>,
 }
 
 async fn read_marks(
-    owner: Rc<Shard>,
+    services: &'static Services,
     key: QueueKey,
     from: u64,
     tag: String,
     letters: Letters,
 ) -> Result<Redriven, StoreError> {
+    let owner = &services.shard;
     owner.caught_up().await;
     let Some(queue) = owner.queues.get(key) else { return Ok(Redriven::default()) };
-    let (marks, next) = redriven::read_page(&owner, &queue, from, Some(&tag)).await?;
-    let ranges = marks.into_iter().filter(|mark| letters.are_meant_by(mark)).flat_map(|mark| mark.ranges).collect();
-    Ok(Redriven { ranges, next })
+    services.admin.redriven.page(owner, &queue, from, &tag, letters).await
 }

@@ -4,6 +4,7 @@ use super::expired::Unconsumed;
 use super::expiring::Risks;
 use super::topic_usage::Background;
 use super::traffic_history::TrafficHistory;
+use crate::delivery::redriven::Summaries;
 use crate::handlers::Services;
 use std::cell::Ref;
 use std::cell::{Cell, RefCell};
@@ -32,7 +33,8 @@ pub(crate) struct AdminState {
     /// The unconsumed messages that retention has removed since startup.
     expired: RefCell<Unconsumed>,
     outlook: RefCell<Outlook>,
-    /// Unlike the fields above, this and the next are used on every shard.
+    /// Unlike the fields above, this and the following ones are used on every shard.
+    pub(crate) redriven: Summaries,
     pub(super) measuring: Background,
     /// Whether the ages of backlogs are being read from the tier.
     pub(super) is_reading_ages: Rc<Cell<bool>>,
