@@ -91,7 +91,9 @@ fn added_queues_are_consumed_from_their_start() {
 
 #[test]
 fn queues_are_not_added_until_their_start_offsets_are_saved() {
-    let (mut server, mut client) = start("faults-group-start-unsaved").with_topic("T", 1);
+    // Without the state log, only the file makes them durable.
+    let settings = format!("{SETTINGS}\ninitPopOffsetByCheckMsgInMem=false\nreplicateState=false");
+    let (mut server, mut client) = Server::start("faults-group-start-unsaved", &settings).with_topic("T", 1);
     assert!(client.pop(&from_last("pops")).messages.is_empty());
     // A save writes this temporary file first, so a directory in its place makes it fail.
     let obstacle = server.table("consumerOffset.json.tmp");
