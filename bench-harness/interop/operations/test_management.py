@@ -283,6 +283,26 @@ def test_the_editor_sets_and_removes_a_rate_limit(page: Page) -> None:
         assert admin("getConsumerConfig", "-g", "throttled")[0]["config"]["attributes"] == {"priority.factor": "50", **limit}
 
 
+def test_the_audit_page_finds_a_change_by_its_user_and_subject(page: Page, secured: Secured) -> None:
+    secured.enter(page, "root", "users")
+    call(page, "save-user", {"name": "audited", "password": "audit-s3cret", "create": "true"}, "POST")
+    call(page, "delete-user", {"name": "audited"}, "POST")
+    visit(page, "audit", secured.console)
+    page.get_by_label("Subject's name").fill("audited")
+    page.get_by_label("User", exact=True).fill("root")
+    press(page, "Search")
+    rows = page.locator("tbody tr:not(.details)", has_text="audited")
+    expect(rows).to_have_count(2)
+    expect(rows.first).to_contain_text("AUTH_DELETE_USER")
+    expect(rows.last).to_contain_text("AUTH_CREATE_USER")
+    picture(page, "audit")
+    assert "s3cret" not in str(call(page, "audit", {"name": "audited"})["result"])
+    page.get_by_label("Any text").fill(MARKUP)
+    press(page, "Search")
+    expect(page.locator("main")).to_contain_text("No records found.")
+    assert_no_markup(page)
+
+
 def test_a_user_without_rights_on_the_cluster_sees_none_of_its_pages(page: Page, secured: Secured) -> None:
     secured.enter(page, "team", "topic?name=Orders")
     expect(page.locator("#storage")).to_contain_text(NO_RIGHT)

@@ -33,7 +33,8 @@ pub(crate) fn add(control: &'static Control, records: Vec<Record>) {
     spawn_local(add_and_wait(control, records, Wait::ForDisk)).detach();
 }
 
-/// As [`add`], and returns after the first attempt, or after [`WAIT_MAX`].
+/// As [`add`], but a master returns only after the first attempt, or after [`WAIT_MAX`]. A slave does not wait, because
+/// its master may be waiting for it, and the change may be what lets it replicate again.
 pub(crate) async fn add_and_wait(control: &'static Control, records: Vec<Record>, wait: Wait) {
     let (shard, trail) = (&control.shard, &control.trail);
     let mut admitted = Vec::new();
@@ -55,7 +56,9 @@ pub(crate) async fn add_and_wait(control: &'static Control, records: Vec<Record>
         trail.waiting.update(|waiting| waiting - count);
     })
     .detach();
-    timeout(WAIT_MAX, first_attempt.recv_async()).await;
+    if !shard.is_slave() {
+        timeout(WAIT_MAX, first_attempt.recv_async()).await;
+    }
 }
 
 /// Drops `attempted` after the first attempt.

@@ -17,7 +17,8 @@ fn name_of(resource: &Option<Resource>) -> &str {
 pub(crate) fn topic(resource: &Option<Resource>) -> Outcome<&str> {
     let name = name_of(resource);
     names::check_topic(name).map_err(|error| Fault::new(Code::IllegalTopic, error.to_string()))?;
-    if names::is_system_topic(name) {
+    // The broker decides who reads the audit trail, and refuses every send to it.
+    if names::is_system_topic(name) && name != names::AUDIT_TOPIC {
         refuse(Code::IllegalTopic, format!("cannot access the system topic {name}"))
     } else {
         Ok(name)

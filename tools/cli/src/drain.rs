@@ -94,6 +94,7 @@ pub(crate) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Resu
     }
     if status.safe_to_stop {
         out.note("broadcasting consumers that have not read from this master lately are not counted");
+        out.note("the group's audit trail ends with it; save that with uringmq admin export -t rmq_sys_AUDIT -o FILE");
     }
     out.finish(&status)?;
     if args.wait && !status.safe_to_stop {

@@ -165,7 +165,7 @@ fn a_deleted_topic_leaves_nothing_to_its_successor() {
     let run = files_in(&compacted.join("State/0")).remove(0);
     let bytes = fs::read(&run).unwrap();
     client.delete_topic(TOPIC);
-    assert_eq!(files_in(&compacted), [] as [PathBuf; 0]);
+    assert!(!compacted.join(TOPIC).exists());
     create(&mut client, "1");
     put(&mut client, 0, "z", "9");
     assert!(server.stop().success());

@@ -6,7 +6,7 @@ use serde_json::json;
 use uringmq_kit::{Pop, Tap, eventually, wait_for};
 use uringmq_proto::body::register::RegisterBrokerBody;
 use uringmq_proto::codes::request;
-use uringmq_proto::names::AUTO_CREATE_TOPIC;
+use uringmq_proto::names::{AUDIT_TOPIC, AUTO_CREATE_TOPIC};
 
 /// Leaves out the periodic registration of an unchanged table, which would hide a missing one.
 const ONLY_CHANGES: &str = "shards=1\nforceRegister=false\nregisterNameServerPeriod=60000";
@@ -40,9 +40,11 @@ fn await_member(names: &Node, broker: &Node) {
 #[test]
 fn a_pop_retry_topic_leaves_the_routes_with_its_topic() {
     let pair = Pair::start_master("routes-pop-retry", ONLY_CHANGES, "brokerName=broker-a");
-    await_member(&pair.namesrv, &pair.master);
-    let before = pair.namesrv.client().routed_topics().len();
     let mut client = pair.master.client_with_topic("T", 1);
+    for topic in ["T", AUDIT_TOPIC] {
+        pair.namesrv.client().await_route(topic);
+    }
+    let before = pair.namesrv.client().routed_topics().len() - 1;
     client.sent("T", 0, "", b"retried");
     client.pop_all(&Pop { invisible_ms: 100, ..Pop::of("T", "g") }, 1);
     pair.namesrv.client().await_route("%RETRY%g_T");

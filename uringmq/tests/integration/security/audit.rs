@@ -32,7 +32,7 @@ const CONFIRMATIONS: [(i32, (&str, &str)); 2] =
 fn as_user(server: &Server, user: &str, line: &str) -> tool::Ran {
     let file = server.dir.join(user);
     std::fs::write(&file, format!("{user}{SECRET}")).unwrap();
-    tool::admin_command(server.namesrv, &format!("{line} --user {user} --user-password-file")).arg(file).run()
+    tool::admin_command(server.namesrv, &format!("{line} --user {user}")).arg("--user-password-file").arg(file).run()
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn the_console_records_its_users_changes_and_exports_and_searches_them() {
     let http = Http::of(&server).from([127, 0, 0, 9].into());
     let session = log_in(&http, "root", &format!("root{SECRET}")).unwrap();
     let post = |call: &str, form| http.call(&format!("POST /api/{call}"), &[CSRF_HEADER, &session], form).0;
-    assert_eq!([post("save-topic", "name=T"), post("send", "topic=T&body=confidential")], [200; 2]);
+    assert_eq!([post("save-topic", "name=T&create=true"), post("send", "topic=T&body=confidential")], [200; 2]);
     assert_eq!(http.call("GET /api/export?topic=T", &[&session], "").0, 200);
     for action in ["UPDATE_AND_CREATE_TOPIC", "send", "export"] {
         let record = await_record(&mut root, [action, "topic T", "done"]);

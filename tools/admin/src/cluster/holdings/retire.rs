@@ -59,7 +59,8 @@ pub fn of_history(cluster: &Cluster, master: &Broker) -> Outcome<Option<Obstacle
             None | Some(NO_RESERVE_TIME) => {
                 keeps_all_long(&config) && !is_of_group && !is_system_topic(&name, &master.cluster, &master.name)
             }
-            Some(hours) => hours != "0",
+            // Every group has an audit trail, so that would make all drains need `--ignoreHistory`.
+            Some(hours) => hours != "0" && name != names::AUDIT_TOPIC,
         };
         if has_history {
             topics.push(name);

@@ -2,8 +2,8 @@
 //!
 //! An entry is checked with the broker's own rules, which also give the stored form of a value such as `7d`.
 use super::yaml::{self, END, Given, List, Named, Variants};
-use crate::cluster::attributes::spelled;
 use crate::cluster::Outcome;
+use crate::cluster::attributes::spelled;
 use crate::cluster::settings::{new_topic, set};
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
