@@ -34,6 +34,8 @@ use futures_util::StreamExt;
 use std::sync::atomic::Ordering;
 use tracing::{info, warn};
 
+const FORCED_ATTEMPTS_MAX: usize = 5;
+
 /// How far an operator's command may go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consent {
@@ -178,6 +180,17 @@ impl Writer {
 
     /// Makes this store the owner, whatever it is, and drops what does not lead up to its commit log.
     pub(crate) async fn take_over(&mut self, consent: Consent) -> Result<Loss> {
+        // A forced takeover races with the commits of a master that still runs.
+        for _ in 1..FORCED_ATTEMPTS_MAX {
+            match self.try_take_over(consent).await {
+                Err(TierError::Conflict) if consent == Consent::Forced => {}
+                outcome => return outcome,
+            }
+        }
+        self.try_take_over(consent).await
+    }
+
+    async fn try_take_over(&mut self, consent: Consent) -> Result<Loss> {
         self.replica.refresh().await?;
         if self.has_claim() {
             return Ok(Loss::default());
