@@ -81,6 +81,16 @@ pub(crate) fn expire_log(server: &Server) {
     expire_log_of(&mut server.client(), &mut server.client());
 }
 
+/// As [`expire_log`], but leaves nothing on disk that the tier has too, because that would keep its span from
+/// expiring. So the filler opts out, and the log's limit stays: lifting it would leave an audit record.
+pub(crate) fn leave_only_in_tier(client: &mut Client) {
+    client.create_topic_with("Filler", "1", "+reserve.time=0");
+    client.update_config(&format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES));
+    let end = client.log_range().end;
+    fill(client, 3 * SEGMENT_BYTES);
+    wait_for("the log is deleted", || client.log_range().start >= end);
+}
+
 /// Sends the messages `numbers` to queue 0, and returns them as a consumer gets them. Odd ones have the tag `odd`.
 pub(crate) fn send(client: &mut Client, topic: &str, numbers: Range<i64>) -> Vec<Message> {
     let mut first = None;

@@ -19,8 +19,8 @@ mod undo;
 use crate::common::files::files_in;
 use crate::common::tiering::{
     SEGMENT_BYTES, SETTINGS, admin, assert_replays, await_snapshot, await_upload, expire_log, expire_log_of, fails,
-    fill, identities, lose_and_restore, objects, restore_command, send, start, start_with_clock, status, stopped,
-    succeeds, try_restore,
+    fill, identities, leave_only_in_tier, lose_and_restore, objects, restore_command, send, start, start_with_clock,
+    status, stopped, succeeds, try_restore,
 };
 use crate::common::tool::{Ran, Run, run_admin};
 use crate::common::{Process, Server, tool};

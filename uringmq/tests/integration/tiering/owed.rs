@@ -14,22 +14,15 @@ fn bodies(client: &mut Client, topic: &str) -> Vec<String> {
     texts(&client.pull(&Pull::at(topic, 0, min).now()).messages)
 }
 
-/// As [`expire_log`], but uploads no filler, which would keep the span from expiring while the disk has it.
-fn leave_only_in_tier(server: &Server, client: &mut Client) {
-    client.create_topic_with("Filler", "1", "+reserve.time=0");
-    await_upload(client);
-    expire_log(server);
-}
-
 #[test]
 fn a_backlog_and_dead_letters_outlive_the_retention_until_they_are_consumed() {
-    let (server, clock, mut client) = start_with_clock("owed", "tieredStoreGraceHours=0");
+    let (_server, clock, mut client) = start_with_clock("owed", "tieredStoreGraceHours=0");
     client.subscribe("g", "T");
     let sent = send(&mut client, "T", 0..10);
     client.commit("g", "T", 0, 4);
     client.dead_letter(&sent[0], "g");
     send(&mut client, "Unread", 0..10);
-    leave_only_in_tier(&server, &mut client);
+    leave_only_in_tier(&mut client);
     clock.elapse(4 * DAY).unwrap();
     assert!(eventually(|| client.bounds("Unread", 0) == (10, 10) && client.bounds("T", 0) == (4, 10)));
     assert_replays(&mut client, &sent[4..]);
@@ -46,18 +39,18 @@ fn a_message_from_a_clock_a_year_ahead_delays_no_expiry() {
     clock.set(0).unwrap();
     wait_for("its span is closed", || !objects(&server, "summary").is_empty());
     send(&mut client, "Later", 0..10);
-    leave_only_in_tier(&server, &mut client);
+    leave_only_in_tier(&mut client);
     clock.elapse(10 * DAY).unwrap();
     assert!(eventually(|| client.bounds("Later", 0) == (10, 10) && client.bounds("Ahead", 0) == (1, 1)));
 }
 
 #[test]
 fn a_search_by_time_in_the_tier_finds_no_purged_message() {
-    let (server, mut client) = start("dropped-search", "");
+    let (_server, mut client) = start("dropped-search", "");
     send(&mut client, "T", 0..3);
     client.ok(request::PURGE_TOPIC, &[("topic", "T")], b"");
     send(&mut client, "T", 3..5);
-    leave_only_in_tier(&server, &mut client);
+    leave_only_in_tier(&mut client);
     assert_eq!(["lower", "upper"].map(|boundary| client.search("T", 0, 0, boundary)), [3, 3]);
 }
 

@@ -9,6 +9,7 @@
 //! - A topic's `reserve.time` is its retention in the tier, in hours. With 0 it is not uploaded.
 //! - `clock.elapse(s)` lets time pass until the broker is `s` seconds ahead, and `clock.set(s)` only makes its wall
 //!   clock wrong.
+use super::backup::contents::{SECRET, objects_with};
 use super::*;
 use crate::common::http::Http;
 use uringmq_kit::{Pop, Pull, eventually, stays};
@@ -160,13 +161,12 @@ fn a_batch_queue_is_replayed_from_within_a_batch() {
 #[test]
 fn topics_expire_separately_and_the_bucket_shrinks() {
     let (server, clock, mut client) = start_with_clock("expiry", "tieredStoreGraceHours=0");
-    for (topic, hours) in [("Day", 24), ("Year", 8760), ("Local", 0), ("Filler", 0)] {
+    for (topic, hours) in [("Day", 24), ("Year", 8760), ("Local", 0)] {
         client.create_topic_with(topic, "1", &format!("+reserve.time={hours}"));
     }
     let (day, year, _) =
         (send(&mut client, "Day", 0..2000), send(&mut client, "Year", 0..10), send(&mut client, "Local", 0..10));
-    await_upload(&mut client);
-    expire_log(&server);
+    leave_only_in_tier(&mut client);
     assert!(eventually(|| client.bounds("Local", 0) == (10, 10)));
     assert_replays(&mut client, &day);
     let bytes =
@@ -182,12 +182,10 @@ fn topics_expire_separately_and_the_bucket_shrinks() {
 
 #[test]
 fn a_clock_that_jumps_ahead_expires_no_history() {
-    let (server, clock, mut client) = start_with_clock("clock-step", "tieredStoreGraceHours=0");
+    let (_server, clock, mut client) = start_with_clock("clock-step", "tieredStoreGraceHours=0");
     client.create_topic_with("Day", "1", "+reserve.time=24");
     let (_, kept) = (send(&mut client, "Day", 0..10), send(&mut client, "T", 0..10));
-    client.create_topic_with("Filler", "1", "+reserve.time=0");
-    await_upload(&mut client);
-    expire_log(&server);
+    leave_only_in_tier(&mut client);
     clock.set(365 * 24 * 3600).unwrap();
     clock.elapse(25 * 3600).unwrap();
     assert!(eventually(|| client.bounds("Day", 0) == (10, 10)));
@@ -199,7 +197,9 @@ fn a_deleted_topic_has_no_history_at_once_and_its_objects_go() {
     let (server, mut client) = start("deletion", "tieredStoreGraceHours=0");
     client.create_topic_with("Filler", "1", "+reserve.time=0");
     let old = send(&mut client, "T", 0..50);
+    client.sent("T", 0, "", SECRET.as_bytes());
     expire_log(&server);
+    assert_eq!(objects_with(&server, SECRET).len(), 1);
     client.delete_topic("T");
     client.create_topic("T", 1);
     assert_eq!((client.bounds("T", 0), client.query("T", "k1", &[]).0), ((0, 0), response::QUERY_NOT_FOUND));
@@ -209,7 +209,7 @@ fn a_deleted_topic_has_no_history_at_once_and_its_objects_go() {
             .code,
         response::SYSTEM_ERROR
     );
-    assert!(eventually(|| objects(&server, "pack").is_empty()), "{:?}", objects(&server, "pack"));
+    assert!(eventually(|| objects_with(&server, SECRET).is_empty()));
     let new = send(&mut client, "T", 100..110);
     expire_log(&server);
     assert_replays(&mut client, &new);

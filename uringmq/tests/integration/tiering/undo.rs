@@ -517,7 +517,7 @@ fn refused_deletions_are_reported_and_retried_while_uploads_go_on() {
     let (mut server, _minio, proxy) = start_behind_proxy("undo-refused", "");
     let mut client = server.client();
     client.create_topic_with("Filler", "1", "+reserve.time=0");
-    send(&mut client, "T", 0..5);
+    let secret = send_secret(&mut client, "T");
     client.delete_topic("T");
     proxy.refuse(|line| line.starts_with("DELETE") || line.contains("?delete"));
     fails(&server, "tier purge --yes", "deletions fail");
@@ -526,8 +526,10 @@ fn refused_deletions_are_reported_and_retried_while_uploads_go_on() {
     await_finding(server.broker, "tierDeletions", "deletions fail");
     await_snapshot(&mut client);
     let packs = server.dir.join("minio/history/mq/DefaultCluster/broker-a/pack");
-    assert!(!files_in(&packs).is_empty());
+    // MinIO keeps a small object in its metadata.
+    let has_secret = || any_has(&Vec::from_iter(files_in(&packs).iter().map(|pack| pack.join("xl.meta"))), &secret);
+    assert!(has_secret());
     proxy.refuse(|_| false);
-    assert!(eventually(|| files_in(&packs).is_empty() && status(&mut client)["isPurging"] == false));
+    assert!(eventually(|| !has_secret() && status(&mut client)["isPurging"] == false));
     assert!(eventually(|| status(&mut client)["deletionProblem"].is_null()));
 }

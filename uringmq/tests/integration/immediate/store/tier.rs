@@ -14,11 +14,9 @@ probes! { BROKER:
 }
 
 fn reserved_time(key: &Key) {
-    let (server, clock, mut client) = start_with_clock(&key.dir(), "tieredStoreGraceHours=0");
+    let (_server, clock, mut client) = start_with_clock(&key.dir(), "tieredStoreGraceHours=0");
     let sent = send(&mut client, "T", 0..5);
-    client.create_topic_with("Filler", "1", "+reserve.time=0");
-    await_upload(&mut client);
-    expire_log(&server);
+    tiering::leave_only_in_tier(&mut client);
     clock.elapse(10 * 3600).unwrap();
     assert!(stays(|| client.bounds("T", 0).0 == 0));
     assert_replays(&mut client, &sent);

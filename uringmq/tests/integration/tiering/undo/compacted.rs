@@ -138,7 +138,9 @@ fn a_missing_file_fails_the_undelete_and_a_purge_erases_the_files() {
     for (bytes, path) in files {
         std::fs::write(path, bytes.unwrap()).unwrap();
     }
-    assert!(is_stored(&server, b"State"));
+    // A record has its topic's name after its length. The audit trail names the topic too.
+    assert!(is_stored(&server, b"\x05State"));
     succeeds(&server, "tier purge -t State --yes");
-    assert!(objects(&server, "compacted").is_empty() && !is_stored(&server, b"State"));
+    assert!(objects(&server, "compacted").is_empty());
+    assert!(!is_stored(&server, b"\x05State"));
 }
