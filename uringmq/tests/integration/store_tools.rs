@@ -70,6 +70,11 @@ fn state_records(root: &Path) -> u64 {
     lines(&tool(&["dump", "--topic", uringmq_proto::names::STATE_LOG_TOPIC], root)).len() as u64
 }
 
+/// The number of records that no client has sent: those of the state log and of the audit trail.
+fn own_records(root: &Path) -> u64 {
+    state_records(root) + lines(&tool(&["dump", "--topic", uringmq_proto::names::AUDIT_TOPIC], root)).len() as u64
+}
+
 fn settings() -> String {
     format!("mappedFileSizeCommitLog={SEGMENT}\nshards=2\n")
 }
@@ -142,7 +147,7 @@ fn an_intact_store_passes_the_check_and_is_not_modified() {
     assert_eq!(report["clean"], true);
     // Besides the topic's messages, `fill` stores a delayed one, five in each deleted topic, and two in the recreated
     // one.
-    assert_eq!(report["records"], MESSAGES as u64 + 1 + 5 + 5 + 2 + state_records(&root));
+    assert_eq!(report["records"], MESSAGES as u64 + 1 + 5 + 5 + 2 + own_records(&root));
     assert_eq!(
         report["index_items"].as_u64().unwrap(),
         lines(&tool(&["dump"], &root)).len() as u64 - state_records(&root) + 3 * MESSAGES as u64
@@ -485,7 +490,7 @@ fn a_rebuild_skips_damage_and_reports_it() {
     assert!(output.said().contains(&format!("no record from {offset} to")), "{output:?}");
     let (status, faults, report) = check(&root);
     // `fill` stores 13 further records, and one of the topic's is now damaged.
-    assert_eq!(report["records"], MESSAGES as u64 + 12 + state_records(&root));
+    assert_eq!(report["records"], MESSAGES as u64 + 12 + own_records(&root));
     let hole = format!("no records in the log for queue offsets {queue_offset} to {queue_offset}");
     assert!(faults.iter().all(|f| f.2.contains(&hole) || f.0 == file), "{faults:#?}");
     let place = format!("consumequeue/{TOPIC}/{queue}/{:020}", 0);
@@ -515,7 +520,7 @@ fn batch_queues_and_light_queues_are_checked_and_rebuilt() {
     let stat = &lines(&tool(&["stat", "--json"], &store))[0];
     assert_eq!(
         stat["messages"].as_i64(),
-        Some(end + 40 + state_records(&store) as i64),
+        Some(end + 40 + own_records(&store) as i64),
         "in all, light queues not counted again"
     );
     assert_eq!(stat["topics"]["Batches"]["queues"]["0"]["max_offset"].as_i64(), Some(end));
@@ -564,7 +569,7 @@ fn queue_extensions_are_checked_and_a_rebuild_works_without_them() {
     let store = server.store();
     let (code, faults, report) = check(&store);
     assert_eq!((code, faults.len()), (0, 0), "{report}");
-    assert_eq!(lines(&tool(&["stat", "--json"], &store))[0]["extension_files"], 2, "of Plain and the state log");
+    assert_eq!(lines(&tool(&["stat", "--json"], &store))[0]["extension_files"], 3, "of Plain and two system topics");
     // Corrupt the size, the tags code and the store time of the third 20-byte extension unit in turn.
     let file = store.join("consumequeue_ext/Plain/0/00000000000000000000");
     let bytes = fs::read(&file).unwrap();

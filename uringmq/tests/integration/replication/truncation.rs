@@ -166,7 +166,7 @@ fn a_slave_that_took_writes_as_a_master_is_truncated_to_the_common_log() {
     pair.slave.start();
     assert_in_sync(&pair, 0);
     let (at, _, records) = reported_truncation(&pair);
-    assert_eq!((at, records), (agreed, 603));
+    assert_eq!((at, records), (agreed, 604), "with the audit record of the new topic");
     let mut slave = pair.slave.client();
     assert!(slave.query(TOPIC, "second", &[]).1.is_empty());
     assert_eq!(slave.bounds("only-here", 0), (0, 0));
