@@ -101,13 +101,13 @@ fn a_transaction_counts_for_its_topic_when_it_ends() {
 fn the_limit_keeps_the_busiest_topics() {
     let server = Server::start("metrics-limit", "metricsOtelCardinalityLimit=2");
     let (http, mut client) = (Http::of(&server), server.client());
-    for (topic, count) in [("A", 1), ("B", 3), ("C", 2)] {
+    for (topic, count) in [("A", 10), ("B", 30), ("C", 20)] {
         client.create_topic(topic, 1);
         client.send_many(topic, 0, "", count);
     }
     assert_eq!(
         ["A", "B", "C"].map(|topic| http.metric("rocketmq_messages_in_total", &[("topic", topic)])),
-        [None, Some(3.0), Some(2.0)]
+        [None, Some(30.0), Some(20.0)]
     );
     assert!(http.metric("uringmq_dropped_series", &[]) > Some(0.0));
 }

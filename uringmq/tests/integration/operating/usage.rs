@@ -109,6 +109,7 @@ fn the_store_tools_take_each_kept_message_once() {
     client.create_group("away");
     client.commit("away", "T", 0, 4);
     client.commit("%LMQ%away", LIGHT, 0, 1);
+    admin(server.namesrv, "updateTopic -t rmq_sys_AUDIT -a reserve.time=0 --yes"); // or its records are kept too
     expire_log(&server);
     messages.extend(send_and_read(&mut client, 0, 1));
     assert!(server.stop().success());
