@@ -309,7 +309,7 @@ SLOW_TESTS=(
 LONG_TESTS=(
   node::a_group_leaves_a_host_out_twice node::a_joined_group_has_the_users node::doctor_names_a_group
   members::a_group_grows_to_five members::another_group_follows secrets::an_open_group_is_secured secrets::both_passwords
-  secrets::two_nodes_serve_while node::two_empty_nodes_of_five node::safe_changes node::shared_settings::a_node_
+  lost_hosts::doctor_names_the_way_back secrets::two_nodes_serve_while node::two_empty_nodes_of_five node::safe_changes node::shared_settings::a_node_
   compaction::a_new_consumer_gets_the_newest_of_100_000 healing::a_hundred_damaged_places
   internal_ports::a_secured_group_fails_over lagging::a_drain_reads lagging::a_few_queues limits::the_benchmark_runs_every_case
   inner_batch::lost_and_damaged_queue_files history::a_master_that_has_lost_a_segment

@@ -247,14 +247,15 @@ pub(crate) async fn metadata(server: &Controller, _: NoHeader, call: &Call<'_>) 
 }
 
 /// Handles `CONTROLLER_GET_SYNC_STATE_DATA`. The request body lists broker names; unknown names are omitted from the
-/// response.
+/// response. The cluster `*` stands for any, for a tool that has no registered broker to learn a name from.
 pub(crate) async fn sync_state_data(server: &Controller, _: NoHeader, call: &Call<'_>) -> Handled {
     let mut names: Vec<String> = body::parse_request_list(call.cmd.body)?;
     server.node.up_to_date().await?;
     let groups: Vec<(String, Group)> = {
         let applied = server.node.applied();
         let cluster = call.cmd.ext.get(ALL_OF_CLUSTER);
-        let of_cluster = applied.state.groups.iter().filter(|(_, group)| Some(group.cluster.as_str()) == cluster);
+        let is_wanted = |group: &Group| cluster.is_some_and(|name| name == "*" || name == group.cluster);
+        let of_cluster = applied.state.groups.iter().filter(|(_, group)| is_wanted(group));
         names.extend(of_cluster.map(|(name, _)| name.clone()));
         names.into_iter().filter_map(|name| applied.state.group(&name).cloned().map(|group| (name, group))).collect()
     };

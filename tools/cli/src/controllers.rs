@@ -12,6 +12,7 @@ use uringmq_admin::cluster::replicas::{ReplicaRow, replica_rows};
 use uringmq_admin::cluster::{Cluster, Fields, MASTER_ID, number, parse};
 use uringmq_config::typed;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, ControllerMember, ReplicasInfo};
+use uringmq_proto::body::on_call::ALL_OF_CLUSTER;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::fastjson;
@@ -79,6 +80,21 @@ impl ControllerArg {
             None => discovery::controller_of(cluster, group)?,
         };
         Ok(Controller { address })
+    }
+
+    /// The names of the broker groups. A NameServer knows none from its start until a broker registers.
+    fn groups(&self, cluster: &Cluster, cluster_name: Option<&str>, host: Option<&str>) -> Result<BTreeSet<String>> {
+        let known = discovery::groups(cluster, cluster_name, host)?;
+        if !known.is_empty() {
+            return Ok(known);
+        }
+        let (code, all) = (request::CONTROLLER_GET_SYNC_STATE_DATA, [(ALL_OF_CLUSTER, "*".into())]);
+        let response = self.of_group(cluster, None)?.call_leader(cluster, code, &all, b"[]", Duration::ZERO)?;
+        let groups = parse::<BrokerReplicasInfo>(&response)?.replicas_info_table;
+        if groups.is_empty() {
+            return Err(Error::Refused("no server names a broker group; give --brokerName"));
+        }
+        Ok(groups.into_keys().collect())
     }
 
     /// The replicas of these broker groups, each from its own controllers.
@@ -247,7 +263,7 @@ pub(crate) struct GetSyncStateSetArgs {
 fn sync_state(cluster: &Cluster, args: &GetSyncStateSetArgs) -> Result<Vec<ReplicaRow>> {
     let names = match &args.broker_name {
         Some(name) => [name.clone()].into(),
-        None => discovery::groups(cluster, args.cluster_name.as_deref(), args.host.as_deref())?,
+        None => args.controller.groups(cluster, args.cluster_name.as_deref(), args.host.as_deref())?,
     };
     let mut groups = args.controller.replicas(cluster, names)?;
     if let Some(host) = &args.host {
@@ -282,11 +298,11 @@ impl ElectMasterArgs {
         let id = self.broker_id.get()?;
         let mut names = match &self.broker_name {
             Some(name) => [name.clone()].into(),
-            None => discovery::groups(cluster, self.cluster_name.as_deref(), self.host.as_deref())?,
+            None => self.controller.groups(cluster, self.cluster_name.as_deref(), self.host.as_deref())?,
         };
         let Some(host) = &self.host else {
             let only = names.pop_first().filter(|_| names.is_empty());
-            return only.zip(id).ok_or(Error::Usage("there are several broker groups; give --brokerName, or a host"));
+            return only.zip(id).ok_or(Error::Refused("there are several broker groups; give --brokerName, or a host"));
         };
         let mut found = discovery::replicas_on(host, &self.controller.replicas(cluster, names)?)?;
         // A broker that has lost its store is also listed under its former id.
@@ -304,10 +320,9 @@ impl ElectMasterArgs {
         if let Some(name) = &self.cluster_name {
             return Ok(name.clone());
         }
-        match cluster.known_brokers()?.into_iter().find(|broker| broker.name == group) {
-            Some(broker) => Ok(broker.cluster),
-            None => Ok(cluster.only_cluster()?),
-        }
+        // UringMQ's controllers find a group by its name alone.
+        let known = cluster.known_brokers()?.into_iter().find(|broker| broker.name == group);
+        Ok(known.map_or("DefaultCluster".to_owned(), |broker| broker.cluster))
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) fn controller_of(cluster: &Cluster, group: Option<&str>) -> Result<St
     }
     named.remove(&BTreeSet::new());
     if named.len() > 1 {
-        return Err(Error::Usage("the broker groups have different controllers; give one with -a"));
+        return Err(Error::Refused("the broker groups have different controllers; give one with -a"));
     }
     let addresses = named.pop_first().unwrap_or_else(|| controllers_of_nodes(cluster));
     let probe = |address: &str| {
@@ -76,9 +76,10 @@ fn controllers_of_nodes(cluster: &Cluster) -> BTreeSet<String> {
 pub(super) fn groups(cluster: &Cluster, cluster_name: Option<&str>, host: Option<&str>) -> Result<BTreeSet<String>> {
     let mut brokers = cluster.known_brokers()?;
     brokers.retain(|broker| cluster_name.is_none_or(|name| name == broker.cluster));
-    if brokers.is_empty() {
-        let none = Error::Refused("the NameServers know no broker; give --brokerName");
-        return Err(cluster_name.map_or(none, |name| Error::NoMaster(name.to_owned())));
+    if let Some(name) = cluster_name
+        && brokers.is_empty()
+    {
+        return Err(Error::NoMaster(name.to_owned()));
     }
     let there = host.map(|host| on_host(host, &brokers, |broker: &Broker| &broker.address)).unwrap_or_default();
     Ok(if there.is_empty() { brokers } else { there }.into_iter().map(|broker| broker.name).collect())

@@ -4,12 +4,11 @@
 //! controllers wait for the lost replicas, which might have newer messages, until an operator names the master.
 use super::check::{Area, Check};
 use crate::cluster::{Cluster, parse};
-use std::collections::BTreeSet;
 use uringmq_proto::body::controller::{BrokerReplicasInfo, Replica, ReplicasInfo};
 use uringmq_proto::body::links::CONTROLLER_PORT;
 use uringmq_proto::body::nodes::{endpoint, host_of};
+use uringmq_proto::body::on_call::ALL_OF_CLUSTER;
 use uringmq_proto::codes::request;
-use uringmq_proto::fastjson;
 
 const WITHOUT_MAJORITY: &str = "Start those nodes. If they are lost for good, start empty ones under the same names, each with a file acceptLoss in its --dir. For other names, stop the remaining nodes, delete their node.json, start all with the new --peers, and run uringmq admin electMaster HOST for a host that has the data. What only the lost hosts had is then gone.";
 
@@ -23,12 +22,11 @@ pub(super) fn of_majority(hosts: &[String], down: &[String]) -> Option<Check> {
 
 /// Asks the controllers on `hosts`, whose group has no registered master.
 pub(super) fn of_awaited_replicas(cluster: &Cluster, hosts: &[String]) -> Vec<Check> {
-    let known = cluster.known_brokers().unwrap_or_default();
-    let names = fastjson::to_vec(&BTreeSet::from_iter(known.iter().map(|broker| &broker.name)));
+    let all = [(ALL_OF_CLUSTER, "*".into())];
     // Only the leader responds. Other checks report a group that has none.
     let ask = |host: &String| {
         let code = request::CONTROLLER_GET_SYNC_STATE_DATA;
-        parse::<BrokerReplicasInfo>(&cluster.ok(&endpoint(host, CONTROLLER_PORT), code, &[], &names).ok()?).ok()
+        parse::<BrokerReplicasInfo>(&cluster.ok(&endpoint(host, CONTROLLER_PORT), code, &all, b"[]").ok()?).ok()
     };
     let groups = hosts.iter().find_map(ask).into_iter().flat_map(|info| info.replicas_info_table);
     groups.filter_map(|(name, group)| of_group(&name, &group, hosts)).collect()
