@@ -50,7 +50,7 @@ pub(crate) fn run(cluster: &Cluster, args: &CopyArgs, out: &Output<'_>) -> Resul
     let source = Holdings::read_with_offsets(cluster, &master_named(cluster, from)?)?;
     // Otherwise a key could change on the source during the copy, and the later store time of the copy would hide that.
     if with_state && !dry_run && !source.is_draining {
-        return Err(Error::Usage("--withState needs a source that takes no sends; drain it first"));
+        return Err(Error::Refused("--withState needs a source that takes no sends; drain it first"));
     }
     let topics = &topics.iter().map(Parsed::get).collect::<Result<Vec<_>>>()?.concat();
     let options = Options { topics, all_topics, overwrite, recreate, with_state, move_keys, dry_run };

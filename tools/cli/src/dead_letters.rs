@@ -151,7 +151,7 @@ fn redrive(cluster: &Cluster, args: &RedriveArgs, out: &Output<'_>) -> Result<()
     (result["notRead"], result["dryRun"]) = (redrive.scan.left().into(), args.dry_run.into());
     out.finish(result)?;
     if interrupt.is_requested() && redrive.scan.left() > 0 {
-        return Err(Error::Usage("interrupted; run the command again to continue"));
+        return Err(Error::Refused("interrupted; run the command again to continue"));
     }
     if redrive.tally.failed > 0 { Err(Error::NotRedriven(redrive.tally.failed)) } else { Ok(()) }
 }

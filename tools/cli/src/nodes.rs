@@ -146,7 +146,7 @@ fn group_and_hosts(cluster: &Cluster, name: Option<&str>) -> Result<(String, Vec
     match Vec::from_iter(BTreeSet::from_iter(brokers.iter().map(|broker| &broker.name)))[..] {
         [only] => Ok((only.clone(), brokers.iter().map(|broker| host_of(&broker.address).to_owned()).collect())),
         [] => Err(Error::UnknownBroker(name.unwrap_or("group").to_owned())),
-        _ => Err(Error::Usage("the cluster has several groups; name one with -b")),
+        _ => Err(Error::Refused("the cluster has several groups; name one with -b")),
     }
 }
 

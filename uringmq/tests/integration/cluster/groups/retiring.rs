@@ -27,7 +27,7 @@ fn state(client: &mut Client) -> BTreeMap<String, String> {
 }
 
 fn obstacles(groups: &TwoGroups) -> Vec<Value> {
-    let status = groups.admin.ok("drain -b old --ignoreUnread");
+    let status = groups.admin.ok("drain -b old --ignoreUnread --ignoreHistory");
     let obstacles = status["obstacles"].as_array().unwrap().clone();
     assert_eq!(status["safeToStop"], obstacles.is_empty());
     obstacles
@@ -84,6 +84,8 @@ fn drain_names_all_that_only_its_group_has_and_its_commands_settle_it() {
     assert_eq!(obstacles(&groups), found);
     let outputs = Vec::from_iter(found.iter().map(|it| groups.admin.follow(it["remedy"].as_str().unwrap())));
     assert_eq!(json!(obstacles(&groups)), json!([]), "{outputs:#?}");
+    let left = groups.admin.ok("drain -b old --ignoreUnread")["obstacles"].to_string();
+    assert!(left.contains("keeps the history of Fifo") && !left.contains("AUDIT"), "{left}");
 
     groups.servers.master.stop();
     groups.admin.await_check("fail", "has been missing");

@@ -178,7 +178,7 @@ fn a_policy_that_can_never_match_is_refused_and_a_typed_list_denies_each_topic()
         ("app", "Group:g Pub Deny", "are Sub, Create"),
         ("app", "Topic:C Pub Deny 0.0.0.0", "no client has the address"),
         ("app", "Topic:C Pub Deny ::ffff:10.0.0.0/104", "no client has the address"),
-        ("app;User:root", "Topic:C Pub Deny", "does not exist"),
+        ("app;User:root", "Topic:C Pub Deny", "is not exist"),
     ] {
         for code in [request::AUTH_CREATE_ACL, request::AUTH_UPDATE_ACL] {
             assert_remark(&root.call(code, &[], &acl(user, &[entry])), response::NO_PERMISSION, why);

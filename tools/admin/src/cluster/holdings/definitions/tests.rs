@@ -87,7 +87,7 @@ fn a_fault_is_named_with_its_cause() {
         ("topics:\n  T: {queues: -1}\n", "topic T: readQueueNums is illegal"),
         ("topics:\n  T: {attributes: {max.age: soon}}\n", "max.age is 'soon'"),
         ("topics:\n  T: {attributes: {maxage: 1d}}\n", "unsupported key: maxage"),
-        ("topics:\n  T: {attributes: {message.type: fifo}}\n", "attribute message.type: value is not in set"),
+        ("topics:\n  T: {attributes: {message.type: ordered}}\n", "attribute message.type: value is not in set"),
         ("topics:\n  T: {brokers: c}\n", "no broker group c, only a, b"),
         ("topics:\n  T:\n  - queues: 4\n  - perm: 6\n", "only one may lack brokers"),
         ("topics:\n  a.b:\n", "topic a.b: "),
