@@ -91,7 +91,7 @@ fn standalone_takes_its_ports_from_flags_and_tells_systemd() {
     }
     drop(server);
     let failed = run_admin(namesrv, "doctor");
-    assert!(failed.code == Some(1) && failed.stdout.starts_with("fail  NameServer"));
+    assert!(failed.code == Some(1) && failed.stdout.contains("\nfail  NameServer"));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use uringmq_proto::audit::is_recorded;
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::names::AUDIT_TOPIC;
 
-/// What consumers do all day. It moves their offsets, or creates their group and its retry topic.
+/// What consumers do all day. It moves their offsets, or creates their group and its retry topic, perhaps much later.
 const CONSUMING: &[i32] = &[
     request::UPDATE_CONSUMER_OFFSET,
     request::HEART_BEAT,
@@ -37,9 +37,9 @@ fn as_user(server: &Server, user: &str, line: &str) -> tool::Ran {
 
 #[test]
 fn every_request_that_changes_a_table_or_needs_the_right_to_leaves_a_record() {
-    let (_server, mut root) = secured("audit-codes", "transactionTimeOut=600000");
+    let (_server, mut root) = secured("audit-codes", "transactionTimeOut=600000\nflushConsumerOffsetInterval=600000");
     let half_at = prepare(&mut root);
-    for row in SERVED {
+    for row in SERVED.iter().filter(|row| !CONSUMING.contains(&row.code)) {
         let request = BROKER.iter().find(|request| request.code == row.code).unwrap();
         let (before, known) = (tables(&mut root), trail(&mut root).len());
         match CONFIRMATIONS.iter().find(|(code, _)| *code == row.code) {
@@ -48,8 +48,10 @@ fn every_request_that_changes_a_table_or_needs_the_right_to_leaves_a_record() {
         };
         let added = trail(&mut root).split_off(known);
         let needs_right = ["Create", "Update", "Delete"].iter().any(|action| row.needs.contains(action));
-        if (needs_right || tables(&mut root) != before) && !CONSUMING.contains(&row.code) {
-            assert_eq!(added.len(), 1, "{}: {added:?}", row.name);
+        let after = tables(&mut root);
+        if needs_right || after != before {
+            let changed = Vec::from_iter(before.iter().zip(&after).filter(|(old, new)| old != new));
+            assert_eq!(added.len(), 1, "{}: {added:?} for {changed:?}", row.name);
             assert_eq!([&added[0]["action"], &added[0]["user"]], [row.name, "root"]);
         }
         assert!(!is_recorded(row.code) || row.home == Home::Control, "{}", row.name);
@@ -72,6 +74,8 @@ fn every_change_of_the_name_server_leaves_a_record() {
     let (server, mut root) = secured("audit-namesrv", "");
     add_user(&mut root, "app", &[]);
     server.await_registration();
+    let list_topics = || login(server.namesrv, "app").call(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[], b"");
+    wait_for("the NameServer knows the user", || list_topics().code == response::SUCCESS);
     for change in NAMESRV.iter().filter(|it| who(it.code) == Who::Nodes && !OF_SERVERS.contains(&it.code)) {
         for (user, is_refused) in [("root", false), ("app", true)] {
             login(server.namesrv, user).call(change.code, &change.good(), change.body.as_bytes());
