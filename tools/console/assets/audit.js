@@ -34,7 +34,8 @@ function detailsOf(record) {
     [t("Server"), record.server],
     [t("Similar records left out"), record.omitted && String(record.omitted)],
   ];
-  return lines.filter(([, value]) => value).map(([name, value]) => el("div", {}, `${name}: `, value));
+  const shown = lines.filter(([, value]) => value).map(([name, value]) => el("div", {}, `${name}: `, value));
+  return el("div", {}, shown);
 }
 
 /** @type {(fields: Fields) => Page} */
