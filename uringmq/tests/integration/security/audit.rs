@@ -10,11 +10,13 @@ use crate::common::tool::{self, Run};
 use crate::faults::fields::{BROKER, NAMESRV};
 use serde_json::{Value, json};
 use uringmq_broker::handlers::request::Home;
-use uringmq_kit::{Pull, topic_ext, wait_for};
+use uringmq_kit::{Client, Pull, topic_ext, wait_for};
 use uringmq_namesrv::requests::{Who, who};
 use uringmq_proto::audit::is_recorded;
+use uringmq_proto::body::offset::ConsumerOffsetTable;
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::names::AUDIT_TOPIC;
+use uringmq_proto::fastjson;
+use uringmq_proto::names::{AUDIT_TOPIC, is_system_group};
 
 /// What consumers do all day. It moves their offsets, or creates their group and its retry topic, perhaps much later.
 const CONSUMING: &[i32] = &[
@@ -35,20 +37,33 @@ fn as_user(server: &Server, user: &str, line: &str) -> tool::Ran {
     tool::admin_command(server.namesrv, &format!("{line} --user {user}")).arg("--user-password-file").arg(file).run()
 }
 
+/// The broker's tables, without the offsets of its own groups, which move in the background.
+fn users_tables(root: &mut Client) -> Vec<String> {
+    let without_own = |table: String| {
+        if !table.contains("offsetTable") {
+            return table;
+        }
+        let mut offsets = fastjson::from_slice::<ConsumerOffsetTable>(table.as_bytes()).unwrap().offset_table;
+        offsets.retain(|key, _| !is_system_group(key.split_once('@').unwrap().1));
+        format!("{offsets:?}")
+    };
+    tables(root).map(without_own).into()
+}
+
 #[test]
 fn every_request_that_changes_a_table_or_needs_the_right_to_leaves_a_record() {
-    let (_server, mut root) = secured("audit-codes", "transactionTimeOut=600000\nflushConsumerOffsetInterval=600000");
+    let (_server, mut root) = secured("audit-codes", "transactionTimeOut=600000");
     let half_at = prepare(&mut root);
     for row in SERVED.iter().filter(|row| !CONSUMING.contains(&row.code)) {
         let request = BROKER.iter().find(|request| request.code == row.code).unwrap();
-        let (before, known) = (tables(&mut root), trail(&mut root).len());
+        let (before, known) = (users_tables(&mut root), trail(&mut root).len());
         match CONFIRMATIONS.iter().find(|(code, _)| *code == row.code) {
             Some((_, field)) => root.call(row.code, &[*field], b""),
             None => ask(&mut root, request, &half_at),
         };
         let added = trail(&mut root).split_off(known);
         let needs_right = ["Create", "Update", "Delete"].iter().any(|action| row.needs.contains(action));
-        let after = tables(&mut root);
+        let after = users_tables(&mut root);
         if needs_right || after != before {
             let changed = Vec::from_iter(before.iter().zip(&after).filter(|(old, new)| old != new));
             assert_eq!(added.len(), 1, "{}: {added:?} for {changed:?}", row.name);
@@ -75,7 +90,7 @@ fn every_change_of_the_name_server_leaves_a_record() {
     add_user(&mut root, "app", &[]);
     server.await_registration();
     let list_topics = || login(server.namesrv, "app").call(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[], b"");
-    wait_for("the NameServer knows the user", || list_topics().code == response::SUCCESS);
+    wait_for("the NameServer knows the user", || list_topics().remark.unwrap().contains("has no permission"));
     for change in NAMESRV.iter().filter(|it| who(it.code) == Who::Nodes && !OF_SERVERS.contains(&it.code)) {
         for (user, is_refused) in [("root", false), ("app", true)] {
             login(server.namesrv, user).call(change.code, &change.good(), change.body.as_bytes());
