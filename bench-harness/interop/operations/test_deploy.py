@@ -178,5 +178,5 @@ def test_the_commands_for_operators_are_understood(tmp_path: Path) -> None:
     commands = {command for page in pages for command in re.findall(r"[`\n]uringmq ((?:admin|store|node) [^`\n]*)", page.read_text())}
     assert "admin doctor" in commands
     for command in commands:
-        done = subprocess.run([URINGMQ, *shlex.split(command, comments=True), "--help"], capture_output=True, check=False, text=True, cwd=tmp_path)
+        done = subprocess.run([URINGMQ, *shlex.split(command.split(" > ")[0], comments=True), "--help"], capture_output=True, check=False, text=True, cwd=tmp_path)
         assert done.returncode == 0 and "Usage:" in done.stdout, f"{command}: {done.stderr}"
