@@ -42,7 +42,7 @@ pub(crate) struct ApplyArgs {
     /// Also delete what the file's sections lack; the file must end with a line '...'
     #[arg(long)]
     prune: bool,
-    /// Also take the steps that can lose or hide messages, or change their order
+    /// Also take the steps that can lose, hide or reorder messages, delete a user, or lift a restriction of one
     #[arg(long)]
     yes: bool,
 }

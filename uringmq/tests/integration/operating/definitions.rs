@@ -262,7 +262,8 @@ fn prune_spares_other_sections_the_caller_and_the_servers_users() {
     root.apply(SHOP, "--yes").succeeds();
     let ops = Operator::new(server.namesrv, &server.dir, "ops");
     ops.apply("users: {ops: }", "").fails_with("cannot change its own type");
-    let ran = ops.apply("users: {}\n...", "--prune");
+    ops.apply("users: {}\n...", "--prune").fails_with("--yes");
+    let ran = ops.apply("users: {}\n...", "--prune --yes");
     assert!(ran.is_success() && ran.stderr.contains("user ops stays"), "{ran:?}");
     let users = login(server.broker, "root").json(request::AUTH_LIST_USER, &[]);
     assert_eq!(Vec::from_iter(users.as_array().unwrap().iter().map(|it| &it["username"])), ["inner", "ops", "root"]);

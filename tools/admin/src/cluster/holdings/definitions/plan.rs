@@ -40,7 +40,7 @@ pub struct Step {
     action: Action,
     what: String,
     details: Option<String>,
-    /// How the step can lose or hide messages, or change their order.
+    /// Why the step needs a confirmation.
     pub risk: Option<String>,
 }
 
@@ -175,6 +175,7 @@ impl<'a> Plan<'a> {
                 risks
             }
             (Kind::Group, Some(old)) => risks::of_group(old, difference.row),
+            (Kind::Policy, Some(old)) => risks::of_policy(old, difference.row),
             (Kind::Setting, Some(old)) => {
                 let [old, new] = [old, difference.row].map(|row| row["value"].as_str().unwrap_or_default());
                 risks::of_setting(name, old, new)
@@ -224,6 +225,8 @@ impl<'a> Plan<'a> {
             }
             if !is_ordered {
                 list.clear();
+            } else if list.is_empty() {
+                continue; // All its groups drain, and that may be undone.
             }
             let is_outdated = old.iter().any(|old| **old != list);
             let action = match is_outdated {
@@ -264,6 +267,8 @@ impl<'a> Plan<'a> {
                     Kind::Group if target.site.is_apache => &["deletes its offsets, retries and dead letters"],
                     Kind::Group => &["deletes its retries and dead letters"],
                     Kind::RequestMode => &["changes the order of delivery"],
+                    Kind::User => &["deletes its password, which no dump has"],
+                    Kind::Policy => &risks::of_policy(&target.site.holdings.rows[*key], &Value::Null),
                     _ => &[],
                 };
                 let loss = match key.kind {
@@ -312,7 +317,10 @@ fn details(difference: &Difference<'_>) -> Option<String> {
         (Kind::Policy, _) => {
             let added = row.as_object().into_iter().flat_map(Map::keys).map(String::as_str);
             let resources = if other.is_some() { Vec::from_iter(fields.iter().copied()) } else { added.collect() };
-            let describe = |name: &str| format!("{} {}", name.trim_start_matches("Custom "), rights(&row[name]));
+            let describe = |name: &str| {
+                let old = other.and_then(|other| other.get(name)).map(|old| format!(" (was {})", rights(old)));
+                format!("{} {}{}", name.trim_start_matches("Custom "), rights(&row[name]), old.unwrap_or_default())
+            };
             Vec::from_iter(resources.into_iter().map(describe))
         }
         (Kind::Topic, None) => {

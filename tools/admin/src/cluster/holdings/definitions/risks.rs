@@ -1,4 +1,4 @@
-//! Decides whether a change can lose or hide messages, or change their order. Each function returns why.
+//! Decides whether a change can lose or hide messages, change their order, or lift a restriction of a user. Each function returns why.
 use crate::cluster::attributes::message_type;
 use crate::cluster::key_moves::{is_keyed, writable_queues};
 use serde_json::Value;
@@ -43,6 +43,22 @@ pub(super) fn of_group(old: &Value, new: &Value) -> Vec<&'static str> {
         (differs("consumeMessageOrderly") || differs("ignoresOrder"), "changes the order of delivery"),
         (queues(new) < queues(old), "can drop retries"),
     ])
+}
+
+/// Takes the rows of a user's policy, which have the entries of each resource.
+pub(super) fn of_policy(old: &Value, new: &Value) -> Vec<&'static str> {
+    let entries = |policy: &Value| policy["entries"].as_array().cloned().unwrap_or_default();
+    let is_limited = |entry: &Value| entry["sourceIps"].as_array().is_some_and(|addresses| !addresses.is_empty());
+    let (mut lifts_denial, mut lifts_limit) = (false, false);
+    for (resource, policy) in old.as_object().into_iter().flatten() {
+        let staying = entries(&new[resource]);
+        let allows_anywhere = staying.iter().any(|entry| entry["decision"] == "Allow" && !is_limited(entry));
+        for entry in entries(policy).iter().filter(|entry| !staying.contains(entry)) {
+            lifts_denial |= entry["decision"] == "Deny";
+            lifts_limit |= entry["decision"] == "Allow" && is_limited(entry) && allows_anywhere;
+        }
+    }
+    holding(vec![(lifts_denial, "removes or changes a denial"), (lifts_limit, "allows access from any address")])
 }
 
 pub(super) fn of_setting(key: &str, old: &str, new: &str) -> Vec<&'static str> {
@@ -101,6 +117,18 @@ mod tests {
     fn stopping_a_group_is_a_risk_and_resuming_it_is_not() {
         let [on, off] = [true, false].map(|it| json!({"consumeEnable": it}));
         assert_eq!([of_group(&on, &off), of_group(&off, &on)], [vec!["stops its consumers"], vec![]]);
+    }
+
+    #[test]
+    fn a_policy_is_a_risk_if_it_loses_a_denial_or_its_addresses() {
+        let policy = |entries: &[&Value]| json!({"Custom Topic:T": {"entries": entries}});
+        let allow = &json!({"decision": "Allow"});
+        let [local, deny] = &["Allow", "Deny"].map(|it| json!({"decision": it, "sourceIps": ["10.0.0.1"]}));
+        assert_eq!(of_policy(&policy(&[allow, deny]), &policy(&[allow])), ["removes or changes a denial"]);
+        assert_eq!(of_policy(&policy(&[deny]), &Value::Null), ["removes or changes a denial"]);
+        assert_eq!(of_policy(&policy(&[local]), &policy(&[allow])), ["allows access from any address"]);
+        assert!(of_policy(&policy(&[allow]), &policy(&[local, deny])).is_empty());
+        assert!(of_policy(&policy(&[local]), &Value::Null).is_empty());
     }
 
     #[test]
