@@ -19,6 +19,8 @@ enum RateError {
     Address { name: String, source: AddrParseError },
     #[error("has a rate without a user's name")]
     NoUser,
+    #[error("has a comma in '{0}'; separate the rates with ';'")]
+    Comma(String),
 }
 
 /// The name of a user, who need not exist yet.
@@ -119,7 +121,12 @@ impl ConfigValue for Rates<IpAddr> {
 
 impl ConfigValue for Rates<UserName> {
     fn read(text: &str) -> Result<Self, String> {
-        let user = |name: &str| if name.is_empty() { Err(RateError::NoUser) } else { Ok(UserName(name.to_owned())) };
+        // Policies write a user as `User:NAME`.
+        let user = |name: &str| match name.trim_start_matches("User:") {
+            "" => Err(RateError::NoUser),
+            name if name.contains([',', '\u{ff0c}']) => Err(RateError::Comma(name.to_owned())),
+            name => Ok(UserName(name.to_owned())),
+        };
         Rates::parse(text, user).map_err(|error| error.to_string())
     }
     fn show(&self) -> String {
@@ -145,12 +152,18 @@ mod tests {
     }
 
     #[test]
-    fn a_users_name_may_be_any_text_but_not_empty() {
+    fn a_users_name_may_have_colons_and_spaces_but_is_not_empty() {
         let users = Rates::<UserName>::read("ann@example.com:3; team a:orders : 4;订单:5").unwrap();
         let rates = ["ann@example.com", "team a:orders", "订单", "bob"].map(|name| users.of(name));
         assert_eq!(rates, [Some(3), Some(4), Some(5), None]);
         assert_eq!(Rates::read(&users.show()), Ok(users));
         assert_eq!(Rates::<UserName>::read(":3").unwrap_err(), "has a rate without a user's name");
+    }
+
+    #[test]
+    fn a_users_rate_as_people_mistype_it_applies_or_is_refused() {
+        assert_eq!(Rates::<UserName>::read("User:shop:5").unwrap().of("shop"), Some(5));
+        assert!(Rates::<UserName>::read("shop:5,ops:7").unwrap_err().contains("separate the rates with ';'"));
     }
 
     #[test]
