@@ -5,6 +5,7 @@ use crate::output::Output;
 use crate::targets::server_at;
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use uringmq_admin::cluster::audit::Action;
 use uringmq_admin::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Effect, OFFSET_BY_TIME, QueueReset, parse_target};
 use uringmq_admin::cluster::{Broker, Cluster, Failure, none_if_code};
 use uringmq_admin::time::{self, Zone};
@@ -193,6 +194,12 @@ fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs, out: &Output<'_>) -> Res
     }
     if rows.is_empty() {
         return Err(Error::NoOffsets { group: args.src_group.clone(), topic: args.topic.clone() });
+    }
+    // To a broker, the commits are a consumer's.
+    let details = format!("cloned the offsets of group {} to group {}", args.src_group, args.dest_group);
+    let action = Action { kind: "change", topic: Some(topic), details: Some(&details), ..Action::default() };
+    if let Err(failure) = cluster.announce(&action) {
+        cluster.warn(format!("the audit trail lacks this change: {}", failure.text));
     }
     out.note(&format!(
         "moved group {} on topic {topic} to the offsets of {}; {effect}",

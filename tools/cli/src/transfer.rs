@@ -101,16 +101,31 @@ fn file_error(path: &Path) -> impl Fn(io::Error) -> Error {
     move |cause| Error::File { path: path.to_owned(), cause }
 }
 
-/// Writes the messages of a scan, and then `others`. A file has the suffix `.part` until it is complete.
+/// Writes the messages of a scan, and then `others`. The audit record comes first, so that a killed export has one too.
 pub(crate) fn export(
+    out: &Output<'_>,
+    source: (Scan<'_>, &mut dyn Iterator<Item = Outcome<Message>>),
+    is_wanted: &dyn Fn(&Message) -> bool,
+    path: Option<&Path>,
+) -> Result<()> {
+    let details = path.map(|path| format!("to {}", path.display()));
+    let name = source.0.topic.to_string();
+    let topic = Some(&*name).filter(|topic| !topic.is_empty());
+    let action = Action { kind: "export", topic, details: details.as_deref(), ..Action::default() };
+    out.cluster.announce(&action)?;
+    write_all(out, source, is_wanted, path).inspect_err(|error| {
+        // The export's own error says more than a failure to record it.
+        let _ = out.cluster.announce(&Action { failure: Some(&error.to_string()), ..action });
+    })
+}
+
+/// A file has the suffix `.part` until it is complete.
+fn write_all(
     out: &Output<'_>,
     (mut scan, others): (Scan<'_>, &mut dyn Iterator<Item = Outcome<Message>>),
     is_wanted: &dyn Fn(&Message) -> bool,
     path: Option<&Path>,
 ) -> Result<()> {
-    let details = path.map(|path| format!("to {}", path.display()));
-    let topic = Some(&*scan.topic).filter(|topic| !topic.is_empty());
-    out.cluster.announce(&Action { kind: "export", topic, details: details.as_deref(), ..Action::default() })?;
     let mut each_line = |write: &mut dyn FnMut(&[u8]) -> Result<()>, shows_progress: bool| {
         let bar = shows_progress.then(|| progress::bar("exporting", scan.left()));
         let mut count = 0u64;

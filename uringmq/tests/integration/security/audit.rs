@@ -271,3 +271,20 @@ fn the_console_records_its_users_changes_and_exports_and_searches_them() {
     assert_eq!((status, found["result"]["records"].as_array().unwrap().len()), (200, 1), "{body}");
     assert!(!json!(trail(&mut root)).to_string().contains("confidential"));
 }
+
+#[test]
+fn a_failed_export_and_a_clone_by_commits_are_recorded() {
+    let (server, mut root) = secured("audit-tools", "");
+    root.create_topic("T", 1);
+    root.sent("T", 0, "", b"x");
+    assert!(!as_user(&server, "root", "export -t T -o /missing/file").is_success());
+    let record = await_record(&mut root, ["export", "topic T", "failed"]);
+    assert!(record["remark"].as_str().unwrap().contains("/missing/file"), "{record}");
+
+    root.create_group("source");
+    root.create_group("clone");
+    root.commit("source", "T", 0, 1);
+    as_user(&server, "root", "cloneGroupOffset -s source -d clone -t T").succeeds();
+    let record = await_record(&mut root, ["change", "topic T", "done"]);
+    assert!(record.to_string().contains("group source to group clone"), "{record}");
+}
