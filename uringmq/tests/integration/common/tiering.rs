@@ -86,6 +86,7 @@ pub(crate) fn expire_log(server: &Server) {
 pub(crate) fn leave_only_in_tier(client: &mut Client) {
     client.create_topic_with("Filler", "1", "+reserve.time=0");
     client.update_config(&format!("commitLogBytesMax={}", 2 * SEGMENT_BYTES));
+    await_upload(client); // or their round could reach into the filler
     let end = client.log_range().end;
     fill(client, 3 * SEGMENT_BYTES);
     wait_for("the log is deleted", || client.log_range().start >= end);
