@@ -222,7 +222,7 @@ fn aliases_are_refused_where_they_would_do_harm_or_nothing() {
         (format!("-t %RETRY%g -a {ON}"), "retry topic"),
         (format!("-t T -a {ON} -p 7"), "template"),
         (format!("-t T -a {ON}"), "enableControllerMode"),
-        ("-t T -a +route.aliases=2".to_owned(), "boolean"),
+        ("-t T -a +route.aliases=2".to_owned(), "true or false"),
     ] {
         let output = run_admin(server.namesrv, &format!("updateTopic -c DefaultCluster {arguments}"));
         assert!(!output.is_success() && output.said().contains(cause), "{output:?}");
