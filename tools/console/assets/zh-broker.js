@@ -543,6 +543,7 @@ export const FINDINGS = {
   "has '{}', not a valid topic name: {}": "中的“{=0}”不是有效的主题名：{1}",
   "has '{}', not an IP address": "中的“{=0}”不是 IP 地址",
   "`TOPIC:RATE`, separated by `;`": "`主题:速率`，用 `;` 分隔",
+  "has a comma in '{}'; separate the rates with ';'": "中的“{=0}”含有逗号：速率应以 ; 分隔",
   "has a rate without a user's name": "中有一个速率没有用户名",
   "`USER:RATE`, separated by `;`": "`用户:速率`，用 `;` 分隔",
   "`ADDRESS:RATE`, separated by `;`": "`地址:速率`，用 `;` 分隔",
