@@ -102,11 +102,8 @@ impl Sender {
         if is_checked { queued::is_in_its_queue(&access.shard, record).await } else { Ok(true) }
     }
 
-    /// The user whose signature was verified. An address on the white list of ACL 1.0 needs none.
     pub(crate) fn user(&self, access: &Access) -> Option<&str> {
-        let keeper = &access.keeper;
-        let is_user = matches!(keeper.table().caller(self.name.as_deref(), self.peer), Caller::User(_));
-        self.name.as_deref().filter(|_| keeper.authenticates() && is_user)
+        access.verified_user(self.name.as_deref(), self.peer)
     }
 
     pub(crate) fn is_super(&self, access: &Access) -> bool {
@@ -128,6 +125,15 @@ impl Access {
             lock: AsyncLock::default(),
             audit_limits: RefCell::default(),
         }
+    }
+
+    /// The user of a request that has passed [`admit`] with this access key. Nobody has verified the key on a broker
+    /// without authentication, or from an address on the white list of ACL 1.0.
+    #[inline]
+    pub(crate) fn verified_user<'a>(&self, key: Option<&'a str>, peer: IpAddr) -> Option<&'a str> {
+        let is_verified =
+            self.keeper.authenticates() && matches!(self.keeper.table().caller(key, peer), Caller::User(_));
+        if is_verified { key } else { None }
     }
 
     fn refusal(&self, why: String) -> BrokerError {

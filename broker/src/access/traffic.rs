@@ -4,12 +4,8 @@ use super::Access;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::net::IpAddr;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_monitor::metrics::{Metrics, names as m};
-use uringmq_proto::command::Command;
-use uringmq_security::acl::{Caller, Table};
-use uringmq_security::signature::ACCESS_KEY;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Sent {
@@ -33,25 +29,14 @@ impl Sent {
 pub(crate) struct UserTraffic(RefCell<HashMap<String, Sent>>);
 
 impl UserTraffic {
-    /// `user` must come from [`user_of`], with no await in between.
+    /// `user` must come from [`Access::verified_user`], with no await in between.
     pub(crate) fn count(&self, user: &str, sent: Sent) {
         self.0.borrow_mut().entry_ref(user).or_default().add(sent);
     }
 
-    pub(super) fn drop_deleted(&self, table: &Table) {
-        self.0.borrow_mut().retain(|name, _| table.user(name).is_some());
+    pub(super) fn forget(&self, user: &str) {
+        self.0.borrow_mut().remove(user);
     }
-}
-
-/// The user who made a request that has passed [`super::admit`]. A name that nobody has verified, as on a broker
-/// without authentication, is no user.
-#[inline]
-pub(crate) fn user_of<'a>(access: &Access, cmd: &'a Command<'_>, peer: IpAddr) -> Option<&'a str> {
-    if !access.keeper.authenticates() {
-        return None;
-    }
-    let name = cmd.ext.get(ACCESS_KEY)?;
-    matches!(access.keeper.table().caller(Some(name), peer), Caller::User(_)).then_some(name)
 }
 
 pub(crate) async fn add_metrics(access: &Access, out: &mut Metrics) {

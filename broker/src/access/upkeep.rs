@@ -27,13 +27,17 @@ pub(crate) async fn with_keeper<T: Send + 'static>(
         let outcome = call(&keeper);
         // A change of role keeps the files as they were last loaded, so load those that the call has written.
         reload(&keeper);
-        (outcome, !Arc::ptr_eq(&before, &keeper.table()))
+        let table = keeper.table();
+        let deleted =
+            Arc::<[_]>::from_iter(table.changed_since(&before).filter(|it| table.user(it).is_none()).cloned());
+        (outcome, !Arc::ptr_eq(&before, &table), deleted)
     };
-    let (outcome, has_changed) = run_off_shard(usize::MAX, work).await;
+    let (outcome, has_changed, deleted) = run_off_shard(usize::MAX, work).await;
     if has_changed {
-        let apply = |access: &'static Access| async move {
+        let apply = move |access: &'static Access| {
             access.close_unauthorized();
-            access.traffic.drop_deleted(&access.keeper.table());
+            deleted.iter().for_each(|user| access.traffic.forget(user));
+            std::future::ready(())
         };
         access.shards.run_on_all(apply).await;
     }

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use uringmq_broker_rules::metadata::shared_map::NameMap;
+use uringmq_base::shared_map::NameMap;
 use uringmq_broker_shard::base::off_shard::run_off_shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_broker_shard::periodic::Task;

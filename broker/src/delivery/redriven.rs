@@ -8,6 +8,7 @@ use crate::delivery::system_queue;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::sync::Arc;
+use uringmq_base::ranges::Ranges;
 use uringmq_broker_rules::metadata::generations::remains::Undeleted;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::queues::Queue;
@@ -70,7 +71,7 @@ impl Letters {
 struct Summary {
     letters: Letters,
     read_to: u64,
-    ranges: Vec<(u64, u64)>,
+    ranges: Ranges,
 }
 
 /// Spares a repeated query, such as the console's, the marks that an earlier one has read. Used on the owner of the
@@ -89,15 +90,16 @@ impl Summaries {
         letters: Letters,
     ) -> Result<Redriven, StoreError> {
         let known = self.0.borrow().get(tag).filter(|summary| summary.letters.are_same(&letters)).cloned();
-        let mut summary = known.unwrap_or(Summary { letters, read_to: 0, ranges: Vec::new() });
+        let mut summary = known.unwrap_or(Summary { letters, read_to: 0, ranges: Ranges::default() });
         let start = if from == 0 { summary.read_to } else { from };
         let end = marks.cq.max().0;
         let (found, next) = read_page(owner, marks, start, Some(tag)).await?;
         let meant = found.into_iter().filter(|mark| summary.letters.are_meant_by(mark));
         let mut ranges = Vec::from_iter(meant.flat_map(|mark| mark.ranges));
         if start == summary.read_to {
-            ranges = joined([summary.ranges, ranges].concat());
-            (summary.read_to, summary.ranges) = (next.unwrap_or(end), ranges.clone());
+            ranges.drain(..).for_each(|(from, to)| summary.ranges.add(from, to));
+            ranges.extend(summary.ranges.iter());
+            summary.read_to = next.unwrap_or(end);
             // A slave's log can be truncated.
             if ranges.len() <= SUMMARY_RANGES_MAX && !owner.is_slave() {
                 self.keep(tag, summary);
@@ -113,19 +115,6 @@ impl Summaries {
         }
         all.insert(tag.to_owned(), summary);
     }
-}
-
-/// Sorts half-open ranges, and joins those that touch or overlap.
-fn joined(mut ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
-    ranges.sort_unstable();
-    ranges.dedup_by(|(start, end), earlier| {
-        let touches = *start <= earlier.1;
-        if touches {
-            earlier.1 = earlier.1.max(*end);
-        }
-        touches
-    });
-    ranges
 }
 
 /// Reads a page of marks from the offset `from` on, with `only` those of one tag. Also returns where the next page
@@ -163,11 +152,6 @@ pub(crate) async fn read_page(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn ranges_that_touch_are_joined() {
-        assert_eq!(joined(vec![(7, 9), (0, 3), (3, 5), (1, 2), (10, 11)]), [(0, 5), (7, 9), (10, 11)]);
-    }
 
     #[test]
     fn format_1_is_read() {

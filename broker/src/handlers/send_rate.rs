@@ -2,7 +2,7 @@
 //! limited topic, client or user has a theoretical arrival time, `paid_ns`, which every message advances. It may run one
 //! second ahead, which allows a burst. All shards share a fixed-size table of these times.
 use crate::access::Access;
-use crate::access::traffic::{Sent, user_of};
+use crate::access::traffic::Sent;
 use crate::handlers::request::Request;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,6 +14,7 @@ use uringmq_broker_rules::config::BrokerConfig;
 use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_proto::headers::send::SendMessage;
 use uringmq_proto::message;
+use uringmq_security::signature::ACCESS_KEY;
 
 const SLOTS: usize = 1 << 17;
 /// The number of adjacent hash table slots searched for a subject's limiter. If none matches, the slot that is
@@ -98,7 +99,7 @@ pub(super) fn admit(
     header: &SendMessage<'_>,
 ) -> Result<(), BrokerError> {
     let client = req.origin.peer.ip();
-    let user = user_of(access, req.cmd, client);
+    let user = access.verified_user(req.cmd.ext.get(ACCESS_KEY), client);
     let has_limits = !config.topic_rates.is_empty()
         || !config.client_rates.is_empty()
         || (user.is_some() && !config.user_rates.is_empty());
@@ -106,7 +107,12 @@ pub(super) fn admit(
         return Ok(());
     }
     let body = req.cmd.body;
-    let messages = if header.batch { message::batch_items(body).map_while(Result::ok).count() as u64 } else { 1 };
+    let (messages, body_bytes) = if header.batch {
+        let items = message::batch_items(body).map_while(Result::ok);
+        items.fold((0, 0), |(messages, bytes), item| (messages + 1, bytes + item.body.len() as u64))
+    } else {
+        (1, body.len() as u64)
+    };
     let outcome = if has_limits {
         admit_at(config, subjects(header.topic, client, user), messages, EPOCH.elapsed().as_nanos() as u64)
     } else {
@@ -114,7 +120,7 @@ pub(super) fn admit(
     };
     if let Some(user) = user {
         let sent = match outcome {
-            Ok(()) => Sent { messages, body_bytes: body.len() as u64, limited_messages: 0 },
+            Ok(()) => Sent { messages, body_bytes, limited_messages: 0 },
             Err(_) => Sent { limited_messages: messages, ..Sent::default() },
         };
         access.traffic.count(user, sent);

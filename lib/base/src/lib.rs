@@ -5,6 +5,8 @@ pub mod kept_files;
 pub mod log_limiter;
 pub mod memory;
 pub mod private;
+pub mod ranges;
+pub mod shared_map;
 pub mod store_reads;
 pub mod text_file;
 pub mod units;

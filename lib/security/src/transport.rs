@@ -228,7 +228,7 @@ impl Transport {
     /// The user whose signature a NameServer or a controller has verified, given the result of its check.
     pub fn verified_user<'a>(&self, cmd: &'a Command<'_>, checked: &Result<(), NodeError>) -> Option<&'a str> {
         let is_verified = self.config.authentication && matches!(checked, Ok(()) | Err(NodeError::MissingRight { .. }));
-        cmd.ext.get(ACCESS_KEY).filter(|_| is_verified)
+        if is_verified { cmd.ext.get(ACCESS_KEY) } else { None }
     }
 
     /// Whether a NameServer or a controller shows its metrics to a client that logs in as `given`, or not at all.

@@ -14,10 +14,10 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use uringmq_admin::cluster::audit::Action;
 use uringmq_admin::cluster::messages::Message;
-use uringmq_admin::cluster::ranges::Ranges;
 use uringmq_admin::cluster::scan::{Order, Scan};
 use uringmq_admin::cluster::transfer::{Checker, Importer, Stopped, parse_line};
 use uringmq_admin::cluster::{Cluster, Outcome};
+use uringmq_base::ranges::Ranges;
 use uringmq_config::typed;
 
 const READ_BYTES: usize = 1 << 20;

@@ -18,13 +18,13 @@ mod heirs;
 mod patch;
 pub mod remains;
 
-use crate::metadata::shared_map::NameMap;
 use drops::Dropped;
 use heirs::Heirs;
 use remains::Past;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use uringmq_base::shared_map::NameMap;
 use uringmq_proto::body::patch::Rows;
 use uringmq_proto::message::{self, prop};
 use uringmq_proto::names;

@@ -13,7 +13,6 @@ pub mod notices;
 pub mod ranges;
 pub mod roster;
 pub mod senders;
-pub mod shared_map;
 pub mod snapshot;
 pub mod subscriptions;
 pub mod topics;

@@ -9,11 +9,11 @@
 //! topic. Retry topics are never compared, because only some clients name them.
 use crate::metadata::attributes::STRICT;
 use crate::metadata::clients::{ConsumerGroup, Member};
-use crate::metadata::shared_map::SharedMap;
 use crate::metadata::snapshot::Subscription;
 use crate::metadata::subscriptions::{Subscribed, Subscriptions, Terms, normal_form};
 use hashbrown::HashSet;
 use std::sync::Arc;
+use uringmq_base::shared_map::SharedMap;
 use uringmq_proto::names::RETRY_PREFIX;
 use uringmq_proto::types::ConnId;
 

@@ -95,7 +95,7 @@ pub(super) fn change(
         request::AUTH_DELETE_USER => {
             let name = named(cmd, "username", None)?;
             table.user(name).map_or(Ok(()), |old| check_change(old, context))?;
-            table.users.remove(name);
+            table.remove(name);
         }
         request::AUTH_DELETE_ACL => delete_acl(table, cmd, context)?,
         // `AUTH_CREATE_ACL` and `AUTH_UPDATE_ACL` both merge.

@@ -7,7 +7,6 @@
 use super::error::AclError;
 use super::table::{Table, User};
 use crate::signature::Credentials;
-use std::sync::Arc;
 use tracing::{info, warn};
 
 const REMEMBERED_MAX: usize = 100;
@@ -63,9 +62,9 @@ pub(super) fn apply(table: &mut Table, first: &Credentials) {
         return;
     }
     record(table, first);
-    if let Some(user) = table.users.get_mut(first.name()) {
+    if let Some(user) = table.user(first.name()) {
         info!(user = first.name(), "initAuthenticationUser has changed; replacing the user's password");
-        Arc::make_mut(user).credentials = first.clone();
+        table.put(User { credentials: first.clone(), ..User::clone(user) });
     }
 }
 

@@ -160,9 +160,10 @@ impl AclStore {
             );
         }
         if config.migrates {
-            for user in Files::parse(&paths()?.read()?)?.table()?.users.into_values() {
-                let user = User { white: Default::default(), ..Arc::unwrap_or_clone(user) };
-                table.users.entry(user.name().to_owned()).or_insert_with(|| Arc::new(user));
+            for user in Files::parse(&paths()?.read()?)?.table()?.sorted() {
+                if table.user(user.name()).is_none() {
+                    table.put(User { white: Default::default(), ..user.clone() });
+                }
             }
         }
         ineffective::log(&table);
@@ -258,7 +259,7 @@ impl AclStore {
     /// Whether the table has never had a user that the configuration of this broker did not bring.
     fn has_only_inner(&self, table: &Table) -> bool {
         let inner = self.inner.as_ref().map(Credentials::name);
-        table.first_users.is_empty() && table.users.keys().all(|name| Some(name.as_str()) == inner)
+        table.first_users.is_empty() && table.users.keys().all(|name| Some(&**name) == inner)
     }
 
     fn add_inner(&self, table: &mut Table) {
@@ -348,7 +349,8 @@ impl AclStore {
             may_repeat,
             cluster,
         };
-        let since = cmd.get(CHANGES_FIELD).filter(|_| by_super && cmd.code == request::AUTH_LIST_USER);
+        let lists_all = by_super && cmd.code == request::AUTH_LIST_USER;
+        let since = if lists_all { cmd.get(CHANGES_FIELD) } else { None };
         let changes = since.and_then(|since| state.recent.response(&self.table(), since, state.version));
         let read = changes.map(Ok).or_else(|| admin::read(&self.table(), cmd, &context).transpose());
         let outcome = read.unwrap_or_else(|| {
@@ -359,7 +361,7 @@ impl AclStore {
         });
         match outcome {
             Ok(mut response) => {
-                if by_super && cmd.code == request::AUTH_LIST_USER {
+                if lists_all {
                     response = response.with(FIRST_USERS_FIELD, self.table().first_users.join(" "));
                 }
                 response.with(VERSION_FIELD, state.version.to_string()).with(REVISION_FIELD, state.revision)

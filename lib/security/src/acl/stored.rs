@@ -55,10 +55,12 @@ fn sealed_part(users: &[&User], first_users: &[String], revision: u64) -> Vec<u8
 }
 
 /// The users that are new or changed. `None` if a user or a password is gone, which only a rewrite can erase.
-fn appendable_users<'a>(before: &Table, table: &'a Table) -> Option<Vec<&'a User>> {
-    let stays = |old: &Arc<User>| table.user(old.name()).is_some_and(|new| new.credentials == old.credentials);
-    let changed = table.users.values().filter(|user| before.user(user.name()) != Some(*user));
-    before.users.values().all(stays).then(|| changed.map(|user| &**user).collect())
+fn appendable_users<'a>(before: &'a Table, table: &'a Table) -> Option<Vec<&'a User>> {
+    let appendable = |name: &Arc<str>| {
+        let user = table.user(name)?;
+        before.user(name).is_none_or(|old| old.credentials == user.credentials).then_some(&**user)
+    };
+    table.changed_since(before).map(appendable).collect()
 }
 
 /// What a start has found in the files of users and policies.
@@ -138,7 +140,7 @@ fn read_part(file: &Path, stored: Stored, text: &[u8]) -> Result<Version, AclErr
 
 impl Version {
     fn extend(&mut self, part: Version) {
-        self.table.users.extend(part.table.users);
+        self.table.extend(&part.table);
         self.table.first_users = part.table.first_users;
         self.revision = part.revision;
         self.has_appended_parts = true;
@@ -401,7 +403,7 @@ mod tests {
         let disabled = User { is_enabled: false, ..user("new", "first") };
         assert_eq!(large.change(|table| table.put(disabled)).lines().count(), 3);
         assert!(!large.change(|table| table.put(user("new", "second"))).contains("first"));
-        assert!(!large.change(|table| drop(table.users.remove("new"))).contains("second"));
+        assert!(!large.change(|table| table.remove("new")).contains("second"));
     }
 
     #[test]

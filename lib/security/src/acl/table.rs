@@ -5,11 +5,11 @@ use super::policy::{Actions, Entry, Kind, Policy};
 use super::white::WhiteList;
 use super::wire::{AclInfo, EntryInfo, PolicyInfo, UserInfo};
 use crate::signature::{ACCESS_KEY, Credentials};
-use hashbrown::HashMap;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use uringmq_base::shared_map::NameMap;
 use uringmq_proto::body::identity::RandomId;
 use uringmq_proto::command::Command;
 
@@ -194,7 +194,7 @@ impl Caller<'_> {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Table {
-    pub(super) users: HashMap<String, Arc<User>>,
+    pub(super) users: NameMap<Arc<User>>,
     pub(super) white: WhiteList,
     /// The fingerprints of the values of `initAuthenticationUser` that were applied, oldest first.
     pub(super) first_users: Vec<String>,
@@ -206,13 +206,25 @@ impl Table {
     }
 
     pub(super) fn put(&mut self, user: User) {
-        self.users.insert(user.name().to_owned(), Arc::new(user));
+        self.users.set(&user.name().into(), Some(Arc::new(user)));
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        self.users.set(&name.into(), None);
+    }
+
+    /// Puts in the users of `other`.
+    pub(super) fn extend(&mut self, other: &Table) {
+        other.users.iter().for_each(|(name, user)| self.users.set(name, Some(user.clone())));
     }
 
     pub(super) fn sorted(&self) -> Vec<&User> {
-        let mut users = Vec::from_iter(self.users.values().map(|user| &**user));
-        users.sort_by_key(|user| user.name());
-        users
+        self.users.values().map(|user| &**user).collect()
+    }
+
+    /// The names of the users that were created, changed or deleted since `earlier`.
+    pub fn changed_since<'a>(&'a self, earlier: &'a Table) -> impl Iterator<Item = &'a Arc<str>> {
+        self.users.changed_since(&earlier.users)
     }
 
     pub(super) fn from_infos(users: &[UserInfo], acls: &[AclInfo]) -> Result<Self, RuleError> {
@@ -225,8 +237,9 @@ impl Table {
         }
         for acl in acls {
             let name = subject_name(acl.subject.as_deref().unwrap_or_default())?;
-            if let Some(user) = table.users.get_mut(name) {
-                Arc::make_mut(user).merge(acl).map_err(|error| in_user(name, error))?;
+            if let Some(mut user) = table.user(name).map(|user| User::clone(user)) {
+                user.merge(acl).map_err(|error| in_user(name, error))?;
+                table.put(user);
             }
         }
         Ok(table)

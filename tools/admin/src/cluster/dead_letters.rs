@@ -2,11 +2,11 @@
 //! that a later redrive skips it.
 use super::filter::Filter;
 use super::messages::Message;
-use super::ranges::Ranges;
 use super::scan::{Order, Scan};
 use super::{Broker, Cluster, Outcome, none_if_code};
 use serde_json::json;
 use std::collections::HashMap;
+use uringmq_base::ranges::Ranges;
 use uringmq_proto::body::bulk::CLAIM;
 use uringmq_proto::body::on_call::Redriven;
 use uringmq_proto::codes::{request, response};

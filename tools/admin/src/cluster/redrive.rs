@@ -8,12 +8,12 @@ use super::dead_letters::{Claim, Marks};
 use super::filter::Filter;
 use super::messages::Message;
 use super::outbox::{Flushed, WINDOW_BYTES};
-use super::ranges::Ranges;
 use super::resending::Targets;
 use super::scan::{Order, Scan};
 use super::{Broker, Cluster, Failure, Outcome};
 use serde::Serialize;
 use std::time::{Duration, Instant};
+use uringmq_base::ranges::Ranges;
 use uringmq_proto::body::bulk::{CLAIM_GRANTED, CLAIM_RENEWED};
 use uringmq_proto::codes::response;
 

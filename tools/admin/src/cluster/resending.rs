@@ -7,11 +7,11 @@ use super::dead_letters::Claim;
 use super::filter::Filter;
 use super::messages::Message;
 use super::outbox::{LaneId, Outbox, QueueName};
-use super::ranges::Ranges;
 use super::sending::{SendResult, Sender};
 use super::{Broker, Cluster, Failure, Outcome, none_if_code};
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap};
+use uringmq_base::ranges::Ranges;
 use uringmq_proto::codes::response;
 use uringmq_proto::names;
 

@@ -7,13 +7,13 @@
 //! spelling that can be compared. A member's *terms* are the forms on all its topics, and whether it broadcasts.
 use super::kinds::Kinds;
 use super::{Beat, Client, HeartbeatOutcome, NoMemory};
-use crate::metadata::shared_map::SharedMap;
 use crate::metadata::snapshot::OnlineGroup;
 use crate::metadata::subscriptions::{Subscribed, Subscriptions};
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uringmq_base::memory::Account;
+use uringmq_base::shared_map::SharedMap;
 use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
 use uringmq_proto::types::ConnId;
 

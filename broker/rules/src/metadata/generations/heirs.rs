@@ -1,9 +1,9 @@
 //! The *heirs* of each deleted topic: the groups that consumed it. They consume a recreated topic from the beginning.
 //! This is one field of the table of generations, whose methods call them former consumers.
-use crate::metadata::shared_map::NameMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use uringmq_base::shared_map::NameMap;
 
 type Groups = Arc<BTreeSet<Arc<str>>>;
 

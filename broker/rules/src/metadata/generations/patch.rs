@@ -12,9 +12,9 @@
 //! Every part also has the table's `version`, which is the steady time of its last change, and `forgotten`, the latest
 //! deletion that it has dropped early (`expiry.rs`). `changed` collects the edited names for the next save.
 use super::Generations;
-use crate::metadata::shared_map::NameMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use uringmq_base::shared_map::NameMap;
 use uringmq_proto::types::PhyOffset;
 
 /// The row of `name`, if it exists now and was different or missing before.

@@ -9,6 +9,7 @@ use crate::acl::table::Table;
 use crate::acl::wire::{AclInfo, UserInfo};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use uringmq_proto::command::{OwnedCommand, Response};
 
 /// In `AUTH_LIST_USER`, the version from which the changes are wanted. A response that has only those repeats it.
@@ -18,7 +19,7 @@ const REMEMBERED_MAX: usize = 256;
 #[derive(Default)]
 pub(super) struct RecentChanges {
     /// The version before each change, and the names of the users that it created, changed or deleted. Oldest first.
-    changes: VecDeque<(u128, Vec<String>)>,
+    changes: VecDeque<(u128, Vec<Arc<str>>)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -30,9 +31,7 @@ struct Changes {
 
 impl RecentChanges {
     pub(super) fn record(&mut self, version_before: u128, before: &Table, after: &Table) {
-        let put = after.users.iter().filter(|(name, user)| before.user(name) != Some(user)).map(|(name, _)| name);
-        let deleted = before.users.keys().filter(|name| after.user(name).is_none());
-        let names = Vec::from_iter(put.chain(deleted).take(REMEMBERED_MAX + 1).cloned());
+        let names = Vec::from_iter(after.changed_since(before).take(REMEMBERED_MAX + 1).cloned());
         if names.len() > REMEMBERED_MAX {
             return self.changes.clear();
         }
@@ -52,7 +51,7 @@ impl RecentChanges {
         let changes = Changes {
             users: users().map(|user| user.info(true)).collect(),
             acls: users().filter_map(|user| user.acl("")).collect(),
-            deleted: names.iter().filter(|name| table.user(name).is_none()).map(|name| (*name).clone()).collect(),
+            deleted: names.iter().filter(|name| table.user(name).is_none()).map(|name| name.to_string()).collect(),
         };
         let body = serde_json::to_vec(&changes).expect("texts and lists");
         Some(Response::ok().with(CHANGES_FIELD, since.to_owned()).body(body))
@@ -75,9 +74,9 @@ impl AclStore {
         let changed = Table::from_infos(&changes.users, &changes.acls).map_err(AclError::InvalidMasterRule)?;
         let mut table = Table::clone(&self.table());
         for name in &changes.deleted {
-            table.users.remove(name);
+            table.remove(name);
         }
-        table.users.extend(changed.users);
+        table.extend(&changed);
         self.commit_copy(&mut state, table, response)?;
         Ok(true)
     }

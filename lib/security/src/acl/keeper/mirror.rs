@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use uringmq_proto::body::identity::RandomId;
 
-/// All that is needed to authenticate and authorize a caller. It includes the passwords.
+/// All that is needed to authenticate and authorize a caller, with the passwords. Of the users, it has those that have
+/// changed since the previous snapshot.
 #[derive(Serialize, Deserialize)]
 pub struct Snapshot {
     authenticates: bool,
@@ -22,6 +23,7 @@ pub struct Snapshot {
     is_incomplete: bool,
     white: WhiteList,
     accounts: Vec<Account>,
+    deleted: Vec<Arc<str>>,
 }
 
 /// A [`User`]. That type cannot be serialized, so that no password reaches a response by mistake.
@@ -70,16 +72,19 @@ impl Feed {
         let is_incomplete = store.why_incomplete().is_some();
         let table = store.table.load_full();
         let last = self.last.replace((table.clone(), is_incomplete));
-        if last.is_some_and(|(last, was_incomplete)| Arc::ptr_eq(&last, &table) && was_incomplete == is_incomplete) {
+        if last.as_ref().is_some_and(|last| Arc::ptr_eq(&last.0, &table) && last.1 == is_incomplete) {
             return None;
         }
+        let (earlier, _) = last.unwrap_or_default();
+        let changed = Vec::from_iter(table.changed_since(&earlier));
         Some(Snapshot {
             authenticates: store.authenticates,
             authorizes: store.authorizes,
             admits_unsigned: store.admits_unsigned,
             is_incomplete,
             white: table.white.clone(),
-            accounts: table.users.values().map(|user| Account::of(user)).collect(),
+            accounts: changed.iter().filter_map(|name| table.user(name)).map(|user| Account::of(user)).collect(),
+            deleted: changed.into_iter().filter(|name| table.user(name).is_none()).cloned().collect(),
         })
     }
 }
@@ -107,9 +112,10 @@ impl AclStore {
         mirror
     }
 
-    /// Replaces the users of a mirror.
+    /// Applies the next snapshot of the feed to a mirror.
     pub fn follow(&self, snapshot: Snapshot) {
-        let mut table = Table { white: snapshot.white, ..Table::default() };
+        let mut table = Table { white: snapshot.white, ..Table::clone(&self.table()) };
+        snapshot.deleted.iter().for_each(|name| table.remove(name));
         for account in snapshot.accounts {
             table.put(account.into_user());
         }
@@ -132,6 +138,10 @@ accounts:
     whiteRemoteAddress: 172.16.0.1
     defaultTopicPerm: DENY
     topicPerms: [orders=PUB]
+  - accessKey: unchanged
+    secretKey: other-secret
+  - accessKey: former
+    secretKey: other-secret
 ";
 
     #[test]
@@ -154,11 +164,13 @@ accounts:
         assert_eq!(**mirror.table(), **store.table());
         assert!(next().is_none());
 
-        std::fs::write(&config.plain_file, ACCOUNTS.replace("first", "second")).unwrap();
+        std::fs::write(&config.plain_file, ACCOUNTS.replace("first", "second").replace("former", "latter")).unwrap();
         assert!(store.reload());
         assert_eq!(changes.load(Ordering::Relaxed), 1);
         assert_ne!(**mirror.table(), **store.table());
-        mirror.follow(next().unwrap());
+        let changed = next().unwrap();
+        assert_eq!(Vec::from_iter(changed.accounts.iter().map(|it| &it.name)), ["application", "latter"]);
+        mirror.follow(changed);
         assert_eq!(**mirror.table(), **store.table());
     }
 }

@@ -118,6 +118,61 @@ impl<K, T> SharedMap<K, T> {
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }
+
+    pub fn values(&self) -> impl Iterator<Item = &T> {
+        self.iter().map(|(_, value)| value)
+    }
+}
+
+/// What is left of a walk through a map: a whole subtree, or only the entry of a node.
+enum Part<'a, K, T> {
+    Tree(&'a Node<K, T>),
+    Entry(&'a Node<K, T>),
+}
+
+/// Replaces the subtree on top of `parts`, whose root is `node`, by its three parts.
+fn open<'a, K, T>(parts: &mut Vec<Part<'a, K, T>>, node: &'a Node<K, T>) {
+    parts.pop();
+    parts.extend(node.after.as_deref().map(Part::Tree));
+    parts.push(Part::Entry(node));
+    parts.extend(node.before.as_deref().map(Part::Tree));
+}
+
+impl<K: Ord, T: PartialEq> SharedMap<K, T> {
+    /// The keys that were added, removed or changed since `earlier`, in order. Subtrees that the maps share are
+    /// skipped, so between a map and its clone the cost follows the number of changes.
+    pub fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a K> {
+        let [mut own, mut other] = [self, earlier].map(|map| Vec::from_iter(map.root.as_deref().map(Part::Tree)));
+        std::iter::from_fn(move || {
+            loop {
+                match (own.last(), other.last()) {
+                    (None, None) => return None,
+                    (Some(&Part::Tree(a)), Some(&Part::Tree(b))) if std::ptr::eq(a, b) => _ = (own.pop(), other.pop()),
+                    // Only the root with the higher priority can have the other subtree below it.
+                    (Some(&Part::Tree(a)), Some(&Part::Tree(b))) if a.priority < b.priority => open(&mut other, b),
+                    (Some(&Part::Tree(a)), _) => open(&mut own, a),
+                    (_, Some(&Part::Tree(b))) => open(&mut other, b),
+                    (Some(&Part::Entry(a)), Some(&Part::Entry(b))) if a.key == b.key => {
+                        _ = (own.pop(), other.pop());
+                        if a.value != b.value {
+                            return Some(&a.key);
+                        }
+                    }
+                    (Some(&Part::Entry(a)), Some(&Part::Entry(b))) if a.key > b.key => {
+                        return other.pop().and(Some(&b.key));
+                    }
+                    (Some(&Part::Entry(a)), _) => return own.pop().and(Some(&a.key)),
+                    (None, Some(&Part::Entry(b))) => return other.pop().and(Some(&b.key)),
+                }
+            }
+        })
+    }
+}
+
+impl<K: Ord, T: PartialEq> PartialEq for SharedMap<K, T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.len == other.len && self.changed_since(other).next().is_none()
+    }
 }
 
 impl<K: Ord + Hash + Clone, T: Clone> SharedMap<K, T> {
@@ -178,6 +233,40 @@ mod tests {
             assert!(map.iter().eq(&model));
             assert_eq!((map.len(), map.get("7")), (model.len(), model.get("7")));
         }
+    }
+
+    #[test]
+    fn the_changed_keys_are_those_in_which_two_versions_differ() {
+        let mut versions = vec![NameMap::default()];
+        for step in 0..200 {
+            let mut map = versions[step].clone();
+            map.set(&(step * 37 % 61).to_string().into(), (step % 4 != 0).then_some(step % 3));
+            versions.push(map);
+        }
+        for (map, other) in versions.iter().flat_map(|map| versions.iter().step_by(7).map(move |other| (map, other))) {
+            let mut differing = std::collections::BTreeSet::from_iter(map.keys().chain(other.keys()));
+            differing.retain(|key| map.get(*key) != other.get(*key));
+            assert_eq!(map == other, differing.is_empty());
+            assert!(map.changed_since(other).eq(differing));
+        }
+    }
+
+    #[test]
+    fn finding_one_change_compares_few_entries() {
+        #[derive(Clone)]
+        struct Counted<'a>(&'a std::cell::Cell<usize>);
+        impl PartialEq for Counted<'_> {
+            fn eq(&self, _: &Self) -> bool {
+                self.0.update(|count| count + 1);
+                true
+            }
+        }
+        let compared = std::cell::Cell::new(0);
+        let map = NameMap::from_iter((0..10_000).map(|n| (format!("{n:05}").into(), Counted(&compared))));
+        let mut changed = map.clone();
+        changed.set(&"05000".into(), None);
+        assert!(changed.changed_since(&map).map(|key| &**key).eq(["05000"]));
+        assert!(compared.get() < 500, "{compared:?}");
     }
 
     #[test]

@@ -25,7 +25,7 @@ impl Ranges {
         self.0.iter().map(|(from, to)| (*from, *to))
     }
 
-    pub(crate) fn count_from(&self, first: u64) -> u64 {
+    pub fn count_from(&self, first: u64) -> u64 {
         self.0.iter().map(|(from, to)| to.saturating_sub(first.max(*from))).sum()
     }
 }
