@@ -73,7 +73,7 @@ impl Subject {
             Subject::BrokerGroup(name) => format!("broker group {name}"),
             Subject::Nodes(change) => format!("nodes of {}", change.group),
             Subject::Controllers => "controllers".to_owned(),
-            Subject::Settings(values) => format!("setting {}", Vec::from_iter(values.keys().cloned()).join(", ")),
+            Subject::Settings(values) => audited::subject(values),
         }
     }
 

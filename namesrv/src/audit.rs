@@ -46,7 +46,7 @@ impl Subject {
             Subject::Entry { namespace, key } => format!("entry {key} of {namespace}"),
             Subject::Routes(topic) => format!("topic {topic}"),
             Subject::BrokerGroup(name) => format!("broker group {name}"),
-            Subject::Settings(values) => format!("setting {}", Vec::from_iter(values.keys().cloned()).join(", ")),
+            Subject::Settings(values) => audited::subject(values),
         }
     }
 

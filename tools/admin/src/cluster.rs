@@ -35,7 +35,6 @@ mod missing;
 mod outbox;
 pub mod producing;
 mod pulls;
-pub mod ranges;
 mod read_ahead;
 pub mod reader;
 pub mod redrive;
@@ -209,6 +208,8 @@ pub struct Cluster {
     silent: RefCell<HashMap<String, String>>,
     /// The servers that the last attempt has not reached.
     unreached: RefCell<BTreeSet<String>>,
+    /// The text of the last refusal, without the server's address, unless that has left an audit record.
+    refused_read: RefCell<Option<String>>,
     problems: RefCell<Vec<String>>,
 }
 
@@ -235,6 +236,7 @@ impl Cluster {
             clients: RefCell::default(),
             silent: RefCell::default(),
             unreached: RefCell::default(),
+            refused_read: RefCell::default(),
             problems: RefCell::default(),
         }
     }
@@ -364,7 +366,10 @@ impl Cluster {
             return Err(why.clone().into());
         }
         let request = Request { code, ext: &self.with_via(code, ext), body, signer: self.credentials.as_ref() };
-        self.exchange(address, |client| client.call(request)).map_err(|error| no_response(address, &error))
+        let answer =
+            self.exchange(address, |client| client.call(request)).map_err(|error| no_response(address, &error))?;
+        self.note_refusal(code, &answer);
+        Ok(answer)
     }
 
     /// As [`Cluster::call`], with all requests in flight at once. The server may run them in any order.

@@ -1,9 +1,9 @@
 //! `audit`: searches the record of who changed what.
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::flags::{OptionalFlag, Parsed, Parser, time_ms, within};
 use crate::output::{self, Output};
 use crate::render::visible;
-use clap::{Args, Subcommand};
+use clap::{ArgMatches, Args, Subcommand};
 use serde_json::{Value, json};
 use uringmq_admin::cluster::Cluster;
 use uringmq_admin::cluster::audit::{self, Query};
@@ -45,6 +45,29 @@ pub(crate) struct AuditArgs {
 pub(crate) fn via(subcommand: &str) -> String {
     let account = ["SUDO_USER", "USER"].into_iter().find_map(|name| std::env::var(name).ok());
     format!("admin {subcommand}{}", account.map(|name| format!(", run by {name}")).unwrap_or_default())
+}
+
+/// The subcommands and actions that change something begin with one of these.
+const CHANGING_VERBS: &str = "add allow apply clean clone copy create delete drain elect forget purge redrive remove \
+    renew replace reset rewind secure skip takeover undelete update wipe";
+
+/// The kind of record that a subcommand or an action leaves, if any.
+fn kind_of(name: &str) -> Option<&'static str> {
+    match name {
+        "export" | "getUser" => Some("export"),
+        _ => CHANGING_VERBS.split(' ').any(|verb| name.starts_with(verb)).then_some("change"),
+    }
+}
+
+/// Records a subcommand that was refused before it could ask for its change.
+pub(crate) fn record_failure(cluster: &Cluster, line: &ArgMatches, error: &Error) {
+    let (name, flags) = line.subcommand().expect("a subcommand is required");
+    let (name, flags) = flags.subcommand().unwrap_or((name, flags));
+    let is_dry_run = matches!(flags.try_get_one("dry_run"), Ok(Some(&true)));
+    if !is_dry_run && let Some(kind) = kind_of(name) {
+        let topic = flags.try_get_raw("topic").ok().flatten().and_then(|mut given| given.next()?.to_str());
+        cluster.announce_if_refused_early(kind, topic, &error.to_string());
+    }
 }
 
 fn to_text(record: &Record) -> String {

@@ -301,7 +301,7 @@ impl ElectMasterArgs {
             None => self.controller.groups(cluster, self.cluster_name.as_deref(), self.host.as_deref())?,
         };
         let Some(host) = &self.host else {
-            let only = names.pop_first().filter(|_| names.is_empty());
+            let only = if names.len() == 1 { names.pop_first() } else { None };
             return only.zip(id).ok_or(Error::Refused("there are several broker groups; give --brokerName, or a host"));
         };
         let mut found = discovery::replicas_on(host, &self.controller.replicas(cluster, names)?)?;

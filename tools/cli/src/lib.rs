@@ -192,7 +192,11 @@ pub fn main(AdminLine(line): AdminLine, check_file: CheckFile) -> i32 {
         Err(error) => (error.status(), error),
         Ok(cluster) => match run(name, &family, &options, &cluster, check_file) {
             Ok(()) => return 0,
-            Err(error) => (error.status_with(&cluster), error),
+            Err(error) => {
+                let status = error.status_with(&cluster);
+                audit::record_failure(&cluster, &line, &error);
+                (status, error)
+            }
         },
     };
     let text = remarks::in_plain_words(&error.to_string());

@@ -247,7 +247,7 @@ struct Watch {
 
 impl Service for Watch {
     fn on_request(&self, conn: &Rc<Conn>, cmd: &Command<'_>, frame: &[u8]) {
-        let Some(control) = self.control.filter(|_| cmd.code == request::RELAY_AUDIT_RECORDS) else {
+        let (Some(control), request::RELAY_AUDIT_RECORDS) = (self.control, cmd.code) else {
             return client::NoService.on_request(conn, cmd, frame);
         };
         let (conn, opaque, body) = (conn.clone(), cmd.opaque, cmd.body.to_vec());

@@ -50,7 +50,7 @@ impl fmt::Display for Subject {
             }
             Subject::User(name) => write!(f, "user {name}"),
             Subject::AllUsers => f.write_str("users"),
-            Subject::Settings(values) => write!(f, "setting {}", Vec::from_iter(values.keys().cloned()).join(", ")),
+            Subject::Settings(values) => f.write_str(&audited::subject(values)),
             Subject::ColdThresholds | Subject::Broker => f.write_str("broker"),
         }
     }

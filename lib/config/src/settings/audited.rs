@@ -14,6 +14,14 @@ pub fn requested<C: Settings>(body: &[u8]) -> Values {
     known.map(|pair| (pair.key.clone(), shown(&pair.key, &pair.value).to_owned())).collect()
 }
 
+/// The subject of a record about the `requested` keys.
+pub fn subject(requested: &Values) -> String {
+    if requested.is_empty() {
+        return "an unknown setting".to_owned();
+    }
+    format!("setting {}", Vec::from_iter(requested.keys().cloned()).join(", "))
+}
+
 /// The present values of the `requested` keys. One that waits for a restart counts.
 pub fn present<C: Settings>(config: &C, pending: &Pending, requested: &Values) -> Values {
     let value = |key: &String| {

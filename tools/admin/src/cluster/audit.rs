@@ -9,7 +9,12 @@ use std::collections::HashSet;
 use std::time::Instant;
 use uringmq_proto::audit::{self, Record, VIA_FIELD};
 use uringmq_proto::codes::{request, response};
+use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::names::AUDIT_TOPIC;
+
+/// These requests can leave a record, but the tools first send them as a query, whose refusal leaves none.
+const ASKED_FIRST: [i32; 5] =
+    [request::AUTH_GET_USER, request::AUTH_LIST_USER, request::MANAGE_TIER, request::PURGE_TIER, request::PURGE_TOPIC];
 
 pub const OUTCOMES: &str = "done, refused or failed";
 
@@ -86,13 +91,14 @@ impl Cluster {
         Ok(Page { records, cursor: scan.cursor() })
     }
 
-    /// Leaves a record of `action` in the trail of the console's own broker, or else of the first that has the topic.
-    /// Apache's broker has none.
+    /// Leaves a record of `action` in the trail of the console's own broker, or else of the first, preferably one
+    /// that has the topic. Apache's broker has none.
     pub fn announce(&self, action: &Action<'_>) -> Outcome<()> {
-        let broker = match (self.fallback.iter().flat_map(Broker::all_of).next(), action.topic) {
-            (Some(own), _) => own,
-            (None, Some(topic)) => self.holders(topic, None)?.swap_remove(0).0,
-            (None, None) => return Ok(()),
+        let own = self.fallback.iter().flat_map(Broker::all_of).next();
+        let holder = || Some(self.holders(action.topic?, None).ok()?.swap_remove(0).0);
+        let broker = match own.or_else(holder) {
+            Some(broker) => broker,
+            None => self.leaders()?.into_iter().next().ok_or("no broker is registered")?,
         };
         let Action { kind, topic, details, refusal, failure } = *action;
         let fields = [
@@ -110,9 +116,28 @@ impl Cluster {
 
     /// Adds [`Cluster::via`] to the fields of a request that can leave a record.
     pub(super) fn with_via<'a>(&self, code: i32, ext: &'a Fields<'a>) -> Cow<'a, Fields<'a>> {
-        match self.via.borrow().clone().filter(|_| audit::is_recorded(code)) {
-            Some(via) => ext.iter().cloned().chain([(VIA_FIELD, via.into())]).collect(),
-            None => ext.into(),
+        match &*self.via.borrow() {
+            Some(via) if audit::is_recorded(code) => {
+                ext.iter().cloned().chain([(VIA_FIELD, via.clone().into())]).collect()
+            }
+            _ => ext.into(),
+        }
+    }
+
+    /// Remembers a refusal of which the server keeps no record, because the request only reads.
+    pub(super) fn note_refusal(&self, code: i32, answer: &OwnedCommand) {
+        if answer.code == response::NO_PERMISSION {
+            let is_read = !audit::is_recorded(code) || ASKED_FIRST.contains(&code);
+            self.refused_read.replace(is_read.then(|| self.refusal("", answer).text));
+        }
+    }
+
+    /// Records the attempt at a change or an export that has ended with `error`, if it was refused while it still
+    /// read. No server has then seen what was meant.
+    pub fn announce_if_refused_early(&self, kind: &str, topic: Option<&str>, error: &str) {
+        if self.refused_read.take().is_some_and(|refusal| error.contains(&refusal)) {
+            // A broker also records an announcement that it refuses.
+            let _ = self.announce(&Action { kind, topic, refusal: Some(error), ..Action::default() });
         }
     }
 }

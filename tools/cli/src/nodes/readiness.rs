@@ -68,7 +68,10 @@ fn why_no_candidate(host: &str, report: Outcome<Option<NodeLinks>>, members: &No
         Ok(None) => return Some(format!("{host} runs a NameServer, but not `uringmq node`")),
         Err(failure) => {
             let peers = members.hosts().join(",");
-            return Some(format!("{}. Start `uringmq node --peers {peers} --address {host}` there", failure.text));
+            return Some(format!(
+                "{}. Start `uringmq node --peers {peers} --address {host}` there, with the --dir and --security of the others",
+                failure.text
+            ));
         }
     };
     let knows_group = report.peers.iter().any(|peer| members.id_of(peer).is_some());

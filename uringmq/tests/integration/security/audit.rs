@@ -288,3 +288,25 @@ fn a_failed_export_and_a_clone_by_commits_are_recorded() {
     let record = await_record(&mut root, ["change", "topic T", "done"]);
     assert!(record.to_string().contains("group source to group clone"), "{record}");
 }
+
+#[test]
+fn a_command_that_is_refused_while_it_still_reads_leaves_one_record() {
+    let (server, mut root) = secured("audit-early", "");
+    add_user(&mut root, "app", &[]);
+    as_user(&server, "root", "updateTopic -t T").succeeds();
+    let changes = ["purgeTopic -t T --yes", "export -t T", "getUser -u root", "updateBrokerConfig -k traceOn -v false"];
+    let others = ["updateTopic -t T -w 1", "deleteTopic -t T"];
+    let reads = ["getBrokerConfig", "topicStatus -t T", "purgeTopic -t T --dry-run"];
+    for line in changes.into_iter().chain(others).chain(reads) {
+        let known = trail(&mut root).len();
+        as_user(&server, "app", line);
+        // A refusal is recorded after its response, so a later record shows that it has arrived.
+        as_user(&server, "root", "updateSubGroup -g g").succeeds();
+        let added = Vec::from_iter(trail(&mut root).split_off(known).into_iter().filter(|it| it["user"] == "app"));
+        assert_eq!(added.len(), usize::from(!reads.contains(&line)), "{line}: {added:?}");
+        for record in added {
+            assert_eq!(record["outcome"], "refused");
+            assert!(record["via"].as_str().unwrap().contains(line.split(' ').next().unwrap()), "{record}");
+        }
+    }
+}

@@ -44,7 +44,7 @@ fn has_tier(config: &Config) -> bool {
 fn keeps_all_long(config: &Config) -> bool {
     let hours = |key: &str| config.get(key).and_then(|text| text.parse::<u32>().ok());
     let on_disk = hours(RETENTION).unwrap_or(AUTO_HOURS);
-    let in_tier = hours("tieredStoreFileReservedTime").filter(|_| has_tier(config)).unwrap_or(0);
+    let in_tier = if has_tier(config) { hours("tieredStoreFileReservedTime").unwrap_or(0) } else { 0 };
     on_disk > AUTO_HOURS || in_tier > on_disk
 }
 

@@ -159,7 +159,9 @@ fn groups(site: &Site) -> Entries {
     }
     for (pair, mode) in holdings.rows_of(Kind::RequestMode).filter(|(_, mode)| mode["mode"] == "POP") {
         let (topic, group) = names::split_topic_group(pair).unwrap_or_default();
-        if let Some(entry) = entries.get_mut(group).filter(|_| holdings.has_topic(topic)) {
+        if holdings.has_topic(topic)
+            && let Some(entry) = entries.get_mut(group)
+        {
             let shared = changed(mode, &json!({"popShareQueueNum": 0}), &["popShareQueueNum"]);
             entry.entry("popTopics").or_insert_with(|| json!({}))[topic] = shared.into();
         }

@@ -8,9 +8,10 @@ use crate::cluster::holdings::compare::{Difference, fields_of, summary};
 use crate::cluster::holdings::order;
 use crate::cluster::holdings::table::{Holdings, Key, Kind};
 use crate::cluster::key_moves::{is_keyed, writable_queues};
+use crate::cluster::settings::new_topic;
 use crate::cluster::{Cluster, Outcome};
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use uringmq_proto::names;
@@ -166,7 +167,7 @@ impl<'a> Plan<'a> {
         match (difference.key.kind, difference.other) {
             (Kind::Topic, other) => {
                 let has_tier = present.config.get("tieredStoreUrl").is_some_and(|url| !url.is_empty());
-                let tier_hours = target.site.number("tieredStoreFileReservedTime").filter(|_| has_tier);
+                let tier_hours = if has_tier { target.site.number("tieredStoreFileReservedTime") } else { None };
                 let new = &target.wanted.topics[name];
                 let mut risks = risks::of_topic(present.topics.get(name), new, tier_hours.unwrap_or(0));
                 if other.is_none() && is_keyed(new) && writable_queues(new) > 0 && self.has_messages(name) {
@@ -326,7 +327,11 @@ fn details(difference: &Difference<'_>) -> Option<String> {
         (Kind::Topic, None) => {
             let attributes = row["attributes"].as_object().into_iter().flatten();
             let attributes = attributes.map(|(name, value)| format!("{name} {}", value.as_str().unwrap_or_default()));
-            [format!("queues {}", row["writeQueueNums"])].into_iter().chain(attributes).collect()
+            let mut usual = json!(new_topic(&key.name));
+            usual["readQueueNums"] = row["writeQueueNums"].clone();
+            let unusual = ["readQueueNums", "perm", "order"].into_iter().filter(|name| row[name] != usual[name]);
+            let unusual = unusual.map(|name| format!("{name} {}", row[name]));
+            [format!("queues {}", row["writeQueueNums"])].into_iter().chain(unusual).chain(attributes).collect()
         }
         (Kind::User, None) => Vec::from_iter(row["userType"].as_str().map(str::to_owned)),
         (_, None) => Vec::new(),

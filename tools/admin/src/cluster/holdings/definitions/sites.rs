@@ -109,7 +109,7 @@ impl Site {
 
     /// Why the broker's users are unknown, if it may have some.
     pub(super) fn unread_users(&self) -> Option<&str> {
-        self.holdings.unread.as_deref().filter(|_| !self.holdings.lists_users)
+        if self.holdings.lists_users { None } else { self.holdings.unread.as_deref() }
     }
 
     fn own_users(&self) -> impl Iterator<Item = String> {

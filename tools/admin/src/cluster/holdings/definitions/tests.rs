@@ -131,4 +131,6 @@ fn only_a_last_line_of_three_dots_shows_that_a_file_is_whole() {
     assert!(["", "\n", "\r\n", " # end\n\n# more\n"].iter().all(|rest| is_whole(&format!("{whole}{rest}"))));
     assert!((0..whole.len()).all(|bytes| !is_whole(&whole[..bytes])));
     assert!(!is_whole("topics:\n  T:\n# ...\n"));
+    let json = r#"{"topics": {"T": {}, "U": {}}}"#;
+    assert!(is_whole(json) && (0..json.len()).all(|bytes| !is_whole(&json[..bytes])));
 }

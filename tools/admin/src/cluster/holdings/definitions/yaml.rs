@@ -21,8 +21,11 @@ pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_norway::from_str(text).map_err(|error| explain(&error, text))
 }
 
-/// Whether the last line, apart from comments, is the end marker.
+/// Whether the last line, apart from comments, is the end marker. JSON needs none: it does not parse without its end.
 pub(super) fn has_end(text: &str) -> bool {
+    if text.trim_start().starts_with('{') {
+        return true;
+    }
     let mut lines = text.split(['\r', '\n']).map(|line| line.split('#').next().unwrap_or_default().trim_end());
     lines.rfind(|line| !line.is_empty()) == Some(END)
 }
