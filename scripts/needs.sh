@@ -36,7 +36,8 @@ needs_of() {
     interop | interop-short | interop-3 | security* | examples-short | stored-once) echo "$clients go" ;;
     examples | grpc-apache) echo "$clients npm go" ;;
     grpc) echo "$clients npm go ip namespaces" ;;
-    operations*) echo "$clients chromium promtool" ;;
+    operations) echo "$clients chromium promtool minio" ;;
+    operations-apache) echo "$clients chromium promtool" ;;
     *) echo "$clients" ;;
   esac
 }

@@ -8,8 +8,6 @@ type Child = Node | string | number | false | null | undefined;
 type Show = (value: any, row: Row) => Child;
 /** A heading, the key of the value, and how to show it. Without `show` it is text. */
 type Column = [heading: string, key: string, show?: Show];
-/** A time in ms, and a value for each series. */
-type Point = number[];
 
 interface Page {
   title: string;
@@ -28,7 +26,7 @@ declare const uPlot: new (
   data: number[][],
   parent: HTMLElement,
 ) => {
-  setData(data: number[][]): void;
+  setData(data: (number | null)[][]): void;
   setSize(size: { width: number; height: number }): void;
   destroy(): void;
 };

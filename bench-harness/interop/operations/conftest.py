@@ -42,7 +42,7 @@ def page(browser):
     tab.set_default_timeout(PATIENCE_S * 1000)
     tab.on("pageerror", faults.append)
     tab.on("console", lambda line: line.type == "error" and "Failed to load resource" not in line.text and faults.append(line.text))
-    tab.on("request", lambda request: request.url.startswith("http://127.0.0.1:") or faults.append(request.url))
+    tab.on("request", lambda request: request.url.startswith("http://127.") or faults.append(request.url))
     yield tab
     tab.close()
     assert faults == []

@@ -2,7 +2,7 @@
 
 import os
 
-from playwright.sync_api import expect
+from playwright.sync_api import Locator, Page, expect
 from support import WORK, console_url
 
 MARKUP = "<img/src=x/onerror=window.hit=1>"
@@ -54,3 +54,41 @@ def log_in(page, password=None, user="admin"):
 
 def assert_no_markup(page):
     assert page.locator("main img, dialog img").count() == 0 and page.evaluate("window.hit") is None
+
+
+def submit(page: Page, verb: str, values: dict[str, str]) -> None:
+    for label, value in values.items():
+        dialog(page).get_by_label(label).fill(value)
+    press(dialog(page), verb)
+
+
+def line(page: Page, scope: str, words: str) -> Locator:
+    return page.locator(scope).get_by_role("row").filter(has=page.get_by_text(words, exact=True))
+
+
+def pictures(page, name):
+    """The page as it is, on a phone, and in Chinese."""
+    views(page, name)
+    press(page, "中文")
+    expect(page.locator("html")).to_have_attribute("lang", "zh-CN")
+    expect(page.locator(".tile").first).to_be_visible()
+    picture(page, f"{name}-chinese")
+
+
+def plotted(page):
+    """The first line of the page's first chart, as the start, the end and the value of each step."""
+    times, values, *_ = page.locator(".chart").first.evaluate("(it) => it.plot.data")
+    points = [point for point in zip(times, values, strict=True) if point[1] is not None]
+    return [(start, end, value) for (start, value), (end, _) in zip(points[::2], points[1::2], strict=True)]
+
+
+def charted_messages(page):
+    return round(sum((end - start) * rate for start, end, rate in plotted(page)))
+
+
+def views(page, name):
+    """The page with its open dialog, wide and narrow."""
+    picture(page, name)
+    page.set_viewport_size({"width": 390, "height": 800})
+    picture(page, f"{name}-narrow")
+    page.set_viewport_size({"width": 1280, "height": 800})

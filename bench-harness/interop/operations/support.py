@@ -65,6 +65,17 @@ def produce(topic, count, *flags):
     return sent
 
 
+def dead_letters(group, count):
+    admin("updateSubGroup", "-g", group)
+    for topic in (f"%DLQ%{group}", f"%RETRY%{group}"):
+        create(topic, 1)
+    produce(f"%DLQ%{group}", count)
+
+
+def stored(topic):
+    return sum(queue["maxOffset"] - queue["minOffset"] for queue in admin("topicStatus", "-t", topic))
+
+
 def mqadmin(*words):
     main = "org.apache.rocketmq.tools.command.MQAdminStartup"
     return subprocess.run([*JAVA, main, *words, "-n", NAMESRV], capture_output=True, check=True, text=True, timeout=PATIENCE_S).stdout

@@ -1,10 +1,9 @@
 """The console in headless Chromium."""
 
-import json
 import re
 import time
 
-from pages import MARKUP, dialog, follow, picture, press, row, tile, visit
+from pages import MARKUP, charted_messages, dialog, follow, picture, press, row, tile, visit
 from playwright.sync_api import Browser, expect
 from support import PATIENCE_S, WORK, admin, create, fetch, mqadmin, produce, run, text, until
 
@@ -121,8 +120,7 @@ def test_every_other_page_shows_its_figures(page):
         picture(page, place.split("?")[0])
     visit(page, "topic?name=Clicks")
     page.get_by_label("Period").select_option("Last minute")
-    expect(page.locator("canvas:visible")).to_have_count(1)
-    assert sum(rate for _, rate in json.loads(fetch("api/topic?name=Clicks"))["result"]["brokers"][0]["history"][2]) > 0
+    until("the sends in the chart", lambda: charted_messages(page) > 0)
     visit(page, "topic?name=Absent")
     expect(page.locator("#problems")).to_have_text("topic Absent does not exist")
 

@@ -4,22 +4,10 @@ import re
 import subprocess
 import time
 
-from pages import dialog, log_in, picture, press, row, status, tile, visit
+from pages import dialog, log_in, picture, pictures, press, row, status, tile, visit
 from playwright.sync_api import expect
 from support import BROKER, JAVA, PATIENCE_S, REPO, admin, create, produce, text, until
 from traffic import POP, Broker
-
-
-def pictures(page, name):
-    """The page as it is, on a phone, and in Chinese."""
-    picture(page, name)
-    page.set_viewport_size({"width": 390, "height": 800})
-    picture(page, f"{name}-narrow")
-    page.set_viewport_size({"width": 1280, "height": 800})
-    press(page, "中文")
-    expect(page.locator("html")).to_have_attribute("lang", "zh-CN")
-    expect(page.locator(".tile").first).to_be_visible()
-    picture(page, f"{name}-chinese")
 
 
 def test_a_group_that_is_loading_shows_no_lag_and_then_its_past(page):
@@ -28,7 +16,7 @@ def test_a_group_that_is_loading_shows_no_lag_and_then_its_past(page):
     text("consume", "-t", "Backlog", "-g", "laggards", "-c", 1)
     visit(page, "topics")
     past = "import('./api.js').then((it) => it.api('lag-history', {group: 'laggards'}))"
-    until("a sample of the lag", lambda: any(lag == 400 for _, lag in page.evaluate(past)))
+    until("a sample of the lag", lambda: any(step["values"][0] == 400 for step in page.evaluate(past)))
     held = []
     page.route(re.compile(r"api/(group|history|lag-history)\?"), lambda route: held.append(route))
     visit(page, "group?name=laggards")
@@ -40,7 +28,7 @@ def test_a_group_that_is_loading_shows_no_lag_and_then_its_past(page):
     page.unroute_all()
     expect(tile(page, "Lag")).to_have_text("400")
     expect(page.locator("main")).not_to_contain_text("Loading…")
-    expect(page.locator("#lag-chart [data-history]")).to_have_attribute("data-history", re.compile("^[1-9]"))
+    expect(page.locator("#lag-chart .u-value").last).to_have_text("400")
     pictures(page, "lag-past")
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from pages import MARKUP, assert_no_markup, dialog, follow, log_in, picture, press, status, tile, visit
-from playwright.sync_api import Locator, Page, expect
+from pages import MARKUP, assert_no_markup, dialog, follow, line, log_in, picture, press, status, submit, tile, visit
+from playwright.sync_api import Page, expect
 from servers import Servers, free_port
 from support import BROKER, Application, admin, create, produce, run, text, until
 
@@ -51,16 +51,6 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
         yield own
     finally:
         own.close()
-
-
-def submit(page: Page, verb: str, values: dict[str, str]) -> None:
-    for label, value in values.items():
-        dialog(page).get_by_label(label).fill(value)
-    press(dialog(page), verb)
-
-
-def line(page: Page, scope: str, words: str) -> Locator:
-    return page.locator(scope).get_by_role("row").filter(has=page.get_by_text(words, exact=True))
 
 
 def expect_refusal(page: Page, words: str) -> None:

@@ -57,7 +57,7 @@ def test_a_failing_group_is_explained_and_its_500_dead_letters_are_redriven_once
     expect(page.get_by_role("button", name="Resend again").first).to_be_visible()
     picture(page, "redriven")
     press(page, "Redrive all that match")
-    expect(dialog(page)).to_contain_text("Redrive 0 dead letters?")
+    expect(status(page)).to_have_text("No dead letter is left to redrive.")
     java.do("stop", "mailer")
 
 
@@ -76,7 +76,7 @@ def test_the_message_that_blocks_a_queue_is_shown(page):
 
 
 def test_a_timer_is_recalled_and_a_transaction_is_checked_again(page, servers):
-    console = servers.start("broker", "recallMessageEnable=true", "transactionTimeOut=100", "transactionCheckInterval=100", "transactionCheckMax=0", command="standalone")
+    console = servers.start("broker", "transactionTimeOut=100", "transactionCheckInterval=100", "transactionCheckMax=0", command="standalone")
     servers.create("Later")
     servers.admin("produce", "-t", "Later", "-k", MARKUP, "--property", "TIMER_DELAY_SEC=3600", "a timer")
     servers.admin("produce", "-t", "Later", "--property", "TRAN_MSG=true", "--property", "PGROUP=shop", "a half message")
@@ -142,7 +142,7 @@ def test_a_group_is_rewound_after_a_preview(page):
     expect(dialog(page).get_by_role("alert")).to_contain_text("yesterday-ish")
     dialog(page).get_by_label("To this time").fill("1h")
     press(dialog(page), "Preview")
-    expect(dialog(page)).to_contain_text("30 messages are delivered again, and 0 are skipped.")
+    expect(dialog(page)).to_contain_text("At most 30 messages are delivered again, and at most 0 are skipped.")
     picture(page, "reset")
     assert admin("lag", "-t", "Ledger")[0]["lag"] == 0
     press(dialog(page), "Reset")

@@ -7,6 +7,7 @@ use uringmq_broker_shard::base::error::BrokerError;
 use uringmq_monitor::report::ACCEPTS_RESTRICTED;
 use uringmq_proto::body::group::{DeleteGroupList, SubscriptionGroupConfig, SubscriptionGroupList};
 use uringmq_proto::body::heartbeat::{CheckClientRequest, HeartbeatData};
+use uringmq_proto::body::large::ONLY;
 use uringmq_proto::body::lite::SubscriptionChanges;
 use uringmq_proto::body::lock::LockBatchRequest;
 use uringmq_proto::body::pop::{BatchAckRequest, QueryAssignmentRequest, SetMessageRequestMode};
@@ -200,6 +201,10 @@ pub(crate) const DELETE_TOPICS: Rule = rule("Delete on each topic", |j, cmd| {
 
 // Rules for consumer group administration.
 pub(crate) const GET_GROUP: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "group")?, A::GET));
+pub(crate) const LIST_GROUPS: Rule =
+    rule("Get or List on the cluster, or Get on the one group that is named", |j, cmd| {
+        j.inspection().or_else(|refusal| cmd.ext.get(ONLY).map_or(Err(refusal), |group| j.group(group, A::GET)))
+    });
 pub(crate) const GET_CONSUMERS: Rule = rule("Get on the group", |j, cmd| j.group(field(cmd, "consumerGroup")?, A::GET));
 pub(crate) const GET_BOTH: Rule = rule("Get on group and topic", |j, cmd| both(j, cmd, "group", A::GET));
 pub(crate) const GET_SUBSCRIPTION: Rule =

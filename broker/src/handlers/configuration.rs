@@ -87,10 +87,7 @@ async fn await_replicas(services: &Services, replicas: Replicas) -> Result<Optio
             Some(Ok(())) => None,
             _ => Some("in force, but not replicated yet, so a failover may undo it"),
         },
-        Replicas::MasterDecides => Some(
-            "not in force yet: this broker is a slave, and its master takes a setting of the group from it only if \
-             that keeps more data; send the request to the master too",
-        ),
+        Replicas::MasterDecides => Some(update::MASTER_DECIDES),
     })
 }
 

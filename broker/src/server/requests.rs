@@ -84,7 +84,7 @@ requests! {
     DELETE_SUBSCRIPTIONGROUP => Control, Light, edit, DELETE_GROUP, h::group::delete_group;
     DELETE_SUBSCRIPTION_GROUP_LIST => Control, Light, edit, DELETE_GROUPS, h::group::delete_groups;
     GET_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, GET_GROUP, h::group::group_config;
-    GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, INSPECT, h::listing::all_group_configs;
+    GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Control, Light, sync, LIST_GROUPS, h::listing::all_group_configs;
     UPDATE_AND_GET_GROUP_FORBIDDEN => Control, Light, task, UPDATE_BOTH, h::group::group_forbidden;
     CONSUMER_SEND_MSG_BACK   => Local,   Write, sync, SEND_BACK, h::send_back::send_back;
 

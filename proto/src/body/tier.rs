@@ -52,6 +52,8 @@ pub struct TierRemoval {
     pub deletion: Option<u64>,
     pub messages: Option<u64>,
     pub seconds_left: i64,
+    /// When the grace period began. It is later than that by any time in which no master has run since.
+    pub since_time: Option<i64>,
 }
 
 /// Requests to the bucket since the broker started.

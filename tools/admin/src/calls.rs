@@ -3,6 +3,7 @@
 mod audit;
 mod changes;
 mod deletions;
+mod editors;
 mod form;
 mod messages;
 mod servers;
@@ -44,7 +45,10 @@ const CALLS: &[Call] = &[
     Call("group", Access::View, |cluster, form| cluster.group_view(form.need("name")?, None)),
     Call("settings", Access::View, status::settings),
     Call("reset-preview", Access::View, |cluster, form| changes::reset(cluster, form, true)),
-    Call("limit-preview", Access::View, changes::preview_limits),
+    Call("clone-offsets-preview", Access::View, |cluster, form| changes::clone_offsets(cluster, form, true)),
+    Call("save-topic-preview", Access::View, |cluster, form| editors::topic(cluster, form, true)),
+    Call("save-group-preview", Access::View, |cluster, form| editors::group(cluster, form, true)),
+    Call("purge-preview", Access::View, deletions::preview_purge),
     Call("delete-topic-preview", Access::View, deletions::preview_topic),
     Call("delete-group-preview", Access::View, deletions::preview_group),
     Call("topic-storage", Access::View, topic_facts::storage),
@@ -69,8 +73,13 @@ const CALLS: &[Call] = &[
     Call("recall", Access::Change, |cluster, form| Ok(json!(cluster.recall(form.need("topic")?, form.need("id")?)?))),
     Call("recheck", Access::Change, |cluster, form| Ok(json!(cluster.recheck(form.need("topic")?, form.need("id")?)?))),
     Call("reset", Access::Change, |cluster, form| changes::reset(cluster, form, false)),
-    Call("save-topic", Access::Change, changes::save_topic),
-    Call("save-group", Access::Change, changes::save_group),
+    Call("save-topic", Access::Change, |cluster, form| editors::topic(cluster, form, false)),
+    Call("save-group", Access::Change, |cluster, form| editors::group(cluster, form, false)),
+    Call("clone-offsets", Access::Change, |cluster, form| changes::clone_offsets(cluster, form, false)),
+    Call("allow-reading", Access::Change, |cluster, form| {
+        Ok(json!(cluster.allow_reading(form.need("group")?, form.need("topic")?)?))
+    }),
+    Call("purge", Access::Change, deletions::purge),
     Call("send", Access::Change, changes::send),
     Call("import", Access::Change, changes::import),
     Call("delete-topic", Access::Change, deletions::topic),

@@ -12,7 +12,9 @@ pub mod agreement;
 mod apache;
 pub(crate) mod attributes;
 pub mod audit;
+pub mod bans;
 pub mod changes;
+pub mod clones;
 pub mod contact;
 mod copies;
 pub mod dead_letters;
@@ -22,10 +24,10 @@ pub(crate) mod failures;
 pub mod filter;
 pub(crate) mod findings;
 pub mod health;
-mod history;
+pub(crate) mod history;
 pub mod holdings;
 pub mod inflation;
-mod key_moves;
+pub(crate) mod key_moves;
 mod key_queues;
 mod locating;
 mod long_polls;
@@ -35,6 +37,7 @@ mod missing;
 mod outbox;
 pub mod producing;
 mod pulls;
+pub mod purge;
 mod read_ahead;
 pub mod reader;
 pub mod redrive;
@@ -42,6 +45,7 @@ pub mod replicas;
 pub(crate) mod reports;
 mod resending;
 pub mod resets;
+pub(crate) mod risks;
 pub mod rows;
 pub mod scan;
 pub mod sending;
@@ -125,9 +129,13 @@ fn is_closed(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
 }
 
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
+}
+
 fn no_response(address: &str, error: &io::Error) -> Failure {
-    Failure::from(match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{address} did not respond in time"),
+    Failure::from(match error {
+        _ if is_timeout(error) => format!("{address} did not respond in time"),
         _ if is_closed(error) => {
             format!("{address} closed the connection; it may need TLS (--tls), or have TLS disabled")
         }
@@ -202,6 +210,8 @@ pub struct Cluster {
     pub body_limit: Arc<BodyLimit>,
     /// Whether a broker group was left out, because it is missing, has no master or does not respond.
     pub is_partial: Cell<bool>,
+    /// Whether a server that has not responded in time gets no further requests.
+    pub gives_up_on_silence: bool,
     connect_max: Duration,
     clients: RefCell<HashMap<String, Client>>,
     /// The servers that [`Cluster::contact`] has not reached, each with the reason.
@@ -232,6 +242,7 @@ impl Cluster {
             past_charts: Arc::default(),
             body_limit: Arc::default(),
             is_partial: Cell::new(false),
+            gives_up_on_silence: false,
             connect_max: CONNECT_MAX,
             clients: RefCell::default(),
             silent: RefCell::default(),
@@ -366,8 +377,13 @@ impl Cluster {
             return Err(why.clone().into());
         }
         let request = Request { code, ext: &self.with_via(code, ext), body, signer: self.credentials.as_ref() };
-        let answer =
-            self.exchange(address, |client| client.call(request)).map_err(|error| no_response(address, &error))?;
+        let answer = self.exchange(address, |client| client.call(request)).map_err(|error| {
+            let failure = no_response(address, &error);
+            if self.gives_up_on_silence && is_timeout(&error) {
+                self.silent.borrow_mut().insert(address.to_owned(), failure.text.clone());
+            }
+            failure
+        })?;
         self.note_refusal(code, &answer);
         Ok(answer)
     }

@@ -3,7 +3,7 @@ mod zone;
 
 pub use zone::Zone;
 
-use chrono::{DateTime, Datelike, FixedOffset, Local, NaiveDateTime, TimeZone};
+use chrono::{DateTime, Datelike, FixedOffset, Local, NaiveDateTime, TimeDelta, TimeZone};
 use uringmq_config::typed::{InputError, Unit};
 
 pub fn now_ms() -> i64 {
@@ -86,6 +86,31 @@ pub(crate) fn parse_in(text: &str, zone: &Zone) -> Result<i64, TimeError> {
     Ok(ms.max(0))
 }
 
+/// As [`parse_in`], for the inclusive end of a range: a local time covers its whole day, minute or second.
+pub(crate) fn parse_end_in(text: &str, zone: &Zone) -> Result<i64, TimeError> {
+    let (text, ms) = (text.trim(), parse_in(text, zone)?);
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
+    let (start, precision) = match (local_time(text), text.matches(':').count()) {
+        (Some(start), 0) => (Some(start), TimeDelta::days(1)),
+        (Some(start), 1) => (Some(start), TimeDelta::minutes(1)),
+        (Some(start), 2) if !text.contains('.') => (Some(start), TimeDelta::seconds(1)),
+        (None, _) if is_number && text.starts_with("20") => match text.len() {
+            8 => (compact_date(text), TimeDelta::days(1)),
+            12 => (compact_date(text), TimeDelta::minutes(1)),
+            14 => (compact_date(text), TimeDelta::seconds(1)),
+            _ => return Ok(ms),
+        },
+        _ => return Ok(ms),
+    };
+    // The day on which the clocks change is not 24 hours long.
+    let next_ms = start.and_then(|start| zone.resolve(start.checked_add_signed(precision)?));
+    Ok(next_ms.unwrap_or(ms + precision.num_milliseconds()) - 1)
+}
+
+fn compact_date(digits: &str) -> Option<NaiveDateTime> {
+    NaiveDateTime::parse_from_str(&format!("{digits:0<14}"), "%Y%m%d%H%M%S").ok()
+}
+
 /// Reads a number that [`parse`] refuses for lack of a unit as ms since 1970. Scripts bound a search that way.
 pub fn of_small_number(text: &str) -> Option<i64> {
     let Err(TimeError::NoUnit(_)) = parse(text) else { return None };
@@ -95,7 +120,7 @@ pub fn of_small_number(text: &str) -> Option<i64> {
 fn of_number(number: i64, zone: &Zone) -> Result<i64, TimeError> {
     let digits = number.to_string();
     let is_this_century = digits.starts_with("20");
-    let date = NaiveDateTime::parse_from_str(&format!("{digits:0<14}"), "%Y%m%d%H%M%S").ok();
+    let date = compact_date(&digits);
     let as_date = || zone.resolve(date.ok_or(TimeError::Malformed)?).ok_or(TimeError::ClockChange);
     match digits.len() {
         _ if number < 0 => Err(TimeError::NoUnit(number.unsigned_abs())),
@@ -147,6 +172,27 @@ fn age_ms(text: &str) -> Result<i64, TimeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_end_of_a_range_covers_what_was_typed() {
+        let berlin = Zone::parse("60,1774746000000:120").unwrap();
+        for (text, length_ms) in [
+            ("2026-01-31", 86_400_000),
+            ("20260131", 86_400_000),
+            ("2026-03-29", 82_800_000),
+            ("2026-01-31 08:00", 60_000),
+            ("2026-01-31 08:00:07", 1000),
+            ("20260131080007", 1000),
+            ("2026-01-31 08:00:07.250", 1),
+            ("1769846407250", 1),
+        ] {
+            assert_eq!(
+                parse_end_in(text, &berlin).unwrap() + 1 - parse_in(text, &berlin).unwrap(),
+                length_ms,
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn a_time_that_is_shown_can_be_typed() {

@@ -139,10 +139,11 @@ fn redrive(cluster: &Cluster, args: &RedriveArgs, out: &Output<'_>) -> Result<()
     })?;
     let bar = progress::bar("redriving", redrive.scan.left());
     let interrupt = Interrupt::catch();
-    redrive.run(&|redrive| {
+    let outcome = redrive.run(&|redrive| {
         bar.set_position(redrive.scan.scanned);
         !interrupt.is_requested()
-    })?;
+    });
+    outcome.map_err(|cause| Error::PartlyRedriven { cause, sent: redrive.tally.redriven })?;
     drop(bar);
     if args.dry_run {
         out.note(transfer::SENDING_NOT_CHECKED);

@@ -85,6 +85,8 @@ pub enum Error {
     PartlySent { cause: Failure, sent: u64 },
     #[error("{} (messages sent before this one: {sent}; the next {others} were in the same request)", .cause.text)]
     BatchNotSent { cause: Failure, sent: u64, others: usize },
+    #[error("{} (dead letters redriven so far: {sent})", .cause.text)]
+    PartlyRedriven { cause: Failure, sent: u64 },
     #[error("{reason}")]
     NoBrokerResponds { reason: String },
 
@@ -117,8 +119,6 @@ pub enum Error {
     NoMessageWithId { topic: String, id: String },
     #[error("topic {topic} has no message at offset {offset} of that queue")]
     NoMessageAtOffset { topic: String, offset: i64 },
-    #[error("group {group} has no offsets on topic {topic}")]
-    NoOffsets { group: String, topic: String },
     #[error("no consumer of group {0} is connected")]
     GroupOffline(String),
     #[error("group {0} has members, whose offsets this would move; leave out -g, or stop them")]

@@ -15,13 +15,12 @@ use uringmq_admin::cluster::rows::{self, GroupRow};
 use uringmq_admin::cluster::settings::{Edit, set};
 use uringmq_admin::cluster::{Cluster, Outcome, none_if_code};
 use uringmq_config::typed::Unit;
-use uringmq_proto::body::group::{GroupForbiddenBody, SubscriptionGroupConfig};
+use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel};
 use uringmq_proto::body::stats::{
     BrokerConsumeStats, Connection, ConsumeStats, ConsumerConnection, ProducerConnection,
 };
 use uringmq_proto::codes::{request, response};
-use uringmq_proto::headers::admin::GroupForbidden;
 use uringmq_proto::names::is_light_queue;
 
 #[derive(Subcommand)]
@@ -52,7 +51,7 @@ impl Command {
         match self {
             Self::UpdateSubGroup(args) => out.finish(update(cluster, args)?),
             Self::DeleteSubGroup(args) => delete(cluster, args, out),
-            Self::AllowReading(args) => out.finish(allow_reading(cluster, args)?),
+            Self::AllowReading(args) => out.finish(cluster.allow_reading(&args.group_name, &args.topic)?),
             Self::GetConsumerConfig(args) => out.finish(config(cluster, &args.group_name)?),
             Self::ConsumerProgress(args) => match &args.group_name {
                 Some(group) => out.finish(group_progress(cluster, group, args)?),
@@ -75,23 +74,6 @@ pub(crate) struct AllowReadingArgs {
     /// The topic
     #[arg(short = 't', long)]
     topic: String,
-}
-
-fn allow_reading(cluster: &Cluster, args: &AllowReadingArgs) -> Result<Vec<Changed>> {
-    let ask = |address: &str, readable| -> Outcome<GroupForbiddenBody> {
-        let header = GroupForbidden { group: &args.group_name, topic: &args.topic, readable };
-        cluster.get(address, request::UPDATE_AND_GET_GROUP_FORBIDDEN, &header.ext())
-    };
-    let mut banning = Vec::new();
-    for broker in brokers_with(cluster, &args.topic, None)? {
-        if !ask(&broker.address, None)?.readable {
-            banning.push(broker);
-        }
-    }
-    if banning.is_empty() {
-        cluster.warn(format!("no broker forbids {} to read {}", args.group_name, args.topic));
-    }
-    change_each(&banning, |address| ask(address, Some(true)).map(|_| None))
 }
 
 #[derive(Args)]

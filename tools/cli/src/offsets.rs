@@ -4,13 +4,10 @@ use crate::flags::{OptionalFlag, Parsed, Parser, boolean, within};
 use crate::output::Output;
 use crate::targets::server_at;
 use clap::{Args, Subcommand};
-use serde::Serialize;
-use uringmq_admin::cluster::audit::Action;
-use uringmq_admin::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, Effect, OFFSET_BY_TIME, QueueReset, parse_target};
-use uringmq_admin::cluster::{Broker, Cluster, Failure, none_if_code};
+use uringmq_admin::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, NewOffset, OFFSET_BY_TIME, QueueReset, parse_target};
+use uringmq_admin::cluster::{Broker, Cluster};
 use uringmq_admin::time::{self, Zone};
-use uringmq_proto::codes::{request, response};
-use uringmq_proto::headers::admin::{CloneGroupOffset, ResetConsumerOffset};
+use uringmq_proto::headers::admin::ResetConsumerOffset;
 
 #[derive(Subcommand)]
 #[command(rename_all = "camelCase")]
@@ -31,13 +28,6 @@ impl Command {
             Self::CloneGroupOffset(args) => out.finish(copy(cluster, args, out)?),
         }
     }
-}
-
-#[derive(Serialize)]
-struct NewOffset {
-    broker: String,
-    queue: i32,
-    offset: i64,
 }
 
 #[derive(Args)]
@@ -161,46 +151,7 @@ pub(crate) struct CloneGroupOffsetArgs {
 
 fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs, out: &Output<'_>) -> Result<Vec<NewOffset>> {
     let topic = args.topic.as_str();
-    let mut rows = Vec::new();
-    let mut effect = Effect::NONE;
-    for (broker, queues) in cluster.holders(topic, None)? {
-        let positions = cluster.positions(&broker, &args.dest_group, topic);
-        for queue in 0..queues {
-            let committed = |group: &str| cluster.committed(&broker, group, (topic, queue));
-            let Some(offset) = committed(&args.src_group)? else { continue };
-            cluster.commit(&broker, &args.dest_group, (topic, queue), offset)?;
-            // A broker ignores commits while a reset is pending. Its own clone cancels that reset, but needs more
-            // rights.
-            let stored = none_if_code(response::NO_PERMISSION, committed(&args.dest_group))?.flatten();
-            if let Some(kept) = stored.filter(|now| *now != offset) {
-                let header = CloneGroupOffset {
-                    src_group: &args.src_group,
-                    dest_group: &args.dest_group,
-                    topic: Some(topic),
-                    offline: true,
-                };
-                cluster.ok(&broker.address, request::CLONE_GROUP_OFFSET, &header.ext(), b"")?;
-                if committed(&args.dest_group)? == Some(kept) {
-                    let text = format!(
-                        "queue {queue} on {} stays at offset {kept}: a pending reset or a running consumer overrides the clone",
-                        broker.name
-                    );
-                    return Err(Failure::from(text).into());
-                }
-            }
-            effect.add_move(positions.get(&queue).copied(), Some(offset));
-            rows.push(NewOffset { broker: broker.name.clone(), queue, offset });
-        }
-    }
-    if rows.is_empty() {
-        return Err(Error::NoOffsets { group: args.src_group.clone(), topic: args.topic.clone() });
-    }
-    // To a broker, the commits are a consumer's.
-    let details = format!("cloned the offsets of group {} to group {}", args.src_group, args.dest_group);
-    let action = Action { kind: "change", topic: Some(topic), details: Some(&details), ..Action::default() };
-    if let Err(failure) = cluster.announce(&action) {
-        cluster.warn(format!("the audit trail lacks this change: {}", failure.text));
-    }
+    let (rows, effect) = cluster.clone_offsets([&args.src_group, &args.dest_group], topic, false)?;
     out.note(&format!(
         "moved group {} on topic {topic} to the offsets of {}; {effect}",
         args.dest_group, args.src_group

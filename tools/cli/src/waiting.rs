@@ -19,7 +19,7 @@ pub(crate) enum Command {
 pub(crate) enum Action {
     /// Count the messages that wait for a topic, and list those that are due first
     List(ListArgs),
-    /// Cancel a timer message; needs recallMessageEnable on the broker
+    /// Cancel a timer message
     Recall(MessageArgs),
     /// Resume the checks of a transaction that was discarded after its last check
     Recheck(MessageArgs),

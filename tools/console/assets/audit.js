@@ -2,7 +2,8 @@
 import { api } from "./api.js";
 import { time } from "./format.js";
 import { t } from "./i18n.js";
-import { actions, button, card, el, failure, field, go, href, note, select } from "./parts.js";
+import { tellOnPage } from "./mistakes.js";
+import { actions, button, card, el, field, go, href, note, select } from "./parts.js";
 import { forBroker, valuesOf } from "./results.js";
 import { table } from "./table.js";
 
@@ -59,7 +60,10 @@ export function audit(fields) {
     event.preventDefault();
     go(href("audit", valuesOf(form)));
   };
-  const [list, rest] = [table(COLUMNS, t("No records found."), undefined, detailsOf), el("div")];
+  const [list, rest] = [
+    table(COLUMNS, t("No records found."), undefined, { detailsOf, hasSearch: false, limit: Infinity }),
+    el("div"),
+  ];
   /** @type {Row[]} */
   let records = [];
 
@@ -71,7 +75,7 @@ export function audit(fields) {
       list.fill((records = [...records, ...found.records]));
       rest.replaceChildren(found.cursor ? actions(button(t("Search older records"), () => load(found.cursor))) : "");
     } catch (error) {
-      rest.replaceChildren(failure(error));
+      rest.replaceChildren(tellOnPage(error));
     }
   }
 

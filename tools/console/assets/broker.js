@@ -2,8 +2,8 @@
 import { change } from "./api.js";
 import { confirmed, showForm } from "./dialogs.js";
 import { fromBroker, t } from "./i18n.js";
-import { matches, panel, rowButton, savedOn, searchBox } from "./panel.js";
-import { actions, card, el, finding, note, pairs, select, statusLine } from "./parts.js";
+import { panel, rowButton, savedOn } from "./panel.js";
+import { actions, card, el, finding, matches, note, pairs, searchBox, select, statusLine } from "./parts.js";
 import { needing } from "./rights.js";
 import { table } from "./table.js";
 
@@ -45,7 +45,7 @@ function editSetting(address, broker, row) {
       row.values ? t("Value ({})", plain(fromBroker(row.values))) : t("Value"),
       el("input", { value: row.value }),
     ],
-    scope: [t("Apply to"), select(Object.entries(scopes))],
+    scope: [t("Apply to"), select(Object.entries(scopes), row.isOfHost ? "broker" : "group")],
   };
   const form = { title: t("Edit {}", row.key), verb: t("Save"), content: [note(plain(row.description))], inputs };
   return showForm(form, async ({ value, scope }) => {
@@ -101,6 +101,8 @@ export function broker({ address = "" }) {
       ],
     ],
     t("Nothing matches."),
+    undefined,
+    { hasSearch: false },
   );
   const fill = () => {
     const [, isShown] = VIEWS[view.value];

@@ -1,10 +1,13 @@
-// Charts of rates over time.
+// Charts of the recent past. All their figures come from the brokers' own history, in steps.
 import { api } from "./api.js";
-import { rate, time } from "./format.js";
+import { rate, span, time } from "./format.js";
 import { t } from "./i18n.js";
-import { el } from "./parts.js";
+import { Forbidden, LoginNeeded } from "./login.js";
+import { actions, card, el, messageOf, note, select, sleep } from "./parts.js";
 
-const KEPT_MS = 3600_000;
+/** @typedef {{ fromTime: number, toTime: number, values: number[] }} Step */
+
+const REFRESH_MS = 5000;
 const HEIGHT = 190;
 const COLOURS = ["#3b82f6", "#10b981"];
 
@@ -21,11 +24,6 @@ function options(names, colours) {
   const axis = { stroke, grid: { stroke: line, width: 1 }, ticks: { show: false } };
   /** @type {Record<string, { range: (plot: Row, min: number, max: number) => number[] }>} */
   const scales = {
-    // For a single point, uPlot proposes a range of years.
-    x: {
-      range: ({ data: [times] }, min, max) =>
-        times.length === 1 ? [times[0] - 30, times[0]] : [Math.min(min, max - 30), max],
-    },
     y: { range: (_, _min, max) => [0, Math.max(max * 1.15, 1)] },
   };
   /** @type {(plot: Row, ticks: number[], axis: number, space: number, step: number) => string[]} */
@@ -33,16 +31,15 @@ function options(names, colours) {
   /** @type {(plot: Row, value: number | null, series: number) => string} */
   const value = (plot, value, series) => {
     if (series === 0) return value ? clock(value, 1) : "–";
-    const shown = value ?? plot.data[series].at(-1);
-    return shown === undefined ? "–" : rate(shown);
+    const shown = plot.cursor.idx === null ? plot.data[series].at(-1) : value;
+    return shown === undefined || shown === null ? "–" : rate(shown);
   };
-  const points = { show: (/** @type {Row} */ plot) => plot.data[0].length < 3 };
   const series = names.map((label, index) => ({
     label,
     stroke: colours[index],
     fill: `${colours[index]}1c`,
     width: 2,
-    points,
+    points: { show: false },
     value,
   }));
   /** @type {(plot: Row, ticks: number[]) => string[]} */
@@ -62,12 +59,37 @@ function options(names, colours) {
   };
 }
 
-/** @param {string[]} names */
-export function chart(names, colours = COLOURS) {
-  const node = el("div");
-  const plot = new uPlot(options(names, colours), [[], ...names.map(() => [])], node);
-  /** @type {Point[]} */
-  let points = [];
+/**
+ * A step is a level line from its start to its end. A time that no step covers is a gap.
+ * @type {(steps: Step[]) => [seconds: number, values: number[] | null][]}
+ */
+const pointsOf = (steps) =>
+  steps.flatMap(({ fromTime, toTime, values }, index) => {
+    /** @type {[number, number[] | null][]} */
+    const points = [
+      [fromTime / 1000, values],
+      [(toTime - 0.5) / 1000, values],
+    ];
+    return steps[index + 1]?.fromTime > toTime ? [...points, [toTime / 1000, null]] : points;
+  });
+
+/** @param {Step[]} steps */
+function captionOf(steps) {
+  if (steps.length === 0) return t("No step is finished yet.");
+  const longest = Math.max(...steps.map((step) => Math.round((step.toTime - step.fromTime) / 1000)));
+  return t("Steps of {}, until {}.", span(longest * 1000), time(steps[steps.length - 1].toTime));
+}
+
+/**
+ * Reads its steps again and again while it is on the page.
+ * @param {string[]} names
+ * @param {string} call
+ * @param {() => Fields} fields
+ */
+export function chart(names, call, fields, colours = COLOURS) {
+  const [canvas, caption] = [el("div"), note("")];
+  const node = el("div", { className: "chart" }, canvas, caption);
+  const plot = new uPlot(options(names, colours), [[], ...names.map(() => [])], canvas);
   const sizer = new ResizeObserver(() => {
     if (!node.isConnected) {
       sizer.disconnect();
@@ -78,40 +100,47 @@ export function chart(names, colours = COLOURS) {
   });
   sizer.observe(node);
 
-  /** @param {Point[]} fresh */
-  function set(fresh) {
-    points = fresh;
-    plot.setData([
-      points.map((point) => point[0] / 1000),
-      ...names.map((_, index) => points.map((point) => point[index + 1])),
-    ]);
+  /** Returns whether to try again. */
+  async function load() {
+    const asked = fields();
+    try {
+      /** @type {Step[]} */
+      const steps = await api(call, asked);
+      if (asked.period !== fields().period) return true;
+      const points = pointsOf(steps);
+      const lines = names.map((_, line) => points.map(([, values]) => values?.[line] ?? null));
+      plot.setData([points.map(([seconds]) => seconds), ...lines]);
+      caption.textContent = captionOf(steps);
+      return true;
+    } catch (error) {
+      caption.textContent = t("Could not be read: {}", messageOf(error));
+      return !(error instanceof Forbidden || error instanceof LoginNeeded);
+    }
   }
 
-  /** @param {...number} values */
-  const push = (...values) => set([...points.filter(([ms]) => ms > Date.now() - KEPT_MS), [Date.now(), ...values]]);
-
-  /**
-   * Puts the brokers' last hour before the points that were pushed. The page's own call reports any failure.
-   * @param {Fields} fields
-   */
-  async function loadHour(fields, call = "history") {
-    /** @type {Point[]} */
-    const past = await api(call, fields).catch(() => []);
-    set([...past.filter(([ms]) => ms < (points[0]?.[0] ?? Date.now())), ...points]);
-    node.dataset.history = String(past.length);
+  async function follow() {
+    do {
+      if (!document.hidden && !(await load())) return;
+      await sleep(REFRESH_MS);
+    } while (node.isConnected);
   }
 
-  return Object.assign(node, { set, push, loadHour });
+  follow();
+  return Object.assign(node, { load, plot });
 }
 
-/** Turns totals into rates. The first call, and one after a restart, returns null. */
-export function differences() {
-  /** @type {{ totals: number[], now: number } | null} */
-  let last = null;
-  return (/** @type {number[]} */ totals) => {
-    const [before, now] = [last, performance.now()];
-    last = { totals, now };
-    const rates = before && totals.map((total, index) => ((total - before.totals[index]) * 1000) / (now - before.now));
-    return rates?.every((value) => value >= 0) ? rates : null;
-  };
+/**
+ * The messages per second of the cluster, or of the topic or the group in `subject`.
+ * @param {string[]} names
+ * @param {Fields} subject
+ */
+export function rateCard(names, subject, colours = COLOURS) {
+  const period = select([
+    ["hour", t("Last hour")],
+    ["minute", t("Last minute")],
+    ["day", t("Last day")],
+  ]);
+  const rates = chart(names, "history", () => ({ ...subject, period: period.value }), colours);
+  Object.assign(period, { ariaLabel: t("Period"), onchange: rates.load });
+  return card(null, actions(el("h2", {}, t("Messages per second")), period), rates);
 }

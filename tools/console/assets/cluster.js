@@ -1,8 +1,8 @@
 // The pages about the brokers, and the columns that other pages share with them.
-import { chart, differences } from "./chart.js";
+import { rateCard } from "./chart.js";
 import { count, flagged, numeric, rate, span, time } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
-import { actions, card, el, finding, href, link, note, sum, tiles } from "./parts.js";
+import { actions, card, el, finding, href, link, matches, note, searchBox, sum, tiles } from "./parts.js";
 import { table } from "./table.js";
 
 /** @satisfies {Record<string, Column>} */
@@ -28,12 +28,37 @@ export const COLUMN = {
 };
 export const LAG = [COLUMN.lag, COLUMN.inFlight, COLUMN.oldest];
 
+export const periodsNote = () =>
+  note(t("Rates cover the last minute. Totals count from each master's start, or from when it took that role."));
+
 const percent = numeric((value) => el("span", { className: value >= 75 ? "warn" : "" }, `${value.toFixed(0)} %`));
+
+/** @param {Row} check */
+const findingOf = (check) =>
+  finding(`${fromBroker(check.subject)}: ${fromBroker(check.finding)}`, check.remedy, check.state === "fail");
+
+/**
+ * A host that is down fails many checks, so they share one box.
+ * @param {Row[]} checks
+ * @param {Set<string>} unfolded The hosts whose box the user has opened.
+ */
+function boxesOf(checks, unfolded) {
+  const byHost = Map.groupBy(checks, (check) => (check.state === "fail" && check.host) || check);
+  return [...byHost.values()].map(([first, ...others]) => {
+    const box = findingOf(first);
+    if (others.length === 0) return box;
+    const summary = el("summary", {}, t("More about {}: {}", first.host, others.length));
+    const more = el("details", { open: unfolded.has(first.host) }, summary, others.map(findingOf));
+    more.ontoggle = () => (more.open ? unfolded.add(first.host) : unfolded.delete(first.host));
+    box.append(more);
+    return box;
+  });
+}
 
 /** @returns {Page} */
 export function overview() {
   const [checks, figures] = [el("div", { id: "checks" }), el("div", { className: "tiles" })];
-  const [load, rates] = [chart([t("Sent"), t("Delivered")]), differences()];
+  const [load, unfolded] = [rateCard([t("Sent"), t("Delivered")], {}), new Set()];
   const brokers = table(
     [
       [t("Cluster"), "cluster"],
@@ -52,41 +77,42 @@ export function overview() {
     ],
     t("No broker is registered."),
   );
-  const lags = table([COLUMN.group, COLUMN.topic, ...LAG, COLUMN.outRate, COLUMN.members], t("No group is behind."));
+  const lags = table(
+    [COLUMN.group, COLUMN.topic, ...LAG, COLUMN.outRate, COLUMN.members],
+    t("No group is behind."),
+    undefined,
+    { limit: 10 },
+  );
   const unattended = table([COLUMN.group, COLUMN.members, COLUMN.lag, COLUMN.deadLetters], "");
   const unattendedCard = Object.assign(card(t("Groups with dead letters or without members"), unattended), {
     id: "unattended",
     hidden: true,
   });
-  const rateCard = card(t("Messages per second"), load);
   const brokerCard = card(t("Brokers"), brokers);
-  const clusterWide = [checks, rateCard, brokerCard];
-  /** @param {{ brokers: Row[], checks: Row[], lags: Row[], unattended: Row[], lag: number, inTotal: number, outTotal: number, restricted?: boolean }} data */
+  const clusterWide = [checks, load, brokerCard];
+  /** @param {{ brokers: Row[], checks: Row[], lags: Row[], unattended: Row[], lag: number, restricted?: boolean }} data */
   const update = (data) => {
     lags.fill(data.lags);
     unattended.fill(data.unattended);
     unattendedCard.hidden = data.unattended.length === 0;
     clusterWide.forEach((node) => (node.hidden = Boolean(data.restricted)));
     if (data.restricted) return figures.replaceChildren(...tiles([[t("Lag"), count(data.lag)]]));
-    const found = data.checks.map((check) =>
-      finding(`${fromBroker(check.subject)}: ${fromBroker(check.finding)}`, check.remedy, check.state === "fail"),
-    );
+    const found = boxesOf(data.checks, unfolded);
     checks.replaceChildren(...(found.length ? found : [el("p", { className: "good" }, t("All checks pass."))]));
     const ready = data.brokers.filter((broker) => broker.state === "ready").length;
-    const [inRate, outRate] = [sum(data.brokers, "inRate"), sum(data.brokers, "outRate")];
+    const lacksMaster = data.brokers.some((broker) => broker.id === 0 && broker.inRate === null);
+    const total = (/** @type {string} */ figure) => (lacksMaster ? `≥ ${figure}` : figure);
     figures.replaceChildren(
       ...tiles([
         [t("Brokers ready"), t("{} of {}", ready, data.brokers.length), ready < data.brokers.length],
-        [t("Messages in per second, last minute"), rate(inRate)],
-        [t("Messages out per second, last minute"), rate(outRate)],
-        [t("Lag of all groups"), count(data.lag)],
+        [t("Messages in per second, last minute"), total(rate(sum(data.brokers, "inRate")))],
+        [t("Messages out per second, last minute"), total(rate(sum(data.brokers, "outRate")))],
+        [t("Lag of all groups"), total(count(data.lag))],
       ]),
     );
-    load.push(...(rates([data.inTotal, data.outTotal]) ?? [inRate, outRate]));
     brokers.fill(data.brokers);
   };
-  load.loadHour({});
-  const nodes = [checks, figures, rateCard, brokerCard, card(t("Largest lags"), lags), unattendedCard];
+  const nodes = [checks, figures, load, brokerCard, card(t("Largest lags"), lags), unattendedCard];
   return { title: t("Cluster"), nodes, call: "overview", update };
 }
 
@@ -96,21 +122,18 @@ export function overview() {
  * @returns {Page}
  */
 export function listPage({ title, call, key, columns, isSystem, create }) {
-  const rows = table(columns, t("Nothing matches."));
-  const filter = el("input", { type: "search", placeholder: t("Filter by name"), ariaLabel: t("Filter by name") });
+  const rows = table(columns, t("Nothing matches."), undefined, { hasSearch: false });
+  const filter = searchBox(t("Filter by name"), () => update(all));
   const system = el("input", { type: "checkbox" });
   /** @type {Row[]} */
   let all = [];
   /** @param {Row[]} fresh */
   const update = (fresh) => {
-    const wanted = filter.value.trim().toLowerCase();
-    rows.fill(
-      (all = fresh).filter((row) => (system.checked || !isSystem(row)) && row[key].toLowerCase().includes(wanted)),
-    );
+    rows.fill((all = fresh).filter((row) => (system.checked || !isSystem(row)) && matches(filter, row[key])));
   };
-  filter.oninput = system.onchange = () => update(all);
+  system.onchange = () => update(all);
   const controls = actions(filter, el("label", { className: "check" }, system, t("Include system entries")), create);
-  return { title, nodes: [card(null, controls, rows)], call, update };
+  return { title, nodes: [card(null, controls, rows), periodsNote()], call, update };
 }
 
 /** @type {Fields} */
@@ -157,6 +180,7 @@ function stagesOf(node) {
       stage: STAGES[row.name.replace(/^\w+-/, "")] ?? row.name,
       share: row.micros[1] / largest,
     })),
+    { hasSearch: false },
   );
 }
 
@@ -179,7 +203,20 @@ function coresOf(cores, busy) {
       load: busy?.[id] ?? 0,
       percent: busy && busy[id] * 100,
     })),
+    { hasSearch: false },
   );
+}
+
+/** Turns totals into rates. The first call, and one after a restart, returns null. */
+function differences() {
+  /** @type {{ totals: number[], now: number } | null} */
+  let last = null;
+  return (/** @type {number[]} */ totals) => {
+    const [before, now] = [last, performance.now()];
+    last = { totals, now };
+    const rates = before && totals.map((total, index) => ((total - before.totals[index]) * 1000) / (now - before.now));
+    return rates?.every((value) => value >= 0) ? rates : null;
+  };
 }
 
 /** @returns {Page} */

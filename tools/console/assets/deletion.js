@@ -1,9 +1,10 @@
-// Deletes a topic or a group, after showing what would be lost.
-import { api, change } from "./api.js";
-import { showForm } from "./dialogs.js";
-import { count } from "./format.js";
+// Deletes a topic or a group, or purges a topic, after showing what would be lost.
+import { change, preview, warningsOf } from "./api.js";
+import { confirmed, showForm } from "./dialogs.js";
+import { count, time, zone } from "./format.js";
 import { t } from "./i18n.js";
-import { button, byId, el, finding, go, pairs } from "./parts.js";
+import { Mistake } from "./mistakes.js";
+import { button, byId, el, finding, go, note, pairs, sum } from "./parts.js";
 import { needing } from "./rights.js";
 
 /** @typedef {import("./editors.js").Kind} Kind */
@@ -12,7 +13,7 @@ import { needing } from "./rights.js";
 const amount = (value) =>
   el("span", { className: value === 0 ? "" : "warn" }, value === null ? t("could not be counted") : count(value));
 
-/** @param {Row} preview */
+/** @param {Row} plan */
 function topicLoss({ cluster, loss }) {
   /** @type {[string, Child][]} */
   const lags = loss.unconsumed
@@ -24,7 +25,7 @@ function topicLoss({ cluster, loss }) {
   ];
 }
 
-/** @param {Row} preview */
+/** @param {Row} plan */
 const groupLoss = ({ cluster, loss, members }) => [
   el("p", {}, t("This deletes the group from cluster {}, with its offsets, retries and dead letters.", cluster)),
   pairs([
@@ -47,20 +48,22 @@ const remainder = ({ topic, isRoute, error }) =>
 
 /** @type {(kind: Kind, name: string) => Promise<undefined>} */
 async function remove(kind, name) {
-  const preview = await api(`delete-${kind}-preview`, { name });
-  const content = kind === "topic" ? topicLoss(preview) : groupLoss(preview);
+  const plan = await preview(`delete-${kind}-preview`, { name });
+  const content = [...(kind === "topic" ? topicLoss(plan) : groupLoss(plan)), ...warningsOf(plan.warnings)];
   /** @type {import("./editors.js").Inputs} */
   const inputs = { typed: [t("Type the name to confirm"), el("input", { required: true, autocomplete: "off" })] };
   const form = { title: t("Delete {}?", name), verb: t("Delete"), content, inputs, isDangerous: true };
   const result = await showForm(form, async ({ typed }) => {
-    if (typed.trim() !== name) throw new Error(t("That is not {}.", name));
-    return change(`delete-${kind}`, { name, cluster: preview.cluster });
+    if (typed.trim() !== name) throw new Mistake("typed", t("That is not {}.", name));
+    return change(`delete-${kind}`, { name, cluster: plan.cluster });
   });
   if (!result) return;
   const outcome = el(
     "div",
     { id: "deletion-outcome", role: "status" },
-    el("p", { className: "good" }, t("{} was deleted.", name)),
+    result.existed
+      ? el("p", { className: "good" }, t("{} was deleted.", name))
+      : el("p", {}, result.existed === false ? t("{} did not exist.", name) : t("{} is gone, if it existed.", name)),
     result.left.map(remainder),
   );
   // This listener runs after the one that draws the list.
@@ -77,3 +80,26 @@ export const deleteButton = (kind, name, status) =>
     ),
     { className: "bad" },
   );
+
+/**
+ * Drops what the confirmation has counted, and no message that arrives later.
+ * @param {string} topic
+ */
+export function purge(topic) {
+  const before = el("input", { placeholder: t("all messages") });
+  /** @type {import("./editors.js").Inputs} */
+  const inputs = { before: [t("Only those stored before: 7d, or 2026-01-31 08:00"), before] };
+  return showForm({ title: t("Purge {}", topic), verb: t("Preview"), inputs }, async (values) => {
+    const plan = await preview("purge-preview", { topic, before: values.before.trim(), zone: zone() });
+    const retries = count(sum(plan.brokers, "retries"));
+    const content = [
+      plan.beforeTime !== null && el("p", {}, t("They were stored before {}.", time(plan.beforeTime))),
+      el("p", {}, t("This drops {} POP retries.", plan.mayHaveMoreRetries ? `≥ ${retries}` : retries)),
+      note(t("The topic stays. This cannot be undone.")),
+      ...warningsOf(plan.warnings),
+    ];
+    const title = t("Drop {} messages of {}?", count(sum(plan.brokers, "messages")), topic);
+    if (!(await confirmed(title, t("Purge"), ...content))) return undefined;
+    return t("{} messages were dropped.", count(sum(await change("purge", { topic, ends: plan.ends }), "messages")));
+  });
+}

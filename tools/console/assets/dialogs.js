@@ -1,44 +1,51 @@
 // Modal forms and confirmations.
 import { t } from "./i18n.js";
-import { actions, button, el, field, messageOf } from "./parts.js";
+import { clearMistakes, tell } from "./mistakes.js";
+import { actions, button, el, field } from "./parts.js";
 
 /** @typedef {HTMLInputElement | HTMLSelectElement | HTMLTextAreaElement} Input */
 
 /**
  * Shows a form until `submit` succeeds or the user cancels. An error stays in the form, with what was typed.
+ * What is submitted cannot be cancelled.
  * @template T
  * @param {{ title: string, verb: string, content?: Child[], inputs?: Record<string, [label: string, input: Input]>, isDangerous?: boolean }} form
  * @param {(values: Fields) => Promise<T | undefined>} submit Returns undefined to keep the form open.
  * @returns {Promise<T | undefined>}
  */
 export async function showForm({ title, verb, content = [], inputs = {}, isDangerous = false }, submit) {
-  const [dialog, error] = [el("dialog", { ariaLabel: title }), el("p", { className: "bad", role: "alert" })];
+  const [dialog, error] = [el("dialog", { ariaLabel: title }), el("div")];
   const [cancel, proceed] = [
     button(t("Cancel"), () => dialog.close()),
     el("button", { className: isDangerous ? "danger" : "primary" }, verb),
   ];
   cancel.autofocus = isDangerous;
-  /** @type {T | undefined} */
-  let result;
+  /** @type {Promise<T | undefined> | undefined} */
+  let submitted;
   /** @param {Event} event */
   const onsubmit = async (event) => {
     event.preventDefault();
-    [proceed.disabled, error.textContent] = [true, ""];
+    proceed.disabled = cancel.disabled = true;
+    error.replaceChildren();
+    clearMistakes(dialog);
+    submitted = submit(Object.fromEntries(Object.entries(inputs).map(([name, [, input]]) => [name, input.value])));
     try {
-      result = await submit(Object.fromEntries(Object.entries(inputs).map(([name, [, input]]) => [name, input.value])));
-      if (result !== undefined) dialog.close();
+      if ((await submitted) !== undefined) return dialog.close();
     } catch (cause) {
-      error.textContent = messageOf(cause);
+      error.append(tell(dialog, cause));
     }
-    proceed.disabled = false;
+    [submitted, proceed.disabled, cancel.disabled] = [undefined, false, false];
   };
-  const fields = Object.values(inputs).map(([label, input]) => field(label, input));
-  dialog.append(el("form", { onsubmit }, el("h2", {}, title), content, fields, error, actions(cancel, proceed)));
+  dialog.oncancel = (event) => !(event.target === dialog && submitted);
+  const fields = Object.entries(inputs).map(([name, [label, input]]) => field(label, Object.assign(input, { name })));
+  const footer = el("footer", {}, error, actions(cancel, proceed));
+  dialog.append(el("form", { onsubmit }, el("div", {}, el("h2", {}, title), content, fields), footer));
   document.body.append(dialog);
   dialog.showModal();
   await new Promise((resolve) => (dialog.onclose = resolve));
   dialog.remove();
-  return result;
+  // A browser closes a dialog at a second Escape in any case. The caller then reports the outcome.
+  return submitted;
 }
 
 /**

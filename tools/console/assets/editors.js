@@ -1,18 +1,17 @@
-// The forms that create and edit topics and groups, send a message, and reset offsets. Those that stay on their page
-// return the text for its status line.
-import { api, change, showProblems } from "./api.js";
+// The forms that create and edit topics and groups, and send a message. Those that stay on their page return the text
+// for its status line.
+import { api, change, preview, showProblems, warningsOf } from "./api.js";
 import { attributeFields } from "./attributes.js";
 import { confirmed, showForm } from "./dialogs.js";
-import { count, flagged, time, zone } from "./format.js";
-import { t } from "./i18n.js";
-import { el, go, href, messageOf, note, select } from "./parts.js";
-import { table } from "./table.js";
+import { count } from "./format.js";
+import { fromBroker, t } from "./i18n.js";
+import { el, finding, go, href, messageOf, pairs, select } from "./parts.js";
 
 /** @typedef {"topic" | "group"} Kind */
 /** @typedef {Record<string, [string, import("./dialogs.js").Input]>} Inputs */
 
 /** @param {number} value */
-const number = (value) => el("input", { type: "number", min: "0", required: true, value: String(value) });
+const number = (value, min = "0") => el("input", { type: "number", min, required: true, value: String(value) });
 
 /** @param {boolean} value */
 const yesOrNo = (value) =>
@@ -37,6 +36,15 @@ const order = ({ consumeMessageOrderly, ignoresOrder }) =>
     String(consumeMessageOrderly),
   );
 
+/** @param {Row} policy */
+function retryDelays({ type, customizedRetryPolicy }) {
+  if (type === "EXPONENTIAL") return el("input", { placeholder: t("growing exponentially") });
+  /** @param {number} ms */
+  const typed = (ms) => (ms % 1000 ? `${ms}ms` : `${ms / 1000}s`);
+  const value = customizedRetryPolicy?.next.map(typed).join(", ") ?? "";
+  return el("input", { value, placeholder: t("the broker's default") });
+}
+
 /** @type {(kind: Kind, settings: Row) => Inputs} */
 function inputsOf(kind, settings) {
   if (kind === "group") {
@@ -44,7 +52,8 @@ function inputsOf(kind, settings) {
       consumeEnable: [t("May consume"), yesOrNo(settings.consumeEnable)],
       consumeMessageOrderly: [t("Consumes in order"), order(settings)],
       consumeBroadcastEnable: [t("May broadcast"), yesOrNo(settings.consumeBroadcastEnable)],
-      retryMaxTimes: [t("Retries before a dead letter"), number(settings.retryMaxTimes)],
+      retryMaxTimes: [t("Retries before a dead letter; -1 for no limit"), number(settings.retryMaxTimes, "-1")],
+      retryDelays: [t("Pauses before the retries, such as 10s, 1m, 2h"), retryDelays(settings.groupRetryPolicy)],
     };
   }
   /** @type {[string, string][]} */
@@ -59,6 +68,21 @@ function inputsOf(kind, settings) {
   };
 }
 
+/**
+ * What a change would do to the messages.
+ * @type {(kind: Kind, fields: Fields) => Promise<HTMLElement[]>}
+ */
+async function warningsAbout(kind, fields) {
+  const { risks, dropped, warnings } = await preview(`save-${kind}-preview`, fields);
+  return [
+    ...risks.map((/** @type {string} */ risk) => finding(t("This {}.", fromBroker(risk)), null)),
+    ...(dropped > 0
+      ? [finding(t("This drops up to {} messages at once, and cannot be undone.", count(dropped)), null, true)]
+      : []),
+    ...warningsOf(warnings),
+  ];
+}
+
 /** @param {Kind} kind */
 export async function create(kind) {
   const defaults = await api("settings", { [kind]: "*" }).catch((error) =>
@@ -71,18 +95,21 @@ export async function create(kind) {
     name: [t("Name"), el("input", { required: true })],
     ...own,
     ...attributes.inputs,
-    cluster: [t("Cluster, if there are several"), el("input")],
+    cluster: [t("Cluster"), el("input", { placeholder: t("that of this console") })],
   };
   const title = kind === "topic" ? t("Create a topic") : t("Create a group");
   const name = await showForm({ title, verb: t("Create"), inputs }, async (values) => {
-    await change(`save-${kind}`, {
+    const fields = {
       ...Object.fromEntries(Object.keys(own).map((key) => [key, values[key]])),
       attributes: attributes.changes(),
-      cluster: values.cluster,
+      cluster: values.cluster.trim(),
       name: values.name.trim(),
       create: "true",
-    });
-    return values.name.trim();
+    };
+    const warnings = await warningsAbout(kind, fields);
+    if (warnings.length && !(await confirmed(t("Create {}?", fields.name), t("Create"), ...warnings))) return undefined;
+    await change(`save-${kind}`, fields);
+    return fields.name;
   });
   if (name) go(href(kind, { name }));
 }
@@ -94,20 +121,20 @@ export async function create(kind) {
 export function edit(kind, name, settings) {
   const [own, attributes] = [inputsOf(kind, settings), attributeFields(kind, settings.attributes ?? {}, false)];
   const inputs = { ...own, ...attributes.inputs };
+  /** @param {import("./dialogs.js").Input} input */
+  const shown = (input) => (input instanceof HTMLSelectElement ? input.selectedOptions[0].text : input.value.trim());
+  const before = Object.fromEntries(Object.entries(inputs).map(([key, [, input]]) => [key, shown(input)]));
   return showForm({ title: t("Edit {}", name), verb: t("Save"), inputs }, async (values) => {
-    const changed = Object.entries(values).filter(([key, value]) => key in own && value !== String(settings[key]));
-    if (attributes.changes()) changed.push(["attributes", attributes.changes()]);
+    const changed = Object.entries(inputs).filter(([key, [, input]]) => shown(input) !== before[key]);
     if (changed.length === 0) return t("Nothing was changed.");
-    const lines = changed.map(([key, value]) =>
-      note(key === "attributes" ? value : `${key}: ${settings[key]} → ${value}`),
+    const ownChanges = changed.filter(([key]) => key in own).map(([key]) => [key, values[key].trim()]);
+    const fields = { ...Object.fromEntries(ownChanges), attributes: attributes.changes(), name };
+    const summary = pairs(
+      changed.map(([key, [label, input]]) => [label, `${before[key] || "–"} → ${shown(input) || "–"}`]),
     );
-    if (kind === "topic" && attributes.changes()) {
-      const dropped = await api("limit-preview", { name, attributes: attributes.changes() });
-      if (dropped > 0)
-        lines.push(el("p", {}, t("This drops up to {} messages at once, and cannot be undone.", count(dropped))));
-    }
-    if (!(await confirmed(t("Change {}?", name), t("Change"), ...lines))) return undefined;
-    return t("Saved on {}.", (await change(`save-${kind}`, { ...Object.fromEntries(changed), name })).join(", "));
+    const warnings = await warningsAbout(kind, fields);
+    if (!(await confirmed(t("Change {}?", name), t("Change"), summary, ...warnings))) return undefined;
+    return t("Saved on {}.", (await change(`save-${kind}`, fields)).join(", "));
   });
 }
 
@@ -125,52 +152,4 @@ export function sendMessage(topic) {
     const { status, id } = await change("send", { ...values, topic });
     return `${status} ${id}`;
   });
-}
-
-/**
- * Shows the offsets before and after, and asks.
- * @param {string} group
- * @param {string[]} topics
- */
-export function resetOffsets(group, topics) {
-  /** @type {Inputs} */
-  const inputs = {
-    topic: [
-      t("Topic"),
-      topics.length ? select(topics.map((topic) => [topic, topic])) : el("input", { required: true }),
-    ],
-    time: [t("To this time: 1h, 2026-01-31 08:00, or now"), el("input", { required: true })],
-  };
-  return showForm(
-    { title: t("Reset the offsets of {}", group), verb: t("Preview"), inputs },
-    async ({ topic, time: typed }) => {
-      const preview = await api("reset-preview", { group, topic, time: typed, zone: zone() });
-      /** @param {number | null} value */
-      const known = (value) => (value === null ? t("an unknown number of") : count(value));
-      /** @param {Row} reset */
-      const effect = ({ repeated, skipped, retries }) => {
-        const moved =
-          skipped === null
-            ? t("How many messages are delivered again or skipped is unknown.")
-            : t("{} messages are delivered again, and {} are skipped.", count(repeated), count(skipped));
-        return retries === 0 ? moved : `${moved} ${t("This drops {} POP retries.", known(retries))}`;
-      };
-      const queues = table(
-        [
-          [t("Broker"), "broker"],
-          [t("Queue"), "queue", count],
-          [t("Before"), "before", count],
-          [t("After"), "offset", count],
-          [t("Repeated"), "repeated", flagged],
-          [t("Skipped"), "skipped", flagged],
-        ],
-        "",
-        preview.queues,
-      );
-      const title =
-        preview.time < 0 ? t("Skip to the end of {}?", topic) : t("Reset {} to {}?", topic, time(preview.time));
-      if (!(await confirmed(title, t("Reset"), el("p", {}, effect(preview)), queues))) return undefined;
-      return effect(await change("reset", { group, topic, time: String(preview.time) }));
-    },
-  );
 }

@@ -1,11 +1,12 @@
 // The list of groups, and one group with the causes of its lag and its failures.
 import { api } from "./api.js";
-import { chart, differences } from "./chart.js";
+import { chart, rateCard } from "./chart.js";
 import { COLUMN, LAG, listPage } from "./cluster.js";
 import { deleteButton } from "./deletion.js";
-import { create, edit, resetOffsets } from "./editors.js";
+import { create, edit } from "./editors.js";
 import { count, numeric, rate, span } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
+import { allowReading, copyOffsets, resetOffsets } from "./offsets.js";
 import { actions, button, card, el, finding, href, note, statusLine, sum, tiles } from "./parts.js";
 import { needing } from "./rights.js";
 import { table } from "./table.js";
@@ -82,11 +83,8 @@ function figuresOf({ topics, members, failures }) {
 /** @type {(fields: Fields) => Page} */
 export function group({ name }) {
   const [figures, findings, status] = [el("div", { className: "tiles" }), el("div", { id: "findings" }), statusLine()];
-  const [lag, load, rates] = [
-    chart([t("Lag")]),
-    chart([t("Delivered"), t("Failed")], ["#10b981", "#ef4444"]),
-    differences(),
-  ];
+  const lag = chart([t("Lag")], "lag-history", () => ({ group: name }));
+  const load = rateCard([t("Delivered"), t("Failed")], { group: name }, ["#10b981", "#ef4444"]);
   const [queues, blocking] = [table(QUEUES, t("The group has no offsets.")), table(BLOCKING, "")];
   const blockers = Object.assign(card(t("Messages that hold up a queue"), blocking), { id: "blocking", hidden: true });
   const members = table(
@@ -106,26 +104,25 @@ export function group({ name }) {
     const found = data.findings.map(({ cause, remedy }) => finding(fromBroker(cause), remedy));
     figures.replaceChildren(...figuresOf(data));
     findings.replaceChildren(...(found.length ? found : [note(withoutFindings(behind))]));
-    if (behind !== null) lag.push(behind);
-    load.push(
-      ...(rates([sum(data.topics, "outTotal"), sum(data.topics, "failedTotal")]) ?? [
-        sum(data.topics, "outRate"),
-        data.failures.failedRate,
-      ]),
-    );
     blockers.hidden = data.blocking.length === 0;
     blocking.fill(data.blocking);
     queues.fill(data.queues);
     members.fill(data.members);
     topics = data.topics.map((row) => row.topic).filter((topic) => !topic.startsWith("%RETRY%"));
   };
-  load.loadHour({ group: name });
-  lag.loadHour({ group: name }, "lag-history");
   const editGroup = async () => edit("group", name, await api("settings", { group: name }));
   const controls = actions(
     needing(
       "reset",
       button(t("Reset offsets"), () => status.report(() => resetOffsets(name, topics))),
+    ),
+    needing(
+      "commit",
+      button(t("Copy offsets"), () => status.report(() => copyOffsets(name))),
+    ),
+    needing(
+      "reset",
+      button(t("Lift a ban"), () => status.report(() => allowReading(name))),
     ),
     needing(
       "saveGroup",
@@ -138,7 +135,7 @@ export function group({ name }) {
   const charts = el(
     "div",
     { className: "columns" },
-    card(t("Messages per second"), load),
+    load,
     Object.assign(card(t("Lag in the last hour"), lag), { id: "lag-chart" }),
   );
   const nodes = [
@@ -152,7 +149,12 @@ export function group({ name }) {
     title: name,
     section: "groups",
     subject: { group: name },
-    nodes: [...nodes, card(t("Queues"), queues), card(t("Members"), members)],
+    nodes: [
+      ...nodes,
+      card(t("Queues"), queues),
+      card(t("Members"), members),
+      note(t("A lag also counts the messages that the group's filter will leave out.")),
+    ],
     call: "group",
     update,
   };

@@ -6,10 +6,11 @@ import { byId, el, note } from "./parts.js";
 export class LoginNeeded extends Error {}
 export class Forbidden extends Error {}
 
-/** @type {Record<number, new (message: string) => Error>} */
+/** @type {Record<number, new (message: string, options: ErrorOptions) => Error>} */
 const ERRORS = { 401: LoginNeeded, 403: Forbidden };
 
 /**
+ * The `cause` of a refusal is the server's English text.
  * @param {string} call
  * @param {Fields} fields
  * @returns {Promise<Row>}
@@ -21,9 +22,14 @@ export async function request(call, fields = {}, method = "GET") {
     method === "GET"
       ? fetch(`api/${call}?${form}`, { headers })
       : fetch(`api/${call}`, { method, headers, body: form });
-  const response = await sent.catch(() => Promise.reject(new Error(t("The broker cannot be reached."))));
-  const body = await response.json().catch(() => ({ error: `HTTP ${response.status}` }));
-  if (!response.ok) throw new (ERRORS[response.status] ?? Error)(fromBroker(body.error));
+  const isRead = method === "GET" || call === "login";
+  const noResponse = () =>
+    Promise.reject(
+      new Error(isRead ? t("The broker cannot be reached.") : t("No response came, so this may or may not be done.")),
+    );
+  const response = await sent.catch(noResponse);
+  const body = await response.json().catch(() => (response.ok ? noResponse() : { error: `HTTP ${response.status}` }));
+  if (!response.ok) throw new (ERRORS[response.status] ?? Error)(fromBroker(body.error), { cause: body.error });
   return body;
 }
 

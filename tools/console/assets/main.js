@@ -1,4 +1,5 @@
 // Routing and refreshing.
+import { ageLine } from "./age.js";
 import { api, clearProblems, showProblems } from "./api.js";
 import { audit } from "./audit.js";
 import { broker } from "./broker.js";
@@ -77,11 +78,17 @@ async function route() {
   );
   document.title = `${page.title} · UringMQ`;
   const loading = note(t("Loading…"));
-  byId("page").replaceChildren(el("h1", {}, page.title), page.call ? loading : "", ...page.nodes);
+  const age = ageLine();
+  const title = el("div", { className: "title" }, el("h1", {}, page.title), age);
+  byId("page").replaceChildren(title, page.call ? loading : "", ...page.nodes);
   loadRights(page.subject ?? {});
   for (let isFirst = true; page.call && page === current; isFirst = false) {
     try {
-      if (isFirst || !document.hidden) page.update?.(await api(page.call, fields));
+      if (isFirst || !document.hidden) {
+        const askedAt = Date.now();
+        page.update?.(await api(page.call, fields));
+        age.set(askedAt);
+      }
     } catch (error) {
       if (page === current) showProblems(page.call, [messageOf(error)]);
       if (error instanceof LoginNeeded || error instanceof Forbidden) {

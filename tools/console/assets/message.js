@@ -135,7 +135,7 @@ function progressOf(message, { groups, events }) {
     el("span", { className: name === "dead" ? "bad" : name === "retrying" ? "warn" : "" }, STATES[name] ?? name);
   const waits = el(
     "a",
-    { href: href("waiting", { topic: message.realTopic, id: message.id }) },
+    { href: href("waiting", { topic: message.realTopic, key: message.id }) },
     t("It has not reached topic {} yet.", message.realTopic),
   );
   return [

@@ -1,6 +1,6 @@
 // A part of a page that has a call of its own, and says so if it could not be read.
+import { ageLine } from "./age.js";
 import { api, showProblems } from "./api.js";
-import { time } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
 import { Forbidden } from "./login.js";
 import { actions, button, el, messageOf, note } from "./parts.js";
@@ -26,8 +26,10 @@ export function panel(call, fields, draw) {
   async function load() {
     const own = ++loads;
     if (!node.hasChildNodes()) node.append(note(t("Reading…")));
+    const age = ageLine();
+    age.set(Date.now());
     const nodes = await api(call, fields).then(draw, explain);
-    const footer = actions(note(t("As of {}", time(Date.now()))), button(t("Refresh"), load));
+    const footer = actions(age, button(t("Refresh"), load));
     if (own === loads) node.replaceChildren(...nodes, footer);
   }
   return Object.assign(node, { load });
@@ -46,11 +48,3 @@ export function savedOn(done) {
 
 /** @type {(label: string, onclick: () => unknown) => HTMLButtonElement} */
 export const rowButton = (label, onclick) => Object.assign(button(label, onclick), { className: "link" });
-
-/** @type {(label: string, oninput: () => unknown) => HTMLInputElement} */
-export const searchBox = (label, oninput) =>
-  el("input", { type: "search", placeholder: label, ariaLabel: label, oninput });
-
-/** @type {(box: HTMLInputElement, ...texts: (string | null)[]) => boolean} */
-export const matches = (box, ...texts) =>
-  texts.some((text) => text?.toLowerCase().includes(box.value.trim().toLowerCase()));

@@ -48,6 +48,14 @@ export const field = (label, input) => el("label", {}, label, input);
 /** @type {(label: string, onclick: () => unknown) => HTMLButtonElement} */
 export const button = (label, onclick) => el("button", { type: "button", onclick }, label);
 
+/** @type {(label: string, oninput: () => unknown) => HTMLInputElement} */
+export const searchBox = (label, oninput) =>
+  el("input", { type: "search", placeholder: label, ariaLabel: label, oninput });
+
+/** @type {(box: HTMLInputElement, ...texts: (string | null)[]) => boolean} */
+export const matches = (box, ...texts) =>
+  texts.some((text) => text?.toLowerCase().includes(box.value.trim().toLowerCase()));
+
 /**
  * @param {[value: string, label: string][]} choices
  * @param {string} [chosen]
@@ -100,11 +108,16 @@ export function go(target) {
 /** A line that reports the outcome of an action. */
 export function statusLine() {
   const node = el("p", { role: "status" });
+  /** @type {(className: string, text?: string) => void} */
+  const show = (className, text = "") => {
+    Object.assign(node, { className, textContent: text });
+    if (text && !node.isConnected) dispatchEvent(new CustomEvent("outcome", { detail: text }));
+  };
   /** @param {() => Promise<string | undefined>} action Returns the text to show. */
   const report = (action) =>
     action().then(
-      (text) => Object.assign(node, { className: "good", textContent: text ?? "" }),
-      (error) => Object.assign(node, { className: "bad", textContent: messageOf(error) }),
+      (text) => show("good", text),
+      (error) => show("bad", messageOf(error)),
     );
   return Object.assign(node, { report });
 }

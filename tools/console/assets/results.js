@@ -3,12 +3,11 @@ import { api } from "./api.js";
 import { count, time, zone } from "./format.js";
 import { t } from "./i18n.js";
 import { details, textOf } from "./message.js";
-import { actions, button, card, el, failure, field, note, select, sleep } from "./parts.js";
+import { tellOnPage } from "./mistakes.js";
+import { actions, button, card, el, field, note, select, sleep } from "./parts.js";
 import { table } from "./table.js";
 
 const PREVIEW_CHARS = 200;
-// The ids of one producer differ only at their ends.
-const ID_CHARS = 16;
 const LIVE_ROWS = 100;
 const LIVE_MS = 1000;
 
@@ -87,15 +86,17 @@ export function results(fields, columns) {
 
   /** @type {Show} */
   const opener = (id, message) =>
-    Object.assign(
-      button(id.length > ID_CHARS ? `…${id.slice(-ID_CHARS)}` : id, () => toggle(message)),
-      { className: "link opener", title: id, value: placeOf(message), ariaExpanded: String(isOpen(message)) },
-    );
+    Object.assign(el("button", { type: "button", onclick: () => toggle(message) }, el("span", {}, el("bdi", {}, id))), {
+      className: "link opener",
+      title: id,
+      value: placeOf(message),
+      ariaExpanded: String(isOpen(message)),
+    });
   const rows = table(
     [[t("Id"), "id", opener], [t("Stored at"), "storeTime", time], ...columns],
     t("Nothing was found."),
     undefined,
-    (message) => isOpen(message) && open?.view,
+    { detailsOf: (message) => isOpen(message) && open?.view, hasSearch: false },
   );
   const node = card(null, heading, rows, footer);
 
@@ -173,7 +174,7 @@ export function results(fields, columns) {
   }
 
   async function lookUp() {
-    fill(await api("messages", fields));
+    fill(await api("messages", forBroker(fields)));
     if (fields.key)
       footer.replaceChildren(
         note(
@@ -185,9 +186,9 @@ export function results(fields, columns) {
   /** @param {unknown} error */
   function fail(error) {
     heading.textContent = "";
-    footer.replaceChildren(failure(error));
+    footer.replaceChildren(tellOnPage(error) || note(t("Nothing was searched. See the form.")));
   }
 
   (fields.order === "live" ? follow() : fields.order ? showPage([]) : lookUp()).catch(fail);
-  return node;
+  return Object.assign(node, { draw: rows.draw });
 }

@@ -1,21 +1,26 @@
-// A table that can be sorted, and filled again without losing its order.
+// A table that can be sorted, searched and paged, and filled again without losing its order.
 import { count, isNumeric } from "./format.js";
 import { t } from "./i18n.js";
-import { actions, button, el, note } from "./parts.js";
+import { actions, button, el, matches, note, searchBox } from "./parts.js";
 
 const ROWS_SHOWN = 200;
+/** A shorter table needs no search. */
+const SEARCHED_ROWS_MIN = 11;
 
 /**
  * @param {Column[]} columns
  * @param {string} empty What to say if there are no rows.
  * @param {Row[]} [rows]
- * @param {(row: Row) => Child} [detailsOf] What to show below a row, if it is open.
+ * @param {object} [options]
+ * @param {(row: Row) => Child} [options.detailsOf] What to show below a row, if it is open.
+ * @param {boolean} [options.hasSearch] False where the page has a search of its own.
+ * @param {number} [options.limit] How many rows to show at first.
  */
-export function table(columns, empty, rows, detailsOf) {
-  const node = el("div", { className: "scroll" });
+export function table(columns, empty, rows, { detailsOf, hasSearch = true, limit = ROWS_SHOWN } = {}) {
+  const [search, content] = [Object.assign(searchBox(t("Search this list"), draw), { hidden: true }), el("div")];
+  const node = el("div", { className: "scroll" }, hasSearch && search, content);
   /** @type {Row[]} */
   let all = [];
-  let limit = ROWS_SHOWN;
   let [orderKey, orderSign, shown] = ["", 0, ""];
 
   /** @param {Column} column */
@@ -59,21 +64,25 @@ export function table(columns, empty, rows, detailsOf) {
   function draw() {
     /** @param {Row} row */
     const by = (row) => row[orderKey] ?? -1;
-    const sorted = all.toSorted((a, b) => orderSign * (Number(by(a) > by(b)) - Number(by(a) < by(b))));
+    /** @param {Row} row */
+    const isFound = (row) => matches(search, ...columns.map((column) => cell(row, column).textContent));
+    const found = search.value.trim() ? all.filter(isFound) : all;
+    const sorted = found.toSorted((a, b) => orderSign * (Number(by(a) > by(b)) - Number(by(a) < by(b))));
     const body = sorted.slice(0, limit).flatMap(linesOf);
     const whole = el("table", {}, el("thead", {}, el("tr", {}, columns.map(heading))), el("tbody", {}, body));
     const rest =
-      all.length > limit
-        ? actions(note(t("The first {} of {}.", count(limit), count(all.length))), button(t("Show more"), showMore))
+      found.length > limit
+        ? actions(note(t("The first {} of {}.", count(limit), count(found.length))), button(t("Show more"), showMore))
         : "";
-    node.replaceChildren(all.length ? whole : note(empty), rest);
+    search.hidden = all.length < SEARCHED_ROWS_MIN && !search.value;
+    content.replaceChildren(found.length ? whole : note(all.length ? t("Nothing matches.") : empty), rest);
   }
 
   /** @param {Row[]} fresh */
   function fill(fresh) {
     const [text, selection] = [JSON.stringify(fresh), getSelection()];
     // Redrawing would take away what the user is selecting.
-    if (text !== shown && (!selection || selection.isCollapsed || !node.contains(selection.anchorNode))) {
+    if (text !== shown && (!selection || selection.isCollapsed || !content.contains(selection.anchorNode))) {
       [all, shown] = [fresh, text];
       draw();
     }

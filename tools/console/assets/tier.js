@@ -12,6 +12,7 @@ import { table } from "./table.js";
 const REMOVALS = [
   [t("Topic"), "topic"],
   [t("Cause"), "cause", (text) => fromBroker(text)],
+  [t("Since"), "sinceTime", time],
   [t("Messages"), "messages", count],
   [t("Erased in"), "secondsLeft", numeric((seconds) => span(Math.max(0, seconds) * 1000))],
 ];
@@ -40,9 +41,13 @@ const faults = (tier) => [
 ];
 
 /** @type {(broker: string, removal: Row) => Promise<string | undefined>} */
-async function undelete(broker, { topic, deletion }) {
+async function undelete(broker, { topic, deletion, sinceTime, messages: stored }) {
   const effect = note(t("The topic comes back on {} with its messages, settings and offsets.", broker));
-  if (!(await confirmed(t("Undelete {}?", topic), t("Undelete"), effect))) return undefined;
+  const which = pairs([
+    [t("Since"), time(sinceTime)],
+    [t("Messages"), count(stored)],
+  ]);
+  if (!(await confirmed(t("Undelete {}?", topic), t("Undelete"), effect, which))) return undefined;
   const messages = await change("undelete", { broker, topic, deletion: String(deletion) });
   return t("{} is back on {}, with {} messages.", topic, broker, count(messages));
 }

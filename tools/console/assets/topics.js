@@ -1,12 +1,12 @@
 // The list of topics, and one topic.
 import { api } from "./api.js";
-import { chart, differences } from "./chart.js";
-import { COLUMN, LAG, listPage } from "./cluster.js";
-import { deleteButton } from "./deletion.js";
+import { rateCard } from "./chart.js";
+import { COLUMN, LAG, listPage, periodsNote } from "./cluster.js";
+import { deleteButton, purge } from "./deletion.js";
 import { create, edit, sendMessage } from "./editors.js";
 import { bytes, count, rate, time } from "./format.js";
 import { t } from "./i18n.js";
-import { actions, button, card, el, href, select, statusLine, tiles } from "./parts.js";
+import { actions, button, card, el, href, statusLine, tiles } from "./parts.js";
 import { needing } from "./rights.js";
 import { table } from "./table.js";
 import { producersCard, storageCard } from "./topic-facts.js";
@@ -42,32 +42,9 @@ export const topics = () =>
     ),
   });
 
-/**
- * Brokers have steps of their own, so each is sampled at the steps of the one that has the most.
- * @param {Row[]} brokers
- * @param {number} window 0 for the last minute, 1 for the hour, 2 for the day.
- */
-function past(brokers, window) {
-  /** @type {Point[][]} */
-  const all = brokers.map((broker) => broker.history[window] ?? []).sort((a, b) => b.length - a.length);
-  return (all[0] ?? []).map(([ms]) => [
-    ms,
-    all.reduce((total, steps) => total + (steps.findLast((step) => step[0] <= ms)?.[1] ?? 0), 0),
-  ]);
-}
-
 /** @type {(fields: Fields) => Page} */
 export function topic({ name }) {
   const [figures, status] = [el("div", { className: "tiles" }), statusLine()];
-  const [hour, other, rates] = [chart([t("Sent"), t("Delivered")]), chart([t("Sent")]), differences()];
-  const period = Object.assign(
-    select([
-      ["1", t("Last hour")],
-      ["0", t("Last minute")],
-      ["2", t("Last day")],
-    ]),
-    { ariaLabel: t("Period") },
-  );
   const readers = table(
     [COLUMN.group, ...LAG, COLUMN.delivered, COLUMN.outRate, COLUMN.failed, COLUMN.members],
     t("No group consumes this topic."),
@@ -77,12 +54,6 @@ export function topic({ name }) {
     [COLUMN.broker, [t("Permission"), "perm", (perm) => permissions[(perm >> 1) & 3]], ...SIZE, COLUMN.inRate],
     "",
   );
-  /** @type {Row[]} */
-  let parts = [];
-  const showPeriod = (period.onchange = () => {
-    [hour.hidden, other.hidden] = [period.value !== "1", period.value === "1"];
-    other.set(past(parts, Number(period.value)));
-  });
   /** @param {Row} data */
   const update = ({ total, groups, brokers: fresh }) => {
     figures.replaceChildren(
@@ -90,19 +61,16 @@ export function topic({ name }) {
         [t("Messages in per second, last minute"), rate(total.inRate)],
         [t("Sent since broker start"), count(total.inTotal)],
         [t("Stored"), count(total.stored)],
-        [t("Lag of all groups"), count(total.lag ?? 0)],
+        [t("Lag of all groups"), total.lag === null ? "–" : count(total.lag)],
       ]),
     );
-    hour.push(...(rates([total.inTotal, total.outTotal]) ?? [total.inRate, total.outRate]));
-    brokers.fill((parts = fresh));
-    showPeriod();
+    brokers.fill(fresh);
     readers.fill(groups);
   };
-  hour.loadHour({ topic: name });
   const waitingLink = el("a", { href: href("waiting", { topic: name }) }, t("Waiting messages"));
   // The count needs a search on each broker, so it is not refreshed. Without the right to read, the link stays as it is.
   countWaiting(name).then(
-    (total) => (waitingLink.textContent = t("Waiting messages: {}", count(total))),
+    (total) => (waitingLink.textContent = t("Waiting messages: {}, at {}", count(total), time(Date.now()).slice(11))),
     () => {},
   );
   const storage = storageCard(name);
@@ -120,11 +88,15 @@ export function topic({ name }) {
       "saveTopic",
       button(t("Edit"), () => status.report(editTopic).then(storage.load)),
     ),
+    needing(
+      "deleteTopic",
+      button(t("Purge"), () => status.report(() => purge(name)).then(storage.load)),
+    ),
     deleteButton("topic", name, status),
     el("a", { href: href("messages", { topic: name }) }, t("Newest messages")),
     waitingLink,
   );
-  const load = card(null, actions(el("h2", {}, t("Messages per second")), period), hour, other);
+  const load = rateCard([t("Sent"), t("Delivered")], { topic: name });
   const nodes = [
     el("div", { className: "toolbar" }, controls, status),
     figures,
@@ -133,6 +105,7 @@ export function topic({ name }) {
     card(t("Brokers"), brokers),
     storage,
     producersCard(name),
+    periodsNote(),
   ];
   return { title: name, section: "topics", subject: { topic: name }, nodes, call: "topic", update };
 }

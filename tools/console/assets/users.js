@@ -2,8 +2,9 @@
 import { change } from "./api.js";
 import { confirmed, showForm } from "./dialogs.js";
 import { t } from "./i18n.js";
-import { matches, panel, rowButton, savedOn, searchBox } from "./panel.js";
-import { actions, button, card, el, finding, note, select, statusLine } from "./parts.js";
+import { Mistake } from "./mistakes.js";
+import { panel, rowButton, savedOn } from "./panel.js";
+import { actions, button, card, el, finding, matches, note, searchBox, select, statusLine } from "./parts.js";
 import { needing } from "./rights.js";
 import { table } from "./table.js";
 
@@ -63,7 +64,7 @@ function editUser(access, user) {
     ? { title: t("Edit {}", user.username), verb: t("Save"), content: [ownWarning(user.username)] }
     : { title: t("Create a user"), verb: t("Create") };
   return showForm({ ...form, inputs }, async ({ again, ...values }) => {
-    if (again !== values.password) throw new Error(t("The passwords differ."));
+    if (again !== values.password) throw new Mistake("again", t("The passwords differ."));
     const changed = Object.entries(values).filter(([key, value]) => value !== (user?.[key] ?? ""));
     if (changed.length === 0) return t("Nothing was changed.");
     const name = user?.username ?? values.name.trim();
@@ -197,10 +198,14 @@ export function users() {
         ...lastColumns(editUser, deleteUser),
       ],
       access.users.length ? t("Nothing matches.") : t("There are no users."),
+      undefined,
+      { hasSearch: false },
     );
     const policies = table(
       [[t("User"), "subject", nameOf], ...ENTRY, ...lastColumns(editPolicy, deletePolicy)],
       access.entries.length ? t("Nothing matches.") : t("There are no policies."),
+      undefined,
+      { hasSearch: false },
     );
     fill = () => {
       people.fill(access.users.filter((user) => matches(filter, user.username)));

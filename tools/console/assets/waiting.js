@@ -1,11 +1,13 @@
 // The timer, delayed and half messages of a topic.
+import { ageLine } from "./age.js";
 import { api, change } from "./api.js";
 import { confirmed } from "./dialogs.js";
 import { count, time } from "./format.js";
 import { t } from "./i18n.js";
 import { request } from "./login.js";
 import { topicField } from "./messages.js";
-import { button, card, el, failure, field, go, href, note, select, statusLine, tiles } from "./parts.js";
+import { tellOnPage } from "./mistakes.js";
+import { actions, button, card, el, field, go, href, note, pairs, select, statusLine, tiles } from "./parts.js";
 import { valuesOf } from "./results.js";
 import { needing } from "./rights.js";
 import { table } from "./table.js";
@@ -17,6 +19,14 @@ const KINDS = {
   half: t("open transaction"),
   discarded: t("discarded transaction"),
 };
+
+/** @param {Row} row */
+const describe = (row) =>
+  pairs([
+    [t("Id"), row.id],
+    [t("Keys"), row.keys],
+    [t("Due"), time(row.dueTime)],
+  ]);
 
 /**
  * Does not ask for a login, because it only adds a figure to another page.
@@ -34,13 +44,13 @@ export function waiting(fields) {
   const { topic } = fields;
   const [status, figures, list] = [statusLine(), el("div", { className: "tiles" }), el("div")];
   const kind = Object.assign(select([["", t("All")], ...Object.entries(KINDS)], fields.kind), { name: "kind" });
-  const id = el("input", { name: "id", value: fields.id ?? "" });
+  const key = el("input", { name: "key", value: fields.key ?? "" });
   const form = el(
     "form",
     { className: "actions" },
     topicField(topic),
     field(t("Kind"), kind),
-    field(t("Message id"), id),
+    field(t("Key or id"), key),
     el("button", { className: "primary" }, t("Search")),
   );
   form.onsubmit = (event) => {
@@ -52,7 +62,7 @@ export function waiting(fields) {
   const action = (call, verb, question, done, row) =>
     button(verb, () =>
       status.report(async () => {
-        if (!(await confirmed(question, verb, el("code", {}, row.id)))) return undefined;
+        if (!(await confirmed(question, verb, describe(row)))) return undefined;
         await change(call, { topic, id: row.id });
         await load();
         return done;
@@ -83,20 +93,44 @@ export function waiting(fields) {
     [t("Checks"), "checks", count],
   ];
 
+  /**
+   * Those of the pages after the first; the last is that of the page that is shown.
+   * @type {string[]}
+   */
+  let cursors = [];
+  /** @type {(label: string, next: string[]) => HTMLElement} */
+  const turn = (label, next) =>
+    button(label, () => {
+      cursors = next;
+      load();
+    });
+
   async function load() {
+    const age = ageLine();
+    age.set(Date.now());
     try {
-      const found = await api("waiting", fields);
+      const found = await api("waiting", { ...fields, cursor: cursors.at(-1) ?? "" });
+      const total = (/** @type {number} */ value) => (found.isPartial ? `≥ ${count(value)}` : count(value));
       figures.replaceChildren(
         ...tiles([
-          [t("Timers"), count(found.timers)],
-          [t("Delayed"), count(found.delayed)],
-          [t("Open transactions"), count(found.halves)],
-          [t("Discarded transactions"), count(found.discarded), found.discarded > 0],
+          [t("Timers"), total(found.timers)],
+          [t("Delayed"), total(found.delayed)],
+          [t("Open transactions"), total(found.halves)],
+          [t("Discarded transactions"), total(found.discarded), found.discarded > 0],
         ]),
       );
-      list.replaceChildren(card(t("Messages due first"), table(columns, t("No waiting messages."), found.messages)));
+      const rows = table(columns, fields.key ? t("Nothing matches.") : t("No waiting messages."), found.messages, {
+        hasSearch: false,
+      });
+      const footer = actions(
+        cursors.length > 0 && turn(t("Previous page"), cursors.slice(0, -1)),
+        found.cursor && turn(t("Next page"), [...cursors, found.cursor]),
+        button(t("Refresh"), load),
+        age,
+      );
+      list.replaceChildren(card(t("Messages due first"), rows, el("div", {}, footer)));
     } catch (error) {
-      list.replaceChildren(card(null, failure(error)));
+      list.replaceChildren(tellOnPage(error));
     }
   }
 

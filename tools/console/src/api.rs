@@ -148,6 +148,8 @@ fn call(port: &Port, peer: Peer, head: &Parts, form: &Form, server_status: Serve
     let mut cluster = Cluster::new(&broker.namesrv, server_status.transport, signer);
     cluster.fallback = Some(broker.own.clone());
     cluster.fallback_socket = port.settings.monitor.watch.socket.get().copied();
+    // A page asks again soon, and would otherwise wait for a server that hangs once for each request.
+    cluster.gives_up_on_silence = !is_post;
     cluster.past_charts = port.charts.clone();
     cluster.body_limit = Arc::new(BodyLimit::new(INFLATED_BYTES_MAX));
     let login = user.as_ref().map_or("no login", Credentials::name);

@@ -26,6 +26,7 @@ pub(crate) fn of(user: &User, peer: IpAddr, cluster: &str, form: &HashMap<String
         "saveGroup": may(Kind::Group, group, Actions::CREATE),
         "deleteGroup": may(Kind::Group, group, Actions::DELETE),
         "reset": may(Kind::Group, group, Actions::UPDATE),
+        "commit": may(Kind::Group, group, Actions::SUB | Actions::UPDATE),
         "redrive": may(Kind::Group, group, Actions::SUB),
         "operate": may(Kind::Cluster, Some(cluster), Actions::UPDATE),
     })

@@ -140,7 +140,7 @@ listed_config! {
     /// The number of brokers with this `brokerName`.
     "totalReplicas" => total_replicas: usize = 1, AtOnce;
     /// Allows recalling timer messages.
-    "recallMessageEnable" => recall_message: bool = false, AtOnce;
+    "recallMessageEnable" => recall_message: bool = true, AtOnce;
     /// Allows SQL92 filters.
     "enablePropertyFilter" => property_filter: bool = false, AtOnce;
     /// Applies a group's filters to its retries too.

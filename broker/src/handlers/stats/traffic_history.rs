@@ -35,6 +35,10 @@ pub(crate) struct Window {
 pub(crate) const MINUTE: Window = Window { index: 0, bucket_ticks: 1, buckets: 6 };
 pub(crate) const HOUR: Window = Window { index: 1, bucket_ticks: 12, buckets: 30 };
 pub(crate) const DAY: Window = Window { index: 2, bucket_ticks: 360, buckets: 24 };
+/// The last hour for a chart, which must show a pause of a minute.
+const FINE_HOUR: Window = Window { index: 3, bucket_ticks: 1, buckets: 360 };
+/// A series that is added to this many others has no [`FINE_HOUR`]. That bounds those windows to 32 MiB.
+const FINE_SERIES_MAX: usize = 2048;
 
 impl Window {
     fn first_tick(self, now: u32) -> u32 {
@@ -52,14 +56,21 @@ struct SeriesHistory {
     /// The tick of its first traffic.
     since: u32,
     total: Count,
-    /// The buckets of the minute, hour and day windows, as `(start time in ticks, traffic)` pairs.
-    buckets: [VecDeque<(u32, Count)>; 3],
+    /// The buckets of each window, as `(start time in ticks, traffic)` pairs.
+    buckets: [VecDeque<(u32, Count)>; 4],
+    lacks_fine_hour: bool,
 }
 
 impl SeriesHistory {
+    fn charted_hour(&self) -> Window {
+        if self.lacks_fine_hour { HOUR } else { FINE_HOUR }
+    }
+
     fn add(&mut self, tick: u32, count: Count) {
         self.total += count;
-        for window in [MINUTE, HOUR, DAY] {
+        let windows: &[Window] =
+            if self.lacks_fine_hour { &[MINUTE, HOUR, DAY] } else { &[MINUTE, HOUR, DAY, FINE_HOUR] };
+        for window in windows {
             let buckets = &mut self.buckets[window.index];
             let start = tick - tick % window.bucket_ticks;
             buckets.drain(..buckets.partition_point(|bucket| bucket.0 < window.first_tick(tick)));
@@ -89,10 +100,9 @@ impl SeriesHistory {
     /// Returns `(ms since the bucket began, messages per second)` for each bucket of `window`, oldest first.
     fn steps(&self, window: Window, uptime: Duration) -> impl Iterator<Item = (i64, f64)> {
         (window.first_tick(tick_of(uptime))..=tick_of(uptime)).step_by(window.bucket_ticks as usize).map(move |start| {
-            let messages = self.buckets[window.index]
-                .iter()
-                .find(|bucket| bucket.0 == start)
-                .map_or(0, |bucket| bucket.1.messages);
+            let buckets = &self.buckets[window.index];
+            let found = buckets.binary_search_by_key(&start, |bucket| bucket.0);
+            let messages = found.map_or(0, |index| buckets[index].1.messages);
             let ago = uptime - TICK * start;
             (ago.as_millis() as i64, messages as f64 / ago.clamp(TICK, TICK * window.bucket_ticks).as_secs_f64())
         })
@@ -174,12 +184,16 @@ impl TrafficHistory {
         (0..).map_while(|index| self.series.borrow().get_index(index).map(|(series, _)| series.clone()))
     }
 
-    /// Returns `(bucket start in ms, messages per second)` points for the last minute, hour and day.
+    /// Returns `(bucket start in ms, messages per second)` points for the last minute, hour and day. The last bucket of
+    /// each is unfinished, and its rate is too low until it has lasted a tick.
     pub(crate) fn chart(&self, series: &Series, now_ms: i64) -> Vec<Vec<(i64, f64)>> {
         let all = self.series.borrow();
         let idle = SeriesHistory::default();
-        let steps = |window| all.get(series).unwrap_or(&idle).steps(window, self.as_of.get());
-        [MINUTE, HOUR, DAY].map(|window| steps(window).map(|(ago_ms, rate)| (now_ms - ago_ms, rate)).collect()).into()
+        let past = all.get(series).unwrap_or(&idle);
+        let steps = |window| past.steps(window, self.as_of.get());
+        [MINUTE, past.charted_hour(), DAY]
+            .map(|window| steps(window).map(|(ago_ms, rate)| (now_ms - ago_ms, rate)).collect())
+            .into()
     }
 
     /// The last minute's send latencies, in microseconds.
@@ -277,8 +291,9 @@ impl TrafficHistory {
     fn add(&self, tick: u32, series: Series, count: Count) {
         let mut all = self.series.borrow_mut();
         if all.len() < SERIES_MAX || all.contains_key(&series) {
+            let lacks_fine_hour = all.len() >= FINE_SERIES_MAX;
             all.entry(series)
-                .or_insert_with(|| SeriesHistory { since: tick, ..SeriesHistory::default() })
+                .or_insert_with(|| SeriesHistory { since: tick, lacks_fine_hour, ..SeriesHistory::default() })
                 .add(tick, count);
         } else if !self.has_warned.replace(true) {
             warn!("statistics limit of {SERIES_MAX} topics and subscriptions reached; further ones show no rates");
@@ -333,9 +348,18 @@ mod tests {
         assert_eq!(steps[2..], [(39_000, 0.0), (29_000, 9.0), (19_000, 9.0), (9_000, 9.0)]);
         (103..20_000).for_each(|tick| past.add(tick, Count::of(90, 0)));
         assert_eq!(rates(&past, 200_000), [(450, 9.0), (32_040, 9.0), (763_200, 9.0)]);
-        assert_eq!(past.buckets.each_ref().map(VecDeque::len), [6, 30, 24]);
+        assert_eq!(past.buckets.each_ref().map(VecDeque::len), [6, 30, 24, 360]);
         let sums = |later_s: u64| rates(&past, 200_000 + later_s).map(|(sum, _)| sum > 0);
         assert_eq!([60, 3600, 86_400].map(sums), [[false, true, true], [false, false, true], [false; 3]]);
+    }
+
+    #[test]
+    fn a_pause_of_a_minute_shows_in_the_chart_of_the_hour() {
+        let mut past = SeriesHistory::default();
+        (3..18).for_each(|tick| past.add(tick, Count::of(1000, 0)));
+        (24..30).for_each(|tick| past.add(tick, Count::of(400, 0)));
+        let rates = Vec::from_iter(past.steps(past.charted_hour(), Duration::from_secs(3000)).map(|step| step.1));
+        assert_eq!(rates[..31], [&[0.0; 3][..], &[100.0; 15], &[0.0; 6], &[40.0; 6], &[0.0]].concat());
     }
 
     #[test]

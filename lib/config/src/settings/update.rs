@@ -162,6 +162,18 @@ impl Changes {
     }
 }
 
+/// What a slave remarks on a new value for a setting of its group.
+pub const MASTER_DECIDES: &str = "not in force yet: this broker is a slave, and its master takes a setting of the group \
+                                  from it only if that keeps more data; send the request to the master too";
+
+/// What is left of a slave's remark if its master has taken the same update.
+pub fn after_master(remark: String) -> Option<String> {
+    match remark.strip_prefix(MASTER_DECIDES) {
+        Some(rest) => rest.strip_prefix("; ").map(str::to_owned),
+        None => Some(remark),
+    }
+}
+
 /// Whether the remark of a successful update says that the server's next start undoes it.
 pub fn is_undone_by_restart(remark: &str) -> bool {
     remark.contains("is lost at a restart") || (remark.contains("will override") && remark.contains("the next start"))

@@ -32,11 +32,16 @@ pub(crate) fn removals(
     grace_hours: u32,
     now_ms: i64,
 ) -> impl Iterator<Item = (TierRemoval, UndoChange)> {
-    let removal = move |name: &str, cause: String, since_ms: i64| TierRemoval {
-        topic: name.to_owned(),
-        cause,
-        seconds_left: grace_left_ms(state, since_ms, grace_hours, now_ms) / 1000,
-        ..TierRemoval::default()
+    let removal = move |name: &str, cause: String, since_ms: i64| {
+        let left_ms = grace_left_ms(state, since_ms, grace_hours, now_ms);
+        let since_time = Some(now_ms + left_ms - i64::from(grace_hours) * 3_600_000);
+        TierRemoval {
+            topic: name.to_owned(),
+            cause,
+            seconds_left: left_ms / 1000,
+            since_time,
+            ..TierRemoval::default()
+        }
     };
     // The entry of a deletion that was undone stays until its grace period ends, but it is no removal any more.
     let deleted = state.undo.deletions().filter(|(name, deleted)| {

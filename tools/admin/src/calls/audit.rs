@@ -11,9 +11,10 @@ const RECORDS_MAX: usize = 100;
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
 pub(super) fn search(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let (from_ms, to_ms) = form.time_range()?;
     let query = Query {
-        from_ms: form.time("from")?,
-        to_ms: form.time("to")?,
+        from_ms,
+        to_ms,
         user: form.get("user"),
         name: form.get("name"),
         text: form.get("text"),
@@ -30,7 +31,10 @@ pub(super) fn announce(cluster: &Cluster, call: &str, form: &Form<'_>, outcome: 
         return;
     }
     let topic = form.get("group").map(names::dlq_topic).or(form.get("topic").map(str::to_owned));
-    let failure = outcome.as_ref().err().map(|failure| failure.text.as_str());
+    let failure = match outcome {
+        Ok(result) => result["error"].as_str(),
+        Err(failure) => Some(failure.text.as_str()),
+    };
     let action = Action { kind: call, topic: topic.as_deref(), details: form.get("id"), failure, refusal: None };
     // A broker also records an announcement that it refuses.
     if let Err(unrecorded) = cluster.announce(&action)

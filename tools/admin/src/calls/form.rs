@@ -1,7 +1,7 @@
-//! The fields of a call. An empty field counts as absent.
+//! The fields of a call. An empty field counts as absent. An error that begins with "the field NAME" is shown there.
 use crate::cluster::Outcome;
 use crate::cluster::filter::{self, Filter};
-use crate::time::{self, Zone};
+use crate::time::{self, TimeError, Zone};
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -33,12 +33,31 @@ impl Form<'_> {
         self.get(name).map(parsed).transpose()
     }
 
+    /// As [`Form::typed`], for a function of the admin client.
+    pub(crate) fn checked<T>(&self, name: &str, parse: impl Fn(&str) -> Outcome<T>) -> Outcome<Option<T>> {
+        self.typed(name, |text| parse(text).map_err(|failure| failure.text))
+    }
+
     /// The time zone of the form's dates.
     pub(crate) fn zone(&self) -> Outcome<Zone> {
         Ok(self.parsed("zone", Zone::FORM, Zone::parse)?.unwrap_or(Zone::Host))
     }
 
     pub(crate) fn time(&self, name: &str) -> Outcome<Option<i64>> {
+        self.time_by(name, time::parse_in)
+    }
+
+    /// The fields `from` and `to`. Both are inclusive, so the same shown time or date in both covers it.
+    pub(crate) fn time_range(&self) -> Outcome<(Option<i64>, Option<i64>)> {
+        let (from_ms, to_ms) = (self.time("from")?, self.time_by("to", time::parse_end_in)?);
+        // A relative start has moved on since the first page.
+        if self.get("cursor").is_none() {
+            self.checked("from", |_| filter::check_range(from_ms, to_ms))?;
+        }
+        Ok((from_ms, to_ms))
+    }
+
+    fn time_by(&self, name: &str, parse: fn(&str, &Zone) -> Result<i64, TimeError>) -> Outcome<Option<i64>> {
         // The page always sends its zone, so a request without one comes from a script.
         if self.get("zone").is_none()
             && let Some(ms) = self.get(name).and_then(time::of_small_number)
@@ -46,7 +65,7 @@ impl Form<'_> {
             return Ok(Some(ms));
         }
         let zone = self.zone()?;
-        self.typed(name, |text| time::parse_in(text, &zone))
+        self.typed(name, |text| parse(text, &zone))
     }
 
     pub(crate) fn number(&self, name: &str, range: RangeInclusive<i32>) -> Outcome<Option<i32>> {
@@ -66,17 +85,17 @@ impl Form<'_> {
 
     pub(crate) fn filter(&self) -> Outcome<Filter> {
         let text = |name| self.get(name).map(str::to_owned);
+        let (from_ms, to_ms) = self.time_range()?;
         let filter = Filter {
-            from_ms: self.time("from")?,
-            to_ms: self.time("to")?,
+            from_ms,
+            to_ms,
             body: text("body"),
             charset: self.parsed("charset", filter::CHARSETS, filter::charset)?,
-            sql: self.get("sql").map(filter::sql).transpose()?,
-            tags: self.get("tag").map(filter::tags).transpose()?,
+            sql: self.checked("sql", filter::sql)?,
+            tags: self.checked("tag", filter::tags)?,
             keys: self.get("key").map(filter::owned_keys),
             first_topic: text("firstTopic"),
         };
-        let filter = filter.resumed_at(self.get("cursor"));
-        filter::check_range(filter.from_ms, filter.to_ms).map(|()| filter)
+        Ok(filter.resumed_at(self.get("cursor")))
     }
 }

@@ -1,18 +1,21 @@
 //! The calls that read messages.
 use super::form::Form;
 use crate::cluster::dead_letters::Marks;
-use crate::cluster::filter::Filter;
+use crate::cluster::filter::{self, Filter};
 use crate::cluster::messages::{ALWAYS, Index, Message};
 use crate::cluster::scan::{Budget, Order, Scan};
 use crate::cluster::waiting::{self, Query};
 use crate::cluster::{Cluster, Outcome, none_if_code};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 use uringmq_proto::codes::response::{NO_PERMISSION, TOPIC_NOT_EXIST};
 use uringmq_proto::names;
 
 const MESSAGES_MAX: usize = 100;
+/// Each key of a lookup costs a request, and can find [`MESSAGES_MAX`] messages.
+const KEYS_MAX: usize = 16;
 const EXPORTED_MAX: usize = 5000;
 const SCANNED_MAX: u64 = 100_000;
 const SCAN_TIME: Duration = Duration::from_secs(5);
@@ -25,7 +28,7 @@ fn shown(messages: &[Message]) -> Value {
 
 /// Returns the first messages in a time range, oldest first. Without a range, returns the latest messages, newest
 /// first.
-fn browse(cluster: &Cluster, topic: &str, from_ms: Option<i64>, to_ms: Option<i64>) -> Outcome<Value> {
+fn browse(cluster: &Cluster, topic: &str, (from_ms, to_ms): (Option<i64>, Option<i64>)) -> Outcome<Value> {
     let filter = Filter { from_ms, to_ms, ..Filter::default() };
     let order = if from_ms.or(to_ms).is_none() { Order::NewestFirst } else { Order::OldestFirst };
     let mut scan = Scan::open(cluster, topic, &filter, order, None)?;
@@ -37,17 +40,29 @@ pub(super) fn look_up(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let topic = form.need("topic")?;
     match (form.get("key"), form.get("id")) {
         (_, Some(id)) => Ok(shown(&cluster.find_by_id(topic, None, id.trim())?)),
-        (Some(key), None) => {
-            let span = (form.time("from")?.unwrap_or(ALWAYS.0), form.time("to")?.unwrap_or(ALWAYS.1));
+        (Some(keys), None) => {
+            let (from_ms, to_ms) = form.time_range()?;
+            let span = (from_ms.unwrap_or(ALWAYS.0), to_ms.unwrap_or(ALWAYS.1));
             let holders = cluster.holders(topic, None)?;
-            Ok(shown(&cluster.find_by_key(&holders, topic, (Index::Keys, key), span, MESSAGES_MAX as i32)?))
+            let mut found = Vec::new();
+            let keys = filter::owned_keys(keys);
+            if keys.len() > KEYS_MAX {
+                return Err(format!("the field key has more than {KEYS_MAX} keys; search for them under Newest").into());
+            }
+            for key in &keys {
+                found.extend(cluster.find_by_key(&holders, topic, (Index::Keys, key), span, MESSAGES_MAX as i32)?);
+            }
+            let mut seen = HashSet::new();
+            found.retain(|message| seen.insert((message.offset_id(), message.offset)));
+            found.sort_by_key(|message| message.stored_ms);
+            Ok(shown(&found))
         }
-        (None, None) => browse(cluster, topic, form.time("from")?, form.time("to")?),
+        (None, None) => browse(cluster, topic, form.time_range()?),
     }
 }
 
 pub(super) fn dead_letters(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    browse(cluster, &names::dlq_topic(form.need("group")?), form.time("from")?, form.time("to")?)
+    browse(cluster, &names::dlq_topic(form.need("group")?), form.time_range()?)
 }
 
 /// Reads one page of the topic in the field `topic`, or of the dead letters of the group in the field `group`. Also
@@ -127,8 +142,24 @@ pub(super) fn trace(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     Ok(json!({"events": events, "groups": groups}))
 }
 
+/// Lists a page of waiting messages. The field `key` may also be an id.
 pub(super) fn waiting(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
-    let id = form.get("id");
+    let topic = form.need("topic")?;
     let kind = form.parsed("kind", waiting::KINDS, waiting::kind)?;
-    Ok(json!(cluster.waiting(Query { id, kind, pages_max: WAITING_PAGES_MAX, ..Query::of(form.need("topic")?) })?))
+    let keys = &form.get("key").map(filter::owned_keys).unwrap_or_default();
+    let after = form.parsed("cursor", "the cursor of the last page", |text| {
+        text.split_once(':').and_then(|(due_ms, id)| Some((due_ms.parse().ok()?, id.to_owned())))
+    })?;
+    let after = after.as_ref().map(|(due_ms, id)| (*due_ms, id.as_str()));
+    let (listed_max, pages_max) = (MESSAGES_MAX + 1, WAITING_PAGES_MAX);
+    let mut found = cluster.waiting(Query { kind, keys, after, listed_max, pages_max, ..Query::of(topic) })?;
+    let has_more = found.messages.len() > MESSAGES_MAX;
+    found.messages.truncate(MESSAGES_MAX);
+    let mut page = json!(found);
+    page["isPartial"] = found.is_partial.into();
+    if has_more {
+        let (due_ms, id) = waiting::place(&found.messages[MESSAGES_MAX - 1].message);
+        page["cursor"] = format!("{due_ms}:{id}").into();
+    }
+    Ok(page)
 }

@@ -2,9 +2,10 @@
 use super::form::Form;
 use super::part;
 use crate::cluster::replicas::replica_rows;
-use crate::cluster::{Broker, Cluster, Outcome, changes, none_if_code};
+use crate::cluster::{Broker, Cluster, Outcome, agreement, changes, none_if_code};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use uringmq_broker_rules::config::GROUP_KEYS;
 use uringmq_config::settings::security::{is_secret, shown};
 use uringmq_proto::codes::{request, response};
 
@@ -29,6 +30,7 @@ pub(super) fn settings(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
         // Apache's broker returns its secrets.
         let masked = shown(key, value);
         let mut row = json!({"key": key, "value": masked, "isSecret": is_secret(key) || masked != value});
+        row["isOfHost"] = agreement::is_of_host(key).into();
         for detail in DETAILS {
             row[detail] = json!(config.get(&format!("{key}.{detail}")));
         }
@@ -44,11 +46,24 @@ pub(super) fn save_setting(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value>
     // An empty value is valid here.
     let value = form.0.get("value").ok_or("the field value is missing")?;
     let mut brokers = cluster.brokers_of(Some(&broker.cluster))?;
+    let mut missing = cluster.missing_brokers();
     match form.get("scope").unwrap_or("broker") {
-        "broker" => brokers.retain(|other| *other == broker),
-        "group" => brokers.retain(|other| other.name == broker.name),
-        "cluster" => {}
+        "broker" => {
+            brokers.retain(|other| *other == broker);
+            missing.clear();
+        }
+        "group" => {
+            brokers.retain(|other| other.name == broker.name);
+            missing.retain(|other| other.name == broker.name);
+        }
+        "cluster" => missing.retain(|other| other.cluster == broker.cluster),
         other => return Err(format!("the field scope is '{other}'; expected broker, group or cluster").into()),
+    }
+    // A replica takes a setting of the group from its master when it returns.
+    if !GROUP_KEYS.contains_key(key) {
+        for other in missing {
+            cluster.warn(format!("{} is down, and keeps its value; repeat this once it is back", other.address));
+        }
     }
     Ok(json!(changes::each(&brokers, |address| cluster.set_config(
         address,

@@ -1,6 +1,7 @@
 //! The calls that show the state of the cluster.
 use super::form::Form;
-use crate::cluster::health::{self, State};
+use crate::cluster::health::{self, Check, State};
+use crate::cluster::history::Period;
 use crate::cluster::settings::{new_group, new_topic};
 use crate::cluster::{Cluster, Outcome, none_if_code, rows, views};
 use serde_json::{Value, json};
@@ -58,12 +59,17 @@ fn unattended(cluster: &Cluster, reports: &[Report]) -> Vec<Value> {
     views
 }
 
+fn with_host(check: &Check) -> Value {
+    let mut view = json!(check);
+    view["host"] = json!(check.host());
+    view
+}
+
 pub(super) fn overview(cluster: &Cluster, _: &Form<'_>) -> Outcome<Value> {
     let reports = cluster.reports(&Scope::All)?;
     let mut lags = views::lags(&reports, &Scope::All);
     let lag: u64 = lags.iter().filter_map(|row| row["lag"].as_u64()).sum();
     lags.retain(|row| row["lag"].as_u64() > Some(0));
-    lags.truncate(10);
     let unattended = unattended(cluster, &reports);
     if !sees_cluster(cluster)? {
         return Ok(
@@ -89,14 +95,15 @@ pub(super) fn overview(cluster: &Cluster, _: &Form<'_>) -> Outcome<Value> {
         "lag": lag,
         "lags": lags,
         "unattended": unattended,
-        "checks": checks,
+        "checks": Vec::from_iter(checks.iter().map(with_host)),
     }))
 }
 
 pub(super) fn history(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let period = form.parsed("period", Period::NAMES, Period::named)?.unwrap_or(Period::Hour);
     let scope = form.get("group").map(|group| Scope::Group(group.to_owned()));
     let scope = scope.or_else(|| form.get("topic").map(|topic| Scope::Topic(topic.to_owned())));
-    Ok(json!(cluster.history(&scope.unwrap_or(Scope::Node))?))
+    Ok(json!(cluster.history(&scope.unwrap_or(Scope::Node), period)?))
 }
 
 pub(super) fn lag_history(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {

@@ -1,4 +1,5 @@
 //! Interprets the attributes in a topic's settings, and the changes of attributes that people type.
+use std::collections::BTreeMap;
 use uringmq_config::typed;
 use uringmq_proto::body::topic::TopicConfig;
 
@@ -21,6 +22,15 @@ pub(crate) fn changes(text: &str) -> impl Iterator<Item = String> {
         Some((key, value)) if !key.starts_with('-') => format!("+{}={}", key.trim(), spelled(key.trim(), value.trim())),
         _ => change.to_owned(),
     })
+}
+
+/// As [`changes`], by their signed names.
+pub(crate) fn signed(text: Option<&str>) -> BTreeMap<String, String> {
+    let pair = |change: String| {
+        let (name, value) = change.split_once('=').unwrap_or((&change, ""));
+        (name.trim().to_owned(), value.to_owned())
+    };
+    text.into_iter().flat_map(changes).map(pair).collect()
 }
 
 /// Brokers take the name of a choice, such as `FIFO`, only in one case.

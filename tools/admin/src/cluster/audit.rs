@@ -13,8 +13,14 @@ use uringmq_proto::command::OwnedCommand;
 use uringmq_proto::names::AUDIT_TOPIC;
 
 /// These requests can leave a record, but the tools first send them as a query, whose refusal leaves none.
-const ASKED_FIRST: [i32; 5] =
-    [request::AUTH_GET_USER, request::AUTH_LIST_USER, request::MANAGE_TIER, request::PURGE_TIER, request::PURGE_TOPIC];
+const ASKED_FIRST: [i32; 6] = [
+    request::UPDATE_AND_GET_GROUP_FORBIDDEN,
+    request::AUTH_GET_USER,
+    request::AUTH_LIST_USER,
+    request::MANAGE_TIER,
+    request::PURGE_TIER,
+    request::PURGE_TOPIC,
+];
 
 pub const OUTCOMES: &str = "done, refused or failed";
 
@@ -28,7 +34,7 @@ pub struct Query<'a> {
     pub from_ms: Option<i64>,
     pub to_ms: Option<i64>,
     pub user: Option<&'a str>,
-    /// The name of a topic, a group, a user or a key.
+    /// The name of a topic, a group, a user or a key, or a whole subject.
     pub name: Option<&'a str>,
     /// A text anywhere in the record, in any case.
     pub text: Option<&'a str>,
@@ -38,8 +44,10 @@ pub struct Query<'a> {
 
 impl Query<'_> {
     fn matches(&self, record: &Record) -> bool {
+        let is_about =
+            |name: &str| record.subject == name || record.subject.split([' ', ',']).skip(1).any(|word| word == name);
         self.user.is_none_or(|user| record.user.as_deref() == Some(user))
-            && self.name.is_none_or(|name| record.subject.split([' ', ',']).skip(1).any(|word| word == name))
+            && self.name.is_none_or(is_about)
             && self.outcome.is_none_or(|outcome| record.outcome == outcome)
             && self.text.is_none_or(|text| record.to_json().to_lowercase().contains(&text.to_lowercase()))
     }

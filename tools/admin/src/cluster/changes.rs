@@ -1,6 +1,7 @@
 //! Makes one change on several servers.
 use super::{Broker, Cluster, Failure, Fields, Outcome, no_response};
 use serde::Serialize;
+use uringmq_config::settings::update;
 use uringmq_net::client::Request;
 use uringmq_proto::codes::response;
 
@@ -17,6 +18,9 @@ pub fn each(servers: &[Broker], change: impl Fn(&str) -> Outcome<Option<String>>
     let mut done: Vec<Changed> = Vec::new();
     for server in servers {
         let remark = change(&server.address).map_err(|failure| failure.after(done.iter().map(|it| &it.address)))?;
+        // A slave may get the change before its master has passed it on.
+        let follows_master = servers[..done.len()].iter().any(|it| it.is_master() && it.name == server.name);
+        let remark = if follows_master { remark.and_then(update::after_master) } else { remark };
         done.push(Changed { address: server.address.clone(), result: "success", remark });
     }
     Ok(done)
@@ -46,5 +50,23 @@ impl Cluster {
             };
         let outcomes = Vec::from_iter(self.namesrv.iter().map(update));
         outcomes.into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slave_asks_for_its_master_only_if_that_was_left_out() {
+        let remarks = |replicas: &[(&str, i64)], remark: &str| {
+            let broker = |&(name, id): &(&str, i64)| Broker { name: name.to_owned(), id, ..Broker::default() };
+            let done = each(&Vec::from_iter(replicas.iter().map(broker)), |_| Ok(Some(remark.to_owned())));
+            done.unwrap().pop().unwrap().remark
+        };
+        let asks = update::MASTER_DECIDES;
+        assert_eq!(remarks(&[("a", 0), ("a", 1)], asks), None);
+        assert_eq!(remarks(&[("a", 0), ("a", 1)], &format!("{asks}; not saved")).unwrap(), "not saved");
+        assert_eq!(remarks(&[("a", 0), ("b", 1)], asks).unwrap(), asks);
     }
 }

@@ -25,6 +25,8 @@ pub struct Filter {
     pub first_topic: Option<String>,
 }
 
+const ID_DIGITS_MIN: usize = 32;
+
 pub const CHARSETS: &str = "a character set such as UTF-8, GBK, GB18030 or Big5";
 
 pub fn charset(name: &str) -> Option<&'static Encoding> {
@@ -71,8 +73,18 @@ pub fn keys(text: &str) -> Vec<&str> {
     all
 }
 
+/// As [`keys`], with the [`id_spellings`] of each.
 pub fn owned_keys(text: &str) -> Vec<String> {
-    keys(text).into_iter().map(str::to_owned).collect()
+    keys(text).into_iter().flat_map(id_spellings).collect()
+}
+
+/// The text, and its other case if it looks like a message id. Logs and other tools change the case of hex digits.
+pub fn id_spellings(text: &str) -> Vec<String> {
+    let mut all = vec![text.to_owned()];
+    if text.len() >= ID_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        all.extend([text.to_ascii_uppercase(), text.to_ascii_lowercase()].into_iter().filter(|other| other != text));
+    }
+    all
 }
 
 pub(super) fn has_tag(message: &Message, tags: &str) -> bool {
@@ -124,6 +136,13 @@ mod tests {
         assert_eq!(keys("a"), ["a"]);
         assert_eq!(keys("a,b"), ["a,b", "a", "b"]);
         assert_eq!(keys("a,b c"), ["a,b c", "a,b", "c", "a", "b"]);
+    }
+
+    #[test]
+    fn only_an_id_is_also_looked_for_in_its_other_case() {
+        let id = "7f000001".repeat(4);
+        assert_eq!(owned_keys(&id), [id.clone(), id.to_uppercase()]);
+        assert_eq!(owned_keys("cafe"), ["cafe"]);
     }
 
     #[test]

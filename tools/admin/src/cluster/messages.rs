@@ -2,6 +2,7 @@
 //!
 //! A message has two ids. The *producer's id* (`UNIQ_KEY`) is kept by every retry and copy, and the broker's key index
 //! finds it. The *offset id* names one record, by its broker's address and its position in the commit log.
+use super::filter::id_spellings;
 use super::inflation::BodyLimit;
 use super::{Broker, Cluster, Outcome, none_if_code};
 use base64::Engine;
@@ -336,11 +337,15 @@ impl Cluster {
                 return Ok(found);
             }
         }
-        let mut found = self.find_by_key(&holders, topic, (Index::Id, id), ALWAYS, COPIES_MAX)?;
-        if found.is_empty() {
-            for (broker, waiting) in self.find_waiting(&holders, topic, id)? {
-                found.extend(self.view_message(&broker, topic, &waiting.offset_id)?.into_iter().flatten());
+        let mut found = Vec::new();
+        for id in id_spellings(id) {
+            found = self.find_by_key(&holders, topic, (Index::Id, &id), ALWAYS, COPIES_MAX)?;
+            if !found.is_empty() {
+                return Ok(found);
             }
+        }
+        for (broker, waiting) in self.find_waiting(&holders, topic, id)? {
+            found.extend(self.view_message(&broker, topic, &waiting.offset_id)?.into_iter().flatten());
         }
         Ok(found)
     }

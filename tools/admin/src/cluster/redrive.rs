@@ -137,11 +137,7 @@ impl<'a> Redrive<'a> {
     /// returns false. Saves the marks even after a failure.
     pub fn run(&mut self, proceed: &dyn Fn(&Self) -> bool) -> Outcome<()> {
         let outcome = self.send_all(proceed);
-        let saved = self.save();
-        outcome.and(saved).map_err(|failure| Failure {
-            text: format!("{} (dead letters redriven so far: {})", failure.text, self.tally.redriven),
-            ..failure
-        })
+        outcome.and(self.save())
     }
 
     fn send_all(&mut self, proceed: &dyn Fn(&Self) -> bool) -> Outcome<()> {

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use uringmq_monitor::conflicts::Kind;
 use uringmq_monitor::report::Scope;
 use uringmq_proto::body::offset::ResetOffsetBody;
+use uringmq_proto::body::stats::OffsetWrapper;
 use uringmq_proto::codes::request;
 use uringmq_proto::headers::admin::ResetConsumerOffset;
 use uringmq_proto::names;
@@ -45,7 +46,8 @@ pub fn parse_target(text: &str, zone: &Zone) -> Result<i64, TimeError> {
     if text.trim().eq_ignore_ascii_case("now") { Ok(END_OF_QUEUE) } else { time::parse_in(text, zone) }
 }
 
-/// How many messages a change of offsets affects. A count that could not be read is `None`.
+/// How many messages a change of offsets affects at most: a group's filter may leave some out. A count that could not
+/// be read is `None`.
 #[derive(Serialize)]
 pub struct Effect {
     /// Includes unacknowledged pops, and the queues that were removed from the topic.
@@ -53,6 +55,14 @@ pub struct Effect {
     repeated: Option<u64>,
     /// The POP retries that are dropped.
     retries: Option<u64>,
+}
+
+/// Where a group stands in one queue. The messages between these offsets are in flight.
+#[derive(Clone, Copy)]
+pub(super) struct Standing {
+    position: i64,
+    /// The end of what the group has been given.
+    delivered: i64,
 }
 
 /// A total becomes unknown with its first unknown count.
@@ -63,16 +73,24 @@ fn add(total: &mut Option<u64>, count: Option<u64>) {
 impl Effect {
     pub const NONE: Effect = Effect { skipped: Some(0), repeated: Some(0), retries: Some(0) };
 
-    /// Counts the move of a group's position in one queue.
-    pub fn add_move(&mut self, from: Option<i64>, to: Option<i64>) {
-        add(&mut self.skipped, from.zip(to).map(|(from, to)| between(from, to)));
-        add(&mut self.repeated, from.zip(to).map(|(from, to)| between(to, from)));
+    /// Counts the move of a group in one queue, and returns the numbers of repeated and of skipped messages.
+    pub(super) fn add_move(&mut self, from: Option<Standing>, to: Option<i64>) -> (Option<u64>, Option<u64>) {
+        let repeated = from.zip(to).map(|(from, to)| between(to, from.delivered));
+        let skipped = from.zip(to).map(|(from, to)| between(from.position, to));
+        add(&mut self.repeated, repeated);
+        add(&mut self.skipped, skipped);
+        (repeated, skipped)
     }
 }
 
 impl fmt::Display for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "messages skipped: {}, delivered again: {}", show_count(self.skipped), show_count(self.repeated))?;
+        write!(
+            f,
+            "at most, messages skipped: {}, delivered again: {}",
+            show_count(self.skipped),
+            show_count(self.repeated)
+        )?;
         if self.retries == Some(0) { Ok(()) } else { write!(f, ", POP retries dropped: {}", show_count(self.retries)) }
     }
 }
@@ -94,16 +112,17 @@ pub struct QueueReset {
     before: Option<i64>,
     offset: i64,
     /// The number of messages that the group will get again.
-    repeated: Option<i64>,
+    repeated: Option<u64>,
     /// The number of unconsumed messages that the group will not get.
-    skipped: Option<i64>,
+    skipped: Option<u64>,
 }
 
 /// Where a reset puts the group in one queue.
-struct NewOffset {
-    broker: String,
-    queue: i32,
-    offset: i64,
+#[derive(Serialize)]
+pub struct NewOffset {
+    pub broker: String,
+    pub queue: i32,
+    pub offset: i64,
 }
 
 impl Cluster {
@@ -186,9 +205,11 @@ impl Cluster {
         }
         for NewOffset { broker, queue, offset } in new_offsets {
             let before = committed_before.get(&queue).copied();
-            reset.effect.add_move(positions_before.remove(&queue).or(before), Some(offset));
-            let repeated = before.map(|before| (before - offset).max(0));
-            let skipped = before.map(|before| (offset - before).max(0));
+            let committed = before.map(|offset| Standing { position: offset, delivered: offset });
+            let standing = positions_before.remove(&queue).or(committed);
+            // The committed offset of a group that pops is the end of what it has popped.
+            let standing = standing.map(|it| Standing { delivered: it.delivered.max(before.unwrap_or(0)), ..it });
+            let (repeated, skipped) = reset.effect.add_move(standing, Some(offset));
             reset.queues.push(QueueReset { broker, queue, before, offset, repeated, skipped });
         }
         // The positions that are left are in queues beyond `readQueueNums`. The broker resets those too, but does not
@@ -220,10 +241,14 @@ impl Cluster {
         Ok(rows.map(|(queue, offset)| NewOffset { broker: queue.broker_name, queue: queue.queue_id, offset }).collect())
     }
 
-    /// Returns the offset from which the group's lag counts, by queue. It is empty if the broker does not report them.
-    pub fn positions(&self, broker: &Broker, group: &str, topic: &str) -> HashMap<i32, i64> {
+    /// Returns where the group stands, by queue. It is empty if the broker does not report that.
+    pub(super) fn positions(&self, broker: &Broker, group: &str, topic: &str) -> HashMap<i32, Standing> {
         let progress = self.counted(self.progress(broker, group, Some(topic))).unwrap_or_default();
-        progress.iter().map(|(queue, row)| (queue.queue_id, row.consumer_offset)).collect()
+        let standing = |row: &OffsetWrapper| Standing {
+            position: row.consumer_offset,
+            delivered: row.pull_offset.max(row.consumer_offset),
+        };
+        progress.iter().map(|(queue, row)| (queue.queue_id, standing(row))).collect()
     }
 
     /// Fails where the broker would refuse the reset.

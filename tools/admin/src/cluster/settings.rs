@@ -1,6 +1,6 @@
 //! Changes the settings of topics and groups. The protocol always replaces all of them, so a change of one setting
 //! reads the others first.
-use super::attributes::changes as attribute_changes;
+use super::attributes::{self, changes as attribute_changes};
 use super::deletion::TIER_TIMEOUT;
 use super::{Broker, Cluster, Failure, Fields, Outcome, none_if_code, number};
 use serde::Serialize;
@@ -211,11 +211,7 @@ impl Cluster {
         let parse = |config| serde_json::from_value(config).map_err(|error| format!("{address}: {error}").into());
         let (mut config, resets) =
             combine(edit, current.and_then(|found| found.map(parse).transpose()), new_group(edit.name))?;
-        let pair = |change: String| {
-            let (name, value) = change.split_once('=').unwrap_or((&change, ""));
-            (name.trim().to_owned(), value.to_owned())
-        };
-        config.attributes = edit.attributes.into_iter().flat_map(attribute_changes).map(pair).collect();
+        config.attributes = attributes::signed(edit.attributes);
         let remark =
             self.ok(address, request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &fastjson::to_vec(&config))?.remark;
         self.warn_of_resets(address, &resets);

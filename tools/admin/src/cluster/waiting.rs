@@ -6,6 +6,7 @@
 //! - A *recall* cancels the timer with the same id. It can come on an earlier or a later page than that timer.
 //! - A *discarded* transaction is a half message that the broker has stopped checking with its producers. Its record
 //!   stays in the log even if an operator *rechecks* it, so that it is open again or committed.
+use super::filter::id_spellings;
 use super::{Broker, Cluster, Outcome, none_if_code};
 use serde::Serialize;
 use std::collections::HashSet;
@@ -38,6 +39,10 @@ pub struct Query<'a> {
     pub id: Option<&'a str>,
     /// List only this kind of message. The counts still cover all kinds.
     pub kind: Option<WaitingKind>,
+    /// List only the messages that have one of these as their id or as a key, unless it is empty.
+    pub keys: &'a [String],
+    /// List only the messages whose [`place`] is behind this.
+    pub after: Option<(i64, &'a str)>,
     pub listed_max: usize,
     pub pages_max: usize,
     /// Search only the queues of the delay levels, where the retries of pull consumers wait.
@@ -46,12 +51,30 @@ pub struct Query<'a> {
 
 impl<'a> Query<'a> {
     pub fn of(topic: &'a str) -> Self {
-        Query { topic, id: None, kind: None, listed_max: 100, pages_max: LOOKUP_PAGES_MAX, delay_levels_only: false }
+        Query {
+            topic,
+            id: None,
+            kind: None,
+            keys: &[],
+            after: None,
+            listed_max: 100,
+            pages_max: LOOKUP_PAGES_MAX,
+            delay_levels_only: false,
+        }
     }
 
-    fn lists(&self, kind: WaitingKind) -> bool {
-        self.kind.is_none_or(|wanted| wanted == kind)
+    fn lists(&self, message: &WaitingMessage) -> bool {
+        let own_keys = message.keys.iter().flat_map(|keys| keys.split(' '));
+        let mut names = own_keys.chain([&*message.id, &message.offset_id]);
+        self.kind.is_none_or(|wanted| wanted == message.kind)
+            && (self.keys.is_empty() || names.any(|name| self.keys.iter().any(|key| key == name)))
+            && self.after.is_none_or(|after| place(message) > after)
     }
+}
+
+/// The order of a list: those without a due time, and then those that are due first.
+pub fn place(message: &WaitingMessage) -> (i64, &str) {
+    (message.due_time.unwrap_or(0), &message.offset_id)
 }
 
 #[derive(Serialize)]
@@ -101,7 +124,7 @@ impl Search {
                 WaitingKind::Half => _ = self.halves.insert(hash),
             }
             let is_waiting = !matches!(message.kind, WaitingKind::Recall | WaitingKind::Discarded);
-            if is_waiting && query.lists(message.kind) {
+            if is_waiting && query.lists(&message) {
                 self.listed.push(message);
             }
         }
@@ -109,7 +132,7 @@ impl Search {
             message.kind == WaitingKind::Timer && self.recalled.contains(&self.hasher.hash_one(&message.id))
         };
         self.listed.retain(|message| !is_recalled(message));
-        self.listed.sort_by_key(|message| message.due_time);
+        self.listed.sort_by(|a, b| place(a).cmp(&place(b)));
         self.listed.truncate(query.listed_max.saturating_mul(2).saturating_add(SPARE_ROWS));
     }
 }
@@ -122,7 +145,7 @@ impl Cluster {
                 self.warn(format!("the result is partial: broker {} does not list waiting messages", broker.name));
             }
         }
-        all.messages.sort_by_key(|row| row.message.due_time);
+        all.messages.sort_by(|a, b| place(&a.message).cmp(&place(&b.message)));
         all.messages.truncate(query.listed_max);
         Ok(all)
     }
@@ -172,7 +195,7 @@ impl Cluster {
                 continue;
             }
             all.discarded += 1;
-            if query.lists(message.kind) {
+            if query.lists(&message) {
                 listed.push(message);
             }
         }
@@ -193,10 +216,15 @@ impl Cluster {
         id: &str,
     ) -> Outcome<Vec<(Broker, WaitingMessage)>> {
         let mut found = Vec::new();
-        for (broker, _) in holders {
-            let mut waiting = Waiting::default();
-            self.add_waiting(broker, Query { id: Some(id), ..Query::of(topic) }, &mut waiting)?;
-            found.extend(waiting.messages.into_iter().map(|row| (broker.clone(), row.message)));
+        for id in id_spellings(id) {
+            for (broker, _) in holders {
+                let mut waiting = Waiting::default();
+                self.add_waiting(broker, Query { id: Some(&id), ..Query::of(topic) }, &mut waiting)?;
+                found.extend(waiting.messages.into_iter().map(|row| (broker.clone(), row.message)));
+            }
+            if !found.is_empty() {
+                break;
+            }
         }
         Ok(found)
     }

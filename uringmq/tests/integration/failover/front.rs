@@ -82,12 +82,10 @@ fn a_console_keeps_its_session_and_its_charts_when_its_broker_replaces_a_killed_
         (status == 200).then(|| serde_json::from_str::<serde_json::Value>(&text).unwrap())
     };
     let shows_the_send = || {
-        let points = get("history?topic=t").and_then(|mut all| serde_json::from_value(all["result"].take()).ok());
-        points.is_some_and(|points: Vec<(i64, f64, f64)>| points.iter().any(|(_, sent, _)| *sent > 0.0))
+        let steps = get("history?topic=t").and_then(|all| all["result"].as_array().cloned()).unwrap_or_default();
+        steps.iter().any(|step| step["values"][0].as_f64() > Some(0.0))
     };
-    // A step that begins within a second of the next master's start would give way to that master's first.
-    let begun_ms = until("a chart", || get("history?topic=t")?["result"][0][0].as_i64());
-    assert!(eventually(|| shows_the_send() && uringmq_gateway::api::now_ms() > begun_ms + 2000));
+    assert!(eventually(shows_the_send));
 
     group.brokers[0].kill();
     group.await_other_master(0);

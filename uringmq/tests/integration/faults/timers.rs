@@ -297,8 +297,9 @@ fn an_acknowledged_recall_holds_although_it_reaches_the_wheel_late() {
 }
 
 #[test]
-fn recalls_are_off_by_default() {
-    let (server, mut client) = Server::start("timers-no-recall", "shards=1").with_topic("t", 1);
+fn recalls_can_be_forbidden() {
+    let (server, mut client) =
+        Server::start("timers-no-recall", "shards=1\nrecallMessageEnable=false").with_topic("t", 1);
     let answer = client.call(request::RECALL_MESSAGE, &[("topic", "t"), ("recallHandle", "x")], b"");
     assert_eq!(
         (answer.code, answer.remark.as_deref()),

@@ -2,6 +2,7 @@
 //! an empty remedy for none. The area and the hearsay are not shown.
 use serde::Serialize;
 use uringmq_monitor::host::{self, Verdict};
+use uringmq_proto::body::nodes::host_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -90,6 +91,11 @@ impl Check {
 
     pub(super) fn hearsay_of_group(self, address: &str, group: &str) -> Self {
         Check { hearsay: Some(Hearsay { address: address.to_owned(), group: Some(group.to_owned()) }), ..self }
+    }
+
+    /// The host of the server that the check blames, if it blames one.
+    pub(crate) fn host(&self) -> Option<&str> {
+        self.hearsay.as_ref().map(|hearsay| host_of(&hearsay.address))
     }
 
     /// The area and the state, as labels of a metric; `None` if the check has passed.

@@ -9,7 +9,6 @@ mod dump;
 mod execute;
 mod file;
 mod plan;
-mod risks;
 mod sites;
 mod wanted;
 mod yaml;

@@ -51,15 +51,15 @@ fn a_reset_refuses_an_ambiguous_time_and_says_what_it_understood() {
     for (time, understood) in [
         ("202612311916", "would move group g on topic T to 2026-12-31 19:16:00 +08:00"),
         ("2026-12-31#19:16:00:000", "to 2026-12-31 19:16:00 +08:00"),
-        ("-3h", "(3 h ago); messages skipped: 0, delivered again: 4"),
-        ("1970-01-01", "to the start; messages skipped: 0, delivered again: 4"),
-        ("-1", "to the end; messages skipped: 6, delivered again: 0"),
+        ("-3h", "(3 h ago); at most, messages skipped: 0, delivered again: 4"),
+        ("1970-01-01", "to the start; at most, messages skipped: 0, delivered again: 4"),
+        ("-1", "to the end; at most, messages skipped: 6, delivered again: 0"),
     ] {
         assert_has(&notes(&server, &reset(&format!("{time} --dry-run --timeout 1m"))), understood);
     }
     assert_eq!(client.committed("g", "T", 0), Some(4));
     client.create_group("h");
-    assert_has(&notes(&server, "cloneGroupOffset -s g -d h -t T"), "offsets of g; messages skipped: 4,");
+    assert_has(&notes(&server, "cloneGroupOffset -s g -d h -t T"), "offsets of g; at most, messages skipped: 4,");
 }
 
 #[test]

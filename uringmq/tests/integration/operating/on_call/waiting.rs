@@ -31,6 +31,7 @@ fn waiting_messages_are_counted_listed_found_and_recalled() {
     assert_eq!(column(&listed["messages"], "kind"), ["half", "timer", "delayed", "timer"]);
     let found = &admin(server.namesrv, "queryMsgById -t T -i later")[0];
     assert_eq!((&found["body"], &found["realTopic"]), (&json!("later"), &json!("T")));
+    admin(server.namesrv, "updateBrokerConfig -k recallMessageEnable -v false");
     assert!(refusal(&server, "waiting recall -t T -i sooner").contains("-k recallMessageEnable -v true"));
     admin(server.namesrv, "updateBrokerConfig -k recallMessageEnable -v true");
     assert!(refusal(&server, "waiting recall -t T -i level").contains("is not a timer"));

@@ -1,6 +1,5 @@
 //! Lists the steps that make a cluster what a file defines. Making a plan changes nothing.
 use super::file::Definitions;
-use super::risks::{self, MOVES_KEYS};
 use super::sites::{Site, Sites};
 use super::wanted::Wanted;
 use super::yaml::END;
@@ -8,6 +7,7 @@ use crate::cluster::holdings::compare::{Difference, fields_of, summary};
 use crate::cluster::holdings::order;
 use crate::cluster::holdings::table::{Holdings, Key, Kind};
 use crate::cluster::key_moves::{is_keyed, writable_queues};
+use crate::cluster::risks::{self, MOVES_KEYS};
 use crate::cluster::settings::new_topic;
 use crate::cluster::{Cluster, Outcome};
 use serde::Serialize;

@@ -8,10 +8,10 @@ use uringmq_config::settings::key::Keeps;
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::names::perm;
 
-pub(super) const MOVES_KEYS: &str = "moves message groups to other queues";
+pub(crate) const MOVES_KEYS: &str = "moves message groups to other queues";
 
 /// `tier_hours` is the default retention of the broker's tier, or 0 without one.
-pub(super) fn of_topic(old: Option<&TopicConfig>, new: &TopicConfig, tier_hours: u32) -> Vec<&'static str> {
+pub(crate) fn of_topic(old: Option<&TopicConfig>, new: &TopicConfig, tier_hours: u32) -> Vec<&'static str> {
     let unread = |config: &TopicConfig| (config.write_queue_nums - config.read_queue_nums).max(0);
     let mut risks = vec![(unread(new) > old.map_or(0, unread), "lets producers write to queues that nobody reads")];
     if let Some(old) = old {
@@ -34,7 +34,7 @@ fn lite_minutes(config: &TopicConfig) -> i32 {
 }
 
 /// Takes the rows of an existing consumer group.
-pub(super) fn of_group(old: &Value, new: &Value) -> Vec<&'static str> {
+pub(crate) fn of_group(old: &Value, new: &Value) -> Vec<&'static str> {
     let differs = |name: &str| old[name] != new[name];
     let queues = |row: &Value| row["retryQueueNums"].as_i64();
     holding(vec![
@@ -46,7 +46,7 @@ pub(super) fn of_group(old: &Value, new: &Value) -> Vec<&'static str> {
 }
 
 /// Takes the rows of a user's policy, which have the entries of each resource.
-pub(super) fn of_policy(old: &Value, new: &Value) -> Vec<&'static str> {
+pub(crate) fn of_policy(old: &Value, new: &Value) -> Vec<&'static str> {
     let entries = |policy: &Value| policy["entries"].as_array().cloned().unwrap_or_default();
     let is_limited = |entry: &Value| entry["sourceIps"].as_array().is_some_and(|addresses| !addresses.is_empty());
     let (mut lifts_denial, mut lifts_limit) = (false, false);
@@ -61,7 +61,7 @@ pub(super) fn of_policy(old: &Value, new: &Value) -> Vec<&'static str> {
     holding(vec![(lifts_denial, "removes or changes a denial"), (lifts_limit, "allows access from any address")])
 }
 
-pub(super) fn of_setting(key: &str, old: &str, new: &str) -> Vec<&'static str> {
+pub(crate) fn of_setting(key: &str, old: &str, new: &str) -> Vec<&'static str> {
     match GROUP_KEYS[key] {
         Keeps::Unordered => vec!["changes when delayed messages are due"],
         keeps if keeps.keeps_more(new, old) => Vec::new(),
