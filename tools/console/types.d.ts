@@ -16,6 +16,8 @@ interface Page {
   section?: string;
   /** The topic or the group that the page's buttons change. */
   subject?: Fields;
+  /** The button that stays if `call` is refused, because a user sees nothing before its first topic or group. */
+  create?: HTMLElement;
   /** A call whose result `update` gets every few seconds. */
   call?: string;
   update?(result: any): void;

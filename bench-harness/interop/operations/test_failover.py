@@ -112,8 +112,7 @@ def test_a_redrive_and_an_import_go_on_after_a_failover(page, nodes, tmp_path):
 
     visit(page, "overview", console)
     expect(tile(page, "Brokers ready")).to_have_text("2 of 3")
-    expect(page.locator("#checks > .fault")).to_have_count(1)
-    expect(page.locator("#checks > .fault")).to_contain_text(dead)
+    expect(page.locator("#checks > .fault > b")).to_have_text([re.compile(f"^node {dead}: "), re.compile("has 2 of 3 replicas in sync")])
     pictures(page, "dead-node")
     press(page, "English")
 

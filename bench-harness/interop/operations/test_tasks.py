@@ -191,7 +191,8 @@ def test_what_a_form_sends_and_a_list_shows_can_be_pasted_into_a_search(page):
 def test_a_long_table_is_searched_by_what_it_shows(page):
     create("Many", 40)
     produce("Many", 1234, "-q", 27)
-    text("consume", "-t", "Many", "-g", "tabled")
+    admin("updateSubGroup", "-g", "tabled")
+    admin("skipAccumulatedMessage", "-t", "Many", "-g", "tabled")
     visit(page, "group?name=tabled")
     page.get_by_label("Search this list").locator("visible=true").fill("1,234")
     expect(page.locator('td[data-heading="Queue"]')).to_have_text(["27"])
@@ -209,7 +210,7 @@ def test_a_mistake_is_told_at_its_field_in_the_pages_language(page, language):
         for name, value in values.items():
             scope.locator(f'[name="{name}"]').fill(value)
         scope.locator("button.primary").click()
-        told = scope.locator(f'label:has([name="{wrong}"]) + .mistake')
+        told = scope.locator(f'label:has([name="{wrong}"]) > .mistake')
         expect(told).to_be_in_viewport()
         words = re.sub(r"'.*?'", "", told.inner_text())
         assert bool(re.search("[一-龥]", words)) == (language == "zh") and not re.search(r"127\.0|the field|[A-Z]+_[A-Z]+", words), words

@@ -133,7 +133,7 @@ export function listPage({ title, call, key, columns, isSystem, create }) {
   };
   system.onchange = () => update(all);
   const controls = actions(filter, el("label", { className: "check" }, system, t("Include system entries")), create);
-  return { title, nodes: [card(null, controls, rows), periodsNote()], call, update };
+  return { title, nodes: [card(null, controls, rows), periodsNote()], call, update, create };
 }
 
 /** @type {Fields} */

@@ -10,7 +10,7 @@ import { group, groups } from "./groups.js";
 import { isChinese, switchLanguage, t } from "./i18n.js";
 import { Forbidden, LoginNeeded, logIn, logOut, showSession } from "./login.js";
 import { messages } from "./messages.js";
-import { byId, el, messageOf, note, sleep } from "./parts.js";
+import { actions, byId, el, messageOf, note, sleep } from "./parts.js";
 import { loadRights } from "./rights.js";
 import { tier } from "./tier.js";
 import { topic, topics } from "./topics.js";
@@ -95,7 +95,8 @@ async function route() {
         // Leave neither empty cards nor figures from before the right was lost.
         // The outcome of a deletion stays, as it may have taken the last topic that this user could see.
         const outcome = document.getElementById("deletion-outcome") ?? "";
-        if (page === current) byId("page").replaceChildren(el("h1", {}, page.title), outcome);
+        const offer = error instanceof Forbidden && page.create ? actions(page.create) : "";
+        if (page === current) byId("page").replaceChildren(el("h1", {}, page.title), outcome, offer);
         return;
       }
     }

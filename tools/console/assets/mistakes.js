@@ -20,8 +20,8 @@ export function clearMistakes(form) {
 /** @type {(input: HTMLInputElement, text: string) => void} */
 function showAt(input, text) {
   clearMistakes(input.form);
-  const node = el("p", { className: "bad mistake", role: "alert" }, text);
-  (input.closest("label") ?? input).after(node);
+  const node = el("span", { className: "bad mistake", role: "alert" }, text);
+  input.after(node);
   input.ariaInvalid = "true";
   input.focus();
   node.scrollIntoView({ block: "nearest" });

@@ -84,7 +84,7 @@ export const REMARKS = {
   "a dead letter was not redriven: {}": "有一条死信未能重投：{}",
   "the report of {} cannot be read: {}": "无法解析 {} 的报告：{}",
   "the tier status of {} cannot be read: {}": "无法解析 {} 的分层存储状态：{}",
-  "this user has no permission to see any topic or group; it needs Sub or Get on one":
+  "this user has no permission to see any topic or group that exists; it needs Sub or Get on one":
     "此用户无权查看任何主题或消费组；需要其中之一的 Sub 或 Get 权限",
   "only the topics and groups that this user has rights on are shown": "仅显示此用户有权限的主题和消费组",
   "{} left out {} rows of idle topics and small lags": "{} 省略了 {} 行空闲主题和少量堆积",

@@ -1,6 +1,6 @@
 //! Selects messages by their contents, on the client.
 use super::Outcome;
-use super::messages::Message;
+use super::messages::{Message, id_spellings};
 use encoding_rs::Encoding;
 use uringmq_config::typed;
 use uringmq_filter::Expression;
@@ -24,8 +24,6 @@ pub struct Filter {
     /// The original topic of a dead letter.
     pub first_topic: Option<String>,
 }
-
-const ID_DIGITS_MIN: usize = 32;
 
 pub const CHARSETS: &str = "a character set such as UTF-8, GBK, GB18030 or Big5";
 
@@ -76,15 +74,6 @@ pub fn keys(text: &str) -> Vec<&str> {
 /// As [`keys`], with the [`id_spellings`] of each.
 pub fn owned_keys(text: &str) -> Vec<String> {
     keys(text).into_iter().flat_map(id_spellings).collect()
-}
-
-/// The text, and its other case if it looks like a message id. Logs and other tools change the case of hex digits.
-pub fn id_spellings(text: &str) -> Vec<String> {
-    let mut all = vec![text.to_owned()];
-    if text.len() >= ID_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        all.extend([text.to_ascii_uppercase(), text.to_ascii_lowercase()].into_iter().filter(|other| other != text));
-    }
-    all
 }
 
 pub(super) fn has_tag(message: &Message, tags: &str) -> bool {

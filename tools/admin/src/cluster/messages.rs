@@ -2,7 +2,6 @@
 //!
 //! A message has two ids. The *producer's id* (`UNIQ_KEY`) is kept by every retry and copy, and the broker's key index
 //! finds it. The *offset id* names one record, by its broker's address and its position in the commit log.
-use super::filter::id_spellings;
 use super::inflation::BodyLimit;
 use super::{Broker, Cluster, Outcome, none_if_code};
 use base64::Engine;
@@ -231,6 +230,16 @@ pub(super) struct Matches {
     pub oldest_first: Vec<Message>,
     /// Whether a broker has returned as many as it ever does.
     pub may_be_cut: bool,
+}
+
+/// The text, and its other case if it looks like a message id. Logs and other tools change the case of hex digits.
+pub(super) fn id_spellings(text: &str) -> Vec<String> {
+    const ID_DIGITS_MIN: usize = 32;
+    let mut all = vec![text.to_owned()];
+    if text.len() >= ID_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        all.extend([text.to_ascii_uppercase(), text.to_ascii_lowercase()].into_iter().filter(|other| other != text));
+    }
+    all
 }
 
 impl Cluster {

@@ -143,7 +143,8 @@ impl Cluster {
         }
         if is_restricted {
             if *scope == Scope::All && reports.iter().all(|it| it.topics.is_empty() && it.groups.is_empty()) {
-                let text = "this user has no permission to see any topic or group; it needs Sub or Get on one";
+                let text =
+                    "this user has no permission to see any topic or group that exists; it needs Sub or Get on one";
                 return Err(Failure { text: text.to_owned(), code: Some(response::NO_PERMISSION) });
             }
             self.warn("only the topics and groups that this user has rights on are shown".to_owned());

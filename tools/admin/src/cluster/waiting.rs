@@ -6,7 +6,7 @@
 //! - A *recall* cancels the timer with the same id. It can come on an earlier or a later page than that timer.
 //! - A *discarded* transaction is a half message that the broker has stopped checking with its producers. Its record
 //!   stays in the log even if an operator *rechecks* it, so that it is open again or committed.
-use super::filter::id_spellings;
+use super::messages::id_spellings;
 use super::{Broker, Cluster, Outcome, none_if_code};
 use serde::Serialize;
 use std::collections::HashSet;

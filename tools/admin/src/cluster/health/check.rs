@@ -93,9 +93,9 @@ impl Check {
         Check { hearsay: Some(Hearsay { address: address.to_owned(), group: Some(group.to_owned()) }), ..self }
     }
 
-    /// The host of the server that the check blames, if it blames one.
+    /// The node, or the host of the server, that the check blames, if it blames one.
     pub(crate) fn host(&self) -> Option<&str> {
-        self.hearsay.as_ref().map(|hearsay| host_of(&hearsay.address))
+        self.hearsay.as_ref().map(|hearsay| host_of(&hearsay.address)).or(self.subject.strip_prefix("node "))
     }
 
     /// The area and the state, as labels of a metric; `None` if the check has passed.
