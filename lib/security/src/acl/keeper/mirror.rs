@@ -140,7 +140,7 @@ accounts:
     topicPerms: [orders=PUB]
   - accessKey: unchanged
     secretKey: other-secret
-  - accessKey: former
+  - accessKey: former-user
     secretKey: other-secret
 ";
 
@@ -169,7 +169,7 @@ accounts:
         assert_eq!(changes.load(Ordering::Relaxed), 1);
         assert_ne!(**mirror.table(), **store.table());
         let changed = next().unwrap();
-        assert_eq!(Vec::from_iter(changed.accounts.iter().map(|it| &it.name)), ["application", "latter"]);
+        assert_eq!(Vec::from_iter(changed.accounts.iter().map(|it| &it.name)), ["application", "latter-user"]);
         mirror.follow(changed);
         assert_eq!(**mirror.table(), **store.table());
     }
