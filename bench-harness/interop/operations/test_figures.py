@@ -91,7 +91,8 @@ def test_a_reset_counts_the_messages_in_flight_and_calls_its_counts_upper_bounds
     visit(page, "group?name=fliers")
     expect(tile(page, "Lag")).to_have_text("11")
     press(page, "Reset offsets")
-    for typed, repeated, skipped in [("1h", 30, 0), ("now", 0, 11)]:
+    # After a move back, those in flight come again at their timeout too.
+    for typed, repeated, skipped in [("1h", 30 + 11, 0), ("now", 0, 11)]:
         submit(page, "Preview", {"To this time": typed})
         expect(dialog(page)).to_contain_text(f"At most {repeated} messages are delivered again, and at most {skipped} are skipped.")
         expect(dialog(page).get_by_role("cell")).to_contain_text([str(repeated), str(skipped)])
@@ -121,7 +122,19 @@ def test_a_redrive_sends_what_was_confirmed_and_says_where_it_was_stopped(page):
     submit(page, "Redrive", {"Messages per second": "1"})
     expect(status(page).get_by_role("progressbar")).to_be_visible()
     page.get_by_role("link", name="Topics").click()
-    expect(page.locator("#problems")).to_contain_text(f"of {218 - sent} dead letters were redriven")
+    notice = page.locator("#notice")
+    expect(notice).to_contain_text(f"of {218 - sent} dead letters were redriven")
+    visit(page, "dead-letters?group=contract")
+    page.reload()
+    press(notice, "Dismiss")
+    expect(notice).to_be_empty()
+
+    press(page, "Redrive all that match")
+    submit(page, "Redrive", {"Messages per second": "1"})
+    expect(status(page).get_by_role("progressbar")).to_be_visible()
+    page.on("dialog", lambda question: question.accept())
+    page.reload()
+    expect(notice).to_contain_text("dead letters were redriven. The next ones may have been sent too.")
 
 
 def test_an_import_that_loses_the_network_says_where_to_go_on(page, tmp_path):

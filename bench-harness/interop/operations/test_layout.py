@@ -97,6 +97,7 @@ def test_warnings_from_the_server_are_shown_in_chinese(page: Page, servers: Serv
     for english, chinese in [
         ("Queues 1, 2 of ready on b: no consumer is pulling.", "b 上的 ready 的队列 1, 2：无人拉取。"),
         ("Orders on b is not readable.", "b 上的 Orders 不可读。"),
+        ("fileReservedTime = 'abc' is not a whole number from 0 to 9", "fileReservedTime = 'abc' 不是 0 到 9 之间的整数"),
         ("a new finding on T", "a new finding on T"),
         ("topic missing does not exist; the result is partial: broker b is missing", "主题 missing 不存在；结果不完整：Broker b 已失联"),
         ("The members' subscriptions differ: a subscribes to T (x is null or y); b subscribes to T (*).", "成员的订阅关系不一致：a 订阅了 T (x is null or y)；b 订阅了 T (*)。"),

@@ -5,6 +5,7 @@ import os
 import re
 import socket
 import subprocess
+import time
 
 import pytest
 from pages import dialog, line, log_in, pictures, press, status, submit, tile, views, visit
@@ -49,25 +50,53 @@ def test_a_teams_user_manages_its_own_topic_and_groups_on_two_broker_groups(page
     servers.run("consume", "-t", "team-orders", "-g", "team-old", "--user", "root", "--user-password-file", tmp_path / "password")
     press(page, "Copy offsets")
     submit(page, "Preview", {"From the group": "team-old", "Topic": "team-orders"})
+    expect(dialog(page)).to_contain_text("Move team-new to the offsets of team-old?")
+    root("produce", "-t", "team-orders", "after the preview")
+    root("skipAccumulatedMessage", "-t", "team-orders", "-g", "team-old")
     press(dialog(page), "Copy")
     expect(status(page)).to_contain_text("are skipped")
-    assert {row["group"]: row["lag"] for row in root("lag", "-t", "team-orders")} == {"team-old": 0, "team-new": 0}
+    assert {row["group"]: row["lag"] for row in root("lag", "-t", "team-orders")} == {"team-old": 0, "team-new": 1}
+
+    root("updateTopic", "-t", "secret", "-r", 1, "-w", 1)
+    until("its route", lambda: len(root("topicStatus", "-t", "secret")) == 2)
+    root("resetOffsetByTime", "-t", "secret", "-g", "team-new", "-s", 0)
+    root("produce", "-t", "secret", "of another team")
+    seen_at = time.time()
+    steps = "import('./api.js').then((it) => it.api('lag-history', {group: 'team-new'}))"
+    later = until("a later sample", lambda: [step for step in page.evaluate(steps) if step["fromTime"] / 1000 > seen_at + 11])
+    assert round(later[0]["values"][0], 3) == 1
 
     visit(page, "topic?name=team-orders", console)
     press(page, "Purge")
     press(dialog(page), "Preview")
-    expect(dialog(page)).to_contain_text("Drop 5 messages of team-orders?")
+    expect(dialog(page)).to_contain_text("Drop 6 messages of team-orders?")
     views(page, "purge")
     root("produce", "-t", "team-orders", "after the question")
     press(dialog(page), "Purge")
-    expect(status(page)).to_have_text("5 messages were dropped.")
+    expect(status(page)).to_have_text("6 messages were dropped.")
     expect(tile(page, "Stored")).to_have_text("1")
 
     visit(page, "groups", console)
     press(page, "Create a group")
     dialog(page).get_by_label("Name", exact=True).fill("foreign")
     press(dialog(page), "Create")
-    expect(dialog(page).get_by_role("alert")).to_contain_text("no permission")
+    expect(dialog(page).locator(".mistake")).to_contain_text("no permission")
+
+
+def test_one_queue_is_reset_to_an_offset(page):
+    create("Exact", 2)
+    for queue in (0, 1):
+        produce("Exact", 10, "-q", queue)
+    text("consume", "-t", "Exact", "-g", "exacting")
+    visit(page, "group?name=exacting")
+    log_in(page)
+    press(page, "Reset offsets")
+    submit(page, "Preview", {"Topic": "Exact", "To this offset": "7"})
+    expect(dialog(page).locator(".mistake")).to_contain_text("needs one queue")
+    submit(page, "Preview", {"Only this queue": "1"})
+    press(dialog(page), "Reset")
+    expect(status(page)).to_contain_text("At most 3 messages are delivered again")
+    assert text("consume", "-t", "Exact", "-g", "exacting") == "message 7\nmessage 8\nmessage 9\n"
 
 
 def test_a_ban_is_lifted(page):
@@ -189,13 +218,14 @@ def test_what_a_form_sends_and_a_list_shows_can_be_pasted_into_a_search(page):
 
 
 def test_a_long_table_is_searched_by_what_it_shows(page):
-    create("Many", 40)
-    produce("Many", 1234, "-q", 27)
+    create("Many", 12)
+    for queue in range(12):
+        produce("Many", 1234 if queue == 7 else 1, "-q", queue)
     admin("updateSubGroup", "-g", "tabled")
     admin("skipAccumulatedMessage", "-t", "Many", "-g", "tabled")
     visit(page, "group?name=tabled")
-    page.get_by_label("Search this list").locator("visible=true").fill("1,234")
-    expect(page.locator('td[data-heading="Queue"]')).to_have_text(["27"])
+    page.get_by_label("Search this list").filter(visible=True).fill("1,234")
+    expect(page.locator('td[data-heading="Queue"]')).to_have_text(["7"])
 
 
 @pytest.mark.parametrize("language", ["en", "zh"])
@@ -223,6 +253,10 @@ def test_a_mistake_is_told_at_its_field_in_the_pages_language(page, language):
     expect_told(dialog(page), {"name": "Mistaken"}, "name")
     expect_told(dialog(page), {"name": "Fine", "readQueueNums": "-1"}, "readQueueNums")
     expect_told(dialog(page), {"readQueueNums": "8", "max.age": "soon"}, "max.age")
+    dialog(page).locator('[name="max.age"]').fill("")
+    dialog(page).locator('[name="others"]').fill("foo=1")
+    dialog(page).locator("button.primary").click()
+    expect(dialog(page).locator('[name="others"]')).to_have_attribute("aria-invalid", "true")
     page.keyboard.press("Escape")
     visit(page, "topic?name=Mistaken")
     page.locator(".toolbar button").first.click()

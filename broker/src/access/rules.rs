@@ -102,8 +102,7 @@ fn statistics(j: &Judge<'_>, cmd: &Command<'_>) -> Verdict {
     let key = field(cmd, "statsKey")?;
     match (field(cmd, "statsName")?.split('_').next(), names::split_topic_group(key)) {
         (Some("TOPIC"), _) => j.topic(key, A::SUB | A::GET),
-        (Some("LAG"), _) => j.group(key, A::SUB | A::GET),
-        (Some("GROUP" | "SNDBCK"), Some((topic, group))) => j.both(group, topic, A::SUB | A::GET),
+        (Some("GROUP" | "SNDBCK" | "LAG"), Some((topic, group))) => j.both(group, topic, A::SUB | A::GET),
         _ => Err(refusal),
     }
 }

@@ -317,8 +317,8 @@ pub(crate) async fn broker_stats(services: &Services, req: &Request<'_>) -> Resu
 }
 
 /// Handles `GET_TRAFFIC_HISTORY` on shard 0: returns one series of `VIEW_BROKER_STATS_DATA` as three lists of
-/// `(start in ms, messages per second)`, for the last minute, hour and day. A group's lag is one such list, and
-/// a topic's dropped resends are only a total.
+/// `(start in ms, messages per second)`, for the last minute, hour and day. The lag of a `group` or of a
+/// `topic@group` is one such list, and a topic's dropped resends are only a total.
 pub(crate) async fn traffic_history(services: &Services, req: &Request<'_>) -> Result<Response, BrokerError> {
     let shard = &services.shard;
     let h = ViewBrokerStats::decode(req.cmd)?;
@@ -326,7 +326,13 @@ pub(crate) async fn traffic_history(services: &Services, req: &Request<'_>) -> R
     let chart = match h.stats_name {
         // Not a `Series`: only the writer shard knows the resends, and it keeps a total but no times.
         TOPIC_RESENDS => return Ok(Response::ok().with("total", dedup::report::duplicates(shard, h.stats_key).await)),
-        GROUP_LAG => vec![history.lags.of(h.stats_key, shard.skew_ms())],
+        GROUP_LAG => {
+            let subject = match split_topic_group(h.stats_key) {
+                Some((topic, group)) => shard.topic(topic).map(|topic| (group.into(), Some(topic.id))),
+                None => Some((h.stats_key.into(), None)),
+            };
+            Vec::from_iter(subject.map(|subject| history.lags.of(&subject, shard.skew_ms())))
+        }
         name => {
             history.collect(shard).await;
             series_named(shard, name, h.stats_key)

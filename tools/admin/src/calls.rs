@@ -45,7 +45,7 @@ const CALLS: &[Call] = &[
     Call("group", Access::View, |cluster, form| cluster.group_view(form.need("name")?, None)),
     Call("settings", Access::View, status::settings),
     Call("reset-preview", Access::View, |cluster, form| changes::reset(cluster, form, true)),
-    Call("clone-offsets-preview", Access::View, |cluster, form| changes::clone_offsets(cluster, form, true)),
+    Call("clone-offsets-preview", Access::View, changes::preview_clone),
     Call("save-topic-preview", Access::View, |cluster, form| editors::topic(cluster, form, true)),
     Call("save-group-preview", Access::View, |cluster, form| editors::group(cluster, form, true)),
     Call("purge-preview", Access::View, deletions::preview_purge),
@@ -75,7 +75,7 @@ const CALLS: &[Call] = &[
     Call("reset", Access::Change, |cluster, form| changes::reset(cluster, form, false)),
     Call("save-topic", Access::Change, |cluster, form| editors::topic(cluster, form, false)),
     Call("save-group", Access::Change, |cluster, form| editors::group(cluster, form, false)),
-    Call("clone-offsets", Access::Change, |cluster, form| changes::clone_offsets(cluster, form, false)),
+    Call("clone-offsets", Access::Change, changes::clone_offsets),
     Call("allow-reading", Access::Change, |cluster, form| {
         Ok(json!(cluster.allow_reading(form.need("group")?, form.need("topic")?)?))
     }),

@@ -218,7 +218,7 @@ pub struct Cluster {
     silent: RefCell<HashMap<String, String>>,
     /// The servers that the last attempt has not reached.
     unreached: RefCell<BTreeSet<String>>,
-    /// The text of the last refusal, without the server's address, unless that has left an audit record.
+    /// The text of the last refusal, without the server's address. `None` if the server has recorded that refusal.
     refused_read: RefCell<Option<String>>,
     problems: RefCell<Vec<String>>,
 }

@@ -151,7 +151,9 @@ pub(crate) struct CloneGroupOffsetArgs {
 
 fn copy(cluster: &Cluster, args: &CloneGroupOffsetArgs, out: &Output<'_>) -> Result<Vec<NewOffset>> {
     let topic = args.topic.as_str();
-    let (rows, effect) = cluster.clone_offsets([&args.src_group, &args.dest_group], topic, false)?;
+    let groups = [args.src_group.as_str(), &args.dest_group];
+    let (rows, effect) = cluster.plan_clone(groups, topic)?;
+    cluster.clone_offsets(groups, topic, &rows)?;
     out.note(&format!(
         "moved group {} on topic {topic} to the offsets of {}; {effect}",
         args.dest_group, args.src_group

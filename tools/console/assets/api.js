@@ -24,9 +24,6 @@ export function clearProblems() {
   showProblems("", []);
 }
 
-// The outcome of an action whose page was left meanwhile.
-addEventListener("outcome", (event) => showProblems("outcome", [/** @type {CustomEvent} */ (event).detail]));
-
 /**
  * Asks for a login if the call needs one.
  * @type {(call: string, fields?: Fields, method?: string) => Promise<Row>}

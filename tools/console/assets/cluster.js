@@ -29,7 +29,11 @@ export const COLUMN = {
 export const LAG = [COLUMN.lag, COLUMN.inFlight, COLUMN.oldest];
 
 export const periodsNote = () =>
-  note(t("Rates cover the last minute. Totals count from each master's start, or from when it took that role."));
+  note(
+    t(
+      "Rates cover the last minute, or the time since the first message. Totals count from each master's start, or from when it took that role.",
+    ),
+  );
 
 const percent = numeric((value) => el("span", { className: value >= 75 ? "warn" : "" }, `${value.toFixed(0)} %`));
 
@@ -100,13 +104,14 @@ export function overview() {
     const found = boxesOf(data.checks, unfolded);
     checks.replaceChildren(...(found.length ? found : [el("p", { className: "good" }, t("All checks pass."))]));
     const ready = data.brokers.filter((broker) => broker.state === "ready").length;
-    const lacksMaster = data.brokers.some((broker) => broker.id === 0 && broker.inRate === null);
+    const masters = data.brokers.filter((row) => row.id === 0 && row.inRate !== null).map((row) => row.broker);
+    const lacksMaster = data.brokers.some((row) => !masters.includes(row.broker));
     const total = (/** @type {string} */ figure) => (lacksMaster ? `≥ ${figure}` : figure);
     figures.replaceChildren(
       ...tiles([
         [t("Brokers ready"), t("{} of {}", ready, data.brokers.length), ready < data.brokers.length],
-        [t("Messages in per second, last minute"), total(rate(sum(data.brokers, "inRate")))],
-        [t("Messages out per second, last minute"), total(rate(sum(data.brokers, "outRate")))],
+        [t("Messages in per second, over up to a minute"), total(rate(sum(data.brokers, "inRate")))],
+        [t("Messages out per second, over up to a minute"), total(rate(sum(data.brokers, "outRate")))],
         [t("Lag of all groups"), total(count(data.lag))],
       ]),
     );

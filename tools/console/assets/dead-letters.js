@@ -100,9 +100,10 @@ async function redrive(query, status) {
   return runWork(status, async (progress) => {
     let [cursor, sent, failed] = [plan.start, 0, 0];
     const soFar = () => t("{} of {} dead letters were redriven.", count(sent), count(plan.total));
+    const unsure = t("The next ones may have been sent too.");
     const rest = query.again ? t("Another such redrive starts over.") : t("Redrive again to send the rest.");
     try {
-      while (cursor && progress(sent, plan.total)) {
+      while (cursor && progress(sent, plan.total, [soFar(), unsure, rest])) {
         const begun = performance.now();
         const step = await change("redrive", { ...query, cursor, most: String(Math.ceil(rate / 2)) });
         [cursor, sent, failed] = [step.cursor, sent + step.redriven, failed + step.failed];
@@ -110,7 +111,7 @@ async function redrive(query, status) {
         if (cursor) await sleep(begun + (1000 * step.redriven) / rate - performance.now());
       }
     } catch (error) {
-      throw cutOff(soFar(), t("The next ones may have been sent too."), rest, t("Cause: {}", messageOf(error)));
+      throw cutOff(soFar(), unsure, rest, t("Cause: {}", messageOf(error)));
     }
     if (sent === plan.total) return t("{} dead letters were redriven.", count(sent));
     if (cursor) throw cutOff(t("Stopped."), soFar(), rest);

@@ -5,6 +5,7 @@ import { attributeFields } from "./attributes.js";
 import { confirmed, showForm } from "./dialogs.js";
 import { count } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
+import { Mistake } from "./mistakes.js";
 import { el, finding, go, href, messageOf, pairs, select } from "./parts.js";
 
 /** @typedef {"topic" | "group"} Kind */
@@ -149,7 +150,13 @@ export function sendMessage(topic) {
     delay: [t("Delay, such as 90s, 5m or 2h"), el("input")],
   };
   return showForm({ title: t("Send to {}", topic), verb: t("Send"), inputs }, async (values) => {
-    const { status, id } = await change("send", { ...values, topic });
+    const { status, id } = await change("send", { ...values, topic }).catch((error) => {
+      if (!/MESSAGE_ILLEGAL.*(timer|delay)/is.test(error.cause)) throw error;
+      throw new Mistake(
+        values.delay ? "delay" : "properties",
+        t("The broker does not accept this delay. {}", error.message),
+      );
+    });
     return `${status} ${id}`;
   });
 }

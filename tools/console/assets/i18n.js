@@ -96,7 +96,7 @@ function bestReading(text, known) {
     if (joint === ". ") consider("{}{}", [text.slice(0, index + 1), rest], 0);
   }
   // Some texts have no placeholder for the name that stands before or after them.
-  const [, subject, predicate] = /^(\S+) ((?:is|has) .*)$/.exec(text) ?? [];
+  const [, subject, predicate] = /^(\S+(?: = '.*?')?) ((?:is|has) .*)$/.exec(text) ?? [];
   if (subject) consider("{} {}", [subject, predicate], 0);
   const [, kind, name] = /^(.*) (\S+)$/.exec(text) ?? [];
   if (OF_SERVERS.has(kind)) consider(`${OF_SERVERS.get(kind)} {}`, [name], kind.length);

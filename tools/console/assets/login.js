@@ -41,7 +41,10 @@ export async function showSession() {
 }
 
 /** Loads the first page anew, so that nothing of the last user stays in this tab's page or memory. */
-const startOver = () => location.replace(location.pathname);
+function startOver() {
+  delete sessionStorage.notice;
+  location.replace(location.pathname);
+}
 
 /** @param {string} why */
 async function ask(why) {

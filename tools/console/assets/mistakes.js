@@ -29,7 +29,7 @@ function showAt(input, text) {
 }
 
 /** @param {string} text */
-const wordsOf = (text) => text.split(/[\s,;，；、'"=()[\]]+/).map((word) => word.replace(/^[+-]|[.:]$/g, ""));
+const wordsOf = (text) => text.split(/[\s,;，；、'"=:()[\]]+/).map((word) => word.replace(/^[+-]|\.$/g, ""));
 
 /**
  * Finds the input that a server's error is about, and what to say there. The console's own calls name the field. A
@@ -44,8 +44,10 @@ function blame(inputs, english) {
   const said = new Set(wordsOf(reason).filter(Boolean));
   const isNamed = (/** @type {HTMLInputElement} */ input) => /[.A-Z]/.test(input.name) && said.has(input.name);
   const isQuoted = (/** @type {HTMLInputElement} */ input) =>
-    input.type === "text" && wordsOf(input.value).some((word) => said.has(word));
-  return [inputs.find(isNamed) ?? inputs.find(isQuoted), fromBroker(reason)];
+    input.type === "text" && wordsOf(input.value).some((word) => /\D/.test(word) && said.has(word));
+  // The refusal of an unknown key lists the known ones, so what was typed counts for more.
+  const quoted = inputs.filter(isQuoted);
+  return [quoted.find(isNamed) ?? quoted[0] ?? inputs.find(isNamed), fromBroker(reason)];
 }
 
 /**

@@ -4,7 +4,7 @@ import { confirmed, showForm } from "./dialogs.js";
 import { count, flagged, time, zone } from "./format.js";
 import { t } from "./i18n.js";
 import { savedOn } from "./panel.js";
-import { el, note, select } from "./parts.js";
+import { el, note } from "./parts.js";
 import { table } from "./table.js";
 
 /** @type {Column[]} */
@@ -44,16 +44,28 @@ function effectOf({ repeated, skipped, retries }) {
  * @param {string[]} topics
  */
 export function resetOffsets(group, topics) {
+  const known = el(
+    "datalist",
+    { id: "known-topics" },
+    topics.map((value) => el("option", { value })),
+  );
+  const topicInput = el("input", { required: true, value: topics.length === 1 ? topics[0] : "" });
+  topicInput.setAttribute("list", known.id);
   /** @type {import("./editors.js").Inputs} */
   const inputs = {
-    topic: [t("Topic"), topics.length ? select(topics.map((topic) => [topic, topic])) : required()],
-    time: [t("To this time: 1h, 2026-01-31 08:00, or now"), required()],
+    topic: [t("Topic"), topicInput],
+    time: [t("To this time: 1h, 2026-01-31 08:00, or now"), el("input")],
+    broker: [t("Only on this broker"), el("input")],
+    queue: [t("Only this queue"), el("input", { type: "number", min: "0" })],
+    offset: [t("To this offset of that queue, in place of a time"), el("input", { type: "number", min: "0" })],
   };
-  return showForm({ title: t("Reset the offsets of {}", group), verb: t("Preview"), inputs }, async (values) => {
-    const topic = values.topic.trim();
-    const plan = await preview("reset-preview", { group, topic, time: values.time, zone: zone() });
+  const form = { title: t("Reset the offsets of {}", group), verb: t("Preview"), content: [known], inputs };
+  return showForm(form, async (values) => {
+    const [topic, { offset }] = [values.topic.trim(), values];
+    const fields = { ...values, group, topic, broker: values.broker.trim(), zone: zone() };
+    const plan = await preview("reset-preview", fields);
     const toEnd = plan.time < 0;
-    const title = toEnd ? t("Skip to the end of {}?", topic) : t("Reset {} to {}?", topic, time(plan.time));
+    const title = toEnd ? t("Skip to the end of {}?", topic) : t("Reset {} to {}?", topic, offset || time(plan.time));
     const content = [
       el("p", {}, effectOf(plan)),
       note(
@@ -65,7 +77,7 @@ export function resetOffsets(group, topics) {
       table(MOVES, "", plan.queues),
     ];
     if (!(await confirmed(title, t("Reset"), ...content))) return undefined;
-    return effectOf(await change("reset", { group, topic, time: String(plan.time) }));
+    return effectOf(await change("reset", { ...fields, time: offset ? "" : String(plan.time) }));
   });
 }
 
@@ -78,13 +90,13 @@ export function copyOffsets(group) {
     const plan = await preview("clone-offsets-preview", fields);
     const content = [
       el("p", {}, effectOf(plan)),
-      note(t("The offsets are copied as they are when you confirm.")),
       ...warningsOf(plan.warnings),
       table([...PLACE, AFTER], "", plan.queues),
     ];
     const title = t("Move {} to the offsets of {}?", group, fields.source);
     if (!(await confirmed(title, t("Copy"), ...content))) return undefined;
-    return effectOf(await change("clone-offsets", fields));
+    await change("clone-offsets", { ...fields, queues: JSON.stringify(plan.queues) });
+    return effectOf(plan);
   });
 }
 

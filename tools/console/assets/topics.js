@@ -58,7 +58,7 @@ export function topic({ name }) {
   const update = ({ total, groups, brokers: fresh }) => {
     figures.replaceChildren(
       ...tiles([
-        [t("Messages in per second, last minute"), rate(total.inRate)],
+        [t("Messages in per second, over up to a minute"), rate(total.inRate)],
         [t("Sent since broker start"), count(total.inTotal)],
         [t("Stored"), count(total.stored)],
         [t("Lag of all groups"), total.lag === null ? "–" : count(total.lag)],

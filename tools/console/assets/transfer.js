@@ -30,7 +30,7 @@ export const exportMessages = (fields, status) =>
       // A browser can keep a blob on disk, but not a string.
       parts.push(new Blob([page.lines]));
       [cursor, exported, read] = [page.cursor, exported + page.count, read + page.scanned];
-      if (!progress(read, read + page.left) && cursor) throw cutOff(unsaved());
+      if (!progress(read, read + page.left, [unsaved()]) && cursor) throw cutOff(unsaved());
     } while (cursor);
     download(`${fields.topic ?? `${fields.group}-dead-letters`}.jsonl`, parts);
     return t("{} messages were exported.", count(exported));
@@ -129,9 +129,9 @@ export async function importMessages(topic, status) {
     let isStopped = false;
     try {
       for await (const chunk of chunksOf(plan.file, plan.leftOut)) {
-        isStopped = !progress(sent, plan.total);
-        if (isStopped) break;
         [resumeAt, unsureTo] = [Number(chunk.firstLine), Number(chunk.nextLine) - 1];
+        isStopped = !progress(sent, plan.total, howFar());
+        if (isStopped) break;
         const step = await change("import", { ...chunk, topic });
         [sent, resumeAt, later] = [sent + step.count, step.resumeAt ?? unsureTo + 1, step.later ?? ""];
         if (step.error) throw new Error(fromBroker(step.error));
@@ -139,6 +139,7 @@ export async function importMessages(topic, status) {
     } catch (error) {
       throw cutOff(...howFar(), t("Cause: {}", messageOf(error)));
     }
+    unsureTo = 0;
     if (isStopped) throw cutOff(t("Stopped."), ...howFar());
     return t("{} messages were imported.", count(sent));
   });

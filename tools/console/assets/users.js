@@ -68,6 +68,8 @@ function editUser(access, user) {
     const changed = Object.entries(values).filter(([key, value]) => value !== (user?.[key] ?? ""));
     if (changed.length === 0) return t("Nothing was changed.");
     const name = user?.username ?? values.name.trim();
+    if (!user && access.users.some((other) => other.username === name && isEverywhere(access, other)))
+      throw new Mistake("name", t("This name is taken."));
     const fields = { ...Object.fromEntries(changed), ...placeOf(access, user), name, create: String(!user) };
     return savedOn(await change("save-user", fields));
   });

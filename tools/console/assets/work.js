@@ -1,9 +1,16 @@
 // Work that takes many calls: its progress, and the ways in which it can be stopped.
 import { count } from "./format.js";
 import { t } from "./i18n.js";
-import { button, el } from "./parts.js";
+import { ifInterrupted } from "./notice.js";
+import { button, el, messageOf } from "./parts.js";
 
-/** @typedef {(done: number, total: number) => boolean} Progress Shows the progress, and returns whether to go on. */
+/**
+ * Shows the progress, and returns whether to go on. `howFar` is said if the page is loaded again before the next call.
+ * @typedef {(done: number, total: number, howFar: (string | false)[]) => boolean} Progress
+ */
+
+/** @param {(string | false)[]} sentences */
+const joined = (sentences) => sentences.filter(Boolean).join(" ");
 
 /**
  * The work is to stop when the user says so, or leaves the page.
@@ -15,19 +22,29 @@ export async function runWork(status, work) {
   const stop = button(t("Stop"), () => (stop.disabled = true));
   status.className = "";
   status.replaceChildren(bar, figures, stop);
-  const askBeforeClosing = (/** @type {Event} */ event) => event.preventDefault();
+  let [mayBeClosing, lastWords] = [false, ""];
+  /** @param {Event} event */
+  const askBeforeClosing = (event) => {
+    mayBeClosing = true;
+    event.preventDefault();
+  };
   addEventListener("beforeunload", askBeforeClosing);
   try {
-    return await work((value, max) => {
+    return await work((value, max, howFar) => {
+      ifInterrupted(joined([t("Stopped."), ...howFar]));
       Object.assign(bar, { max: Math.max(1, max), value });
       figures.textContent = ` ${count(value)} / ${count(max)} `;
       return !stop.disabled && status.isConnected;
     });
+  } catch (error) {
+    // A page that is being loaded again aborts its calls, and is gone before anybody can read why.
+    if (mayBeClosing) lastWords = messageOf(error);
+    throw error;
   } finally {
+    ifInterrupted(lastWords);
     removeEventListener("beforeunload", askBeforeClosing);
   }
 }
 
 /** An error that consists of these sentences. */
-export const cutOff = (/** @type {(string | false)[]} */ ...sentences) =>
-  new Error(sentences.filter(Boolean).join(" "));
+export const cutOff = (/** @type {(string | false)[]} */ ...sentences) => new Error(joined(sentences));

@@ -669,9 +669,9 @@ export const FINDINGS = {
   "about {} hours": "约 {} 小时",
   "about {} days": "约 {} 天",
   "at the last hour's rate, the disk fills up and sends are refused in {}":
-    "按最近一小时的速度，磁盘将在{}后写满并拒绝发送",
+    "按最近一小时的速率，距磁盘写满并拒绝发送还有 {}",
   "at the last day's rate, the disk fills up and sends are refused in {}":
-    "按最近一天的速度，磁盘将在{}后写满并拒绝发送",
+    "按最近一天的速率，距磁盘写满并拒绝发送还有 {}",
   "{}; other groups with old dead letters: {}": "{}；另有 {} 个消费组存在长期未处理的死信",
   "group {} has had dead letters for {} days; {}{}": "消费组 {} 的死信已有 {} 天未处理；{}{}",
   "{}, or {}": "{}，或 {}",

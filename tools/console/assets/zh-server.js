@@ -283,7 +283,6 @@ export const REMARKS = {
   "minute, hour or day": "minute、hour 或 day",
   "it has no master": "它没有主节点",
   "the charts lack the figures of broker {}: {}": "图表缺少 Broker {} 的数据：{}",
-  "the chart has only the deliveries of the {} busiest subscriptions": "图表只包含最繁忙的 {} 个订阅的投递",
   "broker group {} has no master; see clusterList": "Broker 组 {} 没有主节点；请查看 clusterList",
   "at most, messages skipped: {}, delivered again: {}": "至多跳过的消息：{}，重新投递：{}",
   "moves message groups to other queues": "会把消息组移到其他队列",
@@ -309,4 +308,14 @@ export const REMARKS = {
   "the field key has more than {} keys; search for them under Newest": "Key 超过 {} 个；请改用“从最新开始”方式搜索",
   "the cursor of the last page": "上一页返回的游标",
   "{} is down, and keeps its value; repeat this once it is back": "{} 已停机，仍保留原值；请在其恢复后重做此操作",
+  "the chart has only the {} busiest subscriptions": "图表只包含最繁忙的 {} 个订阅",
+  "topic {} is not on broker {}": "主题 {} 不在 Broker {} 上",
+  "the field offset needs one queue of one broker": "按位点重置需要指定一个 Broker 的一个队列",
+  "the field queue names no queue of this topic": "此主题没有该队列",
+  "the field offset cannot be given together with a time": "位点和时间不能同时填写",
+  "the field queues is missing": "缺少字段 queues",
+  "stops its producers": "会使其生产者无法发送",
+  "changes the type of message that gRPC producers must send": "会改变 gRPC 生产者必须发送的消息类型",
+  "the field tag takes one tag; no filter could match one with ||":
+    "只能填写一个 Tag；含 || 的 Tag 无法被任何过滤条件匹配",
 };

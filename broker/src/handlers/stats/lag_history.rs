@@ -9,11 +9,11 @@ use std::sync::Arc;
 use uringmq_broker_shard::Shard;
 use uringmq_broker_shard::base::pace::{STATISTICS_ROWS, yield_periodically};
 use uringmq_monitor::report::Scope;
-use uringmq_proto::types::QueueKey;
+use uringmq_proto::types::{QueueKey, TopicId};
 
 const KEPT_MS: i64 = 3_600_000;
-/// With the hour's 360 samples, this bounds the memory to about 8 MB.
-const GROUPS_MAX: usize = 500;
+/// With the hour's 360 samples, this bounds the memory to about 24 MB.
+const LAGS_MAX: usize = 1000;
 /// A sample visits every offset and topic, so one tick is skipped for each this many of them.
 const ROWS_PER_TICK: usize = 2000;
 
@@ -24,13 +24,16 @@ pub(crate) struct LagHistory {
     ticks_to_skip: Cell<usize>,
 }
 
-/// The lags at one moment. Groups without a lag are left out.
+/// A group, and one of its topics or all. A user may have no right to see all.
+pub(crate) type Subject = (Arc<str>, Option<TopicId>);
+
+/// The lags at one moment. Those of 0 are left out.
 #[derive(Default)]
 struct Sample {
     /// The steady time.
     at_ms: i64,
-    lags: HashMap<Arc<str>, u64>,
-    /// Whether some groups did not fit, so that a group which is missing may have had a lag.
+    lags: HashMap<Subject, u64>,
+    /// Whether some lags did not fit, so that one which is missing may not be 0.
     is_partial: bool,
     /// The numbers of offsets and topics that were visited.
     offsets: usize,
@@ -38,9 +41,9 @@ struct Sample {
 }
 
 impl Sample {
-    fn add(&mut self, group: Arc<str>, lag: u64) {
-        if self.lags.len() < GROUPS_MAX || self.lags.contains_key(&group) {
-            *self.lags.entry(group).or_default() += lag;
+    fn add(&mut self, subject: Subject, lag: u64) {
+        if self.lags.len() < LAGS_MAX || self.lags.contains_key(&subject) {
+            *self.lags.entry(subject).or_default() += lag;
         } else {
             self.is_partial = true;
         }
@@ -50,12 +53,13 @@ impl Sample {
     fn add_queue(&mut self, owner: &Shard, key: QueueKey, group: Arc<str>, consumed: u64) {
         let end = owner.queues.get(key).map_or(0, |queue| queue.cq.max().0);
         if end > consumed {
-            self.add(group, end - consumed);
+            self.add((group.clone(), None), end - consumed);
+            self.add((group, Some(key.topic)), end - consumed);
         }
     }
 
-    fn lag_of(&self, group: &str) -> Option<u64> {
-        match self.lags.get(group) {
+    fn lag_of(&self, subject: &Subject) -> Option<u64> {
+        match self.lags.get(subject) {
             Some(lag) => Some(*lag),
             None if self.is_partial => None,
             None => Some(0),
@@ -76,7 +80,7 @@ impl LagHistory {
             sum.offsets += part.offsets;
             // Every shard visits the same topics.
             sum.topics = sum.topics.max(part.topics);
-            part.lags.into_iter().for_each(|(group, lag)| sum.add(group, lag));
+            part.lags.into_iter().for_each(|(subject, lag)| sum.add(subject, lag));
         }
         self.ticks_to_skip.set((sum.offsets + sum.topics) / ROWS_PER_TICK);
         let mut samples = self.samples.borrow_mut();
@@ -86,8 +90,8 @@ impl LagHistory {
     }
 
     /// Returns `(time in ms, lag)` points. `skew_ms` is the wall clock minus the steady time.
-    pub(crate) fn of(&self, group: &str, skew_ms: i64) -> Vec<(i64, f64)> {
-        let point = |sample: &Sample| Some((sample.at_ms + skew_ms, sample.lag_of(group)? as f64));
+    pub(crate) fn of(&self, subject: &Subject, skew_ms: i64) -> Vec<(i64, f64)> {
+        let point = |sample: &Sample| Some((sample.at_ms + skew_ms, sample.lag_of(subject)? as f64));
         self.samples.borrow().iter().filter_map(point).collect()
     }
 }
@@ -141,10 +145,11 @@ mod tests {
     #[test]
     fn a_group_that_is_missing_from_a_full_sample_has_an_unknown_lag() {
         let mut sample = Sample::default();
-        (0..GROUPS_MAX).for_each(|number| sample.add(number.to_string().into(), 2));
-        sample.add("0".into(), 3);
-        assert_eq!((sample.lag_of("0"), sample.lag_of("other")), (Some(5), Some(0)));
-        sample.add("other".into(), 1);
-        assert_eq!((sample.lag_of("0"), sample.lag_of("other")), (Some(5), None));
+        let of = |group: &str| (group.into(), None);
+        (0..LAGS_MAX).for_each(|number| sample.add(of(&number.to_string()), 2));
+        sample.add(of("0"), 3);
+        assert_eq!((sample.lag_of(&of("0")), sample.lag_of(&of("other"))), (Some(5), Some(0)));
+        sample.add(of("other"), 1);
+        assert_eq!((sample.lag_of(&of("0")), sample.lag_of(&of("other"))), (Some(5), None));
     }
 }

@@ -1,7 +1,7 @@
 //! The calls that send messages or move offsets.
 use super::form::Form;
 use crate::cluster::redrive::{BATCH, Plan, Redrive};
-use crate::cluster::resets::{self, ALL_QUEUES, OFFSET_BY_TIME};
+use crate::cluster::resets::{self, ALL_QUEUES, NewOffset, OFFSET_BY_TIME};
 use crate::cluster::sending::{self, Sender};
 use crate::cluster::transfer::{Checker, Importer, Stopped, parse_line};
 use crate::cluster::{Cluster, Outcome};
@@ -47,28 +47,54 @@ pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> O
 pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
     let (group, topic) = (form.need("group")?, form.need("topic")?);
     let zone = form.zone()?;
-    let timestamp_ms =
-        form.typed("time", |text| resets::parse_target(text, &zone))?.ok_or("the field time is missing")?;
+    let queue = form.number("queue", 0..=i32::MAX)?;
+    let offset =
+        form.parsed("offset", "a queue offset", |text| text.parse().ok().filter(|offset: &i64| *offset >= 0))?;
+    let timestamp_ms = match (form.typed("time", |text| resets::parse_target(text, &zone))?, offset) {
+        (Some(_), Some(_)) => return Err("the field offset cannot be given together with a time".into()),
+        (None, None) => return Err("the field time is missing".into()),
+        (time_ms, _) => time_ms.unwrap_or(0),
+    };
     let header = ResetConsumerOffset {
         group,
         topic,
         timestamp_ms,
         is_force: true,
-        queue_id: ALL_QUEUES,
-        offset: OFFSET_BY_TIME,
+        queue_id: queue.unwrap_or(ALL_QUEUES),
+        offset: offset.unwrap_or(OFFSET_BY_TIME),
     };
-    let mut result = json!(cluster.reset(&cluster.holders(topic, None)?, &header, is_dry_run)?);
+    let mut holders = cluster.holders(topic, None)?;
+    if let Some(name) = form.get("broker") {
+        holders.retain(|(broker, _)| broker.name == name);
+        if holders.is_empty() {
+            return Err(format!("topic {topic} is not on broker {name}").into());
+        }
+    }
+    if offset.is_some() && (queue.is_none() || holders.len() > 1) {
+        return Err("the field offset needs one queue of one broker".into());
+    }
+    if holders.iter().any(|(_, queues)| queue >= Some(*queues)) {
+        return Err("the field queue names no queue of this topic".into());
+    }
+    let mut result = json!(cluster.reset(&holders, &header, is_dry_run)?);
     result["time"] = timestamp_ms.into();
     Ok(result)
 }
 
-/// Gives the group in the field `group` the offsets of that in the field `source`, or previews that.
-pub(super) fn clone_offsets(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
-    let groups = [form.need("source")?, form.need("group")?];
-    let (queues, effect) = cluster.clone_offsets(groups, form.need("topic")?, is_dry_run)?;
+/// Reads the offsets of the group in the field `source`, and counts what a move of the group `group` to them does.
+pub(super) fn preview_clone(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let (queues, effect) = cluster.plan_clone([form.need("source")?, form.need("group")?], form.need("topic")?)?;
     let mut result = json!(effect);
     result["queues"] = json!(queues);
     Ok(result)
+}
+
+/// Moves the group to the `queues` of its preview.
+pub(super) fn clone_offsets(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let queues =
+        form.parsed("queues", "that of the preview", |text| serde_json::from_str::<Vec<NewOffset>>(text).ok())?;
+    let groups = [form.need("source")?, form.need("group")?];
+    Ok(json!(cluster.clone_offsets(groups, form.need("topic")?, &queues.ok_or("the field queues is missing")?)?))
 }
 
 fn typed_properties(text: &str) -> Outcome<Vec<(String, String)>> {
@@ -84,6 +110,9 @@ pub(super) fn send(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let delay = form.typed("delay", Unit::SECONDS.within(1..=i32::MAX))?.map(|seconds| seconds.to_string());
     // A filter trims the tags that it looks for, and a broker splits keys only at spaces.
     let tag = form.get("tag").map(str::trim).filter(|tag| !tag.is_empty());
+    if tag.is_some_and(|tag| tag.contains("||")) {
+        return Err("the field tag takes one tag; no filter could match one with ||".into());
+    }
     let keys = typed::items(form.get("keys").unwrap_or_default()).flat_map(str::split_whitespace);
     let keys = Some(Vec::from_iter(keys).join(" ")).filter(|keys| !keys.is_empty());
     let mut pairs = vec![(prop::KEYS, keys.as_deref()), (prop::TAGS, tag), (prop::TIMER_DELAY_SEC, delay.as_deref())];

@@ -2,6 +2,7 @@
 //! takes the same form, and returns the `risks` of the change.
 use super::cluster_name;
 use super::form::Form;
+use crate::cluster::key_moves::writable_queues;
 use crate::cluster::settings::{Edit, QueueCounts, new_topic, set};
 use crate::cluster::{Broker, Cluster, Outcome, attributes, risks};
 use serde_json::{Value, json};
@@ -103,6 +104,13 @@ fn risks_of_topic(old: Option<&TopicConfig>, edit: &Edit<'_, TopicConfig>) -> Ve
     let tier_hours = 0;
     let mut risks = risks::of_topic(old, &new, tier_hours);
     risks.retain(|risk| *risk != risks::MOVES_KEYS);
+    // These lose no message, so `apply` does not ask about them.
+    if old.is_some_and(|old| writable_queues(old) > 0) && writable_queues(&new) == 0 {
+        risks.push("stops its producers");
+    }
+    if old.is_some_and(|old| attributes::message_type(old) != attributes::message_type(&new)) {
+        risks.push("changes the type of message that gRPC producers must send");
+    }
     risks
 }
 

@@ -12,7 +12,7 @@ pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
 }
 
 /// The kind of message that gRPC producers must send to the topic, such as `FIFO`. Remoting producers are not checked.
-pub(super) fn message_type(config: &TopicConfig) -> &str {
+pub(crate) fn message_type(config: &TopicConfig) -> &str {
     config.attributes.get(MESSAGE_TYPE).map_or("NORMAL", String::as_str)
 }
 

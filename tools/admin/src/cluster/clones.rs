@@ -6,17 +6,13 @@ use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::CloneGroupOffset;
 
 impl Cluster {
-    /// `groups` are the source and the destination. A dry run only computes the new offsets.
-    pub fn clone_offsets(&self, groups: [&str; 2], topic: &str, is_dry_run: bool) -> Outcome<(Vec<NewOffset>, Effect)> {
-        let [source, destination] = groups;
+    /// Returns the offsets of the source, and the effect of the destination's move to them.
+    pub fn plan_clone(&self, [source, destination]: [&str; 2], topic: &str) -> Outcome<(Vec<NewOffset>, Effect)> {
         let (mut rows, mut effect) = (Vec::new(), Effect::NONE);
         for (broker, queues) in self.holders(topic, None)? {
             let positions = self.positions(&broker, destination, topic);
             for queue in 0..queues {
                 let Some(offset) = self.committed(&broker, source, (topic, queue))? else { continue };
-                if !is_dry_run {
-                    self.clone_offset(&broker, groups, (topic, queue), offset)?;
-                }
                 effect.add_move(positions.get(&queue).copied(), Some(offset));
                 rows.push(NewOffset { broker: broker.name.clone(), queue, offset });
             }
@@ -24,13 +20,24 @@ impl Cluster {
         if rows.is_empty() {
             return Err(format!("group {source} has no offsets on topic {topic}").into());
         }
+        Ok((rows, effect))
+    }
+
+    /// `groups` are the source and the destination, which gets the offsets of `plan`.
+    pub fn clone_offsets(&self, groups: [&str; 2], topic: &str, plan: &[NewOffset]) -> Outcome<()> {
+        let holders = self.holders(topic, None)?;
+        for NewOffset { broker: name, queue, offset } in plan {
+            let holder = holders.iter().find(|(broker, _)| broker.name == *name);
+            let (broker, _) = holder.ok_or_else(|| format!("topic {topic} is not on broker {name}"))?;
+            self.clone_offset(broker, groups, (topic, *queue), *offset)?;
+        }
         // To a broker, the commits are a consumer's.
-        let details = format!("cloned the offsets of group {source} to group {destination}");
+        let details = format!("cloned the offsets of group {} to group {}", groups[0], groups[1]);
         let action = Action { kind: "change", topic: Some(topic), details: Some(&details), ..Action::default() };
-        if !is_dry_run && let Err(failure) = self.announce(&action) {
+        if let Err(failure) = self.announce(&action) {
             self.warn(format!("the audit trail lacks this change: {}", failure.text));
         }
-        Ok((rows, effect))
+        Ok(())
     }
 
     fn clone_offset(

@@ -7,10 +7,10 @@ mod steps;
 
 pub(crate) use steps::Period;
 
-use super::{Broker, Cluster, Outcome, number};
+use super::{Broker, Cluster, Outcome, none_if_code, number};
 use crate::time::now_ms;
 use steps::{Steps, sum};
-use uringmq_monitor::report::Scope;
+use uringmq_monitor::report::{Scope, Subscription};
 use uringmq_proto::body::on_call::{GROUP_LAG, TOPIC_RESENDS};
 use uringmq_proto::codes::{request, response};
 use uringmq_proto::headers::admin::ViewBrokerStats;
@@ -28,7 +28,16 @@ impl Cluster {
 
     /// A group's lag in the last hour, as the first line.
     pub(crate) fn lag_history(&self, group: &str) -> Outcome<Steps> {
-        let of_master = |master: &Broker| Ok(steps::of_samples(&self.lists(master, GROUP_LAG, group)?.concat()));
+        let of_master = |master: &Broker| {
+            let lag = |key: &str| Ok(steps::of_samples(&self.lists(master, GROUP_LAG, key)?.concat()));
+            if let Some(whole) = none_if_code(response::NO_PERMISSION, lag(group))? {
+                return Ok(whole);
+            }
+            // Without a right on the cluster, a user gets the lag on each topic that it may see.
+            let pairs = self.busiest_pairs(master, &Scope::Group(group.to_owned()))?;
+            let parts = pairs.iter().map(|row| lag(&format!("{}@{}", row.topic, row.group)));
+            Ok(sum(&parts.collect::<Outcome<Vec<_>>>()?))
+        };
         self.chart(&format!("{GROUP_LAG}{group}"), Period::Hour, of_master)
     }
 
@@ -78,12 +87,7 @@ impl Cluster {
             add(1, "BROKER_GET_NUMS", &master.cluster)?;
             return Ok(sum(&series));
         }
-        let mut pairs = self.visible_report(master, scope)?.subscriptions;
-        pairs.sort_by_key(|row| std::cmp::Reverse(row.got.day));
-        if pairs.get(PAIRS_MAX).is_some_and(|row| row.got.day > 0) {
-            self.warn(format!("the chart has only the deliveries of the {PAIRS_MAX} busiest subscriptions"));
-        }
-        for row in pairs.iter().take(PAIRS_MAX) {
+        for row in self.busiest_pairs(master, scope)? {
             let key = format!("{}@{}", row.topic, row.group);
             match scope {
                 Scope::Group(_) => {
@@ -98,6 +102,16 @@ impl Cluster {
             add(0, "TOPIC_PUT_NUMS", topic)?;
         }
         Ok(sum(&series))
+    }
+
+    fn busiest_pairs(&self, master: &Broker, scope: &Scope) -> Outcome<Vec<Subscription>> {
+        let mut pairs = self.visible_report(master, scope)?.subscriptions;
+        pairs.sort_by_key(|row| std::cmp::Reverse((row.got.day, row.lag)));
+        if pairs.get(PAIRS_MAX).is_some_and(|row| row.got.day > 0 || row.lag > Some(0)) {
+            self.warn(format!("the chart has only the {PAIRS_MAX} busiest subscriptions"));
+        }
+        pairs.truncate(PAIRS_MAX);
+        Ok(pairs)
     }
 
     /// One series as the broker sends it.

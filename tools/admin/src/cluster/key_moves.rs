@@ -18,7 +18,7 @@ pub(super) fn is_keyed(config: &TopicConfig) -> bool {
     config.order || KEYED_TYPES.contains(&message_type(config))
 }
 
-pub(super) fn writable_queues(config: &TopicConfig) -> i32 {
+pub(crate) fn writable_queues(config: &TopicConfig) -> i32 {
     if config.perm & perm::WRITE == 0 { 0 } else { config.write_queue_nums }
 }
 

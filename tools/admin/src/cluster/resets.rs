@@ -12,7 +12,7 @@ use super::losses::{between, show_count};
 use super::settings::{Config, is_on};
 use super::{Bound, Broker, Cluster, Outcome, findings};
 use crate::time::{self, TimeError, Zone, now_ms};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
@@ -118,7 +118,7 @@ pub struct QueueReset {
 }
 
 /// Where a reset puts the group in one queue.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 pub struct NewOffset {
     pub broker: String,
     pub queue: i32,
@@ -200,7 +200,8 @@ impl Cluster {
         // A reset to a time keeps the retries if it moves the group back in any queue.
         let to_end = header.timestamp_ms < 0;
         let moves_back = |new: &NewOffset| committed_before.get(&new.queue).is_some_and(|before| new.offset < *before);
-        if to_end || !new_offsets.iter().any(moves_back) {
+        let keeps_retries = !to_end && new_offsets.iter().any(moves_back);
+        if !keeps_retries {
             add(&mut reset.effect.retries, retries);
         }
         for NewOffset { broker, queue, offset } in new_offsets {
@@ -209,7 +210,13 @@ impl Cluster {
             let standing = positions_before.remove(&queue).or(committed);
             // The committed offset of a group that pops is the end of what it has popped.
             let standing = standing.map(|it| Standing { delivered: it.delivered.max(before.unwrap_or(0)), ..it });
-            let (repeated, skipped) = reset.effect.add_move(standing, Some(offset));
+            let (mut repeated, skipped) = reset.effect.add_move(standing, Some(offset));
+            // Pops in flight become retries at their timeout, beside the copies that the reset delivers.
+            if keeps_retries && let Some((standing, before)) = standing.zip(before) {
+                let in_flight = Some(between(standing.position, before));
+                add(&mut repeated, in_flight);
+                add(&mut reset.effect.repeated, in_flight);
+            }
             reset.queues.push(QueueReset { broker, queue, before, offset, repeated, skipped });
         }
         // The positions that are left are in queues beyond `readQueueNums`. The broker resets those too, but does not

@@ -133,6 +133,9 @@ fn the_broker_restricts_reports_statistics_and_browsing() {
         ("GROUP_GET_NUMS", "Mine@foreign-group", NO_PERMISSION),
         ("SNDBCK_PUT_NUMS", "foreign-topic@team", NO_PERMISSION),
         ("BROKER_PUT_NUMS", "DefaultCluster", NO_PERMISSION),
+        ("LAG_OF_GROUP", "Mine@team", SUCCESS),
+        ("LAG_OF_GROUP", "foreign-topic@team", NO_PERMISSION),
+        ("LAG_OF_GROUP", "team", NO_PERMISSION),
     ] {
         assert_eq!(
             tenant.call(request::GET_TRAFFIC_HISTORY, &[("statsName", name), ("statsKey", key)], b"").code,
