@@ -249,9 +249,10 @@ fn a_backlog_in_the_tier_is_no_loss_and_is_read_only_once_for_its_age() {
 fn a_missing_pack_is_named_and_moves_no_offset() {
     let (mut server, mut client) = start("missing", "");
     client.create_topic_with("Filler", "1", "+reserve.time=0");
+    await_upload(&mut client); // The audit record of that creation gets a pack of its own.
     send(&mut client, "T", 0..1);
     await_upload(&mut client);
-    let (pack, later) = (objects(&server, "pack").remove(0), send(&mut client, "T", 1..5));
+    let (pack, later) = (objects(&server, "pack").into_iter().max().unwrap(), send(&mut client, "T", 1..5));
     expire_log(&server);
     server.kill();
     std::fs::remove_file(&pack).unwrap();
