@@ -239,7 +239,8 @@ fn a_flipped_bit_in_a_kept_file_is_repaired_and_lost_files_are_reported() {
     assert!(checked.code == Some(1) && checked.stdout.contains("queue offsets 0 to 5 is missing"), "{checked:?}");
     std::fs::create_dir_all(server.store().join("compacted/T/0")).unwrap(); // accepts the loss
     server.start_stopped();
-    server.await_log("offsets 0..6 of T/0 is damaged or missing");
+    // The finding names one queue, which may be the audit trail's.
+    server.await_log("kept its intact messages topic=T queue=0 offsets=0..6");
 }
 
 #[test]

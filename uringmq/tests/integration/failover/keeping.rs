@@ -74,7 +74,7 @@ fn a_slave_keeps_releases_and_repairs_a_backlog_with_its_master() {
     std::fs::remove_dir_all(group.brokers[1].store().join("compacted")).unwrap();
     std::fs::remove_file(group.brokers[1].table("keptFiles.json")).unwrap();
     group.brokers[1].start();
-    group.brokers[1].await_log("fetched a damaged or missing compacted file");
+    group.brokers[1].await_log("fetched a damaged or missing compacted file topic=T ");
     group.elect(1);
     assert_has(&mut group.client_of_master(), "T", 5..10);
     group.no_panic();
