@@ -47,6 +47,7 @@ SOURCES = {
         "broker/src/tiering/retention.rs",
         "controller/src/identity/*.rs",
         "lib/monitor/src/conflicts.rs",
+        "lib/monitor/src/logs/level.rs",
         "lib/config/src/settings.rs",
         "lib/config/src/settings/ignored.rs",
         "lib/config/src/settings/key.rs",
@@ -129,7 +130,7 @@ def faults(repo: Path) -> list[str]:
     chinese = translations(repo)
     found = [f'{source}: "{key}" has no Chinese text in tools/console/assets/{table}' for key, (table, source) in texts.items() if is_prose(key) and key not in chinese]
     for key, text in chinese.items():
-        indexes = [int(index or position) for position, index in enumerate(re.findall(r"\{=?(\d?)\}", text))]
+        indexes = [int(index or position) for position, index in enumerate(re.findall(r"\{[=+]?(\d?)\}", text))]
         # A value that directly follows a word may be a plural ending.
         needed = {index for index, before in enumerate(key.split("{}")[:-1]) if not before[-1:].isalpha()}
         if key not in texts:

@@ -29,6 +29,12 @@ def press(scope, name):
     scope.get_by_role("button", name=name, exact=True).click()
 
 
+def download(page, scope, name):
+    with page.expect_download() as started:
+        press(scope, name)
+    return started.value.path()
+
+
 def follow(link):
     """For a link in a table that refreshes. A redraw between the press and the release of the mouse would lose the click."""
     expect(link).to_be_visible()

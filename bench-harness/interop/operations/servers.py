@@ -28,6 +28,21 @@ class Servers:
         found = re.search(r"^console +(\S+)", self.log(name), re.MULTILINE)
         return found and found[1]
 
+    def start_for_team(self):
+        """Starts two broker groups with the user team, who may do all with team-*. Returns the console's URL, and admin as root."""
+        users = ["authenticationEnabled=true", 'initAuthenticationUser={"username":"root","password":"root-s3cret"}', 'innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-s3cret"}']
+        console = self.start("first", *users, command="standalone")
+        self.start("second", "brokerName=broker-b", *users)
+        (self.directory / "password").write_text("root-s3cret\n")
+
+        def root(*words):
+            return self.admin(*words, "--user", "root", "--user-password-file", self.directory / "password")
+
+        until("both brokers", lambda: len(root("clusterList")) == 2)
+        root("createUser", "-u", "team", "-p", "team-s3cret")
+        root("createAcl", "-s", "User:team", "-r", "Topic:team-*,Group:team-*", "-a", "All", "-d", "Allow")
+        return console, root
+
     def log(self, name):
         return (self.directory / f"{name}.log").read_text()
 

@@ -3,16 +3,10 @@
 import json
 import re
 
-from pages import MARKUP, assert_no_markup, dialog, log_in, picture, press, row, status, tile, visit
+from pages import MARKUP, assert_no_markup, dialog, download, log_in, picture, press, row, status, tile, visit
 from playwright.sync_api import expect
 from support import BROKER, REPO, admin, create, produce, run, stream, text, until
 from traffic import HEARTBEAT, Broker
-
-
-def download(page, scope, name):
-    with page.expect_download() as started:
-        press(scope, name)
-    return started.value.path()
 
 
 def test_too_few_replicas_and_a_dead_master_lead_the_first_page(page, servers):

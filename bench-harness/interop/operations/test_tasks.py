@@ -18,17 +18,7 @@ SET_BAN = 353
 
 
 def test_a_teams_user_manages_its_own_topic_and_groups_on_two_broker_groups(page, servers, tmp_path):
-    users = ["authenticationEnabled=true", 'initAuthenticationUser={"username":"root","password":"root-s3cret"}', 'innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-s3cret"}']
-    console = servers.start("first", *users, command="standalone")
-    servers.start("second", "brokerName=broker-b", *users)
-    (tmp_path / "password").write_text("root-s3cret\n")
-
-    def root(*words):
-        return servers.admin(*words, "--user", "root", "--user-password-file", tmp_path / "password")
-
-    until("both brokers", lambda: len(root("clusterList")) == 2)
-    root("createUser", "-u", "team", "-p", "team-s3cret")
-    root("createAcl", "-s", "User:team", "-r", "Topic:team-*,Group:team-*", "-a", "All", "-d", "Allow")
+    console, root = servers.start_for_team()
     visit(page, "topics", console)
     submit(page, "Log in", {"User": "team", "Password": "team-s3cret"})
     for kind, name in [("topic", "team-orders"), ("group", "team-old"), ("group", "team-new")]:
@@ -217,6 +207,21 @@ def test_what_a_form_sends_and_a_list_shows_can_be_pasted_into_a_search(page):
     views(page, "pasted")
 
 
+def test_a_body_is_found_by_what_its_cell_and_its_json_view_show(page):
+    create("Spaced", 1)
+    for body in ['{"order":7,"to":["a b"]}', '{"order":8}', "paid   in\nfull"]:
+        admin("produce", "-t", "Spaced", body)
+    for offset, place, expected in [(0, "#message pre", '"order": 7'), (2, 'td[data-heading="Body"]', "paid")]:
+        visit(page, f"messages?topic=Spaced&queue=0&offset={offset}")
+        expect(page.locator(place)).to_contain_text(expected)
+        shown = page.locator(place).inner_text()
+        page.get_by_label("Find").select_option("Newest")
+        page.get_by_label("Body contains").fill(shown.replace("\n", " "))
+        press(page, "Search")
+        expect(page.get_by_text("This is the end.")).to_be_visible()
+        expect(page.locator("#message pre")).to_contain_text(expected)
+
+
 def test_a_long_table_is_searched_by_what_it_shows(page):
     create("Many", 12)
     for queue in range(12):
@@ -240,11 +245,14 @@ def test_a_mistake_is_told_at_its_field_in_the_pages_language(page, language):
         for name, value in values.items():
             scope.locator(f'[name="{name}"]').fill(value)
         scope.locator("button.primary").click()
+        expect_told_at(scope, wrong)
+
+    def expect_told_at(scope, wrong):
         told = scope.locator(f'label:has([name="{wrong}"]) > .mistake')
         expect(told).to_be_in_viewport()
         words = re.sub(r"'.*?'", "", told.inner_text())
         assert bool(re.search("[一-龥]", words)) == (language == "zh") and not re.search(r"127\.0|the field|[A-Z]+_[A-Z]+", words), words
-        assert language == "en" or not re.search(r"\b(the|is|has|of)\b", words), words
+        assert language == "en" or not re.search(r"\b(the|is|has|of|nor|seconds|hours)\b", words), words
 
     page.locator("main .actions button").click()
     expect_told(dialog(page), {"name": ""}, "name")
@@ -267,6 +275,15 @@ def test_a_mistake_is_told_at_its_field_in_the_pages_language(page, language):
     expect_told(page.locator("main form"), {"topic": "Misspelt"}, "topic")
     expect_told(page.locator("main form"), {"topic": "Mistaken", "from": "1h", "to": "2h"}, "from")
     views(page, f"mistake-in-search-{language}")
+    for key in ("logLevel", "traceOn", "fileReservedTime", "maxTopicLength"):
+        visit(page, f"broker?address={BROKER}")
+        page.locator("#settings input[type=search]").fill(key)
+        line(page, "#settings", key).get_by_role("button").click()
+        dialog(page).locator('[name="value"]').fill("maybe")
+        dialog(page).locator("button.primary").click()
+        dialog(page).locator("button.danger").click()
+        expect_told_at(dialog(page), "value")
+        page.keyboard.press("Escape")
 
 
 @pytest.fixture

@@ -31,6 +31,8 @@ pub enum Access {
     Inspect,
 }
 
+const NO_SUCH_QUEUE: &str = "the field queue names no queue of this topic";
+
 pub struct Call(&'static str, Access, fn(&Cluster, &Form<'_>) -> Outcome<Value>);
 
 const CALLS: &[Call] = &[
@@ -57,6 +59,7 @@ const CALLS: &[Call] = &[
     Call("broker-settings", Access::Inspect, servers::settings),
     Call("users", Access::Inspect, users::list),
     Call("audit", Access::Inspect, audit::search),
+    Call("member", Access::Inspect, status::member),
     Call("producers", Access::Read, topic_facts::producers),
     Call("messages", Access::Read, messages::look_up),
     Call("search", Access::Read, messages::search),
@@ -67,9 +70,8 @@ const CALLS: &[Call] = &[
     Call("dead-letters", Access::Read, messages::dead_letters),
     Call("redrive-preview", Access::Read, |cluster, form| changes::redrive(cluster, form, true)),
     Call("redrive", Access::Change, |cluster, form| changes::redrive(cluster, form, false)),
-    Call("resend", Access::Change, |cluster, form| {
-        cluster.resend(form.need("group")?, form.need("id")?, form.is_to_topic("to")?)
-    }),
+    Call("resend", Access::Change, changes::resend),
+    Call("deliver", Access::Change, changes::deliver),
     Call("recall", Access::Change, |cluster, form| Ok(json!(cluster.recall(form.need("topic")?, form.need("id")?)?))),
     Call("recheck", Access::Change, |cluster, form| Ok(json!(cluster.recheck(form.need("topic")?, form.need("id")?)?))),
     Call("reset", Access::Change, |cluster, form| changes::reset(cluster, form, false)),
@@ -117,6 +119,15 @@ fn part(outcome: Outcome<impl Serialize>) -> Value {
 fn cluster_name(cluster: &Cluster, form: &Form<'_>) -> Outcome<String> {
     let own = cluster.fallback.as_ref().map(|own| own.cluster.as_str());
     form.get("cluster").or(own).map_or_else(|| cluster.only_cluster(), |name| Ok(name.to_owned()))
+}
+
+/// Returns the holders of the field `topic`, or the one in the field `broker`.
+fn holders(cluster: &Cluster, form: &Form<'_>) -> Outcome<Vec<(Broker, i32)>> {
+    let topic = form.need("topic")?;
+    match form.get("broker") {
+        Some(name) => Ok(vec![cluster.holder(topic, None, name)?]),
+        None => cluster.holders(topic, None),
+    }
 }
 
 /// Returns the masters of a cluster, for a change that must not leave out a broker group.

@@ -19,6 +19,7 @@ pub mod contact;
 mod copies;
 pub mod dead_letters;
 pub mod deletion;
+pub mod edits;
 mod export;
 pub(crate) mod failures;
 pub mod filter;
@@ -32,6 +33,7 @@ mod key_queues;
 mod locating;
 mod long_polls;
 pub mod losses;
+pub mod members;
 pub mod messages;
 mod missing;
 mod outbox;
@@ -486,6 +488,14 @@ impl Cluster {
         Ok(brokers)
     }
 
+    pub fn master_named(&self, name: &str) -> Outcome<Broker> {
+        match self.leaders()?.into_iter().find(|broker| broker.name == name) {
+            Some(broker) if broker.is_master() => Ok(broker),
+            Some(_) => Err(format!("broker group {name} has no master; see clusterList").into()),
+            None => Err(format!("broker {name} does not exist; see clusterList").into()),
+        }
+    }
+
     /// Returns the name of the only cluster.
     pub fn only_cluster(&self) -> Outcome<String> {
         let mut names = BTreeSet::from_iter(self.brokers()?.into_iter().map(|broker| broker.cluster));
@@ -548,6 +558,17 @@ impl Cluster {
             Ok(holders)
         }
     }
+
+    /// Returns the one of [`Cluster::holders`] with this name. That may be an alias, as in the result of a send.
+    pub fn holder(&self, topic: &str, via: Option<&str>, name: &str) -> Outcome<(Broker, i32)> {
+        let holders = self.holders(topic, via)?;
+        let named = |name: &str| holders.iter().find(|(broker, _)| broker.name == name).cloned();
+        named(name).or_else(|| named(name.rsplit_once('~')?.0)).ok_or_else(|| not_on_broker(topic, name))
+    }
+}
+
+pub fn not_on_broker(topic: &str, broker: &str) -> Failure {
+    format!("topic {topic} is not on broker {broker}").into()
 }
 
 fn with_port(address: &str) -> String {

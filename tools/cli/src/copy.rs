@@ -2,7 +2,6 @@
 use crate::error::{Error, Result};
 use crate::flags::{Parsed, list};
 use crate::output::Output;
-use crate::targets::master_named;
 use clap::Args;
 use uringmq_admin::cluster::holdings::copy::Options;
 use uringmq_admin::cluster::holdings::table::Holdings;
@@ -47,14 +46,14 @@ pub(crate) fn run(cluster: &Cluster, args: &CopyArgs, out: &Output<'_>) -> Resul
     if from == to {
         return Err(Error::Usage("--from and --to name the same group"));
     }
-    let source = Holdings::read_with_offsets(cluster, &master_named(cluster, from)?)?;
+    let source = Holdings::read_with_offsets(cluster, &cluster.master_named(from)?)?;
     // Otherwise a key could change on the source during the copy, and the later store time of the copy would hide that.
     if with_state && !dry_run && !source.is_draining {
         return Err(Error::Refused("--withState needs a source that takes no sends; drain it first"));
     }
     let topics = &topics.iter().map(Parsed::get).collect::<Result<Vec<_>>>()?.concat();
     let options = Options { topics, all_topics, overwrite, recreate, with_state, move_keys, dry_run };
-    let steps = cluster.copy_holdings(&source, &master_named(cluster, to)?, &options)?;
+    let steps = cluster.copy_holdings(&source, &cluster.master_named(to)?, &options)?;
     out.finish(&steps)?;
     match steps.iter().filter(|step| step.needs.is_some()).count() {
         0 => Ok(()),

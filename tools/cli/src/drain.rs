@@ -4,7 +4,6 @@
 //! compares the group with the others (`holdings/retire.rs`). Each reason not to stop it yet is an [`Obstacle`].
 use crate::error::{Error, Result};
 use crate::output::Output;
-use crate::targets::master_named;
 use clap::Args;
 use serde::Serialize;
 use std::collections::HashSet;
@@ -85,7 +84,7 @@ pub(crate) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Resu
         status = self::status(cluster, args, None)?;
     }
     if !args.ignore_differences && !args.undo {
-        let master = master_named(cluster, &args.broker_name)?;
+        let master = cluster.master_named(&args.broker_name)?;
         status.obstacles.extend(retire::obstacles(cluster, &master));
         if !args.ignore_history {
             status.obstacles.extend(retire::of_history(cluster, &master)?);
@@ -105,7 +104,7 @@ pub(crate) fn run(cluster: &Cluster, args: &DrainArgs, out: &Output<'_>) -> Resu
 
 /// Counts the messages on the group. If `draining` is given, first stops (true) or resumes (false) new sends.
 fn status(cluster: &Cluster, args: &DrainArgs, draining: Option<bool>) -> Result<Status> {
-    let master = master_named(cluster, &args.broker_name)?;
+    let master = cluster.master_named(&args.broker_name)?;
     let ask = |draining| cluster.ok(&master.address, request::DRAIN_BROKER, &DrainBroker { draining }.ext(), b"");
     // A message can move from a timer to a queue, and back again on a retry. Count pending timers both before and after
     // fetching the lag, so that such a message is not missed.

@@ -113,14 +113,10 @@ pub enum Error {
     UnknownGroup(String),
     #[error("user {0} does not exist")]
     UnknownUser(String),
-    #[error("topic {topic} is not on broker {broker}")]
-    TopicNotOnBroker { topic: String, broker: String },
     #[error("topic {topic} has no message {id}")]
     NoMessageWithId { topic: String, id: String },
     #[error("topic {topic} has no message at offset {offset} of that queue")]
     NoMessageAtOffset { topic: String, offset: i64 },
-    #[error("no consumer of group {0} is connected")]
-    GroupOffline(String),
     #[error("group {0} has members, whose offsets this would move; leave out -g, or stop them")]
     GroupOnline(String),
     #[error(

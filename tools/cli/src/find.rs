@@ -72,7 +72,7 @@ pub(crate) struct FilterArgs {
     /// Stored at or before this time
     #[arg(long, value_parser = time_ms())]
     to: Option<Parsed<i64>>,
-    /// The body contains this text
+    /// The body contains this text; the white space between its words may differ
     #[arg(long)]
     body: Option<String>,
     /// The properties match this SQL92 expression, such as "region = 'eu' AND cents > 100"

@@ -10,17 +10,16 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
+use uringmq_admin::cluster::Cluster;
 use uringmq_admin::cluster::deletion::topics_of_group;
+use uringmq_admin::cluster::edits::{GroupChanges, Ordering};
 use uringmq_admin::cluster::rows::{self, GroupRow};
-use uringmq_admin::cluster::settings::{Edit, set};
-use uringmq_admin::cluster::{Cluster, Outcome, none_if_code};
+use uringmq_admin::cluster::settings::Edit;
 use uringmq_config::typed::Unit;
 use uringmq_proto::body::group::SubscriptionGroupConfig;
 use uringmq_proto::body::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel};
-use uringmq_proto::body::stats::{
-    BrokerConsumeStats, Connection, ConsumeStats, ConsumerConnection, ProducerConnection,
-};
-use uringmq_proto::codes::{request, response};
+use uringmq_proto::body::stats::{BrokerConsumeStats, Connection, ConsumeStats, ProducerConnection};
+use uringmq_proto::codes::request;
 use uringmq_proto::names::is_light_queue;
 
 #[derive(Subcommand)]
@@ -131,25 +130,20 @@ pub(crate) struct UpdateSubGroupArgs {
 
 fn update(cluster: &Cluster, args: &UpdateSubGroupArgs) -> Result<Vec<Changed>> {
     let policy = args.group_retry_policy.as_deref().map(retry_policy::parse);
-    let policy = policy.transpose().map_err(Error::InvalidRetryPolicy)?;
-    let (enabled, from_min) = (args.consume_enable.get()?, args.consume_from_min_enable.get()?);
-    let (broadcasts, orderly) = (args.consume_broadcast_enable.get()?, args.consume_message_orderly.get()?);
-    let (retry_queues, retries) = (args.retry_queue_nums.get()?, args.retry_max_times.get()?);
-    let (replica, slow_replica) = (args.broker_id.get()?, args.which_broker_when_consume_slowly.get()?);
-    let notifies = args.notify_consumer_ids_changed.get()?;
-    let apply = &|config: &mut SubscriptionGroupConfig| {
-        set(&mut config.consume_enable, enabled);
-        set(&mut config.consume_from_min_enable, from_min);
-        set(&mut config.consume_broadcast_enable, broadcasts);
-        set(&mut config.consume_message_orderly, orderly);
-        set(&mut config.ignores_order, orderly.map(|is_ordered| !is_ordered));
-        set(&mut config.retry_queue_nums, retry_queues);
-        set(&mut config.retry_max_times, retries);
-        set(&mut config.group_retry_policy, policy.clone());
-        set(&mut config.broker_id, replica.map(i64::from));
-        set(&mut config.which_broker_when_consume_slowly, slow_replica.map(i64::from));
-        set(&mut config.notify_consumer_ids_changed_enable, notifies);
+    let ordering = |is_ordered| if is_ordered { Ordering::Always } else { Ordering::Never };
+    let changes = GroupChanges {
+        retry_policy: policy.transpose().map_err(Error::InvalidRetryPolicy)?,
+        may_consume: args.consume_enable.get()?,
+        may_start_at_first: args.consume_from_min_enable.get()?,
+        may_broadcast: args.consume_broadcast_enable.get()?,
+        ordering: args.consume_message_orderly.get()?.map(ordering),
+        retry_queues: args.retry_queue_nums.get()?,
+        retries: args.retry_max_times.get()?,
+        replica: args.broker_id.get()?,
+        replica_when_behind: args.which_broker_when_consume_slowly.get()?,
+        notifies_members: args.notify_consumer_ids_changed.get()?,
     };
+    let apply = &|config: &mut SubscriptionGroupConfig| changes.apply(config);
     let edit = Edit { name: &args.group_name, apply, attributes: args.attributes.as_deref(), merges: !args.replace };
     change_each(&args.targets.masters(cluster)?, |address| {
         let is_new = args.merge && matches!(cluster.group_config(address, edit.name), Ok(None));
@@ -368,31 +362,6 @@ fn broker_progress(cluster: &Cluster, args: &BrokerConsumeStatsArgs) -> Result<B
     Ok(BrokerProgress { lag: all.total_diff, queues: queues.filter(|row| row.lag >= lag_min).collect() })
 }
 
-/// Returns the address of the first broker to which the group has consumers connected, and their connection details.
-/// Returns `None` if the group is offline.
-pub(crate) fn online(
-    cluster: &Cluster,
-    group: &str,
-    broker: Option<&str>,
-) -> Outcome<Option<(String, ConsumerConnection)>> {
-    let addresses = match broker {
-        Some(address) => vec![address.to_owned()],
-        None => cluster.leaders()?.into_iter().map(|broker| broker.address).collect(),
-    };
-    for address in addresses {
-        let asked = cluster.get(&address, request::GET_CONSUMER_CONNECTION_LIST, &[("consumerGroup", group.into())]);
-        if let Some(found) = none_if_code(response::CONSUMER_NOT_ONLINE, asked)? {
-            return Ok(Some((address, found)));
-        }
-    }
-    Ok(None)
-}
-
-/// Like [`online`], but fails if the group is offline.
-pub(crate) fn members(cluster: &Cluster, group: &str, broker: Option<&str>) -> Result<(String, ConsumerConnection)> {
-    online(cluster, group, broker)?.ok_or_else(|| Error::GroupOffline(group.to_owned()))
-}
-
 #[derive(Serialize)]
 struct ClientRow {
     client: String,
@@ -437,7 +406,7 @@ struct SubscriptionRow {
 }
 
 fn consumers(cluster: &Cluster, args: &ConsumerConnectionArgs) -> Result<Consumers> {
-    let (_, group) = members(cluster, &args.consumer_group, args.broker_addr.as_deref())?;
+    let (_, group) = cluster.members(&args.consumer_group, args.broker_addr.as_deref())?;
     let subscriptions = group.subscription_table.into_iter().map(|(topic, data)| SubscriptionRow {
         topic,
         kind: data.expression_type,
@@ -473,18 +442,13 @@ struct ClientStatus {
 }
 
 fn status(cluster: &Cluster, args: &ConsumerStatusArgs) -> Result<Vec<ClientStatus>> {
-    let (address, group) = members(cluster, &args.group.consumer_group, args.group.broker_addr.as_deref())?;
+    let (address, group) = cluster.members(&args.group.consumer_group, args.group.broker_addr.as_deref())?;
     let clients = match &args.client_id {
         Some(id) => vec![id.clone()],
         None => group.connection_set.into_iter().map(|connection| connection.client_id).collect(),
     };
     let query = |client: String| {
-        let ext = [
-            ("consumerGroup", args.group.consumer_group.as_str().into()),
-            ("clientId", client.as_str().into()),
-            ("jstackEnable", args.jstack.into()),
-        ];
-        let mut state: Value = cluster.get(&address, request::GET_CONSUMER_RUNNING_INFO, &ext)?;
+        let mut state = cluster.member_state(&address, &args.group.consumer_group, &client, args.jstack)?;
         if let Some(stacks) = state.get_mut("jstack") {
             *stacks = stacks.as_str().unwrap_or_default().lines().map(|line| json!({"line": line})).collect();
         }

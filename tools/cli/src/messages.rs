@@ -1,9 +1,7 @@
 //! mqadmin's subcommands for messages.
 use crate::error::{Error, Result};
 use crate::flags::{OptionalFlag, Parsed, Parser, boolean, charset, list, tags, time_ms, within};
-use crate::groups;
 use crate::output::{self, Output};
-use crate::targets::brokers_with;
 use clap::{Args, Subcommand};
 use encoding_rs::Encoding;
 use serde::Serialize;
@@ -11,9 +9,8 @@ use uringmq_admin::cluster::messages::{Index, Message, MessageView, Span, sort_w
 use uringmq_admin::cluster::reader::{Reader, Start};
 use uringmq_admin::cluster::sending::{SendResult, Sender, encode_properties};
 use uringmq_admin::cluster::traces::TraceEvent;
-use uringmq_admin::cluster::{Broker, Cluster, filter};
+use uringmq_admin::cluster::{Cluster, filter};
 use uringmq_admin::time;
-use uringmq_proto::codes::request;
 use uringmq_proto::message::prop;
 use uringmq_proto::names::{TOOLS_CONSUMER, TRACE_TOPIC, is_light_queue};
 
@@ -61,14 +58,6 @@ fn span(begin: &Option<Parsed<i64>>, end: &Option<Parsed<i64>>) -> Result<Span> 
     Ok((begin_ms, end_ms))
 }
 
-fn broker_named(cluster: &Cluster, topic: &str, via: Option<&str>, name: &str) -> Result<Broker> {
-    let brokers = brokers_with(cluster, topic, via)?;
-    let named = |name: &str| brokers.iter().find(|broker| broker.name == name).cloned();
-    // A send's result can name an alias.
-    let found = named(name).or_else(|| named(name.rsplit_once('~')?.0));
-    found.ok_or_else(|| Error::TopicNotOnBroker { topic: topic.to_owned(), broker: name.to_owned() })
-}
-
 #[derive(Args)]
 #[group(skip)]
 pub(crate) struct Recipient {
@@ -101,15 +90,7 @@ fn show_or_deliver(
         (Some(group), Some(client)) => (group, client),
         _ => return Err(Error::Usage("-g and -d need each other")),
     };
-    let broker = broker_named(cluster, &message.topic, None, &message.broker)?;
-    groups::members(cluster, group, Some(&broker.address))?;
-    let ext = [
-        ("consumerGroup", group.into()),
-        ("clientId", client.into()),
-        ("msgId", message.offset_id().into()),
-        ("topic", message.topic.as_str().into()),
-    ];
-    Ok(QueryResult::Delivered(cluster.get(&broker.address, request::CONSUME_MESSAGE_DIRECTLY, &ext)?))
+    Ok(QueryResult::Delivered(cluster.deliver(message, group, client)?))
 }
 
 #[derive(Args)]
@@ -291,11 +272,8 @@ fn by_offset(cluster: &Cluster, args: &QueryMsgByOffsetArgs) -> Result<MessageVi
     let topic = args.topic.as_str();
     let offset = args.offset.get()?;
     let via = if is_light_queue(topic) { args.route_topic.as_deref() } else { None };
-    let mut reader = Reader::new(cluster, topic);
-    reader.open(&broker_named(cluster, topic, via, &args.broker_name)?, args.queue_id.get()?, Start::Offset(offset))?;
-    // A message in a light queue carries its parent topic and the parent's queue offset, so its offset cannot be
-    // compared.
-    let found = reader.read()?.filter(|message| message.offset == offset || message.topic != topic);
+    let (broker, _) = cluster.holder(topic, via, &args.broker_name)?;
+    let found = cluster.message_at(&broker, (topic, args.queue_id.get()?), offset)?;
     Ok(found.ok_or_else(|| Error::NoMessageAtOffset { topic: topic.to_owned(), offset })?.view_in(charset, usize::MAX))
 }
 
@@ -417,7 +395,12 @@ fn consume(cluster: &Cluster, args: &ConsumeMessageArgs, out: &Output<'_>) -> Re
     };
     let mut reader = Reader::new(cluster, &args.topic);
     reader.group = args.consumer_group.as_deref().unwrap_or(TOOLS_CONSUMER);
-    let named = args.broker_name.as_ref().map(|name| broker_named(cluster, &args.topic, None, name)).transpose()?;
+    let named = args
+        .broker_name
+        .as_ref()
+        .map(|name| cluster.holder(&args.topic, None, name))
+        .transpose()?
+        .map(|(broker, _)| broker);
     for (broker, queues) in cluster.holders(&args.topic, None)? {
         if named.as_ref().is_none_or(|named| *named == broker) {
             let mut ids = queue.map_or(0..queues, |id| id..id.saturating_add(1));

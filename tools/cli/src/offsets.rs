@@ -5,7 +5,7 @@ use crate::output::Output;
 use crate::targets::server_at;
 use clap::{Args, Subcommand};
 use uringmq_admin::cluster::resets::{ALL_QUEUES, END_OF_QUEUE, NewOffset, OFFSET_BY_TIME, QueueReset, parse_target};
-use uringmq_admin::cluster::{Broker, Cluster};
+use uringmq_admin::cluster::{Broker, Cluster, not_on_broker};
 use uringmq_admin::time::{self, Zone};
 use uringmq_proto::headers::admin::ResetConsumerOffset;
 
@@ -66,7 +66,7 @@ fn reset(cluster: &Cluster, args: &ResetOffsetByTimeArgs, out: &Output<'_>) -> R
         Some(address) => match holders.into_iter().flatten().find(|(broker, _)| broker.address == *address) {
             Some(holder) => vec![holder],
             None if args.common.dry_run => {
-                return Err(Error::TopicNotOnBroker { topic: args.common.topic.clone(), broker: address.clone() });
+                return Err(not_on_broker(&args.common.topic, address).into());
             }
             None => vec![(server_at(address), 0)],
         },

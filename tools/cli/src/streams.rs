@@ -4,7 +4,7 @@ use crate::flags::{OptionalFlag, Parsed, Parser, parse_bound, seconds, tags, wit
 use crate::output::{self, Output};
 use crate::render::visible;
 use crate::top::{self, TopArgs};
-use crate::{groups, input, messages};
+use crate::{input, messages};
 use clap::{Args, Subcommand};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -177,8 +177,7 @@ fn consume(cluster: &Cluster, args: &ConsumeArgs, out: &Output<'_>) -> Result<()
     let mut reader = Reader::new(cluster, &args.topic);
     reader.tags = &tags;
     if let Some(group) = args.group.as_deref() {
-        // Skip this check on `NO_PERMISSION`: a user who may only consume cannot list the group's members.
-        if none_if_code(response::NO_PERMISSION, groups::online(cluster, group, None))?.flatten().is_some() {
+        if cluster.has_members(group)? {
             return Err(Error::GroupOnline(group.to_owned()));
         }
         (reader.group, reader.resumes) = (group, true);

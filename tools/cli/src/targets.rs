@@ -60,14 +60,6 @@ fn at_least_one(brokers: Vec<Broker>, cluster: &str) -> Result<Vec<Broker>> {
     if brokers.is_empty() { Err(Error::NoMaster(cluster.to_owned())) } else { Ok(brokers) }
 }
 
-pub(crate) fn master_named(cluster: &Cluster, name: &str) -> Result<Broker> {
-    match cluster.brokers()?.into_iter().filter(|broker| broker.name == name).min_by_key(|broker| broker.id) {
-        Some(broker) if broker.is_master() => Ok(broker),
-        Some(_) => Err(Error::GroupWithoutMaster(name.to_owned())),
-        None => Err(Error::UnknownBroker(name.to_owned())),
-    }
-}
-
 /// Returns the brokers that host a topic. See [`Cluster::holders`] for the meaning of `via`.
 pub(crate) fn brokers_with(cluster: &Cluster, topic: &str, via: Option<&str>) -> Result<Vec<Broker>> {
     Ok(cluster.holders(topic, via)?.into_iter().map(|(broker, _)| broker).collect())

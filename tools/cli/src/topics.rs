@@ -10,8 +10,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::IsTerminal;
 use std::sync::Arc;
+use uringmq_admin::cluster::edits::TopicChanges;
 use uringmq_admin::cluster::rows::{merged_subscriptions, merged_topics};
-use uringmq_admin::cluster::settings::{Edit, QueueCounts, set};
+use uringmq_admin::cluster::settings::Edit;
 use uringmq_admin::cluster::{Broker, Cluster, parse};
 use uringmq_admin::time;
 use uringmq_monitor::report::{Scope, is_system_topic, show_bytes};
@@ -315,22 +316,19 @@ pub(crate) struct UpdateTopicArgs {
 }
 
 fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result<Vec<Changed>> {
-    let (read, write, perm) = (args.read_queue_nums.get()?, args.write_queue_nums.get()?, args.perm.get()?);
-    let order = args.order.get()?;
-    let flags = [args.unit.get()?, args.has_unit_sub.get()?];
-    let apply = &|config: &mut TopicConfig| {
-        set(&mut config.read_queue_nums, read);
-        set(&mut config.write_queue_nums, write);
-        set(&mut config.perm, perm);
-        set(&mut config.order, order);
-        for (bit, is_set) in flags.iter().enumerate().filter_map(|(bit, is_set)| Some((bit, (*is_set)?))) {
-            config.topic_sys_flag = config.topic_sys_flag & !(1 << bit) | i32::from(is_set) << bit;
-        }
+    let changes = TopicChanges {
+        read_queues: args.read_queue_nums.get()?,
+        write_queues: args.write_queue_nums.get()?,
+        perm: args.perm.get()?,
+        order: args.order.get()?,
+        is_unit: args.unit.get()?,
+        has_unit_subscribers: args.has_unit_sub.get()?,
     };
+    let apply = &|config: &mut TopicConfig| changes.apply(config);
     let edit = Edit { name: &args.topic, apply, attributes: args.attributes.as_deref(), merges: !args.replace };
     let masters = args.targets.masters(cluster)?;
     // A master that does not show its settings fails later, when it is changed.
-    let current = cluster.check_topic_edit(&masters, &edit, QueueCounts { read, write })?;
+    let current = cluster.check_topic_edit(&masters, &edit, &changes)?;
     let ordered = RefCell::new(BTreeMap::new());
     cluster.warn_if_edit_moves_keys(&masters, &edit);
     out.print_warnings();
@@ -339,7 +337,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     {
         crate::purge::confirm_limits(cluster, &masters, edit.name, attributes, out)?;
     }
-    if !order.unwrap_or(edit.merges) && current.configs.iter().any(|config| config.order) {
+    if !changes.order.unwrap_or(edit.merges) && current.configs.iter().any(|config| config.order) {
         cluster.withdraw_order(edit.name)?;
     }
     let done = change_each(&masters, |address| {
@@ -353,7 +351,7 @@ fn update(cluster: &Cluster, args: &UpdateTopicArgs, out: &Output<'_>) -> Result
     })?;
     cluster.warn_of_ineffective_dedup(&masters, &args.topic);
     let ordered = ordered.into_inner();
-    let may_change_order = args.replace || write.is_some() || order.is_some();
+    let may_change_order = args.replace || changes.write_queues.is_some() || changes.order.is_some();
     if may_change_order && let Some(first) = ordered.values().next() {
         let mut queues = BTreeMap::new();
         let named =

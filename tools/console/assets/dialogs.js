@@ -9,7 +9,7 @@ import { actions, button, el, field } from "./parts.js";
  * Shows a form until `submit` succeeds or the user cancels. An error stays in the form, with what was typed.
  * What is submitted cannot be cancelled.
  * @template T
- * @param {{ title: string, verb: string, content?: Child[], inputs?: Record<string, [label: string, input: Input]>, isDangerous?: boolean }} form
+ * @param {{ title: string, verb: string, content?: Child[], inputs?: import("./editors.js").Inputs, isDangerous?: boolean }} form
  * @param {(values: Fields) => Promise<T | undefined>} submit Returns undefined to keep the form open.
  * @returns {Promise<T | undefined>}
  */
@@ -37,7 +37,12 @@ export async function showForm({ title, verb, content = [], inputs = {}, isDange
     [submitted, proceed.disabled, cancel.disabled] = [undefined, false, false];
   };
   dialog.oncancel = (event) => !(event.target === dialog && submitted);
-  const fields = Object.entries(inputs).map(([name, [label, input]]) => field(label, Object.assign(input, { name })));
+  const { usual = [], rare } = Object.groupBy(Object.entries(inputs), ([, [, , isRare]]) =>
+    isRare ? "rare" : "usual",
+  );
+  /** @param {typeof usual} rows */
+  const fieldsOf = (rows) => rows.map(([name, [label, input]]) => field(label, Object.assign(input, { name })));
+  const fields = [...fieldsOf(usual), rare && el("details", {}, el("summary", {}, t("More settings")), fieldsOf(rare))];
   const footer = el("footer", {}, error, actions(cancel, proceed));
   dialog.append(el("form", { onsubmit }, el("div", {}, el("h2", {}, title), content, fields), footer));
   document.body.append(dialog);

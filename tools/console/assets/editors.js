@@ -9,7 +9,9 @@ import { Mistake } from "./mistakes.js";
 import { el, finding, go, href, messageOf, pairs, select } from "./parts.js";
 
 /** @typedef {"topic" | "group"} Kind */
-/** @typedef {Record<string, [string, import("./dialogs.js").Input]>} Inputs */
+/** @typedef {Record<string, [label: string, input: import("./dialogs.js").Input, isRare?: boolean]>} Inputs */
+
+const RARE = true;
 
 /** @param {number} value */
 const number = (value, min = "0") => el("input", { type: "number", min, required: true, value: String(value) });
@@ -24,26 +26,34 @@ const yesOrNo = (value) =>
     String(value),
   );
 
-/**
- * `false` leaves the order to each topic, unless `updateSubGroup -o false` has set `ignoresOrder`. No form changes that.
- * @param {Row} group
- */
+/** @param {Row} group */
 const order = ({ consumeMessageOrderly, ignoresOrder }) =>
   select(
     [
-      ["false", ignoresOrder ? t("never") : t("on FIFO and ordered topics")],
+      ["false", t("on FIFO and ordered topics")],
       ["true", t("always")],
+      ["never", t("never")],
     ],
-    String(consumeMessageOrderly),
+    ignoresOrder && !consumeMessageOrderly ? "never" : String(consumeMessageOrderly),
   );
 
-/** @param {Row} policy */
-function retryDelays({ type, customizedRetryPolicy }) {
-  if (type === "EXPONENTIAL") return el("input", { placeholder: t("growing exponentially") });
+/** @type {(policy: Row) => Inputs} */
+function retryPauses({ type, customizedRetryPolicy, exponentialRetryPolicy }) {
   /** @param {number} ms */
   const typed = (ms) => (ms % 1000 ? `${ms}ms` : `${ms / 1000}s`);
-  const value = customizedRetryPolicy?.next.map(typed).join(", ") ?? "";
-  return el("input", { value, placeholder: t("the broker's default") });
+  const grows = type === "EXPONENTIAL";
+  const [list, growth] = grows ? [null, exponentialRetryPolicy] : [customizedRetryPolicy, null];
+  const delays = el("input", {
+    value: list?.next.map(typed).join(", ") ?? "",
+    placeholder: grows ? t("growing exponentially") : t("the broker's default"),
+  });
+  const backoff = el("input", {
+    value: growth ? `${typed(growth.initial)}, ${typed(growth.max)}, ${growth.multiplier}` : "",
+  });
+  return {
+    retryDelays: [t("Pauses before the retries, such as 10s, 1m, 2h"), delays],
+    retryBackoff: [t("Growing pauses instead: first, longest and factor, such as 5s, 2h, 2"), backoff, !grows],
+  };
 }
 
 /** @type {(kind: Kind, settings: Row) => Inputs} */
@@ -54,7 +64,20 @@ function inputsOf(kind, settings) {
       consumeMessageOrderly: [t("Consumes in order"), order(settings)],
       consumeBroadcastEnable: [t("May broadcast"), yesOrNo(settings.consumeBroadcastEnable)],
       retryMaxTimes: [t("Retries before a dead letter; -1 for no limit"), number(settings.retryMaxTimes, "-1")],
-      retryDelays: [t("Pauses before the retries, such as 10s, 1m, 2h"), retryDelays(settings.groupRetryPolicy)],
+      ...retryPauses(settings.groupRetryPolicy),
+      retryQueueNums: [t("Queues of its retry topic"), number(settings.retryQueueNums), RARE],
+      consumeFromMinEnable: [t("May start at the first offset"), yesOrNo(settings.consumeFromMinEnable), RARE],
+      brokerId: [t("The replica that it reads from"), number(settings.brokerId), RARE],
+      whichBrokerWhenConsumeSlowly: [
+        t("The replica for a long backlog"),
+        number(settings.whichBrokerWhenConsumeSlowly),
+        RARE,
+      ],
+      notifyConsumerIdsChangedEnable: [
+        t("Notifies its members when one joins or leaves"),
+        yesOrNo(settings.notifyConsumerIdsChangedEnable),
+        RARE,
+      ],
     };
   }
   /** @type {[string, string][]} */
@@ -66,6 +89,9 @@ function inputsOf(kind, settings) {
     writeQueueNums: [t("Queues to write, on each broker"), number(settings.writeQueueNums)],
     readQueueNums: [t("Queues to read, on each broker"), number(settings.readQueueNums)],
     perm: [t("Permission"), select(permissions, String(settings.perm))],
+    order: [t("Ordered topic of remoting clients"), yesOrNo(settings.order), RARE],
+    unit: [t("Unit topic"), yesOrNo((settings.topicSysFlag & 1) > 0), RARE],
+    hasUnitSub: [t("Has unit subscribers"), yesOrNo((settings.topicSysFlag & 2) > 0), RARE],
   };
 }
 

@@ -6,7 +6,9 @@ import { deleteButton } from "./deletion.js";
 import { create, edit } from "./editors.js";
 import { count, numeric, rate, span } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
+import { saveState } from "./members.js";
 import { allowReading, copyOffsets, resetOffsets } from "./offsets.js";
+import { rowButton } from "./panel.js";
 import { actions, button, card, el, finding, href, note, statusLine, sum, tiles } from "./parts.js";
 import { needing } from "./rights.js";
 import { table } from "./table.js";
@@ -87,12 +89,14 @@ export function group({ name }) {
   const load = rateCard([t("Delivered"), t("Failed")], { group: name }, ["#10b981", "#ef4444"]);
   const [queues, blocking] = [table(QUEUES, t("The group has no offsets.")), table(BLOCKING, "")];
   const blockers = Object.assign(card(t("Messages that hold up a queue"), blocking), { id: "blocking", hidden: true });
+  const memberStatus = statusLine();
   const members = table(
     [
       [t("Client"), "client"],
       [t("Address"), "address"],
       [t("Language"), "language"],
       [t("Subscribes to"), "subscribes"],
+      ["", "client", (client) => rowButton(t("State"), () => memberStatus.report(() => saveState(name, client)))],
     ],
     t("No member is connected."),
   );
@@ -152,7 +156,7 @@ export function group({ name }) {
     nodes: [
       ...nodes,
       card(t("Queues"), queues),
-      card(t("Members"), members),
+      card(t("Members"), members, memberStatus),
       note(t("A lag also counts the messages that the group's filter will leave out.")),
     ],
     call: "group",

@@ -18,7 +18,7 @@ export function switchLanguage() {
  */
 function fill(template, values) {
   let next = 0;
-  return template.replace(/\{=?(\d?)\}/g, (_, index) => String(values[index ? Number(index) : next++]));
+  return template.replace(/\{[=+]?(\d?)\}/g, (_, index) => String(values[index ? Number(index) : next++]));
 }
 
 /**
@@ -75,9 +75,12 @@ function bestReading(text, known) {
   /** @type {(chinese: string, values: string[], own: number) => void} */
   const consider = (chinese, values, own) => {
     if (isBalanced(text) && !values.every(isBalanced)) return;
-    // A single word may be a name, and `{=0}` marks a value that is a user's text.
+    // A single word may be a name. `{=0}` marks a value that is a user's text, and `{+0}` one that is the server's.
+    /** @type {(value: string, index: number) => boolean} */
+    const isProse = (value, index) =>
+      chinese.includes(`{+${index}}`) || (value.includes(" ") && !chinese.includes(`{=${index}}`));
     const inner = values.map((value, index) =>
-      value.includes(" ") && !chinese.includes(`{=${index}}`) ? bestReading(value, known) : { text: value, covered: 0 },
+      isProse(value, index) ? bestReading(value, known) : { text: value, covered: 0 },
     );
     const hasProse = inner.some((reading) => !reading.covered && /\b[a-z]+ [a-z]+\b/i.test(reading.text));
     if (own > 0 && own <= VAGUE_CHARS && hasProse) return;

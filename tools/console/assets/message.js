@@ -1,8 +1,11 @@
 // One message: its record, its body in several views, its state in each group, and its trace.
-import { api } from "./api.js";
+import { api, change } from "./api.js";
+import { confirmed } from "./dialogs.js";
 import { count, time } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
+import { deliver } from "./members.js";
 import { actions, button, download, el, failure, href, link, note, pairs, select, statusLine } from "./parts.js";
+import { needing } from "./rights.js";
 import { table } from "./table.js";
 
 /** A list has only the start of a long body. Up to this size, the rest is fetched when the message is opened. */
@@ -169,6 +172,29 @@ function progressOf(message, { groups, events }) {
   ];
 }
 
+/**
+ * The ways to have a message consumed again. Dead letters have their own page for that.
+ * @param {Row} message
+ */
+function repeats(message) {
+  if (message.realTopic || message.topic.startsWith("%DLQ%")) return null;
+  const status = statusLine();
+  async function sendAgain() {
+    const warning = note(t("All groups of the topic will get a copy."));
+    if (!(await confirmed(t("Send this message again?"), t("Send"), warning))) return undefined;
+    const sent = await change("resend", keyOf(message));
+    return `${sent.status} ${sent.id}`;
+  }
+  return actions(
+    needing(
+      "send",
+      button(t("Send again"), () => status.report(sendAgain)),
+    ),
+    button(t("Deliver to one member"), () => status.report(() => deliver(keyOf(message)))),
+    status,
+  );
+}
+
 /** @type {(message: Row, charset?: string) => HTMLElement} */
 export function details(message, charset) {
   const progress = el("div", {}, note(t("Loading…")));
@@ -193,5 +219,12 @@ export function details(message, charset) {
     part(t("Record"), place),
     part(t("Properties"), pairs(Object.entries(message.properties))),
   );
-  return el("section", { id: "message", ariaLabel: t("Message") }, bodyOf(message, charset), columns, progress);
+  return el(
+    "section",
+    { id: "message", ariaLabel: t("Message") },
+    bodyOf(message, charset),
+    columns,
+    progress,
+    repeats(message),
+  );
 }

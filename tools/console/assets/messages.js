@@ -1,20 +1,32 @@
 // The page that finds messages.
 import { api } from "./api.js";
 import { t } from "./i18n.js";
-import { button, card, el, field, go, href, note, select, statusLine } from "./parts.js";
+import { button, card, el, field, go, href, note, select, statusLine, suggestions } from "./parts.js";
 import { filterFields, results, valuesOf } from "./results.js";
 import { exportMessages } from "./transfer.js";
+
+/**
+ * The ways to find messages without a scan, and their fields.
+ * @type {Record<string, string[] | undefined>}
+ */
+const LOOKUPS = { id: ["id"], key: ["key"], offset: ["broker", "queue", "offset"] };
 
 /**
  * An input that suggests the names of topics.
  * @param {string} value
  */
 export function topicField(value = "") {
-  const [input, names] = [el("input", { name: "topic", value, required: true }), el("datalist", { id: "topic-names" })];
-  input.setAttribute("list", names.id);
+  const input = el("input", { name: "topic", value, required: true });
+  const names = suggestions(input, "topic-names", []);
   /** @param {Row[]} all */
   const suggest = (all) =>
-    names.append(...all.filter((row) => !row.system).map((row) => el("option", { value: row.topic })));
+    names.replaceWith(
+      suggestions(
+        input,
+        names.id,
+        all.filter((row) => !row.system).map((row) => row.topic),
+      ),
+    );
   input.addEventListener("focus", () => api("topics").then(suggest, () => {}), { once: true });
   return [field(t("Topic"), input), names];
 }
@@ -22,7 +34,9 @@ export function topicField(value = "") {
 /** @type {(fields: Fields) => Page} */
 export function messages(fields) {
   const chosen =
-    fields.order ?? (fields.id ? "id" : fields.key ? "key" : fields.from || fields.to ? "oldest" : "newest");
+    fields.order ??
+    Object.keys(LOOKUPS).find((name) => fields[name]) ??
+    (fields.from || fields.to ? "oldest" : "newest");
   const way = select(
     [
       ["newest", t("Newest")],
@@ -30,29 +44,41 @@ export function messages(fields) {
       ["live", t("Live")],
       ["key", t("By key")],
       ["id", t("By id")],
+      ["offset", t("By offset")],
     ],
     chosen,
   );
-  const inputs = filterFields(fields).set(
-    "id",
-    field(t("Message id"), el("input", { name: "id", value: fields.id ?? "" })),
-  );
-  const isScan = (/** @type {string} */ name) => !inputs.has(name);
+  const ofScans = filterFields(fields);
+  /** @type {(name: string, label: string, more?: Partial<HTMLInputElement>) => [string, HTMLLabelElement]} */
+  const input = (name, label, more) => [name, field(label, el("input", { name, value: fields[name] ?? "", ...more }))];
+  const number = { type: "number", min: "0", className: "short" };
+  const inputs = new Map([
+    input("id", t("Message id")),
+    input("broker", t("Broker"), { placeholder: t("All"), className: "short" }),
+    input("queue", t("Queue"), number),
+    input("offset", t("Offset"), number),
+    ...ofScans,
+  ]);
+  const isScan = (/** @type {string} */ name) => !(name in LOOKUPS);
   const showInputs = (way.onchange = () => {
+    const lookup = LOOKUPS[way.value];
     for (const [name, label] of inputs) {
-      const isUsed = isScan(way.value)
-        ? name !== "id" && !(way.value === "live" && name === "to")
-        : name === way.value || name === "charset";
+      const isUsed = lookup
+        ? lookup.includes(name) || name === "charset"
+        : ofScans.has(name) && !(way.value === "live" && name === "to");
       label.hidden = !isUsed;
-      /** @type {HTMLInputElement} */ (label.control).required = name === way.value;
+      /** @type {HTMLInputElement} */ (label.control).required = name !== "broker" && !!lookup?.includes(name);
     }
   });
   showInputs();
   const status = statusLine();
-  const save = button(
-    t("Export"),
-    () => form.reportValidity() && status.report(() => exportMessages(valuesOf(form), status)),
-  );
+  /** @type {(label: string, withWaiting: boolean) => HTMLElement} */
+  const exporter = (label, withWaiting) =>
+    button(
+      label,
+      () => form.reportValidity() && status.report(() => exportMessages(valuesOf(form), status, withWaiting)),
+    );
+  const exporters = [exporter(t("Export"), false), exporter(t("Export with waiting messages"), true)];
   const form = el(
     "form",
     { className: "actions" },
@@ -60,14 +86,16 @@ export function messages(fields) {
     field(t("Find"), way),
     [...inputs.values()],
     el("button", { className: "primary" }, t("Search")),
-    save,
+    exporters,
   );
   form.onsubmit = (event) => {
     event.preventDefault();
     go(href("messages", { ...valuesOf(form), ...(isScan(way.value) && { order: way.value }) }));
   };
-  form.onchange = () => (save.hidden = way.value === "id");
-  save.hidden = chosen === "id";
+  const showExporters = (form.onchange = () => {
+    for (const it of exporters) it.hidden = ["id", "offset"].includes(way.value);
+  });
+  showExporters();
   const query = isScan(chosen) ? { ...fields, order: chosen } : fields;
   const found = fields.topic
     ? results(query, [

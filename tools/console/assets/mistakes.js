@@ -1,6 +1,6 @@
 // Tells a mistake in a form at its field, in the page's language.
 import { fromBroker, t } from "./i18n.js";
-import { el, failure } from "./parts.js";
+import { el, failure, visibleInputs } from "./parts.js";
 
 /** A mistake that the page itself has found. */
 export class Mistake extends Error {
@@ -22,6 +22,7 @@ function showAt(input, text) {
   clearMistakes(input.form);
   const node = el("span", { className: "bad mistake", role: "alert" }, text);
   input.after(node);
+  input.closest("details")?.toggleAttribute("open", true);
   input.ariaInvalid = "true";
   input.focus();
   node.scrollIntoView({ block: "nearest" });
@@ -55,7 +56,7 @@ function blame(inputs, english) {
  * @type {(form: Element | null, error: unknown) => HTMLElement | ""}
  */
 export function tell(form, error) {
-  const inputs = /** @type {HTMLInputElement[]} */ ([...(form?.querySelectorAll("label:not([hidden]) [name]") ?? [])]);
+  const inputs = visibleInputs(form);
   const [input, text] =
     error instanceof Mistake
       ? [inputs.find((it) => it.name === error.field), error.message]

@@ -4,7 +4,7 @@ import { confirmed, showForm } from "./dialogs.js";
 import { count, flagged, time, zone } from "./format.js";
 import { t } from "./i18n.js";
 import { savedOn } from "./panel.js";
-import { el, note } from "./parts.js";
+import { el, note, suggestions } from "./parts.js";
 import { table } from "./table.js";
 
 /** @type {Column[]} */
@@ -44,13 +44,8 @@ function effectOf({ repeated, skipped, retries }) {
  * @param {string[]} topics
  */
 export function resetOffsets(group, topics) {
-  const known = el(
-    "datalist",
-    { id: "known-topics" },
-    topics.map((value) => el("option", { value })),
-  );
   const topicInput = el("input", { required: true, value: topics.length === 1 ? topics[0] : "" });
-  topicInput.setAttribute("list", known.id);
+  const known = suggestions(topicInput, "known-topics", topics);
   /** @type {import("./editors.js").Inputs} */
   const inputs = {
     topic: [t("Topic"), topicInput],

@@ -67,6 +67,23 @@ export const select = (choices, chosen) =>
     choices.map(([value, label]) => el("option", { value, selected: value === chosen }, label)),
   );
 
+/**
+ * Has an input suggest values. Returns the list, which must be placed in the page.
+ * @type {(input: HTMLInputElement, id: string, values: string[]) => HTMLElement}
+ */
+export function suggestions(input, id, values) {
+  input.setAttribute("list", id);
+  return el(
+    "datalist",
+    { id },
+    values.map((value) => el("option", { value })),
+  );
+}
+
+/** @type {(form: Element | null) => HTMLInputElement[]} */
+export const visibleInputs = (form) =>
+  /** @type {HTMLInputElement[]} */ ([...(form?.querySelectorAll("label:not([hidden]) [name]") ?? [])]);
+
 /** @param {[name: string, value: Child][]} rows */
 export const pairs = (rows) =>
   el(

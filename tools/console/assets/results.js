@@ -4,7 +4,7 @@ import { count, time, zone } from "./format.js";
 import { t } from "./i18n.js";
 import { details, textOf } from "./message.js";
 import { tellOnPage } from "./mistakes.js";
-import { actions, button, card, el, field, note, select, sleep } from "./parts.js";
+import { actions, button, card, el, field, note, select, sleep, visibleInputs } from "./parts.js";
 import { table } from "./table.js";
 
 const PREVIEW_CHARS = 200;
@@ -48,10 +48,12 @@ export function filterFields(fields) {
  * @param {HTMLFormElement} form
  * @returns {Fields}
  */
-export function valuesOf(form) {
-  const inputs = /** @type {HTMLInputElement[]} */ ([...form.querySelectorAll("label:not([hidden]) [name]")]);
-  return Object.fromEntries(inputs.map((input) => [input.name, input.value.trim()]).filter(([, value]) => value));
-}
+export const valuesOf = (form) =>
+  Object.fromEntries(
+    visibleInputs(form)
+      .map((input) => [input.name, input.value.trim()])
+      .filter(([, value]) => value),
+  );
 
 /** @type {(fields: Fields) => Fields} */
 export const forBroker = (fields) => ({ ...fields, zone: zone() });

@@ -16,24 +16,39 @@ const CHUNK_LINES = 1000;
 /**
  * @param {Fields} fields A topic, or the group of dead letters, and the filter.
  * @param {HTMLElement} status Shows the progress.
+ * @param {boolean} [withWaiting] Adds the timers and delayed messages. They are read first, so that none is missed, and
+ * left out if they have reached the queues by the time that those are read.
  */
-export const exportMessages = (fields, status) =>
+export const exportMessages = (fields, status, withWaiting) =>
   runWork(status, async (progress) => {
     const parts = [];
-    let [cursor, exported, read] = ["", 0, 0];
+    let [exported, read] = [0, 0];
+    /** @type {Row[]} */
+    let waiting = [];
     const unsaved = () =>
-      t("The export ended after {} messages, and no file was saved. Export again.", count(exported));
-    do {
-      const page = await api("export", { ...forBroker(fields), cursor }).catch((error) =>
-        Promise.reject(cursor ? cutOff(unsaved(), t("Cause: {}", messageOf(error))) : error),
-      );
+      t("The export ended after {} messages, and no file was saved. Export again.", count(exported + waiting.length));
+    /** @param {string} part */
+    async function* pagesOf(part) {
+      let cursor = "";
+      do {
+        const page = await api("export", { ...forBroker(fields), part, cursor }).catch((error) =>
+          Promise.reject(read ? cutOff(unsaved(), t("Cause: {}", messageOf(error))) : error),
+        );
+        yield page;
+        [cursor, read] = [page.cursor, read + page.scanned];
+        if (!progress(read, read + page.left, [unsaved()]) && cursor) throw cutOff(unsaved());
+      } while (cursor);
+    }
+    for await (const page of withWaiting ? pagesOf("waiting") : []) waiting = waiting.concat(page.waiting);
+    for await (const page of pagesOf(withWaiting ? "queues" : "")) {
       // A browser can keep a blob on disk, but not a string.
       parts.push(new Blob([page.lines]));
-      [cursor, exported, read] = [page.cursor, exported + page.count, read + page.scanned];
-      if (!progress(read, read + page.left, [unsaved()]) && cursor) throw cutOff(unsaved());
-    } while (cursor);
-    download(`${fields.topic ?? `${fields.group}-dead-letters`}.jsonl`, parts);
-    return t("{} messages were exported.", count(exported));
+      exported += page.count;
+      const stored = new Map(page.stored);
+      waiting = waiting.filter(({ id, arrivalTime }) => !(stored.get(id) >= (arrivalTime ?? Infinity)));
+    }
+    download(`${fields.topic ?? `${fields.group}-dead-letters`}.jsonl`, [...parts, ...waiting.map((row) => row.line)]);
+    return t("{} messages were exported.", count(exported + waiting.length));
   });
 
 /**

@@ -690,4 +690,6 @@ export const FINDINGS = {
   "find what is owed": "查找未消费的消息",
   "add space, or let it delete consumed messages early with cleanFileForciblyEnable=auto":
     "请扩容，或设置 cleanFileForciblyEnable=auto 以提前删除已消费的消息",
+  "is not a list of error, warn, info, debug, trace or module=level":
+    "不是由 error、warn、info、debug、trace 或 module=level 组成的列表",
 };

@@ -31,7 +31,7 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
     "parts" "format" "table" "chart" "dialogs" "cluster"
     "topics" "groups" "editors" "messages" "message" "results" "dead-letters" "waiting" "transfer"
     "panel" "users" "deletion" "topic-facts" "broker" "controllers" "tier" "attributes" "rights" "audit"
-    "age" "mistakes" "notice" "offsets" "work"
+    "age" "members" "mistakes" "notice" "offsets" "work"
 };
 
 pub(crate) fn reply(status: StatusCode, kind: &'static str, body: Bytes) -> Reply {

@@ -1,5 +1,7 @@
 //! The calls that send messages or move offsets.
 use super::form::Form;
+use super::messages::find_message;
+use super::{NO_SUCH_QUEUE, holders};
 use crate::cluster::redrive::{BATCH, Plan, Redrive};
 use crate::cluster::resets::{self, ALL_QUEUES, NewOffset, OFFSET_BY_TIME};
 use crate::cluster::sending::{self, Sender};
@@ -48,8 +50,7 @@ pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Out
     let (group, topic) = (form.need("group")?, form.need("topic")?);
     let zone = form.zone()?;
     let queue = form.number("queue", 0..=i32::MAX)?;
-    let offset =
-        form.parsed("offset", "a queue offset", |text| text.parse().ok().filter(|offset: &i64| *offset >= 0))?;
+    let offset = form.offset()?;
     let timestamp_ms = match (form.typed("time", |text| resets::parse_target(text, &zone))?, offset) {
         (Some(_), Some(_)) => return Err("the field offset cannot be given together with a time".into()),
         (None, None) => return Err("the field time is missing".into()),
@@ -63,18 +64,12 @@ pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Out
         queue_id: queue.unwrap_or(ALL_QUEUES),
         offset: offset.unwrap_or(OFFSET_BY_TIME),
     };
-    let mut holders = cluster.holders(topic, None)?;
-    if let Some(name) = form.get("broker") {
-        holders.retain(|(broker, _)| broker.name == name);
-        if holders.is_empty() {
-            return Err(format!("topic {topic} is not on broker {name}").into());
-        }
-    }
+    let holders = holders(cluster, form)?;
     if offset.is_some() && (queue.is_none() || holders.len() > 1) {
         return Err("the field offset needs one queue of one broker".into());
     }
     if holders.iter().any(|(_, queues)| queue >= Some(*queues)) {
-        return Err("the field queue names no queue of this topic".into());
+        return Err(NO_SUCH_QUEUE.into());
     }
     let mut result = json!(cluster.reset(&holders, &header, is_dry_run)?);
     result["time"] = timestamp_ms.into();
@@ -95,6 +90,19 @@ pub(super) fn clone_offsets(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value
         form.parsed("queues", "that of the preview", |text| serde_json::from_str::<Vec<NewOffset>>(text).ok())?;
     let groups = [form.need("source")?, form.need("group")?];
     Ok(json!(cluster.clone_offsets(groups, form.need("topic")?, &queues.ok_or("the field queues is missing")?)?))
+}
+
+/// Sends a dead letter of the field `group` again, or without that field a message of the field `topic`.
+pub(super) fn resend(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    match form.get("group") {
+        Some(group) => cluster.resend(group, form.need("id")?, form.is_to_topic("to")?),
+        None => Ok(json!(cluster.send_again(&find_message(cluster, form)?)?)),
+    }
+}
+
+/// Has the member in the field `client` consume a message now.
+pub(super) fn deliver(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    cluster.deliver(&find_message(cluster, form)?, form.need("group")?, form.need("client")?)
 }
 
 fn typed_properties(text: &str) -> Outcome<Vec<(String, String)>> {

@@ -73,21 +73,16 @@ pub(super) fn preview_purge(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value
 pub(super) fn purge(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let ends =
         form.parsed("ends", "that of the preview", |text| serde_json::from_str::<BTreeMap<String, i64>>(text).ok())?;
-    let with_master = |(name, end): (String, i64)| Ok((master_named(cluster, &name)?, end));
+    let with_master = |(name, end): (String, i64)| Ok((cluster.master_named(&name)?, end));
     let ends = ends.ok_or("the field ends is missing")?.into_iter().map(with_master).collect::<Outcome<Vec<_>>>()?;
     Ok(json!(cluster.purge(form.need("topic")?, &ends)?))
-}
-
-fn master_named(cluster: &Cluster, name: &str) -> Outcome<Broker> {
-    let master = cluster.masters_of(None)?.into_iter().find(|master| master.name == name);
-    Ok(master.ok_or_else(|| format!("broker {name} has no master now"))?)
 }
 
 /// Brings a topic back on the broker group in the field `broker`. Returns the number of its messages.
 pub(super) fn undelete(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let (topic, name) = (form.need("topic")?, form.need("broker")?);
     let deletion = form.parsed("deletion", "a number from tier status", |text| text.parse().ok())?;
-    let messages = cluster.undelete_topic(&master_named(cluster, name)?, &UndeleteTopic { topic, deletion })?;
+    let messages = cluster.undelete_topic(&cluster.master_named(name)?, &UndeleteTopic { topic, deletion })?;
     Ok(messages.ok_or_else(|| format!("nothing of topic {topic} is within a grace period"))?.into())
 }
 

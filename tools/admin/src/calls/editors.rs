@@ -2,15 +2,16 @@
 //! takes the same form, and returns the `risks` of the change.
 use super::cluster_name;
 use super::form::Form;
+use crate::cluster::edits::{GroupChanges, Ordering, TopicChanges, growing_retries, listed_retries};
 use crate::cluster::key_moves::writable_queues;
-use crate::cluster::settings::{Edit, QueueCounts, new_topic, set};
+use crate::cluster::settings::{Edit, check_all_are_read, new_topic};
 use crate::cluster::{Broker, Cluster, Outcome, attributes, risks};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use uringmq_broker_rules::config::QUEUES_MAX;
 use uringmq_broker_rules::metadata::attributes::apply_to_topic;
-use uringmq_config::typed::{self, InputError, Unit};
-use uringmq_proto::body::group::{CustomizedRetryPolicy, GroupRetryPolicy, SubscriptionGroupConfig};
+use uringmq_config::typed;
+use uringmq_proto::body::group::{GroupRetryPolicy, SubscriptionGroupConfig};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::names::{self, NameError};
 
@@ -65,17 +66,18 @@ fn on_each<T>(masters: &[Broker], change: impl Fn(&str) -> Outcome<T>) -> Outcom
 pub(super) fn topic(cluster: &Cluster, form: &Form<'_>, is_preview: bool) -> Outcome<Value> {
     let name = form.need("name")?;
     let queues = |field| form.number(field, 0..=QUEUES_MAX as i32);
-    let (read, write) = (queues("readQueueNums")?, queues("writeQueueNums")?);
-    let perm = form.number("perm", 0..=7)?;
-    let apply = &|config: &mut TopicConfig| {
-        set(&mut config.read_queue_nums, read);
-        set(&mut config.write_queue_nums, write);
-        set(&mut config.perm, perm);
+    let changes = TopicChanges {
+        read_queues: queues("readQueueNums")?,
+        write_queues: queues("writeQueueNums")?,
+        perm: form.number("perm", 0..=7)?,
+        order: form.flag("order")?,
+        is_unit: form.flag("unit")?,
+        has_unit_subscribers: form.flag("hasUnitSub")?,
     };
-    let edit = Edit { name, apply, attributes: form.get("attributes"), merges: true };
+    let edit = Edit { name, apply: &|config| changes.apply(config), attributes: form.get("attributes"), merges: true };
     let (masters, present) = masters(cluster, form, names::check_topic, |address| cluster.topic_config(address, name))?;
-    if let Some(failure) = cluster.check_topic_edit(&masters, &edit, QueueCounts { read, write })?.first_failure {
-        return Err(failure);
+    for config in &present {
+        check_all_are_read(&changes, config.as_ref().unwrap_or(&new_topic(name)))?;
     }
     if is_preview {
         cluster.warn_if_edit_moves_keys(&masters, &edit);
@@ -84,7 +86,13 @@ pub(super) fn topic(cluster: &Cluster, form: &Form<'_>, is_preview: bool) -> Out
         return Ok(json!({"risks": risks, "dropped": dropped}));
     }
     let done = on_each(&masters, |address| cluster.edit_topic(address, &edit))?;
-    if write.is_some() && done.values().any(|(_, config)| config.order) {
+    if changes.order == Some(false) && present.iter().flatten().any(|config| config.order) {
+        // The list goes only once the brokers have authorized the change. Until then they can set the flag again from it.
+        cluster.withdraw_order(name)?;
+        on_each(&masters, |address| cluster.edit_topic(address, &Edit { attributes: None, ..edit }))?;
+    }
+    let may_change_order = changes.write_queues.is_some() || changes.order.is_some();
+    if may_change_order && done.values().any(|(_, config)| config.order) {
         let queues = done.iter().map(|(broker, (_, config))| (broker.clone(), config.write_queue_nums));
         cluster.publish_order(name, &queues.collect())?;
     }
@@ -114,35 +122,51 @@ fn risks_of_topic(old: Option<&TopicConfig>, edit: &Edit<'_, TopicConfig>) -> Ve
     risks
 }
 
-/// Parses the pauses before the retries, such as `10s, 1m`. An empty list stands for the default policy.
-fn retry_policy(text: &str) -> Result<GroupRetryPolicy, InputError> {
-    let delays = typed::items(text).map(|delay| Unit::MILLISECONDS.whole(delay, &(0..=i64::MAX)));
-    let next: Vec<i64> = delays.collect::<Result<_, _>>()?;
-    let customized_retry_policy = (!next.is_empty()).then_some(CustomizedRetryPolicy { next });
-    Ok(GroupRetryPolicy { customized_retry_policy, ..GroupRetryPolicy::default() })
+/// Reads the pauses before the retries: a list in `retryDelays`, or the first, the longest and the factor in
+/// `retryBackoff`. Without either, one that was emptied stands for the default policy.
+fn retry_policy(form: &Form<'_>) -> Outcome<Option<GroupRetryPolicy>> {
+    let listed = form
+        .typed("retryDelays", |text| listed_retries(typed::list(text).map_err(|why| why.to_string())?.into_iter()))?;
+    let growing = form.typed("retryBackoff", |text| match Vec::from_iter(typed::items(text))[..] {
+        [initial, max, factor] if let Ok(factor) = factor.parse() => {
+            growing_retries(Some(initial), Some(max), Some(factor))
+        }
+        _ => Err("expected the first pause, the longest and a whole factor, such as 5s, 2h, 2".to_owned()),
+    })?;
+    if listed.is_some() && growing.is_some() {
+        return Err("the field retryBackoff cannot be given together with a list of pauses".into());
+    }
+    let is_emptied = ["retryDelays", "retryBackoff"].iter().any(|field| form.0.contains_key(*field));
+    Ok(listed.or(growing).or(is_emptied.then(GroupRetryPolicy::default)))
 }
 
 pub(super) fn group(cluster: &Cluster, form: &Form<'_>, is_preview: bool) -> Outcome<Value> {
     let name = form.need("name")?;
-    let retries = form.number("retryMaxTimes", -1..=i32::MAX)?;
-    let (enabled, orderly) = (form.flag("consumeEnable")?, form.flag("consumeMessageOrderly")?);
-    let broadcasts = form.flag("consumeBroadcastEnable")?;
-    let is_emptied = form.0.get("retryDelays").is_some_and(String::is_empty);
-    let policy = form.typed("retryDelays", retry_policy)?.or(is_emptied.then(GroupRetryPolicy::default));
-    let apply = &|config: &mut SubscriptionGroupConfig| {
-        set(&mut config.retry_max_times, retries);
-        set(&mut config.consume_enable, enabled);
-        set(&mut config.consume_message_orderly, orderly);
-        set(&mut config.consume_broadcast_enable, broadcasts);
-        set(&mut config.group_retry_policy, policy.clone());
+    let ordering = |text: &str| match text {
+        "true" => Some(Ordering::Always),
+        "false" => Some(Ordering::ByTopic),
+        "never" => Some(Ordering::Never),
+        _ => None,
     };
-    let edit = Edit { name, apply, attributes: form.get("attributes"), merges: true };
+    let changes = GroupChanges {
+        may_consume: form.flag("consumeEnable")?,
+        may_start_at_first: form.flag("consumeFromMinEnable")?,
+        may_broadcast: form.flag("consumeBroadcastEnable")?,
+        ordering: form.parsed("consumeMessageOrderly", "true, false or never", ordering)?,
+        retry_queues: form.number("retryQueueNums", 0..=QUEUES_MAX as i32)?,
+        retries: form.number("retryMaxTimes", -1..=i32::MAX)?,
+        retry_policy: retry_policy(form)?,
+        replica: form.number("brokerId", 0..=i32::MAX)?,
+        replica_when_behind: form.number("whichBrokerWhenConsumeSlowly", 0..=i32::MAX)?,
+        notifies_members: form.flag("notifyConsumerIdsChangedEnable")?,
+    };
+    let edit = Edit { name, apply: &|config| changes.apply(config), attributes: form.get("attributes"), merges: true };
     let (masters, present) = masters(cluster, form, names::check_group, |address| cluster.group_config(address, name))?;
     if is_preview {
         let risks_of = |old: Value| {
             let mut config: SubscriptionGroupConfig = serde_json::from_value(old).ok()?;
             let old = json!(config);
-            apply(&mut config);
+            changes.apply(&mut config);
             Some(risks::of_group(&old, &json!(config)))
         };
         return Ok(json!({"risks": BTreeSet::from_iter(present.into_iter().flatten().filter_map(risks_of).flatten())}));

@@ -17,19 +17,23 @@ impl Form<'_> {
         self.get(name).ok_or_else(|| format!("the field {name} is missing").into())
     }
 
-    pub(crate) fn parsed<T>(
-        &self,
+    pub(crate) fn parsed<'a, T>(
+        &'a self,
         name: &str,
         expected: &str,
-        parse: impl Fn(&str) -> Option<T>,
+        parse: impl Fn(&'a str) -> Option<T>,
     ) -> Outcome<Option<T>> {
         self.typed(name, |text| parse(text).ok_or_else(|| format!("expected {expected}")))
     }
 
     /// As [`Form::parsed`], for a function whose error says what is wrong with the text.
-    pub(crate) fn typed<T, E: Display>(&self, name: &str, parse: impl Fn(&str) -> Result<T, E>) -> Outcome<Option<T>> {
+    pub(crate) fn typed<'a, T, E: Display>(
+        &'a self,
+        name: &str,
+        parse: impl Fn(&'a str) -> Result<T, E>,
+    ) -> Outcome<Option<T>> {
         let parsed =
-            |text: &str| parse(text.trim()).map_err(|why| format!("the field {name} is '{text}'; {why}").into());
+            |text: &'a str| parse(text.trim()).map_err(|why| format!("the field {name} is '{text}'; {why}").into());
         self.get(name).map(parsed).transpose()
     }
 
@@ -71,6 +75,10 @@ impl Form<'_> {
     pub(crate) fn number(&self, name: &str, range: RangeInclusive<i32>) -> Outcome<Option<i32>> {
         let expected = format!("a number from {} to {}", range.start(), range.end());
         self.parsed(name, &expected, |text| text.parse().ok().filter(|number| range.contains(number)))
+    }
+
+    pub(crate) fn offset(&self) -> Outcome<Option<i64>> {
+        self.parsed("offset", "a queue offset", |text| text.parse().ok().filter(|offset| *offset >= 0))
     }
 
     pub(crate) fn flag(&self, name: &str) -> Outcome<Option<bool>> {

@@ -1,5 +1,6 @@
 //! The calls that read messages.
 use super::form::Form;
+use super::{NO_SUCH_QUEUE, holders};
 use crate::cluster::dead_letters::Marks;
 use crate::cluster::filter::{self, Filter};
 use crate::cluster::messages::{ALWAYS, Index, Message};
@@ -57,8 +58,22 @@ pub(super) fn look_up(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
             found.sort_by_key(|message| message.stored_ms);
             Ok(shown(&found))
         }
-        (None, None) => browse(cluster, topic, form.time_range()?),
+        (None, None) => match form.offset()? {
+            Some(offset) => Ok(shown(&at_offset(cluster, form, offset)?)),
+            None => browse(cluster, topic, form.time_range()?),
+        },
     }
+}
+
+/// Reads the queue in the field `queue` on the field `broker`, or on each broker that has that queue.
+fn at_offset(cluster: &Cluster, form: &Form<'_>, offset: i64) -> Outcome<Vec<Message>> {
+    let queue = form.number("queue", 0..=i32::MAX)?.ok_or("the field queue is missing")?;
+    let (topic, mut holders) = (form.need("topic")?, holders(cluster, form)?);
+    holders.retain(|(_, queues)| queue < *queues);
+    if holders.is_empty() {
+        return Err(NO_SUCH_QUEUE.into());
+    }
+    holders.iter().filter_map(|(broker, _)| cluster.message_at(broker, (topic, queue), offset).transpose()).collect()
 }
 
 pub(super) fn dead_letters(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
@@ -105,23 +120,38 @@ pub(super) fn search(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     Ok(json!({"messages": Vec::from_iter(found.iter().map(row)), "scanned": scan.scanned, "cursor": scan.cursor()}))
 }
 
+/// Reads a page of an export. One that includes the waiting messages has two parts: it reads all pages with the field
+/// `part=waiting`, and then all with `part=queues`. It drops each waiting message that these list in `stored` with its
+/// `arrivalTime` or a later one.
 pub(super) fn export(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let part =
+        form.parsed("part", "waiting or queues", |text| ["waiting", "queues"].contains(&text).then_some(text))?;
+    if part == Some("waiting") {
+        // Unlike a scan's cursor, this one does not stand for the start time.
+        let filter = Filter { from_ms: form.time("from")?, ..form.filter()? };
+        let page = cluster.scheduled_page(form.need("topic")?, last_place(form)?, &filter)?;
+        let row = |(message, arrival_ms): &(Message, _)| json!({"id": message.id(), "arrivalTime": arrival_ms, "line": message.to_line()});
+        return Ok(
+            json!({"waiting": Vec::from_iter(page.messages.iter().map(row)), "scanned": page.scanned, "left": page.left, "cursor": page.cursor}),
+        );
+    }
     let (found, _, scan) = page(cluster, form, Order::OldestFirst, EXPORTED_MAX)?;
-    if let (Some(topic), None, None) = (form.get("topic"), form.get("group"), scan.cursor()) {
+    let lines = String::from_iter(found.iter().map(Message::to_line));
+    let mut result = json!({"lines": lines, "count": found.len(), "scanned": scan.scanned, "left": scan.left(), "cursor": scan.cursor()});
+    if part.is_some() {
+        result["stored"] = found.iter().map(|message| json!([message.id(), message.stored_ms])).collect();
+    } else if let (Some(topic), None, None) = (form.get("topic"), form.get("group"), scan.cursor()) {
         cluster.warn_of_unexported(topic);
     }
-    let lines = String::from_iter(found.iter().map(Message::to_line));
-    Ok(
-        json!({"lines": lines, "count": found.len(), "scanned": scan.scanned, "left": scan.left(), "cursor": scan.cursor()}),
-    )
+    Ok(result)
 }
 
 /// Looks up the message that the form names. The messages of a stored batch share one offset id, so the field `offset`
 /// selects one of them by its queue offset.
-fn find_message(cluster: &Cluster, form: &Form<'_>) -> Outcome<Message> {
-    let offset = form.parsed("offset", "a queue offset", |text| text.parse().ok())?;
+pub(super) fn find_message(cluster: &Cluster, form: &Form<'_>) -> Outcome<Message> {
+    let offset = form.offset()?;
     let found = cluster.find_by_id(form.need("topic")?, None, form.need("id")?)?;
-    let found = found.into_iter().find(|message| offset.is_none_or(|offset: i64| offset == message.offset));
+    let found = found.into_iter().find(|message| offset.is_none_or(|offset| offset == message.offset));
     Ok(found.ok_or("the message has expired")?)
 }
 
@@ -142,15 +172,16 @@ pub(super) fn trace(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     Ok(json!({"events": events, "groups": groups}))
 }
 
+fn last_place<'a>(form: &'a Form<'_>) -> Outcome<Option<(i64, &'a str)>> {
+    form.parsed("cursor", "the cursor of the last page", waiting::place_in)
+}
+
 /// Lists a page of waiting messages. The field `key` may also be an id.
 pub(super) fn waiting(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let topic = form.need("topic")?;
     let kind = form.parsed("kind", waiting::KINDS, waiting::kind)?;
     let keys = &form.get("key").map(filter::owned_keys).unwrap_or_default();
-    let after = form.parsed("cursor", "the cursor of the last page", |text| {
-        text.split_once(':').and_then(|(due_ms, id)| Some((due_ms.parse().ok()?, id.to_owned())))
-    })?;
-    let after = after.as_ref().map(|(due_ms, id)| (*due_ms, id.as_str()));
+    let after = last_place(form)?;
     let (listed_max, pages_max) = (MESSAGES_MAX + 1, WAITING_PAGES_MAX);
     let mut found = cluster.waiting(Query { kind, keys, after, listed_max, pages_max, ..Query::of(topic) })?;
     let has_more = found.messages.len() > MESSAGES_MAX;
@@ -158,8 +189,7 @@ pub(super) fn waiting(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     let mut page = json!(found);
     page["isPartial"] = found.is_partial.into();
     if has_more {
-        let (due_ms, id) = waiting::place(&found.messages[MESSAGES_MAX - 1].message);
-        page["cursor"] = format!("{due_ms}:{id}").into();
+        page["cursor"] = waiting::cursor(&found.messages[MESSAGES_MAX - 1].message).into();
     }
     Ok(page)
 }

@@ -34,6 +34,13 @@ pub(super) fn groups(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
     Ok(with_pending_letters(cluster, &groups).into())
 }
 
+/// Asks the member in the field `client` for its state.
+pub(super) fn member(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
+    let group = form.need("group")?;
+    let (address, _) = cluster.members(group, None)?;
+    cluster.member_state(&address, group, form.need("client")?, form.flag("stacks")? == Some(true))
+}
+
 fn with_pending_letters(cluster: &Cluster, groups: &[rows::GroupRow]) -> Vec<Value> {
     let begun = Instant::now();
     let view = |row: &rows::GroupRow| {

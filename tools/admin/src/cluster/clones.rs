@@ -1,9 +1,9 @@
 //! Copies one group's offsets on a topic to another.
 use super::audit::Action;
 use super::resets::{Effect, NewOffset};
-use super::{Broker, Cluster, Outcome, none_if_code};
-use uringmq_proto::codes::{request, response};
-use uringmq_proto::headers::admin::CloneGroupOffset;
+use super::{Bound, Broker, Cluster, Outcome, none_if_code, not_on_broker};
+use uringmq_proto::codes::response;
+use uringmq_proto::headers::admin::ResetConsumerOffset;
 
 impl Cluster {
     /// Returns the offsets of the source, and the effect of the destination's move to them.
@@ -20,6 +20,9 @@ impl Cluster {
         if rows.is_empty() {
             return Err(format!("group {source} has no offsets on topic {topic}").into());
         }
+        if self.has_members(destination)? {
+            self.warn(format!("group {destination} has members, whose next commits can undo this; stop them first"));
+        }
         Ok((rows, effect))
     }
 
@@ -28,8 +31,8 @@ impl Cluster {
         let holders = self.holders(topic, None)?;
         for NewOffset { broker: name, queue, offset } in plan {
             let holder = holders.iter().find(|(broker, _)| broker.name == *name);
-            let (broker, _) = holder.ok_or_else(|| format!("topic {topic} is not on broker {name}"))?;
-            self.clone_offset(broker, groups, (topic, *queue), *offset)?;
+            let (broker, _) = holder.ok_or_else(|| not_on_broker(topic, name))?;
+            self.put_offset(broker, groups[1], (topic, *queue), *offset)?;
         }
         // To a broker, the commits are a consumer's.
         let details = format!("cloned the offsets of group {} to group {}", groups[0], groups[1]);
@@ -40,28 +43,16 @@ impl Cluster {
         Ok(())
     }
 
-    fn clone_offset(
-        &self,
-        broker: &Broker,
-        groups: [&str; 2],
-        (topic, queue): (&str, i32),
-        offset: i64,
-    ) -> Outcome<()> {
-        let [src_group, dest_group] = groups;
-        self.commit(broker, dest_group, (topic, queue), offset)?;
-        // A broker ignores commits while a reset is pending. Its own clone cancels that reset, but needs more rights.
-        let committed = || self.committed(broker, dest_group, (topic, queue));
-        let stored = none_if_code(response::NO_PERMISSION, committed())?.flatten();
-        let Some(kept) = stored.filter(|now| *now != offset) else { return Ok(()) };
-        let header = CloneGroupOffset { src_group, dest_group, topic: Some(topic), offline: true };
-        self.ok(&broker.address, request::CLONE_GROUP_OFFSET, &header.ext(), b"")?;
-        if committed()? == Some(kept) {
-            return Err(format!(
-                "queue {queue} on {} stays at offset {kept}: a pending reset or a running consumer overrides the clone",
-                broker.name
-            )
-            .into());
+    fn put_offset(&self, broker: &Broker, group: &str, (topic, queue_id): (&str, i32), offset: i64) -> Outcome<()> {
+        self.commit(broker, group, (topic, queue_id), offset)?;
+        let stored = none_if_code(response::NO_PERMISSION, self.committed(broker, group, (topic, queue_id)))?;
+        if stored.flatten().is_none_or(|stored| stored == offset) {
+            return Ok(());
         }
-        Ok(())
+        // A broker ignores commits while a reset is pending. Another reset replaces that one, but needs more rights,
+        // and an offset that has not expired.
+        let offset = offset.max(self.queue_offset(broker, (topic, queue_id), Bound::First)?);
+        let header = ResetConsumerOffset { group, topic, timestamp_ms: 0, is_force: true, queue_id, offset };
+        self.send_reset(broker, &header).map(drop)
     }
 }

@@ -2,8 +2,11 @@
 //!
 //! A plain export only counts them in a warning. `export --waiting` lists them with [`Cluster::scheduled`], scans the
 //! queues, and then writes [`Scheduled::messages`]: those of the list that the scan has not met as delivered.
+//! The console's page does the same in steps, with [`Cluster::scheduled_page`].
+use super::filter::Filter;
 use super::messages::Message;
-use super::waiting::{Query, Row, Waiting};
+use super::scan::PAGE_BYTES_MAX;
+use super::waiting::{self, Query, Row, Waiting};
 use super::{Broker, Cluster, Outcome};
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -12,6 +15,7 @@ use uringmq_proto::message::{self, prop};
 
 /// A timer may be delivered this much before its time, at the default `timerPrecisionMs`.
 const EARLY_MS: i64 = 1000;
+const PAGE_ROWS_MAX: usize = 5000;
 
 /// The waiting messages of a topic, as listed at one moment.
 pub struct Scheduled<'a> {
@@ -21,6 +25,16 @@ pub struct Scheduled<'a> {
     rows: Vec<Row>,
     /// For the id of each row, the store time of the newest message with that id in the topic's queues, or else 0.
     arrivals_ms: RefCell<HashMap<String, i64>>,
+}
+
+#[derive(Default)]
+pub(crate) struct ScheduledPage {
+    /// Each with its [`arrival_ms`].
+    pub messages: Vec<(Message, Option<i64>)>,
+    /// The rows that this page has passed, and those that were listed behind them.
+    pub scanned: usize,
+    pub left: usize,
+    pub cursor: Option<String>,
 }
 
 impl Cluster {
@@ -52,11 +66,43 @@ impl Cluster {
     /// Lists the topic's timers and delayed messages. Call this before the scan of its queues is opened, or a message
     /// that is delivered in between would be in neither.
     pub fn scheduled<'a>(&'a self, topic: &'a str) -> Outcome<Scheduled<'a>> {
-        let holders = self.holders(topic, None)?;
-        let query = Query { listed_max: usize::MAX, pages_max: usize::MAX, ..Query::of(topic) };
+        let mut scheduled = self.list_scheduled(Query { listed_max: usize::MAX, ..Query::of(topic) })?;
+        scheduled.rows.retain(is_scheduled);
+        scheduled.arrivals_ms = RefCell::new(scheduled.rows.iter().map(|row| (row.message.id.clone(), 0)).collect());
+        Ok(scheduled)
+    }
+
+    /// Reads the timers and delayed messages behind the [`waiting::place`] `after` that `filter` matches.
+    pub(crate) fn scheduled_page(
+        &self,
+        topic: &str,
+        after: Option<(i64, &str)>,
+        filter: &Filter,
+    ) -> Outcome<ScheduledPage> {
+        let scheduled = self.list_scheduled(Query { after, listed_max: PAGE_ROWS_MAX, ..Query::of(topic) })?;
+        let mut page = ScheduledPage { left: scheduled.rows.len(), ..ScheduledPage::default() };
+        let mut bytes = 0;
+        for row in &scheduled.rows {
+            if is_scheduled(row) {
+                let message = scheduled.read(row)?;
+                bytes += message.body().len();
+                page.messages.extend(filter.matches(&message).then(|| (message, arrival_ms(row))));
+            }
+            (page.scanned, page.left) = (page.scanned + 1, page.left - 1);
+            if page.scanned == PAGE_ROWS_MAX || bytes >= PAGE_BYTES_MAX {
+                page.cursor = Some(waiting::cursor(&row.message));
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// The rows include those of transactions.
+    fn list_scheduled<'a>(&'a self, query: Query<'a>) -> Outcome<Scheduled<'a>> {
+        let holders = self.holders(query.topic, None)?;
         let mut waiting = Waiting::default();
         for (broker, _) in &holders {
-            if !self.add_waiting(broker, query, &mut waiting)? {
+            if !self.add_waiting(broker, Query { pages_max: usize::MAX, ..query }, &mut waiting)? {
                 return Err(format!(
                     "broker {} does not list waiting messages, so they cannot be exported",
                     broker.name
@@ -65,11 +111,24 @@ impl Cluster {
             }
         }
         self.warn_of_halves(&waiting);
-        waiting.messages.retain(|row| matches!(row.message.kind, WaitingKind::Timer | WaitingKind::Delayed));
-        waiting.messages.sort_by_key(|row| row.message.due_time);
-        let arrivals_ms = RefCell::new(waiting.messages.iter().map(|row| (row.message.id.clone(), 0)).collect());
-        Ok(Scheduled { cluster: self, topic, holders, rows: waiting.messages, arrivals_ms })
+        waiting.keep_first(query.listed_max);
+        Ok(Scheduled {
+            cluster: self,
+            topic: query.topic,
+            holders,
+            rows: waiting.messages,
+            arrivals_ms: RefCell::default(),
+        })
     }
+}
+
+fn is_scheduled(row: &Row) -> bool {
+    matches!(row.message.kind, WaitingKind::Timer | WaitingKind::Delayed)
+}
+
+/// A message in the topic with the row's id and at least this store time is the row's delivery.
+fn arrival_ms(row: &Row) -> Option<i64> {
+    row.message.due_time.map(|due_ms| due_ms - EARLY_MS)
 }
 
 impl Scheduled<'_> {
@@ -82,20 +141,21 @@ impl Scheduled<'_> {
     }
 
     fn has_arrived(&self, row: &Row) -> bool {
-        row.message.due_time.is_some_and(|due_ms| self.arrivals_ms.borrow()[&row.message.id] >= due_ms - EARLY_MS)
+        arrival_ms(row).is_some_and(|from_ms| self.arrivals_ms.borrow()[&row.message.id] >= from_ms)
     }
 
     /// Reads each message that still waits, as one of its topic that names its time of delivery.
     pub fn messages(&self) -> impl Iterator<Item = Outcome<Message>> {
-        self.rows.iter().filter(|row| !self.has_arrived(row)).map(|row| {
-            let (broker, _) =
-                self.holders.iter().find(|(broker, _)| broker.name == row.broker).expect("it listed the row");
-            let found = self.cluster.view_message(broker, self.topic, &row.message.offset_id)?;
-            let stored = found.into_iter().flatten().next();
-            let stored = stored
-                .ok_or_else(|| format!("the waiting message {} cannot be read; repeat the export", row.message.id))?;
-            Ok(as_sent(stored, self.topic, row.message.due_time))
-        })
+        self.rows.iter().filter(|row| !self.has_arrived(row)).map(|row| self.read(row))
+    }
+
+    fn read(&self, row: &Row) -> Outcome<Message> {
+        let (broker, _) = self.holders.iter().find(|(broker, _)| broker.name == row.broker).expect("it listed the row");
+        let found = self.cluster.view_message(broker, self.topic, &row.message.offset_id)?;
+        let stored = found.into_iter().flatten().next();
+        let stored = stored
+            .ok_or_else(|| format!("the waiting message {} cannot be read; repeat the export", row.message.id))?;
+        Ok(as_sent(stored, self.topic, row.message.due_time))
     }
 }
 

@@ -12,7 +12,7 @@ pub struct Filter {
     /// With `to_ms`, the inclusive range of store times, in ms since the epoch.
     pub from_ms: Option<i64>,
     pub to_ms: Option<i64>,
-    /// A text that the body contains.
+    /// A text that the body contains; see [`contains`].
     pub body: Option<String>,
     /// The character set of bodies; `None` for UTF-8.
     pub charset: Option<&'static Encoding>,
@@ -24,6 +24,8 @@ pub struct Filter {
     /// The original topic of a dead letter.
     pub first_topic: Option<String>,
 }
+
+const JSON_PUNCTUATION: &[u8] = b"{}[],:";
 
 pub const CHARSETS: &str = "a character set such as UTF-8, GBK, GB18030 or Big5";
 
@@ -80,6 +82,35 @@ pub(super) fn has_tag(message: &Message, tags: &str) -> bool {
     tags.split("||").map(str::trim).any(|tag| tag == "*" || Some(tag) == message.property(prop::TAGS))
 }
 
+/// A body is shown with other white space than it has: collapsed in a table, and indented as JSON. So a text with
+/// white space between its words also matches where only that differs.
+fn contains(body: &[u8], text: &str) -> bool {
+    let has = |body: &[u8], part: &[u8]| memchr::memmem::find(body, part).is_some();
+    let text = text.as_bytes();
+    if has(body, text) {
+        return true;
+    }
+    let mut words = text.split(|byte| byte.is_ascii_whitespace() || JSON_PUNCTUATION.contains(byte));
+    // The test of the words only spares most bodies the copy.
+    text.trim_ascii().iter().any(u8::is_ascii_whitespace)
+        && words.all(|word| has(body, word))
+        && has(&squeezed(body), &squeezed(text))
+}
+
+/// Turns each run of white space into one space, or into none beside JSON's punctuation.
+fn squeezed(text: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len() + 1);
+    for run in text.chunk_by(|a, b| a.is_ascii_whitespace() == b.is_ascii_whitespace()) {
+        if !run[0].is_ascii_whitespace() {
+            out.pop_if(|last| *last == b' ' && JSON_PUNCTUATION.contains(&run[0]));
+            out.extend(run);
+        } else if out.last().is_none_or(|last| !JSON_PUNCTUATION.contains(last)) {
+            out.push(b' ');
+        }
+    }
+    out
+}
+
 impl Message {
     pub(super) fn has_key(&self, key: &str) -> bool {
         self.id() == key
@@ -103,16 +134,16 @@ impl Filter {
     }
 
     pub fn matches(&self, message: &Message) -> bool {
-        let contains = |text: &str| match self.charset {
-            Some(charset) => charset.decode_without_bom_handling(&message.body()).0.contains(text),
-            None => memchr::memmem::find(&message.body(), text.as_bytes()).is_some(),
+        let is_in_body = |text: &str| match self.charset {
+            Some(charset) => contains(charset.decode_without_bom_handling(&message.body()).0.as_bytes(), text),
+            None => contains(&message.body(), text),
         };
         (self.from_ms.unwrap_or(i64::MIN)..=self.to_ms.unwrap_or(i64::MAX)).contains(&message.stored_ms)
             && self.tags.as_deref().is_none_or(|tags| has_tag(message, tags))
             && self.keys.as_ref().is_none_or(|keys| keys.iter().any(|key| message.has_key(key)))
             && self.first_topic.as_deref().is_none_or(|topic| message.first_topic() == Some(topic))
             && self.sql.as_ref().is_none_or(|sql| sql.matches(|name| message.property(name)))
-            && self.body.as_deref().is_none_or(contains)
+            && self.body.as_deref().is_none_or(is_in_body)
     }
 }
 
@@ -125,6 +156,22 @@ mod tests {
         assert_eq!(keys("a"), ["a"]);
         assert_eq!(keys("a,b"), ["a,b", "a", "b"]);
         assert_eq!(keys("a,b c"), ["a,b c", "a,b", "c", "a", "b"]);
+    }
+
+    #[test]
+    fn a_body_contains_a_text_whatever_white_space_it_was_shown_with() {
+        for (body, text, is_found) in [
+            (r#"{"id":7,"to":["a b"]}"#, r#""id": 7,   "to": [     "a b""#, true),
+            (r#"{ "id" : 7 }"#, r#""id": 7"#, true),
+            ("paid\n\tin  full", "paid in full", true),
+            (r#"{"id":8}"#, r#""id": 7"#, false),
+            ("paidin full", "paid in", false),
+            ("in paid", "paid in", false),
+            ("order 70", "order 7 ", false),
+            ("a, b", "a,b", false),
+        ] {
+            assert_eq!(contains(body.as_bytes(), text), is_found, "{text} in {body}");
+        }
     }
 
     #[test]

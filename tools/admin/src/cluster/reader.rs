@@ -200,6 +200,14 @@ impl<'a> Reader<'a> {
 }
 
 impl Cluster {
+    pub fn message_at(&self, broker: &Broker, (topic, queue): (&str, i32), offset: i64) -> Outcome<Option<Message>> {
+        let mut reader = Reader::new(self, topic);
+        reader.open(broker, queue, Start::Offset(offset))?;
+        // A message in a light queue carries its parent topic and the parent's queue offset, so its offset cannot be
+        // compared.
+        Ok(reader.read()?.filter(|message| message.offset == offset || message.topic != topic))
+    }
+
     /// Returns `None` if the group has no offset in the queue.
     pub fn committed(&self, broker: &Broker, group: &str, (topic, queue_id): (&str, i32)) -> Outcome<Option<i64>> {
         let header = QueryConsumerOffset { consumer_group: group, topic, queue_id, set_zero_if_not_found: Some(false) };

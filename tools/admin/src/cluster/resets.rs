@@ -241,7 +241,7 @@ impl Cluster {
         ids.map(new_offset).collect()
     }
 
-    fn send_reset(&self, broker: &Broker, header: &ResetConsumerOffset<'_>) -> Outcome<Vec<NewOffset>> {
+    pub(super) fn send_reset(&self, broker: &Broker, header: &ResetConsumerOffset<'_>) -> Outcome<Vec<NewOffset>> {
         let ext = super::no_aliases(header.ext());
         let moved: ResetOffsetBody = self.get(&broker.address, request::INVOKE_BROKER_TO_RESET_OFFSET, &ext)?;
         let rows = moved.offset_table.0.into_iter();

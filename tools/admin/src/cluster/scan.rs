@@ -29,7 +29,7 @@ use uringmq_proto::names;
 const KEPT_BYTES_MAX: usize = read_ahead::ALL_BYTES_MAX / 2 * 3;
 const PASSED_MAX: u64 = 8192;
 /// A page ends once its bodies have this many bytes.
-const PAGE_BYTES_MAX: usize = 4 << 20;
+pub(super) const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// The end of the offsets of a live scan. A cursor writes it as an empty end.
 const NO_END: i64 = i64::MAX;

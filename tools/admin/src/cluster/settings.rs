@@ -2,6 +2,7 @@
 //! reads the others first.
 use super::attributes::{self, changes as attribute_changes};
 use super::deletion::TIER_TIMEOUT;
+use super::edits::TopicChanges;
 use super::{Broker, Cluster, Failure, Fields, Outcome, none_if_code, number};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -46,13 +47,6 @@ pub struct Edit<'a, T> {
     pub merges: bool,
 }
 
-/// The numbers of queues that an edit of a topic gives.
-#[derive(Clone, Copy)]
-pub struct QueueCounts {
-    pub read: Option<i32>,
-    pub write: Option<i32>,
-}
-
 /// A topic's settings before an edit.
 #[derive(Default)]
 pub struct CurrentTopic {
@@ -84,7 +78,8 @@ pub(crate) fn new_group(name: &str) -> SubscriptionGroupConfig {
 }
 
 /// Refuses a change of one number of queues that would let producers write where no consumer reads.
-fn check_all_are_read(QueueCounts { read, write }: QueueCounts, kept: &TopicConfig) -> Outcome<()> {
+pub(crate) fn check_all_are_read(changes: &TopicChanges, kept: &TopicConfig) -> Outcome<()> {
+    let (read, write) = (changes.read_queues, changes.write_queues);
     let is_one_given = read.is_some() != write.is_some();
     if is_one_given && write.unwrap_or(kept.write_queue_nums) > read.unwrap_or(kept.read_queue_nums) {
         return Err("consumers would not read all queues that producers write to; change the read and the write queues together".into());
@@ -129,14 +124,14 @@ impl Cluster {
         &self,
         masters: &[Broker],
         edit: &Edit<'_, TopicConfig>,
-        counts: QueueCounts,
+        changes: &TopicChanges,
     ) -> Outcome<CurrentTopic> {
         let mut current = CurrentTopic::default();
         for master in masters {
             match self.topic_config(&master.address, edit.name) {
                 Ok(config) => {
                     if edit.merges {
-                        check_all_are_read(counts, config.as_ref().unwrap_or(&new_topic(edit.name)))?;
+                        check_all_are_read(changes, config.as_ref().unwrap_or(&new_topic(edit.name)))?;
                     }
                     current.configs.extend(config);
                 }

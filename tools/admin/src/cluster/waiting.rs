@@ -77,6 +77,16 @@ pub fn place(message: &WaitingMessage) -> (i64, &str) {
     (message.due_time.unwrap_or(0), &message.offset_id)
 }
 
+/// The [`place`] of a page's last message, as text.
+pub(crate) fn cursor(message: &WaitingMessage) -> String {
+    let (due_ms, id) = place(message);
+    format!("{due_ms}:{id}")
+}
+
+pub(crate) fn place_in(cursor: &str) -> Option<(i64, &str)> {
+    cursor.split_once(':').and_then(|(due_ms, id)| Some((due_ms.parse().ok()?, id)))
+}
+
 #[derive(Serialize)]
 pub struct Row {
     pub broker: String,
@@ -94,6 +104,13 @@ pub struct Waiting {
     /// Whether a search stopped at its limit of pages.
     #[serde(skip)]
     pub is_partial: bool,
+}
+
+impl Waiting {
+    pub(super) fn keep_first(&mut self, count: usize) {
+        self.messages.sort_by(|a, b| place(&a.message).cmp(&place(&b.message)));
+        self.messages.truncate(count);
+    }
 }
 
 /// What the pages of one broker have shown so far. There may be millions of messages, so most are kept only as a
@@ -145,8 +162,7 @@ impl Cluster {
                 self.warn(format!("the result is partial: broker {} does not list waiting messages", broker.name));
             }
         }
-        all.messages.sort_by(|a, b| place(&a.message).cmp(&place(&b.message)));
-        all.messages.truncate(query.listed_max);
+        all.keep_first(query.listed_max);
         Ok(all)
     }
 

@@ -33,8 +33,10 @@ impl PastCharts {
 
 fn join(mut past: Steps, present: Steps, kept_from_ms: i64) -> Steps {
     let present_ms = present.first().map_or(i64::MAX, |step| step.from_time);
-    past.retain(|step| step.from_time >= kept_from_ms && step.from_time + TOLERANCE_MS / 2 < present_ms);
-    past.retain(|step| step.to_time - TOLERANCE_MS <= present_ms);
+    past.retain(|step| {
+        let is_before = step.from_time + TOLERANCE_MS / 2 < present_ms && step.to_time - TOLERANCE_MS <= present_ms;
+        step.from_time >= kept_from_ms && is_before
+    });
     if let Some(last) = past.last_mut() {
         last.to_time = last.to_time.min(present_ms);
     }

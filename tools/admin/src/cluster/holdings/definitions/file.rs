@@ -4,6 +4,7 @@
 use super::yaml::{self, END, Given, List, Named, Variants};
 use crate::cluster::Outcome;
 use crate::cluster::attributes::spelled;
+use crate::cluster::edits::{growing_retries, listed_retries};
 use crate::cluster::settings::{new_topic, set};
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -15,10 +16,7 @@ use uringmq_broker_rules::config::{BrokerConfig, GROUP_KEYS};
 use uringmq_broker_rules::metadata::attributes::{self, AttributeError, Attributes};
 use uringmq_broker_rules::metadata::ranges;
 use uringmq_config::settings::update::{Pending, Update};
-use uringmq_config::typed::Unit;
-use uringmq_proto::body::group::{
-    CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, RetryPolicyType, SubscriptionGroupConfig,
-};
+use uringmq_proto::body::group::{GroupRetryPolicy, RetryPolicyType, SubscriptionGroupConfig};
 use uringmq_proto::body::topic::TopicConfig;
 use uringmq_proto::names;
 use uringmq_security::acl::Preview;
@@ -252,27 +250,14 @@ impl Group {
     }
 
     fn retry_policy(&self) -> Result<GroupRetryPolicy, String> {
-        let ms = |text: &String| {
-            Unit::MILLISECONDS.whole(text, &(0..=i64::MAX)).map_err(|why| format!("a delay is '{text}'; {why}"))
-        };
-        let mut policy = GroupRetryPolicy::default();
         match (&self.retry_delays, &self.retry_backoff) {
-            (Some(_), Some(_)) => return Err("give either retryDelays or retryBackoff".to_owned()),
-            (Some(List(delays)), None) => {
-                let next = delays.iter().map(ms).collect::<Result<_, _>>()?;
-                policy.customized_retry_policy = Some(CustomizedRetryPolicy { next });
-            }
+            (Some(_), Some(_)) => Err("give either retryDelays or retryBackoff".to_owned()),
+            (Some(List(delays)), None) => listed_retries(delays.iter().map(String::as_str)),
             (None, Some(given)) => {
-                let mut backoff = ExponentialRetryPolicy::default();
-                set(&mut backoff.initial, given.initial.0.as_ref().map(ms).transpose()?);
-                set(&mut backoff.max, given.max.0.as_ref().map(ms).transpose()?);
-                set(&mut backoff.multiplier, given.multiplier.0);
-                policy.kind = RetryPolicyType::Exponential;
-                policy.exponential_retry_policy = Some(backoff);
+                growing_retries(given.initial.0.as_deref(), given.max.0.as_deref(), given.multiplier.0)
             }
-            (None, None) => {}
+            (None, None) => Ok(GroupRetryPolicy::default()),
         }
-        Ok(policy)
     }
 }
 
