@@ -63,7 +63,7 @@ pub(super) fn read(
             json(table.user(named(cmd, "username", None)?).map(|u| u.info(context.sees_passwords)))
         }
         request::AUTH_LIST_USER => {
-            let users = table.sorted().into_iter().filter(|user| user.name().contains(filter("filter")));
+            let users = table.by_name().into_iter().filter(|user| user.name().contains(filter("filter")));
             let with_passwords = context.sees_passwords && cmd.get(WITHOUT_PASSWORDS_FIELD).is_none();
             json(Some(Vec::from_iter(users.map(|user| user.info(with_passwords)))))
         }
@@ -73,7 +73,7 @@ pub(super) fn read(
         }
         request::AUTH_LIST_ACL => {
             let fits = |user: &&User| format!("User:{}", user.name()).contains(filter("subjectFilter"));
-            let acls = table.sorted().into_iter().filter(fits).filter_map(|user| user.acl(filter("resourceFilter")));
+            let acls = table.by_name().into_iter().filter(fits).filter_map(|user| user.acl(filter("resourceFilter")));
             json(Some(Vec::from_iter(acls)))
         }
         _ => return Ok(None),

@@ -148,7 +148,7 @@ pub(super) fn check_grant(kind: Kind, grant: &str) -> Result<(), RuleError> {
 /// Describes the first stored entries that can never match, except needless Allow entries.
 pub(super) fn in_table(table: &Table, cluster: Option<&str>) -> Vec<String> {
     let mut found = Vec::new();
-    for user in table.sorted() {
+    for user in table.by_name() {
         for (index, policy) in user.policies.iter().enumerate() {
             let cause = |entry: &Entry| of_entry(user, index, entry, cluster);
             // A permission of ACL 1.0 becomes an Allow and a Deny for one resource, of which only one needs to match.

@@ -160,7 +160,7 @@ impl AclStore {
             );
         }
         if config.migrates {
-            for user in Files::parse(&paths()?.read()?)?.table()?.sorted() {
+            for user in Files::parse(&paths()?.read()?)?.table()?.by_name() {
                 if table.user(user.name()).is_none() {
                     table.put(User { white: Default::default(), ..user.clone() });
                 }

@@ -286,7 +286,7 @@ impl UserFiles {
 
     /// Rewrites both copies.
     pub(super) fn save(&self, table: &Table, revision: u64) -> Result<Saved, AclError> {
-        let bytes = sealed_part(&table.sorted(), &table.first_users, revision);
+        let bytes = sealed_part(&table.by_name(), &table.first_users, revision);
         if bytes.len() > FILE_BYTES_MAX {
             return Err(AclError::TooLarge { bytes: bytes.len(), limit: FILE_BYTES_MAX });
         }

@@ -218,7 +218,7 @@ impl Table {
         other.users.iter().for_each(|(name, user)| self.users.set(name, Some(user.clone())));
     }
 
-    pub(super) fn sorted(&self) -> Vec<&User> {
+    pub(super) fn by_name(&self) -> Vec<&User> {
         self.users.values().map(|user| &**user).collect()
     }
 
