@@ -66,7 +66,8 @@ pub(crate) struct CompareArgs {
     /// UringMQ binary [default: this one]
     #[arg(long)]
     ours: Option<PathBuf>,
-    /// Lines added to UringMQ's configuration, such as shards=2
+    /// Lines added to UringMQ's configuration, such as shards=2. A lone UringMQ syncs and Apache's broker does not,
+    /// as by their defaults; flushDiskType=ASYNC_FLUSH makes them alike
     #[arg(long)]
     our_conf: Vec<String>,
     /// Lines added to the configuration of the UringMQ slave in a pair, such as cpuSet=0 to keep it off its master's

@@ -42,7 +42,7 @@ mod tests {
         }
         let svg = svg(&Measured { args: &args, records: &records }).unwrap();
         assert!(svg.starts_with("<svg") && svg.contains("xmlns="), "{svg}");
-        for text in ["Apache 5.5.0", "ack after write", "ack from memory"].iter().chain(&PERCENTILE_LABELS) {
+        for text in ["Apache 5.5.0", "UringMQ", "ack from memory"].iter().chain(&PERCENTILE_LABELS) {
             assert!(svg.contains(&format!("{text}\n</text>")), "{text}: {svg}");
         }
         assert!(!svg.contains("null server"));

@@ -101,7 +101,7 @@ impl Bench<'_, '_> {
     fn start_beside(&self, core: &mut Option<usize>) -> Result<Running, BenchError> {
         eprintln!("starting and warming up: {}", self.side.name());
         let name_server = self.side.needs_name_server().then(|| self.name_server(&self.args.dir)).transpose()?;
-        let server = Server::start(&self.side.command(&self.dir(), Flush::Async, &pinning(*core))?)?;
+        let server = Server::start(&self.side.command(&self.dir(), Flush::Default, &pinning(*core))?)?;
         first_answer(self.side.broker(), &server)?;
         if self.side.is_uringmq() && core.is_none() {
             *core = writer_core(&server);
@@ -109,7 +109,7 @@ impl Bench<'_, '_> {
                 eprintln!("  the broker did not log its writer_core; a second UringMQ side may write on another core");
             }
         }
-        let target = self.target(&server, Flush::Async);
+        let target = self.target(&server, Flush::Default);
         if self.side.is_jvm() && self.args.warm_up > 0 {
             self.warm_up_jvm(&target)?;
         }
@@ -212,7 +212,7 @@ mod tests {
         records[0].add(&Job::example("open-30k"), overloaded);
         let table = markdown::unpadded(&markdown(&Measured { args: &args, records: &records }));
         for wanted in [
-            "| Load (generator: uringmq bench) | Apache 5.5.0 | UringMQ, ack after write | UringMQ, ack from memory |\n",
+            "| Load (generator: uringmq bench) | Apache 5.5.0 | UringMQ | UringMQ, ack from memory |\n",
             "| 8 x 32, msg/s | 40,000 | 172,000 (4.3x) | 240,000 (6.0x) [0 of 1 quiet] |\n",
             "| 30,000 msg/s, p50 / p99 in ms | 0.79 / 11.3; 12 % refused | - | - |\n",
             "3 of the 4 counted rounds were quiet (at most 3 % steal time); 5 ran in all.",

@@ -70,7 +70,7 @@ impl Bench<'_, '_> {
         eprintln!("starting and warming up: {}", self.side.name());
         self.clear(&[&self.dir()])?;
         let name_server = self.name_server(&self.dir())?;
-        let open = self.start_with_gateway(Flush::Async, &pinning(*core))?;
+        let open = self.start_with_gateway(Flush::Default, &pinning(*core))?;
         self.side.check_ring()?;
         *core = core.or(writer_core(&open));
         let login = Login::random();
@@ -93,7 +93,7 @@ impl Bench<'_, '_> {
         let (address, secret) = (self.side.second_broker(), &login.secret);
         lines.extend([format!("listenPort={}", address.port()), format!("haListenPort={}", address.port() + 1)]);
         lines.extend(login.conf());
-        let server = Server::start(&self.side.command_with(&self.dir().join("secured"), Flush::Async, &lines)?)?;
+        let server = Server::start(&self.side.command_with(&self.dir().join("secured"), Flush::Default, &lines)?)?;
         let server = server.await_line(if self.side.is_jvm() { "boot success" } else { "uringmq ready" }, READY_MAX)?;
         let credentials = self.dir().join("administrator.yml");
         let text = format!("accessKey: {}\nsecretKey: {secret}\n", Login::ADMINISTRATOR);
@@ -112,7 +112,7 @@ impl Bench<'_, '_> {
     /// Runs the loads that have this name in [`PROTOCOLS`], each for `length`.
     fn run_protocol(&self, name: &str, running: &Running, length: Duration) -> Result<Vec<(Job, Sample)>, BenchError> {
         let target_of = |server: &Server| {
-            let target = self.target(server, Flush::Async);
+            let target = self.target(server, Flush::Default);
             Target { generator: Generator { rmqload: None, ..target.generator.clone() }, ..target }
         };
         let open = target_of(&running.open);

@@ -158,13 +158,13 @@ impl Bench<'_, '_> {
 
     /// Measures a fixed-rate producer while another client drains a backlog that is in no cache.
     fn cold(&mut self) -> Result<(), BenchError> {
-        let server = self.started(Flush::Async, Store::Fresh, &[])?;
-        self.fill(&self.target(&server, Flush::Async), BATCHES.topic, self.args.cold_gb)?;
+        let server = self.started(Flush::Default, Store::Fresh, &[])?;
+        self.fill(&self.target(&server, Flush::Default), BATCHES.topic, self.args.cold_gb)?;
         stop(server, Signal::SIGTERM)?;
         evict(&[], &self.log_dir())?;
-        let server = self.started(Flush::Async, Store::Kept, &[])?;
+        let server = self.started(Flush::Default, Store::Kept, &[])?;
         first_answer(self.side.broker(), &server)?;
-        let target = self.target(&server, Flush::Async);
+        let target = self.target(&server, Flush::Default);
         self.warm_up(&target)?;
         let producer = Job { warmup: Duration::from_secs(1), ..self.job(rows::BESIDE_COLD) };
         let consumer = Job { topic: BATCHES.topic.to_owned(), ..self.job(rows::COLD_DRAIN) };

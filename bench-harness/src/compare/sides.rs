@@ -12,6 +12,7 @@ use uringmq_bench_report::result::DiskWait;
 use uringmq_security::signature::Credentials;
 
 const APACHE_BROKER: &str = "org.apache.rocketmq.broker.BrokerStartup";
+const UNSYNCED: &str = "flushDiskType=ASYNC_FLUSH";
 /// The offsets of a side's other ports from its main one. The NameServer's is above those of a master and its slave.
 const GRPC_PORT: u16 = 5;
 const SECOND_BROKER_PORT: u16 = 10;
@@ -19,13 +20,15 @@ const NAME_SERVER_PORT: u16 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flush {
+    /// What each server does unless told otherwise: UringMQ syncs, and the others do not.
+    Default,
     Async,
     Sync,
 }
 
 impl Flush {
     pub(super) fn of(servers: Servers) -> Flush {
-        if servers == Servers::Syncing { Flush::Sync } else { Flush::Async }
+        if servers == Servers::Syncing { Flush::Sync } else { Flush::Default }
     }
 }
 
@@ -133,15 +136,23 @@ impl Side {
 
     /// Under `SYNC_FLUSH`, the side that acknowledges from memory is the same as the plain one.
     pub(super) fn has_use_for(&self, flush: Flush) -> bool {
-        flush == Flush::Async || !self.acks_from_memory()
+        flush != Flush::Sync || !self.acks_from_memory()
+    }
+
+    fn syncs(&self, flush: Flush) -> bool {
+        match flush {
+            Flush::Default => self.is_uringmq() && !self.conf.iter().any(|line| line == UNSYNCED),
+            Flush::Async => false,
+            Flush::Sync => true,
+        }
     }
 
     pub(super) fn waits_for(&self, flush: Flush) -> DiskWait {
-        match (self.kind, flush) {
-            (Kind::Null, _) => DiskWait::Nothing,
-            (_, Flush::Sync) => DiskWait::Sync,
-            (Kind::Ours | Kind::Writing, Flush::Async) if !self.acks_from_memory() => DiskWait::Write,
-            (_, Flush::Async) => DiskWait::Nothing,
+        match self.kind {
+            Kind::Null => DiskWait::Nothing,
+            _ if self.syncs(flush) => DiskWait::Sync,
+            Kind::Ours | Kind::Writing if !self.acks_from_memory() => DiskWait::Write,
+            _ => DiskWait::Nothing,
         }
     }
 
@@ -233,19 +244,15 @@ impl Side {
         std::fs::create_dir_all(dir).map_err(BenchError::io(format!("creating {}", dir.display())))?;
         let dir = dir.canonicalize().map_err(BenchError::io(format!("finding {}", dir.display())))?;
         if self.kind == Kind::Writing {
-            let sync = if flush == Flush::Sync { " --sync" } else { "" };
+            let sync = if self.syncs(flush) { " --sync" } else { "" };
             return Ok(format!("{} --write {}{sync}", self.command.join(" "), shown(&dir.join("log"))));
         }
-        let flush = match flush {
-            Flush::Async => "ASYNC_FLUSH",
-            Flush::Sync => "SYNC_FLUSH",
-        };
+        let flush = if self.syncs(flush) { "flushDiskType=SYNC_FLUSH" } else { UNSYNCED }.to_owned();
         let store = dir.join("store");
         let mut conf = self.conf.clone();
         conf.push(format!("storePathRootDir={}", store.display()));
         conf.push(format!("storePathCommitLog={}", store.join("commitlog").display()));
-        conf.push(format!("flushDiskType={flush}"));
-        for line in more {
+        for line in [&flush].into_iter().chain(more) {
             let key = line.split_once('=').map_or(line.as_str(), |(key, _)| key);
             conf.retain(|other| other.split_once('=').is_none_or(|(other, _)| other != key));
             conf.push(line.clone());
@@ -336,7 +343,11 @@ fn ours(args: &CompareArgs) -> Result<Side, BenchError> {
 fn memory(args: &CompareArgs, shared_memory: &Path) -> Result<Side, BenchError> {
     let mut side = ours(args)?;
     let rings = RingDir::below(shared_memory)?;
-    side.conf.extend(["asyncFlushAck=MEMORY".to_owned(), format!("asyncFlushRingDir={}", rings.path().display())]);
+    side.conf.extend([
+        UNSYNCED.to_owned(),
+        "asyncFlushAck=MEMORY".to_owned(),
+        format!("asyncFlushRingDir={}", rings.path().display()),
+    ]);
     Ok(Side { name: "memory", rings: Some(rings), ..side })
 }
 
@@ -430,21 +441,24 @@ mod tests {
 
     #[test]
     fn a_send_has_the_floor_of_what_its_side_waits_for() {
-        let waits = |name| {
-            [Flush::Async, Flush::Sync].map(|flush| named(&args("--apache-lib ."), name).unwrap().waits_for(flush))
+        let waits = |name, flags: &str| {
+            let side = named(&args(&format!("--apache-lib . {flags}")), name).unwrap();
+            [Flush::Default, Flush::Async, Flush::Sync].map(|flush| side.waits_for(flush))
         };
-        assert_eq!(waits("uringmq"), [DiskWait::Write, DiskWait::Sync]);
-        assert_eq!(waits("apache"), [DiskWait::Nothing, DiskWait::Sync]);
-        assert_eq!(waits("null"), [DiskWait::Nothing; 2]);
+        let [nothing, write, sync] = [DiskWait::Nothing, DiskWait::Write, DiskWait::Sync];
+        assert_eq!(waits("uringmq", ""), [sync, write, sync]);
+        assert_eq!(waits("uringmq", "--our-conf flushDiskType=ASYNC_FLUSH"), [write, write, sync]);
+        assert_eq!(waits("apache", ""), [nothing, nothing, sync]);
+        assert_eq!(waits("null", ""), [nothing; 3]);
     }
 
     #[test]
     fn the_memory_side_keeps_its_rings_in_a_directory_that_it_removes() {
         let (shared, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let side = memory(&args(""), shared.path()).unwrap();
-        side.command(dir.path(), Flush::Async, &[]).unwrap();
+        side.command(dir.path(), Flush::Default, &[]).unwrap();
         let conf = std::fs::read_to_string(dir.path().join("broker.conf")).unwrap();
-        assert!(conf.contains("\nasyncFlushAck=MEMORY\n"), "{conf}");
+        assert!(conf.contains("\nasyncFlushAck=MEMORY\n") && conf.contains("=ASYNC_FLUSH\n"), "{conf}");
         let ring =
             Path::new(conf.lines().find_map(|line| line.strip_prefix("asyncFlushRingDir=")).unwrap()).join("ring");
         assert!(ring.starts_with(shared.path()) && side.check_ring().is_err());

@@ -84,9 +84,9 @@ impl Bench<'_, '_> {
         [clean, killed]: [Row; 2],
         fill: impl FnOnce(&Self, &Target) -> Result<(), BenchError>,
     ) -> Result<(), BenchError> {
-        let mut server = self.started(Flush::Async, Store::Fresh, &[])?;
+        let mut server = self.started(Flush::Default, Store::Fresh, &[])?;
         let sends = Job { measured: KILLED_LOAD_MAX, ..self.job(Load { name: TOPIC, ..SEND }) };
-        let target = self.target(&server, Flush::Async);
+        let target = self.target(&server, Flush::Default);
         prepare(&target, &sends)?;
         fill(self, &target)?;
         self.await_idle();
@@ -112,7 +112,7 @@ impl Bench<'_, '_> {
 
     fn timed_start(&mut self, row: Row) -> Result<Server, BenchError> {
         let ((server, secs), noise) = Noise::during(|| {
-            let server = self.started(Flush::Async, Store::Kept, &[])?;
+            let server = self.started(Flush::Default, Store::Kept, &[])?;
             first_answer(self.side.broker(), &server).map(|secs| (server, secs))
         })?;
         self.record(row.load, row, secs, Some(noise));

@@ -35,11 +35,10 @@ impl<'a> Measured<'a> {
         self.series(title, side)?.median(metric)
     }
 
-    /// The heading of a side's column, which depends on the other sides.
+    /// The heading of a side's column.
     pub(super) fn title(&self, side: &str) -> String {
         match side {
             "apache" => format!("Apache {}", self.args.apache_version),
-            "uringmq" if self.has_memory_side() => "UringMQ, ack after write".to_owned(),
             "uringmq" => "UringMQ".to_owned(),
             "memory" => "UringMQ, ack from memory".to_owned(),
             "rust" => "rocketmq-rust".to_owned(),
@@ -75,7 +74,7 @@ impl<'a> Measured<'a> {
             out += &format!(" The whole machine paused in {paused} of the counted rounds.");
         }
         if self.has_memory_side() {
-            out += " Under ASYNC_FLUSH, UringMQ acknowledges after the write (asyncFlushAck=WRITE), or from memory with asyncFlushAck=MEMORY.";
+            out += " To acknowledge from memory, UringMQ has ASYNC_FLUSH and asyncFlushAck=MEMORY.";
         }
         out
     }
