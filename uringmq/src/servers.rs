@@ -37,6 +37,9 @@ const STANDALONE: &str = "storePathRootDir=uringmq-data\nnamesrvAddr=127.0.0.1:9
 /// The store of [`STANDALONE`].
 const STANDALONE_STORE: &str = "uringmq-data";
 
+/// The `logLevel` of `standalone` without a file: its warnings, and the line that announces its start.
+const STANDALONE_LOG: &str = concat!("warn,", module_path!(), "=info");
+
 /// The start of the line that announces a broker. The line ends with its address.
 pub(crate) const BROKER_READY: &str = "uringmq ready: broker";
 
@@ -275,6 +278,9 @@ fn load_standalone(args: &StandaloneArgs, machine: &Machine) -> Result<Loaded<Br
         if !reader.is_given("grpcPort") {
             reader.set("grpcPort", "8081", ValueSource::Default)?;
         }
+        if args.config_file.is_none() && !reader.is_given("logLevel") && std::env::var_os("RUST_LOG").is_none() {
+            reader.set("logLevel", STANDALONE_LOG, ValueSource::Default)?;
+        }
         let mut namesrv = reader.config().namesrv_addr.0.clone();
         if namesrv.is_empty() {
             namesrv.push(NAMESRV_DEFAULT.parse::<HostPort>().expect("the default address is valid"));
@@ -339,8 +345,10 @@ pub(crate) fn standalone(args: StandaloneArgs) -> Exit {
     let ready = move |addr: SocketAddr, Addresses { http, grpc }| {
         let console = if addrs.console.is_enabled { http } else { None };
         tracing::info!("boot success"); // Testcontainers classes wait for these words.
-        let banner =
-            startup_banner(&clients_use, &addrs.broker_addr(addr.port()), &store, console, grpc, &exposure(&addrs));
+        // After `cargo run`, the program is not on the PATH.
+        let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+        let broker = addrs.broker_addr(addr.port());
+        let banner = startup_banner(&program, &clients_use, &broker, &store, console, grpc, &exposure(&addrs));
         announce(&set_off(banner));
     };
     serve(config, Some(namesrv), IfUnbound::RunWithoutGrpc, ready)
@@ -365,6 +373,7 @@ pub(crate) fn set_off(banner: String) -> String {
 /// Builds the startup banner: the addresses, the store path, a sample command, and the `uringmq ready` line that
 /// scripts wait for.
 fn startup_banner(
+    program: &Path,
     namesrv: &str,
     broker: &str,
     store: &Path,
@@ -384,9 +393,10 @@ fn startup_banner(
          {exposure}\
          stores   {}\n\
          {console}\
-         try      uringmq admin produce{flag} -t Hello 'Hello UringMQ'\n\
+         try      {} admin produce{flag} -t Hello 'Hello UringMQ'\n\
          uringmq ready: name server {namesrv}, broker {broker}\n",
-        store.display()
+        store.display(),
+        program.display()
     )
 }
 
@@ -531,6 +541,7 @@ mod tests {
         let namesrv = super::namesrv_config(&config);
         assert_eq!(namesrv.kv_path, Path::new("uringmq-data/namesrv/kvConfig.json"));
         let text = startup_banner(
+            Path::new("uringmq"),
             "127.0.0.1:9876",
             "10.0.0.5:10911",
             Path::new("/x/uringmq-data"),
