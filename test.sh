@@ -73,7 +73,7 @@ lint() {
   bin=$(with_interop python_env)/bin || return
   node=$(dirname "$bin")/node-tools-2
   [ -x "$node/node_modules/.bin/tsc" ] || npm install --silent --prefix "$node" eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 prettier@3.10.3 typescript@7.1.2 || return
-  shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,mqadmin,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,grpc/*/run,grpc/create-topics,create-user,tls.sh} bench-harness/interop/grpc/lint bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-deb deploy/debian/* scripts/debian-kernel/{run,fetch,build-root,guest/main,guest/*.sh} \
+  shellcheck -x .ci/run scripts/{needs,stages}.sh scripts/check-* bench-harness/interop/run-{driver,controller,dledger,migration,pairs,stores,storm,two-masters,security,operations,mqadmin,grpc,availability,tiering,nodes,manifests,speed,examples} examples/{*/run,grpc/*/run,grpc/create-topics,create-user,tls.sh} bench-harness/interop/grpc/lint bench-harness/interop/{hosts.sh,kit.sh,apache/serve} bench-harness/interop/{grpc,availability,tiering}/*.sh deploy/build-{deb,release} deploy/debian/* scripts/debian-kernel/{run,fetch,build-root,guest/main,guest/*.sh} \
     && "$bin/ruff" check --no-cache bench-harness/interop/{python,operations,mqadmin,manifests,availability,tiering} scripts \
     && "$bin/mypy" --strict --cache-dir /dev/null --exclude '/test_' scripts bench-harness/interop/{tiering,availability} \
     && (cd tools/console && NODE_PATH=$node/node_modules "$node/node_modules/.bin/eslint" assets) \
@@ -350,6 +350,7 @@ run_stage() {
     release) stage release cargo build --release --quiet ;;
     clients) stage clients clients ;;
     install) stage install scripts/check-install ;;
+    downloads) stage downloads scripts/check-downloads ;;
     readme) stage readme scripts/check-readme ;;
     readme-confined) stage readme-confined scripts/check-readme --confined ;;
     tutorial) stage tutorial scripts/check-tutorial ;;
@@ -440,7 +441,7 @@ SHORT_CLIENTS=(clippy operations interop-short pairs-short stores-short examples
 RUST=(campaign unit epoll:unit)
 FULL=(stores interop controller grpc examples pairs migration interop-1 interop-3 cluster storm security operations operations-apache mqadmin two-masters cluster-clock tutorial manifests dledger s3 model-resends model-wide model-retention)
 EPOLL=(epoll:interop epoll:cluster epoll:kill-50 epoll:model)
-SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install big bulk churn million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
+SOAKS=(campaign-30 storm-10 chaos-200 kill-memory-200 install downloads big bulk churn million-timers large-tables small-files deb kill-20 kill-sync-20 deny)
 # Beside busier stages, their short timeouts would cause elections that no fault explains.
 CLUSTERS=(cluster-flaws cluster-turnover cluster-100 cluster-power)
 # One by one, because they judge how long sends pause.

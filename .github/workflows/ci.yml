@@ -1,4 +1,4 @@
-# Runs `.ci/run` on GitHub's runners. `./test.sh workflow` checks this file with actionlint, but it has not run on GitHub yet.
+# Runs `.ci/run` on GitHub's runners, and publishes the downloads of a tag. `./test.sh workflow` checks this file with actionlint, but it has not run on GitHub yet.
 name: CI
 
 on:
@@ -62,3 +62,33 @@ jobs:
         with:
           node-version: "26"
       - run: .ci/run
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: test
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - name: Check that the tag names the version
+        run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: rustup default 1.100
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: deploy/build-release downloads
+      - name: Build the image
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          docker build --build-arg "URINGMQ_COMMIT=$GITHUB_SHA" -f deploy/Dockerfile -t "uringmq:$version" .
+          docker save "uringmq:$version" | gzip >"downloads/uringmq-$version-image.tar.gz"
+          cd downloads && sha256sum "uringmq-$version-image.tar.gz" >>SHA256SUMS
+      - name: Attach the files to a release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh release create "$GITHUB_REF_NAME" --verify-tag --title "UringMQ ${GITHUB_REF_NAME#v}" --notes "Before you upgrade, read CHANGELOG.md." downloads/*
