@@ -55,7 +55,7 @@ pub fn pending(root: &Path) -> Vec<Pending> {
     found
 }
 
-const MANUAL: &str = "docs/reference/apache-stores.md";
+const MANUAL: &str = "docs/reference/compatibility.md#state-in-rocksdb";
 
 /// Fails with `Refused` if anything is [`pending`].
 pub fn check(root: &Path) -> Result<(), StoreError> {

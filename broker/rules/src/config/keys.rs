@@ -421,7 +421,7 @@ listed_config! {
     /// are not uploaded, and their history expires.
     group(Larger) "tieredStoreFileReservedTime" => tier_hours: u32 = 72, AtOnce;
     /// UringMQ only. The hours for which a deletion, a shorter retention or a clock jump can be
-    /// [undone](tier-retention.md) in the tier.
+    /// [undone](tiering.md#the-grace-period) in the tier.
     group(Larger) "tieredStoreGraceHours" => tier_grace_hours: u32 = 24, AtOnce;
     /// The longest wait for an upload, in ms, and so about what a restore loses.
     "tieredStoreGroupCommitTimeout" => tier_period_ms: u64 = 30_000, AtOnce, Limit::Clamped(100, 3_600_000);

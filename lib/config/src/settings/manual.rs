@@ -35,7 +35,7 @@ fn honoured<C: Settings>() -> String {
             Effect::AtOnce => "at once",
             Effect::Restart | Effect::Inert => "at restart",
         };
-        let scope = if key.keeps.is_some() { ", in the [group](group-settings.md)" } else { "" };
+        let scope = if key.keeps.is_some() { ", in the [group](replication.md#group-settings)" } else { "" };
         text += &format!(
             "| `{}` | {} | {} | {when}{scope} | {} |\n",
             key.name,
