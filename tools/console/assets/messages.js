@@ -51,7 +51,7 @@ export function messages(fields) {
   const ofScans = filterFields(fields);
   /** @type {(name: string, label: string, more?: Partial<HTMLInputElement>) => [string, HTMLLabelElement]} */
   const input = (name, label, more) => [name, field(label, el("input", { name, value: fields[name] ?? "", ...more }))];
-  const number = { type: "number", min: "0", className: "short" };
+  const number = { inputMode: "numeric", className: "short" };
   const inputs = new Map([
     input("id", t("Message id")),
     input("broker", t("Broker"), { placeholder: t("All"), className: "short" }),
