@@ -29,16 +29,9 @@ export function saveState(group, client) {
  */
 export function deliver(message) {
   const [group, client] = [el("input", { required: true }), el("input", { required: true })];
-  let known = suggestions(client, "known-members", []);
+  const known = suggestions(client, "known-members");
   /** @param {{ members: Row[] }} found */
-  const suggest = ({ members }) =>
-    known.replaceWith(
-      (known = suggestions(
-        client,
-        known.id,
-        members.map((row) => row.client),
-      )),
-    );
+  const suggest = ({ members }) => known.fill(members.map((row) => row.client));
   group.onchange = () => api("group", { name: group.value.trim() }).then(suggest, () => {});
   /** @type {import("./editors.js").Inputs} */
   const inputs = { group: [t("Group"), group], client: [t("Client"), client] };

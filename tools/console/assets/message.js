@@ -219,12 +219,6 @@ export function details(message, charset) {
     part(t("Record"), place),
     part(t("Properties"), pairs(Object.entries(message.properties))),
   );
-  return el(
-    "section",
-    { id: "message", ariaLabel: t("Message") },
-    bodyOf(message, charset),
-    columns,
-    progress,
-    repeats(message),
-  );
+  const parts = [bodyOf(message, charset), columns, progress, repeats(message)];
+  return el("section", { id: "message", ariaLabel: t("Message") }, parts);
 }

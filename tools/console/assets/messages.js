@@ -17,16 +17,9 @@ const LOOKUPS = { id: ["id"], key: ["key"], offset: ["broker", "queue", "offset"
  */
 export function topicField(value = "") {
   const input = el("input", { name: "topic", value, required: true });
-  const names = suggestions(input, "topic-names", []);
+  const names = suggestions(input, "topic-names");
   /** @param {Row[]} all */
-  const suggest = (all) =>
-    names.replaceWith(
-      suggestions(
-        input,
-        names.id,
-        all.filter((row) => !row.system).map((row) => row.topic),
-      ),
-    );
+  const suggest = (all) => names.fill(all.filter((row) => !row.system).map((row) => row.topic));
   input.addEventListener("focus", () => api("topics").then(suggest, () => {}), { once: true });
   return [field(t("Topic"), input), names];
 }

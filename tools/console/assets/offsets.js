@@ -45,7 +45,8 @@ function effectOf({ repeated, skipped, retries }) {
  */
 export function resetOffsets(group, topics) {
   const topicInput = el("input", { required: true, value: topics.length === 1 ? topics[0] : "" });
-  const known = suggestions(topicInput, "known-topics", topics);
+  const known = suggestions(topicInput, "known-topics");
+  known.fill(topics);
   /** @type {import("./editors.js").Inputs} */
   const inputs = {
     topic: [t("Topic"), topicInput],

@@ -68,16 +68,16 @@ export const select = (choices, chosen) =>
   );
 
 /**
- * Has an input suggest values. Returns the list, which must be placed in the page.
- * @type {(input: HTMLInputElement, id: string, values: string[]) => HTMLElement}
+ * Has an input suggest the values that `fill` is given. Returns the list, which must be placed in the page.
+ * @param {HTMLInputElement} input
+ * @param {string} id
  */
-export function suggestions(input, id, values) {
+export function suggestions(input, id) {
+  const list = el("datalist", { id });
   input.setAttribute("list", id);
-  return el(
-    "datalist",
-    { id },
-    values.map((value) => el("option", { value })),
-  );
+  /** @param {string[]} values */
+  const fill = (values) => list.replaceChildren(...values.map((value) => el("option", { value })));
+  return Object.assign(list, { fill });
 }
 
 /** @type {(form: Element | null) => HTMLInputElement[]} */
