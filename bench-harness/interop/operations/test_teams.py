@@ -68,7 +68,7 @@ def test_a_message_is_found_by_its_offset_and_sent_again(page, team):
     for label, value in [("Queue", "1"), ("Offset", "1")]:
         page.get_by_label(label, exact=True).fill(value)
     press(page, "Search")
-    expect(page.locator('label:has([name="queue"]) > .mistake')).to_contain_text("no queue of this topic")
+    expect(page.locator('label:has([name="queue"]) > .mistake')).to_contain_text("a number from 0 to 0")
     page.locator('[name="queue"]').fill("0")
     press(page, "Search")
     expect(page.locator('td[data-heading="Body"]')).to_have_text(["a1", "b1"])
@@ -106,7 +106,10 @@ def test_an_export_with_waiting_messages_has_each_once_although_one_arrives_mean
     admin("produce", "-t", "Awaited", "--delay", 3600, "later")
     visit(page, "messages?topic=Awaited")
     log_in(page)
-    page.get_by_label("Topic", exact=True).fill("Awaited")
+    page.locator('[name="sql"]').fill("= =")
+    press(page, "Export with waiting messages")
+    expect(page.locator('label:has([name="sql"]) > .mistake')).to_be_visible()
+    page.locator('[name="sql"]').fill("")
     admin("produce", "-t", "Awaited", "--delay", 8, "soon")
 
     def hold(route):

@@ -31,8 +31,6 @@ pub enum Access {
     Inspect,
 }
 
-const NO_SUCH_QUEUE: &str = "the field queue names no queue of this topic";
-
 pub struct Call(&'static str, Access, fn(&Cluster, &Form<'_>) -> Outcome<Value>);
 
 const CALLS: &[Call] = &[

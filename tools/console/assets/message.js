@@ -180,7 +180,7 @@ function repeats(message) {
   if (message.realTopic || message.topic.startsWith("%DLQ%")) return null;
   const status = statusLine();
   async function sendAgain() {
-    const warning = note(t("All groups of the topic will get a copy."));
+    const warning = note(t("Each group that reads {} will get a copy.", message.topic));
     if (!(await confirmed(t("Send this message again?"), t("Send"), warning))) return undefined;
     const sent = await change("resend", keyOf(message));
     return `${sent.status} ${sent.id}`;

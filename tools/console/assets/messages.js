@@ -1,6 +1,6 @@
 // The page that finds messages.
-import { api } from "./api.js";
 import { t } from "./i18n.js";
+import { request } from "./login.js";
 import { button, card, el, field, go, href, note, select, statusLine, suggestions } from "./parts.js";
 import { filterFields, results, valuesOf } from "./results.js";
 import { exportMessages } from "./transfer.js";
@@ -18,9 +18,10 @@ const LOOKUPS = { id: ["id"], key: ["key"], offset: ["broker", "queue", "offset"
 export function topicField(value = "") {
   const input = el("input", { name: "topic", value, required: true });
   const names = suggestions(input, "topic-names");
-  /** @param {Row[]} all */
-  const suggest = (all) => names.fill(all.filter((row) => !row.system).map((row) => row.topic));
-  input.addEventListener("focus", () => api("topics").then(suggest, () => {}), { once: true });
+  /** @param {Row} response Its warnings are not about this page. */
+  const suggest = ({ result }) =>
+    names.fill(/** @type {Row[]} */ (result).filter((row) => !row.system).map((row) => row.topic));
+  input.addEventListener("focus", () => request("topics").then(suggest, () => {}), { once: true });
   return [field(t("Topic"), input), names];
 }
 

@@ -3,7 +3,7 @@ import { api, change, preview, warningsOf } from "./api.js";
 import { confirmed, showForm } from "./dialogs.js";
 import { count } from "./format.js";
 import { fromBroker, t } from "./i18n.js";
-import { Mistake } from "./mistakes.js";
+import { Mistake, tellOnPage } from "./mistakes.js";
 import { download, el, messageOf, note } from "./parts.js";
 import { forBroker } from "./results.js";
 import { cutOff, runWork } from "./work.js";
@@ -49,7 +49,7 @@ export const exportMessages = (fields, status, withWaiting) =>
     }
     download(`${fields.topic ?? `${fields.group}-dead-letters`}.jsonl`, [...parts, ...waiting.map((row) => row.line)]);
     return t("{} messages were exported.", count(exported + waiting.length));
-  });
+  }).catch((error) => tellOnPage(error) && Promise.reject(error));
 
 /**
  * Reads a list such as `1-3000, 3005`.

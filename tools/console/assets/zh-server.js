@@ -315,7 +315,6 @@ export const REMARKS = {
   "the chart has only the {} busiest subscriptions": "图表只包含最繁忙的 {} 个订阅",
   "topic {} is not on broker {}": "主题 {} 不在 Broker {} 上",
   "the field offset needs one queue of one broker": "按位点重置需要指定一个 Broker 的一个队列",
-  "the field queue names no queue of this topic": "此主题没有该队列",
   "the field offset cannot be given together with a time": "位点和时间不能同时填写",
   "the field queues is missing": "缺少字段 queues",
   "stops its producers": "会使其生产者无法发送",

@@ -607,7 +607,7 @@ export const TEXTS = new Map([
   ["Deliver to one member", "投递给一个成员"],
   ["Deliver", "投递"],
   ["The member answered {}.", "成员的答复：{}。"],
-  ["All groups of the topic will get a copy.", "该主题的所有消费组都会收到一份副本。"],
+  ["Each group that reads {} will get a copy.", "读取 {} 的每个消费组都会收到一份副本。"],
   ["Send this message again?", "重新发送此消息？"],
   ["Send again", "重新发送"],
 ]);

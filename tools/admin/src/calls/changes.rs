@@ -1,7 +1,7 @@
 //! The calls that send messages or move offsets.
 use super::form::Form;
+use super::holders;
 use super::messages::find_message;
-use super::{NO_SUCH_QUEUE, holders};
 use crate::cluster::redrive::{BATCH, Plan, Redrive};
 use crate::cluster::resets::{self, ALL_QUEUES, NewOffset, OFFSET_BY_TIME};
 use crate::cluster::sending::{self, Sender};
@@ -49,7 +49,9 @@ pub(super) fn redrive(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> O
 pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Outcome<Value> {
     let (group, topic) = (form.need("group")?, form.need("topic")?);
     let zone = form.zone()?;
-    let queue = form.number("queue", 0..=i32::MAX)?;
+    let holders = holders(cluster, form)?;
+    let queues_on_all = holders.iter().map(|(_, queues)| *queues).min().unwrap_or(0);
+    let queue = form.number("queue", 0..=queues_on_all - 1)?;
     let offset = form.offset()?;
     let timestamp_ms = match (form.typed("time", |text| resets::parse_target(text, &zone))?, offset) {
         (Some(_), Some(_)) => return Err("the field offset cannot be given together with a time".into()),
@@ -64,12 +66,8 @@ pub(super) fn reset(cluster: &Cluster, form: &Form<'_>, is_dry_run: bool) -> Out
         queue_id: queue.unwrap_or(ALL_QUEUES),
         offset: offset.unwrap_or(OFFSET_BY_TIME),
     };
-    let holders = holders(cluster, form)?;
     if offset.is_some() && (queue.is_none() || holders.len() > 1) {
         return Err("the field offset needs one queue of one broker".into());
-    }
-    if holders.iter().any(|(_, queues)| queue >= Some(*queues)) {
-        return Err(NO_SUCH_QUEUE.into());
     }
     let mut result = json!(cluster.reset(&holders, &header, is_dry_run)?);
     result["time"] = timestamp_ms.into();

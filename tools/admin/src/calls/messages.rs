@@ -1,6 +1,6 @@
 //! The calls that read messages.
 use super::form::Form;
-use super::{NO_SUCH_QUEUE, holders};
+use super::holders;
 use crate::cluster::dead_letters::Marks;
 use crate::cluster::filter::{self, Filter};
 use crate::cluster::messages::{ALWAYS, Index, Message};
@@ -67,12 +67,10 @@ pub(super) fn look_up(cluster: &Cluster, form: &Form<'_>) -> Outcome<Value> {
 
 /// Reads the queue in the field `queue` on the field `broker`, or on each broker that has that queue.
 fn at_offset(cluster: &Cluster, form: &Form<'_>, offset: i64) -> Outcome<Vec<Message>> {
-    let queue = form.number("queue", 0..=i32::MAX)?.ok_or("the field queue is missing")?;
     let (topic, mut holders) = (form.need("topic")?, holders(cluster, form)?);
+    let most_queues = holders.iter().map(|(_, queues)| *queues).max().unwrap_or(0);
+    let queue = form.number("queue", 0..=most_queues - 1)?.ok_or("the field queue is missing")?;
     holders.retain(|(_, queues)| queue < *queues);
-    if holders.is_empty() {
-        return Err(NO_SUCH_QUEUE.into());
-    }
     holders.iter().filter_map(|(broker, _)| cluster.message_at(broker, (topic, queue), offset).transpose()).collect()
 }
 
