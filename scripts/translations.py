@@ -47,7 +47,7 @@ SOURCES = {
         "broker/src/tiering/retention.rs",
         "controller/src/identity/*.rs",
         "lib/monitor/src/conflicts.rs",
-        "lib/monitor/src/logs/level.rs",
+        "lib/monitor/src/log_level.rs",
         "lib/config/src/settings.rs",
         "lib/config/src/settings/ignored.rs",
         "lib/config/src/settings/key.rs",

@@ -1,6 +1,6 @@
 //! The keys for metrics, the console and the log. Names and defaults are Apache's unless the description says "UringMQ
 //! only".
-use crate::logs::level::LogLevel;
+use crate::log_level::LogLevel;
 use crate::watch::Watch;
 use uringmq_config::listed_config;
 use uringmq_config::settings::ConfigValue;

@@ -6,6 +6,7 @@ mod config;
 pub mod conflicts;
 pub mod findings;
 pub mod host;
+mod log_level;
 pub mod logs;
 pub mod metrics;
 pub mod priority;

@@ -1,11 +1,10 @@
 //! The process's log on standard error: its format, its level, the length of its lines, and the summaries of repeated
 //! warnings.
-pub(crate) mod level;
 mod long_lines;
 mod repeats;
 
 use crate::config::{LogFormat, MonitorConfig};
-use level::LogLevel;
+use crate::log_level::LogLevel;
 use std::io::{IsTerminal, stderr};
 use std::sync::OnceLock;
 use tracing_subscriber::filter::{LevelFilter, Targets};

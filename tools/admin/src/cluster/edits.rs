@@ -1,10 +1,16 @@
 //! The settings of a topic or a group that a command or a form has given. `None` leaves a setting as it is.
-use super::settings::set;
 use uringmq_config::typed::Unit;
 use uringmq_proto::body::group::{
     CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, RetryPolicyType, SubscriptionGroupConfig,
 };
 use uringmq_proto::body::topic::TopicConfig;
+
+/// Changes a setting if a value is given.
+pub(crate) fn set<T>(setting: &mut T, given: Option<T>) {
+    if let Some(value) = given {
+        *setting = value;
+    }
+}
 
 pub struct TopicChanges {
     pub read_queues: Option<i32>,

@@ -56,13 +56,6 @@ pub struct CurrentTopic {
     pub first_failure: Option<Failure>,
 }
 
-/// Changes a setting if a value is given.
-pub fn set<T>(setting: &mut T, given: Option<T>) {
-    if let Some(value) = given {
-        *setting = value;
-    }
-}
-
 /// The settings that mqadmin gives a new topic.
 pub(crate) fn new_topic(name: &str) -> TopicConfig {
     TopicConfig { perm: names::perm::READ | names::perm::WRITE, ..TopicConfig::new(name, QUEUES_DEFAULT) }

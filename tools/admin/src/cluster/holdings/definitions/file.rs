@@ -4,8 +4,8 @@
 use super::yaml::{self, END, Given, List, Named, Variants};
 use crate::cluster::Outcome;
 use crate::cluster::attributes::spelled;
-use crate::cluster::edits::{growing_retries, listed_retries};
-use crate::cluster::settings::{new_topic, set};
+use crate::cluster::edits::{growing_retries, listed_retries, set};
+use crate::cluster::settings::new_topic;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
