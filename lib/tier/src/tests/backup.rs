@@ -8,7 +8,8 @@ fn refused_commits_leave_one_copy_of_a_summary() {
     let rig = Rig::master();
     rig.send("T", 3);
     rig.await_snapshot();
-    rig.store.set(Fault::RefusesCommits);
+    // An earlier refusal, as of a snapshot's commit, would keep the writer from reaching the summary.
+    rig.store.set(Fault::RefusesCommitsAfterSummary);
     let failures = rig.status().traffic.failures;
     rig.pass_hours(4);
     until("four attempts", || rig.status().traffic.failures >= failures + 4);

@@ -18,6 +18,8 @@ pub(crate) enum Fault {
     Hangs,
     PutsHang,
     RefusesCommits,
+    /// Becomes `RefusesCommits` with the upload of a summary.
+    RefusesCommitsAfterSummary,
     RefusesDeletes,
     RefusesHeartbeats,
     RefusesPacks,
@@ -73,6 +75,7 @@ impl ObjectStore for Unreliable {
         Self::admit(if fault == Fault::PutsHang { Fault::Hangs } else { fault }).await?;
         match fault {
             Fault::RefusesCommits if is_commit => return Err(failure()),
+            Fault::RefusesCommitsAfterSummary if path.as_ref().contains("/summary/") => self.set(Fault::RefusesCommits),
             Fault::RefusesHeartbeats if path.filename() == Some("alive") => return Err(failure()),
             Fault::RefusesPacks if path.as_ref().contains("/pack/") => return Err(failure()),
             Fault::IgnoresConditions => options.mode = PutMode::Overwrite,
