@@ -90,11 +90,11 @@ fn changing_one_of_50_000_topics_sends_the_slave_under_4_kib() {
     if !needs::tools(&["ss"]) {
         return;
     }
-    let mut pair = Pair::start_master("state-many-topics", "", "");
+    let mut pair = Pair::start_master("state-many-topics", "", "serverChannelMaxIdleTimeSeconds=3600");
     let mut client = pair.master.client();
     let topic = |n| json!({"topicName": format!("t{n}"), "readQueueNums": 1, "writeQueueNums": 1, "perm": 6});
     let topics = json!({"topicConfigList": Value::from_iter((0..50_000).map(topic))});
-    // A debug build on a busy machine needs over a minute for this request.
+    // A debug build on a busy machine can need longer for this request than the default idle time.
     client.stream.set_read_timeout(Some(std::time::Duration::from_secs(300))).unwrap();
     client.ok(UPDATE_AND_CREATE_TOPIC_LIST, &[], topics.to_string().as_bytes());
     start_slave(&mut pair);
